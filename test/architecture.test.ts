@@ -73,3 +73,27 @@ test('only src/operation connects to machines, rejects an outdated directory and
     expect([name, ...new Set(callers(name))]).toEqual([name, 'operation']);
   expect(callers('withChange')).not.toContain('cli');
 });
+
+test('only disrupt-node.ts issues a permit, and nothing stops or restarts without one', () => {
+  const outside = sources.filter(({ file }) => !['machines', 'generated'].includes(folderOf(file)));
+  const filesWith = (pattern: RegExp) =>
+    outside.flatMap(({ file }) => (pattern.test(readFileSync(join(ROOT, file), 'utf8')) ? file : []));
+  expect(filesWith(/as (?:unknown as )?Permit\b/)).toEqual(['src/rollout/disrupt-node.ts']);
+  expect(filesWith(/\bComplete(?:Agent|Packages)\b/)).toEqual([]);
+  // the types hide these, except where a module opens its own agent
+  const operations =
+    'activate|rollBack|renewKubelet|reboot|reset|restart\\w+|resetPodNetwork|discardMember|endRestore|install|back|prepareMachine';
+  expect(filesWith(new RegExp(`\\b(?:agent|packages)\\??\\.(?:(?:${operations})\\(|\\w+\\('(?:stop|hide))`))).toEqual(
+    [],
+  );
+  expect(filesWith(/\bwithoutGates\(/).sort()).toEqual([
+    'src/rollout/control-plane/roll-out.ts',
+    'src/workflows/apply/packages.ts',
+    'src/workflows/apply/restored-trust.ts',
+    'src/workflows/etcd/restore.ts',
+    'src/workflows/etcd/restored-network.ts',
+    'src/workflows/nodes/reset.ts',
+    'src/workflows/preflight.ts',
+    'src/workflows/recover.ts',
+  ]);
+});

@@ -93,7 +93,7 @@ export const ROLLOUT = {
 export const APPLYING = {
   ...BUNDLE,
   '--force': 'evict pods that have no controller or use an emptyDir; ignore failed checks of machines',
-  '--retry': 'repeat a change that was rolled back; with --force, keep it even if it breaks something',
+  '--retry': 'repeat a rolled-back change or a failed repair; with --force, keep a change even if it breaks something',
   ...ROLLOUT,
 } as const;
 

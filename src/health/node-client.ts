@@ -35,7 +35,8 @@ export interface NodeClient {
   reach(endpoint: Endpoint): Promise<Reach>;
   /** A client with super-admin credentials. @throws BootstrapError if no connection is possible */
   api(): Promise<ApiClient>;
-  health(component: ComponentWithHealth): Promise<Health>;
+  /** @param seconds for the response; default 5 */
+  health(component: ComponentWithHealth, seconds?: number): Promise<Health>;
   /** The matching lines of the controller manager's metrics; empty if it does not run, and undefined if it does not show them. */
   controllerMetrics(lines: RegExp): Promise<readonly string[] | undefined>;
   /** Whether `health` has found the API server ready at least once. */
@@ -104,7 +105,8 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
     endpoints: () => endpoints,
     reach,
     api,
-    health: async (component) => {
+    health: async (component, seconds = TIMEOUT_SECONDS) => {
+      const options = { seconds, signal };
       const at = tlsEndpoint(endpoints, component);
       if (!at) return notOk(endpoints.reasons.get(component) ?? 'does not exist');
       try {

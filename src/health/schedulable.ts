@@ -18,9 +18,14 @@ export const UNINITIALIZED = 'node.cloudprovider.kubernetes.io/uninitialized';
 export const isSchedulable = (taints: readonly { readonly key?: string; readonly effect?: string }[]): boolean =>
   taints.every(({ key = '', effect }) => effect === 'PreferNoSchedule' || TEMPORARY_TAINT.test(key));
 
+/** The rules of k8s.io/api, ToleratesTaint. */
+export const tolerates = ({ key, effect, operator, value = '' }: Toleration, taint: NodeTaint): boolean =>
+  (!key || key === taint.key) &&
+  (!effect || effect === taint.effect) &&
+  (operator === 'Exists' || value === (taint.value ?? ''));
+
 /** Whether one of these Node objects accepts pods with these tolerations. */
 export function hasSchedulableNode(nodes: readonly Node[], tolerations: readonly Toleration[] = []): boolean {
-  const isTolerated = (taint: NodeTaint) =>
-    tolerations.some(({ key, effect }) => (!key || key === taint.key) && (!effect || effect === taint.effect));
+  const isTolerated = (taint: NodeTaint) => tolerations.some((each) => tolerates(each, taint));
   return nodes.some(({ spec }) => isSchedulable((spec?.taints ?? []).filter((taint) => !isTolerated(taint))));
 }

@@ -2,11 +2,12 @@ import type { Cluster } from '../config/cluster.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import type { Generation } from '../pki/generation.ts';
 import type { TarFile } from '../util/tar.ts';
-import type { DirectoryCopy, NodeFacts, RollbackCode } from './node-facts.ts';
+import type { DirectoryCopy, FailedRepair, NodeFacts, RollbackCode } from './node-facts.ts';
+import type { Guarded } from './permit.ts';
 import type { ContainerEnd, NodeImages, PullResult, RuntimePods } from './runtime-pods.ts';
 
 /** Operations on a node. Each one runs `templates/node/node.sh` there. Throws BootstrapError. */
-export interface NodeAgent {
+export interface NodeAgent extends Guarded<Disruptions> {
   readonly node: string;
   facts(request: FactsRequest): Promise<NodeFacts>;
   /** The contents of existing files. Only the import of a PKI reads sensitive files. */
@@ -22,15 +23,11 @@ export interface NodeAgent {
   keepLock(): Promise<void>;
   /** Copies a file set to the node as its next revision, without activating it. Returns its number. */
   stage(files: NodeFiles, digest: string, by: string): Promise<number>;
-  /** Installs the files of a revision. Repeat the call to resume after an interruption. */
-  activate(revision: number, options: ActivateOptions): Promise<Record<'placed' | 'removed', readonly string[]>>;
   /**
    * Confirms the activated revision: it becomes the current one, and its automatic rollback is cancelled.
    * @param how `unproven`: keep it although its health checks failed; it is never used as a rollback target
    */
   commit(revision: number, how?: 'unproven'): Promise<void>;
-  /** Rolls back an activated revision that was not committed; does nothing if there is none. @param code default `not-ready` */
-  rollBack(why: string, code?: RollbackCode): Promise<void>;
   /** Records why the current revision is about to be rolled back. It needs no lock. */
   noteRollback(revision: number, why: string): Promise<void>;
   /**
@@ -48,27 +45,10 @@ export interface NodeAgent {
    */
   kubeletIdentity(): Promise<string>;
   /**
-   * Deletes the client certificate that the kubelet obtained itself and restarts it, so that it uses the installed one. Pods keep
-   * running. Repeat the call to resume after an interruption.
-   * @throws BootstrapError `refused` if no certificate is installed for it
-   */
-  renewKubelet(): Promise<void>;
-  /** Starts a restart of the machine, after the API server on it has terminated. */
-  reboot(): Promise<void>;
-  /**
    * Everything that this program installed on the node; undefined if there is nothing.
    * @param etcdDataDir the configured etcd data directory: data from an earlier installation there is reported too
    */
   remains(etcdDataDir?: string): Promise<InstalledFiles | undefined>;
-  /**
-   * Removes it. Repeat the call to resume after an interruption.
-   * @param what `pods` makes the kubelet terminate the static pods, and waits only for a shutdown delay; then `all`, or everything except the
-   *   etcd data. `+everywhere` if all control-plane nodes are reset, see `moveManifests`
-   */
-  reset(
-    what: `${'pods' | `${'all' | 'keep-data'}${'' | '+flannel'}`}${'' | '+everywhere'}`,
-    etcdDataDir?: string,
-  ): Promise<void>;
   /** Static pods that have run on the node, as long as their logs exist. */
   pods(): Promise<readonly PodRun[]>;
   /** All pods in the container runtime, including API pods, without using the kubelet. */
@@ -93,16 +73,12 @@ export interface NodeAgent {
   damage(dataDir: string): Promise<(word: string) => readonly (readonly string[])[]>;
   /** The processes of the control plane; see `do_processes`. @returns the lines by their first word */
   processes(): Promise<(word: string) => readonly (readonly string[])[]>;
-  /** Terminates the processes of these static pods in this order. Then restarts the kubelet, which ends its back-off. */
-  restartProcesses(pods: readonly string[]): Promise<void>;
-  /** Starts or restarts the systemd unit of the container runtime. Containers keep running. */
+  /** Starts the systemd unit of the container runtime, unless it runs. It does not enable it. */
   startRuntime(unit: string): Promise<void>;
-  /** Removes the network devices of flannel, and makes the kubelet connect its pods again. */
-  resetPodNetwork(): Promise<void>;
+  /** Replaces the list of repairs that did not help on the node. It needs no lock. */
+  noteRepairs(failed: readonly FailedRepair[]): Promise<void>;
   /** Removes flannel's routes to other pod ranges than these. */
   removeRoutes(kept: readonly string[]): Promise<void>;
-  /** Stops the etcd member and moves its data aside. @returns the new path of the data; undefined if it had none */
-  discardMember(dataDir: string, time: string, damage: string): Promise<string | undefined>;
   /** Reads a part of a snapshot or a database; less at its end, and nothing if the file does not exist. */
   readPart(path: string, offset: number, bytes: number): Promise<Buffer>;
   /** Reads a snapshot or a database of any size. */
@@ -139,6 +115,54 @@ export interface NodeAgent {
   cancelRestore(): Promise<void>;
   /** Replaces the etcd data by the restored data. Its pod must have terminated. @returns the new path of the old data */
   placeRestored(): Promise<string | undefined>;
+  /** Shows hidden manifests to the kubelet again. */
+  moveManifests(how: 'show', paths: readonly string[]): Promise<void>;
+  /** Lets the kubelet start the API server again. */
+  apiServer(what: 'start'): Promise<void>;
+  /**
+   * The last log lines of a container in this pod, of the `kubelet`, or of the runtime and our units (`journal`); '' if there are none.
+   * @param before `fatal`: they follow the line with which the container has crashed, if there is one
+   */
+  logs(pod: string, lines: number, before?: 'fatal'): Promise<string>;
+  /** The logs of all containers of this pod, by name; empty if it has not run there or its logs were deleted. */
+  containerLogs(pod: string, options: ContainerLogsOptions): Promise<readonly ContainerLog[]>;
+}
+
+/** The operations that stop or restart something on a node. */
+interface Disruptions {
+  /** Installs the files of a revision. Repeat the call to resume after an interruption. */
+  activate(revision: number, options: ActivateOptions): Promise<Record<'placed' | 'removed', readonly string[]>>;
+  /** Rolls back an activated revision that was not committed; does nothing if there is none. @param code default `not-ready` */
+  rollBack(why: string, code?: RollbackCode): Promise<void>;
+  /**
+   * Deletes the client certificate that the kubelet obtained itself and restarts it, so that it uses the installed one. Pods keep
+   * running. Repeat the call to resume after an interruption.
+   * @throws BootstrapError `refused` if no certificate is installed for it
+   */
+  renewKubelet(): Promise<void>;
+  /** Starts a restart of the machine, after the API server on it has terminated. */
+  reboot(): Promise<void>;
+  /**
+   * Removes it. Repeat the call to resume after an interruption.
+   * @param what `pods` makes the kubelet terminate the static pods, and waits only for a shutdown delay; then `all`, or everything except the
+   *   etcd data. `+everywhere` if all control-plane nodes are reset, see `moveManifests`
+   */
+  reset(
+    what: `${'pods' | `${'all' | 'keep-data'}${'' | '+flannel'}`}${'' | '+everywhere'}`,
+    etcdDataDir?: string,
+  ): Promise<void>;
+  /**
+   * Terminates the processes of these static pods in this order. Then restarts the kubelet, which ends its back-off.
+   * @param pods `POD:OTHER` is only terminated if the node finds, at that moment, that OTHER is frozen or has exited
+   * @returns the pods that were not terminated for that reason
+   */
+  restartProcesses(pods: readonly string[]): Promise<readonly string[]>;
+  /** Restarts the systemd unit of the container runtime. Containers keep running. */
+  restartRuntime(unit: string): Promise<void>;
+  /** Removes the network devices of flannel, and makes the kubelet connect its pods again. */
+  resetPodNetwork(): Promise<void>;
+  /** Stops the etcd member and moves its data aside. @returns the new path of the data; undefined if it had none */
+  discardMember(dataDir: string, time: string, damage: string): Promise<string | undefined>;
   /**
    * Hides manifests from the kubelet or shows them again. Manifests that are already in this state are skipped.
    * @param how `hide-everywhere` if the same happens on all control-plane nodes: with no API server left for their clients, the pods
@@ -149,14 +173,9 @@ export interface NodeAgent {
   apiServer(what: 'stop' | 'start'): Promise<void>;
   /** Restarts the kubelet and deletes the state of the restore. */
   endRestore(): Promise<void>;
-  /**
-   * The last log lines of a container in this pod, of the `kubelet`, or of the runtime and our units (`journal`); '' if there are none.
-   * @param before `fatal`: they follow the line with which the container has crashed, if there is one
-   */
-  logs(pod: string, lines: number, before?: 'fatal'): Promise<string>;
-  /** The logs of all containers of this pod, by name; empty if it has not run there or its logs were deleted. */
-  containerLogs(pod: string, options: ContainerLogsOptions): Promise<readonly ContainerLog[]>;
 }
+
+export type CompleteAgent = Omit<NodeAgent, keyof Disruptions> & Disruptions;
 
 export interface FactsRequest {
   /** Absolute paths to inspect in addition to those of the current revision; `/etc/x/**` means everything in /etc/x. */

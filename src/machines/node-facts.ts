@@ -51,6 +51,17 @@ export interface NodeFacts {
   readonly restore: RestoreFacts | undefined;
   /** The last revision that the node rolled back automatically, until a different one is committed. */
   readonly reverted: Reverted | undefined;
+  /** Those since the last boot and the last revision; left out if there are none. */
+  readonly failedRepairs?: readonly FailedRepair[];
+}
+
+/** A repair that did not help. */
+export interface FailedRepair {
+  readonly action: string;
+  /** The key of the problem. */
+  readonly problem: string;
+  /** ISO 8601. */
+  readonly at: string;
 }
 
 export interface KubeletProcess {
@@ -199,6 +210,9 @@ export function parseFacts(output: string): NodeFacts {
   ];
   const [directory, pending] = [one('directory'), one('pending/record')];
   const [wanted = '', owner = '', path = ''] = one('shut-out') ?? [];
+  const failedRepairs = all('repair')
+    .filter(([boot, revision]) => boot === bootId && revision === (current ?? '0'))
+    .map(([, , action = '', problem = '', at = '']) => ({ action, problem, at }));
   return {
     hostname,
     clock: Number(BigInt(nanoseconds) / 1_000_000n),
@@ -225,6 +239,7 @@ export function parseFacts(output: string): NodeFacts {
     ...(pending && { pendingDirectory: { ...readDirectory(pending), problem } }),
     ...(instance && /^\w+$/.test(instance) && { instance }),
     restore: readRestore(one('restore')),
+    ...(failedRepairs.length > 0 && { failedRepairs }),
     reverted: reverted && {
       revision: Number(reverted[0]),
       at: reverted[1] ?? '',
@@ -311,6 +326,10 @@ function readRestore(fields: Fields | undefined): RestoreFacts | undefined {
 const NOT_AT_BOOT = ['disabled', 'masked', 'masked-runtime', 'enabled-runtime'];
 
 export const startsAtBoot = ({ enabled }: NodeFacts['kubelet']): boolean => !NOT_AT_BOOT.includes(enabled);
+
+/** Whether the kubelet was stopped and disabled on purpose. Before the first revision, that state is normal. */
+export const isTurnedOff = ({ kubelet, current }: Pick<NodeFacts, 'kubelet' | 'current'>): boolean =>
+  current !== undefined && kubelet.active === 'inactive' && kubelet.enabled === 'disabled';
 
 /** A restore that must be completed. One that was only prepared has changed nothing yet. */
 export const begunRestore = ({ restore }: Pick<NodeFacts, 'restore'>): RestoreFacts | undefined =>

@@ -7,7 +7,7 @@ import { BootstrapError, errorText } from '../util/errors.ts';
 import { isRunning, startTime, thisMachine } from '../util/lock.ts';
 import { logAction } from '../util/log.ts';
 import { packFiles, unpackFiles } from '../util/tar.ts';
-import type { InstalledFiles, NodeAgent, TriedSnapshot } from './agent.ts';
+import type { CompleteAgent, InstalledFiles, TriedSnapshot } from './agent.ts';
 import { parseContainerLogs } from './container-logs.ts';
 import { type LockFacts, parseFacts, readLock } from './node-facts.ts';
 import { PART_BYTES, readNodeScript, recordsIn, scriptCommand, scriptError, sendInParts } from './node-script.ts';
@@ -56,6 +56,7 @@ const TIMEOUT_SECONDS = {
   processes: 30,
   'restart-processes': STOPPING_SECONDS,
   'start-runtime': 150,
+  'note-repairs': 60,
   'reset-pod-network': 150,
   'remove-routes': 150,
   'discard-member': STOPPING_SECONDS,
@@ -125,7 +126,7 @@ interface AgentOptions {
  * The node's side of the rollout over a transport: each call runs `templates/node/node.sh` there. Calls that change something renew the
  * lock, read-only calls do not.
  */
-export function openAgent(transport: Transport, options: AgentOptions): NodeAgent {
+export function openAgent(transport: Transport, options: AgentOptions): CompleteAgent {
   const { packageDir, holder = thisHolder(), signal } = options;
   const { node } = transport;
   const { token } = holder;
@@ -241,8 +242,16 @@ export function openAgent(transport: Transport, options: AgentOptions): NodeAgen
     runtimePlaces: async () => recordsIn(await call('runtime-places', [])),
     damage: async (dataDir) => recordsIn(await call('damage', [dataDir, `etcd-${node.toLowerCase()}`])),
     processes: async () => recordsIn(await call('processes', [node.toLowerCase()])),
-    restartProcesses: (pods) => change('restart-processes', node.toLowerCase(), ...pods),
-    startRuntime: (unit) => change('start-runtime', unit),
+    restartProcesses: async (pods) =>
+      recordsIn(await call('restart-processes', [token, node.toLowerCase(), ...pods]))('spared').flat(),
+    startRuntime: (unit) => change('start-runtime', 'start', unit),
+    restartRuntime: (unit) => change('start-runtime', 'restart', unit),
+    async noteRepairs(failed) {
+      await call(
+        'note-repairs',
+        failed.flatMap(({ action, problem, at }) => [action, problem, at]),
+      );
+    },
     resetPodNetwork: () => change('reset-pod-network'),
     removeRoutes: (kept) => change('remove-routes', ...kept),
     discardMember: async (...args) => String(await call('discard-member', [token, ...args])).trimEnd() || undefined,

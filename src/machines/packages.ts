@@ -3,13 +3,14 @@ import type { FallbackRepositories, PackageOrigin } from '../config/cluster.ts';
 import type { BundledFile } from '../offline/bundle.ts';
 import { PART_BYTES, type Records, runScript, type ScriptOptions, sendInParts } from './node-script.ts';
 import { STOPPING_SECONDS } from './open-agent.ts';
+import type { Guarded } from './permit.ts';
 import type { Transport } from './transport.ts';
 
 type Program = 'kubelet' | 'containerd';
 const PROGRAMS: readonly Program[] = ['containerd', 'kubelet'];
 
 /** Manages the packages of a node. Each call runs `templates/node/packages.sh` there. Throws BootstrapError. */
-export interface MachinePackages {
+export interface MachinePackages extends Guarded<PackageChanges> {
   installed(): Promise<InstalledPrograms>;
   /**
    * Downloads a version of a program to the node, without changing anything that is running.
@@ -17,17 +18,8 @@ export interface MachinePackages {
    * @throws BootstrapError `refused` if it is not available
    */
   prepare(program: Program, version: string, origin: PackageOrigin): Promise<void>;
-  /**
-   * Installs the prepared version, and reverts to the previous one if it does not keep running. Cannot be interrupted.
-   * @param args for `prepareMachine`, which runs afterwards if the program was not installed before
-   */
-  install(program: Program, args?: readonly string[]): Promise<Records>;
   /** Installs age and curl. @param fromBundle from the packages that were copied */
   installUploadPrograms(fromBundle: boolean): Promise<Records>;
-  /** Reverts to the previous version. */
-  back(program: Program): Promise<Records>;
-  /** Prepares the machine for pods, now and after each boot (templates/node/machine.sh). */
-  prepareMachine(args: readonly string[]): Promise<Records>;
   /**
    * Copies files of an offline bundle to the node, and resumes an interrupted copy.
    * @param onSent called with the number of bytes that the node has
@@ -43,6 +35,21 @@ export interface MachinePackages {
   importImages(index: Buffer, kept: readonly string[], endpoint: string): Promise<Records>;
 }
 
+/** The operations that restart the kubelet or the container runtime. */
+interface PackageChanges {
+  /**
+   * Installs the prepared version, and reverts to the previous one if it does not keep running. Cannot be interrupted.
+   * @param args for `prepareMachine`, which runs afterwards if the program was not installed before
+   */
+  install(program: Program, args?: readonly string[]): Promise<Records>;
+  /** Reverts to the previous version. */
+  back(program: Program): Promise<Records>;
+  /** Prepares the machine for pods, now and after each boot (templates/node/machine.sh). */
+  prepareMachine(args: readonly string[]): Promise<Records>;
+}
+
+export type CompletePackages = MachinePackages & PackageChanges;
+
 export interface InstalledPrograms {
   /** Without `v`; '' if it is not installed. */
   readonly versions: Readonly<Record<Program, string>>;
@@ -50,6 +57,8 @@ export interface InstalledPrograms {
   readonly stale: ReadonlySet<Program>;
   /** The Debian package that containerd belongs to, if any. */
   readonly containerdPackage?: string;
+  /** The version that was desired when a change of containerd was rolled back; '' for the newest. Left out if none was. */
+  readonly revertedContainerd?: string;
   /** As in the names of package directories in offline bundles: `debian-13-x86_64`. */
   readonly platform: string;
   /** It has age and curl. */
@@ -74,7 +83,7 @@ const TIMEOUT_SECONDS = {
 export const fallbackArguments = (fallback: FallbackRepositories | undefined): readonly string[] =>
   fallback ? [fallback.dnf, fallback.apt, fallback.minimum] : [];
 
-export function openPackages(transport: Transport, { signal, ...scripts }: ScriptOptions): MachinePackages {
+export function openPackages(transport: Transport, { signal, ...scripts }: ScriptOptions): CompletePackages {
   const call = (verb: keyof typeof TIMEOUT_SECONDS, args: readonly string[], payload?: Buffer) => {
     const options = verb === 'install' || verb === 'back' ? scripts : { ...scripts, signal };
     return runScript(transport, options, { name: 'packages.sh', verb, args, payload, seconds: TIMEOUT_SECONDS[verb] });
@@ -84,7 +93,9 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
       const records = await call('look', []);
       const of = (program: Program) => records.get(program)?.[0] ?? [];
       const containerdPackage = records.get('package')?.[0]?.[0];
+      const [reverted] = records.get('reverted')?.[0] ?? [];
       return {
+        ...(reverted && { revertedContainerd: reverted === '-' ? '' : reverted }),
         versions: { kubelet: of('kubelet')[0] ?? '', containerd: of('containerd')[0] ?? '' },
         stale: new Set(PROGRAMS.filter((program) => of(program)[1] === 'stale')),
         ...(containerdPackage && { containerdPackage }),
@@ -153,16 +164,22 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
 }
 
 /** The updates of a node's distribution (`templates/node/updates.sh`). `kept`: packages that keep their version. */
-export interface MachineUpdates {
+export interface MachineUpdates extends Guarded<UpdateChanges> {
   /** Refreshes the package lists. @returns also the package sources that could not be read */
   list(
     kept: readonly string[],
   ): Promise<{ readonly packages: readonly string[]; readonly warnings: readonly string[] }>;
+}
+
+interface UpdateChanges {
   /** Cannot be interrupted. */
   install(kept: readonly string[]): Promise<unknown>;
 }
 
-export function openUpdates(transport: Transport, { signal, ...scripts }: ScriptOptions): MachineUpdates {
+export function openUpdates(
+  transport: Transport,
+  { signal, ...scripts }: ScriptOptions,
+): MachineUpdates & UpdateChanges {
   const name = 'updates.sh';
   return {
     async list(args) {

@@ -19,6 +19,8 @@ interface Changes {
   readonly restarted?: readonly string[];
   /** Number of created or changed API objects. */
   readonly objects?: number;
+  /** Node name → whether the command has cordoned or uncordoned it. */
+  readonly cordoned?: Readonly<Record<string, boolean>>;
 }
 
 /** A change of the cluster, as stored in the API and printed with `-o json`. */

@@ -1,4 +1,5 @@
 import type { NodeAgent } from '../machines/agent.ts';
+import type { Guarded, Permit } from '../machines/permit.ts';
 import { runProgram } from '../machines/run-program.ts';
 import { BootstrapError, replaceHint } from '../util/errors.ts';
 import { type Pending, pendingLine } from '../util/failed-check.ts';
@@ -10,7 +11,22 @@ import type { ApplyContext } from './control-plane/observer.ts';
 import type { StepContext } from './step.ts';
 import type { StepOutcome } from './take-steps.ts';
 
-/** A change that takes a node out of service: a new revision, new packages, a reboot, a defragmentation. */
+const PERMIT = { use: (guarded: Guarded<unknown>) => guarded } as Permit;
+
+/** All cases in which something stops or restarts without `disruptNode`. */
+type Exception =
+  /** A new cluster, or a new machine: nothing runs yet. */
+  | 'new'
+  /** A restore replaces the data of all members, so it stops them together. */
+  | 'restore'
+  /** A reset removes the node, after its own checks. */
+  | 'reset'
+  /** The control plane is known to be dead: no member runs, or the certificates have expired. */
+  | 'dead';
+
+export const withoutGates = (_: Exception): Permit => PERMIT;
+
+/** A change that stops or restarts something on a node: a new revision, new packages, a reboot, a defragmentation, a repair. */
 export interface DisruptiveStep {
   readonly node: string;
   /** Left out for workers. */
@@ -19,11 +35,21 @@ export interface DisruptiveStep {
   readonly isMade?: boolean;
   /** @throws BootstrapError if the node has changed since the plan was made */
   readonly verify?: () => Promise<void>;
+  /** Whether a repair is still needed after the gates, which can wait for hours. The cluster is checked again after it. */
+  readonly isNeeded?: (() => Promise<boolean>) | undefined;
   /** Evicts its pods. That can take long, so the cluster is checked before and after it. */
-  readonly drain?: (() => Promise<void>) | undefined;
+  readonly drain?: ((permit: Permit) => Promise<void>) | undefined;
   /** Called once the cluster can do without the node. */
-  readonly begin: () => Promise<StepActions>;
+  readonly begin: (permit: Permit) => Promise<StepActions>;
 }
+
+/** For `DisruptiveStep.begin`: work that has its own checks. Its error is that of the step. */
+export const only =
+  (work?: (permit: Permit) => Promise<unknown>): DisruptiveStep['begin'] =>
+  async (permit) => {
+    await work?.(permit);
+    return { actions: [], commit: async () => ({ kind: 'done' }), recover: (error) => Promise.reject(error) };
+  };
 
 /** What the cluster loses with a control-plane node. */
 type ControlPlaneRole = (Gates | OwnGate) & {
@@ -51,7 +77,7 @@ export interface StepActions {
 
 export interface Action {
   /** Manifests that are removed while it runs. The API server stops before etcd, and starts after it. */
-  readonly without?: { readonly agent: NodeAgent; readonly manifests: readonly string[] };
+  readonly without?: { readonly agent: NodeAgent; readonly permit: Permit; readonly manifests: readonly string[] };
   /** Records the state of the node, with which `isReady` compares. */
   readonly before?: () => Promise<void>;
   readonly run?: () => Promise<unknown>;
@@ -88,19 +114,23 @@ type ActionContext = Pick<StepContext, 'onEvent' | 'signal'>;
  */
 export async function disruptNode(
   context: ActionContext & Pick<StepContext, 'gate'>,
-  { node, controlPlane, isMade = false, verify, drain, begin }: DisruptiveStep,
+  { node, controlPlane, isMade = false, verify, isNeeded, drain, begin }: DisruptiveStep,
 ): Promise<StepOutcome> {
   if (!isMade) {
     await askGateProgram(context, node);
     if (controlPlane) await awaitSafe(node, controlPlane);
   }
+  if (isNeeded) {
+    if (!(await isNeeded())) return { kind: 'done' };
+    if (controlPlane) await awaitSafe(node, controlPlane);
+  }
   if (drain) {
-    await drain();
+    await drain(PERMIT);
     if (controlPlane) await awaitSafe(node, controlPlane).catch(staysCordoned(node));
   }
   await verify?.();
   if (controlPlane?.stopsEtcd) await transferLeadership(controlPlane.context, node);
-  const { actions, commit, recover } = await begin();
+  const { actions, commit, recover } = await begin(PERMIT);
   try {
     for (const action of actions) {
       const pending = await runAction(context, node, action);
@@ -132,7 +162,7 @@ export async function runAction(
   const run = async (): Promise<void> => {
     const hidden = without?.manifests.length ? without : undefined;
     try {
-      await hidden?.agent.moveManifests('hide', hidden.manifests);
+      await hidden?.permit.use(hidden.agent).moveManifests('hide', hidden.manifests);
       await action.run?.();
       isDone = true;
     } finally {

@@ -21,6 +21,7 @@ import {
   PATHS,
   uidOf,
 } from '../kubernetes/objects.ts';
+import type { Permit } from '../machines/permit.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../util/failed-check.ts';
@@ -34,6 +35,7 @@ const TEMPORARY_CORDON = 'bootstrap/cordoned-for-a-while';
 const isMarked = (node: Node | undefined): boolean => node?.metadata?.annotations?.[TEMPORARY_CORDON] !== undefined;
 
 export interface DrainOptions {
+  readonly permit: Permit;
   readonly signal: AbortSignal;
   /** The timeout for PodDisruptionBudgets and terminating pods. */
   readonly seconds: number;
@@ -161,6 +163,12 @@ export async function drainObstacles(
 export async function nodesToUncordon(api: ApiClient, signal: AbortSignal): Promise<ReadonlySet<string>> {
   const nodes = await api.list(PATHS.nodes.all, { signal });
   return new Set(nodes.filter((node) => isMarked(node) && node.spec?.unschedulable).map(nameOf));
+}
+
+/** @returns false if its Node does not exist */
+export async function cordonNode(api: ApiClient, node: string): Promise<boolean> {
+  const body = { spec: { unschedulable: true } };
+  return isSuccess(await patchObject(api, PATHS.nodes.named(node.toLowerCase()), body, retryFor(0)));
 }
 
 /**

@@ -5,6 +5,7 @@ import { hasOwnLog } from '../health/pods/problems.ts';
 import { judgePod } from '../health/pods/verdict.ts';
 import { shutdownDelay, shutdownDelayText } from '../health/process.ts';
 import type { NodeFacts, RollbackCode } from '../machines/node-facts.ts';
+import type { Permit } from '../machines/permit.ts';
 import { transactionJournal } from '../machines/revisions.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
 import {
@@ -99,7 +100,7 @@ export interface WorkChecks {
 }
 
 export interface Drains {
-  evict(node: string): Promise<void>;
+  evict(node: string, permit: Permit): Promise<void>;
   /** Never throws. */
   uncordon(node: string): Promise<void>;
 }
@@ -116,7 +117,7 @@ export interface StepContext {
   /** The user's program that is run before each node (`--gate`). */
   readonly gate?: string | undefined;
   /** Called when the files of a revision are installed, before the node is checked; again if that is repeated. */
-  readonly afterActivation?: (node: string) => Promise<void>;
+  readonly afterActivation?: (node: string, permit: Permit) => Promise<void>;
   readonly work?: WorkChecks | undefined;
   /** Left out without an API. */
   readonly drains?: Drains | undefined;
@@ -124,10 +125,13 @@ export interface StepContext {
 
 /** For `DisruptiveStep.drain`. `revisionChange` uncordons the node. */
 export const drainOf = ({ drains }: StepContext, { node, plan }: Pick<RevisionStep, 'node' | 'plan'>) =>
-  drains && plan.staleState?.drains ? () => drains.evict(node.name) : undefined;
+  drains && plan.staleState?.drains ? (permit: Permit) => drains.evict(node.name, permit) : undefined;
+
+/** A step that may begin. */
+export type PermittedStep = RevisionStep & { readonly permit: Permit };
 
 /** Activates a revision, and commits it once the node is ready. A failed revision is rolled back if there is a previous one. */
-export function revisionChange(given: StepContext, checks: NodeChecks, step: RevisionStep): StepActions {
+export function revisionChange(given: StepContext, checks: NodeChecks, step: PermittedStep): StepActions {
   const confirmSeconds = given.confirmSeconds && given.confirmSeconds + stopSeconds(step);
   const context = { ...given, confirmSeconds };
   const { onEvent, signal } = context;
@@ -282,14 +286,16 @@ function scopesOf({ plan, hasBefore }: RevisionStep): readonly ActionScope[] {
 export function runtimeActions(
   { onEvent, readySeconds, confirmSeconds }: StepContext,
   checks: NodeChecks,
-  step: RevisionStep,
+  step: PermittedStep,
 ): readonly Action[] {
   if (!changesRuntime(step)) return [];
-  const { node, plan, revision } = step;
+  const { node, plan, revision, permit } = step;
   const action: Action = {
     before: () => checks.begin({ stops: [], changed: [], heartbeat: false }),
     run: () =>
-      node.agent.activate(revision, { kubelet: plan.kubelet, onlyRuntime: true, confirmSeconds, ...staleIn(plan) }),
+      permit
+        .use(node.agent)
+        .activate(revision, { kubelet: plan.kubelet, onlyRuntime: true, confirmSeconds, ...staleIn(plan) }),
     isRepeatable: true,
     isReady: () => checkRuntime(onEvent, step),
     onReady: async () => onEvent({ kind: 'runtime', node: node.name }),
@@ -305,10 +311,10 @@ const staleIn = ({ staleState }: NodePlan) => staleState && { staleFiles: staleS
 export function activation(
   { onEvent, readySeconds, confirmSeconds, afterActivation }: StepContext,
   checks: NodeChecks,
-  step: RevisionStep,
+  step: PermittedStep,
   scope: ActionScope,
 ): Action {
-  const { node, plan, revision, isLearner } = step;
+  const { node, plan, revision, isLearner, permit } = step;
   const { name, fileSet, agent } = node;
   const later = scope === 'pods';
   const stops = plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [`${pod}-${name.toLowerCase()}`] : []));
@@ -322,15 +328,15 @@ export function activation(
       const kubelet = plan.givesUpIdentity && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
       const delay = scope === 'kubelet' ? 0 : Math.max(0, ...plan.pods.map((pod) => pod.shutdownDelay ?? 0));
       if (delay) onEvent({ kind: 'readiness', node: name, pending: [shutdownDelayText(delay)] });
-      const { placed, removed } = await agent.activate(revision, {
+      const { placed, removed } = await permit.use(agent).activate(revision, {
         kubelet,
         later,
         isLearner,
         confirmSeconds,
         ...staleIn(plan),
       });
-      if (plan.givesUpIdentity) await agent.renewKubelet();
-      await afterActivation?.(name);
+      if (plan.givesUpIdentity) await permit.use(agent).renewKubelet();
+      await afterActivation?.(name, permit);
       // the second action is only reported if it restarts the kubelet
       if (scope === 'kubelet' && plan.kubelet === 'none') return;
       const files = placed.length + removed.length;
@@ -352,7 +358,7 @@ export function activation(
 async function rollBackNode(
   context: StepContext,
   checks: NodeChecks,
-  step: RevisionStep,
+  step: PermittedStep,
   pending: readonly Pending[],
 ): Promise<{ readonly lines: readonly string[]; readonly timedOut?: boolean }> {
   const { onEvent, signal, confirmSeconds } = context;
@@ -374,7 +380,7 @@ async function rollBackNode(
     const why = kept ?? (await checks.mustKeep?.(pending));
     if (why !== undefined) return { lines: [...words, `${name} was not rolled back: ${why}`] };
     onEvent({ kind: 'rolling-back', node: name, why: pending.map(pendingText) });
-    await rollBackStep(node, isOfWork(pending) ? 'not-working' : 'not-ready', pendingLine(pending));
+    await rollBackStep(node, step.permit, isOfWork(pending) ? 'not-working' : 'not-ready', pendingLine(pending));
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     const later = `it automatically rolls back within ${confirmSeconds} s, unless you run \`bootstrap apply\` before`;
@@ -432,24 +438,24 @@ export async function commitStep(
 /** Commits a revision that is not ready, because there is none to roll back to. */
 export async function keepStep(
   { onEvent }: Pick<StepContext, 'onEvent'>,
-  { node: { name, agent }, plan, revision }: Pick<RevisionStep, 'node' | 'plan' | 'revision'>,
+  { node: { name, agent }, plan, revision, permit }: Pick<PermittedStep, 'node' | 'plan' | 'revision' | 'permit'>,
   why: readonly Pending[],
 ): Promise<void> {
   onEvent({ kind: 'kept', node: name, why: why.map(pendingText) });
   await withRetries(name, async () => {
     // the kubelet may not have been restarted yet
-    await agent.activate(revision, { kubelet: plan.kubelet, confirmSeconds: 0 });
+    await permit.use(agent).activate(revision, { kubelet: plan.kubelet, confirmSeconds: 0 });
     await agent.commit(revision, 'unproven');
   });
 }
 
 /** Rolls back the unconfirmed revision of a node. Retries if the node is unreachable. */
-const rollBackStep = ({ name, agent }: ManagedNode, code: RollbackCode, why: string): Promise<void> =>
-  withRetries(name, () => agent.rollBack(why, code));
+const rollBackStep = ({ name, agent }: ManagedNode, permit: Permit, code: RollbackCode, why: string): Promise<void> =>
+  withRetries(name, () => permit.use(agent).rollBack(why, code));
 
 /** Rolls back an unconfirmed revision that is no longer desired. Earlier releases recognize this reason by its words. */
-export const rollBackUnwanted = (node: ManagedNode): Promise<void> =>
-  rollBackStep(node, 'not-desired', 'a different revision is desired');
+export const rollBackUnwanted = (node: ManagedNode, permit: Permit): Promise<void> =>
+  rollBackStep(node, permit, 'not-desired', 'a different revision is desired');
 
 /** Retries an idempotent operation until it succeeds. @throws BootstrapError the last error */
 async function withRetries(node: string, act: () => Promise<void>): Promise<void> {

@@ -1,5 +1,7 @@
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
+import { runtimeOf } from '../health/node-state.ts';
+import { hasRunningContainer } from '../health/pods/verdict.ts';
 import {
   findingLines,
   isUnprovisioned,
@@ -11,6 +13,7 @@ import { questionsFor } from '../health/preflight/probes.ts';
 import { fullImageName } from '../kubernetes/manifest.ts';
 import { openAgent } from '../machines/open-agent.ts';
 import { openPackages } from '../machines/packages.ts';
+import type { Permit } from '../machines/permit.ts';
 import type { MachineReport } from '../machines/preflight.ts';
 import { inspectMachine, type PreflightQuestions } from '../machines/preflight.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
@@ -26,6 +29,8 @@ import { imagesByNode, usedImages } from '../render/images.ts';
 import { REGISTRY_HOSTS } from '../render/layout.ts';
 import { managesContainerd, prepareArguments } from '../render/machine-options.ts';
 import { isWithin } from '../render/view/common.ts';
+import { GATE_SECONDS } from '../rollout/control-plane/gates.ts';
+import { disruptNode, only, withoutGates } from '../rollout/disrupt-node.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
 import { inOrderOf } from '../util/order.ts';
@@ -143,15 +148,16 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
     const found = await look();
     const fixable = found.filter(({ fix }) => fix);
     if (!confirm || !fixable.length) return found;
-    const fixOn = async ({ node, packages }: (typeof machines)[number]) => {
-      const fixes = new Set(fixable.filter((each) => each.node === node.name).map(({ fix }) => fix));
+    const fixOn = async (name: string, permit: Permit) => {
+      const { node, packages } = machines.find((each) => each.node.name === name) as (typeof machines)[number];
+      const fixes = new Set(fixable.filter((each) => each.node === name).map(({ fix }) => fix));
       if (fixes.has('runtime')) {
         await packages.prepare('containerd', '', CONTAINERD);
-        await packages.install('containerd', prepareArguments(cluster, node, false));
+        await permit.use(packages).install('containerd', prepareArguments(cluster, node, false));
       }
-      if (fixes.size) await packages.prepareMachine(prepareArguments(cluster, node, fixes.has('swap')));
+      await permit.use(packages).prepareMachine(prepareArguments(cluster, node, fixes.has('swap')));
     };
-    await fixAsChange(run, request, fixable, () => run.step('fixing problems', () => Promise.all(machines.map(fixOn))));
+    await fixAsChange(run, request, fixable, fixOn);
     return look();
   });
 }
@@ -167,19 +173,36 @@ async function fixAsChange(
   run: Run,
   { space, loaded, confirm }: PreflightRequest,
   fixable: readonly PreflightFinding[],
-  fix: () => Promise<unknown>,
+  fix: (node: string, permit: Permit) => Promise<unknown>,
 ): Promise<unknown> {
   const { cluster } = loaded;
-  // machines can be prepared before an external CA has signed the certificates
-  if (!(await renderIfPossible({ space, loaded }, { dryRun: true }))) return confirm?.(fixable).then(fix);
   const needed = new Set(fixable.map(({ node }) => node));
-  const machines = new Set([...cluster.controlPlaneNodes.map(({ name }) => name), ...needed]);
+  const fixNew = (names: Iterable<string>) => Promise.all([...names].map((name) => fix(name, withoutGates('new'))));
+  // machines can be prepared before an external CA has signed the certificates
+  if (!(await renderIfPossible({ space, loaded }, { dryRun: true })))
+    return confirm?.(fixable).then(() => run.step('fixing problems', () => fixNew(needed)));
+  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const locks = ({ controlPlane, workers }: Connections) =>
     [...controlPlane, ...workers].filter(({ name }) => needed.has(name));
+  const machines = new Set([...nodes, ...needed]);
   return withChange(run, { space, loaded, needed, machines, locks }, async ({ connections }, { record }) => {
     await confirm?.(fixable);
     await refreshAll(connections);
-    return record(fix);
+    const { observer, controlPlane } = connections;
+    const context = { ...run, observer, gateSeconds: GATE_SECONDS, readySeconds: 0, confirmSeconds: 0 };
+    const hasPods = async (node: ManagedNode) =>
+      (await runtimeOf(node)).pods.some(hasRunningContainer) ? node.name : [];
+    const running = (await mapConcurrent(locks(connections), hasPods, MACHINES_AT_ONCE)).flat();
+    const fixAll = async () => {
+      await fixNew([...needed].filter((name) => !running.includes(name)));
+      for (const node of running) {
+        // new settings restart containerd
+        const hasGates = nodes.includes(node) && fixable.some((each) => each.node === node && each.fix === 'settings');
+        const role = hasGates ? { context, controlPlane, nodes, stopsEtcd: false } : undefined;
+        await disruptNode(context, { node, controlPlane: role, begin: only((permit) => fix(node, permit)) });
+      }
+    };
+    return record(() => run.step('fixing problems', fixAll));
   });
 }
 

@@ -7,6 +7,7 @@ import type { Run } from '../operation/run.ts';
 import { type ResourceEncryption, readAlso } from '../pki/encryption.ts';
 import { GENERATIONS, generationsText } from '../pki/generation.ts';
 import { openPkiStore } from '../pki/store.ts';
+import { withoutGates } from '../rollout/disrupt-node.ts';
 import { unconfirmedIn } from '../rollout/plan/has-changes.ts';
 import { removeFiles } from '../util/atomic-file.ts';
 import { BootstrapError } from '../util/errors.ts';
@@ -69,7 +70,9 @@ type Kept = ReadonlyMap<string, string>;
  * @throws BootstrapError `refused` if unreachable machines may have the missing data, or if the given snapshot would not be restored;
  *   `failed` if the control plane is not healthy in the end
  */
-export async function recover(run: Run, request: RecoverRequest): Promise<Applied> {
+export async function recover(run: Run, asked: RecoverRequest): Promise<Applied> {
+  // a restart that has not helped without a quorum may help now
+  const request = { ...asked, retry: true };
   const { space, loaded, from } = request;
   const finish = () => applyCluster(run, { ...request, tasks: withVerifiedRepair(request.tasks) });
   if (loaded.cluster.etcd.kind === 'external') {
@@ -305,7 +308,7 @@ function discardUnlessRestorable(
     run.warn(
       'the nodes need other files first, so a new etcd cluster is created; pods may restart until the snapshot is restored to it',
     );
-    return discardMembers(run, connections, replaced);
+    return discardMembers(run, connections, replaced, withoutGates('restore'));
   });
 }
 

@@ -7,10 +7,24 @@ DOCKERS=containerd.io
 # Prints the Debian package of the installed containerd; after an unfinished or failed installation, the previous one.
 containerd_package() {
   has_apt || return 0
+  # a rollback restores the programs, but not the records of dpkg
+  ! read_reverted || { echo "$reverted_package" && return; }
   # /bin is a link
   [ ! -f "$state/containerd.begun" ] && find_program containerd &&
     dpkg-query --admindir="$root/var/lib/dpkg" -S "${tool#"$root"}" "/usr${tool#"$root"}" 2>/dev/null | sed -n '1s/: .*//p' | grep . ||
     cat "$state/containerd.package" 2>/dev/null
+}
+
+# Whether containerd is still the one that a rollback has restored. Sets $reverted to the version that was desired; `-` for the newest.
+read_reverted() {
+  { read -r reverted restored reverted_package <"$state/containerd.reverted"; } 2>/dev/null &&
+    (installed containerd && [ "$version" = "$restored" ])
+}
+
+# Records that the last installation was rolled back.
+note_reverted() {
+  [ -f "$state/containerd.tried" ] && (installed containerd && [ -n "$version" ] && read -r tried package <"$state/containerd.tried" &&
+    echo "$tried $version $package" >"$state/containerd.reverted") || :
 }
 
 # REPOSITORY MINIMUM: downloads the package, and sets $spec. The repository is added only if the node's sources have no suitable version.
@@ -111,16 +125,4 @@ restore_containerd_files() {
   file=$root/lib/systemd/system/containerd.service
   [ -f "$file" ] || [ ! -f "$state/containerd.before/containerd.service" ] ||
     { try cp -p -- "$state/containerd.before/containerd.service" "$file" && try systemctl unmask containerd.service; }
-}
-
-# With cgroup v1, systemd sometimes puts a sandbox into the devices cgroup of its pod. runc then finds no process, so a starting containerd
-# takes the shim for a leaked one (shim_load.go), and the kubelet restarts the pod. A new cgroup inherits the same rules.
-regroup_containers() {
-  top=$root/sys/fs/cgroup
-  [ -d "$top/devices" ] || return 0
-  find "$top/systemd/" -type d -name 'cri-containerd-*.scope' 2>/dev/null | while read -r scope; do
-    group=$top/devices/${scope#"$top/systemd/"}
-    ! grep -qs . "$group/cgroup.procs" && mkdir -p -- "$group" || continue
-    while read -r process; do echo "$process" >"$group/cgroup.procs"; done <"$scope/cgroup.procs"
-  done 2>/dev/null
 }

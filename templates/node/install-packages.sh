@@ -37,7 +37,10 @@ do_install() {
   [ -n "$before" ] || load_bridge_filter "$@" || exit 1
   # after an interrupted run, keep the backup of the last working version
   [ -f "$state/$program.begun" ] || keep "$program"
+  [ "$program" = kubelet ] || echo "$wanted $(containerd_package)" >"$state/containerd.tried"
+  [ -z "$before" ] || read_enabled "$program"
   : >"$state/$program.begun" || exit 1
+  rm -f -- "$state/$program.reverted"
   [ "$program" != kubelet ] || [ "${before%.*}" = "${wanted%.*}" ] || end_apiserver
   [ "$program" = kubelet ] || regroup_containers
   case $kind in
@@ -138,6 +141,7 @@ put_back() {
   done
   [ "$1" = kubelet ] || restore_containerd_files || return 1
   rm -f -- "$state/$1.begun"
+  [ "$1" = kubelet ] || note_reverted
 }
 
 # PROGRAM: restores the previous version.
@@ -145,12 +149,17 @@ do_back() {
   [ $# = 1 ] || exit 64
   trap '' HUP PIPE INT TERM
   [ "$1" != kubelet ] || end_apiserver
+  read_enabled "$1"
   put_back "$1" && start "$1" || fail "the previous version cannot be restored: $said"
 }
 
-# PROGRAM: restarts it, and waits until it runs stably.
+# PROGRAM: sets $enabled to the state of its unit.
+read_enabled() { enabled=$(systemctl is-enabled "$1.service" 2>/dev/null); }
+
+# PROGRAM: restarts it, and waits until it runs stably. A unit that was disabled is not enabled.
 start() {
-  try systemctl daemon-reload && try systemctl enable "$1.service" && try systemctl restart "$1.service" || return 1
+  try systemctl daemon-reload && { [ "${enabled:-}" = disabled ] || try systemctl enable "$1.service"; } &&
+    try systemctl restart "$1.service" || return 1
   [ "$1" != kubelet ] || begin_apiserver
   good=0 left=$PATIENCE
   while [ "$left" -gt 0 ]; do

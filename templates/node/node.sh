@@ -19,6 +19,7 @@
 #   lock               lease of the computer that runs `bootstrap`; measured in uptime, so changes of the clock do not extend it
 #   busy, lease        symbolic links that name the process that is changing the node
 #   reverted           the last revision that was rolled back, time and reason; in a second line, the code of the reason
+#   repairs            those that did not help: boot ID and revision at that time, action, problem, time
 #   held-back          etcd's manifest was removed at boot because the data was missing
 #   snapshots/SHA256/  an etcd snapshot while it is verified or restored
 #   backup             scheduled snapshots: time and size of the newest, deadline for the next, error of the last run
@@ -232,6 +233,7 @@ trap 'exit 143' HUP INT TERM
 . "${0%/*}/parts/open.sh"
 . "${0%/*}/parts/restore.sh"
 . "${0%/*}/parts/damage.sh"
+. "${0%/*}/parts/cgroups.sh"
 . "${0%/*}/parts/repair.sh"
 
 # do_await_restore runs the verb `await-restore`.

@@ -9,6 +9,8 @@
 #   PROGRAM.next     the prepared version, then `repository NAME=VERSION …` (or `bundle …`), or `deb`, `rpm` or `program` and its path
 #   PROGRAM.begun    the installation has started
 #   PROGRAM.before/  the previous programs, for a rollback
+#   containerd.tried     the version of the last installation, and the package before it
+#   containerd.reverted  it was rolled back: that version, the restored version, and its package
 # Exit status: 0 success, 1 failed, 64 usage, 76 rejected.
 # shellcheck disable=SC2015,SC2086 # `a && b || c`: c also if b fails; $sources and others are several words
 set -u
@@ -58,6 +60,8 @@ why() {
 . "${0%/*}/bundle.sh"
 # shellcheck source=containerd-package.sh source-path=SCRIPTDIR
 . "${0%/*}/containerd-package.sh"
+# shellcheck source=parts/cgroups.sh source-path=SCRIPTDIR
+. "${0%/*}/parts/cgroups.sh"
 # shellcheck source=prepare-packages.sh source-path=SCRIPTDIR
 . "${0%/*}/prepare-packages.sh"
 # shellcheck source=apt.sh source-path=SCRIPTDIR
@@ -107,6 +111,7 @@ do_look() {
     ! is_stale "$program" || stale=stale
     printf '%s\t%s\t%s\n' "$program" "$version" "$stale"
   done
+  ! read_reverted || printf 'reverted\t%s\n' "$reverted"
   ! { find_program age && find_program curl; } || echo can-upload
   printf 'package\t%s\nplatform\t%s\nend\n' "$(containerd_package)" "$(platform 2>/dev/null)"
 }

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { rmSync } from 'node:fs';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import type { PackageOrigin } from '../../src/config/cluster.ts';
-import { type MachinePackages, openPackages } from '../../src/machines/packages.ts';
+import { type CompletePackages, openPackages } from '../../src/machines/packages.ts';
 import { makeAptBox } from '../support/apt-box.ts';
 import { PACKAGE } from '../support/node-box.ts';
 import { needTool } from '../support/tools.ts';
@@ -11,7 +11,7 @@ const CONFIG = '/etc/containerd/config.toml';
 const SOURCE = '/etc/apt/sources.list.d/containerd.list';
 
 let box: ReturnType<typeof makeAptBox>;
-let packages: MachinePackages;
+let packages: CompletePackages;
 
 const from = (apt = '', name = 'containerd'): PackageOrigin => ({
   ...{ kind: 'repository', name, url: '', key: '' },

@@ -2,13 +2,13 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import type { PackageOrigin } from '../../src/config/cluster.ts';
-import { type MachinePackages, openPackages } from '../../src/machines/packages.ts';
+import { type CompletePackages, openPackages } from '../../src/machines/packages.ts';
 import { makeAptBox, sha256Of } from '../support/apt-box.ts';
 import { PACKAGE } from '../support/node-box.ts';
 import { needTool } from '../support/tools.ts';
 
 let box: ReturnType<typeof makeAptBox>;
-let packages: MachinePackages;
+let packages: CompletePackages;
 
 beforeEach(() => {
   box = makeAptBox();

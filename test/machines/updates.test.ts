@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { type MachineUpdates, openUpdates } from '../../src/machines/packages.ts';
+import { openUpdates } from '../../src/machines/packages.ts';
 import { makeAptBox } from '../support/apt-box.ts';
 import { PACKAGE } from '../support/node-box.ts';
 import { needTool, withSbin } from '../support/tools.ts';
@@ -10,7 +10,7 @@ const KEPT = ['kubelet', 'containerd'];
 
 describe.skipIf(!needTool('apt-get'))('updates from apt', () => {
   let box: ReturnType<typeof makeAptBox>;
-  let updates: MachineUpdates;
+  let updates: ReturnType<typeof openUpdates>;
   const runApt = (program: string, ...args: string[]) =>
     execFileSync(program, args, { env: { ...withSbin(), ...box.env }, stdio: 'pipe' });
   const status = () => box.read('/var/lib/dpkg/status');

@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url';
 import { parse } from 'yaml';
 
 /**
- * `npm run mutate [-- FILE…]`: lets Stryker change the pure decisions about data, quorum, members and gates, one place at a time, and runs
+ * `npm run mutate [-- FILE…]`: lets Stryker change the pure decisions about data, quorum, members, gates and repairs, one place at a time, and runs
  * their quick tests. Fails if a change passes them and has no reason in survivors.yaml, or if that file lists a change that is now caught.
  */
 const DECISIONS: Readonly<Record<string, string>> = {
@@ -14,6 +14,7 @@ const DECISIONS: Readonly<Record<string, string>> = {
   'src/health/quorum.ts': 'test/health/etcd-view.test.ts test/health/probe-quorum.test.ts test/health/works-as.test.ts',
   'src/rollout/control-plane/gates.ts': 'test/rollout/control-plane/gates.test.ts',
   'src/rollout/control-plane/members.ts': 'test/rollout/control-plane/members.test.ts',
+  'src/workflows/apply/repairs/table.ts': 'test/workflows/apply/repair-table.test.ts',
   'src/workflows/etcd/choose-data.ts': 'test/workflows/etcd/choose-data.test.ts',
   'src/workflows/etcd/data-state.ts': 'test/workflows/etcd/data-state.test.ts',
 };

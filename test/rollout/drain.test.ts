@@ -1,5 +1,6 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { type ApiClient, openApi } from '../../src/clients/api-client.ts';
+import { withoutGates } from '../../src/rollout/disrupt-node.ts';
 import { type DrainOptions, drainNode, rejectLossesOn, removeNodeObject } from '../../src/rollout/drain.ts';
 import type { JsonMap } from '../../src/util/json.ts';
 import { testAuthority } from '../support/probe-pki.ts';
@@ -74,6 +75,7 @@ const pod = (name: string, owner: string | undefined, more: JsonMap = {}): JsonM
 });
 
 const within = (seconds: number, more: Partial<DrainOptions> = {}): DrainOptions => ({
+  permit: withoutGates('reset'),
   seconds,
   pauseMs: 5,
   signal: new AbortController().signal,

@@ -1,7 +1,7 @@
 import { Readable } from 'node:stream';
 import type { ClusterNode } from '../../src/config/cluster.ts';
 import type { ManagedNode } from '../../src/health/managed-node.ts';
-import type { NodeAgent } from '../../src/machines/agent.ts';
+import type { CompleteAgent } from '../../src/machines/agent.ts';
 import type { NodeFacts } from '../../src/machines/node-facts.ts';
 import { makeNodeFiles, type NodeFile } from '../../src/node-files/node-files.ts';
 import type { ApplyContext, ClusterView, Observer } from '../../src/rollout/control-plane/observer.ts';
@@ -106,7 +106,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     const other = await instead.get(`${node} ${verb.split(' ')[0]}`)?.();
     return other === undefined ? value : (other as T);
   };
-  const agentOf = (node: string): NodeAgent => ({
+  const agentOf = (node: string): CompleteAgent => ({
     node,
     facts: () => act(node, 'facts', { ...FACTS, ...facts.get(node) }),
     read: () => act(node, 'read', new Map<string, Buffer>()),
@@ -137,7 +137,9 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     containerLogs: () => act(node, 'container-logs', []),
     runtimePlaces: async () => () => [],
     processes: async () => () => [],
-    restartProcesses: (pods) => act(node, `restart ${pods.join(' ')}`, undefined),
+    restartProcesses: (pods) => act(node, `restart ${pods.join(' ')}`, []),
+    restartRuntime: (unit) => act(node, `restart-runtime ${unit}`, undefined),
+    noteRepairs: (failed) => act(node, `note-repairs ${failed.map(({ problem }) => problem).join(' ')}`, undefined),
     startRuntime: (unit) => act(node, `start ${unit}`, undefined),
     resetPodNetwork: () => act(node, 'reset pod network', undefined),
     damage: async () => (word) => (word === 'log' ? (etcdLogs.get(node) ?? []).map((line) => [line]) : []),
@@ -170,7 +172,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
       fileSet: makeNodeFiles(name, [], [FILE]),
       digest: 'd',
       agent: agentOf(name),
-      updates: { list: async () => ({ packages: [], warnings: [] }), install: async () => {} },
+      updates: { list: async () => ({ packages: [], warnings: [] }) },
       recheck: async () => new Map(),
       look: async () => ({ node: name, lines: new Map(), skew: 0, uncertainty: 0 }),
       monitor: async () => void (await instead.get(`${name} monitor`)?.()),

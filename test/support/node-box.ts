@@ -15,7 +15,7 @@ import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
-import type { KubeletAction, NodeAgent } from '../../src/machines/agent.ts';
+import type { CompleteAgent, KubeletAction } from '../../src/machines/agent.ts';
 import type { NodeFacts } from '../../src/machines/node-facts.ts';
 import { readNodeScript } from '../../src/machines/node-script.ts';
 import { type Holder, openAgent } from '../../src/machines/open-agent.ts';
@@ -114,7 +114,7 @@ echo "$*" >>'${log}'
     at,
     state: (name: string): string => join(root, STATE, name),
     transport,
-    agent(env: Environment = {}, holder?: Holder): NodeAgent {
+    agent(env: Environment = {}, holder?: Holder): CompleteAgent {
       return openAgent(transport(env), { packageDir: PACKAGE, ...(holder && { holder }) });
     },
     /** Runs the complete script, as systemd does on a node. */
@@ -198,7 +198,7 @@ export function sample(word: string): NodeFiles {
   ]);
 }
 
-export async function facts(agent: NodeAgent, wanted?: NodeFiles): Promise<NodeFacts> {
+export async function facts(agent: CompleteAgent, wanted?: NodeFiles): Promise<NodeFacts> {
   return agent.facts({
     paths: wanted?.files.map(({ path }) => path) ?? [],
     etcdDataDir: '/var/lib/etcd',
@@ -207,7 +207,7 @@ export async function facts(agent: NodeAgent, wanted?: NodeFiles): Promise<NodeF
 }
 
 export async function put(
-  agent: NodeAgent,
+  agent: CompleteAgent,
   wanted: NodeFiles,
   kubelet: KubeletAction = 'none',
   confirmSeconds = 0,
@@ -218,7 +218,7 @@ export async function put(
 }
 
 export async function apply(
-  agent: NodeAgent,
+  agent: CompleteAgent,
   wanted: NodeFiles,
   kubelet: KubeletAction = 'none',
   confirmSeconds = 0,

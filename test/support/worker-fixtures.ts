@@ -4,6 +4,7 @@ import type { ClusterNode } from '../../src/config/cluster.ts';
 import { loadUnifiedDiff } from '../../src/config/unified-diff.ts';
 import type { WorkerNode } from '../../src/health/managed-node.ts';
 import { desiredPods } from '../../src/health/pods/desired.ts';
+import type { CompleteAgent } from '../../src/machines/agent.ts';
 import type { NodeFacts } from '../../src/machines/node-facts.ts';
 import type { RuntimeContainer, RuntimePod, RuntimePods } from '../../src/machines/runtime-pods.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles, nodeFilesDigest } from '../../src/node-files/node-files.ts';
@@ -12,6 +13,8 @@ import { planWorkers, type WorkerPlan } from '../../src/rollout/workers/plan.ts'
 import type { WorkerContext } from '../../src/rollout/workers/roll-out.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import { bareNode, MANIFESTS, nodeWith } from './plan-fixtures.ts';
+
+const complete = (agent: CompleteAgent) => agent;
 
 export const hex = (text: string): string => createHash('sha256').update(text).digest('hex');
 
@@ -149,7 +152,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
     fileSet: wanted,
     digest: nodeFilesDigest(wanted),
     monitor: async () => {},
-    updates: { list: async () => ({ packages: [], warnings: [] }), install: async () => {} },
+    updates: { list: async () => ({ packages: [], warnings: [] }) },
     recheck: async () => new Map(),
     look: async () => ({ node: name, lines: new Map(), skew: 0, uncertainty: 0 }),
     probe: async () => undefined,
@@ -159,7 +162,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
         ? host.health
         : { ok: false, failing: [], seen: 'connection refused' },
     reachesApi: ({ host: to }) => act(`reaches ${to}`, () => host.cutOff.get(to)),
-    agent: {
+    agent: complete({
       node: name,
       facts: () => act('facts', facts),
       read: (paths) =>
@@ -225,7 +228,9 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
       runtimePlaces: async () => () => [],
       damage: async () => () => [],
       processes: async () => () => [],
-      restartProcesses: () => act('restart processes', () => undefined),
+      restartProcesses: () => act('restart processes', () => []),
+      restartRuntime: () => act('restart runtime', () => undefined),
+      noteRepairs: () => act('note repairs', () => undefined),
       startRuntime: () => act('start runtime', () => undefined),
       resetPodNetwork: () => act('reset pod network', () => undefined),
       discardMember: () => act('discard-member', () => undefined),
@@ -249,7 +254,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
       upload: () => act('upload', () => undefined),
       open: () => act('open', () => undefined),
       opened: () => act('opened', () => undefined),
-    },
+    }),
   };
   return { calls, host, node };
 }

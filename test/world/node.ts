@@ -54,6 +54,8 @@ export interface WorldNode {
   readonly name: string;
   /** The root directory of the node. */
   readonly root: string;
+  /** The directory of its fakes; see `MachineSettings`. */
+  readonly state: string;
   readonly sshd: Sshd;
   /** The content of a file on the node; undefined if it does not exist. */
   read(path: string): string | undefined;
@@ -123,6 +125,7 @@ export async function startNode({ machine, ...options }: NodeOptions): Promise<W
   return {
     name,
     root,
+    state,
     sshd,
     read: (file) => (existsSync(at(file)) ? readFileSync(at(file), 'utf8') : undefined),
     manifests() {

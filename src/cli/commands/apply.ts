@@ -59,10 +59,10 @@ export async function applyOpened(
   workflow: typeof applyCluster,
 ): Promise<number> {
   const { io, loaded } = opened;
-  const { frozen, dropEndpoint, force, renewal } = options;
+  const { frozen, dropEndpoint, force, retry, renewal } = options;
   const request: ApplyClusterRequest = {
     ...rolloutRequest(opened, options),
-    ...{ frozen, dropEndpoint, force, renewal },
+    ...{ frozen, dropEndpoint, force, retry, renewal },
     tasks: tasksFor(options),
     onKey: keyProgress(io),
     showRendered: (rendered) => {

@@ -4,6 +4,7 @@ import { podNetworkHint } from '../../health/causes/network.ts';
 import { allPlans } from '../../rollout/plan/has-changes.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
+import { repairData, resultTexts } from '../../workflows/apply/repairs/results.ts';
 import type { Applied } from '../../workflows/apply/run-tasks.ts';
 import type { Data } from '../io.ts';
 import type { OpenedCluster } from '../workspace.ts';
@@ -19,12 +20,13 @@ export function appliedText(applied: Applied, opened: OpenedCluster): string {
 }
 
 function changesText(
-  { plan, revisions, objects, lacksPodNetwork, restored }: Applied,
+  { plan, revisions, objects, lacksPodNetwork, restored, repairs }: Applied,
   { io: { quiet, clusterFlags }, space, cluster }: OpenedCluster,
 ): string {
   const nodes = [...revisions];
   const others = [
     ...(restored ? [`restored ${space.show(restored)}`] : []),
+    ...resultTexts(repairs),
     ...plan.parts.flatMap(({ done = [] }) => done),
   ];
   if (!nodes.length && !objects.length && !others.length) {
@@ -60,7 +62,7 @@ export function revisionsText(revisions: readonly (readonly [node: string, revis
     .join(', ');
 }
 
-export function appliedData({ plan, revisions, objects, unreached, restored, kept, problems = [] }: Applied): {
+export function appliedData({ plan, revisions, objects, unreached, restored, kept, repairs, problems = [] }: Applied): {
   readonly [key: string]: Data;
 } {
   return {
@@ -73,6 +75,7 @@ export function appliedData({ plan, revisions, objects, unreached, restored, kep
     objects,
     unreached: [...unreached.keys()],
     problems: problemsData(problems),
+    ...(repairs && { repairs: repairs.map(({ repair, outcome }) => ({ ...repairData(repair), outcome })) }),
     ...(restored && { restored }),
     ...(kept && { kept: Object.fromEntries(kept) }),
   };

@@ -36,7 +36,7 @@ export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yam
         ...endpoints,
       ]
     : endpoints;
-  const below = [...rows, ...label('unknown', plan.unchecked ?? [])];
+  const below = [...rows, ...label('note', plan.notes ?? []), ...label('unknown', plan.unchecked ?? [])];
   return [
     ...nodeSections(told, plan.unchecked !== undefined, io),
     ...(below.length ? [below.join('\n')] : []),

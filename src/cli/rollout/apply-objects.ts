@@ -28,6 +28,7 @@ export async function objectsAlone(options: ApplyOptions, tasks: TasksFor, planF
       loaded,
       tasks,
       dryRun,
+      gate: options.gate,
       seconds,
       showRendered: ({ pki, warnings }) => {
         reportDiagnostics([...loaded.warnings, ...warnings], io);

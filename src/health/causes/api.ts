@@ -1,5 +1,5 @@
 import { listed } from '../../util/text.ts';
-import { cause, type Part, type ProblemPlace, rollbackOr } from './cause.ts';
+import { cause, type Part, type ProblemPlace, readLog, rollbackOr } from './cause.ts';
 
 /** A webhook or a policy, and the object that activates it. */
 export interface Admission {
@@ -129,6 +129,7 @@ export const API_CAUSES = {
     what: () => 'its Node object does not exist, and a kubelet registers only when it starts',
     repair: (_, { apply }) => `${apply} makes it register again`,
     action: 'restart-kubelet',
+    needs: { state: 'working', effect: ' and registers, and its pods get a network again', otherwise: readLog },
     breaks: ['node', 'pod-network', 'services', 'workloads'],
     follows: ['kubelet', 'kube-apiserver', 'writes', 'node'],
   }),
@@ -210,6 +211,8 @@ export const API_CAUSES = {
       `${apply} restarts the kubelet. If that does not help, \`journalctl -u kubelet\` on ${node} shows why it cannot connect to the API`,
     // after an outage of the API, a kubelet can miss this state of its Node, and then reports only every five minutes
     action: 'restart-kubelet',
+    needs: { state: 'working', isFollowUp: true, followsOverload: true, otherwise: readLog },
+    symptom: 'silent',
     breaks: ['pod-network', 'services', 'workloads'],
     follows: OF_KUBELET,
     // a controller manager whose API server has restarted twice within a minute misses the renewals, and marks all Nodes (observed with 1.34.3)

@@ -106,6 +106,37 @@ export type RepairAction =
   | 'renew-kubelet'
   | 'restart-flannel';
 
+/** What the repair of a cause needs. */
+export interface RepairNeeds {
+  /**
+   * Of what would restart. `silent`: it may only be slow, so it gets more time to respond. That and `working` need the gates of a planned
+   * change, and take one node at a time.
+   */
+  readonly state: 'stopped' | 'frozen' | 'silent' | 'working';
+  /** Words for the plan, after "restarts". */
+  readonly effect?: string;
+  /** It helps before the files of the node are restored. */
+  readonly needsNoFiles?: boolean;
+  /** It is still needed when the problem that has caused this one is repaired. */
+  readonly outlastsCause?: boolean;
+  /** Another repair can leave this problem behind, so it is also repaired if the plan has not shown it. */
+  readonly isFollowUp?: boolean;
+  /** A slow API server causes the same problem. */
+  readonly followsOverload?: boolean;
+  /** An etcd member with this problem accepts no new connections until it restarts. */
+  readonly isStuck?: boolean;
+  /** The pods in the pod network restart too. */
+  readonly resetsPods?: boolean;
+}
+
+/** A restart of the kubelet ends its back-off. */
+export const IN_BACK_OFF: RepairNeeds = {
+  state: 'stopped',
+  outlastsCause: true,
+  isFollowUp: true,
+  followsOverload: true,
+};
+
 /** Where a problem is, and the commands that fit there. */
 export interface ProblemPlace {
   /** '' for a problem of the entire cluster. */
@@ -121,14 +152,29 @@ export interface ProblemPlace {
 
 type ByEvidence<Evidence, T> = T | ((evidence: Evidence, place: Pick<ProblemPlace, 'component'>) => T);
 
+/** Set if `apply` repairs it. Only then may `repair` advise `apply` first. */
+type Repaired<Evidence> =
+  | { readonly action?: ByEvidence<Evidence, 'plan' | undefined>; readonly needs?: undefined }
+  | {
+      readonly action: ByEvidence<Evidence, RepairAction | undefined>;
+      /** `otherwise`: the next step if the repair has not helped. */
+      readonly needs: RepairNeeds & { readonly otherwise: (place: ProblemPlace) => string };
+    };
+
 /** A row of the table of causes. */
-export interface Cause<Evidence> {
+export type Cause<Evidence> = Traits<Evidence> & Repaired<Evidence>;
+
+interface Traits<Evidence> {
   readonly code: ByEvidence<Evidence, ProblemCode>;
   readonly what: (evidence: Evidence, place: ProblemPlace) => string;
   /** The one next step. */
   readonly repair: (evidence: Evidence, place: ProblemPlace) => string;
-  /** Set if `apply` repairs it. Only then may `repair` advise `apply` first. */
-  readonly action?: ByEvidence<Evidence, RepairAction | undefined>;
+  /** A container has exited, and waits for the kubelet's back-off. `retried`: it gets one more start, because its cause may have been fixed. */
+  readonly hasExited?: true | 'retried';
+  /** The pods of this workload may have crashed. After other repairs, they are replaced, which ends their back-off. */
+  readonly crashedWorkload?: 'CoreDNS' | 'kube-proxy' | 'flannel';
+  /** It does not tell its cause. If all nodes have it, that is reported as one common cause, and nothing restarts. */
+  readonly symptom?: 'slow' | 'slow runtime' | 'silent';
   readonly breaks?: ByEvidence<Evidence, readonly Part[]>;
   /** It is a consequence if one of these parts is broken. */
   readonly follows?: ByEvidence<Evidence, readonly Part[]>;
@@ -147,6 +193,14 @@ export interface Cause<Evidence> {
 }
 
 export const cause = <Evidence = undefined>(row: Cause<Evidence>): Cause<Evidence> => row;
+
+/** `journalctl -u kubelet` on cp1, for the kubelet or a static pod. */
+export const logCommand = ({ node, component }: Pick<ProblemPlace, 'node' | 'component'>): string =>
+  component === 'kubelet' || !component
+    ? `\`journalctl -u kubelet\` on ${node}`
+    : `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` on ${node}`;
+
+export const readLog = (place: Pick<ProblemPlace, 'node' | 'component'>): string => `${logCommand(place)} shows why`;
 
 /** Advises a rollback if a change is the likely cause. */
 export const rollbackOr = ({ change, node }: ProblemPlace, otherwise: string): string =>

@@ -1,6 +1,17 @@
 import { listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
-import { cause, OWN_PODS, type Part, type ProblemPlace, rollbackOr, WHOLE_NODE } from './cause.ts';
+import {
+  cause,
+  IN_BACK_OFF,
+  logCommand,
+  OWN_PODS,
+  type Part,
+  type ProblemCode,
+  type ProblemPlace,
+  readLog,
+  rollbackOr,
+  WHOLE_NODE,
+} from './cause.ts';
 
 interface Detail {
   /** What was observed, with the words of the component. */
@@ -33,16 +44,28 @@ const itselfOrItsNeeds = (_: unknown, place: Pick<ProblemPlace, 'component'>): r
 /** A symptom, which can have any cause in the component or in what it needs. */
 const SYMPTOM = { code: 'component', what: detail, breaks: itself, follows: itselfOrItsNeeds } as const;
 
-const logCommand = ({ node, component }: ProblemPlace): string =>
-  component === 'kubelet'
-    ? `\`journalctl -u kubelet\` on ${node}`
-    : `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` on ${node}`;
-
 const correctIt = (_: Detail, place: ProblemPlace): string =>
   rollbackOr(place, `correct what it reports; ${logCommand(place)} shows its log`);
 
 /** The error of runc. */
 const hasOtherCgroupDriver = ({ detail }: Detail): boolean => detail.includes('expected cgroupsPath');
+
+/** A symptom that all control-plane nodes or all workers have. `code` and `what` are those of the first node. */
+export interface Common {
+  readonly symptom: keyof typeof COMMON_ADVICE;
+  readonly nodes: readonly string[];
+  readonly code: ProblemCode;
+  readonly what: string;
+}
+
+const COMMON_ADVICE = {
+  slow: (node: string, component: string) =>
+    `restart nothing. Look for overload: too many requests, a CPU limit, slow disks or a slow network. ${logCommand({ node, component })} shows more; ${slowHint()}`,
+  'slow runtime': (node: string) =>
+    `look for what the nodes share, such as slow storage or a recent update; \`journalctl -u containerd -u crio\` on ${node} shows more`,
+  silent: (node: string) =>
+    `check the connection of the kubelets to the API: ${logCommand({ node, component: 'kubelet' })} shows more. After an outage of the API, they report within five minutes`,
+};
 
 /** Causes in the kubelet, or in a static pod that is not the user's. Those that are certain come first. */
 export const COMPONENT_CAUSES = {
@@ -58,13 +81,15 @@ export const COMPONENT_CAUSES = {
       'its client certificate, /var/lib/kubelet/pki/kubelet-client-current.pem, is damaged: the kubelet cannot start with it',
     repair: (_, { apply }) => `${apply} replaces it`,
     action: 'renew-kubelet',
+    needs: { state: 'working', effect: ' with the installed certificate', needsNoFiles: true, otherwise: readLog },
     breaks: itself,
   }),
-  'kubelet-stopped': cause<Detail>({
+  'kubelet-stopped': cause<Detail & { readonly isDisabled?: boolean }>({
     code: 'component',
-    what: detail,
-    repair: (_, { apply }) => `${apply} starts it`,
-    action: 'plan',
+    what: ({ detail, isDisabled }) => `${detail}${isDisabled ? ' and disabled' : ''}`,
+    repair: ({ isDisabled }, { node, apply }) =>
+      isDisabled ? `unless that is intended, run \`systemctl enable --now kubelet\` on ${node}` : `${apply} starts it`,
+    action: ({ isDisabled }) => (isDisabled ? undefined : 'plan'),
     breaks: itself,
     follows: ['runtime', 'kubelet'],
   }),
@@ -89,6 +114,11 @@ export const COMPONENT_CAUSES = {
     what: () => 'it hangs: its process was stopped by a signal, or its container was paused',
     repair: (_, { apply }) => `${apply} restarts it`,
     action: 'restart-process',
+    needs: {
+      state: 'frozen',
+      needsNoFiles: true,
+      otherwise: ({ node }) => `find out what stops it on ${node}, or reboot that machine`,
+    },
     breaks: itself,
   }),
   'stale-mount': cause<{ readonly path: string; readonly areFilesMissing: boolean }>({
@@ -96,6 +126,7 @@ export const COMPONENT_CAUSES = {
     what: ({ path }) => `its container still mounts ${path}, which was deleted or replaced`,
     repair: (_, { apply }) => `${apply} restarts it`,
     action: 'restart-process',
+    needs: { state: 'working', outlastsCause: true, isStuck: true, otherwise: ({ node }) => `reboot ${node}` },
     breaks: itself,
     follows: ({ areFilesMissing }, place) => (areFilesMissing ? itself(undefined, place) : []),
   }),
@@ -106,6 +137,7 @@ export const COMPONENT_CAUSES = {
     repair: ({ port, id }, { node }) =>
       `stop that program on ${node}, or give it a different port: \`${id ? `systemctl status ${id}` : `ss -ltnp sport = :${port}`}\` there shows what it is`,
     breaks: itself,
+    hasExited: true,
     leavesBackOff: true,
     isOfSettings: true,
   }),
@@ -131,6 +163,10 @@ export const COMPONENT_CAUSES = {
             `correct what the runtime reports; \`journalctl -u kubelet -u containerd -u crio\` on ${place.node} shows more`,
           ),
     action: (evidence) => (hasOtherCgroupDriver(evidence) ? 'restart-kubelet' : undefined),
+    needs: {
+      state: 'working',
+      otherwise: ({ node }) => `give the kubelet and the container runtime of ${node} the same cgroup driver`,
+    },
     breaks: (evidence, place) => itself(evidence, hasOtherCgroupDriver(evidence) ? { component: 'kubelet' } : place),
     isOfSettings: true,
   }),
@@ -142,27 +178,37 @@ export const COMPONENT_CAUSES = {
         place,
         `give ${place.node} more memory, or raise the limit in the \`resources\` of ${place.component}`,
       ),
+    hasExited: true,
     breaks: itself,
     isOfSettings: true,
+  }),
+  'common-cause': cause<Common>({
+    code: ({ code }) => code,
+    what: ({ nodes, what }) => `all of ${listed(nodes)} have the same symptom, so they have a common cause: ${what}`,
+    repair: ({ symptom, nodes: [node = ''] }, { component }) => COMMON_ADVICE[symptom](node, component),
   }),
   hangs: cause<Detail>({
     ...SYMPTOM,
     what: (evidence) => `it hangs: ${evidence.detail}`,
-    repair: (_, { apply }) => `${apply} restarts it; ${slowHint()}`,
+    repair: (_, { apply }) => `${apply} restarts it, unless it is only slow; ${slowHint()}`,
     action: (_, { component }) => (component === 'kubelet' ? 'restart-kubelet' : 'restart-process'),
+    needs: { state: 'silent', needsNoFiles: true, otherwise: readLog },
+    symptom: 'slow',
   }),
   'back-off': cause<Detail>({
     ...SYMPTOM,
     repair: (_, { apply }) =>
       `what made it exit is no longer found, but the kubelet waits up to five minutes: ${apply} restarts it now`,
     action: 'restart-kubelet',
+    needs: { ...IN_BACK_OFF, otherwise: readLog },
+    hasExited: true,
     isOfSettings: true,
   }),
-  crashes: cause<Detail>({ ...SYMPTOM, repair: correctIt, isOfSettings: true }),
-  slow: cause<Detail>({ ...SYMPTOM, repair: slowHint }),
+  crashes: cause<Detail>({ ...SYMPTOM, repair: correctIt, hasExited: 'retried', isOfSettings: true }),
+  slow: cause<Detail>({ ...SYMPTOM, repair: slowHint, symptom: 'slow' }),
   unhealthy: cause<Detail>({
     ...SYMPTOM,
-    repair: (_, place) => rollbackOr(place, `${logCommand(place)} shows why`),
+    repair: (_, place) => rollbackOr(place, readLog(place)),
     isOfSettings: true,
   }),
   'older-manifest': cause<Detail>({

@@ -1,15 +1,20 @@
-import { listed } from '../../util/text.ts';
+import type { FailedRepair } from '../../machines/node-facts.ts';
+import { groupByKey, listed } from '../../util/text.ts';
 import type { ClusterProblem } from '../problem.ts';
 import {
   type Cause,
   CLUSTER_PARTS,
+  IN_BACK_OFF,
   OWN_PODS,
   type Part,
   type ProblemCode,
   type ProblemPlace,
   type RepairAction,
+  type RepairNeeds,
 } from './cause.ts';
-import { CAUSES, type Finding } from './table.ts';
+import { CAUSES, type Finding, finding } from './table.ts';
+
+export type RepairKind = RepairNeeds & { readonly action: Exclude<RepairAction, 'plan'> };
 
 /** A finding with its sentences, and its place among the others. */
 export type Problem = Finding &
@@ -17,6 +22,16 @@ export type Problem = Finding &
     readonly code: ProblemCode;
     /** How `apply` repairs it; undefined if it does not. */
     readonly action: RepairAction | undefined;
+    /** Whether `apply` does something about it, if it is a cause. */
+    readonly isAttempted: boolean;
+    /** What would restart for it; undefined if nothing, or if that has not helped before. */
+    readonly repair: RepairKind | undefined;
+    readonly hasFailedRepair: boolean;
+    /** A container has exited, and the kubelet waits before it starts it again. */
+    readonly isInBackOff: boolean;
+    /** It does not respond in time. */
+    readonly isSlow: boolean;
+    readonly crashedWorkload: Cause<unknown>['crashedWorkload'];
     readonly isTransient: boolean;
     readonly isOfSettings: boolean;
     readonly isCertain: boolean;
@@ -40,11 +55,14 @@ function rowOf(found: Finding, isWorker: boolean) {
   const value = <T>(given: T | ((evidence: unknown, at: typeof place) => T)): T =>
     given instanceof Function ? given(found.evidence, place) : given;
   const breaks = value<readonly Part[]>(row.breaks ?? []).filter((part) => !isWorker || !NOT_ON_WORKERS.includes(part));
+  const [code, action] = [value(row.code), value<RepairAction | undefined>(row.action)];
+  const isInBackOff = row.hasExited !== undefined && found.component !== 'kubelet';
+  const own = action && action !== 'plan' && row.needs ? { ...row.needs, action } : undefined;
+  const repair: RepairKind | undefined = isInBackOff ? { ...IN_BACK_OFF, action: 'restart-kubelet' } : own;
   return {
-    found,
-    row,
-    code: value(row.code),
-    action: value(row.action),
+    ...{ found, row, code, action, isInBackOff, repair },
+    key: [code, (found.node ?? '').toLowerCase(), place.component, row.identity?.(found.evidence)].join(),
+    isSlow: row.symptom === 'slow',
     // all nodes keep using a failed API server until its lease expires
     breaks: breaks.includes('kube-apiserver') ? [...breaks, 'api-service' as const] : breaks,
     follows: value<readonly Part[]>(row.follows ?? []),
@@ -86,9 +104,56 @@ function rootsOf(rows: readonly Row[]): ReadonlyMap<Row, Row> {
   return new Map(rows.map((row) => [row, rootOf(row)]));
 }
 
-/** Whether a container has exited, and the kubelet waits before it starts it again. */
-export const isInBackOff = ({ cause, component }: Finding): boolean =>
-  component !== 'kubelet' && ['crashes', 'back-off', 'port-in-use', 'out-of-memory'].includes(cause);
+/** What the table of causes needs to know of a cluster. */
+export interface Surroundings {
+  readonly controlPlane?: readonly string[];
+  readonly workers?: readonly string[];
+  readonly failedRepairs?: readonly FailedRepair[];
+}
+
+/** Gives the causes that are the same symptom on all control-plane nodes, or on all workers, one common cause. */
+function withCommonCauses(roots: ReadonlyMap<Row, Row>, roles: readonly (readonly string[])[]): ReadonlyMap<Row, Row> {
+  const symptoms = [...roots.keys()].flatMap((each) =>
+    each.row.symptom ? [[`${each.row.symptom} ${each.found.component}`, each] as const] : [],
+  );
+  let result = roots;
+  for (const same of groupByKey(symptoms).values())
+    for (const nodes of roles) {
+      const own = same.filter((each) => nodes.includes(each.found.node ?? '') && roots.get(each) === each);
+      const [first, second] = own;
+      if (!first?.row.symptom || !second || !nodes.every((node) => same.some(({ found }) => found.node === node)))
+        continue;
+      const { node = '', component, evidence } = first.found;
+      const what = first.row.what(evidence, { ...PLAIN_ADVICE(node), node, component: component ?? '' });
+      const found = finding(
+        'error',
+        'common-cause',
+        { symptom: first.row.symptom, nodes, code: first.code, what },
+        { component },
+      );
+      const common = { ...rowOf(found, false), isSlow: first.isSlow };
+      // it takes the place of the first one
+      result = new Map(
+        [...result].flatMap(([row, root]) => [
+          ...(row === first ? [[common, common] as const] : []),
+          [row, own.includes(root) ? common : root] as const,
+        ]),
+      );
+    }
+  return result;
+}
+
+/** The repair of a row that has not helped: on its own node, or on another one that still has the problem, unless it only starts something. */
+function failedRepairOf(own: Row, rows: readonly Row[], failed: readonly FailedRepair[]) {
+  const { repair, found } = own;
+  const isSame = (other: Row) => other.found.cause === found.cause && other.found.component === found.component;
+  const others = repair?.state === 'silent' || repair?.state === 'working' ? rows.filter(isSame) : [];
+  return [own, ...others].flatMap(({ key, found: { node } }) =>
+    failed
+      .filter(({ action, problem }) => action === repair?.action && problem === key)
+      .map(({ at }) => ({ at, node })),
+  )[0];
+}
 
 /**
  * Sorts findings into causes and consequences, and adds their sentences. Pure.
@@ -97,21 +162,30 @@ export const isInBackOff = ({ cause, component }: Finding): boolean =>
 export function diagnose(
   findings: readonly Finding[],
   advice = PLAIN_ADVICE,
-  workers: readonly string[] = [],
+  { controlPlane = [], workers = [], failedRepairs = [] }: Surroundings = {},
 ): readonly Problem[] {
-  const rows = findings
+  const sorted = findings
     .map((each) => rowOf(each, workers.includes(each.node ?? '')))
     .toSorted((a, b) => ORDER.indexOf(a.found.cause) - ORDER.indexOf(b.found.cause));
-  const roots = rootsOf(rows);
-  const problemOf = (
-    { found, row, code, action, isTransient, isCertain, isOfSettings }: Row,
-    causedBy?: Problem,
-  ): Problem => {
+  const roots = withCommonCauses(rootsOf(sorted), [controlPlane, workers]);
+  const rows = [...roots.keys()];
+  const problemOf = (own: Row, causedBy?: Problem): Problem => {
+    const { found, row, code, key, isTransient, isCertain, isOfSettings, isInBackOff, isSlow } = own;
     const place = { ...advice(found.node), node: found.node ?? '', component: found.component ?? '' };
-    const hint = causedBy?.hint ?? row.repair(found.evidence, place);
-    const key = [code, place.node.toLowerCase(), place.component, row.identity?.(found.evidence)].join();
-    const traits = { action, isTransient, isCertain, isOfSettings };
-    return { ...found, ...traits, code, key, causedBy, what: row.what(found.evidence, place), hint };
+    const failed = failedRepairOf(own, rows, failedRepairs);
+    const instead =
+      failed &&
+      row.needs &&
+      `a restart on ${failed.node} at ${failed.at} has not helped: ${row.needs.otherwise(place)}`;
+    const hint = causedBy?.hint ?? instead ?? row.repair(found.evidence, place);
+    const { action, repair } = failed ? { action: undefined, repair: undefined } : own;
+    const isAttempted = action !== undefined || (repair !== undefined && row.hasExited === 'retried');
+    return {
+      ...found,
+      ...{ isTransient, isCertain, isOfSettings, isInBackOff, isSlow, crashedWorkload: row.crashedWorkload },
+      ...{ action, repair, isAttempted, hasFailedRepair: failed !== undefined },
+      ...{ code, key, causedBy, what: row.what(found.evidence, place), hint },
+    };
   };
   const groups = rows
     .filter((row) => roots.get(row) === row)
@@ -119,9 +193,8 @@ export function diagnose(
       const effects = rows.filter((row) => row !== root && roots.get(row) === root && !row.isOnlyCause);
       if (root.isOnlyCause && !effects.length) return [];
       const all = [root, ...effects].map(({ found }) => found);
-      const crashed = root.row.leavesBackOff
-        ? [...new Set(all.filter(isInBackOff).map(({ component = '' }) => component))]
-        : [];
+      const waiting = [root, ...effects].filter((row) => row.isInBackOff && !failedRepairOf(row, rows, failedRepairs));
+      const crashed = root.row.leavesBackOff ? [...new Set(waiting.map(({ found }) => found.component ?? ''))] : [];
       const own = problemOf(root);
       const cause: Problem = {
         ...own,

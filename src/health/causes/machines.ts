@@ -1,6 +1,6 @@
 import { bytesInWords, listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
-import { cause, type Part, WHOLE_NODE } from './cause.ts';
+import { cause, type Part, type ProblemPlace, WHOLE_NODE } from './cause.ts';
 
 export type DiskUser = 'etcd' | 'the kubelet' | 'the container runtime' | 'bootstrap';
 
@@ -50,6 +50,8 @@ const BROKEN_BY_AREA = {
 } as const;
 
 export type RequirementArea = keyof typeof BROKEN_BY_AREA;
+
+const runtimeLog = ({ node }: ProblemPlace): string => `\`journalctl -u containerd -u crio\` on ${node} shows why`;
 
 /** Causes in the machine, below Kubernetes. */
 export const MACHINE_CAUSES = {
@@ -112,24 +114,27 @@ export const MACHINE_CAUSES = {
       `its container runtime is stopped, so no pod can start there: ${unit}.service is ${state}`,
     repair: (_, { apply }) => `${apply} starts it`,
     action: 'start-runtime',
+    needs: { state: 'stopped', otherwise: runtimeLog },
     breaks: WHOLE_NODE,
     follows: ['runtime'],
   }),
   'runtime-hangs': cause<{ readonly unit: string; readonly why: string }>({
     code: 'runtime',
     what: ({ why }) => `its container runtime does not respond, so no pod can start there: ${why}`,
-    repair: (_, { apply }) => `${apply} restarts it; containers keep running`,
+    repair: (_, { apply }) => `${apply} restarts it, unless it is only slow; containers keep running`,
     action: 'start-runtime',
+    needs: { state: 'silent', otherwise: runtimeLog },
+    symptom: 'slow runtime',
     breaks: WHOLE_NODE,
     follows: ['runtime'],
   }),
-  'runtime-fails': cause<{ readonly unit: string; readonly why: string; readonly isMasked: boolean }>({
+  'runtime-fails': cause<{ readonly unit: string; readonly why: string; readonly state?: 'masked' | 'disabled' }>({
     code: 'runtime',
     what: ({ why }) => `its container runtime does not respond, so no pod can start there: ${why}`,
-    repair: ({ unit, isMasked }, { node }) =>
-      isMasked
-        ? `run \`systemctl unmask ${unit} && systemctl enable --now ${unit}\` on ${node}`
-        : `\`journalctl -u ${unit}\` on ${node} shows why; correct that, then start it`,
+    repair: ({ unit, state }, { node }) =>
+      state
+        ? `unless that is intended, run \`${state === 'masked' ? `systemctl unmask ${unit} && ` : ''}systemctl enable --now ${unit}\` on ${node}`
+        : `\`journalctl -u ${unit}\` on ${node} shows why; correct that, then run \`systemctl restart ${unit}\` there`,
     breaks: WHOLE_NODE,
     follows: ['runtime'],
   }),
@@ -179,6 +184,11 @@ export const MACHINE_CAUSES = {
       return `${isSetByKubelet ? `${apply} enables it` : `run \`${command}\` on ${node}`}${check}`;
     },
     action: ({ isSetByKubelet }) => (isSetByKubelet ? 'restart-kubelet' : undefined),
+    needs: {
+      state: 'working',
+      otherwise: ({ node }) =>
+        `run \`sysctl -w net.ipv4.ip_forward=1; modprobe br_netfilter\` on ${node}, and check its files in /etc/sysctl.d`,
+    },
     breaks: ['pod-network', 'services', 'dns', 'workloads'],
     isOnlyCause: ({ isSetByKubelet }) => !isSetByKubelet,
   }),

@@ -1,5 +1,5 @@
 import { listed } from '../../util/text.ts';
-import { cause, type Part, type ProblemPlace } from './cause.ts';
+import { cause, type Part, type ProblemPlace, readLog } from './cause.ts';
 
 /** What keeps a pod from being ready, in the component's own words. */
 export interface PodError {
@@ -97,6 +97,11 @@ interface NoApi {
 const noApiText = ({ address, error }: NoApi): string =>
   `the API does not respond to pods at its Service address ${address}:443 (${error})`;
 
+const OF_FLANNEL = {
+  state: 'working',
+  otherwise: ({ node }: ProblemPlace) => readLog({ node, component: 'kube-flannel' }),
+} as const;
+
 /** Causes that keep pods from using the cluster. */
 export const NETWORK_CAUSES = {
   'pod-range-changed': cause<{ readonly device: string; readonly address: string; readonly range: string }>({
@@ -105,6 +110,7 @@ export const NETWORK_CAUSES = {
       `its Node has registered again and got the pod range ${range}, but ${device} still has ${address}`,
     repair: (_, { apply }) => `${apply} restarts flannel and the pods there, which get new addresses`,
     action: 'restart-flannel',
+    needs: { ...OF_FLANNEL, effect: ', and so do the pods in its network', resetsPods: true },
     breaks: USERS,
     follows: ['runtime', 'kubelet', 'writes'],
   }),
@@ -113,6 +119,7 @@ export const NETWORK_CAUSES = {
     what: ({ missing }) => `${missing} is missing, and flannel creates it only when its pod starts`,
     repair: (_, { apply }) => `${apply} restarts flannel there`,
     action: 'restart-flannel',
+    needs: OF_FLANNEL,
     breaks: USERS,
     follows: ['runtime', 'kubelet', 'writes'],
   }),
@@ -124,6 +131,7 @@ export const NETWORK_CAUSES = {
         : `the network device ${device} is ${state}`,
     repair: (_, { apply }) => `${apply} restarts flannel there`,
     action: 'restart-flannel',
+    needs: OF_FLANNEL,
     breaks: USERS,
     follows: ['runtime', 'kubelet', 'writes'],
   }),
@@ -150,6 +158,7 @@ export const NETWORK_CAUSES = {
   }),
   'no-pod-network': cause<PodError & { readonly plugin: Plugin; readonly isEverywhere: boolean }>({
     code: 'pod-network',
+    crashedWorkload: 'flannel',
     what: ({ why }) => `it has no pod network: only static pods start there${why && `. CNI plugin flannel: ${why}`}`,
     repair: (all, { node }) => fixFor(all.why, node) ?? podNetworkHint(all, all.isEverywhere),
     breaks: USERS,
@@ -159,6 +168,7 @@ export const NETWORK_CAUSES = {
   }),
   'no-sandbox': cause<PodError>({
     code: 'pod-network',
+    crashedWorkload: 'flannel',
     what: ({ why }) =>
       `${/cni|network|plugin/i.test(why) ? 'CNI plugin' : 'container runtime'}: new pods do not start there: ${why}`,
     repair: ({ why }, { node }) => fixFor(why, node) ?? `\`journalctl -u kubelet -u containerd\` on ${node} shows more`,
@@ -169,6 +179,7 @@ export const NETWORK_CAUSES = {
   }),
   'kube-proxy': cause<PodError & { readonly noApi: NoApi | undefined }>({
     code: 'service-network',
+    crashedWorkload: 'kube-proxy',
     what: ({ why, noApi }) => `kube-proxy: ${[noApi && noApiText(noApi), why].filter(Boolean).join(': ')}`,
     repair: (all, place) => podHint(all, place, 'kube-system', selector('kube-proxy')),
     breaks: ['services'],
@@ -212,6 +223,7 @@ export const NETWORK_CAUSES = {
     }
   >({
     code: 'pod-network',
+    crashedWorkload: 'flannel',
     what: ({ losses, isBetweenNodes }) => {
       const pairs = losses.map(({ from, to, error }) => `${from} cannot connect to pods on ${listed(to)} (${error})`);
       const more = pairs.length > 3 ? `; and ${pairs.length - 2} more nodes` : '';
@@ -256,6 +268,7 @@ export const NETWORK_CAUSES = {
   }),
   'coredns-fails': cause<PodError & { readonly on: string; readonly unready: number; readonly all: number }>({
     code: 'cluster-dns',
+    crashedWorkload: 'CoreDNS',
     what: ({ why, unready, all }) =>
       `CoreDNS: ${why}; ${unready === all ? 'pods cannot resolve names' : `${unready} of ${all} pods are not ready`}`,
     repair: (all, place) => podHint(all, { ...place, node: all.on }, 'kube-system', selector('kube-dns')),

@@ -3,6 +3,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { ApiEvent, ApiObject, DaemonSet, Node, Pod } from '../../kubernetes/objects.ts';
 import { conditionOf, isReady, namespaceOf, nodeNameOf, PATHS, uidOf } from '../../kubernetes/objects.ts';
+import type { Permit } from '../../machines/permit.ts';
 import { runtimeWords } from '../../machines/runtime-pods.ts';
 import { objectPath } from '../../render/cluster/object.ts';
 import { count, oneLine } from '../../util/text.ts';
@@ -49,6 +50,7 @@ export function ownWorkloads({ proxy, networking, dns }: Cluster): readonly OwnW
 
 /** Their DaemonSet or Deployment replaces them. @returns the deleted pods */
 export async function deletePods(
+  _: Permit,
   api: ApiClient,
   { path, labelSelector }: typeof DNS_PODS,
   isMeant: (pod: Pod) => boolean,

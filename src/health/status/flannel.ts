@@ -8,7 +8,7 @@ import type { ReachedNode } from '../node-state.ts';
 import type { ClusterObservation } from './observe.ts';
 
 /** Milliseconds after which a ready flannel has written its files and annotated its Node. */
-const SETUP_MS = 10_000;
+export const SETUP_MS = 10_000;
 
 /** The addresses of a machine, without prefix length; empty if they are unknown. */
 export const addressesOf = (machine: Records) =>
@@ -17,7 +17,7 @@ export const addressesOf = (machine: Records) =>
     address: oneLine(cidr.replace(/\/.*/, ''), 60),
   }));
 
-/** A device of flannel whose address is not in the pod range of its Node. */
+/** A device of flannel that has no address in the pod range of its Node, but another one. */
 export function outdatedRange(machine: Records, { spec }: Node) {
   for (const range of spec?.podCIDRs ?? []) {
     const cidr = parseCidr(range);
@@ -25,7 +25,8 @@ export function outdatedRange(machine: Records, { spec }: Node) {
     const own = addressesOf(machine).filter(
       ({ device, address }) => /^(cni0|flannel(-v6)?\.1)$/.test(device) && familyOf(address) === cidr.family,
     );
-    const old = own.find(({ address }) => !contains(cidr, address));
+    const isRight = (name: string) => own.some(({ device, address }) => device === name && contains(cidr, address));
+    const old = own.find(({ device }) => !isRight(device));
     if (old) return { ...old, range: oneLine(range) };
   }
   return undefined;

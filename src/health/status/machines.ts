@@ -33,8 +33,12 @@ export function machineFindings(
 
 /** The systemd unit of the container runtime; undefined if it has none that is known. */
 function runtimeUnit(machine: Records) {
-  const [unit = '', load = '', active = ''] = (machine.get('runtime-unit')?.[0] ?? []).map((each) => oneLine(each, 40));
-  return load === 'loaded' || load === 'masked' ? { unit, isMasked: load === 'masked', active } : undefined;
+  const [unit = '', load = '', active = '', enabled = ''] = (machine.get('runtime-unit')?.[0] ?? []).map((each) =>
+    oneLine(each, 40),
+  );
+  // it was turned off on purpose
+  const off = (['masked', 'disabled'] as const).find((state) => state === load || state === enabled);
+  return load === 'loaded' || load === 'masked' ? { unit, off, active } : undefined;
 }
 
 /** A runtime that has restarted without its data knows none of the processes that still run. */
@@ -43,6 +47,9 @@ function hasLostContainers({ runtime, machine, containers }: ReachedNode): boole
   return machine.has('runtime-lost') || (knowsNone && containers.running.size > 1);
 }
 
+/** The words of gRPC and of Go. Any other error of crictl is a response of the runtime, or a fault of crictl and its settings. */
+const IS_TIMEOUT = /deadline ?exceeded|timed out|i\/o timeout/i;
+
 function runtimeFindings(seen: ReachedNode): readonly Finding[] {
   if (hasLostContainers(seen)) return [finding('error', 'runtime-lost', undefined)];
   const { runtime, machine } = seen;
@@ -50,17 +57,16 @@ function runtimeFindings(seen: ReachedNode): readonly Finding[] {
   const why = runtime?.problem;
   const isStopped = service !== undefined && service.active !== 'active' && runtime?.source !== 'crictl';
   if (why === undefined && !isStopped) return [];
-  if (service && !service.isMasked && ['inactive', 'failed'].includes(service.active))
+  if (service && !service.off && ['inactive', 'failed'].includes(service.active))
     return [finding('error', 'runtime-stopped', { unit: service.unit, state: service.active })];
-  // if gRPC reports an unknown service, the runtime has responded
-  if (service?.active === 'active' && why !== undefined && !why.includes('unknown service'))
+  if (service?.active === 'active' && why !== undefined && (runtime?.timedOut || IS_TIMEOUT.test(why)))
     return [finding('error', 'runtime-hangs', { unit: service.unit, why })];
   const unit = service?.unit ?? (/\bcrio\b/.test(why ?? '') ? 'crio' : 'containerd');
   return [
     finding('error', 'runtime-fails', {
       unit,
-      why: why ?? `${unit}.service is ${service?.active}`,
-      isMasked: service?.isMasked === true,
+      why: why ?? `${unit}.service is ${service?.active}${service?.off ? ` and ${service.off}` : ''}`,
+      ...(service?.off && { state: service.off }),
     }),
   ];
 }

@@ -1,3 +1,4 @@
+import { isTurnedOff } from '../../machines/node-facts.ts';
 import { MANIFESTS } from '../../render/layout.ts';
 import { oneLine } from '../../util/text.ts';
 import { type Finding, finding } from '../causes/table.ts';
@@ -39,6 +40,8 @@ function componentFinding(
       return undefined;
     case 'crashes':
       return crashFinding(component, detail, seen);
+    case 'kubelet-stopped':
+      return finding('error', cause, { detail, isDisabled: isReached(seen) && isTurnedOff(seen.contact.facts) }, on);
     case 'etcd-removed':
       return finding('error', cause, undefined, on);
     case 'etcd-damaged': {

@@ -26,8 +26,14 @@ import type { NodeStatus, Note, RevisionStatus, Status } from './status.ts';
  * Derives the state and the problems, worst first, from observations. Pure; never throws, whatever is missing.
  * @param fileSets the desired files according to the cluster file; nodes without one are not compared
  * @param now milliseconds since the epoch, by this machine's clock
+ * @param isRetry ignores that repairs have not helped
  */
-export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFiles[], now: number): Status {
+export function statusOf(
+  observed: ClusterObservation,
+  fileSets: readonly NodeFiles[],
+  now: number,
+  isRetry = false,
+): Status {
   const there = new Map(observed.nodes.map(({ node, contents }) => [node, contents.get(ETCD_MANIFEST)]));
   const wanted = new Map(
     fileSets.map((fileSet) => [fileSet.node, keepingFirstFlags(fileSet, there.get(fileSet.node))]),
@@ -55,7 +61,11 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
     ...(observed.findings ?? []).filter((each) => !isReportedBy(podNetwork?.findings ?? [], each)),
     ...(applied ? endpointFindings(observed) : []),
   ];
-  const workers = nodes.filter(({ role }) => role === 'worker').map(({ node }) => node);
+  const seenWorkers = nodes.filter(({ role }) => role === 'worker').map(({ node }) => node);
+  const workers = [...new Set([...seenWorkers, ...(observed.cluster?.workers ?? []).map(({ name }) => name)])];
+  const failedRepairs = (isRetry ? [] : observed.nodes.filter(isReached))
+    .flatMap(({ contact }) => contact.facts.failedRepairs ?? [])
+    .map((each) => ({ ...each, at: oneLine(each.at, 40) }));
   const advice = adviceFor(observed);
   const meanwhile: Note = {
     topic: 'endpoint',
@@ -82,7 +92,7 @@ export function statusOf(observed: ClusterObservation, fileSets: readonly NodeFi
       ...(observed.notes ?? []),
       ...(ending ? [{ topic: 'version', text: ending } as const] : []),
     ],
-    problems: diagnose(findings, advice, workers),
+    problems: diagnose(findings, advice, { controlPlane: observed.members, workers, failedRepairs }),
   };
 }
 

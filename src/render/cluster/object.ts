@@ -37,10 +37,12 @@ export interface NodeMarks {
   readonly node: string;
   /** Set once, when the node joins the cluster. */
   readonly once: Marks;
-  /** From the cluster file: set whenever they are missing, and removed when the file no longer has them. */
+  /** From the cluster file: removed when the file no longer has them. A missing label is restored; a taint is set only once. */
   readonly always: Marks;
   /** Set by an earlier cluster file, in addition to those that are recorded on the Node. */
   readonly previous?: Marks;
+  /** The taints that its kubelet has registered with. They count as set if the Node has no record. */
+  readonly registered?: readonly Taint[];
 }
 
 export interface Marks {

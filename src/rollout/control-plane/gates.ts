@@ -39,6 +39,8 @@ export interface Gates {
   readonly isStuck?: boolean | undefined;
   /** The change raises the quota, so it need not wait for the end of the alarm NOSPACE. */
   readonly raisesQuota?: boolean | undefined;
+  /** Another API server must be ready, even if that of the node is not: it may be slow, and still serve. */
+  readonly needsOtherApi?: boolean | undefined;
   /** Set if the node's member has not joined etcd yet. */
   readonly joining?: PendingMember | undefined;
 }
@@ -50,7 +52,7 @@ export interface Gates {
 export async function passGates(
   context: ApplyContext,
   node: string,
-  { controlPlane, nodes, keepsMembers, startedTogether, joining, isStuck, raisesQuota }: Gates,
+  { controlPlane, nodes, keepsMembers, startedTogether, joining, isStuck, raisesQuota, needsOtherApi }: Gates,
 ): Promise<void> {
   const { observer } = context;
   const others = controlPlane.filter(({ name }) => name !== node);
@@ -62,7 +64,10 @@ export async function passGates(
     ]);
     const isReadyElsewhere = [...readyApis].some((name) => name !== node);
     // if its own kube-apiserver is down too, there is nothing to lose, and this step may fix it
-    const isLast = nodes.length > 1 && !isReadyElsewhere && readyApis.has(node);
+    const isLast = nodes.length > 1 && !isReadyElsewhere && (needsOtherApi || readyApis.has(node));
+    const last = readyApis.has(node)
+      ? `the apiserver of ${node} is the only one that is ready`
+      : 'no apiserver is ready';
     // during an election, healthy members seem to have no quorum
     const isLeaderless = etcd.members.length > 0 && etcd.leader === undefined;
     leaderlessSince = isLeaderless ? (leaderlessSince ?? performance.now()) : undefined;
@@ -71,7 +76,7 @@ export async function passGates(
     return checkResult<Pending>([
       ...(mayElect ? ['etcd has no leader, and may be about to elect one'] : []),
       ...quorumChecks(joining ? etcd.mayNotAdd(joining.peerUrls) : mayNotLose, etcd.slow),
-      ...(isLast ? [`the apiserver of ${node} is the only one that is ready`] : []),
+      ...(isLast ? [last] : []),
       ...unrest.flat(),
     ]);
   };

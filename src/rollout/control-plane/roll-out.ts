@@ -4,6 +4,7 @@ import { manifestsOf } from '../../health/pods/desired.ts';
 import type { ManifestText } from '../../health/process.ts';
 import { NO_SPACE } from '../../health/quorum.ts';
 import { minorsBetween, minorText, type Release, releaseOf } from '../../kubernetes/version.ts';
+import type { Permit } from '../../machines/permit.ts';
 import { revisionFiles } from '../../machines/revisions.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, errorCheck, type FailedCheck, pendingLine } from '../../util/failed-check.ts';
@@ -12,7 +13,7 @@ import { mayStart } from '../changes/etcd.ts';
 import { relievesAlarm } from '../changes/quota.ts';
 import { releaseIn } from '../changes/releases.ts';
 import { type Running, runningWith } from '../changes/running.ts';
-import { type DisruptiveStep, disruptNode, runAction, type StepActions } from '../disrupt-node.ts';
+import { type DisruptiveStep, disruptNode, only, runAction, type StepActions, withoutGates } from '../disrupt-node.ts';
 import { changesBesidesRenewal, expiredOn } from '../plan/expired.ts';
 import { nodeChanges, unconfirmedIn } from '../plan/has-changes.ts';
 import { STOPS_BEFORE } from '../plan/make-plan.ts';
@@ -28,6 +29,7 @@ import {
   keepStep,
   lastLogLines,
   type NodeChecks,
+  type PermittedStep,
   type RevisionStep,
   rejectChangedNode,
   replacesExistingFiles,
@@ -169,6 +171,9 @@ async function checkRolledBack(
     if (revision !== undefined) onEvent({ kind: 'committed', node, revision, seconds });
 }
 
+/** Why all nodes may change at the same time. */
+const exceptionOf = (mode: Mode) => (mode === 'first-boot' ? 'new' : 'dead');
+
 /**
  * Rolls back revisions that were never confirmed and are no longer desired.
  * @returns undefined if there were none; otherwise the nodes that were rolled back, and whether they are healthy again (undefined
@@ -191,16 +196,24 @@ async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { 
     const left = others.slice(done).map((each) => each.node.name);
     if (signal.aborted) throw interrupted([], left);
     const resolution = resolutionOf(await inspectUnwanted(observer, other, isRolling, minorUpgrades.get(name)));
-    if (resolution !== 'roll-back' && (await commitIfReady(context, other))) continue;
-    if (resolution === 'commit-or-keep') {
+    let isSettled = false;
+    const keep = async (permit: Permit) => {
+      isSettled = await commitIfReady(context, { ...other, permit });
+      if (isSettled || resolution !== 'commit-or-keep') return;
       // the desired revision follows in the normal order: not before all pending members have joined etcd
-      await keepStep(context, other, [why]);
-      continue;
-    }
+      await keepStep(context, { ...other, permit }, [why]);
+      isSettled = true;
+    };
+    if (resolution !== 'roll-back') await disruptNode(context, { node: name, isMade: true, begin: only(keep) });
+    if (isSettled) continue;
+    const rollBack = (permit: Permit) => {
+      onEvent({ kind: 'rolling-back', node: name, why: [why] });
+      return rollBackUnwanted(node, permit);
+    };
     // an earlier run may have left several unconfirmed: that must not prevent their rollback
-    if (isRolling) await passGates(context, name, { nodes: request.nodes, controlPlane: [], keepsMembers: true });
-    onEvent({ kind: 'rolling-back', node: name, why: [why] });
-    await rollBackUnwanted(node);
+    const controlPlane = { context, nodes: request.nodes, controlPlane: [], keepsMembers: true, stopsEtcd: false };
+    if (isRolling) await disruptNode(context, { node: name, controlPlane, begin: only(rollBack) });
+    else await rollBack(withoutGates(exceptionOf(plan.mode)));
     await observer.refresh(node);
     // the old pods, not only the old files, must be back before another node is changed
     const checks = controlPlaneChecks(observer, node, false);
@@ -231,11 +244,14 @@ async function inspectUnwanted(
  * Finishes and commits the first revision of a node that works, although a different one is desired now: it allows a rollback,
  * and the desired one follows in the normal order. Returns false if it does not work.
  */
-async function commitIfReady(context: ApplyContext, step: Pick<RevisionStep, 'node' | 'revision'>): Promise<boolean> {
+async function commitIfReady(
+  context: ApplyContext,
+  step: Pick<PermittedStep, 'node' | 'revision' | 'permit'>,
+): Promise<boolean> {
   const { observer, gateSeconds, signal, onEvent } = context;
   const { node, revision } = step;
   const began = performance.now();
-  await node.agent.activate(revision, { kubelet: 'none', confirmSeconds: 0 });
+  await step.permit.use(node.agent).activate(revision, { kubelet: 'none', confirmSeconds: 0 });
   const checks = controlPlaneChecks(observer, node, false);
   const look = () => retryable(node.name, () => checks.isReadyAsBefore(), ['unreachable', 'failed']);
   const onPending = (pending: readonly string[]) => onEvent({ kind: 'readiness', node: node.name, pending });
@@ -308,10 +324,10 @@ export function rollingSteps(
     const gates = { controlPlane, nodes, keepsMembers, raisesQuota, startedTogether };
     const isMade = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
     const etcd = plan.pods.find(({ pod }) => pod === 'etcd');
-    const begin = async (): Promise<StepActions> => {
+    const begin = async (permit: Permit): Promise<StepActions> => {
       if (joining) await addMember(context, joining);
       const moveBack = etcd && (await moveMember(context, node));
-      const checks = memberChecks(context, step, async () => {
+      const checks = memberChecks(context, { ...step, permit }, async () => {
         // it may have run for hours, and other nodes may depend on it now
         if (isMade) await passGates(context, node.name, { ...gates, keepsMembers: true });
         await moveBack?.();
@@ -322,7 +338,7 @@ export function rollingSteps(
       return revisionChange(
         { ...context, confirmSeconds },
         { ...checks, awaitSafe },
-        { ...step, isLearner: joining !== undefined },
+        { ...step, permit, isLearner: joining !== undefined },
       );
     };
     const disruption: DisruptiveStep = {
@@ -344,7 +360,11 @@ export function rollingSteps(
 }
 
 /** Readiness checks that also promote a learner, and keep an etcd version that cannot be downgraded. */
-function memberChecks(context: ApplyContext, step: ControlPlaneStep, beforeRollback: () => Promise<void>): NodeChecks {
+function memberChecks(
+  context: ApplyContext,
+  step: ControlPlaneStep & PermittedStep,
+  beforeRollback: () => Promise<void>,
+): NodeChecks {
   const { observer } = context;
   const { node, plan, minorUpgrade } = step;
   const own = controlPlaneChecks(observer, node, plan.kubelet !== 'none');
@@ -408,7 +428,8 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
   const withoutRollback = { ...context, confirmSeconds: 0 };
   let isLost = false;
   const outcomes = await Promise.all(
-    steps.map(async (step) => {
+    steps.map(async (staged) => {
+      const step = { ...staged, permit: withoutGates(exceptionOf(mode)) };
       const { node } = step;
       try {
         const own = controlPlaneChecks(context.observer, node, false);

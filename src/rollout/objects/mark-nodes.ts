@@ -2,6 +2,7 @@ import { isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, patchObject, type RetryOptions, readObject, rejection } from '../../clients/api-retry.ts';
 import { childPath } from '../../config/tree.ts';
 import { type Node, type NodeTaint, PATHS } from '../../kubernetes/objects.ts';
+import type { Permit } from '../../machines/permit.ts';
 import { CONTROL_PLANE_LABEL, type Marks, type NodeMarks } from '../../render/cluster/object.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type JsonMap, listAt, parseJson } from '../../util/json.ts';
@@ -24,28 +25,62 @@ const RECORD = 'bootstrap/labels-and-taints';
 type AnyTaint = Pick<NodeTaint, 'key' | 'value' | 'effect'>;
 
 /** As for `kubectl taint`: `key=value:NoSchedule`. */
-const taintText = ({ key, value, effect }: AnyTaint): string => `${key}${value ? `=${value}` : ''}:${effect}`;
+export const taintText = ({ key, value, effect }: AnyTaint): string => `${key}${value ? `=${value}` : ''}:${effect}`;
 const isSameKind = (a: AnyTaint, b: AnyTaint): boolean => a.key === b.key && a.effect === b.effect;
 
-/** Undefined if there are no labels and taints. */
-function recordOf({ labels, taints }: Marks): string | undefined {
-  const record = { labels: Object.entries(labels).map(labelText).sort(), taints: taints.map(taintText).sort() };
-  return record.labels.length + record.taints.length ? JSON.stringify(record) : undefined;
+const labelText = ([key, value]: readonly [string, string]): string => `${key}=${value}`;
+
+const recordOf = ({ labels, taints }: Marks): string =>
+  JSON.stringify({ labels: Object.entries(labels).map(labelText).sort(), taints: taints.map(taintText).sort() });
+
+const NO_MARKS = recordOf({ labels: {}, taints: [] });
+
+const isSetUp = (node: Node): boolean => Object.hasOwn(node.metadata?.labels ?? {}, CONTROL_PLANE_LABEL);
+
+/**
+ * The taints of the cluster file that a Node lacks.
+ * @returns `removed`: they were set once, and a person or a controller has removed them, as Cilium does when its agent runs. `evicting`:
+ *   the new ones that evict pods
+ */
+export function missingTaints(node: Node, { once, always, registered = [] }: NodeMarks) {
+  const has = node.spec?.taints ?? [];
+  const recorded = node.metadata?.annotations?.[RECORD];
+  const set = recorded === undefined ? registered.map(taintText) : listAt(parseJson(recorded), 'taints');
+  const missing = always.taints.filter((taint) => !has.map(taintText).includes(taintText(taint)));
+  // one whose value was changed is still there, and gets its value back
+  const removed = missing.filter(
+    (taint) => set.includes(taintText(taint)) && !has.some((each) => isSameKind(each, taint)),
+  );
+  const added = missing.filter((taint) => !removed.includes(taint));
+  const hasJustJoined = CONTROL_PLANE_LABEL in once.labels && !isSetUp(node);
+  return { removed, added, evicting: hasJustJoined ? [] : added.filter(({ effect }) => effect === 'NoExecute') };
 }
 
-const labelText = ([key, value]: readonly [string, string]): string => `${key}=${value}`;
+/** For a Node without a record: a patch that keeps a later run from mistaking its new taints for removed ones. */
+export function firstRecord(node: Node, marks: NodeMarks): JsonMap | undefined {
+  const { added } = missingTaints(node, marks);
+  if (node.metadata?.annotations?.[RECORD] !== undefined || !added.length) return undefined;
+  const record = recordOf({ labels: marks.previous?.labels ?? {}, taints: marks.registered ?? [] });
+  return { metadata: { annotations: { [RECORD]: record } } };
+}
 
 /**
  * Compares a Node with its desired labels and taints. Only those from an earlier cluster file are removed, and only if they still have
  * that value. The control-plane label shows whether the node was set up before.
+ * @param mayEvict otherwise, the taints that evict pods are left for later, and so are those that they replace
  * @returns `change`: undefined if the labels and taints are right. `patch`: undefined if their record is right too
  */
-export function compareMarks(node: Node, { node: name, once, always, previous }: NodeMarks) {
+export function compareMarks(node: Node, marks: NodeMarks, mayEvict = true) {
+  const { node: name, once, always, previous } = marks;
+  const { removed: dropped, evicting } = missingTaints(node, marks);
+  const later = mayEvict ? [] : evicting;
   const [hasLabels, hasTaints] = [node.metadata?.labels ?? {}, node.spec?.taints ?? []];
-  const [recorded, record] = [node.metadata?.annotations?.[RECORD], recordOf(always)];
+  const recorded = node.metadata?.annotations?.[RECORD];
+  const text = recordOf({ ...always, taints: always.taints.filter((taint) => !later.includes(taint)) });
+  const record = text === NO_MARKS && !later.length ? undefined : text;
   const earlier = [recorded, previous && recordOf(previous)].map((text) => parseJson(text ?? ''));
   const wasSet = (list: keyof Marks, text: string) => earlier.some((each) => listAt(each, list).includes(text));
-  const isNew = !Object.hasOwn(hasLabels, CONTROL_PLANE_LABEL);
+  const isNew = !isSetUp(node);
 
   const wantedLabels = { ...(isNew && once.labels), ...always.labels };
   const newLabels = Object.entries(wantedLabels).filter(([key, value]) => hasLabels[key] !== value);
@@ -56,7 +91,10 @@ export function compareMarks(node: Node, { node: name, once, always, previous }:
   );
 
   const wantedTaints = [...(isNew ? once.taints : []), ...always.taints];
-  const newTaints = wantedTaints.filter((taint) => !hasTaints.map(taintText).includes(taintText(taint)));
+  const newTaints = wantedTaints.filter(
+    (taint) =>
+      !hasTaints.map(taintText).includes(taintText(taint)) && !dropped.includes(taint) && !later.includes(taint),
+  );
   const oldTaints = hasTaints.filter((taint) =>
     wantedTaints.some((each) => isSameKind(each, taint))
       ? newTaints.some((each) => isSameKind(each, taint))
@@ -104,15 +142,16 @@ const namesOf = (labels: readonly (readonly [string, string])[], taints: readonl
 
 /**
  * Sets and removes labels and taints. If the node changes at the same time (detected by resourceVersion), it is read again.
+ * @param permit also adds the taints that evict pods
  * @returns undefined if the node has not registered
  * @throws BootstrapError `failed` if the kube-apiserver rejects the change
  */
-export async function markNode(api: ObjectApi, marks: NodeMarks, retry: RetryOptions) {
+export async function markNode(api: ObjectApi, marks: NodeMarks, retry: RetryOptions, permit?: Permit) {
   const end = retry.now() + retry.seconds * 1000;
   for (;;) {
     const before = await readObject(api, PATHS.nodes.named(marks.node), `the node ${marks.node}`, retry);
     if (!before) return undefined;
-    const { change, patch } = compareMarks(before, marks);
+    const { change, patch } = compareMarks(before, marks, permit !== undefined);
     if (!patch) return 'unchanged';
     const answer = await patchObject(api, PATHS.nodes.named(marks.node), patch, retry);
     if (isSuccess(answer)) return change ? 'changed' : 'unchanged';

@@ -5,6 +5,7 @@ import { fileTexts, shutdownDelay } from '../../health/process.ts';
 import { readManifest, sameManifest } from '../../kubernetes/manifest.ts';
 import type { KubeletAction } from '../../machines/agent.ts';
 import type { PlanFacts } from '../../machines/node-facts.ts';
+import { isTurnedOff } from '../../machines/node-facts.ts';
 import { type NodeFile, type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { KUBELET_CLIENT_CERTIFICATE, KUBELET_CONFIG, MANIFESTS } from '../../render/layout.ts';
 import { type JsonMap, sameJson, withEntries } from '../../util/json.ts';
@@ -109,24 +110,25 @@ export function planNode(input: NodePlanInput): NodePlan {
   const { transaction } = facts;
   // a kubelet reads what was delivered at its start
   const isOfOtherCa = isFromOtherCa(fileSet, contents.get(KUBELET_CLIENT_CERTIFICATE)) || expired?.isOfOtherCa === true;
+  const identity = [
+    ...(expired?.kubelet === undefined ? [] : ['its client certificate has expired']),
+    ...(isOfOtherCa ? ['its client certificate comes from another CA now'] : []),
+  ];
+  const read = changes.filter((change) => !isOnlyForRegistration(change, input));
+  const recorded = isRecorded(fileSet, facts);
+  // a new revision can only be checked with a kubelet that runs
+  const staysOff = isTurnedOff(facts) && recorded && !changes.length && !transaction && !identity.length;
   return {
     node: fileSet.node,
     digest: nodeFilesDigest(fileSet),
     observed: observedDigest(facts, fileSet),
     currentRevision: facts.current,
-    recorded: isRecorded(fileSet, facts),
+    recorded,
     changes,
     drift: driftOf(facts),
     strays,
     clashes: clashesOf(fileSet, strays, contents),
-    ...kubeletAction(
-      facts,
-      changes.filter((change) => !isOnlyForRegistration(change, input)),
-      [
-        ...(expired?.kubelet === undefined ? [] : ['its client certificate has expired']),
-        ...(isOfOtherCa ? ['its client certificate comes from another CA now'] : []),
-      ],
-    ),
+    ...(staysOff ? { kubelet: 'none', kubeletWhy: [] } : kubeletAction(facts, read, identity)),
     givesUpIdentity: expired?.kubelet === 'own' || expired?.isOfOtherCa === true,
     pods: podChanges(input, changes),
     unfinished: transaction && { revision: transaction.to, state: transaction.state },
@@ -234,8 +236,8 @@ function kubeletAction(
   const start = [
     ...(isFirst ? ['first delivery'] : []),
     ...(RUNS.has(active) ? [] : [active === 'absent' ? 'it is not there yet' : `it is ${active}`]),
-    // before the first revision, a disabled kubelet is normal
-    ...(COMES_UP.has(enabled) || current === undefined
+    // before the first revision, a disabled kubelet is normal; after it, someone has decided that
+    ...(COMES_UP.has(enabled) || enabled === 'disabled' || current === undefined
       ? []
       : [`it does not come up at boot (${enabled || 'no unit'})`]),
   ];

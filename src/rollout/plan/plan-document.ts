@@ -30,7 +30,7 @@ export interface PlanDocument
     Pick<ReturnType<typeof planData>, 'cluster' | 'mode' | 'nodes' | 'objects'> {
   /** Missing in plan files of older versions. */
   readonly packages?: readonly { readonly node: string }[];
-  readonly repairs?: readonly { readonly node: string }[];
+  readonly repairs?: readonly { readonly node: string; readonly cause?: string }[];
 }
 
 type DocumentNode = PlanDocument['nodes'][number];
@@ -86,6 +86,10 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
   const hasOtherValues = !moved.length && now.objects?.length !== 0 && now.clusterDigest !== document.clusterDigest;
   return hasOtherValues ? ['the cluster file, an addon or a chart has changed'] : moved;
 }
+
+/** The repairs of a saved plan whose cause is gone. */
+export const repairsNoLongerDue = ({ repairs = [] }: PlanDocument, plan: Plan) =>
+  repairs.filter((repair) => !planData(plan).repairs.some((each) => isDeepStrictEqual(each, repair)));
 
 function nodeMoved(then: DocumentNode, now: DocumentNode, source: string): readonly string[] {
   const changed = differing(filesIn(then), filesIn(now));

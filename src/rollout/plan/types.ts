@@ -57,6 +57,8 @@ export interface Plan {
   readonly problems: readonly Problem[];
   /** Other changes, described by the tasks of `apply`. */
   readonly parts: readonly PlanPart[];
+  /** What stays as it is, although the cluster file differs. */
+  readonly notes?: readonly string[];
   /** Previous endpoints whose names are kept in the certificates, and names that are removed; left out if there are none. */
   readonly endpoints?: EndpointReport | undefined;
   /**

@@ -1,6 +1,7 @@
 import { factsRequest, type WorkerNode } from '../../health/managed-node.ts';
 import { formatHostPort } from '../../kubernetes/addresses.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
+import type { Permit } from '../../machines/permit.ts';
 import { sameEndpoint } from '../../pki/endpoints.ts';
 import { serverIn } from '../../render/kubeconfig.ts';
 import { KUBELET_KUBECONFIG, PORTS } from '../../render/layout.ts';
@@ -8,7 +9,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { type Pending, pendingText } from '../../util/failed-check.ts';
 import type { Watch } from '../../util/wait.ts';
 import { NO_START_ERRORS, readStartErrors } from '../control-plane/observer.ts';
-import { disruptNode, type StepActions } from '../disrupt-node.ts';
+import { disruptNode, only, type StepActions } from '../disrupt-node.ts';
 import { nodeChanges, restartsRuntime, startingPods, unconfirmedIn } from '../plan/has-changes.ts';
 import {
   blamedPods,
@@ -74,11 +75,11 @@ async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<Step
   return disruptNode(context, {
     node: due.node.name,
     drain: drainOf(context, due),
-    begin: () => stageRevision(context, due),
+    begin: (permit) => stageRevision(context, due, permit),
   });
 }
 
-async function stageRevision(context: WorkerContext, due: WorkerPlan): Promise<StepActions> {
+async function stageRevision(context: WorkerContext, due: WorkerPlan, permit: Permit): Promise<StepActions> {
   const { node, plan } = due;
   const staged = await stageStep(context, due, context.deliver);
   const hasBefore = await replacesExistingFiles(staged, 'file');
@@ -91,7 +92,7 @@ async function stageRevision(context: WorkerContext, due: WorkerPlan): Promise<S
   const checks = workerChecks(node, { settleMs, isPlaced: isInProgress(plan), wasActive, lastHeard });
   const complaints = (pending: readonly Pending[]) => whyNotRunning(node, pending);
   const all = { ...checks, complaints, watch: context.watch?.(node.name) };
-  return revisionChange({ ...context, readySeconds, confirmSeconds }, all, { ...staged, hasBefore });
+  return revisionChange({ ...context, readySeconds, confirmSeconds }, all, { ...staged, hasBefore, permit });
 }
 
 /** Settles an unfinished revision that is no longer desired. @returns what remains to be done; undefined if nothing does */
@@ -102,12 +103,15 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
   const transaction = unconfirmedIn(facts);
   if (!transaction || transaction.digest === node.digest) return planned;
   const why = `revision ${transaction.to} was never confirmed and is no longer desired`;
-  context.onEvent({ kind: 'rolling-back', node: node.name, why: [why] });
   const began = performance.now();
   const { lastHeard } = context;
   const checks = workerChecks(node, { settleMs: SETTLE_MS, isPlaced: true, wasActive: true, lastHeard });
-  await checks.begin({ stops: [], changed: startingPods(planned.plan), heartbeat: planned.plan.kubelet !== 'none' });
-  await rollBackUnwanted(node);
+  const rollBack = async (permit: Permit) => {
+    context.onEvent({ kind: 'rolling-back', node: node.name, why: [why] });
+    await checks.begin({ stops: [], changed: startingPods(planned.plan), heartbeat: planned.plan.kubelet !== 'none' });
+    await rollBackUnwanted(node, permit);
+  };
+  await disruptNode(context, { node: node.name, begin: only(rollBack) });
   const fresh = await planWorker(node, context);
   if (nodeChanges(fresh.plan)) return fresh;
   // it now has the desired files, and no later step checks them

@@ -9,7 +9,7 @@ import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import { compareWithNodeRecords, withChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
-import { changesSincePlan, type PlanDocument } from '../../rollout/plan/plan-document.ts';
+import { changesSincePlan, type PlanDocument, repairsNoLongerDue } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
@@ -47,11 +47,12 @@ import {
   resolveEndpoints,
   withNewerCertificates,
 } from './endpoints.ts';
+import { addEvictingTaints } from './evicting-taints.ts';
 import { addFirewalldRules } from './firewalld.ts';
 import { prePullImages, pullNetworkImages } from './images.ts';
 import { checkIssuers } from './issuers.ts';
 import { approveKubelets, verifyKubelets, warnOfUncertified, withoutEarlyChecks } from './kubelet-certificates.ts';
-import { setLabelsAndTaints } from './node-marks.ts';
+import { recordNewTaints, setLabelsAndTaints } from './node-marks.ts';
 import {
   recordGeneration,
   rejectPartialFirstBoot,
@@ -68,7 +69,8 @@ import { awaitFirstPods } from './pod-network.ts';
 import { updateProviderIds } from './provider-ids.ts';
 import { publishPods, publishPodsIntoVolume } from './published-pods.ts';
 import { deleteRemovedNodes } from './removed-nodes.ts';
-import { restartFailing, restartWorking, startRuntimes } from './repairs.ts';
+import { finishCordons, keepCordons } from './repairs/cordons.ts';
+import { restartFailing, restartWorking, startRuntimes } from './repairs/tasks.ts';
 import { repairRestoredTrust, restartAfterExpiredCa } from './restored-trust.ts';
 import { verifyResult } from './result.ts';
 import { type Applied, type ApplyRequest, runTasks } from './run-tasks.ts';
@@ -114,6 +116,7 @@ export const APPLY: TasksFor = (cluster) => [
   uploadDirectoryBeforeChange,
   recordGeneration,
   addFirewalldRules,
+  keepCordons,
   restartFailing,
   checkWorkOfNodes,
   takeEtcdSnapshot,
@@ -124,9 +127,11 @@ export const APPLY: TasksFor = (cluster) => [
   updateControlPlane,
   finishEarlyObjects,
   restartWorking,
+  recordNewTaints,
   ...(areWorkersFirst(cluster) ? [updateWorkerNodes, ...API_OBJECTS] : [...API_OBJECTS, updateWorkerNodes]),
   drainForNewPolicies,
   setLabelsAndTaints,
+  addEvictingTaints,
   updateCoreDns,
   checkFirstDnsPod,
   resetRestoredNetwork,
@@ -145,6 +150,7 @@ export const APPLY: TasksFor = (cluster) => [
   awaitFirstPods,
   verifyRestoredNetwork,
   verifyResult,
+  finishCordons,
 ];
 
 /** `apply --frozen`, which writes only to those folders of the cluster directory that exist. */
@@ -199,8 +205,12 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
     request.showRendered(rendered);
     return rendered;
   };
-  const check: ApplyRequest['check'] = (plan, final) =>
-    kept ? rejectOutdatedPlan(kept, plan, planDigest(loaded, final.fileSets)) : request.check?.(plan, final);
+  const check: ApplyRequest['check'] = (plan, final) => {
+    if (!kept) return request.check?.(plan, final);
+    rejectOutdatedPlan(kept, plan, planDigest(loaded, final.fileSets));
+    for (const { node, cause } of repairsNoLongerDue(kept.plan, plan))
+      run.note(`the repair of \`${cause}\` is dropped: the problem is gone, or has changed`, node);
+  };
   if (kept) await rejectNewKeys(space, loaded, rendering);
   return withChange(run, { ...request, rendering, onRendered }, async (opened, change) => {
     const renderWith = async (known: RenderDirectoryOptions) => {

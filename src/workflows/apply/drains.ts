@@ -39,8 +39,8 @@ export const drainForNewPolicies: Task = async (input) => {
     warnings: losses.flat(),
     rollout: ({ run, times }): { drains: Drains } => ({
       drains: {
-        evict: async (node) => {
-          const options = { seconds: times.readySeconds, force, forAWhile: true };
+        evict: async (node, permit) => {
+          const options = { permit, seconds: times.readySeconds, force, forAWhile: true };
           await drainAndReport(run, await readyApi(connections), node, options);
           run.note('is drained', node);
         },

@@ -1,46 +1,81 @@
 import type { ReadingApi } from '../../clients/api-client.ts';
+import { patchObject, retryFor } from '../../clients/api-retry.ts';
 import type { Taint } from '../../config/cluster.ts';
 import { nameOf, readManifest } from '../../kubernetes/manifest.ts';
-import { PATHS } from '../../kubernetes/objects.ts';
+import { type Node, PATHS } from '../../kubernetes/objects.ts';
 import { readyApi } from '../../operation/connections.ts';
 import { type Marks, type NodeMarks, nodeMarks, workerMarks } from '../../render/cluster/object.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN } from '../../render/layout.ts';
-import { compareMarks } from '../../rollout/objects/mark-nodes.ts';
+import { compareMarks, firstRecord, missingTaints, taintText } from '../../rollout/objects/mark-nodes.ts';
 import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import type { WorkerPlan } from '../../rollout/workers/plan.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isMap, type Json, listAt, sameJson } from '../../util/json.ts';
-import { listed } from '../../util/text.ts';
+import { groupByKey, listed } from '../../util/text.ts';
 import { deliverObjects } from './api-objects.ts';
-import { type ApiContext, type ApiInput, always, apiTask } from './task.ts';
+import { type ApiContext, type ApiInput, always, apiTask, shared, type Task } from './task.ts';
 
 const hasAny = ({ labels, taints }: Marks): boolean => Object.keys(labels).length + taints.length > 0;
+
+/** The labels and taints of the chosen nodes, and the Nodes as they are during the plan. */
+export const desiredMarks = shared(async (input: ApiInput) => {
+  const { loaded, workers = [] } = input;
+  const { cluster } = loaded;
+  const isChosen = (name: string) =>
+    cluster.controlPlaneNodes.length > 0 && (input.access === 'api' || input.chosen.has(name));
+  const plans = new Map(workers.map((each) => [each.node.name, each]));
+  const chosen = cluster.workers.filter(({ name }) => isChosen(name));
+  const ofControlPlane = nodeMarks(cluster).filter(({ node, always }) => isChosen(node) && hasAny(always));
+  const { nodes } = ((chosen.length > 0 || ofControlPlane.length > 0) && (await readNodes(input, 0))) || {};
+  const ofWorkers = chosen.map((node) => {
+    const worker = plans.get(node.name);
+    const own = workerMarks(node);
+    // a new kubelet registers during this run
+    const isStarting = worker?.plan.kubelet === 'start';
+    const registers = nodes ? !nodes.has(own.node) : worker?.plan.currentRevision === undefined;
+    const registered = worker && (registers && isStarting ? node.taints : registeredTaints(worker));
+    const marks: NodeMarks = { ...own, ...(worker && registered && { previous: removedMarks(worker), registered }) };
+    return { marks, isStarting, changes: worker !== undefined && nodeChanges(worker.plan) };
+  });
+  return { ofWorkers, ofControlPlane, nodes };
+});
+
+/** Before the kubelets of workers get new taints in their settings: a later run would assume that they have registered with them. */
+export const recordNewTaints: Task = async (input) => {
+  const { ofWorkers, nodes } = await desiredMarks(input);
+  const due = ofWorkers.flatMap(({ marks, changes }) => {
+    const node = changes ? nodes?.get(marks.node) : undefined;
+    const patch = node && firstRecord(node, marks);
+    return patch ? [{ path: PATHS.nodes.named(marks.node), patch }] : [];
+  });
+  if (!due.length) return undefined;
+  const run = async ({ signal }: ApiContext) => {
+    const api = await readyApi(input.connections);
+    await mapConcurrent(due, ({ path, patch }) => patchObject(api, path, patch, retryFor(30, signal)));
+  };
+  return { run };
+};
+
+/** `w1, w2: the taint a:NoExecute was removed …` */
+function removedNotes(all: readonly NodeMarks[], nodes: ReadonlyMap<string, Node> | undefined): readonly string[] {
+  const removed = all.flatMap((marks) => {
+    const node = nodes?.get(marks.node);
+    return node ? missingTaints(node, marks).removed.map((taint) => [taintText(taint), marks.node] as const) : [];
+  });
+  return [...groupByKey(removed)].map(
+    ([taint, names]) => `the taint ${taint} was removed from ${listed(names)}, and is not added again`,
+  );
+}
 
 /**
  * Sets and removes the labels and taints of workers: a kubelet sets them only when it registers. Those of control-plane nodes are
  * among the API objects; this task only adds their record if it is missing, which plans do not show.
  */
 export const setLabelsAndTaints = apiTask(async (input) => {
-  const {
-    loaded: { cluster },
-    workers = [],
-  } = input;
-  if (!cluster.controlPlaneNodes.length) return undefined;
-  const isChosen = (name: string) => input.access === 'api' || input.chosen.has(name);
-  const plans = new Map(workers.map((each) => [each.node.name, each]));
-  const ofWorkers = cluster.workers
-    .filter(({ name }) => isChosen(name))
-    .map((node) => {
-      const worker = plans.get(node.name);
-      const marks: NodeMarks = { ...workerMarks(node), ...(worker && { previous: removedMarks(worker) }) };
-      // a new kubelet registers during this run
-      const isStarting = worker?.plan.kubelet === 'start';
-      return { marks, isStarting, changes: worker !== undefined && nodeChanges(worker.plan) };
-    });
-  const ofControlPlane = nodeMarks(cluster).filter(({ node, always }) => isChosen(node) && hasAny(always));
+  const { ofWorkers, ofControlPlane, nodes } = await desiredMarks(input);
   if (!ofWorkers.length && !ofControlPlane.length) return undefined;
 
-  const { nodes } = (await readNodes(input, 0)) ?? {};
   // with control-plane nodes, the plan shows that the API is unavailable
   if (!nodes && !input.controlPlane && ofWorkers.some(({ marks }) => hasAny(marks.always)))
     input.warn('the labels and taints of workers were not checked, because the API is unavailable');
@@ -56,13 +91,14 @@ export const setLabelsAndTaints = apiTask(async (input) => {
     ...ofWorkers.filter(isDue).map(({ marks }) => marks),
     ...ofControlPlane.filter((marks) => compare(marks)?.patch && !compare(marks)?.change),
   ];
-  if (!due.length) return undefined;
+  const notes = removedNotes([...ofControlPlane, ...ofWorkers.map(({ marks }) => marks)], nodes);
+  if (!due.length) return { notes };
   const objects = ofWorkers.flatMap(({ marks }) => compare(marks)?.change ?? []);
-  return { objects, when: always, run: (context) => setMarks(context, input, due) };
+  return { objects, notes, when: always, run: (context) => setMarks(context, input, due) };
 });
 
 /** The Nodes by name. Undefined if the run uses SSH and the API is unavailable. @param seconds to wait for an API server */
-async function readNodes(input: ApiInput, seconds?: number) {
+export async function readNodes(input: ApiInput, seconds?: number) {
   const from = async (api: ReadingApi) => {
     const all = await api.list(PATHS.nodes.all, { signal: input.signal });
     return { api, nodes: new Map(all.map((each) => [nameOf(each), each])) };
@@ -92,6 +128,17 @@ async function setMarks({ run, results }: ApiContext, input: ApiInput, nodes: re
   if (unregistered.length) warn(unregistered, 'the kubelet has not registered');
 }
 
+const taintsIn = (config: Buffer) => listAt(readManifest(config), 'registerWithTaints');
+
+/** The taints in the settings of the kubelet before this run. A file that does not change is not read. */
+function registeredTaints({ node: { fileSet }, contents, plan }: WorkerPlan): readonly Taint[] {
+  const isSame = !plan.changes.some(({ path, rewritten }) => path === KUBELET_CONFIG && rewritten);
+  const config = isSame
+    ? fileSet.files.find(({ path }) => path === KUBELET_CONFIG)?.content
+    : contents.get(KUBELET_CONFIG);
+  return (config ? taintsIn(config) : []).filter(isMap) as unknown as readonly Taint[];
+}
+
 /** What the plan removes from the kubelet's settings. Older versions of bootstrap, and user-data, leave no record on the Node. */
 function removedMarks({ node: { fileSet }, contents }: WorkerPlan): Marks {
   const removed = (path: string, read: (content: Buffer) => readonly Json[]) => {
@@ -101,7 +148,6 @@ function removedMarks({ node: { fileSet }, contents }: WorkerPlan): Marks {
     return read(before).filter((each) => !kept.some((other) => sameJson(each, other)));
   };
   const labelsIn = (unit: Buffer) => /--node-labels=([^\s"]+)/.exec(unit.toString())?.[1]?.split(',') ?? [];
-  const taintsIn = (config: Buffer) => listAt(readManifest(config), 'registerWithTaints');
   return {
     labels: Object.fromEntries(removed(KUBELET_DROP_IN, labelsIn).map((label) => String(label).split('='))),
     taints: removed(KUBELET_CONFIG, taintsIn).filter(isMap) as unknown as readonly Taint[],

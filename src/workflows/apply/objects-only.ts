@@ -17,6 +17,7 @@ export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'space' | 'loade
   /** Only those that need no machine are used. */
   readonly tasks: TasksFor;
   readonly dryRun: boolean;
+  readonly gate?: string | undefined;
   /** Seconds for an API to become ready and all control-plane nodes to register, and then for each addon; 0 = check only once. */
   readonly seconds: number;
   readonly showRendered: (rendered: RenderedDirectory) => void;
@@ -52,6 +53,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
       planApiTasks(input, request.tasks(loaded.cluster)),
     );
     for (const warning of plan.warnings) warn(warning);
+    for (const note of plan.notes ?? []) run.note(note);
     const { kept = [], unregistered: missing = [] } = (await objectDiff(input)) ?? {};
     const planned = { changes: plan.objects ?? [], unregistered: missing };
     const isChange = objectsChange(planned);
@@ -65,7 +67,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     }
     const [objects, unregistered]: [string[], string[]] = [[], []];
     const context: ApiContext = {
-      ...{ run, signal, plan, readySeconds: seconds },
+      ...{ run, signal, plan, readySeconds: seconds, gate: request.gate },
       results: { revisions: new Map(), objects, approved: [] },
       registration: {
         registerRetry,

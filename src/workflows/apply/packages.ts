@@ -8,6 +8,7 @@ import { nodeNameOf, PATHS } from '../../kubernetes/objects.ts';
 import { isVersion, minorText, releaseOf, skewOf } from '../../kubernetes/version.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import type { InstalledPrograms } from '../../machines/packages.ts';
+import type { Permit } from '../../machines/permit.ts';
 import { type BundledFile, openOfflineBundle } from '../../offline/bundle.ts';
 import { anyApi, type Connections, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
@@ -15,7 +16,14 @@ import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
 import { prepareArguments, rejectsSwap, usesContainerd } from '../../render/machine-options.ts';
 import { behaviourOf } from '../../rollout/changes/releases.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
-import { type Action, disruptNode, NotReady, runAction, type StepActions } from '../../rollout/disrupt-node.ts';
+import {
+  type Action,
+  disruptNode,
+  NotReady,
+  runAction,
+  type StepActions,
+  withoutGates,
+} from '../../rollout/disrupt-node.ts';
 import { drainObstacles, nodesToUncordon, uncordonNode } from '../../rollout/drain.ts';
 import { lastLogLines, type NodeChecks, SETTLE_MS } from '../../rollout/step.ts';
 import { takeSteps } from '../../rollout/take-steps.ts';
@@ -60,6 +68,7 @@ const packageChanges = shared(async ({ connections, machines, signal, loaded: { 
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
   const lacking = new Map<string, string>();
   const runtimes = new Map<string, string>();
+  const reverted = new Set<string>();
   const api = await anyApi(connections);
   const cordoned = api ? await nodesToUncordon(api, signal) : new Set<string>();
   const all = await mapConcurrent(machines, async (machine): Promise<readonly PackageChange[]> => {
@@ -80,12 +89,20 @@ const packageChanges = shared(async ({ connections, machines, signal, loaded: { 
     const isCordoned = cordoned.has(node.toLowerCase());
     if (!programs.length && !isCordoned) return [];
     const runtime = programs.find(({ program }) => program === 'containerd')?.to ?? installed.versions.containerd;
+    if (programs.some(({ program, to }) => program === 'containerd' && to === installed.revertedContainerd))
+      reverted.add(node);
     if (usesContainerd(machine.node)) runtimes.set(node, runtime);
     return [{ node, machine, programs, drains: settings.drain && programs.some(isOtherMinor), isCordoned, files }];
   });
   const obstacles = machines.flatMap(({ name }) => lacking.get(name) ?? []);
-  return { changes: all.flat(), settings, obstacles, runtimes, api };
+  return { changes: all.flat(), settings, obstacles, runtimes, reverted, api };
 });
+
+/** The nodes that have rolled back the change of containerd that is planned for them. */
+export const revertedRuntimes = async (input: TaskInput): Promise<readonly string[]> => {
+  const { reverted } = (await packageChanges(input)) ?? {};
+  return input.machines.map(({ name }) => name).filter((name) => reverted?.has(name));
+};
 
 async function planDownloads(
   input: TaskInput,
@@ -202,7 +219,8 @@ async function preparePackages(
     mapConcurrent(bare, async ({ machine: node, programs }) => {
       for (const { program } of programs) {
         run.waiting(`installing ${program} on ${node.name}`);
-        await node.packages?.install(program, prepareArguments(loaded.cluster, node.node, rejectsSwap(node.node)));
+        const args = prepareArguments(loaded.cluster, node.node, rejectsSwap(node.node));
+        if (node.packages) await withoutGates('new').use(node.packages).install(program, args);
       }
       run.note(`has ${programs.map(({ program }) => program).join(' and ')} now`, node.name);
     }),
@@ -238,7 +256,7 @@ async function upgradePackages(
     // containerd is replaced below running containers, and a transfer of etcd's leadership can drop a write
     const stopsEtcd = change.programs.some(({ program }) => program === 'kubelet');
     const role = isOwn ? { ...fleet, context, stopsEtcd } : undefined;
-    const begin = async () => packageChange(run, upgrade);
+    const begin = async (permit: Permit) => packageChange(run, { ...upgrade, permit });
     const work = () => disruptNode(context, { node: node.name, controlPlane: role, begin });
     return { isOwn, node: node.name, take: isOwn ? work : () => withNodeLocks([node], run.who, work) };
   });
@@ -271,6 +289,7 @@ async function heldBack(api: ApiClient, changes: readonly PackageChange[]): Prom
 }
 
 interface NodeUpgrade {
+  readonly permit: Permit;
   readonly node: ManagedNode;
   readonly change: PackageChange;
   readonly checks: Pick<NodeChecks, 'begin' | 'isReady' | 'watch'>;
@@ -281,13 +300,13 @@ interface NodeUpgrade {
 
 /** Drains the node if necessary, installs one program after the other, and uncordons it. */
 function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
-  const { node, change, connections, seconds, force } = upgrade;
+  const { node, change, connections, seconds, force, permit } = upgrade;
   const { name, packages } = node;
   const uncordon = async () => uncordonNode(await readyApi(connections), name, new AbortController().signal);
   const versionOf = async ({ program, to }: ProgramChange) => (await packages?.installed())?.versions[program] ?? to;
   const draining: Action = {
     run: async () => {
-      await drainAndReport(run, await readyApi(connections), name, { seconds, force, forAWhile: true });
+      await drainAndReport(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
       run.note('is drained', name);
     },
     isReady: async () => checkResult([]),
@@ -302,7 +321,7 @@ function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
       run: async () => {
         [installing, began] = [each, performance.now()];
         run.waiting(`${name}: installing ${program} ${to}`);
-        await packages?.install(program);
+        if (packages) await permit.use(packages).install(program);
       },
       onReady: async () => {
         const now = await versionOf(each);
@@ -336,10 +355,13 @@ function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
 }
 
 /** The checks around a change of a program. */
-function programAction({ node: { agent, fileSet }, checks, seconds }: NodeUpgrade, change?: ProgramChange): Action {
+function programAction(
+  { node: { agent, fileSet }, checks, seconds, permit }: NodeUpgrade,
+  change?: ProgramChange,
+): Action {
   const isOwn = (path: string) => fileSet.files.some((file) => file.path === path);
   return {
-    without: { agent, manifests: change && replacesPods(change) ? COMPONENT_MANIFESTS.filter(isOwn) : [] },
+    without: { agent, permit, manifests: change && replacesPods(change) ? COMPONENT_MANIFESTS.filter(isOwn) : [] },
     before: () => checks.begin({ stops: [], changed: [], heartbeat: change?.program === 'kubelet' }),
     isReady: checks.isReady,
     watch: checks.watch,
@@ -362,7 +384,7 @@ const ROLLBACK_SECONDS = scaled(120);
 async function rollBackProgram({ onEvent }: Run, upgrade: NodeUpgrade, change: ProgramChange) {
   const { program, from } = change;
   const { name, packages } = upgrade.node;
-  const run = async () => packages?.back(program);
+  const run = async () => packages && upgrade.permit.use(packages).back(program);
   try {
     const action = { ...programAction(upgrade, change), run, seconds: ROLLBACK_SECONDS };
     const left = await runAction({ onEvent, signal: new AbortController().signal }, name, action);

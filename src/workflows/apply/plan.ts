@@ -106,6 +106,7 @@ function withTasks(plan: Plan, tasks: readonly PlannedTask<never>[]): Plan {
     parts: tasks.flatMap(({ part }) => part ?? []),
     objects: objects.every((each) => each !== 'unknown') ? objects.flat() : undefined,
     problems: tasks.flatMap(({ problems = [] }) => problems),
+    notes: tasks.flatMap(({ notes = [] }) => notes),
     warnings: [...plan.warnings, ...tasks.flatMap(({ warnings = [] }) => warnings)],
   };
 }

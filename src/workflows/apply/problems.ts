@@ -17,7 +17,7 @@ const IN_PLAN: readonly CauseName[] = ['nothing-applied', 'never-applied', 'firs
 const matters = (cause: Problem, all: readonly Problem[]): boolean =>
   IN_PLAN.includes(cause.cause)
     ? cause.cause === 'stray' && all.some(({ causedBy }) => causedBy === cause)
-    : cause.severity === 'error' || (cause.action !== undefined && cause.action !== 'plan');
+    : cause.severity === 'error' || cause.hasFailedRepair || (cause.action !== undefined && cause.action !== 'plan');
 
 /** All problems, by the checks of `status`. */
 interface Observed {
@@ -35,7 +35,7 @@ async function observe(input: TaskInput, quick: HealthInput['quick'], isPlanning
     ...machines.map(({ name }) => name),
   ]);
   const observed = await observeHealth({ ...input, chosen, api, quick });
-  return { problems: statusOf(observed, rendered.fileSets, Date.now()).problems, nodes: observed.nodes };
+  return { problems: statusOf(observed, rendered.fileSets, Date.now(), input.retry).problems, nodes: observed.nodes };
 }
 
 /** The causes that `apply` must repair or report, each followed by its consequences. @param alsoStarting and what has not finished starting */
@@ -51,7 +51,14 @@ export async function observeNow(input: TaskInput, isThorough: boolean): Promise
   return quick && !thatMatter(quick.problems).length ? quick : observe(input, undefined);
 }
 
-const observedInPlan = shared(async (input) => {
+/** The problems of these nodes and of the control plane, with all checks. */
+export async function problemsOn(input: TaskInput, nodes: readonly string[]): Promise<readonly Problem[]> {
+  const isMeant = ({ name }: { readonly name: string }) => nodes.includes(name);
+  const connections = { ...input.connections, workers: input.connections.workers.filter(isMeant) };
+  return (await observe({ ...input, connections, machines: input.machines.filter(isMeant) }, undefined)).problems;
+}
+
+export const observedInPlan = shared(async (input) => {
   const { controlPlane, connections, surveyed, generations } = input;
   const at = performance.now();
   if (generations.outdated || controlPlane?.plan.mode === 'first-boot') return { problems: [], at };
@@ -66,8 +73,11 @@ const observedInPlan = shared(async (input) => {
   const lacksWorkload = diff?.changes.some(
     ({ kind, ref }) => kind === 'create' && (ref?.kind === 'Deployment' || ref?.kind === 'DaemonSet'),
   );
+  const hasRecords = [...surveyed.values()].some(({ facts }) => facts.failedRepairs);
   return {
-    ...(thatMatter(quick.problems).length || lacksWorkload ? await observe(input, undefined, true) : quick),
+    ...(thatMatter(quick.problems).length || lacksWorkload || hasRecords
+      ? await observe(input, undefined, true)
+      : quick),
     at,
   };
 });

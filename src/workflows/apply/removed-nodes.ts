@@ -9,11 +9,13 @@ import { type Node, nodeAddresses, PATHS } from '../../kubernetes/objects.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { openAgent } from '../../machines/open-agent.ts';
+import type { Permit } from '../../machines/permit.ts';
 import { readyApi, withTransports } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { CONTROL_PLANE_LABEL } from '../../render/cluster/object.ts';
 import { removeEtcdMember } from '../../rollout/control-plane/change-members.ts';
-import { drainNode, removeNodeObject } from '../../rollout/drain.ts';
+import { disruptNode, only } from '../../rollout/disrupt-node.ts';
+import { type DrainOptions, drainNode, removeNodeObject } from '../../rollout/drain.ts';
 import type { PlanPart } from '../../rollout/plan/types.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { secondsText } from '../../util/text.ts';
@@ -69,10 +71,19 @@ async function removeNodes(context: TaskContext, input: TaskInput & Removal, nod
   const { signal } = run;
   const api = await readyApi(connections);
   for (const node of nodes) {
-    const unended = await drainAndReport(run, api, node, { seconds: times.readySeconds, force });
-    if (unended.length) run.warn(`${node} does not respond, so these pods may still run there: ${unended.join(', ')}`);
+    const drain = async (permit: Permit) => {
+      const unended = await drainAndReport(run, api, node, { permit, seconds: times.readySeconds, force });
+      if (unended.length)
+        run.warn(`${node} does not respond, so these pods may still run there: ${unended.join(', ')}`);
+    };
+    await disruptNode(context, { node, drain, begin: only() });
   }
-  for (const member of controlPlane?.members.leaving ?? []) await removeMember(context, input, member);
+  for (const member of controlPlane?.members.leaving ?? []) {
+    // `removeEtcdMember` checks the quorum
+    const gate = nodes.includes(member.name) ? undefined : context.gate;
+    const begin = only((permit) => removeMember(context, input, member, permit));
+    await disruptNode({ ...context, gate }, { node: member.name || member.id, begin });
+  }
   for (const node of nodes) {
     const object = await api.get(PATHS.nodes.named(node.toLowerCase())).catch(() => undefined);
     await removeNodeObject(api, node, signal);
@@ -83,7 +94,12 @@ async function removeNodes(context: TaskContext, input: TaskInput & Removal, nod
 }
 
 /** Removes an etcd member, after the API server that uses it has left service. A machine that cannot be reached does not prevent that. */
-async function removeMember(context: TaskContext, input: TaskInput & Removal, member: EtcdMemberView): Promise<void> {
+async function removeMember(
+  context: TaskContext,
+  input: TaskInput & Removal,
+  member: EtcdMemberView,
+  permit: Permit,
+): Promise<void> {
   const { run } = context;
   const node = member.healthy ? machineOf(input, member) : undefined;
   if (!node) return removeEtcdMember(context, member);
@@ -99,7 +115,7 @@ async function removeMember(context: TaskContext, input: TaskInput & Removal, me
       return removeEtcdMember(context, member);
     }
     await withNodeLocks([{ agent }], run.who, async () => {
-      await agent.apiServer('stop');
+      await permit.use(agent).apiServer('stop');
       run.note('its API server was stopped', name);
       await removeEtcdMember(context, member).catch(async (error: unknown) => {
         await agent.apiServer('start');
@@ -130,7 +146,7 @@ export function drainAndReport(
   { signal, waiting, warn }: Run,
   api: ApiClient,
   node: string,
-  options: { readonly seconds: number; readonly force: boolean; readonly forAWhile?: boolean },
+  options: Pick<DrainOptions, 'permit' | 'seconds' | 'force' | 'forAWhile'>,
 ): Promise<readonly string[]> {
   const limit = secondsText(options.seconds);
   return drainNode(api, node, {

@@ -2,6 +2,7 @@ import type { Workload } from '../../health/workload-rollout.ts';
 import { decodeBase64 } from '../../kubernetes/objects.ts';
 import { readyApi } from '../../operation/connections.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
+import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { RESETTING, resetNetwork } from '../etcd/restored-network.ts';
 import { restartWorkloads } from '../rotation/restart-workloads.ts';
@@ -46,7 +47,7 @@ export const restartAfterExpiredCa: Task = (input) => {
   if (!input.changing.some(({ node }) => input.surveyed.get(node.name)?.expired.authorities?.includes('kubernetes')))
     return undefined;
   const run = async ({ run }: TaskContext) => {
-    await resetNetwork(run, input);
+    await resetNetwork(run, input, withoutGates('dead'));
     run.warn(
       'the cluster CA had expired, and running pods still trust only its old certificate',
       'the built-in workloads were restarted. Restart yours that use the API, the network plugin first: `kubectl rollout restart`',

@@ -9,10 +9,11 @@ import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { objectDiff } from './api-objects.ts';
 import { changedBy, changedNodes, concernsNetwork, reconfigured, stateOf } from './change-state.ts';
-import { finishingRepairs, keyOf } from './late-repairs.ts';
 import { causesIn, observeNow, problemsBefore, rejectIfDown, thatMatter } from './problems.ts';
 import { isOfNetwork, LASTING_SECONDS, lastingOnes, regressionsOf } from './regressions.ts';
-import { plannedRepairs, REPAIR_SECONDS } from './repairs.ts';
+import { endRepairs, finishingRepairs } from './repairs/follow-ups.ts';
+import { REPAIR_SECONDS, repairState } from './repairs/run.ts';
+import { plannedRepairs } from './repairs/tasks.ts';
 import { afterFailedNode, afterRegression } from './take-back.ts';
 import {
   always,
@@ -28,6 +29,8 @@ import { awaitRollouts, workloadChanges } from './workload-changes.ts';
 
 /** Seconds for the consequences of a repaired cause to end, such as a Node that is not ready. */
 const AFTERMATH_SECONDS = scaled(40);
+
+const keyOf = ({ cause, node, component }: Problem): string => [cause, node, component].join();
 
 const raisesQuota = ({ controlPlane }: TaskInput): boolean =>
   controlPlane?.nodes.some((node) =>
@@ -56,6 +59,7 @@ const resultTask =
       if (end?.unhealthy.length) throw stillUnhealthy(hasChanged, end.unhealthy);
       results.problems = end?.problems ?? before;
       for (const cause of causesIn(results.problems)) context.run.warn(withSubject(cause), cause.hint);
+      await endRepairs(input, context, results.problems);
     };
     // it would fail there, and blame the change
     const lost = before.filter(({ cause }) => cause === 'runtime-lost');
@@ -110,20 +114,27 @@ async function awaitResult(input: TaskInput, context: TaskContext, { isRepair, r
   if (isRepair) await refreshAll(input.connections);
   const isThorough = repairs !== undefined || (before !== undefined && (await concernsNetwork(input)));
   const finish = repairs && (await finishingRepairs(input, context));
-  const began = performance.now();
+  let began = performance.now();
+  let hasRepaired = false;
   const isWithin = (seconds: number, since = began) => performance.now() - since < seconds * 1000;
   const firstSeen = new Map<string, number>();
   const isAftermath = (cause: Problem) => {
     const since = firstSeen.get(keyOf(cause)) ?? performance.now();
     firstSeen.set(keyOf(cause), since);
-    return repairs?.has(keyOf(cause)) === false && (isWithin(AFTERMATH_SECONDS, since) || cause.isTransient);
+    const isOver = [...repairState(input).results.values()].some(
+      ({ repair, outcome }) =>
+        repair.problem.key === cause.key && (outcome === 'did-not-help' || outcome === 'skipped'),
+    );
+    return repairs?.has(keyOf(cause)) === false && !isOver && (isWithin(AFTERMATH_SECONDS, since) || cause.isTransient);
   };
   const lasting = lastingOnes();
   let result: Result = { problems: [], broken: [], unhealthy: [] };
   const look = async (): Promise<CheckResult> => {
     const observed = await observeNow(input, isThorough);
     const problems = thatMatter(observed.problems, repairs !== undefined);
-    await finish?.(problems.filter((each) => !repairs?.has(keyOf(each.causedBy ?? each))));
+    const own = problems.filter((each) => !repairs?.has(keyOf(each.causedBy ?? each)));
+    hasRepaired = (await finish?.(observed.problems, own)) === true;
+    if (hasRepaired) return { kind: 'good' };
     const regressions = (before ? regressionsOf(before, observed.problems, changed) : []).filter(
       (each) => isRolledOut || !isOfNetwork(each) || each.cause === 'pod-fails' || each.cause === 'pods-rejected',
     );
@@ -136,7 +147,10 @@ async function awaitResult(input: TaskInput, context: TaskContext, { isRepair, r
     return checkResult([...suspects, ...(isPatient ? awaited : [])].map(withSubject));
   };
   const onPending = ([first = '']: readonly string[]) => run.waiting(`not working yet: ${first}`);
-  await waitFor(look, { seconds: REPAIR_SECONDS + LASTING_SECONDS, signal, pauseMs: 2000, onPending });
+  do {
+    began = performance.now();
+    await waitFor(look, { seconds: REPAIR_SECONDS + LASTING_SECONDS, signal, pauseMs: 2000, onPending });
+  } while (hasRepaired);
   return result;
 }
 

@@ -2,6 +2,7 @@ import { unlessRejected } from '../../health/addons.ts';
 import type { Reverted, RollbackCode } from '../../machines/node-facts.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
+import { revertedRuntimes } from './packages.ts';
 import type { Task } from './task.ts';
 import { revertedBefore } from './workload-changes.ts';
 
@@ -25,10 +26,15 @@ export const wasInterrupted = ({ code, why }: Pick<Reverted, 'code' | 'why'>): b
 export const rejectRolledBack: Task = async (input) => {
   const { changing, surveyed } = input;
   const workloads = (await revertedBefore(input).catch(unlessRejected)) ?? [];
+  const runtimes = await revertedRuntimes(input);
   const hint = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
   const check = () => {
     if (workloads.length)
       throw new BootstrapError('refused', `the same change of ${listed(workloads)} was rolled back before`, { hint });
+    if (runtimes.length)
+      throw new BootstrapError('refused', `the same change of containerd was rolled back on ${listed(runtimes)}`, {
+        hint,
+      });
     for (const { node } of changing) {
       const { reverted, revisions = [] } = surveyed.get(node.name)?.facts ?? {};
       const isSame = revisions.some(({ number, digest }) => number === reverted?.revision && digest === node.digest);

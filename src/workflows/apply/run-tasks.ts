@@ -8,6 +8,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import type { DesiredState } from './endpoints.ts';
 import { type PlannedTasks, planTasks, problemsOf } from './plan.ts';
+import { restartedIn } from './repairs/results.ts';
 import type { ApiContext, NodePlans, PlannedTask, PlanRequest, TaskContext, TaskList, TaskResults } from './task.ts';
 
 /** What is changed, and who decides on it. */
@@ -58,8 +59,8 @@ export async function runTasks(
         for (const map of [revisions, results.revisions]) map.set(event.node, event.revision);
       run.onEvent(event);
     },
-    afterActivation: async (node) => {
-      for (const { afterActivation } of planned.tasks) await afterActivation?.(node);
+    afterActivation: async (node, permit) => {
+      for (const { afterActivation } of planned.tasks) await afterActivation?.(node, permit);
     },
     gate: times.gate,
     gateSeconds: GATE_SECONDS,
@@ -75,15 +76,19 @@ export async function runTasks(
   const context: TaskContext = Object.assign({}, common, ...planned.tasks.map(({ rollout }) => rollout?.(common)));
   const changes = () => ({
     revisions: Object.fromEntries(mapInOrderOf(plan.fileOrder, revisions)),
-    restarted: restartedBy(plan),
+    restarted: [...new Set([...restartedBy(plan), ...restartedIn(results.repairs)])],
     objects: results.objects.length,
   });
   const { onFailure } = desired.connections;
   const details = { changes, onFailure, ...(request.command && { command: request.command }) };
-  await runPlanned(planned.tasks, context, async (runChanges) => {
-    await request.onConfirmed?.();
-    await (planChanges(plan) ? change.record(runChanges, details) : runChanges());
-  });
+  const record = (work: () => Promise<void>) => (planChanges(plan) ? change.record(work, details) : work());
+  const isEarly = planned.tasks.some(({ isRecorded }) => isRecorded);
+  const runAll = () =>
+    runPlanned(planned.tasks, context, async (runChanges) => {
+      await request.onConfirmed?.();
+      await (isEarly ? runChanges() : record(runChanges));
+    });
+  await (isEarly ? record(runAll) : runAll());
   return { ...results, revisions: mapInOrderOf(plan.fileOrder, results.revisions), plan, unreached: input.unreached };
 }
 

@@ -15,7 +15,7 @@ import { changingApi, deliverObjects, desiredObjects } from './api-objects.ts';
 import { changedAddons, changedNodes, irreversibleStep, reconfigured, stateOf } from './change-state.ts';
 import { observeNow } from './problems.ts';
 import { isOfNetwork } from './regressions.ts';
-import { REPAIR_SECONDS } from './repairs.ts';
+import { REPAIR_SECONDS } from './repairs/run.ts';
 import type { ChangingNode, Task, TaskContext, TaskInput } from './task.ts';
 import { revertWorkloads, workloadChanges } from './workload-changes.ts';
 

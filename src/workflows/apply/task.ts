@@ -2,6 +2,7 @@ import type { ApiClient, ReadingApi } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
+import type { Permit } from '../../machines/permit.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
@@ -18,6 +19,7 @@ import type { WorkerPlan } from '../../rollout/workers/plan.ts';
 import type { BootstrapError } from '../../util/errors.ts';
 import type { DesiredState } from './endpoints.ts';
 import type { MissingServingCertificates } from './kubelet-certificates.ts';
+import type { RepairResult } from './repairs/results.ts';
 
 /**
  * One step of a command: finds out what has to be done, describes it in the plan, and does it.
@@ -58,6 +60,8 @@ export interface PlannedTask<Context = TaskContext> {
   /** Like `obstacles`, but `--force` ignores them. */
   readonly failedChecks?: readonly string[];
   readonly warnings?: readonly string[];
+  /** What stays as it is, although the cluster file differs. */
+  readonly notes?: readonly string[];
   /** What fails in the cluster, and is not repaired by the plan. */
   readonly problems?: readonly Problem[];
   /** Machines that run no pods yet. */
@@ -68,9 +72,11 @@ export interface PlannedTask<Context = TaskContext> {
   readonly when?: (plan: Plan) => boolean;
   /** It changes nothing that runs. Such tasks come first, and the history entry begins after them. */
   readonly onlyPrepares?: boolean;
+  /** It prepares too, but starts or restarts something, so the history entry begins before it. */
+  readonly isRecorded?: boolean;
   readonly run?: (context: Context) => Promise<unknown>;
   /** Runs when another task has installed the files of a node, before that node is checked. */
-  readonly afterActivation?: (node: string) => Promise<void>;
+  readonly afterActivation?: (node: string, permit: Permit) => Promise<void>;
   /** What it adds to each step on a node. */
   readonly rollout?: (context: TaskContext) => Pick<TaskContext, 'work' | 'drains'>;
   /** Runs if this task or another one fails. @throws an error that replaces this one */
@@ -87,6 +93,8 @@ export interface PlanRequest {
   /** Also evicts pods that lose data or have no controller, adds machines that fail the preflight checks, and upgrades
    * with an unsupported containerd. */
   readonly force?: boolean | undefined;
+  /** Repeats repairs that did not help before. */
+  readonly retry?: boolean | undefined;
 }
 
 /** The input for planning a `NodesTask`. */
@@ -143,12 +151,14 @@ export interface TaskResults {
   /** There is no pod network, and the cluster file does not install one. */
   lacksPodNetwork?: boolean;
   lacksSchedulableNode?: boolean;
+  /** What has become of the repairs. */
+  repairs?: readonly RepairResult[];
   /** What still fails in the end. */
   problems?: readonly Problem[];
 }
 
 /** The context for running an `ApiTask`. */
-export interface ApiContext extends Pick<ApplyContext, 'signal' | 'readySeconds'> {
+export interface ApiContext extends Pick<ApplyContext, 'signal' | 'readySeconds' | 'gate'> {
   readonly run: Run;
   readonly plan: Plan;
   readonly results: TaskResults;

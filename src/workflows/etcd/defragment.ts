@@ -10,6 +10,7 @@ import {
   withoutNoSpace,
 } from '../../health/quorum.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
+import type { Permit } from '../../machines/permit.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { clientOf, refreshAll } from '../../operation/connections.ts';
 import { type ConnectedCluster, NO_LOCKS, withChange, withCluster } from '../../operation/open-cluster.ts';
@@ -94,23 +95,23 @@ async function pauseMember(
   const times = { gateSeconds: GATE_SECONDS, readySeconds: START_SECONDS, confirmSeconds: 0 };
   const context: ApplyContext = { observer, signal, onEvent, ...times };
   const passGate = () => passDefragGate(context, look, node);
-  const disrupt = (action: Pick<Action, 'run' | 'isReady'>) =>
+  const disrupt = (run: (permit: Permit) => Promise<void>, isReady: Action['isReady']) =>
     disruptNode(context, {
       node,
       controlPlane: { context, stopsEtcd: true, passGate },
-      begin: async () => ({
-        actions: [{ ...action, seconds: START_SECONDS }],
+      begin: async (permit) => ({
+        actions: [{ run: () => run(permit), isReady, seconds: START_SECONDS }],
         commit: async () => ({ kind: 'done' }),
         recover: (error) => Promise.reject(error instanceof NotReady ? apiServerNotReady(node, error) : error),
       }),
     });
   const managed = controlPlane.find(({ name }) => name === node);
   if (!isLong || !managed || ![...(await observer.cluster()).readyApis].some((other) => other !== node))
-    return disrupt({ run: work, isReady: async () => checkResult([]) });
-  const withoutApiServer = async () => {
+    return disrupt(work, async () => checkResult([]));
+  const withoutApiServer = async (permit: Permit) => {
     try {
       note('its API server leaves service', node);
-      await managed.agent.apiServer('stop');
+      await permit.use(managed.agent).apiServer('stop');
       // stopping it can take long
       await passGate();
       await work();
@@ -123,7 +124,7 @@ async function pauseMember(
     const failure = healthFailure(await clientOf(connections, node).health('kube-apiserver'));
     return checkResult(failure ? [prefixed('kube-apiserver', failure)] : []);
   };
-  return withNodeLocks(controlPlane, who, () => disrupt({ run: withoutApiServer, isReady }));
+  return withNodeLocks(controlPlane, who, () => disrupt(withoutApiServer, isReady));
 }
 
 function apiServerNotReady(node: string, { message, pending }: NotReady): BootstrapError {

@@ -3,11 +3,13 @@ import { CORRUPT, type Damage, type DamagedMembers } from '../../health/etcd-dat
 import { unhealthyComponents } from '../../health/failing-processes.ts';
 import type { NodeClient } from '../../health/node-client.ts';
 import { hasRestored } from '../../machines/node-facts.ts';
+import type { Permit } from '../../machines/permit.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
-import type { Run } from '../../operation/run.ts';
+import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { outsiders } from '../../rollout/control-plane/members.ts';
+import { askGateProgram, disruptNode, only } from '../../rollout/disrupt-node.ts';
 import { rejectIfRestoring } from '../../rollout/plan/order.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
@@ -23,6 +25,7 @@ export interface RebuildRequest extends ClusterDirectory {
   /** Nodes that must be reachable. */
   readonly needed: ReadonlySet<string>;
   readonly dryRun?: boolean | undefined;
+  readonly times: Pick<RolloutTimes, 'gate'>;
   /** Shows the damage and the members that start afterwards, and asks the user. @throws if the answer is no */
   readonly confirmDiscard: (damaged: DamagedMembers, waiting: readonly string[]) => Promise<void>;
 }
@@ -36,7 +39,7 @@ const REMOVED: Damage = { kind: 'removed', evidence: 'the quorum does not list i
  * @throws BootstrapError `refused` if the other members have no quorum, or it is unknown which members are wrong
  */
 export function discardDamaged(run: Run, request: RebuildRequest): Promise<ReadonlyMap<string, string>> {
-  const { space, loaded, only, needed, dryRun } = request;
+  const { space, loaded, only: chosen, needed, dryRun, times } = request;
   return withChange(
     run,
     { space, loaded, needed, ...(dryRun && { locks: NO_LOCKS }) },
@@ -45,11 +48,11 @@ export function discardDamaged(run: Run, request: RebuildRequest): Promise<Reado
       const look = async () => {
         const observed = await observeMembers(loaded.cluster, connections);
         const restored = [...observed.facts].filter(([, facts]) => hasRestored(facts)).map(([name]) => name);
-        if (only !== undefined) rejectIfRestoring(restored);
+        if (chosen !== undefined) rejectIfRestoring(restored);
         const judged = await judgeData(connections, observed);
         const removed = outsiders(controlPlane, observed.found).map((name) => [name, REMOVED] as const);
         const verdict = { ...judged, damaged: new Map([...judged.damaged, ...removed]) };
-        const damaged = membersToDiscard(verdict, observed.members, observed.nodes.length, only);
+        const damaged = membersToDiscard(verdict, observed.members, observed.nodes.length, chosen);
         const { answering } = observed.found.view.etcd;
         const isFreed = damaged.size === verdict.damaged.size;
         const stopped = [...new Set([...verdict.blocked, ...verdict.confirmed])].filter((name) => !answering.has(name));
@@ -60,7 +63,9 @@ export function discardDamaged(run: Run, request: RebuildRequest): Promise<Reado
       if (!planned.damaged.size && !planned.waiting.length && !planned.isCompared) return new Map();
       await request.confirmDiscard(planned.damaged, planned.waiting);
       if (dryRun) return new Map();
-      // the prompt may have waited for hours
+      for (const name of [...planned.damaged.keys(), ...planned.waiting])
+        await askGateProgram({ gate: times.gate, signal: run.signal }, name);
+      // the prompt and the gate may have waited for hours
       const { damaged, waiting, isCompared, observed } = await look();
       const [other] = [...damaged.keys()].filter((name) => !planned.damaged.has(name));
       if (other !== undefined)
@@ -70,7 +75,15 @@ export function discardDamaged(run: Run, request: RebuildRequest): Promise<Reado
       const change = async () => {
         const { members } = (await observer.cluster()).etcd;
         for (const name of damaged.keys()) await observer.moveLeader(name);
-        const kept = await discardMembers(run, connections, damaged);
+        const kept = new Map<string, string>();
+        for (const [node, damage] of damaged) {
+          const discard = async (permit: Permit) => {
+            for (const moved of await discardMembers(run, connections, new Map([[node, damage]]), permit))
+              kept.set(...moved);
+          };
+          // `look` has checked the quorum
+          await disruptNode(run, { node, begin: only(discard) });
+        }
         await startMembers(run, connections, waiting);
         // the others accept writes again before the new members have joined
         const ids = members.flatMap(({ id, name }) => (damaged.has(name) ? id : []));
@@ -90,8 +103,11 @@ async function startMembers(run: Run, connections: Connections, names: readonly 
   if (!names.length) return;
   await run.step(`starting etcd on ${listed(names)}`, async () => {
     // an API server without etcd keeps a new kubelet from starting pods
-    for (const { name, agent } of connections.controlPlane)
-      if (names.includes(name)) await agent.restartProcesses(['kube-apiserver']);
+    for (const { name, agent } of connections.controlPlane.filter((each) => names.includes(each.name)))
+      await disruptNode(run, {
+        node: name,
+        begin: only((permit) => permit.use(agent).restartProcesses(['kube-apiserver:etcd'])),
+      });
     await awaitQuorum(run, connections, names);
   });
 }
@@ -108,12 +124,13 @@ export function discardMembers(
   run: Run,
   { controlPlane, nodeClients }: Pick<Connections, 'controlPlane' | 'nodeClients'>,
   damaged: DamagedMembers,
+  permit: Permit,
 ): Promise<ReadonlyMap<string, string>> {
   if (!damaged.size) return Promise.resolve(new Map());
   const time = timeInName(Date.now());
   const discard = async ({ name, node, agent }: (typeof controlPlane)[number]) => {
     const damage = damaged.get(name);
-    const place = damage && (await agent.discardMember(node.etcd.dataDir, time, damage.kind));
+    const place = damage && (await permit.use(agent).discardMember(node.etcd.dataDir, time, damage.kind));
     if (place === undefined) return [];
     await awaitStop(run, nodeClients.get(name));
     run.note(`its etcd data was moved to ${place}`, name);

@@ -16,6 +16,7 @@ import type { Run } from '../../operation/run.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { COMPONENT_MANIFESTS, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
+import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { removeOtherSubjects } from '../../rollout/objects/apply-objects.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../../util/failed-check.ts';
@@ -85,7 +86,7 @@ export async function restoreCluster(run: Run, request: RestoreRequest): Promise
         'when they are reachable again, `bootstrap status` shows what they need',
       );
     await refreshAll(opened.connections);
-    await run.step(RESETTING, () => resetNetwork(run, opened));
+    await run.step(RESETTING, () => resetNetwork(run, opened, withoutGates('restore')));
     await run.step(VERIFYING, () => verifyNetwork(run, opened));
   });
   return kept;
@@ -178,7 +179,9 @@ async function replaceData(
     await Promise.all(agents.map((agent) => agent.setInstance(next)));
   }
   await scheduleNetworkReset(run, connections);
-  await run.step('restarting the kubelets', () => Promise.all(agents.map((agent) => agent.endRestore())));
+  await run.step('restarting the kubelets', () =>
+    Promise.all(agents.map((agent) => withoutGates('restore').use(agent).endRestore())),
+  );
   await run.step('checking the control plane', () => awaitComponents(run, connections, POD_COMPONENTS));
   return kept;
 }
@@ -315,7 +318,9 @@ const START_SECONDS = scaled(300);
 /** Stops the control plane on all nodes, so that no member connects to one with other data, and waits until the pods are gone. */
 async function stopAll(run: Run, nodes: readonly ManagedNode[]): Promise<void> {
   await Promise.all(nodes.map(({ agent }) => agent.beginRestore()));
-  await Promise.all(nodes.map(({ agent }) => agent.moveManifests('hide-everywhere', COMPONENT_MANIFESTS)));
+  await Promise.all(
+    nodes.map(({ agent }) => withoutGates('restore').use(agent).moveManifests('hide-everywhere', COMPONENT_MANIFESTS)),
+  );
   const look = async () => (await Promise.all(nodes.map(runningOn))).flat();
   const delay = Math.max(...nodes.map(({ fileSet }) => shutdownDelay(manifestsOf(fileSet))));
   await awaitRestoreStep(run, look, STOP_SECONDS + delay, 'check that the kubelet is running there: it must stop them');

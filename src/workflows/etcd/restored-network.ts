@@ -14,10 +14,12 @@ import { registersNode } from '../../health/status/nodes.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import { isReady, type Node, nodeNameOf, PATHS, uidOf } from '../../kubernetes/objects.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
+import type { Permit } from '../../machines/permit.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
+import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import type { Pending } from '../../util/failed-check.ts';
@@ -45,18 +47,22 @@ type NetworkInput = Pick<ConnectedCluster, 'loaded' | 'rendered' | 'connections'
  * Makes the pod network and Services match the restored objects on every node. Our pods that watch the API may have later state than it,
  * and flannel ignores a Node whose pod range has changed, so they are restarted. Other pods restart only if their node has another range.
  */
-export async function resetNetwork(run: Run, { loaded: { cluster }, rendered, connections }: NetworkInput) {
+export async function resetNetwork(
+  run: Run,
+  { loaded: { cluster }, rendered, connections }: NetworkInput,
+  permit: Permit,
+) {
   const api = await readyApi(connections);
   const { signal } = run;
   const options = { seconds: WAIT_SECONDS, signal };
   const isFlannel = cluster.networking.plugin === 'flannel';
   // new pods must not get the CA of the snapshot
   await waitForRootCas(api, authorityOf(rendered.identities, 'kubernetes').bundle, options);
-  const objects = await registerNodes(run, api, connections, isFlannel);
-  if (isFlannel) await resetRanges(run, cluster, connections, objects);
+  const objects = await registerNodes(run, api, connections, isFlannel, permit);
+  if (isFlannel) await resetRanges(run, cluster, connections, objects, permit);
   // all at once: routes and rules stay while they restart, and a rolling update would stop at a node that is down
   const sets = [...(cluster.proxy.disabled ? [] : [PROXY_PODS]), ...(isFlannel ? [FLANNEL_PODS] : [])];
-  const deleted = (await Promise.all(sets.map((pods) => deletePods(api, pods, () => true)))).flat().map(uidOf);
+  const deleted = (await Promise.all(sets.map((pods) => deletePods(permit, api, pods, () => true)))).flat().map(uidOf);
   const look = async () => {
     const ready = (await api.list(PATHS.nodes.all, { signal })).filter(isReady).map(nameOf);
     const pods = await Promise.all(sets.map(({ path, labelSelector }) => api.list(path, { query: { labelSelector } })));
@@ -81,7 +87,7 @@ const objectOf = (objects: readonly Node[], { name }: ManagedNode) =>
   objects.find((object) => nameOf(object) === name.toLowerCase());
 
 /** A kubelet registers only at startup, so a node that was added after the snapshot needs a restart. @returns the Nodes */
-async function registerNodes(run: Run, api: ApiClient, connections: Connections, needsRanges: boolean) {
+async function registerNodes(run: Run, api: ApiClient, connections: Connections, needsRanges: boolean, permit: Permit) {
   const { signal } = run;
   const machines = [...connections.controlPlane, ...connections.workers].filter(({ fileSet }) =>
     registersNode(fileSet),
@@ -94,7 +100,7 @@ async function registerNodes(run: Run, api: ApiClient, connections: Connections,
       if (!objectOf(objects, node)) {
         // a new machine is set up by `apply`
         if ((await node.agent.kubelet().catch(() => '')) !== 'active') return;
-        await onNode(run, connections, node, () => node.agent.restartProcesses([]));
+        await onNode(run, connections, node, () => permit.use(node.agent).restartProcesses([]));
       }
       awaited.add(node);
     },
@@ -111,7 +117,13 @@ async function registerNodes(run: Run, api: ApiClient, connections: Connections,
 }
 
 /** Removes what flannel has set up for pod ranges that the Nodes no longer have. */
-async function resetRanges(run: Run, cluster: Cluster, connections: Connections, objects: readonly Node[]) {
+async function resetRanges(
+  run: Run,
+  cluster: Cluster,
+  connections: Connections,
+  objects: readonly Node[],
+  permit: Permit,
+) {
   const machines = [...connections.controlPlane, ...connections.workers];
   const [all, ranges] = [machines.map(({ node }) => node), objects.flatMap(({ spec }) => spec?.podCIDRs ?? [])];
   const reset = (node: ManagedNode) =>
@@ -119,14 +131,14 @@ async function resetRanges(run: Run, cluster: Cluster, connections: Connections,
       const object = objectOf(objects, node);
       const old = object && outdatedRange(await node.recheck('recheck', questionsFor(cluster, node.node, all)), object);
       if (!old) return node.agent.removeRoutes(ranges);
-      await node.agent.resetPodNetwork();
+      await permit.use(node.agent).resetPodNetwork();
       run.note(`its pod range is ${old.range} now, so its pods restart with new addresses`, node.name);
     });
   await mapConcurrent(machines, reset, MACHINES_AT_ONCE);
 }
 
 /** The caller holds the locks of the control-plane nodes. A node that fails must not keep the others from working. */
-async function onNode(run: Run, { controlPlane }: Connections, node: ManagedNode, work: () => Promise<void>) {
+async function onNode(run: Run, { controlPlane }: Connections, node: ManagedNode, work: () => Promise<unknown>) {
   try {
     await withNodeLocks(controlPlane.includes(node) ? [] : [node], run.who, work);
   } catch (error) {
@@ -181,7 +193,7 @@ export const resetRestoredNetwork: Task = async (input) => {
     restarts,
     data: { restoredNetwork: restarts },
   };
-  return { step: RESETTING, part, run: ({ run }) => resetNetwork(run, input) };
+  return { step: RESETTING, part, run: ({ run }) => resetNetwork(run, input, withoutGates('restore')) };
 };
 
 /** After the addons, which may contain the network plugin. */

@@ -4,7 +4,7 @@ import { beginApiChange, NO_LOCKS, type RecordChange, withApi, withChange } from
 import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
-import { type DisruptiveStep, disruptNode } from '../../rollout/disrupt-node.ts';
+import { type DisruptiveStep, disruptNode, only } from '../../rollout/disrupt-node.ts';
 import { rejectLossesOn, rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
 import { drainAndReport } from '../apply/removed-nodes.ts';
 
@@ -31,20 +31,21 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
     for (const node of nodes) await rejectUnknownNode(api, node, run.signal);
     if (!force) await rejectLossesOn(api, nodes, run.signal);
     const unended: string[] = [];
+    const cordoned: Record<string, boolean> = {};
     const drainOne = (node: string): Change => ({
-      drain: async () => {
-        unended.push(...(await drainAndReport(run, api, node, { seconds, force })));
+      drain: async (permit) => {
+        cordoned[node.toLowerCase()] = true;
+        unended.push(...(await drainAndReport(run, api, node, { permit, seconds, force })));
         run.note('is drained', node);
       },
-      begin: async () => ({
-        actions: [],
-        commit: async () => ({ kind: 'done' }),
-        recover: (error) => Promise.reject(error),
-      }),
+      begin: only(),
     });
-    await record(async () => {
-      for (const node of nodes) await run.step(`draining ${node}`, () => disrupt(node, drainOne(node)));
-    });
+    await record(
+      async () => {
+        for (const node of nodes) await run.step(`draining ${node}`, () => disrupt(node, drainOne(node)));
+      },
+      { changes: () => ({ cordoned }) },
+    );
     return unended;
   });
 }
@@ -54,9 +55,12 @@ export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force
   return withApi(run, request, async (api, opened) => {
     const record = await beginApiChange(api, opened);
     for (const node of request.nodes) await rejectUnknownNode(api, node, run.signal);
-    await record(async () => {
-      for (const node of request.nodes) await uncordonNode(api, node, run.signal, true);
-    });
+    await record(
+      async () => {
+        for (const node of request.nodes) await uncordonNode(api, node, run.signal, true);
+      },
+      { changes: () => ({ cordoned: Object.fromEntries(request.nodes.map((node) => [node.toLowerCase(), false])) }) },
+    );
   });
 }
 

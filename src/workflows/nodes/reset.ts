@@ -20,6 +20,7 @@ import type { Run } from '../../operation/run.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../../render/layout.ts';
 import { podNameOf, podOfFile } from '../../render/static-pods/static-pod.ts';
 import type { ClusterView } from '../../rollout/control-plane/observer.ts';
+import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
@@ -111,7 +112,9 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     const remove = async () => {
       await onEach('stopping the static pods of', ({ agent, found }) => endPods(run, agent, found, isEverywhere));
       await onEach('removing files from', (machine) =>
-        machine.agent.reset(isEverywhere ? `${what}+everywhere` : what, dataDirOf(machine)),
+        withoutGates('reset')
+          .use(machine.agent)
+          .reset(isEverywhere ? `${what}+everywhere` : what, dataDirOf(machine)),
       );
     };
     await refreshAll(connections);
@@ -244,7 +247,9 @@ async function endPods(
   const fileSet = makeNodeFiles(agent.node, [], found);
   const delay = shutdownDelay(manifestsOf(fileSet));
   if (delay && !isEverywhere) run.waiting(`${agent.node}: waiting for ${shutdownDelayText(delay)}`);
-  await agent.reset(isEverywhere ? 'pods+everywhere' : 'pods');
+  await withoutGates('reset')
+    .use(agent)
+    .reset(isEverywhere ? 'pods+everywhere' : 'pods');
   // if no API server remains, it is faster to let crictl stop the control plane together with all other pods
   const skipped: readonly string[] = isEverywhere && kubelet && hasCrictl ? POD_COMPONENTS : [];
   const awaited = desiredPods(fileSet).filter(({ component }) => !skipped.includes(component));

@@ -3,6 +3,7 @@ import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { desiredPods } from '../../health/pods/desired.ts';
 import { isReady, PATHS } from '../../kubernetes/objects.ts';
 import { type NodeFacts, startsAtBoot } from '../../machines/node-facts.ts';
+import type { Permit } from '../../machines/permit.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
@@ -131,9 +132,9 @@ async function updateNode(update: NodeUpdate, { packages, reboots }: PendingUpda
   const { run, request, maintenance, node } = update;
   const { name, agent } = node;
   const began = performance.now();
-  const install = async () => {
+  const install = async (permit: Permit) => {
     run.waiting(`${name}: installing ${count(packages.length, 'update')}`);
-    await node.updates.install(keptPackages(request));
+    await permit.use(node.updates).install(keptPackages(request));
     run.note(`${count(packages.length, 'update')} installed`, name);
   };
   // without either, an earlier run was interrupted before the node was healthy
@@ -142,7 +143,8 @@ async function updateNode(update: NodeUpdate, { packages, reboots }: PendingUpda
     await maintenance.disrupt(name, await drainFor(update, 'updates', packages.length ? install : async () => {}));
   const willReboot = reboots || (await agent.facts(factsRequest(node))).needsReboot;
   // the quorum is checked again, because updates take a while. The script on the node stops the API server before etcd
-  if (willReboot) await maintenance.disrupt(name, await drainFor(update, 'restart', () => reboot(update)), isChecked);
+  if (willReboot)
+    await maintenance.disrupt(name, await drainFor(update, 'restart', (permit) => reboot(update, permit)), isChecked);
   const took = secondsText((performance.now() - began) / 1000);
   const cordon = (await uncordon(update)) ? '' : '; it stays cordoned, as before';
   run.note(`${willReboot ? 'was restarted, and ' : ''}is healthy (${took})${cordon}`, name);
@@ -152,17 +154,20 @@ async function updateNode(update: NodeUpdate, { packages, reboots }: PendingUpda
 const uncordon = async ({ maintenance, node }: NodeUpdate): Promise<boolean> =>
   uncordonNode(await readyApi(maintenance.connections), node.name, new AbortController().signal);
 
-const reboot = (update: NodeUpdate): Promise<void> =>
-  update.node.agent.reboot().catch(async (error: unknown) => {
-    if (!update.run.signal.aborted) await uncordon(update).catch(() => undefined);
-    throw error;
-  });
+const reboot = (update: NodeUpdate, permit: Permit): Promise<void> =>
+  permit
+    .use(update.node.agent)
+    .reboot()
+    .catch(async (error: unknown) => {
+      if (!update.run.signal.aborted) await uncordon(update).catch(() => undefined);
+      throw error;
+    });
 
 /** A change of a drained node, after which it stays cordoned. */
 async function drainFor(
   update: NodeUpdate,
   what: 'updates' | 'restart',
-  change: () => Promise<void>,
+  change: (permit: Permit) => Promise<void>,
 ): Promise<Pick<DisruptiveStep, 'drain' | 'begin'>> {
   const { run, request, maintenance, node } = update;
   const { seconds, force } = request;
@@ -170,14 +175,14 @@ async function drainFor(
   const { name } = node;
   const before = await node.agent.facts(factsRequest(node));
   rejectUnsettled(name, before);
-  const evict = async () => {
-    await drainAndReport(run, await readyApi(connections), name, { seconds, force, forAWhile: true });
+  const evict = async (permit: Permit) => {
+    await drainAndReport(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
     run.note('is drained', name);
   };
-  const begin = async (): Promise<StepActions> => ({
+  const begin = async (permit: Permit): Promise<StepActions> => ({
     actions: [
       {
-        run: change,
+        run: () => change(permit),
         isReady: await healthChecks(connections, node, before, what === 'restart'),
         seconds,
         pauseMs: 2000,

@@ -93,6 +93,7 @@ facts_state() {
     read -r line && printf 'reverted\t%s\n' "$line"
     ! read -r line || printf 'reverted-code\t%s\n' "$line"
   } <"$state/reverted"
+  [ ! -f "$state/repairs" ] || while IFS= read -r line; do printf 'repair\t%s\n' "$line"; done <"$state/repairs"
   [ ! -f "$state/backup" ] || { read -r line <"$state/backup" && printf 'backup\t%s\n' "$line"; }
   for name in instance unrestorable directory pending/record pending/problem; do
     [ ! -f "$state/$name" ] || { IFS= read -r line <"$state/$name" && printf '%s\t%s\n' "$name" "$line"; }

@@ -11,9 +11,12 @@ tell_kubelet() {
     restart) systemd restart kubelet.service ;;
     reload) systemd daemon-reload && systemd restart kubelet.service ;;
     # a running kubelet has to restart, too
-    start) systemd --no-reload enable kubelet.service && systemd daemon-reload && systemd restart kubelet.service ;;
+    start) { was_disabled || systemd --no-reload enable kubelet.service; } && systemd daemon-reload && systemd restart kubelet.service ;;
   esac
 }
+
+# Before the first revision, a disabled kubelet is normal.
+was_disabled() { [ -f "$state/current" ] && ! systemd is-enabled kubelet.service && [ "$said" = disabled ]; }
 
 # The kubelet writes its state again until it has stopped. The caller starts it.
 remove_stale_state() {

@@ -1,4 +1,4 @@
-# Uses: pods transaction kubelet
+# Uses: pods transaction kubelet cgroups
 
 # NODE: prints the processes of the control plane and of its load balancer, and what is wrong with them. Changes nothing.
 #   process POD running|frozen
@@ -43,11 +43,12 @@ control_plane_processes() {
   done
 }
 
-# PROCESS_ID: whether it was stopped by a signal or a debugger, or its container was paused. Sets $freezer to the file of cgroup v1 that says so.
+# PROCESS_ID: whether it was stopped by a signal, or its container was paused. Sets $freezer to the file of cgroup v1 that says so.
+# The state `t` does not count: a process under strace has it most of the time, and works.
 is_frozen() {
   freezer=
   { read -r _ _ letter _ <"$root/proc/$1/stat"; } 2>/dev/null || return 1
-  case $letter in T | t) return 0 ;; esac
+  [ "$letter" != T ] || return 0
   while IFS=: read -r _ controller group; do
     case $controller in
       freezer) file=$root/sys/fs/cgroup/freezer$group/freezer.state ;;
@@ -62,6 +63,7 @@ is_frozen() {
 
 # TOKEN NODE [POD…]: terminates the processes of these pods in this order, and restarts the kubelet, which starts them again. It keeps its
 # back-off only in memory, so it also starts crashed containers immediately.
+# POD:OTHER is only terminated if OTHER is frozen or has exited. Otherwise it prints `spared POD`.
 do_restart_processes() {
   [ $# -ge 2 ] || usage
   begin_change "$1"
@@ -76,9 +78,18 @@ do_restart_processes() {
   [ ! -f "$root/etc/kubernetes/manifests/etcd.yaml" ] || grace=1
   for entry in $found; do [ "${entry%:*}" != etcd ] || is_frozen "${entry#*:}" || grace=$ENDING; done
   for pod; do
-    for entry in $found; do [ "${entry%:*}" != "$pod" ] || terminate "$pod" "${entry#*:}"; done
+    case $pod in *:*) ! is_working "${pod#*:}" || { printf 'spared\t%s\n' "${pod%:*}" && continue; } ;; esac
+    for entry in $found; do [ "${entry%:*}" != "${pod%:*}" ] || terminate "${pod%:*}" "${entry#*:}"; done
   done
   revive_kubelet || fail "the kubelet cannot be started: $said"
+}
+
+# POD: whether $found has a process of it that is not frozen.
+is_working() {
+  for other in $found; do
+    [ "${other%:*}" != "$1" ] || [ ! -e "$root/proc/${other#*:}/stat" ] || is_frozen "${other#*:}" || return 0
+  done
+  return 1
 }
 
 revive_kubelet() {
@@ -109,13 +120,25 @@ await_exit() {
   done
 }
 
-# TOKEN UNIT: starts the container runtime, or restarts it if it hangs. Containers keep running.
+# TOKEN start|restart UNIT of the container runtime. Containers keep running.
 do_start_runtime() {
-  [ $# = 2 ] || usage
+  [ $# = 3 ] || usage
   begin_change "$1"
-  systemd reset-failed "$2.service"
-  systemd enable "$2.service"
-  systemd restart "$2.service" || fail "$2 cannot be started: $said"
+  regroup_containers
+  systemd reset-failed "$3.service"
+  systemd "$2" "$3.service" || fail "$3 cannot be started: $said"
+}
+
+# [ACTION PROBLEM TIME]…: replaces the list of repairs that did not help.
+do_note_repairs() {
+  read_state
+  text=
+  while [ $# -ge 3 ]; do
+    text=${text:+$text$nl}$boot$tab${current:-0}$tab$1$tab$2$tab$3
+    shift 3
+  done
+  if [ -z "$text" ]; then try rm -f -- "$state/repairs"; else put "$state/repairs" "$text"; fi ||
+    fail "$(describe_error "$(shown "$state/repairs") cannot be written" "$state")"
 }
 
 # TOKEN: removes the network devices of flannel, which have addresses of a previous pod range, and stops the sandboxes of the pods that are

@@ -2,7 +2,7 @@ import { randomInt } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, readlinkSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import type { NodeAgent } from '../../../src/machines/agent.ts';
+import type { CompleteAgent } from '../../../src/machines/agent.ts';
 import type { Holder } from '../../../src/machines/open-agent.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../../src/node-files/node-files.ts';
 import {
@@ -66,14 +66,14 @@ function expectClean(box: Box): void {
 
 interface Step {
   /** Prepares the node for the step. */
-  readonly before: (agent: NodeAgent, box: Box) => Promise<unknown>;
-  readonly step: (agent: NodeAgent, box: Box) => Promise<unknown>;
+  readonly before: (agent: CompleteAgent, box: Box) => Promise<unknown>;
+  readonly step: (agent: CompleteAgent, box: Box) => Promise<unknown>;
   /** Number of calls between two interruptions, starting with a random one. */
   readonly stride?: number;
 }
 
 const activate = { kubelet: 'reload', confirmSeconds: 1 } as const;
-const staged = (agent: NodeAgent) => agent.stage(NEW, nodeFilesDigest(NEW), 'ann@desk');
+const staged = (agent: CompleteAgent) => agent.stage(NEW, nodeFilesDigest(NEW), 'ann@desk');
 
 const STEPS: Readonly<Record<string, Step>> = {
   lock: { before: (agent) => agent.unlock(), step: (agent) => agent.lock(WHO) },
@@ -206,7 +206,7 @@ test('reading the state of a node reports an error if any call fails, or returns
     await apply(box.agent(), OLD);
     box.write(`${MANIFESTS}/etcd.yaml`, '    - --data-dir=/srv/etcd\n');
     box.write('/srv/etcd/member/wal/0.wal', 'x');
-    const seen = async (agent: NodeAgent) => {
+    const seen = async (agent: CompleteAgent) => {
       const { etcdData, files, manifests, revisions, current, index, transaction } = await facts(agent);
       return { etcdData, files, manifests, revisions, current, index, transaction };
     };

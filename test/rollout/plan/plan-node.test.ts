@@ -72,13 +72,15 @@ describe('a node with the desired files', () => {
     expect(plan).toMatchObject({ kubelet: 'none', pods: [] });
   });
 
-  test('gets its kubelet started if it does not run or is disabled', () => {
-    const failed = planned(fileSet, nodeWith(fileSet, 3, { kubelet: { active: 'failed', enabled: 'enabled' } }));
-    expect(failed).toMatchObject({ kubelet: 'start', kubeletWhy: ['it is failed'] });
-    const disabled = planned(fileSet, nodeWith(fileSet, 3, { kubelet: { active: 'active', enabled: 'disabled' } }));
-    expect(disabled.kubelet).toBe('start');
-    expect(disabled.kubeletWhy.join()).toContain('does not come up at boot');
-  });
+  test.each([
+    ['failed', 'enabled', 'start'],
+    ['failed', 'disabled', 'start'],
+    ['active', 'enabled-runtime', 'start'],
+    ['active', 'disabled', 'none'],
+    ['inactive', 'disabled', 'none'],
+  ])('with a kubelet that is %s and %s gets the action %s', (active, enabled, kubelet) =>
+    expect(planned(fileSet, nodeWith(fileSet, 3, { kubelet: { active, enabled } }))).toMatchObject({ kubelet }),
+  );
 
   test('gets its etcd restarted if that cannot read its data', () => {
     const shutOut = { path: '/var/lib/etcd', owner: '0:0', wanted: '232:232' };

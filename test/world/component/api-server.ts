@@ -1,6 +1,7 @@
-import { readFileSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { createServer, type Server } from 'node:https';
+import { setTimeout as delay } from 'node:timers/promises';
 import { createSecureContext } from 'node:tls';
 import { authoritiesIn } from '../authorities.ts';
 import type { Json } from '../json.ts';
@@ -44,7 +45,8 @@ export async function apiServer(flags: Flags): Promise<void> {
     isEnding: () => ending,
   };
   const server = listen(flags, (request, response) => {
-    answerRequest(serving, request)
+    overload()
+      .then(() => answerRequest(serving, request))
       .catch((error: unknown) => failure(500, 'InternalError', error instanceof Error ? error.message : String(error)))
       .then((said) => send(response, said, ending))
       .catch((error: unknown) => console.error(`E wrap.go:56] ${String(error)}`));
@@ -56,6 +58,14 @@ export async function apiServer(flags: Flags): Promise<void> {
     server.close(() => process.exit());
     server.closeIdleConnections();
   });
+}
+
+/** Delays a response by the milliseconds in the file `slow-PID` of the machine, or until that is removed. */
+async function overload(): Promise<void> {
+  const file = `${process.env['WORLD_MACHINE']}/slow-${process.pid}`;
+  if (!existsSync(file)) return;
+  for (const end = Date.now() + Number(readFileSync(file, 'utf8')); Date.now() < end && existsSync(file); )
+    await delay(100);
 }
 
 /** Creates the Service `kubernetes` with the first address of --service-cluster-ip-range, unless it exists (pkg/controlplane/controller/kubernetesservice). */

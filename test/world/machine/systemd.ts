@@ -1,5 +1,5 @@
 import { spawn } from 'node:child_process';
-import { appendFileSync, existsSync } from 'node:fs';
+import { appendFileSync, existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { recorded, SYSTEMCTL } from '../../recorded/recorded.ts';
 import { type Kubelet, startKubelet } from './kubelet.ts';
@@ -91,7 +91,11 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
     const unit = load(name);
     if (!unit) return asRecorded('start a missing unit', name);
     if (name === 'kubelet.service') runKubelet(unit);
-    else if (name.endsWith('.timer')) startTimer(name, unit);
+    else if (name === 'containerd.service') {
+      // only if a test has created this unit: the containers do not depend on it
+      rmSync(join(settings.state, 'runtime-hangs'), { force: true });
+      states.set(name, 'active');
+    } else if (name.endsWith('.timer')) startTimer(name, unit);
     else {
       const done = runService(name, unit);
       if (wait) return done;

@@ -17,7 +17,7 @@ import { processIo } from '../../io.ts';
 import { awaitMachines } from '../../new-machines.ts';
 import { Interrupted } from '../../output/format.ts';
 import { type ChangeOptions, changedLines, changeFile } from '../../rollout/change-file.ts';
-import { confirm, consentFor } from '../../rollout/rollout-request.ts';
+import { confirm, consentFor, rolloutTimes } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
 import { openCluster } from '../../workspace.ts';
 import { nodeFaults, readNodes } from '../init/new-node.ts';
@@ -56,7 +56,15 @@ export async function replace(options: ReplaceOptions, name = ''): Promise<numbe
       isDamaged = true;
       if (!options.dryRun) await confirm(io, 'Continue?', consentFor(space, cluster, needed, options.yes));
     };
-    return discardDamaged(run, { space, loaded, only: name, needed, dryRun: options.dryRun, confirmDiscard });
+    return discardDamaged(run, {
+      space,
+      loaded,
+      only: name,
+      needed,
+      dryRun: options.dryRun,
+      times: rolloutTimes(options),
+      confirmDiscard,
+    });
   };
   let isDamaged = false;
   const decide = (input: ChangeInput) => replaceNode(input, name, addresses, options.providerId);

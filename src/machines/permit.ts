@@ -1,0 +1,13 @@
+declare const OPERATIONS: unique symbol;
+declare const ISSUED: unique symbol;
+
+/** An object that also has these operations, which stop or restart something. Only `Permit.use` makes them visible. */
+export interface Guarded<Operations> {
+  readonly [OPERATIONS]?: Operations;
+}
+
+/** Allows to stop or restart processes, a runtime, a kubelet or pods. Only src/rollout/disrupt-node.ts issues one. */
+export interface Permit {
+  readonly [ISSUED]: true;
+  use<Operations>(guarded: Guarded<Operations>): Operations;
+}

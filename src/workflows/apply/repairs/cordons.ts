@@ -1,0 +1,81 @@
+import type { ApiClient } from '../../../clients/api-client.ts';
+import { unlessRejected } from '../../../health/addons.ts';
+import { GENERATIONS_PATH } from '../../../health/generations.ts';
+import { type ApiEvent, PATHS } from '../../../kubernetes/objects.ts';
+import { anyApi, readyApi } from '../../../operation/connections.ts';
+import { type HistoryEntry, historyIn } from '../../../operation/history.ts';
+import { cordonNode } from '../../../rollout/drain.ts';
+import { pause } from '../../../util/concurrency.ts';
+import { shared, type Task, type TaskContext, type TaskInput } from '../task.ts';
+import { registering } from './follow-ups.ts';
+
+/** The events with which a kubelet reports that its Node was cordoned or uncordoned. */
+const CORDON_EVENTS: Readonly<Record<string, boolean>> = { NodeNotSchedulable: true, NodeSchedulable: false };
+
+/** Whether the last thing that is known of a Node is that it was cordoned. Events expire after an hour. Pure. */
+export function wasCordoned(node: string, events: readonly ApiEvent[], history: readonly HistoryEntry[]): boolean {
+  const known = [
+    ...events.map(({ reason = '', lastTimestamp = '' }) => ({ at: lastTimestamp, is: CORDON_EVENTS[reason] })),
+    ...history.map(({ begun, cordoned }) => ({ at: begun, is: cordoned?.[node.toLowerCase()] })),
+  ].filter(({ is }) => is !== undefined);
+  return known.toSorted((a, b) => Date.parse(a.at) - Date.parse(b.at)).at(-1)?.is === true;
+}
+
+async function readCordoned(api: ApiClient, nodes: readonly string[]): Promise<readonly string[]> {
+  const history = historyIn(await api.get(GENERATIONS_PATH).catch(unlessRejected));
+  const found = nodes.map(async (node) => {
+    const query = { fieldSelector: `involvedObject.kind=Node,involvedObject.name=${node.toLowerCase()}` };
+    const events = await api.list(PATHS.events.in('default'), { query }).catch(unlessRejected);
+    return wasCordoned(node, events ?? [], history) ? node : [];
+  });
+  return (await Promise.all(found)).flat();
+}
+
+/** Cordons these Nodes as soon as they exist. */
+function watchFor({ connections }: TaskInput, { run }: TaskContext, nodes: readonly string[]) {
+  const left = new Set(nodes);
+  const ended = new AbortController();
+  const tryAll = async () => {
+    for (const node of left) {
+      const isDone = await readyApi(connections, 0)
+        .then((api) => cordonNode(api, node))
+        .catch(() => false);
+      if (isDone && left.delete(node)) run.note('is cordoned, as before its Node was deleted', node);
+    }
+  };
+  const loop = (async () => {
+    for (; left.size && !ended.signal.aborted; await pause(200, ended.signal).catch(() => {})) await tryAll();
+  })();
+  return async () => {
+    ended.abort();
+    await loop;
+    await tryAll();
+  };
+}
+
+const cordons = shared(async (input) => {
+  const missing = await registering(input);
+  const api = missing.length ? await anyApi(input.connections) : undefined;
+  return { nodes: api ? await readCordoned(api, missing) : [], stop: async () => {} };
+});
+
+/** A Node that registers again is schedulable. Its kubelet may start in any later task, so this runs in the background. */
+export const keepCordons: Task = async (input) => {
+  const state = await cordons(input);
+  if (!state.nodes.length) return undefined;
+  return {
+    warnings: state.nodes.map(
+      (node) =>
+        `${node} was cordoned, and is cordoned again when it registers; \`bootstrap nodes uncordon ${node}\` undoes that`,
+    ),
+    run: async (context) => {
+      state.stop = watchFor(input, context, state.nodes);
+    },
+    afterFailure: () => state.stop(),
+  };
+};
+
+export const finishCordons: Task = async (input) => {
+  const state = await cordons(input);
+  return state.nodes.length ? { run: () => state.stop() } : undefined;
+};

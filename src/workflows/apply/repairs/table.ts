@@ -1,0 +1,162 @@
+import type { RepairAction } from '../../../health/causes/cause.ts';
+import type { Problem, RepairKind } from '../../../health/causes/diagnose.ts';
+import type { Containers } from '../../../health/containers.ts';
+import type { NodePlan } from '../../../rollout/plan/types.ts';
+import { groupByKey } from '../../../util/text.ts';
+
+/** What `apply` does on a node in addition to installing files. None of it deletes data. */
+export interface Repair extends RepairKind {
+  readonly node: string;
+  readonly problem: Problem;
+}
+
+/** The order of the repairs in a run: images need the runtime, and flannel needs the API. */
+export type Stage = 'runtime' | 'processes' | 'network';
+
+/** What happens on a node, in this order. */
+export type Operation =
+  | 'start-runtime'
+  | 'restart-runtime'
+  | 'renew-kubelet'
+  | 'restart-kubelet'
+  | 'reset-pod-network'
+  | 'restart-flannel';
+
+interface RepairRow {
+  readonly stage: Stage;
+  /** What starts or restarts. */
+  readonly subject: (repair: Repair) => string;
+  readonly operations: (repair: Repair) => readonly Operation[];
+  /** The static pods that are terminated while the kubelet restarts. */
+  readonly terminates?: (repair: Repair) => readonly string[];
+  /** Whether it is still needed, as far as the processes of the node show. Default: yes. */
+  readonly remains?: (repair: Repair, containers: Containers) => boolean;
+}
+
+export const unitOf = ({ problem: { evidence } }: Repair): string => (evidence as { readonly unit: string }).unit;
+
+const componentOf = ({ problem }: Repair): string => problem.component ?? '';
+
+/** A new kubelet creates the mirror pod before it starts etcd, and an API server without etcd blocks that for minutes. */
+const blocking = (repair: Repair): readonly string[] => (componentOf(repair) === 'etcd' ? ['kube-apiserver'] : []);
+
+export const REPAIRS: Readonly<Record<Exclude<RepairAction, 'plan'>, RepairRow>> = {
+  'start-runtime': {
+    stage: 'runtime',
+    subject: unitOf,
+    operations: ({ state }) => [state === 'stopped' ? 'start-runtime' : 'restart-runtime'],
+  },
+  'restart-process': {
+    stage: 'processes',
+    subject: componentOf,
+    operations: () => ['restart-kubelet'],
+    terminates: (repair) => [
+      componentOf(repair),
+      ...blocking(repair),
+      ...(componentOf(repair) === 'etcd' && repair.problem.severity === 'warning' ? ['kube-vip'] : []),
+    ],
+    remains: (repair, { frozen, staleMounts }) =>
+      frozen.has(componentOf(repair)) || staleMounts.has(componentOf(repair)),
+  },
+  'restart-kubelet': {
+    stage: 'processes',
+    subject: (repair) => (repair.state === 'stopped' ? componentOf(repair) : 'kubelet'),
+    operations: () => ['restart-kubelet'],
+    terminates: (repair) => (repair.state === 'stopped' ? blocking(repair) : []),
+    remains: (repair, { running }) => repair.state !== 'stopped' || !running.has(componentOf(repair)),
+  },
+  'renew-kubelet': { stage: 'processes', subject: () => 'kubelet', operations: () => ['renew-kubelet'] },
+  'restart-flannel': {
+    stage: 'network',
+    subject: () => 'flannel',
+    operations: ({ resetsPods }) => (resetsPods ? ['reset-pod-network', 'restart-flannel'] : ['restart-flannel']),
+  },
+};
+
+export const stageOf = ({ action }: Repair): Stage => REPAIRS[action].stage;
+export const subjectOf = (repair: Repair): string => REPAIRS[repair.action].subject(repair);
+
+/** The same in two observations. A repair that needs other checks is a different one. */
+export const idOf = ({ action, state, problem }: Repair): string => [action, state, problem.key].join();
+
+/** Whether it stops nothing that responds: the process has exited, or is frozen. */
+export const isDown = ({ state }: Pick<Repair, 'state'>): boolean => state === 'stopped' || state === 'frozen';
+
+/** The repairs of these problems on the chosen nodes. Pure. @param planOf undefined if the node does not change */
+export function repairsFor(
+  problems: readonly Problem[],
+  nodes: readonly string[],
+  planOf: (node: string) => NodePlan | undefined = () => undefined,
+): readonly Repair[] {
+  const isOverloaded = problems.some(
+    ({ causedBy, isSlow, component }) =>
+      !causedBy && isSlow && (component === 'kube-apiserver' || component === 'etcd'),
+  );
+  return problems.flatMap((problem): readonly Repair[] => {
+    const { causedBy, component, repair } = problem;
+    const node = nodes.find((name) => name === problem.node);
+    if (node === undefined || !repair || !(causedBy ?? problem).isAttempted) return [];
+    if (causedBy && !repair.outlastsCause) return [];
+    // a restart adds load, and they recover when the API server does
+    if (isOverloaded && repair.followsOverload && component !== 'etcd') return [];
+    const plan = planOf(node);
+    return plan && isDoneBy(plan, repair, component) ? [] : [{ ...repair, node, problem }];
+  });
+}
+
+/** A new manifest is a new pod, with new mounts and without a back-off. */
+function isDoneBy(
+  { changes, pods, kubelet }: NodePlan,
+  { action }: RepairKind,
+  component: string | undefined,
+): boolean {
+  const isReplaced = changes.some(
+    ({ effect, rewritten }) => rewritten && effect.kind === 'manifest' && effect.pod === component,
+  );
+  return isReplaced || (action === 'restart-kubelet' && component !== 'etcd' && kubelet !== 'none' && !pods.length);
+}
+
+/** The API address and the API server leave service before the etcd member that they need. */
+const STOP_ORDER = [
+  'kube-vip',
+  'keepalived',
+  'haproxy',
+  'kube-apiserver',
+  'kube-controller-manager',
+  'kube-scheduler',
+  'etcd',
+];
+
+/** The repairs of one stage on one node, which happen together. */
+export interface NodeRepair {
+  readonly node: string;
+  readonly repairs: readonly Repair[];
+  readonly operations: ReadonlySet<Operation>;
+  /** In the order in which they are terminated. `ifDown`: only if that pod is still frozen or has no process. */
+  readonly pods: readonly { readonly pod: string; readonly ifDown?: string }[];
+  /** It restarts something that the control plane may still need. */
+  readonly needsGates: boolean;
+}
+
+export function onNode(node: string, repairs: readonly Repair[]): NodeRepair {
+  const pods = STOP_ORDER.flatMap((pod) => {
+    const reasons = repairs.filter((each) => REPAIRS[each.action].terminates?.(each).includes(pod));
+    const [first] = reasons;
+    if (!first) return [];
+    return reasons.every(isDown) ? { pod, ifDown: componentOf(first) } : { pod };
+  });
+  return {
+    ...{ node, repairs, pods },
+    operations: new Set(repairs.flatMap((each) => REPAIRS[each.action].operations(each))),
+    needsGates: repairs.some((each) => !isDown(each) && stageOf(each) !== 'network'),
+  };
+}
+
+/** What is down comes first, then what hangs: the gates of the others may depend on it. */
+export function byNode(repairs: readonly Repair[]): readonly NodeRepair[] {
+  const rank = ({ needsGates, repairs: own }: NodeRepair) =>
+    needsGates ? (own.every(({ state }) => state === 'working') ? 2 : 1) : 0;
+  return [...groupByKey(repairs.map((each) => [each.node, each]))]
+    .map(([node, own]) => onNode(node, own))
+    .toSorted((a, b) => rank(a) - rank(b));
+}

@@ -1,0 +1,101 @@
+import type { PlanPart } from '../../../rollout/plan/types.ts';
+import { count } from '../../../util/text.ts';
+import { problemsBefore, rejectIfDown } from '../problems.ts';
+import { shared, type Task, type TaskInput } from '../task.ts';
+import { isOnlyStart, repairData, subjectsText } from './results.ts';
+import { repair, repairRun, repairState, repairWithinStep } from './run.ts';
+import { byNode, idOf, type NodeRepair, type Repair, repairsFor, type Stage, stageOf, subjectOf } from './table.ts';
+
+export const plannedRepairs = shared(async (input) =>
+  repairsFor(
+    await problemsBefore(input),
+    input.machines.map(({ name }) => name),
+    (name) => input.changing.find(({ node }) => node.name === name)?.plan,
+  ),
+);
+
+const plannedIn = async (input: TaskInput, stage: Stage): Promise<readonly Repair[]> =>
+  (await plannedRepairs(input)).filter((each) => stageOf(each) === stage);
+
+function rowOf(each: Repair): string {
+  const { node, state, effect = '', problem } = each;
+  const subject = `${node}: ${subjectOf(each)}`;
+  if (problem.isInBackOff) return `${subject} has crashed, and starts without the kubelet's back-off`;
+  const condition = state === 'silent' ? ', unless it responds by then' : '';
+  return `${subject} ${isOnlyStart(each) ? 'starts' : 'restarts'}${effect}${condition}: ${problem.what}`;
+}
+
+function alsoRestarted({ node, repairs, pods }: NodeRepair): readonly string[] {
+  const isApi = (name: string) => name === 'kube-apiserver';
+  return pods.some(({ pod }) => isApi(pod)) && !repairs.map(subjectOf).some(isApi)
+    ? [`${node}: the API server restarts with its etcd member`]
+    : [];
+}
+
+const partOf = (repairs: readonly Repair[]): PlanPart => ({
+  label: 'repair',
+  rows: [...repairs.map(rowOf), ...byNode(repairs).flatMap(alsoRestarted)],
+  summary: [`${count(repairs.length, 'repair')} (${subjectsText(repairs)})`],
+  restarts: repairs.map(subjectOf),
+  data: { repairs: repairs.map(repairData) },
+});
+
+/** Repairs container runtimes, before anything needs them. It also describes all other repairs in the plan. */
+export const startRuntimes: Task = async (input) => {
+  const [all, own] = [await plannedRepairs(input), await plannedIn(input, 'runtime')];
+  if (!all.length) return undefined;
+  repairState(input).isPlanned = true;
+  return {
+    part: partOf(all),
+    onlyPrepares: true,
+    isRecorded: own.length > 0,
+    run: (context) => repair(repairRun(input, context), own),
+  };
+};
+
+const isChanging = ({ changing }: TaskInput, name: string): boolean => changing.some(({ node }) => node.name === name);
+
+/** Those that have not been tried, or were not safe then. */
+export function stillOpen(input: TaskInput, repairs: readonly Repair[]): readonly Repair[] {
+  const { results, refusals } = repairState(input);
+  return repairs.filter((each) => !results.has(idOf(each)) || refusals.has(idOf(each)));
+}
+
+/** Restarts what fails, before the nodes are changed: each change needs the others to be healthy. */
+export const restartFailing: Task = async (input) => {
+  const all = await plannedIn(input, 'processes');
+  if (!all.length) return undefined;
+  const isUrgent = ({ node, repairs }: NodeRepair) =>
+    isChanging(input, node)
+      ? repairs.some(({ needsNoFiles }) => needsNoFiles)
+      : repairs.some(({ state, problem }) => state !== 'working' || problem.severity === 'error');
+  const now = byNode(all)
+    .filter(isUrgent)
+    .flatMap(({ repairs }) => repairs);
+  const done = new Set<string>();
+  let run: ReturnType<typeof repairRun> | undefined;
+  return {
+    ...(now.length > 0 && { step: 'repairing the nodes' }),
+    run: async (context) => {
+      run = repairRun(input, context);
+      await repair(run, now);
+      if (now.length && !input.changing.length) await rejectIfDown(input, context);
+    },
+    afterActivation: async (name, permit) => {
+      const open = stillOpen(input, all);
+      const own = all.filter((each) => each.node === name && (each.outlastsCause || open.includes(each)));
+      if (run && !done.has(name)) await repairWithinStep(run, name, own, permit);
+      done.add(name);
+    },
+  };
+};
+
+/** Restarts processes that still work, after the other nodes have been repaired or changed. */
+export const restartWorking: Task = async (input) => {
+  const all = (await plannedIn(input, 'processes')).filter(({ node }) => !isChanging(input, node));
+  if (!all.length) return undefined;
+  const { refusals } = repairState(input);
+  // what was not safe a moment ago can only be so now if a node has changed
+  const due = () => stillOpen(input, all).filter((each) => input.changing.length > 0 || !refusals.has(idOf(each)));
+  return { step: 'restarting containers', run: (context) => repair(repairRun(input, context), due()) };
+};
