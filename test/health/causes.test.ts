@@ -1,6 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { diagnose, type Problem } from '../../src/health/causes/diagnose.ts';
 import { CAUSES, finding } from '../../src/health/causes/table.ts';
+import { outdatedRange } from '../../src/health/status/flannel.ts';
 import type { ClusterObservation } from '../../src/health/status/observe.ts';
 import { BLOCKED, disk, etcdExits, FREED, FROZEN, FULL, MIB, problemsOf } from '../support/incident-fixtures.ts';
 import { read } from '../support/manual.ts';
@@ -11,6 +12,20 @@ const outline = (problems: readonly Problem[]) =>
   problems.map(({ causedBy, cause, node, component }) =>
     [causedBy && '-', cause, node, component].filter(Boolean).join(' '),
   );
+
+const crictlFails = (problem: string) =>
+  withNode('cp2', {
+    machine: new Map([['runtime-unit', [['containerd', 'loaded', 'active']]]]),
+    runtime: { source: 'none', pods: [], problem },
+  });
+
+test.each([
+  [['10.244.1.1/24'], '10.244.1.1'],
+  [['192.168.9.1/24', '10.244.4.1/24'], undefined],
+])('cni0 with the addresses %j has an outdated one: %s', (addresses, outdated) => {
+  const machine = new Map([['address', addresses.map((address) => ['cni0', address])]]);
+  expect(outdatedRange(machine, { spec: { podCIDRs: ['10.244.4.0/24'] } })?.address).toBe(outdated);
+});
 
 describe('`status`', () => {
   test.each<[string, ClusterObservation, readonly string[], RegExp]>([
@@ -43,6 +58,14 @@ describe('`status`', () => {
       ['runtime-stopped cp2'],
       /^`bootstrap apply/,
     ],
+    [
+      'a runtime that was disabled',
+      withNode('cp2', { machine: new Map([['runtime-unit', [['containerd', 'loaded', 'inactive', 'disabled']]]]) }),
+      ['runtime-fails cp2'],
+      /^unless that is intended, run `systemctl enable --now containerd`/,
+    ],
+    ['a runtime that times out', crictlFails('context deadline exceeded'), ['runtime-hangs cp2'], /^`bootstrap apply/],
+    ['another error of crictl', crictlFails('permission denied'), ['runtime-fails cp2'], /^`journalctl/],
     [
       'a port that is in use',
       etcdExits('listen tcp 10.0.0.13:2380: bind: address already in use', {

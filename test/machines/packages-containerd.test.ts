@@ -56,7 +56,9 @@ describe.skipIf(!needTool('apt-get') || !needTool('curl'))('containerd from apt'
     expect(await install(from(box.publishAtDocker(box.dockerContainerd('2.3.4'))))).toBe('containerd.io 2.3.4');
     expect(box.has(CONFIG) ? box.read(CONFIG) : undefined).toBe(config);
     await packages.back('containerd');
-    expect((await packages.installed()).versions.containerd).toBe('1.7.24~ds1');
+    expect([await installed(), (await packages.installed()).revertedContainerd]).toEqual(['containerd 1.7.24~ds1', '']);
+    expect(await install(from('', 'containerd.io'))).toBe('containerd.io 2.3.4');
+    expect(await packages.installed()).not.toHaveProperty('revertedContainerd');
   });
 
   test('a package that needs the old containerd is never removed', async () => {

@@ -1,4 +1,6 @@
 // @module-tag slow: 30 s
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
 import { run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
@@ -39,6 +41,32 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       ok('apply', '--yes', ...settings);
       expect(await read(NODE)).toMatchObject({ spec: { taints: [other] } });
       ok('status', ...settings);
+    });
+
+    test('a new NoExecute taint shows its evictions and obeys the gate, and is not added again after its removal', async () => {
+      const api = given().api('cp1');
+      const pod = (name: string, tolerations: readonly object[]) => ({
+        ...{ apiVersion: 'v1', kind: 'Pod', metadata: { name } },
+        spec: { nodeName: 'w1', tolerations },
+      });
+      for (const body of [pod('web', []), pod('agent', [{ operator: 'Exists' }])])
+        await api.request('/api/v1/namespaces/default/pods', { method: 'POST', body });
+      const startup = { key: 'agent-not-ready', effect: 'NoExecute' };
+      const settings = worker({ rack: 'r1', ...ROLE }, [startup]);
+      const gate = join(given().dir, '../once');
+      // it agrees to the new settings of the kubelet, but not to the taint
+      writeFileSync(gate, '#!/bin/sh\nmkdir "$0.asked"\n', { mode: 0o755 });
+      const { stderr } = run(given().dir, ['apply', '--yes', '--gate', gate, ...settings], { status: 76 });
+      expect(stderr).toContain('agent-not-ready:NoExecute evicts 1 pod,');
+      expect(await read(NODE)).toMatchObject({ spec: { taints: [] } });
+      ok('apply', '--yes', ...settings);
+      expect(await read(NODE)).toMatchObject({ spec: { taints: [startup] } });
+      await api.request(NODE, {
+        method: 'PATCH',
+        type: 'application/merge-patch+json',
+        body: { spec: { taints: [] } },
+      });
+      expect(ok('plan', ...settings).stdout).toContain('agent-not-ready:NoExecute was removed from w1');
     });
 
     test('those that an older version has installed without a record are removed, also with --node', async () => {

@@ -1,4 +1,4 @@
-import { renameSync } from 'node:fs';
+import { renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
@@ -30,13 +30,45 @@ describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
     await expectCauses();
   });
 
-  test('makes a deleted Node register again, with its labels', async () => {
+  test('makes a deleted Node register again, with its labels and its cordon', async () => {
     const node = (method = 'GET') => given().api().request('/api/v1/nodes/cp3', { method });
+    bootstrap(0, 'nodes', 'drain', 'cp3', '--yes');
     await node('DELETE');
     await expectCauses('node-missing cp3');
     bootstrap(0, 'apply', '--yes');
     expect(at((await node()).body, 'metadata', 'labels')).toHaveProperty(['node-role.kubernetes.io/control-plane']);
+    expect(at((await node()).body, 'spec', 'unschedulable')).toBe(true);
+    bootstrap(0, 'nodes', 'uncordon', 'cp3');
     await expectCauses();
+  });
+
+  test('leaves a kubelet alone that was disabled', async () => {
+    const node = given().node('cp3');
+    await node.ssh('systemctl disable --now kubelet');
+    expect(bootstrap(0, 'apply', '--yes').stderr).toContain('systemctl enable --now kubelet');
+    expect(await node.ssh('systemctl is-enabled kubelet; systemctl is-active kubelet; true')).toBe(
+      'disabled\ninactive\n',
+    );
+    await node.ssh('systemctl enable --now kubelet');
+  });
+
+  test('repeats a repair that has not helped only with --retry, and forgets that when the problem is gone', async () => {
+    const node = given().node('cp3');
+    const unit = join(node.root, 'usr/lib/systemd/system/containerd.service');
+    const starts = () => node.systemctl().filter((call) => call === 'start containerd.service').length;
+    writeFileSync(unit, '[Service]\nType=fails\n[Install]\nWantedBy=multi-user.target\n');
+    await node.ssh('systemctl daemon-reload; systemctl enable containerd');
+    writeFileSync(join(node.state, 'runtime-hangs'), '');
+    expect(bootstrap(0, 'apply', '--yes').stdout).toContain('a restart of containerd on cp3 did not help');
+    expect(bootstrap(2, 'status').stdout).toMatch(/what to do: a restart on cp3 at/);
+    bootstrap(0, 'apply', '--yes');
+    expect(starts()).toBe(1);
+    bootstrap(0, 'apply', '--yes', '--retry');
+    expect(starts()).toBe(2);
+    for (const path of [unit, join(node.state, 'runtime-hangs')]) rmSync(path);
+    await node.ssh('systemctl daemon-reload');
+    bootstrap(0, 'apply', '--yes');
+    expect(node.read('/var/lib/bootstrap/repairs')).toBeUndefined();
   });
 
   test('restores a deleted key, and the member that has crashed without it', async () => {

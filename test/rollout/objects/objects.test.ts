@@ -272,14 +272,19 @@ describe('labeling and tainting control-plane nodes', () => {
     expect((await diffObjects(api, await wanted({}, true))).changes).toEqual([]);
   });
 
-  it('restores labels and taints from the cluster file', async () => {
+  it('restores labels, but does not add a taint again that was removed', async () => {
     const { api, stored, put } = await objectsServer();
     put(NODE, node({ 'node-role.kubernetes.io/control-plane': '', zone: 'b' }, [NOT_READY]));
-    const taint = { key: 'only', value: 'db', effect: 'NoExecute' };
-    const nodes = [{ name: 'cp1', addresses: ['10.0.0.11'], labels: { zone: 'a' }, taints: [taint] }];
-    await applyObjects(api, await wanted({ nodes }, true));
+    const taint = { key: 'only', value: 'db', effect: 'NoSchedule' };
+    const marks = await wanted(
+      { nodes: [{ name: 'cp1', addresses: ['10.0.0.11'], labels: { zone: 'a' }, taints: [taint] }] },
+      true,
+    );
+    await applyObjects(api, marks);
     expect(below(stored.get(NODE)?.object, 'metadata', 'labels', 'zone')).toBe('a');
     expect(below(stored.get(NODE)?.object, 'spec', 'taints')).toEqual([NOT_READY, taint]);
+    put(NODE, { ...stored.get(NODE)?.object, spec: {} });
+    expect((await applyObjects(api, marks)).outcomes).toEqual([{ object: 'Node cp1', outcome: 'unchanged' }]);
   });
 
   it('keeps a taint that is added at the same time', async () => {

@@ -24,7 +24,7 @@ function clusterWith(planned: readonly Finding[], gate?: string) {
   const hangs = (node: string) =>
     state.isSilent && state.found.some((each) => each.node === node && each.cause === 'hangs');
   const clientOf = (node: string) => ({
-    etcd: async () => ({ serves: true }),
+    etcd: async () => ({ serves: true, status: state.isSilent ? undefined : {} }),
     health: async () => ({ ok: !hangs(node), failing: [], seen: '', problem: hangs(node) ? 'timeout' : undefined }),
   });
   const controlPlane = machines.slice(0, 3);
@@ -77,10 +77,10 @@ describe('a repair', () => {
   });
 
   test('is dropped if the process or the runtime responds after all', async () => {
-    const { apply, state } = clusterWith([FOUND.hangs('cp1'), FOUND['runtime-hangs']('w1')]);
+    const { apply, state } = clusterWith([FOUND.hangs('cp1'), FOUND.frozen('cp2'), FOUND['runtime-hangs']('w1')]);
     state.isSilent = false;
     expect((await apply()).acts).toEqual([]);
-    expect(state.said).toEqual(Array(2).fill(expect.stringMatching(/it responds, so it was only slow/)));
+    expect(state.said).toEqual(Array(3).fill(expect.stringMatching(/it responds, so it was only slow/)));
   });
 
   test('is not reported if the node has found the process working at the last moment', async () => {

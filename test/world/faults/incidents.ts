@@ -72,6 +72,13 @@ function faultsIn(world: World) {
   const out = new Set<number>();
   const podOf = (node: string, name: string) => world.node(node).pods()[name];
   const signal = (pid: number, name: NodeJS.Signals) => existsSync(`/proc/${pid}`) && process.kill(pid, name);
+  /** The kubelet restarts a container immediately the first time. */
+  async function killAgain(node: string, first: number): Promise<void> {
+    for (const end = Date.now() + 2000; Date.now() < end; await delay(5)) {
+      const { pid = 0, running = false } = podOf(node, 'etcd') ?? {};
+      if (running && pid !== first) return void (out.add(pid) && signal(pid, 'SIGKILL'));
+    }
+  }
   async function cause(what: Happening['what'], node: string): Promise<void> {
     const { state } = world.node(node);
     const { pid = 0, running = false } = podOf(node, what.startsWith('etcd') ? 'etcd' : API) ?? {};
@@ -92,6 +99,7 @@ function faultsIn(world: World) {
       if (what.endsWith('slow') || what.endsWith('hangs'))
         writeFileSync(join(state, `slow-${pid}`), what.endsWith('slow') ? '6000' : '1e9');
       else signal(pid, what.endsWith('killed') ? 'SIGKILL' : 'SIGSTOP');
+      if (what.endsWith('killed')) await killAgain(node, pid);
     }
   }
   const works = (node: string, name: string) => {

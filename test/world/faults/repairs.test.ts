@@ -9,7 +9,7 @@ import { incidentOf, incidentText, playIncident } from './incidents.ts';
 import { seedsIn } from './sequence.ts';
 
 // @module-tag slow: 60 s
-const HAS_TOOLS = ['etcd', 'sshd', 'openssl', 'script'].every((tool) => needTool(tool as 'etcd'));
+const HAS_TOOLS = needTool('etcd') && needTool('sshd') && needTool('openssl') && needTool('script');
 /** `npm run faults -- 1-200` sets them. */
 const SEEDS = seedsIn(process.env['FAULT_SEEDS'] || '8');
 

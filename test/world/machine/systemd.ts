@@ -93,6 +93,7 @@ export function createSystemd(settings: MachineSettings, runtime: Runtime) {
     if (name === 'kubelet.service') runKubelet(unit);
     else if (name === 'containerd.service') {
       // only if a test has created this unit: the containers do not depend on it
+      if (unit.get('Type')?.[0] === 'fails') return asRecorded('start a unit that fails', name);
       rmSync(join(settings.state, 'runtime-hangs'), { force: true });
       states.set(name, 'active');
     } else if (name.endsWith('.timer')) startTimer(name, unit);

@@ -1,3 +1,4 @@
+import { readContainers } from '../../../health/containers.ts';
 import { failingComponents, failingKubelet } from '../../../health/failing-processes.ts';
 import type { ManagedNode } from '../../../health/managed-node.ts';
 import { deletePods, FLANNEL_PODS } from '../../../health/network/pods.ts';
@@ -47,7 +48,8 @@ export async function responds(
     if (stageOf(repair) === 'runtime') return (await runtimeOf(node)).problem !== undefined;
     if (served) return (await client?.health(served, options.seconds))?.problem === 'timeout';
     if (subject === 'etcd') return !(await client?.etcd('answers'))?.status;
-    return (await failingKubelet(node)).some(({ timedOut }) => timedOut);
+    if (subject === 'kubelet') return (await failingKubelet(node)).some(({ timedOut }) => timedOut);
+    return (await readContainers(node)).frozen.has(subject);
   };
   const look = async () => checkResult((await isSilent()) ? ['a response'] : []);
   return !(await waitFor(look, { ...options, pauseMs: 1000 })).length;

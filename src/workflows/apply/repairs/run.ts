@@ -23,6 +23,8 @@ import { byNode, idOf, isDown, type NodeRepair, onNode, REPAIRS, type Repair, re
 export const REPAIR_SECONDS = scaled(90);
 /** Seconds in which a process that did not respond can show that it was only busy. */
 const PATIENCE_SECONDS = scaled(30);
+/** The same for one that is frozen: tools that limit its CPU stop it again and again. */
+const THAW_SECONDS = scaled(10);
 /** Milliseconds for which an observation counts as made just now. */
 const JUST_NOW_MS = 1000;
 
@@ -99,7 +101,8 @@ export async function repair(run: RepairRun, wanted: readonly Repair[], known?: 
   const lacksQuorum = problems.some(({ code, severity }) => code === 'etcd-quorum' && severity === 'error');
   const isStart = (each: NodeRepair) =>
     each.repairs.every(isOnlyStart) || (lacksQuorum && isControlPlane(each) && each.repairs.every(isDown));
-  const starts = all.filter(isStart);
+  const worthwhile = async ({ node, repairs }: NodeRepair) => onNode(node, await worthTrying(run, repairs));
+  const starts = await Promise.all(all.filter(isStart).map(worthwhile));
   const begun: Begun[] = [];
   const start = async (each: NodeRepair) => begun.push(...(await begin(run, each, problems, () => gate === undefined)));
   const most = gate ? 1 : maxUnavailable ? atOnce(starts.length, maxUnavailable) : MACHINES_AT_ONCE;
@@ -107,9 +110,12 @@ export async function repair(run: RepairRun, wanted: readonly Repair[], known?: 
   await takeSteps(startSteps, context.signal, most);
   await mapConcurrent(begun, (each) => confirm(run, each), MACHINES_AT_ONCE);
 
-  const isCurrent = () => gate === undefined && performance.now() - at < JUST_NOW_MS;
   const restart = async (each: NodeRepair) => {
-    const own = onNode(each.node, await worthTrying(run, each.repairs));
+    const own = await worthwhile(each);
+    // the node itself checks that a process is still frozen
+    const isCurrent = () =>
+      gate === undefined &&
+      (performance.now() - at < JUST_NOW_MS || own.repairs.every(({ state }) => state === 'frozen'));
     for (const made of await begin(run, own, problems, isCurrent)) await confirm(run, made);
   };
   const restarts = all.filter((each) => !isStart(each));
@@ -122,7 +128,6 @@ export async function repair(run: RepairRun, wanted: readonly Repair[], known?: 
 /** Leaves out what has not helped on another node, and processes that respond after all. */
 async function worthTrying(run: RepairRun, repairs: readonly Repair[]): Promise<readonly Repair[]> {
   const { input, context } = run;
-  const options = { seconds: Math.min(PATIENCE_SECONDS, context.times.readySeconds), signal: context.signal };
   const failed = [...repairState(input).results.values()].filter(({ outcome }) => outcome === 'did-not-help');
   const kept = repairs.map(async (each): Promise<readonly Repair[]> => {
     const { node, state, problem } = each;
@@ -132,7 +137,9 @@ async function worthTrying(run: RepairRun, repairs: readonly Repair[]): Promise<
       settle(run, [each], 'skipped', `that has not helped on ${other}`);
       return [];
     }
-    if (state !== 'silent') return [each];
+    if (state !== 'silent' && state !== 'frozen') return [each];
+    const seconds = Math.min(state === 'frozen' ? THAW_SECONDS : PATIENCE_SECONDS, context.times.readySeconds);
+    const options = { seconds, signal: context.signal };
     context.run.waiting(`waiting ${secondsText(options.seconds)} for ${subjectOf(each)} on ${node} to respond`);
     if (!(await responds(input, machineOf(input, node), each, options))) return [each];
     settle(run, [each], 'dropped', 'it responds, so it was only slow');
