@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import type { Finding } from '../../../src/health/causes/table.ts';
+import { evictionOf } from '../../../src/workflows/apply/evicting-taints.ts';
 import { wasCordoned } from '../../../src/workflows/apply/repairs/cordons.ts';
 import { resultTexts } from '../../../src/workflows/apply/repairs/results.ts';
 import { repair, repairState } from '../../../src/workflows/apply/repairs/run.ts';
@@ -141,4 +142,16 @@ test.each([
   ['the history has an uncordon', [event('NodeNotSchedulable', 1)], [command(false, 2)], false],
 ])('a Node that registers again is cordoned, or not, if %s', (_, events, history, expected) =>
   expect(wasCordoned('W1', events, history)).toBe(expected),
+);
+
+test.each([
+  [[], 'now'],
+  [[{ key: 'gpu', value: 'other' }], 'now'],
+  [[{ key: 'gpu', operator: 'Exists', effect: 'NoSchedule' }], 'now'],
+  [[{ key: 'gpu', value: 'a100', tolerationSeconds: 60 }], 'later'],
+  [[{ operator: 'Exists' }], undefined],
+])('a new taint evicts a pod with the tolerations %j: %s', (tolerations, when) =>
+  expect(
+    evictionOf({ spec: { containers: [], tolerations } }, [{ key: 'gpu', value: 'a100', effect: 'NoExecute' }]),
+  ).toBe(when),
 );

@@ -9,6 +9,8 @@ import { eventually, type World } from '../world.ts';
 
 /** Problems that `apply` repairs, and what happens to the cluster between its plan and each of its actions. */
 
+/** Gives a command a terminal. */
+const SCRIPT = 'script';
 const API = 'kube-apiserver';
 /** `REPAIRS_WITH=path/bootstrap.cjs` tests another build. */
 const PROGRAM = process.env['REPAIRS_WITH'] ?? BOOTSTRAP;
@@ -169,7 +171,7 @@ export async function playIncident(world: World, { first, later, failingCall }: 
   const allowed = new Set<string>();
   const stopWatching = watchActions(world, faults, (node) => failingCall === undefined || allowed.has(node));
   const command = `stty cols 200; exec ${process.execPath} ${PROGRAM} apply --timeout 20s${failingCall === undefined ? '' : ` --gate ${gate}`}`;
-  const child = spawn('script', ['-qefc', command, '/dev/null'], {
+  const child = spawn(SCRIPT, ['-qefc', command, '/dev/null'], {
     cwd: world.dir,
     env: { ...process.env, TERM: 'dumb', NO_COLOR: '1' },
   });

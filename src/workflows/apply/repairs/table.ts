@@ -14,7 +14,7 @@ export interface Repair extends RepairKind {
 export type Stage = 'runtime' | 'processes' | 'network';
 
 /** What happens on a node, in this order. */
-export type Operation =
+type Operation =
   | 'start-runtime'
   | 'restart-runtime'
   | 'renew-kubelet'

@@ -56,7 +56,7 @@ export const startRuntimes: Task = async (input) => {
 const isChanging = ({ changing }: TaskInput, name: string): boolean => changing.some(({ node }) => node.name === name);
 
 /** Those that have not been tried, or were not safe then. */
-export function stillOpen(input: TaskInput, repairs: readonly Repair[]): readonly Repair[] {
+function stillOpen(input: TaskInput, repairs: readonly Repair[]): readonly Repair[] {
   const { results, refusals } = repairState(input);
   return repairs.filter((each) => !results.has(idOf(each)) || refusals.has(idOf(each)));
 }
