@@ -95,7 +95,7 @@ export interface SpecContents {
  */
 export function buildCluster(
   metadata: Tree,
-  profiles: readonly string[],
+  layers: Cluster['layers'],
   spec: MapTree,
   contents: SpecContents,
   base: string,
@@ -112,7 +112,8 @@ export function buildCluster(
   return {
     name: asText(at(metadata, ['name'])) ?? '',
     metadata,
-    profiles,
+    profiles: layers.map(({ name }) => name),
+    layers,
     version,
     upgradedFrom: 'error' in from ? undefined : from,
     soaksUntil: (Date.parse(text('upgrade', 'since')) || 0) + duration('upgrade', 'soak'),

@@ -8,11 +8,21 @@ import type { Chart } from './charts.ts';
 import type { Registries } from './registries.ts';
 import { asList, asText, at, type MapTree, type Tree } from './tree.ts';
 
+/** A profile as a part of a cluster. */
+export interface ProfileLayer {
+  readonly name: string;
+  /** The `profiles/` that contains it. */
+  readonly folder: { readonly path: string };
+  readonly spec: Tree;
+}
+
 /** The cluster file after profiles, defaults and validation. Immutable; every leaf can be located. */
 export interface Cluster {
   readonly name: string;
   /** Names of the profiles under the cluster file, in merge order. */
   readonly profiles: readonly string[];
+  /** The same profiles before they were merged. */
+  readonly layers: readonly ProfileLayer[];
   readonly version: KubernetesVersion;
   /** The version before an unfinished upgrade, to which the cluster can still be downgraded. */
   readonly upgradedFrom: KubernetesVersion | undefined;

@@ -222,7 +222,7 @@ export const GENERATED_DIRS: readonly string[] = ['nodes', 'pki', 'serve', 'user
  * @param dir the cluster directory, which contains `pki/`
  * @param base the directory of the cluster file, if it is a different one
  */
-function whyNotRead(path: string, dir: string, base = dir): string | undefined {
+export function whyNotRead(path: string, dir: string, base = dir): string | undefined {
   const common = commonDir(dir);
   const isCommon = common !== undefined && pathBelow(common, path)?.startsWith(`files${sep}`);
   if (!isCommon && pathBelow(dir, path) === undefined && pathBelow(base, path) === undefined) return OUTSIDE;

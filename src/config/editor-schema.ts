@@ -25,7 +25,6 @@ const PATTERNS: Readonly<Record<string, object>> = {
 interface FullNode extends SchemaNode {
   readonly $defs?: Readonly<Record<string, SchemaNode>>;
   readonly propertyNames?: SchemaNode;
-  readonly required?: readonly string[];
 }
 
 /** The JSON Schema of the cluster file as users write it: it accepts every valid file. */

@@ -52,7 +52,11 @@ export const FIELD_CHANGES = {
   apiVersion: { restarts: [] },
   kind: { restarts: [] },
   'metadata.name': { restarts: ['kube-controller-manager', 'kube-scheduler', 'kubelet'] },
-  'spec.profiles': { restarts: [], note: 'same effect as changing the fields that the profile sets' },
+  'spec.profiles': { restarts: [], note: 'same effect as changing the fields and templates of the profile' },
+  'spec.values': {
+    restarts: [...CONTROL_PLANE, 'kubelet', 'containerd', 'load balancer', 'CoreDNS', 'kube-proxy'],
+    only: 'components whose templates use the value',
+  },
   'spec.kubernetesVersion': {
     restarts: [...CONTROL_PLANE, 'kubelet', 'CoreDNS', 'kube-proxy'],
     only: 'components whose image or flags differ in the new version',

@@ -113,10 +113,9 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     ...checkCertificateLinks(sound, contents),
     ...contents.diagnostics,
   ];
-  const names = profiles.map((profile) => profile.name);
   return {
     cluster: asList(at(sound, ['nodes'])).some(isNode)
-      ? buildCluster(withName(at(document, ['metadata'])), names, sound, contents, dirname(options.file))
+      ? buildCluster(withName(at(document, ['metadata'])), profiles, sound, contents, dirname(options.file))
       : undefined,
     diagnostics: uniqueDiagnostics(diagnostics.map((diagnostic) => placed(diagnostic, spec))),
     omitted: [

@@ -6,8 +6,16 @@ import { FORMATS } from './formats.ts';
 import { KUBEADM_FIELDS } from './from-kubeadm/fields.ts';
 import { mayBeSecret, show, withoutLogin } from './masked.ts';
 import { NO_SPACE, withSpace } from './read-yaml.ts';
-import { CLUSTER_SCHEMA, definition, fieldPaths, formattedScalars, type SchemaNode, schemaAt } from './schema.ts';
-import { at, entriesOf, isNull, itemsOf, locate, pruneNulls, type Segment, type Tree, toJson } from './tree.ts';
+import {
+  CLUSTER_SCHEMA,
+  definition,
+  fieldPaths,
+  formattedScalars,
+  resolveReference,
+  type SchemaNode,
+  schemaAt,
+} from './schema.ts';
+import { asText, at, entriesOf, isNull, itemsOf, locate, pruneNulls, type Segment, type Tree, toJson } from './tree.ts';
 
 interface Validator {
   (data: unknown): boolean;
@@ -93,7 +101,7 @@ function schemaProblem(error: SchemaError, tree: Tree, schema: SchemaNode): Diag
     case 'required':
       return errorAt(where, `${JSON.stringify(error.params['missingProperty'])} is missing`);
     case 'type':
-      return wrongType(where, error.params['type'], value);
+      return wrongType(where, error.params['type'], value, schemaAt(schema, segments));
     case 'enum': {
       const allowed = (error.params['allowedValues'] as readonly unknown[]).map(String);
       const isPlugin = where.path === 'spec.networking.plugin';
@@ -153,10 +161,12 @@ const TYPE_WORDS: Readonly<Record<string, string>> = {
   null: 'null',
 };
 
-function wrongType(where: Located, wanted: unknown, value: Tree | undefined): Diagnostic {
+function wrongType(where: Located, wanted: unknown, value: Tree | undefined, schema: SchemaNode = {}): Diagnostic {
   const types = (Array.isArray(wanted) ? wanted : [wanted]).map((t) => TYPE_WORDS[String(t)] ?? String(t));
   const message = `must be ${types.join(' or ')}, not ${show(value)}`;
   const isSecret = mayBeSecret(where);
+  const taint = /\.taints(?:\[\d+\])?$/.test(where.path) ? taintAsMap(asText(value) ?? '') : undefined;
+  if (taint) return errorAt(where, message, `write ${wanted === 'array' ? `[${taint}]` : taint}`);
   const spaced = types.includes('a map') && value?.kind === 'scalar' && !isSecret && withSpace(value.source);
   if (spaced) return errorAt(where, NO_SPACE, `write ${spaced}`);
   if (/\.extraArgs$/.test(where.path) && value?.kind === 'list') {
@@ -171,7 +181,37 @@ function wrongType(where: Located, wanted: unknown, value: Tree | undefined): Di
     return errorAt(where, message, 'write a list of {name: NAME, value: VALUE}');
   const scalar = value?.kind === 'scalar' && [wanted].flat().join() === 'string' && value.value !== null;
   if (scalar && isSecret) return errorAt(where, message, 'write it in quotes');
-  return errorAt(where, message, scalar ? `write it in quotes: ${JSON.stringify(value.source)}` : undefined);
+  return errorAt(
+    where,
+    message,
+    scalar ? `write it in quotes: ${JSON.stringify(value.source)}` : shapeHint(schema, value),
+  );
+}
+
+/** Converts the notation of `kubectl taint`: `key=value:Effect`. */
+function taintAsMap(text: string): string | undefined {
+  const [, key, value, effect = 'NoSchedule'] = /^([\w./-]+)(?:=([\w.-]*))?(?::(\w+))?$/.exec(text) ?? [];
+  return key && `{key: ${key}, ${value ? `value: ${JSON.stringify(value)}, ` : ''}effect: ${effect}}`;
+}
+
+/** How to write the map or list that a field needs. */
+function shapeHint(schema: SchemaNode, value: Tree | undefined): string | undefined {
+  const { type, properties, required = [], items } = schema;
+  if (type === 'array') return `write a list: [${items ? exampleOf(resolveReference(items)) : '…'}]`;
+  if (type !== 'object') return undefined;
+  if (!properties) return 'write `name: value` pairs';
+  if (value?.kind === 'scalar' && value.value === false)
+    return properties['disabled'] ? 'write {disabled: true}' : 'remove the field';
+  const fields = Object.keys(properties).join(', ');
+  return required.length
+    ? `write ${exampleOf(schema)}; its fields are ${fields}`
+    : `write {} for the defaults, or set its fields: ${fields}`;
+}
+
+/** The required fields of a map, each with its first allowed value. */
+function exampleOf({ properties = {}, required = [], enum: allowed }: SchemaNode): string {
+  const fields = required.map((name) => `${name}: ${exampleOf(resolveReference(properties[name] ?? {}))}`);
+  return fields.length ? `{${fields.join(', ')}}` : String(allowed?.[0] ?? '…');
 }
 
 /** Splits ajv's JSON pointer; the tree decides whether `0` is an index or a key. */

@@ -23,7 +23,13 @@ import { currentRecord, JOURNAL } from '../pki/rotation/journal.ts';
 import { readJournal } from '../pki/rotation/overlay.ts';
 import { subjectsText } from '../pki/rotation/phases.ts';
 import { inMemory, openPkiStore, type PkiFile, type PkiStore, readStored, SEALED } from '../pki/store.ts';
-import { type DirectoryPlan, planDirectory, wasRendered, writeDirectory } from '../publish/directory.ts';
+import {
+  type DirectoryPlan,
+  planDirectory,
+  recordedObjects,
+  wasRendered,
+  writeDirectory,
+} from '../publish/directory.ts';
 import { serverIn } from '../render/kubeconfig.ts';
 import { API_SERVER_CERTIFICATE, type ServedNode } from '../render/layout.ts';
 import { clusterKubeconfigs, renderCluster } from '../render/render.ts';
@@ -36,12 +42,15 @@ import { Secret } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
 import { rejectOutsidePaths } from './own-files.ts';
+import { type ObjectChange, objectChanges, objectTexts } from './rendered-objects.ts';
 
 export interface RenderDirectoryOptions {
   /** Milliseconds; default 30 days, or a third of the certificate's lifetime if that is shorter. */
   readonly renewBefore?: number | undefined;
   /** Render in memory only. */
   readonly dryRun?: boolean;
+  /** Compare the API objects with those of the last run. */
+  readonly comparesObjects?: boolean;
   /** Certificates to renew although they are still valid. */
   readonly renewal?: Renewal | undefined;
   /** Allow the creation of CAs. */
@@ -78,6 +87,8 @@ export interface RenderedDirectory {
   /** Information for the user about the imported files. */
   readonly notes: readonly string[];
   readonly nodes: DirectoryPlan;
+  /** With `comparesObjects`; undefined if the last run has recorded none. */
+  readonly objects?: readonly ObjectChange[] | undefined;
   /** Names of removed nodes whose certificates are still in the directory. */
   readonly former: ReadonlySet<string>;
   /** `admin.conf` and `super-admin.conf`, if they changed. */
@@ -183,9 +194,14 @@ export async function renderClusterDirectory(
     ...nodes.foreign.map((path) => space.show(join(root, path))),
     ...(owns ? [] : written.filter(isForeign).map(({ path }) => space.show(path))),
   ]);
+  const isComplete = !context.onlyCertificates && ofChosen.length === placed.length;
+  const texts =
+    isComplete && (!dryRun || options.comparesObjects) ? objectTexts({ cluster, context }, identities) : undefined;
+  const recorded = texts && options.comparesObjects ? recordedObjects(root) : undefined;
+  const objects = texts?.size && recorded ? (recorded.size ? objectChanges(recorded, texts) : undefined) : [];
   if (!dryRun) {
     removeStaleTemps(space.dir);
-    if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes);
+    if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes, texts);
     await writeFilesAtomic(written, { durable: false });
   }
   const former = removedNodeNames(space, cluster);
@@ -203,6 +219,7 @@ export async function renderClusterDirectory(
     trust: { generations, trust },
     imported: imported?.written ?? [],
     nodes,
+    objects,
     kubeconfigs: written.map(({ path }) => space.show(path)),
     notes: imported?.notes ?? [],
     warnings: [...ensured.warnings, ...renderResult.warnings, ...leftBehind(space, former)],

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { HelmMissing, hasHelm } from '../clients/helm.ts';
 import { allNodes, type Cluster, type PackageSettings } from '../config/cluster.ts';
-import { commonDir, type GivenSources } from '../config/contents.ts';
+import type { GivenSources } from '../config/contents.ts';
 import {
   clusterFileError,
   type InspectedCluster,
@@ -12,7 +12,6 @@ import {
   loadCluster,
 } from '../config/load.ts';
 import { type ProfileFolder, profileNames } from '../config/profiles.ts';
-import { readTextFile } from '../config/read-file.ts';
 import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
 import { type Addon, addonWarnings } from '../render/cluster/addons.ts';
@@ -21,7 +20,7 @@ import { missingProxy, policiesWithoutEffect } from '../render/cluster/network-a
 import { asWarnings, type RenderContext } from '../render/context.ts';
 import { checkCluster } from '../render/render.ts';
 import { builtinTemplates } from '../render/template/builtin.ts';
-import { checkUserTemplates } from '../render/template/omissions.ts';
+import { checkUserTemplates } from '../render/template/check.ts';
 import { TEMPLATE_NAMES, type TemplateSet } from '../render/template/template.ts';
 import { withUserTemplates } from '../render/template/user.ts';
 import { lockedFiles, type OwnAddons } from '../rollout/objects/plan-addons.ts';
@@ -31,8 +30,8 @@ import { shellQuoted } from '../util/posix-quote.ts';
 import { didYouMean } from '../util/text.ts';
 import { checkArchives, storeCharts } from './chart-archives.ts';
 import { loadAddons, loadCharts } from './load-addons.ts';
-import { filesIn, rejectOutsidePaths } from './own-files.ts';
 import { renderCharts } from './render-charts.ts';
+import { type TemplateFile, templateFiles, templateFolders, unusedFiles } from './template-files.ts';
 
 /** Command-line options that override the cluster file, or apply to `addons/`. */
 export interface ClusterOptions {
@@ -108,7 +107,11 @@ export async function loadChecked(
   );
   if (all.some((diagnostic) => diagnostic.severity === 'error'))
     throw clusterFileError(space.show(space.clusterFile), all);
-  return { ...loaded, warnings: [...all, ...checkUserTemplates(loaded.cluster, loaded.context)] };
+  const ofTemplates = checkUserTemplates(loaded.cluster, loaded.context);
+  // other commands fail if they need these API objects
+  if (use === 'validate' && ofTemplates.some(({ severity }) => severity === 'error'))
+    throw clusterFileError(space.show(space.clusterFile), [...all, ...ofTemplates]);
+  return { ...loaded, warnings: [...all, ...asWarnings(ofTemplates)] };
 }
 
 /** @throws BootstrapError with the error of the bundle, or with the errors in all templates */
@@ -133,7 +136,7 @@ export async function loadUnchecked(
   const { cluster, diagnostics, omitted } = withHint(space, () => inspectCluster(from));
   if (!cluster) throw clusterFileError(from.shown, diagnostics);
   renewLocksInThread(allNodes(cluster).length > MANY_NODES);
-  const { templates, broken } = await loadTemplates(space);
+  const { templates, broken } = await loadTemplates(space, cluster);
   let { packages } = cluster;
   try {
     if (options.bundle !== undefined) openOfflineBundle(resolve(options.bundle));
@@ -165,7 +168,7 @@ export async function loadUnchecked(
   return {
     cluster: { ...cluster, packages },
     context: { catalogue: await loadCatalogue(cluster.version.minor), templates },
-    diagnostics: [...unread(space), ...diagnostics],
+    diagnostics: [...unread(space), ...unusedFiles(space, cluster, omitted), ...diagnostics],
     omitted,
     broken,
     addons: readOnce,
@@ -256,7 +259,7 @@ export interface Workspace {
 
 /** Loads the flags of the cluster's minor version, and the built-in and user-defined templates. */
 export async function renderContext(cluster: Cluster, space: Workspace): Promise<RenderContext> {
-  const { templates, broken } = await loadTemplates(space);
+  const { templates, broken } = await loadTemplates(space, cluster);
   rejectBroken(broken);
   return { catalogue: await loadCatalogue(cluster.version.minor), templates };
 }
@@ -281,24 +284,26 @@ export async function withAddonWarnings(loaded: CheckedCluster): Promise<Checked
   };
 }
 
-/** The built-in templates, replaced by those in `common/`, and these by the templates of the cluster. */
-async function loadTemplates(space: Workspace): Promise<{ templates: TemplateSet; broken: BrokenPart[] }> {
+/** The built-in templates, replaced by those of the user in the order of {@link templateFolders}. */
+async function loadTemplates(
+  space: Workspace,
+  { layers }: Cluster,
+): Promise<{ templates: TemplateSet; broken: BrokenPart[] }> {
   let templates = builtinTemplates();
   const broken: BrokenPart[] = [];
-  for (const dir of [commonDir(space.dir) ?? [], space.dir].flat()) {
-    const kind = dir === space.dir ? 'template' : 'common template';
+  for (const folder of templateFolders(space, layers)) {
+    const kind = folder.dir === space.dir ? 'template' : 'common template';
+    const isOptional = folder.source === 'common';
     const skip = (error: unknown, changesFiles: boolean) =>
       broken.push({ kind, changesFiles, diagnostics: diagnosticsOf(error), error });
-    const add = async (name: string, path: string, file: string) => {
-      rejectOutsidePaths({ ...space, dir }, path, 'cluster-file');
-      templates = await withUserTemplates(templates, [{ name, file, text: readTextFile(path, file) }]);
+    const add = async ({ name, file, read }: TemplateFile) => {
+      templates = await withUserTemplates(templates, [{ name, file, text: read(), isOptional }]);
     };
     try {
-      for (const { name: fileName, path, file } of filesIn({ ...space, dir }, 'templates', /\.hbs$/)) {
-        const name = fileName.replace(/\.hbs$/, '');
+      for (const file of templateFiles(space, folder)) {
         // `common/` may also contain the templates of other programs
-        const isUsed = kind === 'template' || TEMPLATE_NAMES.some((each) => each === name);
-        await add(name, path, file).catch((error: unknown) => skip(error, isUsed));
+        const isUsed = !isOptional || TEMPLATE_NAMES.some((each) => each === file.name);
+        await add(file).catch((error: unknown) => skip(error, isUsed));
       }
     } catch (error) {
       skip(error, true);

@@ -1,6 +1,7 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { OUTSIDE, pathBelow, TRUST_HINT } from '../config/contents.ts';
+import { asText, type Tree } from '../config/tree.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';
 import type { Workspace } from './load-cluster.ts';
@@ -28,4 +29,14 @@ export function filesIn(space: Workspace, folder: string, pattern: RegExp) {
     .filter((name) => pattern.test(name))
     .sort()
     .map((name) => ({ name, path: join(root, name), file: space.show(join(root, name)) }));
+}
+
+/** The fields that can be paths, with their values. */
+export function* referencesIn(tree: Tree, key = ''): Generator<readonly [key: string, text: string]> {
+  // these belong to other programs
+  if (/^(?:values|manifest|patch|extraArgs|labels|taints)$/.test(key)) return;
+  if (tree.kind === 'list') for (const item of tree.items) yield* referencesIn(item, key);
+  if (tree.kind === 'map') for (const [name, item] of tree.entries) yield* referencesIn(item, name);
+  const text = tree.kind === 'scalar' ? asText(tree) : undefined;
+  if (text && /^(?:source|configFile|key|caFile|config|chart|valuesFiles)$/.test(key)) yield [key, text];
 }

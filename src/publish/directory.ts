@@ -26,8 +26,17 @@ import { sha256 } from '../util/sha256.ts';
 /** Lists the rendered files and their hashes: only these files are ever replaced or deleted. */
 const INDEX = '.rendered.json';
 
-/** `cp1/etc/kubernetes/…` → SHA-256 of the rendered content. */
+/** `cp1/etc/kubernetes/…` → SHA-256 of the rendered content; {@link OBJECT} and the name of an API object → its text. */
 type Index = Readonly<Record<string, string>>;
+
+/** No node has such a name. */
+const OBJECT = 'api:';
+
+/** The API objects of the last run by their names; empty if none are recorded. */
+export function recordedObjects(root: string): ReadonlyMap<string, string> {
+  const entries = Object.entries(readIndex(root)).filter(([key]) => key.startsWith(OBJECT));
+  return new Map(entries.map(([key, text]) => [key.slice(OBJECT.length), String(text)]));
+}
 
 export interface DirectoryChange {
   readonly kind: 'create' | 'change' | 'remove';
@@ -149,9 +158,15 @@ export function planDirectory(
  * are no longer desired; unmanaged files are kept. The caller must hold the lock of the directory.
  * Only the index is flushed to disk (fsync). After a power failure, the next run uses it to render damaged files again.
  * @param fileSets of the chosen nodes
+ * @param objects API objects to record instead of the previous ones
  * @throws BootstrapError if a file cannot be written; a later run resumes from there
  */
-export async function writeDirectory(root: string, fileSets: readonly NodeFiles[], plan: DirectoryPlan): Promise<void> {
+export async function writeDirectory(
+  root: string,
+  fileSets: readonly NodeFiles[],
+  plan: DirectoryPlan,
+  objects?: ReadonlyMap<string, string>,
+): Promise<void> {
   await makeDirectory(root, 0o700);
   const modes = new Map(fileSets.flatMap((b) => b.files.map((file) => [b.node + file.path, file.mode] as const)));
   const writes: AtomicFile[] = plan.changes.flatMap(({ path, after }) =>
@@ -170,7 +185,7 @@ export async function writeDirectory(root: string, fileSets: readonly NodeFiles[
   await removeFiles(plan.changes.flatMap(({ kind, path }) => (kind === 'remove' ? [join(root, path)] : [])));
   for (const node of changed)
     if (!fileSets.some((fileSet) => fileSet.node === node)) removeEmptyDirectories(join(root, node ?? ''));
-  await writeIndex(root, nextIndex(readIndex(root), fileSets, plan));
+  await writeIndex(root, nextIndex(readIndex(root), fileSets, plan, objects));
 }
 
 async function writeIndex(root: string, index: Index): Promise<void> {
@@ -213,8 +228,14 @@ function removeEmptyDirectories(dir: string): void {
 }
 
 /** Keeps the entries of other nodes. Uses the file sets, not the changes, to be complete after an interrupted run. */
-function nextIndex(index: Index, fileSets: readonly NodeFiles[], plan: DirectoryPlan): Index {
-  const next: Record<string, string> = { ...index };
+function nextIndex(
+  index: Index,
+  fileSets: readonly NodeFiles[],
+  plan: DirectoryPlan,
+  objects?: ReadonlyMap<string, string>,
+): Index {
+  const next = Object.fromEntries(Object.entries(index).filter(([key]) => !objects || !key.startsWith(OBJECT)));
+  for (const [name, text] of objects ?? []) next[OBJECT + name] = text;
   for (const { kind, path } of plan.changes) if (kind === 'remove') delete next[path];
   for (const fileSet of fileSets)
     for (const file of fileSet.files) next[fileSet.node + file.path] = sha256(file.content);

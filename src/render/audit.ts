@@ -322,8 +322,14 @@ function patternOf(path: string): RegExp {
   return new RegExp(`^${parts.join('')}$`);
 }
 
-/** How to pass a check: a change of the cluster file, or on the node. */
-export function remedyFor({ on, op, flag = '', field, path, value = '', pass, note }: CisCheck): string {
+/**
+ * How to pass a check: a change of the cluster file, or on the node.
+ * @param current the values of its flag. A new value replaces them, so the remedy for a list contains all items
+ */
+export function remedyFor(
+  { on, op, flag = '', field, path, value = '', pass, note }: CisCheck,
+  current: readonly string[] = [],
+): string {
   if (pass !== undefined) return pass;
   const setting = (field ?? flag)
     .split(',')
@@ -333,6 +339,10 @@ export function remedyFor({ on, op, flag = '', field, path, value = '', pass, no
     if (op === 'mode<=') return `set its mode to 0${value} or stricter`;
     if (path !== undefined) return `change its owner to ${value}`;
     if (op === 'first-provider') return `put one of ${value.replaceAll(',', ', ')} first in the file in ${setting}`;
+    const items = field === undefined ? current.flatMap((each) => each.split(',')).filter(Boolean) : [];
+    const others = items.filter((item) => !has(value, [item.trim()]));
+    if (others.length && op === 'has') return `set ${setting} to ${[...others, value].join()}`;
+    if (others.length && op.endsWith('nothave')) return `set ${setting} to ${others.join()}`;
     return OPERATIONS[op.replace('unset-or-', '')]?.remedy(setting, value);
   };
   return [remedy(), note].filter(Boolean).join('; ');

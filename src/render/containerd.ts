@@ -40,7 +40,7 @@ export function containerdFiles(input: NodeInput): readonly DraftFile[] {
 function settingsFiles(input: NodeInput): readonly DraftFile[] {
   const { cluster, node } = input;
   const { hosts, mirrors } = cluster.registries;
-  const script = templateOf(input, 'containerd/start.sh').fill({});
+  const script = templateOf(input, 'containerd/start.sh').fill({}, input);
   const own = {
     ...(hasOwnPause(cluster) && { sandbox_image: pauseImage(cluster) }),
     ...(hosts.size + mirrors.size > 0 && { registry: { config_path: REGISTRY_HOSTS } }),

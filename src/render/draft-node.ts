@@ -1,6 +1,7 @@
 import { allNodes, type Cluster } from '../config/cluster.ts';
 import type { Diagnostic } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
+import { blameTemplates, explainListPatches } from './check/causes.ts';
 import { checkFlags } from './check/flags.ts';
 import { checkDelivered } from './check/mounts.ts';
 import {
@@ -28,7 +29,7 @@ import { fillAndParse } from './parse.ts';
 import { applyPatches, mergePatch } from './patch.ts';
 import { pkiFiles } from './pki-files.ts';
 import { pkiParts } from './pki-parts.ts';
-import { attempt, type Checked, planPods } from './plan-pods.ts';
+import { attempt, type Checked, type PatchedPod, planPods } from './plan-pods.ts';
 import { type Policy, policiesOf } from './policies.ts';
 import { planStaticPods } from './static-pods/plan-static-pods.ts';
 import { staticPodListeners } from './static-pods/pod-conflicts.ts';
@@ -62,6 +63,15 @@ export interface NodeDraft {
  * @param signs whether the key of the cluster CA is available
  */
 export function draftNode(input: NodeInput, signs: boolean): NodeDraft {
+  const draft = draftParts(input, signs);
+  const placed = blameTemplates(input, draft.diagnostics, (other) => draftParts(other, signs).diagnostics);
+  return { ...draft, diagnostics: explainListPatches(input, draft.pods, placed) };
+}
+
+function draftParts(
+  input: NodeInput,
+  signs: boolean,
+): Omit<NodeDraft, 'pods'> & { readonly pods: readonly PatchedPod[] } {
   const { cluster, node } = input;
   const isControlPlaneNode = node.role === 'control-plane';
   const diagnostics: Diagnostic[] = [];
@@ -72,7 +82,9 @@ export function draftNode(input: NodeInput, signs: boolean): NodeDraft {
   const plan = <T>(make: () => T): T | undefined => collect(attempt(() => ({ value: make(), diagnostics: [] })));
   const pods = isControlPlaneNode ? collect(planPods(input, signs)) : [];
   const kubelet = collect(attempt(() => planKubelet(input)));
-  const unit = node.kubelet.installUnit ? plan(() => templateOf(input, 'kubelet/kubelet.service').fill({})) : undefined;
+  const unit = node.kubelet.installUnit
+    ? plan(() => templateOf(input, 'kubelet/kubelet.service').fill({}, input))
+    : undefined;
   const kubeconfigs = plan(() => processKubeconfigs(input, cluster, node)) ?? [];
   const balancer = plan(() => planBalancer(input)) ?? NO_BALANCER;
   const policies = plan(() => policiesOf(input)) ?? [];
@@ -143,7 +155,7 @@ export interface PlannedKubelet {
 function planKubelet(input: NodeInput): Checked<PlannedKubelet> {
   const { extraArgs } = input.node.kubelet;
   const template = templateOf(input, 'kubelet/20-bootstrap.conf');
-  const text = template.fill(kubeletDropInView(input.cluster, input.node));
+  const text = template.fill(kubeletDropInView(input.cluster, input.node), input);
   const dropIn = overlayUnit(parseUnit(text, template), extraArgs);
 
   const filled = fillAndParse(input, 'kubelet/config.yaml', kubeletConfigView(input, text));

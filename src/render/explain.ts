@@ -9,6 +9,7 @@ import { draftCluster, draftNode, type NodeDraft } from './draft-node.ts';
 import type { FlagUse } from './flag-use.ts';
 import { BLOCK_OF, type PodComponent } from './layout.ts';
 import { patchOfField } from './place.ts';
+import { placeOfValue } from './template/scope.ts';
 import { locateSources } from './view/common.ts';
 import { flagSources } from './view/control-plane.ts';
 
@@ -99,7 +100,8 @@ function templateLine(
   const found = template?.flags[flag];
   if (!template || !found) return undefined;
   const fields = found.uses.flatMap((use) => sources[use] ?? []);
-  return { file: template.file, line: found.line, from: locateSources(cluster, node, fields) };
+  const values = found.uses.flatMap((use) => placeOfValue(cluster, use) ?? []);
+  return { file: template.file, line: found.line, from: [...locateSources(cluster, node, fields), ...values] };
 }
 
 export interface KubeletFieldExplanation {

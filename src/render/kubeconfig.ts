@@ -43,7 +43,7 @@ export function processKubeconfigs(
   const server = `https://${isControlPlaneNode ? localEndpoint(node) : formatHostPort(machinesPlace(cluster))}`;
   const make = (path: string, user: string, files: Pick<KubeconfigView, 'authority' | 'certificate' | 'key'>) => ({
     path,
-    data: fill(context, { ...named(cluster, user), ...files, embedded: false, server }),
+    data: fill(context, cluster, { ...named(cluster, user), ...files, embedded: false, server }),
   });
   const own = (component: string) => ({
     authority: `${PKI}/${component}/ca-bundle.crt`,
@@ -81,7 +81,7 @@ export function personKubeconfig(
 ): string {
   const names = named(cluster, user);
   const entry = isOnNode ? user : names.context;
-  const data = fill(context, {
+  const data = fill(context, cluster, {
     ...names,
     user: entry,
     authority: base64(authority.bundle),
@@ -166,8 +166,8 @@ function named({ name }: Cluster, user: string): Pick<KubeconfigView, 'clusterNa
   return { clusterName: name, context: `${user}@${name}`, user };
 }
 
-function fill(context: RenderContext, view: KubeconfigView): JsonMap {
-  return fillAndParse(context, 'kubeconfig.yaml', view);
+function fill({ templates }: RenderContext, cluster: Cluster, view: KubeconfigView): JsonMap {
+  return fillAndParse({ templates, cluster }, 'kubeconfig.yaml', view);
 }
 
 function base64(text: string): string {

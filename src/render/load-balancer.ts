@@ -32,7 +32,7 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
   if (kubeVip) return { pods: [{ name: 'kube-vip', data: kubeVip, starts: KUBE_VIP_START_FILES }], files: new Map() };
   if (!runsHaproxy(cluster, node)) return { pods: [], files: new Map() };
   const fill = (name: 'haproxy.cfg' | 'keepalived.conf' | 'keepalived.sh' | 'check.sh', view: object) =>
-    templateOf(input, `load-balancer/${name}`).fill(view);
+    templateOf(input, `load-balancer/${name}`).fill(view, input);
   const health = healthPlace(node);
   const [place] = haproxyPlaces(input);
   const haproxy = {

@@ -3,12 +3,17 @@ import { readBlockYaml } from '../util/block-yaml.ts';
 import { BootstrapError, errorAt } from '../util/errors.ts';
 import { isMap, type Json, type JsonMap } from '../util/json.ts';
 import type { RenderContext } from './context.ts';
+import type { Scope } from './template/scope.ts';
 import { type Template, type TemplateName, templateOf, templatePlace } from './template/template.ts';
 
 /** The first two steps: fills the template with the values of `view`, and parses it. */
-export function fillAndParse(context: Pick<RenderContext, 'templates'>, name: TemplateName, view: object): JsonMap {
-  const template = templateOf(context, name);
-  return parseFilled(template.fill(view), template);
+export function fillAndParse(
+  input: Pick<RenderContext, 'templates'> & Scope,
+  name: TemplateName,
+  view: object,
+): JsonMap {
+  const template = templateOf(input, name);
+  return parseFilled(template.fill(view, input), template);
 }
 
 /**

@@ -7,6 +7,7 @@ import type { NodeInput } from './context.ts';
 import type { PlannedKubelet } from './draft-node.ts';
 import type { FlagUse } from './flag-use.ts';
 import { BLOCK_OF, type PodComponent } from './layout.ts';
+import { placeOfValue } from './template/scope.ts';
 import { templatePlace } from './template/template.ts';
 import { locateSources, locateUnset } from './view/common.ts';
 import { flagSources } from './view/control-plane.ts';
@@ -27,6 +28,8 @@ export function placeOfFlag(
   const { template: name, sources } = flagSources(component);
   const template = input.templates.get(name);
   const line = template?.flags[flag];
+  const value = line?.uses.map((each) => placeOfValue(input.cluster, each)).at(-1);
+  if (value) return value;
   if (template && !template.builtin && (line || !use)) return templatePlace(template.file, line?.line ?? 1, 1);
   const paths = (line?.uses ?? []).flatMap((view) => sources[view] ?? []);
   return (

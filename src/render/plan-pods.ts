@@ -1,6 +1,7 @@
 import type { Patch } from '../config/cluster.ts';
 import { BootstrapError, type Diagnostic, warningAt } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
+import { checkAdmissionPlugins } from './check/admission-plugins.ts';
 import { checkFlags } from './check/flags.ts';
 import { checkMounts } from './check/mounts.ts';
 import { blamePatches, checkCover, checkEnvs, checkRequests, checkSources } from './check/pod.ts';
@@ -21,6 +22,7 @@ export interface Checked<T> {
 
 /** A pod whose errors can be traced back to the patch that causes them. */
 export interface PatchedPod extends PlannedPod {
+  readonly unpatched: JsonMap;
   readonly blaming: (check: (pod: PlannedPod) => readonly Diagnostic[]) => readonly Diagnostic[];
 }
 
@@ -69,7 +71,7 @@ function planPod(input: NodeInput, component: PodComponent, signs: boolean): Che
       const patches = applied.slice(0, count);
       return check(podOf(applyPatches(overlaid, component, patches).data, patches));
     });
-  const pod = { ...own, blaming };
+  const pod = { ...own, unpatched: overlaid, blaming };
   const found = [...diagnostics, ...blaming((each) => checkSchema(input, each))];
   // other checks need a valid pod
   if (found.some((diagnostic) => diagnostic.severity === 'error')) return { value: pod, diagnostics: found };
@@ -83,6 +85,7 @@ function planPod(input: NodeInput, component: PodComponent, signs: boolean): Che
 function checkPod(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
   return inSettings(input, [
     ...checkFlags(input, pod.component, pod.flags, input.node[BLOCK_OF[pod.component]].extraArgs),
+    ...checkAdmissionPlugins(input, pod),
     ...checkMounts(input, pod),
     ...checkCover(input, pod),
     ...checkSources(input, pod),

@@ -16,11 +16,14 @@ export interface Policy {
 }
 
 /** By the flag with the path of the file. */
-const TEMPLATES = {
+export const POLICY_TEMPLATES = {
   'admission-control-config-file': 'policy/admission.yaml',
   'audit-policy-file': 'policy/audit.yaml',
   'authentication-config': 'policy/authentication.yaml',
 } as const satisfies Readonly<Record<string, TemplateName>>;
+
+/** Where the result of a template in `policy/` is installed. */
+export const policyPath = (template: TemplateName): string => `${POLICIES}/${template.replace('policy/', '')}`;
 
 /**
  * The policy files of a node and their templates: those that a flag of its kube-apiserver refers to, unless the user installs a
@@ -28,8 +31,8 @@ const TEMPLATES = {
  */
 export function policyTemplates({ role, apiServer, files }: ClusterNode): ReadonlyMap<string, TemplateName> {
   if (role !== 'control-plane') return new Map();
-  const named = Object.entries(TEMPLATES).flatMap(([flag, template]) => {
-    const path = `${POLICIES}/${template.replace('policy/', '')}`;
+  const named = Object.entries(POLICY_TEMPLATES).flatMap(([flag, template]) => {
+    const path = policyPath(template);
     const isOwn = argValue(apiServer.extraArgs, flag) === path && !files.some((file) => file.path === path);
     return isOwn ? [[path, template] as const] : [];
   });

@@ -187,7 +187,7 @@ files: [{path: /etc/kubernetes/kubelet/a.conf, content: "{apiVersion: kubelet.co
   });
 
   test('recommends cipher suites for both ECDSA and RSA keys', () => {
-    const advice = CIS_CHECKS.filter(({ op }) => op === 'subset').map(remedyFor);
+    const advice = CIS_CHECKS.filter(({ op }) => op === 'subset').map((check) => remedyFor(check));
     expect(advice).toHaveLength(2);
     for (const text of advice) expect(text).toMatch(/_ECDSA_.* and .*_RSA_/);
   });

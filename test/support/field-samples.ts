@@ -300,6 +300,7 @@ export const SAMPLES: Readonly<Record<Site, Block>> = {
     'spec.imageRepository': 'mirror.example.com',
     'spec.cloudProvider': 'external',
     'spec.nodes[0].providerID': 'hcloud://4711',
+    'spec.values': { logLevel: 4 },
     'spec.extraImages': ['quay.io/calico/node:v3.30.0'],
     'spec.registryMirrors': { 'docker.io': 'mirror.example.com/docker.io' },
   },

@@ -56,32 +56,33 @@ const FOREIGN = `remove the files from ${dirname(KUBELET_DROP_IN)} that bootstra
 /** The finding with its cause, split by cause if that differs between nodes. */
 function linesOf(opened: OpenedCluster, finding: AuditFinding): readonly AuditLine[] {
   const { check, nodes, wanted, isFixedByApply } = finding;
-  const remedy = remedyFor(check);
+  const remedyOn = (node: string) => remedyFor(check, flagOf(opened, finding, node)?.values);
   // the file on the node was changed manually, so no setting is the cause
   if (wanted) {
     const isForeign = wanted.verdict === 'pass' && check.path === undefined;
-    const other = isForeign ? FOREIGN : remedy;
+    const other = isForeign ? FOREIGN : remedyOn(nodes[0] ?? '');
     return [{ ...finding, reason: '', at: undefined, remedy: isFixedByApply ? '`bootstrap apply` fixes this' : other }];
   }
   const lines = new Map<string, AuditLine>();
   for (const node of nodes) {
-    const why = whySo(opened, finding, node);
-    lines.set(why.reason, { ...finding, ...why, remedy, nodes: [...(lines.get(why.reason)?.nodes ?? []), node] });
+    const [why, remedy] = [whySo(flagOf(opened, finding, node)), remedyOn(node)];
+    const key = `${why.reason}\n${finding.verdict === 'pass' ? '' : remedy}`;
+    lines.set(key, { ...finding, ...why, remedy, nodes: [...(lines.get(key)?.nodes ?? []), node] });
   }
   return [...lines.values()];
 }
 
-/** The setting that a check depends on; empty if there is none. */
-function whySo(
-  { cluster, loaded }: OpenedCluster,
-  { check: { on, flag }, verdict }: AuditFinding,
-  node: string,
-): Pick<AuditLine, 'reason' | 'at'> {
+/** The flag that a check depends on, as the cluster file sets it for this node. */
+function flagOf({ cluster, loaded }: OpenedCluster, { check: { on, flag }, verdict }: AuditFinding, node: string) {
   const [name] = flag?.split(',') ?? [];
-  if (name === undefined || on === 'kube-proxy' || verdict === 'none') return { reason: '', at: undefined };
-  const found = explainFlag(cluster, nodeNamed(cluster, node), on as Component, name, loaded.context);
+  if (name === undefined || on === 'kube-proxy' || verdict === 'none') return undefined;
+  return explainFlag(cluster, nodeNamed(cluster, node), on as Component, name, loaded.context);
+}
+
+/** The setting that determines this flag; empty if there is none. */
+function whySo(found: ReturnType<typeof flagOf>): Pick<AuditLine, 'reason' | 'at'> {
   // the finding itself reports a missing flag
-  if (found.origin.kind === 'unset') return { reason: '', at: undefined };
+  if (!found || found.origin.kind === 'unset') return { reason: '', at: undefined };
   const { reason, places } = whyFlag(found);
   const [at] = found.origin.kind === 'template' ? [] : places;
   return { reason: at ? `${reason}: ${words(at.origin)}` : reason, at };

@@ -1,5 +1,6 @@
 import type { Command } from 'commander';
 import { profileNames } from '../../config/profiles.ts';
+import { TEMPLATE_NAMES } from '../../render/template/template.ts';
 import { type CommonOptions, pathOf } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { program } from '../program.ts';
@@ -55,7 +56,8 @@ export function complete(options: CommonOptions, ...line: readonly string[]): nu
   const profiles = () => profileNames(workspace({}).profileFolders);
   const valued = flags.find((flag) => flag.required && [flag.short, flag.long].includes(previous));
   const values = valued?.long === '--profile' ? profiles() : (valued?.argChoices ?? []);
-  const names = pathOf(command) === 'bootstrap profiles show' ? profiles() : [];
+  const templates = pathOf(command) === 'bootstrap templates show' ? TEMPLATE_NAMES.map((name) => `${name}.hbs`) : [];
+  const names = pathOf(command) === 'bootstrap profiles show' ? profiles() : templates;
   const words = valued
     ? values
     : [

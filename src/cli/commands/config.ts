@@ -8,7 +8,7 @@ import { BootstrapError, describeDiagnostic, EXIT_STATUS } from '../../util/erro
 import { count } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
-import { diagnosticData, placeData, reportDiagnostics } from '../output/format.ts';
+import { diagnosticData, machinesIn, placeData, reportDiagnostics } from '../output/format.ts';
 import { workspace } from '../workspace.ts';
 
 /** `config validate`: finds all errors that can be found without keys or nodes. */
@@ -39,8 +39,9 @@ export async function validate(options: CommonOptions): Promise<number> {
   return 0;
 }
 
-function describe({ controlPlaneNodes: nodes, version, profiles }: Cluster): string {
-  return `${count(nodes.length, 'node')}, Kubernetes ${version.text}${profiles.length ? `, ${profiles.join(' + ')}` : ''}`;
+function describe({ controlPlaneNodes: nodes, workers, version, profiles }: Cluster): string {
+  const machines = workers.length ? machinesIn(nodes.length, workers.length) : count(nodes.length, 'node');
+  return `${machines}, Kubernetes ${version.text}${profiles.length ? `, ${profiles.join(' + ')}` : ''}`;
 }
 
 /** `config show`: prints the cluster merged with profiles, options and defaults, as a cluster file. */

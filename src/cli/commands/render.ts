@@ -16,6 +16,7 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   const settings = {
     renewBefore: options.renewBefore === undefined ? undefined : parseTime('--renew-before', options.renewBefore),
     dryRun,
+    comparesObjects: true,
     nodes: chosenNodes(cluster, options.node),
     onKey: keyProgress(io),
   };
@@ -31,10 +32,15 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   if (!dryRun) await storeCharts(loaded.charts(), cluster, false);
   reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
   const diff = dryRun && !quiet && !io.isData ? await renderedDiff(rendered, io.color) : '';
-  io.result(renderedData(rendered), () => {
+  if (dryRun && !rendered.objects && rendered.nodes.unchanged)
+    io.note(
+      `API objects were not compared, because the last render did not record them; \`bootstrap plan${io.clusterFlags}\` shows their changes`,
+    );
+  const objects = (rendered.objects ?? []).map(({ kind, name }) => ({ kind, name }));
+  io.result({ ...renderedData(rendered), objects }, () => {
     const lines = renderedLines(rendered, { dryRun, summary: false });
     const next =
-      dryRun || quiet || !rendered.nodes.changes.length
+      dryRun || quiet || !(rendered.nodes.changes.length || objects.length)
         ? []
         : [`next: \`bootstrap plan${io.clusterFlags}\` shows the effect on the nodes`];
     return [...(diff ? [diff] : []), ...lines.slice(quiet ? -1 : 0), ...next];

@@ -41,6 +41,22 @@ export function profilesCommand(root: CliCommand): void {
     .examples('bootstrap profiles show ha', 'bootstrap profiles show small > profiles/tiny.yaml');
 }
 
+export function templatesCommand(root: CliCommand): void {
+  const templates = root.group('templates', 'show the templates of manifests, other files and API objects');
+  templates
+    .forCluster('list', 'list the templates, and where each one comes from')
+    .runs(async () => (await import('../commands/templates.ts')).listTemplates)
+    .examples('bootstrap templates list', 'bootstrap templates list -o json');
+  templates
+    .forCluster('show', 'print a template, and the names that it can use')
+    .argument('<name>', 'template name')
+    .runs(async () => (await import('../commands/templates.ts')).showTemplate)
+    .examples(
+      'bootstrap templates show manifests/kube-scheduler.yaml.hbs',
+      'bootstrap templates show policy/audit.yaml.hbs > templates/policy/audit.yaml.hbs',
+    );
+}
+
 export function completionCommand(root: CliCommand): void {
   root
     .standalone('completion', 'print a completion script for a shell')

@@ -55,11 +55,14 @@ export function renderedLines(
   lines.push(...whole.values());
   for (const path of rendered.kubeconfigs) lines.push(`  ~ ${path}`);
   for (const path of strays) lines.push(`  ? nodes/${path}: not managed by bootstrap, not changed`);
+  const { objects = [] } = rendered;
+  for (const { kind, name } of objects) lines.push(`  ${MARK[kind]} ${name}`);
+  const inApi = objects.length ? `; ${count(objects.length, 'API object')} with changes since the last render` : '';
   const total = changes.length + rendered.kubeconfigs.length;
   const verb = dryRun ? 'would change' : 'changed';
   lines.push(
-    total
-      ? `${count(total, 'file')} ${verb}, ${unchanged} unchanged`
+    total || inApi
+      ? `${count(total, 'file')} ${verb}, ${unchanged} unchanged${inApi}`
       : `nothing to change (${count(unchanged, 'file')})`,
   );
   return lines;
@@ -71,20 +74,26 @@ export function noteRendered(io: Io, rendered: RenderedDirectory): void {
   if (isChanged) for (const line of renderedLines(rendered, { dryRun: false, summary: false })) io.note(line);
 }
 
-/** The changes of each file as unified diffs, without the contents of secret files. */
-export async function renderedDiff({ nodes, fileSets }: RenderedDirectory, color: Io['color']): Promise<string> {
+/** The changes of each file and API object as unified diffs, without the contents of secret files. */
+export async function renderedDiff(
+  { nodes, fileSets, objects = [] }: RenderedDirectory,
+  color: Io['color'],
+): Promise<string> {
   const diff = await loadUnifiedDiff();
   const members = new Set(fileSets.map((fileSet) => fileSet.node));
-  const blocks = nodes.changes
+  const block = (path: string, before: Buffer | string | undefined, after: Buffer | string | undefined) => {
+    const text = (content: typeof before) => certificateText(content?.toString() ?? '');
+    const names = { path, before: before ? 'now' : 'missing', after: after ? 'new' : 'removed' };
+    return diff(text(before), text(after), names) ?? `--- ${path}\n(too long or too different for a diff)`;
+  };
+  const files = nodes.changes
     .filter((change) => members.has(nodeOf(change)))
-    .map(({ path, before, after, sensitive }) => {
-      if (sensitive) return `--- nodes/${path}\n(secret: not shown)`;
-      const text = (content: Buffer | undefined) => certificateText(content?.toString() ?? '');
-      const names = { path: `nodes/${path}`, before: before ? 'now' : 'missing', after: after ? 'new' : 'removed' };
-      return diff(text(before), text(after), names) ?? `--- nodes/${path}\n(too long or too different for a diff)`;
-    });
+    .map(({ path, before, after, sensitive }) =>
+      sensitive ? `--- nodes/${path}\n(secret: not shown)` : block(`nodes/${path}`, before, after),
+    );
+  const blocks = [...files, ...objects.map(({ name, before, after }) => block(name, before, after))];
   return paintedDiff(
-    blocks.flatMap((block) => block.split('\n')),
+    blocks.flatMap((each) => each.split('\n')),
     color,
   ).join('\n');
 }

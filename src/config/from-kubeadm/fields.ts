@@ -82,7 +82,7 @@ const NODE: Fields = {
   // see PHASES in nodes.ts
   skipPhases: { to: '' },
   'patches.directory': {
-    why: 'copy the patches into spec.patches (write strategic merge patches as JSON merge patches)',
+    why: 'copy the patches into spec.patches (write a strategic merge patch that changes a list, such as containers, as a JSON patch with `type: json`)',
   },
 };
 

@@ -42,9 +42,10 @@ export function checkFlags(
     const told = findings.length || isName ? findings : [error(`${JSON.stringify(arg.name)} is not a valid flag name`)];
     diagnostics.push(...told.map((finding) => ({ ...finding, at: arg.at })));
   }
-  for (const { name, value, at } of flags) {
-    if (at && NOT_AN_ARGUMENT.test(value ?? '')) {
-      diagnostics.push(errorAt(at, `--${name} contains an invalid character (NUL, or half of a surrogate pair)`));
+  for (const use of flags) {
+    if (NOT_AN_ARGUMENT.test(use.value ?? '')) {
+      const at = placeOfFlag(input, component, use);
+      diagnostics.push(errorAt(at, `--${use.name} contains an invalid character (NUL, or half of a surrogate pair)`));
     }
   }
   return diagnostics;
@@ -76,7 +77,7 @@ function findingsOf(
 /** An unknown default means that the template does not match the version of Kubernetes or of etcd's image. */
 function placeOfDefault(input: NodeInput, component: PodComponent | 'kubelet', use: FlagUse) {
   const placed = placeOfFlag(input, component, use);
-  if (placed.origin.kind === 'file' && placed.path === '') return placed;
+  if (placed.path === '' || placed.path.startsWith('spec.values')) return placed;
   return component === 'etcd' ? locate(input.node.blocks, ['etcd', 'imageTag']) : placed;
 }
 

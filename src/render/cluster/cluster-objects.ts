@@ -31,8 +31,12 @@ import {
  * The API objects that a cluster needs: the same that kubeadm of this version creates, so that `kubeadm join` works. Pure.
  * @throws BootstrapError `cluster-file` if a template of the user contains anything else
  */
-export function clusterObjects(cluster: Cluster, pki: Pki, context: RenderContext): ClusterObjects {
-  const make = objectsOf(context);
+export function clusterObjects(
+  cluster: Cluster,
+  pki: Pick<Pki, 'authorities'>,
+  context: RenderContext,
+): ClusterObjects {
+  const make = objectsOf(cluster, context);
   const kubelet = (config: JsonMap) => {
     const merged = context.catalogue.canonicalKubeletConfig(
       mergePatch(config, cluster.common.kubelet.config),
@@ -77,7 +81,7 @@ const kubeVipView = ({ controlPlaneNodes }: Cluster, services: boolean) => ({
 
 /** Fills the templates of the objects that depend on settings and need no keys. */
 export function fillObjectTemplates(cluster: Cluster, context: RenderContext): void {
-  const make = objectsOf(context);
+  const make = objectsOf(cluster, context);
   if (hasKubeVip(cluster)) make('cluster/kube-vip.yaml', kubeVipView(cluster, cluster.loadBalancer.services === true));
   make('cluster/kubeadm-config.yaml', kubeadmConfigView(cluster));
   make('cluster/kubelet-config.yaml', workerKubeletView(cluster));
@@ -86,9 +90,9 @@ export function fillObjectTemplates(cluster: Cluster, context: RenderContext): v
 
 /** CoreDNS, flannel, kube-proxy and the objects for monitoring, unless they are disabled. */
 export function workloads(cluster: Cluster, context: RenderContext): readonly ClusterObject[] {
-  const make = objectsOf(context);
+  const make = objectsOf(cluster, context);
   const coreDns = () => {
-    const corefile = templateOf(context, 'cluster/Corefile').fill(corefileView(cluster));
+    const corefile = templateOf(context, 'cluster/Corefile').fill(corefileView(cluster), { cluster });
     // CoreDNS reads the name servers of its kubelet's resolv.conf only at startup; it reloads the Corefile automatically
     return restartedWith(make('cluster/coredns.yaml', coreDnsView(cluster, corefile)), resolvConfs(cluster));
   };
@@ -110,7 +114,7 @@ export function workloads(cluster: Cluster, context: RenderContext): readonly Cl
 }
 
 const monitoring = (cluster: Cluster, context: RenderContext) =>
-  withExactSubjects(objectsOf(context)('cluster/monitoring.yaml', monitoringView(cluster)));
+  withExactSubjects(objectsOf(cluster, context)('cluster/monitoring.yaml', monitoringView(cluster)));
 
 /** For the bindings that only bootstrap creates. Those that kubeadm creates too may have subjects that users have added. */
 const withExactSubjects = (objects: readonly ClusterObject[]): readonly ClusterObject[] =>
@@ -126,10 +130,10 @@ const READER_BINDINGS = withExactSubjects(
 
 /** Returns a function that fills a template and parses the objects in it. */
 const objectsOf =
-  (context: RenderContext) =>
+  (cluster: Cluster, context: RenderContext) =>
   (name: TemplateName, view: object, change?: (template: Template) => Change): readonly ClusterObject[] => {
     const found = templateOf(context, name);
-    return parseObjects(found.fill(view), found, change?.(found));
+    return parseObjects(found.fill(view, { cluster }), found, change?.(found));
   };
 
 /** flanneld and kube-proxy read their ConfigMap only at startup (cmd/kube-proxy/app/options.go does not notice the kubelet's rename). */
@@ -152,7 +156,7 @@ function checkUnique(objects: readonly ClusterObject[]): void {
   const twice = names.find((name, i) => names.indexOf(name) !== i);
   if (twice === undefined) return;
   throw new BootstrapError('cluster-file', `the templates contain ${twice} twice`, {
-    hint: 'check templates/cluster/ in the cluster directory',
+    hint: 'check your templates in cluster/, which `bootstrap templates list` shows',
   });
 }
 

@@ -82,7 +82,7 @@ export function workerKubeletView(cluster: Cluster) {
   };
 }
 
-export function clusterInfoView(cluster: Cluster, pki: Pki) {
+export function clusterInfoView(cluster: Cluster, pki: Pick<Pki, 'authorities'>) {
   return {
     // all trusted CA certificates of the cluster
     authority: Buffer.from(authorityOf(pki, 'kubernetes').bundle).toString('base64'),

@@ -32,6 +32,7 @@ export function checkPod(pod: StaticPod, where: Where): readonly Diagnostic[] {
     ...checkFields(pod.tree, where),
     ...checkContainers(pod),
     ...checkHostPaths(pod),
+    ...checkPriority(pod),
     ...checkLifetime(pod.tree, where),
   ]);
 }
@@ -169,8 +170,35 @@ function checkHostPaths({ hostPaths }: StaticPod): readonly Diagnostic[] {
     });
 }
 
-/** Priority classes and namespaces that every new cluster has. */
-const PRIORITY_CLASSES = ['system-cluster-critical', 'system-node-critical'];
+/** The priority classes that every new cluster has, with their values (pkg/apis/scheduling/v1/helpers.go). */
+const PRIORITY_CLASSES: ReadonlyMap<string, number> = new Map([
+  ['system-cluster-critical', 2_000_000_000],
+  ['system-node-critical', 2_000_001_000],
+]);
+
+/**
+ * The API server turns a class into `priority`, but the kubelet reads a static pod without it, and stops pods with a low priority first
+ * at shutdown (pkg/kubelet/nodeshutdown, groupByPriority). The number is not added automatically, because that would restart the pod.
+ */
+function checkPriority({ tree }: StaticPod): readonly Diagnostic[] {
+  const name = textIn(tree, 'spec', 'priorityClassName');
+  const [wanted, given] = [PRIORITY_CLASSES.get(name), asNumber(at(tree, ['spec', 'priority']))];
+  if (wanted === undefined || given === wanted) return [];
+  if (given !== undefined) {
+    const message = `is not the priority of ${name}, so the API server rejects the mirror pod`;
+    return [warningAt(locateKey(tree, 'spec', 'priority'), message, `write priority: ${wanted}`)];
+  }
+  const message = 'the kubelet ignores the class of a static pod, and stops this pod among the first at shutdown';
+  return [
+    warningAt(
+      locateKey(tree, 'spec', 'priorityClassName'),
+      message,
+      `add priority: ${wanted}, which restarts the pod if it is running`,
+    ),
+  ];
+}
+
+/** The namespaces that every new cluster has. */
 const NAMESPACES = ['default', 'kube-system', 'kube-public', 'kube-node-lease'];
 
 const MIRROR = 'kubernetes.io/config.mirror';
@@ -178,7 +206,11 @@ const MIRROR = 'kubernetes.io/config.mirror';
 /** Pods that the kubelet accepts, but that never become Ready, are not updated or have no mirror pod. */
 function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): readonly Diagnostic[] {
   const priorityClass = textIn(tree, 'spec', 'priorityClassName');
-  const hasOwnClass = !PRIORITY_CLASSES.includes(priorityClass);
+  const hasOwnClass = !PRIORITY_CLASSES.has(priorityClass);
+  const priority = numberIn(tree, 'spec', 'priority');
+  const [systemClass, systemPriority] =
+    [...PRIORITY_CLASSES].find(([, each]) => each === priority) ?? [...PRIORITY_CLASSES].at(-1) ?? [];
+  const both = `priorityClassName: ${systemClass} and priority: ${systemPriority}`;
   const namespace = textIn(tree, 'metadata', 'namespace');
   const unsuitable: Readonly<Record<string, ValueProblem>> = {
     // pkg/kubelet/config/common.go, applyDefaults: the UID is a hash of the manifest only if it is not set
@@ -203,11 +235,11 @@ function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): reado
     'spec.readinessGates': 'no controller sets these conditions, so the pod never becomes Ready',
     'spec.priorityClassName':
       hasOwnClass &&
-      `a new cluster has no PriorityClass ${quote(priorityClass)}, so its API server rejects the mirror pod; remove it, or write system-node-critical`,
+      `a new cluster has no PriorityClass ${quote(priorityClass)}, so its API server rejects the mirror pod; remove it, or write ${both}`,
     'spec.priority':
       hasOwnClass &&
-      numberIn(tree, 'spec', 'priority') !== 0 &&
-      'the API server rejects the mirror pod: a priority needs a PriorityClass; write priorityClassName: system-node-critical instead',
+      priority !== 0 &&
+      `the API server rejects the mirror pod: a priority needs a PriorityClass; write ${both}`,
     'metadata.namespace':
       !NAMESPACES.includes(namespace) &&
       isDnsLabel(namespace) &&

@@ -8,7 +8,7 @@ const LITERAL_FLAG = /^\s*(?:- )?--([a-z0-9][a-z0-9-]*)=/;
 
 /**
  * Parses and validates a template. Only this module loads Handlebars' compiler.
- * @returns its syntax tree, and the flags that it sets
+ * @returns its syntax tree, the flags that it sets, and the names that it uses
  * @throws BootstrapError with all errors in the template and their places
  */
 export function parseTemplate(file: string, source: string, kind: TemplateKind) {
@@ -23,7 +23,7 @@ export function parseTemplate(file: string, source: string, kind: TemplateKind) 
   // parsed again, now with the whitespace around block tags removed
   const processed = Handlebars.parse(source);
   nameParams(processed);
-  return { ast: processed, flags: flagLines(processed, source) };
+  return { ast: processed, flags: flagLines(processed, source), names: [...new Set(usedNames(processed))] };
 }
 
 export const COMPILE_OPTIONS = (kind: TemplateKind): CompileOptions => ({
@@ -57,11 +57,15 @@ function parseProblem(error: unknown): { line: number; column: number; message: 
   return { line: Number(onLine ?? atLine ?? 1), column: Number(atColumn ?? 0) + 1, message: `Handlebars: ${message}` };
 }
 
-/** Adds `of="path"` to every helper call for error messages, because a helper only gets the value. */
+/**
+ * Adds `of="path"` to every helper call for error messages, because a helper only gets the value. Makes `values.a.b` one name: Handlebars
+ * would throw an error without a place if `a` is missing.
+ */
 function nameParams(ast: hbs.AST.Program): void {
   walk(ast, (node) => {
     if (node.type !== 'MustacheStatement' && node.type !== 'BlockStatement') return;
     const call = node as hbs.AST.MustacheStatement | hbs.AST.BlockStatement;
+    for (const path of call.params.filter(isPath)) if (path.parts.length > 1) path.parts = [path.parts.join('.')];
     const param = call.params.at(-1);
     if (param?.type !== 'PathExpression') return;
     const value = {
@@ -72,6 +76,22 @@ function nameParams(ast: hbs.AST.Program): void {
     };
     const pair = { type: 'HashPair', key: 'of', value, loc: param.loc } as unknown as hbs.AST.HashPair;
     call.hash = { type: 'Hash', pairs: [pair], loc: param.loc } as hbs.AST.Hash;
+  });
+}
+
+const isPath = (node: Node): node is hbs.AST.PathExpression => node.type === 'PathExpression';
+
+/** The names in a template; `servers[].name` for a field of the items in a list. @param lists those of the `each` blocks around it */
+function usedNames(program: hbs.AST.Program | undefined, lists: readonly string[] = []): readonly string[] {
+  return (program?.body ?? []).flatMap((node) => {
+    if (node.type !== 'MustacheStatement' && node.type !== 'BlockStatement') return [];
+    const { path, params, program: inner, inverse } = node as hbs.AST.BlockStatement;
+    const names = params.filter(isPath).map(({ depth, parts }) => {
+      const list = lists.at(-1 - depth);
+      return [...(list === undefined ? [] : [`${list}[]`]), ...parts].join('.');
+    });
+    const within = nameOf(path) === 'each' ? [...lists, ...names] : lists;
+    return [...names.filter((name) => !name.endsWith('[]')), ...usedNames(inner, within), ...usedNames(inverse, lists)];
   });
 }
 
@@ -126,8 +146,8 @@ const YAML_BEFORE = /^ *(?:- )*(?:(?:[\w./-]+|\{\{yaml [^{}]*\}\}): )?$/;
 const YAML_AFTER_KEY = /^:(?: |$)/;
 const LIST_ITEM = /^ *(?:- )+$/;
 
-/** A name in the view, `this`, or a name outside of an `each`. */
-const PATH = /^(?:this|(?:\.\.\/)*[A-Za-z][A-Za-z0-9]*)$/;
+/** `this`, a name in the view, or one of `spec.values`; with `../` outside of an `each`. */
+const PATH = /^(?:this|(?:\.\.\/)*(?:[A-Za-z][A-Za-z0-9]*|values(?:\.[A-Za-z][\w-]*)+))$/;
 
 /**
  * Ensures that a template can only insert complete, quoted values, so that a value cannot change the structure of the result (`a: b` in

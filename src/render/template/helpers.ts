@@ -79,6 +79,7 @@ export function helpersFor(kind: TemplateKind): Readonly<Record<string, Helper>>
     each(this: unknown, value: unknown, options: BlockOptions) {
       const items = present(value, options);
       if (!Array.isArray(items)) throw new FillError(describe(options), options, 'is not a list');
+      if (items.includes(null)) throw new FillError(describe(options), options, 'has an empty item');
       return items.map((item) => options.fn(item)).join('');
     },
   };

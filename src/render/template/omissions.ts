@@ -1,61 +1,39 @@
-import type { Cluster } from '../../config/cluster.ts';
 import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import { fillObjectTemplates } from '../cluster/cluster-objects.ts';
-import type { RenderContext } from '../context.ts';
-import { draftNode } from '../draft-node.ts';
-import { hasApi } from '../view/common.ts';
-import { builtinTemplates } from './builtin.ts';
-import { type Template, templateOf, templatePlace } from './template.ts';
+import type { Scope } from './scope.ts';
+import { type Template, templatePlace } from './template.ts';
 
 /** The lines of a built-in template that a template of the user lacks, by the name of the value or flag that they belong to. */
 type Omissions = Map<string, readonly string[]>;
 
+/** The arguments with which a template was filled. */
+export interface Filling {
+  readonly view: object;
+  readonly scope: Scope;
+}
+
 /**
- * Warns about templates of the user that ignore values or flags which the built-in ones use for this cluster. A copy of a template from an
+ * Warns if a template of the user ignores values or flags which the built-in one uses for this cluster. A copy of a template from an
  * earlier version still works, but lacks what was added since, and other templates may rely on that.
  */
-export function checkUserTemplates(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
-  const own = [...context.templates.values()].filter(({ builtin }) => !builtin);
-  if (!own.length) return [];
-  const builtin = { templates: builtinTemplates() };
-  const views = viewsOf(own, cluster, context);
-  return own.flatMap((template) => {
-    const original = templateOf(builtin, template.name);
-    const omissions: Omissions = new Map(
-      views.get(template)?.flatMap((view) => [...omittedBy(template, original, view)]),
-    );
-    return omissions.size ? [warningFor(template, omissions)] : [];
-  });
+export function checkOmissions(
+  template: Template,
+  original: Template,
+  fillings: readonly Filling[],
+): readonly Diagnostic[] {
+  const omissions: Omissions = new Map(
+    fillings.flatMap((filling) => [...(unlessInvalid(() => omittedBy(template, original, filling)) ?? [])]),
+  );
+  return omissions.size ? [warningFor(template, omissions)] : [];
 }
 
-/** The values with which these templates are filled successfully for the control-plane nodes, one worker and the API objects. */
-function viewsOf(own: readonly Template[], cluster: Cluster, context: RenderContext): Map<Template, object[]> {
-  const views = new Map<Template, object[]>();
-  const templates = new Map(context.templates);
-  for (const template of own) {
-    const fill = (view: object) => {
-      const text = template.fill(view);
-      views.set(template, [...(views.get(template) ?? []), view]);
-      return text;
-    };
-    templates.set(template.name, { ...template, fill });
-  }
-  const recording = { ...context, templates };
-  for (const node of [...cluster.controlPlaneNodes, ...cluster.workers.slice(0, 1)])
-    draftNode({ ...recording, cluster, node }, true);
-  // commands that use these objects report their errors
-  if (hasApi(cluster)) unlessInvalid(() => fillObjectTemplates(cluster, recording));
-  return views;
-}
-
-function omittedBy(template: Template, original: Template, view: object): Omissions {
-  const all = linesOf(original.fill(view));
-  const missing = without(all, linesOf(template.fill(view)));
+function omittedBy(template: Template, original: Template, { view, scope }: Filling): Omissions {
+  const all = linesOf(original.fill(view, scope));
+  const missing = without(all, linesOf(template.fill(view, scope)));
   const isIgnored = (name: string) => !new RegExp(`\\b${name}\\b`).test(template.text ?? '');
   const omissions: Omissions = new Map();
   for (const [name, value] of Object.entries(view).filter(([name]) => isIgnored(name))) {
-    const anyway = unlessInvalid(() => original.fill({ ...view, [name]: otherValue(value) }));
+    const anyway = unlessInvalid(() => original.fill({ ...view, [name]: otherValue(value) }, scope));
     const affected = new Set(anyway === undefined ? [] : without(all, linesOf(anyway)));
     const lines = missing.filter((line) => affected.has(line));
     if (lines.length) omissions.set(name, lines);

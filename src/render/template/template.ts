@@ -1,6 +1,7 @@
-import { BootstrapError, errorAt, type Located } from '../../util/errors.ts';
+import { BootstrapError, describeOrigin, errorAt, type Located } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { FillError } from './helpers.ts';
+import { placeOfValue, type Scope, sharedNames } from './scope.ts';
 
 /** All templates. Users can replace each of them with a template of the same name. */
 export const TEMPLATE_NAMES = [
@@ -67,12 +68,19 @@ export interface Template {
   readonly builtin: boolean;
   /** Only for templates of the user. */
   readonly text?: string;
+  /** The names that it uses; only for templates of the user. */
+  readonly names?: readonly string[];
+  /** The template of the same name with the next lower precedence. */
+  readonly replaces?: Template | undefined;
+  /** It is offered to all clusters, so this one does not need to render it. */
+  readonly isOptional?: boolean | undefined;
   readonly flags: Readonly<Record<string, FlagLine>>;
   /**
-   * Fills the template with the values of `view`. Only names in the view can be used; values that are intentionally missing are null.
+   * Fills the template with the values of `view`. Values that are intentionally missing are null.
+   * @param scope provides the names that all templates of the user can use in addition
    * @throws BootstrapError with template, line and name if a value is missing
    */
-  fill(view: object): string;
+  fill(view: object, scope: Scope): string;
 }
 
 export type TemplateSet = ReadonlyMap<TemplateName, Template>;
@@ -92,19 +100,35 @@ export function templatePlace(file: string, line: number, column: number): Locat
 export function makeTemplate(source: Omit<Template, 'fill'>, run: (view: object) => string): Template {
   return {
     ...source,
-    fill(view) {
+    fill(view, scope) {
+      const names = source.builtin ? view : { ...sharedNames(scope), ...view };
+      const failure = (line: number, column: number, message: string, hint: string | undefined) =>
+        new BootstrapError(
+          source.builtin ? 'internal' : 'cluster-file',
+          `the template ${source.file} cannot be filled`,
+          {
+            diagnostics: [errorAt(templatePlace(source.file, line, column), message, hint)],
+          },
+        );
       try {
-        return run(view);
+        return run(names);
       } catch (error) {
-        if (!(error instanceof FillError)) throw error;
-        const { of, line, column, missing } = error;
-        const hint = missing
-          ? (didYouMean(of, Object.keys(view)) ?? `names in this template: ${Object.keys(view).join(', ')}`)
-          : undefined;
-        const diagnostic = errorAt(templatePlace(source.file, line, column), `"${of}" ${error.message}`, hint);
-        const code = source.builtin ? 'internal' : 'cluster-file';
-        throw new BootstrapError(code, `the template ${source.file} cannot be filled`, { diagnostics: [diagnostic] });
+        if (error instanceof FillError)
+          throw failure(error.line, error.column, `"${error.of}" ${error.message}`, hintFor(error, names, scope));
+        if (source.builtin || !(error instanceof TypeError)) throw error;
+        throw failure(1, 1, `Handlebars: ${error.message}`, 'a name can have one "../" for each {{#each}} around it');
       }
     },
   };
+}
+
+function hintFor({ of, missing }: FillError, view: object, { cluster }: Scope): string | undefined {
+  const name = of.replace(/^(?:\.\.\/)+/, '');
+  const place = placeOfValue(cluster, name);
+  if (!missing) return place && `it is set at ${describeOrigin(place.origin)}`;
+  const names = Object.keys(view);
+  if (names.includes(name)) return `inside {{#each}}, write ../${of}`;
+  const similar = didYouMean(name, names);
+  if (!place) return similar ?? `names in this template: ${names.join(', ')}`;
+  return [`set ${place.path} in the cluster file or in a profile`, similar].filter(Boolean).join(', or ');
 }

@@ -9,6 +9,7 @@ export interface UserTemplate {
   /** For messages. */
   readonly file: string;
   readonly text: string;
+  readonly isOptional?: boolean;
 }
 
 /**
@@ -24,21 +25,24 @@ export async function withUserTemplates(base: TemplateSet, sources: readonly Use
   ]);
   const templates = new Map(base);
   const diagnostics = [];
-  for (const { name: given, file, text } of sources) {
+  for (const { name: given, file, text, isOptional } of sources) {
     const name = TEMPLATE_NAMES.find((each) => each === given);
     if (!name) {
-      const hint = didYouMean(given, TEMPLATE_NAMES) ?? `templates: ${TEMPLATE_NAMES.join(', ')}`;
+      const hint = didYouMean(given, TEMPLATE_NAMES) ?? '`bootstrap templates list` shows the names';
       diagnostics.push(errorAt(templatePlace(file, 1, 1), `unknown template "${given}"`, hint));
       continue;
     }
     try {
       const kind = templateKindOf(name);
-      const { ast, flags } = parseTemplate(file, text.replaceAll('\r\n', '\n'), kind);
+      const { ast, flags, names } = parseTemplate(file, text.replaceAll('\r\n', '\n'), kind);
       const instance = Handlebars.create();
       instance.registerHelper(helpersFor(kind) as unknown as Handlebars.HelperDeclareSpec);
       templates.set(
         name,
-        makeTemplate({ name, file, builtin: false, text, flags }, instance.compile(ast, COMPILE_OPTIONS(kind))),
+        makeTemplate(
+          { name, file, builtin: false, text, flags, names, isOptional, replaces: templates.get(name) },
+          instance.compile(ast, COMPILE_OPTIONS(kind)),
+        ),
       );
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;

@@ -2,8 +2,9 @@ import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from 'n
 import { dirname, join, normalize, relative, resolve, sep } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { commonDir, GENERATED_DIRS, pathBelow } from '../../config/contents.ts';
-import { asText, type Tree } from '../../config/tree.ts';
+import type { Tree } from '../../config/tree.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
+import { referencesIn } from '../../operation/own-files.ts';
 import type { TarFile } from '../../util/tar.ts';
 
 export const CLUSTER_FILE = 'cluster.yaml';
@@ -47,8 +48,14 @@ export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number
     const isInside = isOwnIn(dir, path) || (common !== undefined && pathBelow(common, path) !== undefined);
     return (isOwn(name) || name.startsWith(COMMON_FILES)) && (trusted || isInside);
   };
+  // the templates of a common profile must not become those of the cluster's profile that hides it
+  const isHidden = ({ name }: Entry) => {
+    const [folder, profile, below] = name.split(sep);
+    const isUsed = cluster.layers.some((each) => each.name === profile && dirname(each.folder.path) === common);
+    return folder === 'profiles' && below && !isUsed && existsSync(join(dir, folder, `${profile}.yaml`));
+  };
   const all = [
-    ...(common ? entriesBelow(common, FOLDERS) : []),
+    ...(common ? entriesBelow(common, FOLDERS).filter((entry) => !isHidden(entry)) : []),
     ...entriesBelow(dir, [...FOLDERS, 'charts', 'pki']),
     ...namedEntries(space, cluster),
   ];
@@ -97,16 +104,6 @@ function namedEntries({ dir, clusterFile }: Workspace, { spec }: Cluster): reado
     const name = text.startsWith('/') ? text : isCommon ? COMMON_FILES + relative(common, path) : relative(base, path);
     return isFile(path) ? [{ name, path, isOptional: key === 'configFile' }] : [];
   });
-}
-
-/** The fields that can be paths, with their values. */
-function* referencesIn(tree: Tree, key = ''): Generator<readonly [key: string, text: string]> {
-  // these belong to other programs
-  if (/^(?:values|manifest|patch|extraArgs|labels|taints)$/.test(key)) return;
-  if (tree.kind === 'list') for (const item of tree.items) yield* referencesIn(item, key);
-  if (tree.kind === 'map') for (const [name, item] of tree.entries) yield* referencesIn(item, name);
-  const text = tree.kind === 'scalar' ? asText(tree) : undefined;
-  if (text && /^(?:source|configFile|key|caFile|config|chart|valuesFiles)$/.test(key)) yield [key, text];
 }
 
 /** The fields that the command line sets, except for those that belong to this machine. */

@@ -14,7 +14,7 @@ import { addonWarnings } from '../../render/cluster/addons.ts';
 import { asWarnings, type RenderContext } from '../../render/context.ts';
 import { checkCluster } from '../../render/render.ts';
 import { builtinTemplates } from '../../render/template/builtin.ts';
-import { checkUserTemplates } from '../../render/template/omissions.ts';
+import { checkUserTemplates } from '../../render/template/check.ts';
 import type { Template } from '../../render/template/template.ts';
 import { type Diagnostic, describeDiagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 
@@ -58,7 +58,10 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
     ? { ...withoutTemplates(unchecked.context, [...failing.keys()]), onlyCertificates: true }
     : unchecked.context;
   const tolerated = asWarnings([...errorsIn(found), ...unchecked.broken.flatMap(({ diagnostics }) => diagnostics)]);
-  const warnings = uniqueDiagnostics([...asWarnings(found), ...tolerated, ...checkUserTemplates(cluster, context)]);
+  const warnings = uniqueDiagnostics([
+    ...asWarnings([...found, ...checkUserTemplates(cluster, context)]),
+    ...tolerated,
+  ]);
   return { cluster, context, addons, charts, renderCharts, prunes, warnings, tolerated, errors };
 }
 
@@ -84,7 +87,7 @@ const includes = (diagnostics: readonly Diagnostic[], diagnostic: Diagnostic): b
   diagnostics.some((each) => describeDiagnostic(each) === describeDiagnostic(diagnostic));
 
 const isOwnTemplate = (space: Workspace, file: string): boolean =>
-  file.startsWith(`${space.show(`${space.dir}/templates`)}/`);
+  ['templates', 'profiles'].some((folder) => file.startsWith(`${space.show(`${space.dir}/${folder}`)}/`));
 
 /** The templates of the user that cause errors, with these errors. */
 function failingTemplates(context: RenderContext, check: (context: RenderContext) => readonly Diagnostic[]) {
@@ -138,6 +141,7 @@ const SETTINGS = fields(
   'staticPods',
   'taints',
   'timeouts',
+  'values',
 );
 
 /** Whether the errors in the cluster file could lead to wrong certificates, or there are no certificates yet. */

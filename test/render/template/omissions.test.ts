@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 import { expect, test } from 'vitest';
 import { builtinTemplates } from '../../../src/render/template/builtin.ts';
-import { checkUserTemplates } from '../../../src/render/template/omissions.ts';
+import { checkUserTemplates } from '../../../src/render/template/check.ts';
 import { TEMPLATE_NAMES } from '../../../src/render/template/template.ts';
 import { withUserTemplates } from '../../../src/render/template/user.ts';
 import { describeDiagnostic } from '../../../src/util/errors.ts';

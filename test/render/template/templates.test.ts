@@ -6,6 +6,8 @@ import { withUserTemplates } from '../../../src/render/template/user.ts';
 import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 import { clusterOf, contextFor, fakePki, specOf } from '../../support/render-fixtures.ts';
 
+const SCOPE = { cluster: clusterOf(specOf(1)) };
+
 async function userTemplate(text: string, name: TemplateName = 'manifests/kube-scheduler.yaml'): Promise<Template> {
   const templates = await withUserTemplates(builtinTemplates(), [{ name, file: `templates/${name}.hbs`, text }]);
   return templates.get(name) as Template;
@@ -28,7 +30,7 @@ const FILE = 'templates/manifests/kube-scheduler.yaml.hbs';
 describe('filling a template', () => {
   it('reports a missing variable with the template, line and column, and suggests the most similar name', async () => {
     const template = await userTemplate('a: 1\nb:\n  c: {{yaml imgae}}\n');
-    const { code, diagnostics } = await problemsOf(() => template.fill({ image: 'x' }));
+    const { code, diagnostics } = await problemsOf(() => template.fill({ image: 'x' }, SCOPE));
     expect(code).toBe('cluster-file');
     expect(diagnostics).toEqual([`${FILE}:3:6: "imgae" has no value; did you mean "image"?`]);
   });
@@ -46,7 +48,7 @@ describe('filling a template', () => {
     ['a: {{yaml __proto__}}\n', '1:11: "__proto__" is not a name'],
   ])('rejects missing or unsuitable values: %j', async (source, problem) => {
     const view = { image: 'a b', port: 0, none: null };
-    const { diagnostics } = await problemsOf(async () => (await userTemplate(source)).fill(view));
+    const { diagnostics } = await problemsOf(async () => (await userTemplate(source)).fill(view, SCOPE));
     expect(diagnostics.join()).toContain(problem);
   });
 
@@ -54,13 +56,13 @@ describe('filling a template', () => {
     const template = await userTemplate(
       'a:\n{{#if no}}\n  b: 1\n{{else}}\n  c: {{yaml text}}\n{{/if}}\n{{#each list}}\n- {{yaml this}}\n{{/each}}\n',
     );
-    expect(template.fill({ no: null, text: 'x: y', list: ['1', 2, true] })).toBe(
+    expect(template.fill({ no: null, text: 'x: y', list: ['1', 2, true] }, SCOPE)).toBe(
       'a:\n  c: "x: y"\n- "1"\n- 2\n- true\n',
     );
   });
 
   it('joins the list values of a flag with commas, as kubeadm does', async () => {
-    expect((await userTemplate('- {{flag "urls" urls}}\n')).fill({ urls: ['a', 'b'] })).toBe('- "--urls=a,b"\n');
+    expect((await userTemplate('- {{flag "urls" urls}}\n')).fill({ urls: ['a', 'b'] }, SCOPE)).toBe('- "--urls=a,b"\n');
   });
 });
 

@@ -1,0 +1,98 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { resolveProfiles } from '../../config/profiles.ts';
+import { loadUnchecked, type UncheckedCluster, type Workspace } from '../../operation/load-cluster.ts';
+import { templateFiles, templateFolders } from '../../operation/template-files.ts';
+import { asWarnings } from '../../render/context.ts';
+import { builtinTemplates } from '../../render/template/builtin.ts';
+import { fillAll } from '../../render/template/check.ts';
+import { namedValues, sharedNamesOf } from '../../render/template/scope.ts';
+import { TEMPLATE_NAMES, type TemplateName, templateKindOf, templateOf } from '../../render/template/template.ts';
+import { readAsset } from '../../util/assets.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { didYouMean } from '../../util/text.ts';
+import type { CommonOptions } from '../command-parts.ts';
+import { processIo } from '../io.ts';
+import { reportDiagnostics, table } from '../output/format.ts';
+import { workspace } from '../workspace.ts';
+
+/** `templates list`: lists each template with the file that takes precedence. */
+export async function listTemplates(options: CommonOptions): Promise<number> {
+  const io = processIo(options);
+  const { versionsOf, diagnostics } = await findTemplates(workspace(options), options);
+  reportDiagnostics(asWarnings(diagnostics), io);
+  const data = TEMPLATE_NAMES.map((name) => {
+    const { builtin, own } = versionsOf(name);
+    const { source, file } = own.at(-1) ?? builtin;
+    return { name: `${name}.hbs`, source, file, replaces: own.slice(0, -1).map((each) => each.file) };
+  });
+  const rows = data.map(({ name, source, file, replaces }) => [
+    name,
+    source,
+    replaces.length ? `${file} (replaces ${replaces.join(', ')})` : file,
+  ]);
+  io.result(data, () => table(['NAME', 'SOURCE', 'FILE'], rows));
+  return 0;
+}
+
+/** `templates show NAME`: prints the template. The names go to stderr, so that the output can be saved as a copy. */
+export async function showTemplate(options: CommonOptions, given = ''): Promise<number> {
+  const io = processIo(options);
+  const name = templateNamed(given);
+  const { versionsOf, loaded } = await findTemplates(workspace(options), options);
+  const { builtin, own } = versionsOf(name);
+  // in `templates show NAME > templates/NAME`, the shell has already created an empty file
+  const { source, file, read } = own.findLast((each) => each.read() !== '') ?? builtin;
+  const { parseTemplate } = await import('../../render/template/compile.ts');
+  const ofView = [
+    ...parseTemplate(builtin.file, builtin.read(), templateKindOf(name)).names,
+    ...(loaded ? namesInView(name, loaded) : []),
+  ];
+  const values = loaded ? [...namedValues(loaded.cluster).keys()] : [];
+  const names = [...new Set([...ofView.sort(), ...sharedNamesOf(name), ...values])];
+  const text = read();
+  io.result({ name: `${name}.hbs`, source, file, names, text }, () => text.replace(/\n$/, ''));
+  if (!io.isData) io.note(`names in this template: ${names.join(', ')}, and values.NAME for each of spec.values`);
+  return 0;
+}
+
+/** The names with which this cluster fills a template. They can be more than the built-in template uses. */
+function namesInView(name: TemplateName, { cluster, context, diagnostics }: UncheckedCluster): readonly string[] {
+  if (diagnostics.some(({ severity }) => severity === 'error')) return [];
+  const builtin = { ...context, templates: builtinTemplates() };
+  return Object.keys(fillAll([templateOf(builtin, name)], cluster, builtin).filled.get(name)?.view ?? {});
+}
+
+/** Accepts the name with or without `.hbs`, and the path of a file in `templates/`. */
+function templateNamed(given: string): TemplateName {
+  const wanted = given.replace(/^templates\/|\.hbs$/g, '');
+  const name = TEMPLATE_NAMES.find((each) => each === wanted);
+  if (name) return name;
+  const containing = TEMPLATE_NAMES.filter((each) => wanted && each.includes(wanted));
+  const similar = containing.length ? `did you mean ${containing.join(' or ')}?` : didYouMean(wanted, TEMPLATE_NAMES);
+  throw new BootstrapError('usage', `template ${JSON.stringify(given)} does not exist`, {
+    hint: similar ?? '`bootstrap templates list` shows the names',
+  });
+}
+
+/** Also works without a cluster file, and with errors in settings or templates. */
+async function findTemplates(space: Workspace, options: CommonOptions) {
+  const hasFile = options.file !== undefined || existsSync(space.clusterFile);
+  const loaded = hasFile ? await loadUnchecked(space, options) : undefined;
+  const chosen = (options.profile ?? []).map((name) => ({ name }));
+  const { profiles, diagnostics } = loaded
+    ? {
+        profiles: loaded.cluster.layers,
+        diagnostics: [...loaded.diagnostics, ...loaded.broken.flatMap((part) => part.diagnostics)],
+      }
+    : resolveProfiles(chosen, space.profileFolders);
+  const files = templateFolders(space, profiles).flatMap((folder) => {
+    const source = folder.profile === undefined ? folder.source : `profile ${folder.profile}`;
+    return templateFiles(space, folder).map((file) => ({ ...file, source }));
+  });
+  const versionsOf = (name: TemplateName) => {
+    const read = () => String(readAsset(join(space.packageDir, 'templates', `${name}.hbs`)));
+    return { builtin: { source: 'built-in', file: '', read }, own: files.filter((file) => file.name === name) };
+  };
+  return { versionsOf, loaded, diagnostics };
+}

@@ -1,0 +1,51 @@
+import type { Pki } from '../pki/pki.ts';
+import { clusterObjects } from '../render/cluster/cluster-objects.ts';
+import { objectName } from '../render/cluster/object.ts';
+import { hasApi } from '../render/view/common.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { sha256 } from '../util/sha256.ts';
+import { emitYaml } from '../util/yaml-emit.ts';
+import type { CheckedCluster } from './load-cluster.ts';
+
+/** An API object that is rendered differently than in the last run. */
+export interface ObjectChange {
+  readonly kind: 'create' | 'change' | 'remove';
+  /** `ConfigMap kube-system/coredns` */
+  readonly name: string;
+  readonly before: string | undefined;
+  readonly after: string | undefined;
+}
+
+/**
+ * The API objects of the templates as text, by their names; only a hash for a Secret. Undefined if a template has an error, which
+ * loading the cluster has reported.
+ */
+export function objectTexts(
+  { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
+  pki: Pki,
+): ReadonlyMap<string, string> | undefined {
+  try {
+    const objects = hasApi(cluster) ? clusterObjects(cluster, pki, context).objects : [];
+    return new Map(
+      objects.map((object) => {
+        const text = emitYaml(object.data);
+        return [objectName(object), object.kind === 'Secret' ? `(secret: ${sha256(text).slice(0, 8)})\n` : text];
+      }),
+    );
+  } catch (error) {
+    if (error instanceof BootstrapError) return undefined;
+    throw error;
+  }
+}
+
+/** The differences between two results of {@link objectTexts}. */
+export function objectChanges(
+  old: ReadonlyMap<string, string>,
+  now: ReadonlyMap<string, string>,
+): readonly ObjectChange[] {
+  return [...new Set([...now.keys(), ...old.keys()])].flatMap((name) => {
+    const [before, after] = [old.get(name), now.get(name)];
+    const kind = before === undefined ? 'create' : after === undefined ? 'remove' : 'change';
+    return before === after ? [] : [{ kind, name, before, after }];
+  });
+}

@@ -1,0 +1,135 @@
+import { existsSync, readdirSync, statSync } from 'node:fs';
+import { basename, dirname, join, relative, resolve, sep } from 'node:path';
+import type { Cluster } from '../config/cluster.ts';
+import { commonDir, pathBelow, TRUST_HINT, whyNotRead } from '../config/contents.ts';
+import { readTextFile } from '../config/read-file.ts';
+import { TEMPLATE_NAMES } from '../render/template/template.ts';
+import { BootstrapError, type Diagnostic, warningAt } from '../util/errors.ts';
+import type { Workspace } from './load-cluster.ts';
+import { filesIn, referencesIn, rejectOutsidePaths } from './own-files.ts';
+
+/** A folder with templates of the user. */
+interface TemplateFolder {
+  /** The cluster directory or `common/`. Links must not lead out of it. */
+  readonly dir: string;
+  /** Relative to `dir`. */
+  readonly path: string;
+  readonly source: 'profile' | 'common' | 'cluster';
+  readonly profile?: string;
+}
+
+export interface TemplateFile {
+  /** Its path in the folder, without `.hbs`. */
+  readonly name: string;
+  /** For messages. */
+  readonly file: string;
+  /** @throws BootstrapError if it cannot or must not be read */
+  readonly read: () => string;
+}
+
+/**
+ * The folders with templates; later ones take precedence. `common/` comes after the profiles, because a backup makes its templates those
+ * of the cluster.
+ */
+export function templateFolders({ dir }: Workspace, profiles: Cluster['layers']): readonly TemplateFolder[] {
+  const common = commonDir(dir);
+  return [
+    ...profiles.map(({ name, folder }): TemplateFolder => {
+      return { dir: dirname(folder.path), path: join('profiles', name, 'templates'), source: 'profile', profile: name };
+    }),
+    ...(common ? [{ dir: common, path: 'templates', source: 'common' } as const] : []),
+    { dir, path: 'templates', source: 'cluster' },
+  ];
+}
+
+/** The templates in a folder. @throws BootstrapError if it cannot or must not be read */
+export function templateFiles(
+  space: Workspace,
+  { dir, path: folder, source }: TemplateFolder,
+): readonly TemplateFile[] {
+  if (source === 'profile' && existsSync(join(dir, folder)))
+    rejectOutsidePaths({ ...space, dir }, join(dir, folder), 'cluster-file');
+  return filesIn({ ...space, dir }, folder, /\.hbs$/).map(({ name, path, file }) => ({
+    name: name.replace(/\.hbs$/, ''),
+    file,
+    read() {
+      const problem = space.trusted ? undefined : whyNotRead(path, dir);
+      if (problem) throw new BootstrapError('cluster-file', `${file} ${problem}`, { hint: TRUST_HINT });
+      return readTextFile(path, file);
+    },
+  }));
+}
+
+/**
+ * Warns about files in `templates/` and `profiles/` that are not read: a user who edits them would not see any effect. `common/` also
+ * serves other clusters and programs, so only wrong names are reported there.
+ * @param omitted the invalid parts of the cluster file
+ */
+export function unusedFiles(
+  space: Workspace,
+  { layers, spec }: Cluster,
+  omitted: readonly string[],
+): readonly Diagnostic[] {
+  if (omitted.includes('spec.profiles')) return [];
+  const named = new Set([...referencesIn(spec)].map(([, path]) => resolve(dirname(space.clusterFile), path)));
+  return [commonDir(space.dir) ?? [], space.dir].flat().flatMap((dir) => {
+    const chosen = layers.filter(({ folder }) => dirname(folder.path) === dir).map(({ name }) => name);
+    const paths = ['profiles', 'templates'].flatMap((folder) => filesBelow(dir, join(dir, folder)));
+    return paths.flatMap((path) => {
+      const hint = named.has(path)
+        ? undefined
+        : whyUnused(dir, relative(dir, path).split(sep), chosen, dir === space.dir);
+      return hint ? [warningAt(undefined, `${space.show(path)} is not used`, hint)] : [];
+    });
+  });
+}
+
+/** Without hidden files and documentation. It follows no link below `path`, and none that leads out of `dir`. */
+function filesBelow(dir: string, path: string): readonly string[] {
+  try {
+    if (!existsSync(path) || pathBelow(dir, path) === undefined) return [];
+    return readdirSync(path, { withFileTypes: true }).flatMap((entry) => {
+      const child = join(path, entry.name);
+      if (/^\.|\.md$|^README$/.test(entry.name)) return [];
+      if (entry.isDirectory()) return filesBelow(dir, child);
+      return statSync(child, { throwIfNoEntry: false })?.isDirectory() ? [] : [child];
+    });
+  } catch {
+    // reading the profiles and templates reports this, if the cluster needs them
+    return [];
+  }
+}
+
+/**
+ * What to do with a file that is not read; undefined if it is read.
+ * @param chosen the profiles of the cluster that are in `dir`
+ */
+function whyUnused(
+  dir: string,
+  steps: readonly string[],
+  chosen: readonly string[],
+  isOwn: boolean,
+): string | undefined {
+  const [top, profile = '', folder, ...below] = steps;
+  if (top === 'templates') return whyNoTemplate(steps.slice(1).join('/'), isOwn);
+  if (folder === undefined) {
+    const name = profile.replace(/\.[^.]*$/, '');
+    if (!profile.endsWith('.yaml'))
+      return isOwn || profile.endsWith('.yml') ? `if it is a profile, rename it to ${name}.yaml` : undefined;
+    return isOwn && !chosen.includes(name) ? `add ${name} to spec.profiles, or remove the file` : undefined;
+  }
+  if (chosen.includes(profile)) {
+    if (folder === 'templates') return whyNoTemplate(below.join('/'), true);
+    return `the templates of this profile belong in profiles/${profile}/templates/`;
+  }
+  const hasProfile = existsSync(join(dir, 'profiles', `${profile}.yaml`));
+  return isOwn && !hasProfile ? `it needs the profile profiles/${profile}.yaml next to its folder` : undefined;
+}
+
+function whyNoTemplate(name: string, isOurs: boolean): string | undefined {
+  // an unknown name is reported when the template is loaded
+  if (name.endsWith('.hbs')) return undefined;
+  const meant = TEMPLATE_NAMES.find((each) => each === name.replace(/\.yml$/, '.yaml'));
+  if (meant) return `rename it to ${basename(meant)}.hbs`;
+  return isOurs ? 'templates have the names that `bootstrap templates list` shows' : undefined;
+}

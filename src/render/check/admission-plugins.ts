@@ -1,0 +1,30 @@
+import { asStrings, asText, at } from '../../config/tree.ts';
+import { lastFlag } from '../../kubernetes/command-line.ts';
+import { type Diagnostic, warningAt } from '../../util/errors.ts';
+import type { NodeInput, PlannedPod } from '../context.ts';
+import { placeOfFlag } from '../place.ts';
+
+const FLAG = 'enable-admission-plugins';
+
+const itemsIn = (values: readonly string[]) =>
+  values.flatMap((value) => value.split(',').map((item) => item.trim())).filter(Boolean);
+
+/** A value of the flag replaces the default and those of profiles, so adding one plugin can turn others off. */
+export function checkAdmissionPlugins(input: NodeInput, { component, flags }: PlannedPod): readonly Diagnostic[] {
+  if (component !== 'kube-apiserver') return [];
+  const listedIn = (flag: string) => itemsIn(flags.flatMap(({ name, value = '' }) => (name === flag ? [value] : [])));
+  const enabled = listedIn(FLAG);
+  const decided = [...enabled, ...listedIn('disable-admission-plugins'), ...listedIn('admission-control')];
+  const expected = new Map([['NodeRestriction', 'which keeps a kubelet from changing other nodes and their pods']]);
+  for (const { name, spec } of input.cluster.layers) {
+    const value = at(spec, ['apiServer', 'extraArgs', FLAG]);
+    for (const plugin of itemsIn([asText(value) ?? '', ...asStrings(value)]))
+      if (!expected.has(plugin)) expected.set(plugin, `which profile "${name}" enables`);
+  }
+  const dropped = [...expected].filter(([plugin]) => !decided.includes(plugin));
+  if (!dropped.length) return [];
+  const names = dropped.map(([plugin]) => plugin);
+  const message = `--${FLAG} turns off ${dropped.map(([plugin, why]) => `${plugin}, ${why}`).join(', and ')}`;
+  const hint = `set it to ${[...names, ...enabled].join()}. To turn a plugin off on purpose, list it in disable-admission-plugins`;
+  return [warningAt(placeOfFlag(input, component, lastFlag(flags, FLAG), FLAG), message, hint)];
+}

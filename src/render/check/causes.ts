@@ -1,0 +1,115 @@
+import type { Cluster, Patch } from '../../config/cluster.ts';
+import { maskedJson } from '../../config/masked.ts';
+import { itemsOf, type Tree } from '../../config/tree.ts';
+import { type Diagnostic, errorAt } from '../../util/errors.ts';
+import { below, isList, isMap, type Json, listAt, textAt } from '../../util/json.ts';
+import { flowValue } from '../../util/yaml-emit.ts';
+import type { NodeInput } from '../context.ts';
+import type { PatchedPod } from '../plan-pods.ts';
+import { type Template, templatePlace } from '../template/template.ts';
+
+/**
+ * Checks report a wrong value at the field that could set it. If no one has set that field and a template of the user causes the
+ * problem, this moves the report to the template.
+ * @param check returns the problems of the node with other templates
+ */
+export function blameTemplates(
+  input: NodeInput,
+  diagnostics: readonly Diagnostic[],
+  check: (input: NodeInput) => readonly Diagnostic[],
+): readonly Diagnostic[] {
+  if (!diagnostics.length) return diagnostics;
+  return [...input.templates.values()].reduce((found, template) => {
+    const isUnplaced = ({ at }: Diagnostic) => at?.path.startsWith('spec') && !setFields(input.cluster).has(at.path);
+    if (template.builtin || !found.some(isUnplaced)) return found;
+    const templates = new Map(input.templates).set(template.name, originalOf(template));
+    const anyway = new Set(check({ ...input, templates }).map(({ message, at }) => `${at?.path} ${message}`));
+    return found.map((each) =>
+      isUnplaced(each) && !anyway.has(`${each.at?.path} ${each.message}`) ? inTemplate(each, template) : each,
+    );
+  }, diagnostics);
+}
+
+const originalOf = (template: Template): Template => (template.replaces ? originalOf(template.replaces) : template);
+
+const fieldsOf = new WeakMap<Cluster, ReadonlySet<string>>();
+
+/** The paths of the fields that the user has set. The version is left out, because checks use it if they find no better place. */
+function setFields(cluster: Cluster): ReadonlySet<string> {
+  const paths = (tree: Tree): readonly string[] => [
+    ...(tree.origin.kind === 'default' || tree.path === 'spec.kubernetesVersion' ? [] : [tree.path]),
+    ...itemsOf(tree).flatMap(paths),
+  ];
+  const fields = fieldsOf.get(cluster) ?? new Set(paths(cluster.spec));
+  fieldsOf.set(cluster, fields);
+  return fields;
+}
+
+/** At the first line with the field, or with a name that the message quotes. */
+function inTemplate(diagnostic: Diagnostic, { file, text = '' }: Template): Diagnostic {
+  const [, field] = /\.config\.(.+)$/.exec(diagnostic.at?.path ?? '') ?? [];
+  const key = field?.match(/[A-Za-z]\w*/g)?.at(-1);
+  const word = key ? `${key}:` : /"([^"]+)"/.exec(diagnostic.message)?.[1];
+  const index = word ? text.split('\n').findIndex((line) => line.includes(word)) : 0;
+  const message = field ? `${field}: ${diagnostic.message}` : diagnostic.message;
+  return { ...diagnostic, message, at: templatePlace(file, Math.max(index, 0) + 1, 1) };
+}
+
+/**
+ * kubeadm merges the lists of a pod by the names of their items; a JSON merge patch replaces them. This replaces the errors of a
+ * patch that was written for kubeadm by their cause.
+ */
+export function explainListPatches(
+  { node }: NodeInput,
+  pods: readonly PatchedPod[],
+  diagnostics: readonly Diagnostic[],
+): readonly Diagnostic[] {
+  if (!diagnostics.some(({ severity }) => severity === 'error')) return diagnostics;
+  const causes = new Map<Patch['at'] | undefined, Diagnostic>();
+  const failed = new Set(diagnostics.filter(({ severity }) => severity === 'error').map(({ at }) => at));
+  for (const { at, type, target, patch } of node.patches) {
+    const pod = pods.find(({ component }) => component === target)?.unpatched;
+    if (!pod || type === 'json' || !failed.has(at)) continue;
+    const list = ['containers', 'volumes'].find((name) =>
+      isPartial(below(patch, 'spec', name), listAt(pod, 'spec', name)),
+    );
+    if (!list) continue;
+    const message = `replaces the entire list spec.${list} of ${target}: unlike kubeadm's strategic merge patch, a merge patch does not merge lists`;
+    const hint = `write it with \`type: json\` and \`patch: [${operations(pod, patch, '').join(', ')}]\``;
+    causes.set(at, errorAt(at, message, hint));
+  }
+  return [...diagnostics.filter(({ at }) => !causes.has(at)), ...causes.values()];
+}
+
+/** Whether a list omits an existing item, or the image or command of one. */
+const isPartial = (list: Json | undefined, existing: readonly Json[]): boolean =>
+  isList(list) &&
+  existing.some((item) => {
+    const same = list.find((each) => keyOf(each) === keyOf(item));
+    return !same || ['image', 'command'].some((field) => below(item, field) && !below(same, field));
+  });
+
+/** The `patchMergeKey` of a list item (k8s.io/api/core/v1); '' if its list is replaced. */
+const keyOf = (item: Json): string => textAt(item, 'mountPath') || textAt(item, 'name');
+
+/** The operations of a JSON patch that do the same as this strategic merge patch. */
+function operations(old: Json | undefined, patch: Json, path: string): readonly string[] {
+  if (isMap(old) && isMap(patch)) {
+    if (patch['$patch'] === 'delete') return [`{op: remove, path: ${path}}`];
+    return Object.entries(patch).flatMap(([key, value]) =>
+      key.startsWith('$') || below(old, key) === value
+        ? []
+        : operations(below(old, key), value, `${path}/${key.replaceAll('~', '~0').replaceAll('/', '~1')}`),
+    );
+  }
+  if (isList(old) && isList(patch) && patch.every(keyOf)) {
+    return patch.flatMap((item) => {
+      const index = old.findIndex((each) => keyOf(each) === keyOf(item));
+      return operations(old[index], item, `${path}/${index < 0 ? '-' : index}`);
+    });
+  }
+  if (patch === null) return old === undefined ? [] : [`{op: remove, path: ${path}}`];
+  // environment variables can contain passwords
+  const value = /\/env(?:\/|$)/.test(path) ? '…' : flowValue(maskedJson(patch));
+  return [`{op: add, path: ${path}, value: ${value}}`];
+}
