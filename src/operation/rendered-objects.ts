@@ -3,6 +3,7 @@ import { clusterObjects } from '../render/cluster/cluster-objects.ts';
 import { objectName } from '../render/cluster/object.ts';
 import { hasApi } from '../render/view/common.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { isMap, type Json, type JsonMap, mapOf, withEntries } from '../util/json.ts';
 import { sha256 } from '../util/sha256.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import type { CheckedCluster } from './load-cluster.ts';
@@ -28,7 +29,7 @@ export function objectTexts(
     const objects = hasApi(cluster) ? clusterObjects(cluster, pki, context).objects : [];
     return new Map(
       objects.map((object) => {
-        const text = emitYaml(object.data);
+        const text = emitYaml(object.kind === 'ConfigMap' ? withLines(object.data) : object.data);
         return [objectName(object), object.kind === 'Secret' ? `(secret: ${sha256(text).slice(0, 8)})\n` : text];
       }),
     );
@@ -36,6 +37,14 @@ export function objectTexts(
     if (error instanceof BootstrapError) return undefined;
     throw error;
   }
+}
+
+/** Splits the files in a ConfigMap into lines, so that a diff shows which of them changed. */
+function withLines(configMap: JsonMap): JsonMap {
+  const { data } = configMap;
+  if (!isMap(data)) return configMap;
+  const split = (text: Json) => (typeof text === 'string' && text.includes('\n') ? text.split('\n') : text);
+  return withEntries(configMap, { data: mapOf(Object.entries(data).map(([key, text]) => [key, split(text)])) });
 }
 
 /** The differences between two results of {@link objectTexts}. */

@@ -46,7 +46,7 @@ export function machinesIn(controlPlane: number, workers: number, separator = ',
 }
 
 /** Commands without a cluster directory, and help. */
-const ANYWHERE = /^bootstrap (?:completion|config schema|help)\b| --help\b/;
+const ANYWHERE = /^bootstrap (?:completion|config schema|help|templates show)\b| --help\b/;
 
 /** Commands that do not read the cluster file. */
 const ONLY_DIRECTORY = /^bootstrap (?:serve|version|pki credential)\b/;

@@ -52,7 +52,14 @@ export function helpersFor(kind: TemplateKind): Readonly<Record<string, Helper>>
   const quote = kind === 'yaml' ? quotedScalar : systemdWord;
   return {
     ...(kind === 'yaml' && {
-      yaml: (value: unknown, options: HelperOptions) => flowValue(present(value, options) as YamlValue),
+      yaml: (value: unknown, options: HelperOptions) => {
+        try {
+          return flowValue(present(value, options) as YamlValue);
+        } catch (error) {
+          if (!(error instanceof RangeError)) throw error;
+          throw new FillError(describe(options), options, 'contains a number that is not finite');
+        }
+      },
     }),
     ...(kind === 'systemd' && {
       word: (value: unknown, options: HelperOptions) => systemdWord(scalar(value, options)),
@@ -99,7 +106,7 @@ function scalar(value: unknown, options: HelperOptions): string {
   const given = present(value, options);
   if (Array.isArray(given)) return given.map((item) => scalar(item, options)).join(',');
   if (typeof given !== 'string' && typeof given !== 'number' && typeof given !== 'boolean') {
-    throw new FillError(describe(options), options, `is ${given === null ? 'null' : typeof given}, not text`);
+    throw new FillError(describe(options), options, `is ${given === null ? 'null' : 'a map'}, not text`);
   }
   return String(given);
 }

@@ -84,6 +84,6 @@ const MOST_LINES = 6;
 function warningFor({ file, name }: Template, omissions: Omissions): Diagnostic {
   const lines = [...new Set([...omissions.values()].flat())].map((line) => `\`${line}\``);
   const message = `lacks lines that the built-in template has for this cluster: ${listed(lines, MOST_LINES)}`;
-  const hint = `if it is a copy from an earlier version, update it from templates/${name}.hbs of this one. To omit them on purpose, add the comment {{! without ${[...omissions.keys()].join(', ')} }}`;
+  const hint = `if it is a copy from an earlier version, update it: outside of the cluster directory, \`bootstrap templates show ${name}.hbs\` prints the built-in one. To omit them on purpose, add the comment {{! without ${[...omissions.keys()].join(', ')} }}`;
   return warningAt(templatePlace(file, 1, 1), message, hint);
 }

@@ -11,7 +11,7 @@ export interface Scope {
 const OF_NODE = {
   nodeName: (node: ClusterNode) => node.name,
   nodeAddress: (node: ClusterNode) => node.addresses[0],
-  isControlPlaneNode: (node: ClusterNode) => node.role === 'control-plane',
+  isControlPlane: (node: ClusterNode) => node.role === 'control-plane',
 };
 
 /** The names that every template of the user can use, with their values. */

@@ -34,6 +34,15 @@ export function earlierRelease(commit: string): typeof bootstrap {
   return (...args) => startProgram([process.execPath, join(dir, 'dist/bootstrap.cjs')], args).ended;
 }
 
+/** Packs the built program and installs it outside of the repository. @returns a function that runs it like `bootstrap` */
+export function installedPackage(): typeof bootstrap {
+  const dir = join(HOME, 'package');
+  const install =
+    'rm -rf "$1" && mkdir -p "$1" && npm pack --ignore-scripts --pack-destination "$1" && cd "$1" && npm install --offline --prefix . ./*.tgz';
+  execFileSync('sh', ['-c', install, 'sh', dir], { cwd: ROOT, stdio: 'pipe' });
+  return (...args) => startProgram([process.execPath, join(dir, 'node_modules/.bin/bootstrap')], args).ended;
+}
+
 function startProgram(program: readonly string[], args: readonly string[]): Running {
   const began = performance.now();
   const log = logFile(args);

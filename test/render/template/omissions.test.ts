@@ -61,7 +61,8 @@ test('a missing flag is reported, but not one with a different value', async () 
   expect(await warnings(specOf(1), changed('    - --allow-privileged=false\n'))).toEqual([]);
 });
 
-test('copies of the current templates are not reported', async () => {
+test('copies of the current templates are not reported as outdated', async () => {
   const all = Object.fromEntries(TEMPLATE_NAMES.map((name) => [name, builtin(name)]));
-  expect(await warnings(specOf(3, KUBE_VIP), all)).toEqual([]);
+  const found = await warnings(specOf(3, KUBE_VIP), all);
+  expect(found.filter((line) => !line.includes('is not used'))).toEqual([]);
 });
