@@ -26,14 +26,16 @@ export function withFileModes(tree: Tree): Tree {
 
 /** Numbers in configurations and patches that would not mean to Kubernetes what the same text means in its own files. */
 export function* checkNumbers(tree: Tree, isForKubernetes = false): Generator<Diagnostic> {
-  if (/^spec\.charts\b.*\.values$/.test(tree.path)) return;
+  const isForTemplates = tree.path.startsWith('spec.values');
+  // Helm reads the values of charts
+  if (tree.path.endsWith('.values') && !isForTemplates) return;
   for (const item of itemsOf(tree))
     yield* checkNumbers(item, isForKubernetes || /\.(?:config|patch|values)$/.test(tree.path));
   if (!isForKubernetes || tree.kind !== 'scalar') return;
   const { value, inYaml11 = value } = tree;
   if (isRounded(tree))
     yield errorAt(tree, 'is too large, and would be rounded', `use at most ${Number.MAX_SAFE_INTEGER}`);
-  if (tree.path.startsWith('spec.values') && typeof value === 'number' && /\.\d*0$/.test(tree.source))
+  if (isForTemplates && typeof value === 'number' && /\.\d*0$/.test(tree.source))
     yield warningAt(tree, `is a number, so templates insert ${value}`, 'if it is a text, write it in quotes');
   if (!isOctal(tree) || inYaml11 === value) return;
   const message = 'is read as a decimal number, but Kubernetes would read it as an octal one';

@@ -1,3 +1,4 @@
+import { readManifest } from '../kubernetes/manifest.ts';
 import type { Pki } from '../pki/pki.ts';
 import { clusterObjects } from '../render/cluster/cluster-objects.ts';
 import { objectName } from '../render/cluster/object.ts';
@@ -29,7 +30,7 @@ export function objectTexts(
     const objects = hasApi(cluster) ? clusterObjects(cluster, pki, context).objects : [];
     return new Map(
       objects.map((object) => {
-        const text = emitYaml(object.kind === 'ConfigMap' ? withLines(object.data) : object.data);
+        const text = emitYaml(object.kind === 'ConfigMap' ? expanded(object.data) : object.data);
         return [objectName(object), object.kind === 'Secret' ? `(secret: ${sha256(text).slice(0, 8)})\n` : text];
       }),
     );
@@ -39,12 +40,15 @@ export function objectTexts(
   }
 }
 
-/** Splits the files in a ConfigMap into lines, so that a diff shows which of them changed. */
-function withLines(configMap: JsonMap): JsonMap {
+/** Expands the files in a ConfigMap, so that a diff shows single lines, and hides the secrets in documents. */
+function expanded(configMap: JsonMap): JsonMap {
   const { data } = configMap;
   if (!isMap(data)) return configMap;
-  const split = (text: Json) => (typeof text === 'string' && text.includes('\n') ? text.split('\n') : text);
-  return withEntries(configMap, { data: mapOf(Object.entries(data).map(([key, text]) => [key, split(text)])) });
+  const expand = (text: Json): Json => {
+    if (typeof text !== 'string' || !text.includes('\n')) return text;
+    return (/^kind: /m.test(text) && readManifest(text)) || text.split('\n');
+  };
+  return withEntries(configMap, { data: mapOf(Object.entries(data).map(([key, text]) => [key, expand(text)])) });
 }
 
 /** The differences between two results of {@link objectTexts}. */

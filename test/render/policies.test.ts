@@ -43,7 +43,7 @@ describe('the documents of templates/policy', () => {
   test('are rendered only if a flag refers to them, and restart the pod when they change', async () => {
     const found = policiesIn(
       await bundleOf(
-        'apiServer: {extraArgs: {admission-control-config-file: null, enable-admission-plugins: NodeRestriction}}',
+        'apiServer: {extraArgs: {admission-control-config-file: null, enable-admission-plugins: NodeRestriction, disable-admission-plugins: "EventRateLimit,DenyServiceExternalIPs"}}',
       ),
     );
     expect(found.map(({ path, effect }) => [path.slice(POLICIES.length), effect.kind])).toEqual([

@@ -57,8 +57,9 @@ export function renderedLines(
   for (const path of strays) lines.push(`  ? nodes/${path}: not managed by bootstrap, not changed`);
   const { objects = [] } = rendered;
   for (const { kind, name } of objects) lines.push(`  ${MARK[kind]} ${name}`);
-  const inApi = objects.length ? `; ${count(objects.length, 'API object')} with changes since the last render` : '';
   const total = changes.length + rendered.kubeconfigs.length;
+  const isCounted = objects.length > 0 && (dryRun || !total);
+  const inApi = isCounted ? `; ${count(objects.length, 'API object')} with changes since the last render` : '';
   const verb = dryRun ? 'would change' : 'changed';
   lines.push(
     total || inApi
