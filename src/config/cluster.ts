@@ -9,7 +9,7 @@ import type { Registries } from './registries.ts';
 import { asList, asText, at, type MapTree, type Tree } from './tree.ts';
 
 /** A profile as a part of a cluster. */
-export interface ProfileLayer {
+interface ProfileLayer {
   readonly name: string;
   /** The `profiles/` that contains it. */
   readonly folder: { readonly path: string };

@@ -30,7 +30,7 @@ import { applyPatches, mergePatch } from './patch.ts';
 import { pkiFiles } from './pki-files.ts';
 import { pkiParts } from './pki-parts.ts';
 import { attempt, type Checked, type PatchedPod, planPods } from './plan-pods.ts';
-import { type Policy, policiesOf } from './policies.ts';
+import { type Policy, policiesOf, policyTemplates } from './policies.ts';
 import { planStaticPods } from './static-pods/plan-static-pods.ts';
 import { staticPodListeners } from './static-pods/pod-conflicts.ts';
 import type { PlannedStaticPod } from './static-pods/static-pod.ts';
@@ -128,7 +128,8 @@ function draftParts(
         ...checkReach(input, pods),
         ...checkPorts([...listeners, ...staticPodListeners(staticPods)]),
       ]),
-      ...checkDelivered(input, pods, rendered),
+      // a policy whose template has an error is not missing
+      ...checkDelivered(input, pods, [...rendered, ...policyTemplates(node).keys()]),
       ...checkFiles(node.files, rendered),
     ],
   };

@@ -111,3 +111,10 @@ test('an error in the cluster file is not blamed on a template', async () => {
     expect.stringMatching(/^cluster.yaml:.*spec.kubelet.config.maxPods/),
   ]);
 });
+
+test('a missing value in a policy is the only error', async () => {
+  const apiServer = { extraArgs: { 'audit-policy-file': '/etc/kubernetes/policy/audit.yaml', 'audit-log-path': '-' } };
+  expect(await problems({ apiServer }, 'policy/audit.yaml', 'rules: {{yaml values.rules}}')).toEqual([
+    expect.stringContaining('"values.rules" has no value'),
+  ]);
+});
