@@ -58,7 +58,7 @@ export function auditText(
       `${color[PAINT[verdict]](verdict)}${first.slice(verdict.length)}`,
       ...more,
       ...rows.flatMap(([label, text]) =>
-        text ? wrap(addSpaces(text), io, `        ${label.padEnd(8)}`).map(color.dim) : [],
+        text ? wrap(label === 'to pass' ? text : addSpaces(text), io, `        ${label.padEnd(8)}`).map(color.dim) : [],
       ),
     ].join('\n');
   });
@@ -73,7 +73,7 @@ export function auditText(
   ].join('\n');
 }
 
-/** Adds spaces to comma-separated flag values, so that long ones can be wrapped. */
+/** Adds spaces to comma-separated flag values, so that long ones can be wrapped. Not for a remedy, whose value is copied. */
 const addSpaces = (text: string) => text.replaceAll(/,(?=\S)/g, ', ');
 
 const subjectOf = ({ check: { on, subject } }: AuditLine) =>
