@@ -173,6 +173,8 @@ interface Traits<Evidence> {
   readonly hasExited?: true | 'retried';
   /** The pods of this workload may have crashed. After other repairs, they are replaced, which ends their back-off. */
   readonly crashedWorkload?: 'CoreDNS' | 'kube-proxy' | 'flannel';
+  /** Someone has stopped and disabled the kubelet or the runtime, so nothing is restarted on that node. */
+  readonly isTurnedOff?: ByEvidence<Evidence, boolean>;
   /** It does not tell its cause. If all nodes have it, that is reported as one common cause, and nothing restarts. */
   readonly symptom?: 'slow' | 'slow runtime' | 'silent';
   readonly breaks?: ByEvidence<Evidence, readonly Part[]>;

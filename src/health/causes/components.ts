@@ -90,6 +90,7 @@ export const COMPONENT_CAUSES = {
     repair: ({ isDisabled }, { node, apply }) =>
       isDisabled ? `unless that is intended, run \`systemctl enable --now kubelet\` on ${node}` : `${apply} starts it`,
     action: ({ isDisabled }) => (isDisabled ? undefined : 'plan'),
+    isTurnedOff: ({ isDisabled }) => isDisabled === true,
     breaks: itself,
     follows: ['runtime', 'kubelet'],
   }),

@@ -63,6 +63,7 @@ function rowOf(found: Finding, isWorker: boolean) {
     ...{ found, row, code, action, isInBackOff, repair },
     key: [code, (found.node ?? '').toLowerCase(), place.component, row.identity?.(found.evidence)].join(),
     isSlow: row.symptom === 'slow',
+    isTurnedOff: value(row.isTurnedOff ?? false),
     // all nodes keep using a failed API server until its lease expires
     breaks: breaks.includes('kube-apiserver') ? [...breaks, 'api-service' as const] : breaks,
     follows: value<readonly Part[]>(row.follows ?? []),
@@ -116,9 +117,10 @@ function withCommonCauses(roots: ReadonlyMap<Row, Row>, roles: readonly (readonl
   const symptoms = [...roots.keys()].flatMap((each) =>
     each.row.symptom ? [[`${each.row.symptom} ${each.found.component}`, each] as const] : [],
   );
+  const down = [...roots.keys()].flatMap(({ found }) => (found.cause === 'unreachable' ? [found.node] : []));
   let result = roots;
   for (const same of groupByKey(symptoms).values())
-    for (const nodes of roles) {
+    for (const nodes of roles.map((all) => all.filter((node) => !down.includes(node)))) {
       const own = same.filter((each) => nodes.includes(each.found.node ?? '') && roots.get(each) === each);
       const [first, second] = own;
       if (!first?.row.symptom || !second || !nodes.every((node) => same.some(({ found }) => found.node === node)))
@@ -177,8 +179,10 @@ export function diagnose(
       failed &&
       row.needs &&
       `a restart on ${failed.node} at ${failed.at} has not helped: ${row.needs.otherwise(place)}`;
-    const hint = causedBy?.hint ?? instead ?? row.repair(found.evidence, place);
-    const { action, repair } = failed ? { action: undefined, repair: undefined } : own;
+    const off = own.repair && rows.find((each) => each.isTurnedOff && each.found.node === found.node);
+    const hint =
+      causedBy?.hint ?? off?.row.repair(off.found.evidence, place) ?? instead ?? row.repair(found.evidence, place);
+    const { action, repair } = failed || off ? { action: undefined, repair: undefined } : own;
     const isAttempted = action !== undefined || (repair !== undefined && row.hasExited === 'retried');
     return {
       ...found,

@@ -51,7 +51,8 @@ const BROKEN_BY_AREA = {
 
 export type RequirementArea = keyof typeof BROKEN_BY_AREA;
 
-const runtimeLog = ({ node }: ProblemPlace): string => `\`journalctl -u containerd -u crio\` on ${node} shows why`;
+const runtimeLog = ({ node }: ProblemPlace): string =>
+  `\`journalctl -u containerd -u crio\` on ${node} shows why; correct that, then restart the runtime with \`systemctl\``;
 
 /** Causes in the machine, below Kubernetes. */
 export const MACHINE_CAUSES = {
@@ -135,6 +136,7 @@ export const MACHINE_CAUSES = {
       state
         ? `unless that is intended, run \`${state === 'masked' ? `systemctl unmask ${unit} && ` : ''}systemctl enable --now ${unit}\` on ${node}`
         : `\`journalctl -u ${unit}\` on ${node} shows why; correct that, then run \`systemctl restart ${unit}\` there`,
+    isTurnedOff: ({ state }) => state !== undefined,
     breaks: WHOLE_NODE,
     follows: ['runtime'],
   }),

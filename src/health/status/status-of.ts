@@ -109,11 +109,14 @@ function adviceFor(observed: ClusterObservation): Advice {
   const kubectl = `kubectl${kubeconfig ? ` --kubeconfig ${shellQuoted(kubeconfig)}` : ''}${server ? ` --server ${shellQuoted(server)}` : ''}`;
   // without a quorum, one node cannot become healthy before the others
   const hasQuorum = etcd.kind !== 'silent' && (etcd.kind !== 'seen' || etcd.view.healthyVoters > 0);
+  const members = nodes.filter(({ isWorker }) => !isWorker);
+  // without --node, `apply` needs all control-plane nodes
+  const reached = members.some(({ contact }) => contact.kind === 'unreachable') ? members.filter(isReached) : [];
   return (node) => {
     const seen = nodes.find((each) => each.node === node);
     const isAlone = seen !== undefined && (seen.isWorker || hasQuorum);
     return {
-      apply: `\`bootstrap apply${isAlone ? ` --node ${node}` : ''}\``,
+      apply: `\`bootstrap apply${isAlone ? ` --node ${node}` : seen ? reached.map((each) => ` --node ${each.node}`).join('') : ''}\``,
       kubectl,
       change: seen && recentChange(seen),
     };

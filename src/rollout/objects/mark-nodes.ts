@@ -35,6 +35,8 @@ const recordOf = ({ labels, taints }: Marks): string =>
 
 const NO_MARKS = recordOf({ labels: {}, taints: [] });
 
+export const hasRecord = (node: Node): boolean => node.metadata?.annotations?.[RECORD] !== undefined;
+
 const isSetUp = (node: Node): boolean => Object.hasOwn(node.metadata?.labels ?? {}, CONTROL_PLANE_LABEL);
 
 /**
@@ -54,14 +56,6 @@ export function missingTaints(node: Node, { once, always, registered = [] }: Nod
   const added = missing.filter((taint) => !removed.includes(taint));
   const hasJustJoined = CONTROL_PLANE_LABEL in once.labels && !isSetUp(node);
   return { removed, added, evicting: hasJustJoined ? [] : added.filter(({ effect }) => effect === 'NoExecute') };
-}
-
-/** For a Node without a record: a patch that keeps a later run from mistaking its new taints for removed ones. */
-export function firstRecord(node: Node, marks: NodeMarks): JsonMap | undefined {
-  const { added } = missingTaints(node, marks);
-  if (node.metadata?.annotations?.[RECORD] !== undefined || !added.length) return undefined;
-  const record = recordOf({ labels: marks.previous?.labels ?? {}, taints: marks.registered ?? [] });
-  return { metadata: { annotations: { [RECORD]: record } } };
 }
 
 /**

@@ -4,6 +4,7 @@ import { type Cluster, hasKubeVip } from '../../config/cluster.ts';
 import { CLUSTER_INFO } from '../../health/endpoints/clients.ts';
 import { GENERATIONS_PATH, generationsObject } from '../../health/generations.ts';
 import { PATHS } from '../../kubernetes/objects.ts';
+import { isTurnedOff } from '../../machines/node-facts.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { readyApi } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
@@ -119,10 +120,15 @@ export const applyApiObjects = apiTask(async (input) => {
 export const markControlPlaneNodes = apiTask(async (input) => {
   const [desired, diff] = [desiredObjects(input), await objectDiff(input)];
   if (!desired) return undefined;
+  const off = (input.controlPlane?.nodes ?? []).filter(
+    ({ facts, plan }) => isTurnedOff(facts) && plan.kubelet === 'none',
+  );
+  const willRegister = ({ node }: { readonly node: string }) =>
+    !diff?.unregistered.includes(node) || !off.some((each) => each.node.name === node);
   return {
     step: 'labels of the control-plane nodes',
     when: input.access === 'api' && diff?.unregistered.length ? always : areObjectsDue,
-    run: (context) => deliver(context, input, { objects: [], nodes: desired.nodes }),
+    run: (context) => deliver(context, input, { objects: [], nodes: desired.nodes.filter(willRegister) }),
   };
 });
 

@@ -52,7 +52,7 @@ import { addFirewalldRules } from './firewalld.ts';
 import { prePullImages, pullNetworkImages } from './images.ts';
 import { checkIssuers } from './issuers.ts';
 import { approveKubelets, verifyKubelets, warnOfUncertified, withoutEarlyChecks } from './kubelet-certificates.ts';
-import { recordNewTaints, setLabelsAndTaints } from './node-marks.ts';
+import { setLabelsAndTaints } from './node-marks.ts';
 import {
   recordGeneration,
   rejectPartialFirstBoot,
@@ -127,7 +127,6 @@ export const APPLY: TasksFor = (cluster) => [
   updateControlPlane,
   finishEarlyObjects,
   restartWorking,
-  recordNewTaints,
   ...(areWorkersFirst(cluster) ? [updateWorkerNodes, ...API_OBJECTS] : [...API_OBJECTS, updateWorkerNodes]),
   drainForNewPolicies,
   setLabelsAndTaints,
@@ -218,7 +217,14 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
       return onRendered(await opened.renderWith(known));
     };
     const desired = await desiredState(run, request, { ...opened, renderWith });
-    return runTasks(run, { ...request, check }, change, desired, request.tasks(opened.cluster));
+    // a saved plan has no repair that had failed before
+    return runTasks(
+      run,
+      { ...request, check, retry: request.retry && !kept },
+      change,
+      desired,
+      request.tasks(opened.cluster),
+    );
   });
 }
 

@@ -1,12 +1,12 @@
 import type { ReadingApi } from '../../clients/api-client.ts';
-import { patchObject, retryFor } from '../../clients/api-retry.ts';
 import type { Taint } from '../../config/cluster.ts';
 import { nameOf, readManifest } from '../../kubernetes/manifest.ts';
 import { type Node, PATHS } from '../../kubernetes/objects.ts';
+import { REVISIONS } from '../../machines/revisions.ts';
 import { readyApi } from '../../operation/connections.ts';
 import { type Marks, type NodeMarks, nodeMarks, workerMarks } from '../../render/cluster/object.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN } from '../../render/layout.ts';
-import { compareMarks, firstRecord, missingTaints, taintText } from '../../rollout/objects/mark-nodes.ts';
+import { compareMarks, hasRecord, missingTaints, taintText } from '../../rollout/objects/mark-nodes.ts';
 import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import type { WorkerPlan } from '../../rollout/workers/plan.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
@@ -14,7 +14,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { isMap, type Json, listAt, sameJson } from '../../util/json.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { deliverObjects } from './api-objects.ts';
-import { type ApiContext, type ApiInput, always, apiTask, shared, type Task } from './task.ts';
+import { type ApiContext, type ApiInput, always, apiTask, shared } from './task.ts';
 
 const hasAny = ({ labels, taints }: Marks): boolean => Object.keys(labels).length + taints.length > 0;
 
@@ -28,34 +28,19 @@ export const desiredMarks = shared(async (input: ApiInput) => {
   const chosen = cluster.workers.filter(({ name }) => isChosen(name));
   const ofControlPlane = nodeMarks(cluster).filter(({ node, always }) => isChosen(node) && hasAny(always));
   const { nodes } = ((chosen.length > 0 || ofControlPlane.length > 0) && (await readNodes(input, 0))) || {};
-  const ofWorkers = chosen.map((node) => {
+  const ofWorkers = await mapConcurrent(chosen, async (node) => {
     const worker = plans.get(node.name);
     const own = workerMarks(node);
     // a new kubelet registers during this run
     const isStarting = worker?.plan.kubelet === 'start';
     const registers = nodes ? !nodes.has(own.node) : worker?.plan.currentRevision === undefined;
-    const registered = worker && (registers && isStarting ? node.taints : registeredTaints(worker));
+    const registered =
+      worker && (registers && isStarting ? node.taints : await registeredTaints(worker, nodes?.get(own.node)));
     const marks: NodeMarks = { ...own, ...(worker && registered && { previous: removedMarks(worker), registered }) };
     return { marks, isStarting, changes: worker !== undefined && nodeChanges(worker.plan) };
   });
   return { ofWorkers, ofControlPlane, nodes };
 });
-
-/** Before the kubelets of workers get new taints in their settings: a later run would assume that they have registered with them. */
-export const recordNewTaints: Task = async (input) => {
-  const { ofWorkers, nodes } = await desiredMarks(input);
-  const due = ofWorkers.flatMap(({ marks, changes }) => {
-    const node = changes ? nodes?.get(marks.node) : undefined;
-    const patch = node && firstRecord(node, marks);
-    return patch ? [{ path: PATHS.nodes.named(marks.node), patch }] : [];
-  });
-  if (!due.length) return undefined;
-  const run = async ({ signal }: ApiContext) => {
-    const api = await readyApi(input.connections);
-    await mapConcurrent(due, ({ path, patch }) => patchObject(api, path, patch, retryFor(30, signal)));
-  };
-  return { run };
-};
 
 /** `w1, w2: the taint a:NoExecute was removed …` */
 function removedNotes(all: readonly NodeMarks[], nodes: ReadonlyMap<string, Node> | undefined): readonly string[] {
@@ -130,13 +115,27 @@ async function setMarks({ run, results }: ApiContext, input: ApiInput, nodes: re
 
 const taintsIn = (config: Buffer) => listAt(readManifest(config), 'registerWithTaints');
 
-/** The taints in the settings of the kubelet before this run. A file that does not change is not read. */
-function registeredTaints({ node: { fileSet }, contents, plan }: WorkerPlan): readonly Taint[] {
+/** For a Node without a record: the taints that the settings of its kubelet have had ever since it has registered, before this run. */
+async function registeredTaints(worker: WorkerPlan, object: Node | undefined): Promise<readonly Taint[]> {
+  const { node, contents, plan, facts } = worker;
+  // a file that does not change was not read
   const isSame = !plan.changes.some(({ path, rewritten }) => path === KUBELET_CONFIG && rewritten);
   const config = isSame
-    ? fileSet.files.find(({ path }) => path === KUBELET_CONFIG)?.content
+    ? node.fileSet.files.find(({ path }) => path === KUBELET_CONFIG)?.content
     : contents.get(KUBELET_CONFIG);
-  return (config ? taintsIn(config) : []).filter(isMap) as unknown as readonly Taint[];
+  const taints = (config ? taintsIn(config) : []).filter(isMap);
+  if (!taints.length || (object && hasRecord(object))) return [];
+  const created = Date.parse(object?.metadata?.creationTimestamp ?? '');
+  const earlier = facts.revisions.filter(({ number }) => number < (facts.current ?? 0));
+  // the last one that was installed before the Node was created
+  const first = facts.revisions.findLast(({ at }) => Date.parse(at) < created)?.number ?? 0;
+  const paths = earlier.flatMap(({ number }) =>
+    number >= first ? `${REVISIONS}/${number}/files${KUBELET_CONFIG}` : [],
+  );
+  const configs = paths.length ? [...(await node.agent.read(paths)).values()].map(taintsIn) : [];
+  return taints.filter((taint) =>
+    configs.every((all) => all.some((each) => sameJson(each, taint))),
+  ) as unknown as Taint[];
 }
 
 /** What the plan removes from the kubelet's settings. Older versions of bootstrap, and user-data, leave no record on the Node. */

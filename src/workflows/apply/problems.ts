@@ -1,8 +1,9 @@
 import { type Problem, withSubject } from '../../health/causes/diagnose.ts';
 import type { CauseName } from '../../health/causes/table.ts';
-import type { NodeState } from '../../health/node-state.ts';
+import { type NodeState, runtimeOf } from '../../health/node-state.ts';
 import { statusOf } from '../../health/status/status-of.ts';
 import { readyApi, refreshAll } from '../../operation/connections.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
@@ -65,17 +66,21 @@ export const observedInPlan = shared(async (input) => {
   if (!controlPlane) await refreshAll(connections);
   else if (controlPlane.survey.view.readyApis.size < connections.controlPlane.length)
     return { ...(await observe(input, undefined, true)), at };
-  const [quick, diff] = await Promise.all([
+  const running = input.machines.filter(({ name }) => surveyed.get(name)?.facts.current !== undefined);
+  const [quick, diff, runtimes] = await Promise.all([
     observe(input, { facts: (node) => surveyed.get(node)?.facts }, true),
     // a later task reports its error
     objectDiff(input).catch(() => undefined),
+    mapConcurrent(running, runtimeOf, MACHINES_AT_ONCE),
   ]);
   const lacksWorkload = diff?.changes.some(
     ({ kind, ref }) => kind === 'create' && (ref?.kind === 'Deployment' || ref?.kind === 'DaemonSet'),
   );
-  const hasRecords = [...surveyed.values()].some(({ facts }) => facts.failedRepairs);
+  const isSuspect =
+    runtimes.some(({ problem }) => problem !== undefined) ||
+    [...surveyed.values()].some(({ facts }) => facts.failedRepairs);
   return {
-    ...(thatMatter(quick.problems).length || lacksWorkload || hasRecords
+    ...(thatMatter(quick.problems).length || lacksWorkload || isSuspect
       ? await observe(input, undefined, true)
       : quick),
     at,

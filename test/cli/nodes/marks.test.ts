@@ -45,7 +45,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
 
     test('a new NoExecute taint shows its evictions and obeys the gate, and is not added again after its removal', async () => {
       const api = given().api('cp1');
-      const pod = (name: string, tolerations: readonly object[]) => ({
+      const pod = (name: string, tolerations: readonly Record<string, string>[]) => ({
         ...{ apiVersion: 'v1', kind: 'Pod', metadata: { name } },
         spec: { nodeName: 'w1', tolerations },
       });
@@ -59,6 +59,12 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const { stderr } = run(given().dir, ['apply', '--yes', '--gate', gate, ...settings], { status: 76 });
       expect(stderr).toContain('agent-not-ready:NoExecute evicts 1 pod,');
       expect(await read(NODE)).toMatchObject({ spec: { taints: [] } });
+      // without a record, the earlier revisions show that the Node has not registered with it
+      await api.request(NODE, {
+        method: 'PATCH',
+        type: 'application/merge-patch+json',
+        body: { metadata: { annotations: null } },
+      });
       ok('apply', '--yes', ...settings);
       expect(await read(NODE)).toMatchObject({ spec: { taints: [startup] } });
       await api.request(NODE, {

@@ -24,6 +24,14 @@ const outline = (...findings: readonly Finding[]) =>
 
 const drift = finding('warning', 'drift', { revision: 1, files: [], readers: ['etcd'] }, { node: 'cp1' });
 
+const turnedOff = finding(
+  'error',
+  'kubelet-stopped',
+  { detail: '', isDisabled: true },
+  { node: 'cp1', component: 'kubelet' },
+);
+const unreachable = finding('error', 'unreachable', { why: '', hint: '', timedOut: false }, { node: 'w3' });
+
 describe('the repair', () => {
   test.each<[keyof typeof FOUND, string]>([
     ['frozen', 'processes/etcd: restart-kubelet kube-apiserver?etcd etcd?etcd'],
@@ -70,6 +78,8 @@ describe('the repair', () => {
       ['cp1 processes/etcd: restart-kubelet kube-apiserver?etcd'],
     ],
     ['is not made for a consequence', [drift, FOUND.hangs('cp1', 'etcd')], []],
+    ['is not made beside a kubelet that was turned off', [turnedOff, FOUND.frozen('cp1', 'kube-scheduler')], []],
+    ['is not made if all workers that respond hang', [unreachable, ...['w1', 'w2'].map(FOUND['runtime-hangs'])], []],
     ['is not made for a kubelet that crashes', [FOUND.crashes('w1', 'kubelet')], []],
     ['is not made if all API servers hang', CONTROL_PLANE.map((node) => FOUND.hangs(node)), []],
     ['is not made if the runtimes of all workers hang', WORKERS.map(FOUND['runtime-hangs']), []],

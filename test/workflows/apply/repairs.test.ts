@@ -81,7 +81,7 @@ describe('a repair', () => {
     const { apply, state } = clusterWith([FOUND.hangs('cp1'), FOUND.frozen('cp2'), FOUND['runtime-hangs']('w1')]);
     state.isSilent = false;
     expect((await apply()).acts).toEqual([]);
-    expect(state.said).toEqual(Array(3).fill(expect.stringMatching(/it responds, so it was only slow/)));
+    expect(state.said).toEqual(Array(3).fill(expect.stringMatching(/was only slow/)));
   });
 
   test('is not reported if the node has found the process working at the last moment', async () => {

@@ -12,6 +12,12 @@ import { registering } from './follow-ups.ts';
 /** The events with which a kubelet reports that its Node was cordoned or uncordoned. */
 const CORDON_EVENTS: Readonly<Record<string, boolean>> = { NodeNotSchedulable: true, NodeSchedulable: false };
 
+/** Milliseconds for which the history counts: an uncordon with kubectl is not in it. */
+const HISTORY_MS = 24 * 3600_000;
+
+/** Seconds for a kubelet that has just restarted to register. */
+const REGISTER_SECONDS = 10;
+
 /** Whether the last thing that is known of a Node is that it was cordoned. Events expire after an hour. Pure. */
 export function wasCordoned(node: string, events: readonly ApiEvent[], history: readonly HistoryEntry[]): boolean {
   const known = [
@@ -22,7 +28,9 @@ export function wasCordoned(node: string, events: readonly ApiEvent[], history: 
 }
 
 async function readCordoned(api: ApiClient, nodes: readonly string[]): Promise<readonly string[]> {
-  const history = historyIn(await api.get(GENERATIONS_PATH).catch(unlessRejected));
+  const history = historyIn(await api.get(GENERATIONS_PATH).catch(unlessRejected)).filter(
+    ({ begun }) => Date.now() - Date.parse(begun) < HISTORY_MS,
+  );
   const found = nodes.map(async (node) => {
     const query = { fieldSelector: `involvedObject.kind=Node,involvedObject.name=${node.toLowerCase()}` };
     const events = await api.list(PATHS.events.in('default'), { query }).catch(unlessRejected);
@@ -40,16 +48,26 @@ function watchFor({ connections }: TaskInput, { run }: TaskContext, nodes: reado
       const isDone = await readyApi(connections, 0)
         .then((api) => cordonNode(api, node))
         .catch(() => false);
-      if (isDone && left.delete(node)) run.note('is cordoned, as before its Node was deleted', node);
+      if (isDone && left.delete(node)) run.note('is cordoned again', node);
     }
   };
   const loop = (async () => {
     for (; left.size && !ended.signal.aborted; await pause(200, ended.signal).catch(() => {})) await tryAll();
   })();
   return async () => {
+    // after an interruption, no request is possible
+    await Promise.race([
+      loop,
+      pause(REGISTER_SECONDS * 1000, AbortSignal.any([run.signal, ended.signal])).catch(() => {}),
+    ]);
     ended.abort();
     await loop;
-    await tryAll();
+    for (const node of left)
+      run.warn(
+        `${node} was cordoned, but is schedulable when it registers`,
+        `then run \`bootstrap nodes drain ${node}\``,
+      );
+    left.clear();
   };
 }
 

@@ -1,3 +1,4 @@
+import { retryFor } from '../../../clients/api-retry.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import type { Problem } from '../../../health/causes/diagnose.ts';
 import { DNS_PODS, deletePods, FLANNEL_PODS, PROXY_PODS } from '../../../health/network/pods.ts';
@@ -5,6 +6,7 @@ import { mirrorPodOf } from '../../../health/pods/mirror-pod.ts';
 import { nodeNameOf, type Pod } from '../../../kubernetes/objects.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
 import { BootstrapError } from '../../../util/errors.ts';
+import { scaled } from '../../../util/timeouts.ts';
 import { changingApi, deliverObjects, desiredObjects } from '../api-objects.ts';
 import { observedInPlan, problemsBefore } from '../problems.ts';
 import type { TaskContext, TaskInput } from '../task.ts';
@@ -14,8 +16,8 @@ import { plannedRepairs } from './tasks.ts';
 
 /** The chosen nodes whose Node is missing, and registers during this run. */
 export const registering = async (input: TaskInput): Promise<readonly string[]> =>
-  (await problemsBefore(input)).flatMap(({ cause, node = '' }) =>
-    cause === 'node-missing' && input.chosen.has(node) ? node : [],
+  (await problemsBefore(input)).flatMap(({ cause, node = '', causedBy, isAttempted }) =>
+    cause === 'node-missing' && input.chosen.has(node) && (causedBy?.isAttempted ?? isAttempted) ? node : [],
   );
 
 /**
@@ -25,7 +27,13 @@ export const registering = async (input: TaskInput): Promise<readonly string[]> 
 export async function finishingRepairs(input: TaskInput, context: TaskContext) {
   const registered = await registering(input);
   const marks = desiredObjects(input)?.nodes.filter(({ node }) => registered.includes(node)) ?? [];
-  if (marks.length) await deliverObjects(context.run, await changingApi(input), { objects: [], nodes: marks });
+  if (marks.length)
+    await deliverObjects(
+      context.run,
+      await changingApi(input),
+      { objects: [], nodes: marks },
+      { registerRetry: retryFor(scaled(30), context.signal) },
+    );
   const { isPlanned, results } = repairState(input);
   const planned = isPlanned ? await plannedRepairs(input) : [];
   const names = input.machines.map(({ name }) => name);

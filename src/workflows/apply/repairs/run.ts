@@ -142,7 +142,7 @@ async function worthTrying(run: RepairRun, repairs: readonly Repair[]): Promise<
     const options = { seconds, signal: context.signal };
     context.run.waiting(`waiting ${secondsText(options.seconds)} for ${subjectOf(each)} on ${node} to respond`);
     if (!(await responds(input, machineOf(input, node), each, options))) return [each];
-    settle(run, [each], 'dropped', 'it responds, so it was only slow');
+    settle(run, [each], 'dropped', 'it no longer hangs, or was only slow');
     return [];
   });
   const left = (await Promise.all(kept)).flat();

@@ -1,7 +1,7 @@
 import type { PlanPart } from '../../../rollout/plan/types.ts';
 import { count } from '../../../util/text.ts';
 import { problemsBefore, rejectIfDown } from '../problems.ts';
-import { shared, type Task, type TaskInput } from '../task.ts';
+import { shared, type Task, type TaskContext, type TaskInput } from '../task.ts';
 import { isOnlyStart, repairData, subjectsText } from './results.ts';
 import { repair, repairRun, repairState, repairWithinStep } from './run.ts';
 import { byNode, idOf, type NodeRepair, type Repair, repairsFor, type Stage, stageOf, subjectOf } from './table.ts';
@@ -49,7 +49,15 @@ export const startRuntimes: Task = async (input) => {
     part: partOf(all),
     onlyPrepares: true,
     isRecorded: own.length > 0,
-    run: (context) => repair(repairRun(input, context), own),
+    run: async (context) => {
+      const run = repairRun(input, context);
+      const isFirst = ({ node, needsGates }: NodeRepair) => input.connections.nodeClients.has(node) && !needsGates;
+      const first = (some: readonly NodeRepair[]) => some.filter(isFirst).flatMap(({ repairs }) => repairs);
+      await repair(run, first(byNode(own)));
+      // the control plane comes before the workers, and the gates of the other runtimes may depend on it
+      if (stillOpen(input, own).length) await repair(run, first(await urgentRepairs(input)));
+      await repair(run, stillOpen(input, own));
+    },
   };
 };
 
@@ -61,24 +69,27 @@ function stillOpen(input: TaskInput, repairs: readonly Repair[]): readonly Repai
   return repairs.filter((each) => !results.has(idOf(each)) || refusals.has(idOf(each)));
 }
 
+/** The restarts that cannot wait until the nodes have changed. */
+async function urgentRepairs(input: TaskInput): Promise<readonly NodeRepair[]> {
+  return byNode(await plannedIn(input, 'processes')).filter(({ node, repairs }) =>
+    isChanging(input, node)
+      ? repairs.some(({ needsNoFiles }) => needsNoFiles)
+      : repairs.some(({ state, problem }) => state !== 'working' || problem.severity === 'error'),
+  );
+}
+
 /** Restarts what fails, before the nodes are changed: each change needs the others to be healthy. */
 export const restartFailing: Task = async (input) => {
   const all = await plannedIn(input, 'processes');
   if (!all.length) return undefined;
-  const isUrgent = ({ node, repairs }: NodeRepair) =>
-    isChanging(input, node)
-      ? repairs.some(({ needsNoFiles }) => needsNoFiles)
-      : repairs.some(({ state, problem }) => state !== 'working' || problem.severity === 'error');
-  const now = byNode(all)
-    .filter(isUrgent)
-    .flatMap(({ repairs }) => repairs);
+  const now = (await urgentRepairs(input)).flatMap(({ repairs }) => repairs);
   const done = new Set<string>();
   let run: ReturnType<typeof repairRun> | undefined;
   return {
     ...(now.length > 0 && { step: 'repairing the nodes' }),
     run: async (context) => {
       run = repairRun(input, context);
-      await repair(run, now);
+      await repair(run, stillOpen(input, now));
       if (now.length && !input.changing.length) await rejectIfDown(input, context);
     },
     afterActivation: async (name, permit) => {
@@ -90,12 +101,18 @@ export const restartFailing: Task = async (input) => {
   };
 };
 
-/** Restarts processes that still work, after the other nodes have been repaired or changed. */
+/** Restarts processes that still work, after the other nodes have been repaired or changed. That may also have made a repair safe. */
 export const restartWorking: Task = async (input) => {
-  const all = (await plannedIn(input, 'processes')).filter(({ node }) => !isChanging(input, node));
-  if (!all.length) return undefined;
-  const { refusals } = repairState(input);
-  // what was not safe a moment ago can only be so now if a node has changed
-  const due = () => stillOpen(input, all).filter((each) => input.changing.length > 0 || !refusals.has(idOf(each)));
-  return { step: 'restarting containers', run: (context) => repair(repairRun(input, context), due()) };
+  const runtimes = await plannedIn(input, 'runtime');
+  const processes = (await plannedIn(input, 'processes')).filter(({ node }) => !isChanging(input, node));
+  if (!runtimes.length && !processes.length) return undefined;
+  const { refusals, results } = repairState(input);
+  const run = async (context: TaskContext) => {
+    const hasImproved = input.changing.length > 0 || [...results.values()].some(({ outcome }) => outcome === 'helped');
+    for (const stage of [runtimes, processes]) {
+      const due = stillOpen(input, stage).filter((each) => hasImproved || !refusals.has(idOf(each)));
+      await repair(repairRun(input, context), due);
+    }
+  };
+  return { step: 'restarting containers', run };
 };
