@@ -97,3 +97,14 @@ test('only disrupt-node.ts issues a permit, and nothing stops or restarts withou
     'src/workflows/recover.ts',
   ]);
 });
+
+test('only run-program.ts starts programs', () => {
+  const starting = sources
+    .filter(({ file }) => !['build', 'generated'].includes(folderOf(file)))
+    .filter(({ file }) =>
+      /(?:from |import ?\(?|require\()'(?:(?:node:)?child_process|zx(?:\/\w+)?)'/.test(
+        readFileSync(join(ROOT, file), 'utf8'),
+      ),
+    );
+  expect(starting.map(({ file }) => file)).toEqual(['src/machines/run-program.ts']);
+});

@@ -25,7 +25,6 @@ const APART: Readonly<Record<string, { readonly imported: RegExp; readonly sourc
   handlebars: { imported: /^handlebars$/, source: 'handlebars' },
   csv: { imported: /^csv-parse\/sync$/, source: 'csv-parse/sync' },
   diff: { imported: /^diff$/, source: 'diff' },
-  zx: { imported: /^zx\/core$/, source: 'zx/core' },
   prompts: { imported: /^@clack\/prompts$/, source: '@clack/prompts' },
 };
 

@@ -46,10 +46,15 @@ export function openLink(words: (line: string) => readonly string[], sudo: boole
     async run(request, ending = request.signal) {
       for (;;) {
         const used = idle.pop();
-        const shell = used ?? openShell(words, sudo);
+        let shell: Shell;
+        let ran: ShellResult;
         busy++;
-        const ran = await shell.run(request);
-        busy--;
+        try {
+          shell = used ?? (await openShell(words, sudo));
+          ran = await shell.run(request);
+        } finally {
+          busy--;
+        }
         // a command that was terminated may have left processes that still write
         if (ran.status !== undefined && ran.status < 124 && !isClosed && !ending.aborted) idle.push(shell);
         else shell.close();

@@ -1,4 +1,4 @@
-import { type ChildProcess, spawn, spawnSync } from 'node:child_process';
+import { type ChildProcessWithoutNullStreams, spawnSync } from 'node:child_process';
 import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
@@ -37,19 +37,22 @@ function environment(): NodeJS.ProcessEnv {
 /** Process groups of running programs. */
 const groups = new Set<number>();
 
-/** Runs a local program through zx. @throws Error if it could not be started */
-export async function runProgram(words: readonly string[], options: ProgramOptions = {}): Promise<ProgramResult> {
-  const { input, maxBytes = MEBIBYTE } = options;
-  const full = new AbortController();
-  const signal = AbortSignal.any([full.signal, ...(options.signal ? [options.signal] : [])]);
+/** A local program that runs, with pipes for its input and output. */
+export type Program = ChildProcessWithoutNullStreams;
+
+/**
+ * Starts a local program with zx. Only the caller reads its output and writes its input.
+ * @returns `ended` never rejects; a missing program exits with 127
+ * @throws Error if it could not be started
+ */
+async function start(words: readonly string[], { env, opensKeys, signal }: ProgramOptions, stdin: 'pipe' | 'ignore') {
   const { $ } = await import('zx/core');
   // All options are set, so that ZX_… variables of the user have no effect. Not by `$({…})`, whose AsyncLocalStorage would make all
   // later promises of this process slower.
   Object.assign($, {
-    input,
     signal,
-    stdio: [input ? 'pipe' : 'ignore', 'pipe', 'pipe'],
-    env: { ...(options.opensKeys ? process.env : environment()), ...options.env, SHELL },
+    stdio: [stdin, 'pipe', 'pipe'],
+    env: { ...(opensKeys ? process.env : environment()), ...env, SHELL },
     shell: SHELL,
     quote: posixQuoted,
     // so that signals reach the program instead of its shell
@@ -61,21 +64,43 @@ export async function runProgram(words: readonly string[], options: ProgramOptio
     nothrow: true,
     quiet: true,
     verbose: false,
+    log: () => {},
     // Ctrl-C on a terminal must not reach the program: the caller terminates it gracefully
     detached: true,
   });
-  const running = $`${words}`;
-  const { pid } = running;
-  if (pid !== undefined) groups.add(pid);
+  const ended = $`${words}`;
+  // they would keep the secrets in the environment of this program until the next one starts
+  Object.assign($, { env: {}, signal: undefined });
+  const { child, pid } = ended;
+  if (!child || pid === undefined) {
+    const { cause, message } = await ended;
+    throw cause ?? new Error(message);
+  }
+  groups.add(pid);
+  child.once('close', () => groups.delete(pid));
+  // zx would keep all output until the program exits: snapshots, and the keys that a shell reads from a node
+  for (const stream of [child.stdout, child.stderr]) stream?.unpipe().removeAllListeners('data').resume();
   // a program that exits before it has read its input reports this by its status
-  running.child?.stdin?.on('error', () => {});
-  // zx returns text, which would corrupt binary output
-  const output = collectOutput(running.child, maxBytes, () => full.abort());
-  const ended = await running;
-  if (pid !== undefined) groups.delete(pid);
-  if (ended.exitCode === null && ended.signal === null && !signal.aborted)
-    throw ended.cause ?? new Error(ended.message);
-  return { status: ended.exitCode, ...output() };
+  child.stdin?.on('error', () => {});
+  return { child, ended };
+}
+
+/** Runs a local program until it exits. @throws Error if it could not be started */
+export async function runProgram(words: readonly string[], options: ProgramOptions = {}): Promise<ProgramResult> {
+  const { input, maxBytes = MEBIBYTE } = options;
+  const full = new AbortController();
+  const signal = AbortSignal.any([full.signal, ...(options.signal ? [options.signal] : [])]);
+  const { child, ended } = await start(words, { ...options, signal }, input ? 'pipe' : 'ignore');
+  const output = collectOutput(child, maxBytes, () => full.abort());
+  child.stdin?.end(input);
+  return { status: (await ended).exitCode, ...output() };
+}
+
+/** Starts a local program that keeps running. @throws Error if it could not be started */
+export async function startProgram(words: readonly string[]): Promise<Program> {
+  const child = (await start(words, {}, 'pipe')).child as Program;
+  // its pipes can stay open for longer: the ssh process in the background has them too
+  return child.once('exit', () => groups.delete(child.pid ?? 0));
 }
 
 /** After this time, a forced command (sshd_config) may be waiting for the end of its input. */
@@ -86,8 +111,7 @@ const OPEN_INPUT_MS = 3000;
  * @param signal terminates it until then
  */
 export async function runLogin(words: readonly string[], loggedIn: RegExp, signal: AbortSignal) {
-  // the shell reports a missing program
-  const child = startProgram([SHELL, '-c', 'exec "$@"', SHELL, ...words]);
+  const child = await startProgram(words);
   const terminate = () => terminateGroup(child.pid);
   const output = collectOutput(child, MEBIBYTE, terminate);
   const timer = setTimeout(() => child.stdin.end(), OPEN_INPUT_MS);
@@ -107,8 +131,8 @@ export async function runLogin(words: readonly string[], loggedIn: RegExp, signa
 }
 
 /** @returns a function that returns the output so far */
-function collectOutput(child: ChildProcess | undefined, maxBytes: number, onTooMuch: () => void) {
-  const collect = (stream: Readable | null | undefined) => {
+function collectOutput(child: Record<'stdout' | 'stderr', Readable | null>, maxBytes: number, onTooMuch: () => void) {
+  const collect = (stream: Readable | null) => {
     const chunks: Buffer[] = [];
     let bytes = 0;
     stream?.on('data', (chunk: Buffer) => {
@@ -120,16 +144,8 @@ function collectOutput(child: ChildProcess | undefined, maxBytes: number, onTooM
     });
     return chunks;
   };
-  const [stdout, stderr] = [collect(child?.stdout), collect(child?.stderr)];
+  const [stdout, stderr] = [collect(child.stdout), collect(child.stderr)];
   return () => ({ stdout: Buffer.concat(stdout), stderr: Buffer.concat(stderr) });
-}
-
-/** Starts a local program that keeps running, with pipes for its input and output. */
-export function startProgram([program = '', ...words]: readonly string[]) {
-  const child = spawn(program, words, { env: { ...environment(), SHELL }, detached: true });
-  const { pid } = child;
-  if (pid !== undefined) groups.add(pid);
-  return child.on('exit', () => groups.delete(pid ?? 0));
 }
 
 export const terminateProgramsNow = (): void => groups.forEach(terminateGroup);
@@ -142,7 +158,7 @@ function terminateGroup(pid: number | undefined): void {
   }
 }
 
-/** Runs a program synchronously, for the end of this process. */
+/** Runs a program synchronously, for the end of this process. zx cannot limit the time of a synchronous program. */
 export function spawnNow([program = '', ...words]: readonly string[], milliseconds: number): void {
   const options = { env: environment(), stdio: 'ignore', timeout: milliseconds, killSignal: 'SIGKILL' } as const;
   spawnSync(program, words, options);

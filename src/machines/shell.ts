@@ -1,8 +1,7 @@
-import type { ChildProcessWithoutNullStreams } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import type { Readable } from 'node:stream';
 import { posixQuoted } from '../util/posix-quote.ts';
-import { startProgram } from './run-program.ts';
+import { type Program, startProgram } from './run-program.ts';
 
 /** A random word that cannot appear in other output. */
 export const newMark = (): string => `bootstrap-${randomBytes(8).toString('hex')}`;
@@ -68,16 +67,16 @@ export interface Shell {
  * Starts a root shell on a node for many commands: a new ssh process, login shell and sudo would take longer than most of them.
  * @param words the local command that runs a line in the login shell of the node
  */
-export function openShell(words: (line: string) => readonly string[], sudo: boolean): Shell {
+export async function openShell(words: (line: string) => readonly string[], sudo: boolean): Promise<Shell> {
   const key = newMark();
-  return attachShell(startProgram(words(shellLine(shellCommand(key), sudo))), key);
+  return attachShell(await startProgram(words(shellLine(shellCommand(key), sudo))), key);
 }
 
 /** The command that is the shell on the node. @param key a `newMark` */
 export const shellCommand = (key: string): readonly string[] => ['sh', '-c', LOOP, 'sh', key];
 
 /** Uses a local process that runs `shellCommand` on a node. */
-export function attachShell(child: ChildProcessWithoutNullStreams, key: string): Shell {
+export function attachShell(child: Program, key: string): Shell {
   const { stdin, stdout, stderr } = child;
   let localStatus: number | null | undefined;
   let onEnd = () => {};
@@ -86,7 +85,6 @@ export function attachShell(child: ChildProcessWithoutNullStreams, key: string):
     onEnd();
   };
   child.on('close', ended).on('error', () => ended(127));
-  stdin.on('error', () => {});
 
   async function run({ argv, input, seconds, signal, maxBytes, onTooMuch, onPids }: ShellRequest) {
     const mark = newMark();
