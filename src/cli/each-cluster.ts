@@ -6,7 +6,7 @@ import type { planData } from '../rollout/plan/plan-data.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 import { count, listed, oneLine } from '../util/text.ts';
-import type { CommonOptions } from './command-parts.ts';
+import { type CommonOptions, isPattern } from './command-parts.ts';
 import { ownProgram } from './entry/started-as.ts';
 import { type Data, type Io, processIo } from './io.ts';
 import { table } from './output/format.ts';
@@ -42,6 +42,14 @@ export async function runForEach(
 ): Promise<number> {
   const io = processIo({ ...options, dir: '.' });
   const dirs = clusterDirs(given);
+  if (command.args.length)
+    throw new BootstrapError(
+      'usage',
+      `${listed(command.args)}: files belong to one cluster, but --dir selects several`,
+      {
+        hint: 'select one directory, or leave the files out',
+      },
+    );
   if (['junit', 'sarif', 'prometheus'].includes(options.output ?? ''))
     throw new BootstrapError('usage', `-o ${options.output} describes only one cluster`, {
       hint: 'use -o json, or run the command for each directory',
@@ -133,6 +141,12 @@ interface Results {
   readonly 'bootstrap certs list': {
     readonly certificates: readonly { readonly name: string; readonly daysLeft: number | null }[];
   };
+  readonly 'bootstrap certs check': { readonly certificates: readonly unknown[]; readonly ok: boolean };
+  readonly 'bootstrap config validate': {
+    readonly valid: boolean;
+    readonly faults: readonly { readonly severity: string; readonly path?: string; readonly message: string }[];
+  };
+  readonly 'bootstrap pki encrypt': { readonly files: readonly string[]; readonly hasKeys: boolean };
   readonly 'bootstrap render': { readonly [key in 'certificates' | 'files' | 'kubeconfigs']: readonly unknown[] };
 }
 
@@ -167,6 +181,19 @@ const SUMMARIES: { readonly [name in keyof Results]: (found: Results[name]) => s
     if (!first) return 'no certificates';
     return `${first.name} ${first.daysLeft < 0 ? 'has expired' : `expires first, in ${count(first.daysLeft, 'day')}`}`;
   },
+  'bootstrap certs check': ({ certificates: { length }, ok }) => {
+    if (length) return `${count(length, 'certificate')} to renew or repair`;
+    return ok ? 'no certificate expires soon' : 'not all nodes could be checked';
+  },
+  'bootstrap config validate': ({ valid, faults }) => {
+    if (valid) return faults.length ? `valid, with ${count(faults.length, 'warning')}` : 'valid';
+    const errors = faults.filter(({ severity }) => severity === 'error');
+    return [count(errors.length, 'error'), errors[0]?.path, errors[0]?.message].filter(Boolean).join(': ');
+  },
+  'bootstrap pki encrypt': ({ files, hasKeys }) => {
+    if (files.length) return `${count(files.length, 'file')} encrypted`;
+    return hasKeys ? 'all keys are encrypted' : 'no keys yet; new keys will be encrypted';
+  },
   'bootstrap render': ({ certificates, files, kubeconfigs }) => {
     const issued = certificates.length ? `${count(certificates.length, 'certificate')} issued; ` : '';
     const changed = files.length + kubeconfigs.length;
@@ -188,7 +215,7 @@ function givenOptions(command: Command): readonly string[] {
 /** Directories without a cluster file are left out: `clusters/*` also matches `clusters/common`. */
 function clusterDirs(given: readonly string[]): readonly string[] {
   const found = given.flatMap((path) => {
-    const paths = existsSync(path) ? [path.replace(/(?<=.)\/+$/, '')] : matches(path);
+    const paths = !isPattern(path) && existsSync(path) ? [path.replace(/(?<=.)\/+$/, '')] : matches(path);
     if (!paths.length)
       throw new BootstrapError('usage', `--dir ${path}: directory not found`, {
         hint: 'to select a node, use --node',

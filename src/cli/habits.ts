@@ -50,6 +50,25 @@ const HABITS: readonly (readonly [start: string, hint: string])[] = [
   ['config images', '`bootstrap images list` lists the images'],
   ['config (?:print|view)', '`bootstrap config show` prints the cluster file with all defaults'],
   ['config migrate', '`bootstrap init --from-kubeadm FILE` converts a kubeadm configuration'],
+  [
+    'etcd (?:backup|save|snapshot save)',
+    '`bootstrap etcd snapshot` saves a snapshot, with --out to a file of your choice; spec.etcd.backup schedules snapshots',
+  ],
+  [
+    'etcd (?:verify|check|snapshot (?:status|verify))',
+    '`bootstrap etcd snapshot` verifies each snapshot that it saves; `bootstrap etcd open FILE` tests an older one; `bootstrap status` checks the running members',
+  ],
+  ['etcd snapshot restore', '`bootstrap etcd restore FILE` restores an etcd snapshot'],
+  ['etcd (?:status|health|member)', '`bootstrap etcd members` shows the state of each member'],
+  [
+    'user-data --output',
+    '--out DIR selects the directory; for one file: `bootstrap user-data --node NAME --out - > FILE`',
+  ],
+  ['(?:etcd snapshot|kubeconfig|plan) --output', '-o selects the format of the output; --out FILE writes a file'],
+  [
+    'user-data --provider',
+    'for Proxmox, libvirt and other hypervisors, use `bootstrap user-data --provider nocloud --iso`, and attach the image as a CD; for other clouds, use --provider none',
+  ],
   ['certs generate-csr', '`bootstrap certs csr` writes signing requests'],
   [
     'certs certificate-key',

@@ -30,6 +30,7 @@ interface Lists {
   readonly nodes: {
     readonly name: string;
     readonly role?: 'worker';
+    readonly group?: string;
     readonly addresses: readonly string[];
     readonly ssh?: { readonly user: string };
   };

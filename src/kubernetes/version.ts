@@ -54,6 +54,16 @@ export function parseVersion(text: string): KubernetesVersion | InvalidVersion {
   return { text: `v${version.version}`, minor, patch };
 }
 
+/** Rejects the version of a package, such as apt's `1.35.3-1.1` or dnf's `1.35.3-150500.1.1`: no image has such a tag. */
+export function packageVersionProblem(text: string): InvalidVersion | undefined {
+  const [, version] = /^v?(1\.\d+\.\d+)-(?:\d+(?:\.\d+)+|00|\*)$/.exec(text) ?? [];
+  if (version === undefined) return undefined;
+  return {
+    error: `"${text}" is the version of a package, not of Kubernetes and its images`,
+    hint: `write v${version}`,
+  };
+}
+
 /** The newest known patch; undefined for an unsupported minor version. */
 export function newestPatch(minor: number): number | undefined {
   return releaseOf(VERSIONS.kubernetes[`1.${minor}`]?.newest ?? '')?.patch;

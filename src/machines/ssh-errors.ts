@@ -15,6 +15,9 @@ interface KnownError {
   ) => { readonly what: string; readonly hint?: string };
 }
 
+export const ALLOW_FORWARDING =
+  'set AllowTcpForwarding local in sshd_config, remove DisableForwarding, then run systemctl reload ssh (or sshd); PermitOpen, and restrict or no-port-forwarding in authorized_keys, also prevent it';
+
 /** Errors that need an explanation. The first match is used. The texts are those of OpenSSH 7.6 to 10. */
 const KNOWN: readonly KnownError[] = [
   {
@@ -44,6 +47,13 @@ const KNOWN: readonly KnownError[] = [
     means: ([, mode = '', file = '']) => ({
       what: `ssh rejects the key ${file}, because other users can read it (${mode})`,
       hint: `chmod 600 ${shellQuoted(file)}`,
+    }),
+  },
+  {
+    said: /open failed: administratively prohibited/,
+    means: (_, { jumpHost }) => ({
+      what: `the jump host${jumpHost ? ` ${jumpHost.host}` : ''} does not allow TCP forwarding`,
+      hint: `on the jump host: ${ALLOW_FORWARDING}`,
     }),
   },
   {
@@ -102,7 +112,9 @@ export function connectError(party: RemoteMachine, ssh: SshSettings, said: strin
 
 /** Whether a machine that is starting can cause this error. cloud-init creates the user and its keys while sshd may already run. */
 export const mayBeStarting = (said: string): boolean =>
-  !/Host key verification failed|UNPROTECTED PRIVATE KEY FILE|not accessible| line \d+: |user config file/.test(said);
+  !/Host key verification failed|UNPROTECTED PRIVATE KEY FILE|not accessible|administratively prohibited| line \d+: |user config file/.test(
+    said,
+  );
 
 export const unreachable = ({ node }: RemoteMachine, what: string, hint?: string, timedOut = false): BootstrapError =>
   new BootstrapError('unreachable', what, { node, timedOut, ...(hint !== undefined && { hint }) });

@@ -28,7 +28,7 @@ import {
   targetOf,
 } from './ssh-command.ts';
 import { forwardSocket, stopSsh, tryConnect } from './ssh-control.ts';
-import { connectError, lastLine, unreachable } from './ssh-errors.ts';
+import { ALLOW_FORWARDING, connectError, lastLine, unreachable } from './ssh-errors.ts';
 import type { CommandResult, Reach, RunOptions, Transport } from './transport.ts';
 
 /** sshd allows ten sessions per connection (MaxSessions); two are reserved for terminating commands. */
@@ -324,7 +324,7 @@ class SshConnection {
       throw unreachable(
         this.#party,
         `sshd at ${this.#party.target} does not allow port forwarding (AllowTcpForwarding, or PermitOpen without ${to})`,
-        `on ${this.#party.node}: set AllowTcpForwarding local in sshd_config, then run systemctl reload ssh (or sshd)`,
+        `on ${this.#party.node}: ${ALLOW_FORWARDING}`,
       );
     this.#forwarding = true;
   }

@@ -1,17 +1,25 @@
 import { randomBytes } from 'node:crypto';
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { allNodes, type Cluster } from '../config/cluster.ts';
 import { isFor, reachableBy } from '../health/endpoints/report.ts';
 import type { DirectoryTrust } from '../health/generations.ts';
-import type { HostPort } from '../kubernetes/addresses.ts';
+import { formatHostPort, type HostPort } from '../kubernetes/addresses.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import { isEncrypted } from '../pki/age/keys.ts';
 import type { Renewal } from '../pki/assess.ts';
 import { readBucketKeys } from '../pki/bucket-keys.ts';
 import { ensureEncryption } from '../pki/encryption.ts';
-import { ENDPOINTS, type Endpoints, endpointsText, movedTo, readEndpoints } from '../pki/endpoints.ts';
+import {
+  ENDPOINTS,
+  type Endpoints,
+  endpointsText,
+  keptEndpoints,
+  movedTo,
+  readEndpoints,
+  sameEndpoint,
+} from '../pki/endpoints.ts';
 import { ensurePki, type PkiChange } from '../pki/ensure.ts';
 import { GENERATIONS, noteGeneration, trustOf } from '../pki/generation.ts';
 import { importPki, type PkiSource } from '../pki/import.ts';
@@ -23,7 +31,13 @@ import { currentRecord, JOURNAL } from '../pki/rotation/journal.ts';
 import { readJournal } from '../pki/rotation/overlay.ts';
 import { subjectsText } from '../pki/rotation/phases.ts';
 import { inMemory, openPkiStore, type PkiFile, type PkiStore, readStored, SEALED } from '../pki/store.ts';
-import { type DirectoryPlan, planDirectory, wasRendered, writeDirectory } from '../publish/directory.ts';
+import {
+  type DirectoryPlan,
+  planDirectory,
+  UNAPPLIED_ENDPOINT,
+  wasRendered,
+  writeDirectory,
+} from '../publish/directory.ts';
 import { serverIn } from '../render/kubeconfig.ts';
 import { API_SERVER_CERTIFICATE, type ServedNode } from '../render/layout.ts';
 import { clusterKubeconfigs, renderCluster } from '../render/render.ts';
@@ -32,9 +46,11 @@ import { withCertificates } from '../rollout/renewed-files.ts';
 import { type AtomicFile, removeStaleTemps, writeFilesAtomic } from '../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../util/errors.ts';
 import { thisUser } from '../util/lock.ts';
+import { shellQuoted } from '../util/posix-quote.ts';
 import { Secret } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
+import { outdatedUserData } from './outdated-user-data.ts';
 import { rejectOutsidePaths } from './own-files.ts';
 
 export interface RenderDirectoryOptions {
@@ -54,6 +70,8 @@ export interface RenderDirectoryOptions {
   readonly certificates?: readonly PkiFile[];
   /** Write only the files of these nodes; default all. */
   readonly nodes?: ReadonlySet<string>;
+  /** The caller rewrites the files of these nodes in `user-data/`, so they are not reported as outdated. */
+  readonly replacesUserData?: ReadonlySet<string> | undefined;
   /** Called with the number of generated keys: RSA keys take a while. */
   readonly onKey?: ((made: number) => void) | undefined;
 }
@@ -83,6 +101,8 @@ export interface RenderedDirectory {
   /** `admin.conf` and `super-admin.conf`, if they changed. */
   readonly kubeconfigs: readonly string[];
   readonly warnings: readonly Diagnostic[];
+  /** Call this before the files leave the directory: clients may then use their endpoint. Undefined in a dry run. */
+  readonly markApplied?: () => void;
 }
 
 /** A cluster directory with its checked cluster file. */
@@ -121,7 +141,9 @@ export async function renderClusterDirectory(
 ): Promise<RenderedDirectory> {
   const { dryRun = false, founding = false } = options;
   const onDisk = openPkiStore(space.dir);
-  const endpoints = options.endpoints ?? knownEndpoints(space, cluster, onDisk, new Date());
+  const known = options.endpoints ? undefined : knownEndpoints(space, cluster, onDisk, new Date());
+  const endpoints = options.endpoints ?? known?.endpoints;
+  const isNewCluster = !onDisk.read('ca.crt') && !options.importFrom && hasApi(cluster);
   const inventory = pkiInventory(cluster, endpoints);
   if (options.renewBefore !== undefined && options.renewBefore >= inventory.certValidity) {
     const message = '--renew-before is not shorter than certificates are valid (spec.pki.certValidity)';
@@ -147,6 +169,7 @@ export async function renderClusterDirectory(
   // before any certificate is issued: certificates without a previous endpoint could already be copied to nodes
   if (endpoints && !isDeepStrictEqual(endpoints, readEndpoints(store)))
     await store.write([{ path: ENDPOINTS, content: endpointsText(endpoints) }]);
+  if (!endpoints && known?.forgotten && !dryRun && store.read(ENDPOINTS)) await store.remove([ENDPOINTS]);
   const ensured = await ensurePki(inventory, store, {
     now: new Date(),
     randomBytes,
@@ -187,7 +210,11 @@ export async function renderClusterDirectory(
     removeStaleTemps(space.dir);
     if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes);
     await writeFilesAtomic(written, { durable: false });
+    if (isNewCluster || known?.move)
+      await recordUnapplied(space, known?.move === 'back' ? undefined : apiPlace(cluster));
   }
+  // a rotation reports its user-data once, at the end
+  const renewed = new Set(dryRun || onDisk.read(JOURNAL) ? [] : nodes.changes.flatMap(nodeOfRenewal));
   const former = removedNodeNames(space, cluster);
   return {
     former,
@@ -205,9 +232,22 @@ export async function renderClusterDirectory(
     nodes,
     kubeconfigs: written.map(({ path }) => space.show(path)),
     notes: imported?.notes ?? [],
-    warnings: [...ensured.warnings, ...renderResult.warnings, ...leftBehind(space, former)],
+    warnings: [
+      ...ensured.warnings,
+      ...renderResult.warnings,
+      ...leftBehind(space, former),
+      ...(known?.forgotten && ensured.changes.length ? [forgottenEndpoint(known.forgotten)] : []),
+      ...(renewed.size
+        ? outdatedUserData(space, (name) => renewed.has(name) && !options.replacesUserData?.has(name))
+        : []),
+    ],
+    ...(!dryRun && { markApplied: () => rmSync(join(space.dir, UNAPPLIED), { force: true }) }),
   };
 }
+
+/** The node whose certificate this change in `nodes/` replaces. */
+const nodeOfRenewal = ({ kind, path }: DirectoryPlan['changes'][number]): readonly string[] =>
+  kind === 'change' && /\/etc\/kubernetes\/pki\/.*\.crt$/.test(path) ? path.split('/', 1) : [];
 
 /**
  * Limits the changes in `nodes/` to the certificates and keys that are already there, and to the digests of pods that must restart for them.
@@ -301,19 +341,47 @@ function isForeign({ path, content }: AtomicFile): boolean {
   return existsSync(path) && !readFileSync(path, 'utf8').includes(authority);
 }
 
-/**
- * The current and previous endpoints according to the cluster directory; undefined if the endpoint never changed. If the cluster
- * file has just received a new endpoint, admin.conf still contains the previous one.
- */
-function knownEndpoints({ dir }: Pick<Workspace, 'dir'>, cluster: Cluster, store: PkiStore, now: Date) {
+const UNAPPLIED = join('nodes', UNAPPLIED_ENDPOINT);
+
+async function recordUnapplied({ dir }: Workspace, place: HostPort | undefined): Promise<void> {
+  const path = join(dir, UNAPPLIED);
+  if (!place) rmSync(path, { force: true });
+  else if (existsSync(dirname(path)))
+    await writeFilesAtomic([{ path, content: `${formatHostPort(place)}\n`, mode: 0o644 }], { durable: false });
+}
+
+const forgottenEndpoint = (place: HostPort): Diagnostic =>
+  warningAt(
+    undefined,
+    `the previous endpoint ${formatHostPort(place)} was never applied, so the certificates do not keep it`,
+    `if you have copied nodes/ to machines yourself, add ${place.host} to spec.apiServer.certSANs`,
+  );
+
+interface KnownEndpoints {
+  /** Undefined if the endpoint has never changed. */
+  readonly endpoints: Endpoints | undefined;
+  /** Set if this run changes the endpoint: to a new one, or back to one that clients may use. */
+  readonly move?: 'new' | 'back';
+  /** The previous endpoint, if no client can use it. */
+  readonly forgotten?: HostPort;
+}
+
+/** The recorded endpoints, with that of the cluster file as the current one. Before the first change, `admin.conf` has the previous one. */
+function knownEndpoints({ dir }: Pick<Workspace, 'dir'>, cluster: Cluster, store: PkiStore, now: Date): KnownEndpoints {
   const recorded = readEndpoints(store);
-  if (!hasApi(cluster) || !store.read('ca.crt')) return recorded;
+  if (!hasApi(cluster) || !store.read('ca.crt')) return { endpoints: recorded };
   const server = serverIn(readStored(join(dir, 'admin.conf'))?.text ?? '');
   // the user may have edited admin.conf, for example to use a tunnel
   const before = server && isServed(server, cluster, store) ? server : undefined;
   const known = recorded ?? (before && { current: before, former: [] });
-  const next = known && movedTo(known, apiPlace(cluster), now);
-  return next === known ? recorded : next;
+  const next = apiPlace(cluster);
+  if (!known || sameEndpoint(known.current, next)) return { endpoints: recorded };
+  const move = keptEndpoints(known).some((each) => sameEndpoint(each, next)) ? 'back' : 'new';
+  const moved = movedTo(known, next, now);
+  if (readStored(join(dir, UNAPPLIED))?.text.trim() !== formatHostPort(known.current))
+    return { endpoints: moved, move };
+  const former = moved.former.filter((each) => !sameEndpoint(each, known.current));
+  return { endpoints: former.length ? { ...moved, former } : undefined, move, forgotten: known.current };
 }
 
 /** Whether the latest certificates are valid for this host. A copy of the directory may lack them. */
@@ -325,7 +393,7 @@ function isServed({ host }: HostPort, { controlPlaneNodes: [node] }: Cluster, st
 
 /** All certificates and keys that `pki/` must contain, according to the cluster file and the recorded endpoints. */
 export const inventoryOf = (space: Pick<Workspace, 'dir'>, cluster: Cluster): PkiInventory =>
-  pkiInventory(cluster, knownEndpoints(space, cluster, openPkiStore(space.dir), new Date()));
+  pkiInventory(cluster, knownEndpoints(space, cluster, openPkiStore(space.dir), new Date()).endpoints);
 
 /**
  * Prevents that new CAs are created after `pki/` was lost: rendering would overwrite the last copies of the running cluster's
@@ -362,7 +430,7 @@ export function guardPki(
     throw new BootstrapError('refused', message, { hint });
   }
   if (absent.length && !founding) {
-    const hint = '`bootstrap init` creates it, and `bootstrap init --pki DIR` imports it';
+    const hint = otherPkiHint(space) ?? '`bootstrap init` creates it, and `bootstrap init --pki DIR` imports it';
     throw new BootstrapError('usage', `${space.show(join(space.dir, 'pki'))} does not contain a PKI yet`, { hint });
   }
   const [copy] = copies('ca.key');
@@ -373,6 +441,14 @@ export function guardPki(
     const hint = 'copy it back; or, if the key should only be stored externally, remove it from nodes/ too';
     throw new BootstrapError('refused', message, { hint });
   }
+}
+
+/** For an empty `pki/`: a hint if the keys are next to the cluster file. `init` would create a second cluster. */
+export function otherPkiHint({ dir, clusterFile, show }: Workspace): string | undefined {
+  const other = dirname(clusterFile);
+  return other !== dir && existsSync(join(other, 'pki/ca.crt'))
+    ? `--file selects only the cluster file; to use the keys next to it, add --dir ${shellQuoted(show(other))}`
+    : undefined;
 }
 
 /** Whether the rendered files include a current or previous control-plane node. */

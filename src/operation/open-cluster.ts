@@ -191,7 +191,10 @@ export function beginChange<T>(
     const { outdated } = generations;
     if (outdated && !tolerates?.(outdated)) rejectOutdatedDirectory(outdated);
     const apis = apisOf(connections);
-    const record: RecordChange = (change, details) => recordInHistory({ space, apis, ...details }, change);
+    const record: RecordChange = (change, details) => {
+      rendered.markApplied?.();
+      return recordInHistory({ space, apis, ...details }, change);
+    };
     return withObjectLock(run, apis, (objectLock) => work({ generations, record, objectLock }));
   });
 }

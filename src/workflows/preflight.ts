@@ -16,6 +16,7 @@ import { openPackages } from '../machines/packages.ts';
 import type { Permit } from '../machines/permit.ts';
 import type { MachineReport } from '../machines/preflight.ts';
 import { inspectMachine, type PreflightQuestions } from '../machines/preflight.ts';
+import type { Transport } from '../machines/transport.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
 import { renderIfPossible } from '../operation/cluster-directory.ts';
 import { type Connections, refreshAll, withTransports } from '../operation/connections.ts';
@@ -26,7 +27,7 @@ import { withChange } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import { proxyExport } from '../render/containerd.ts';
 import { imagesByNode, usedImages } from '../render/images.ts';
-import { REGISTRY_HOSTS } from '../render/layout.ts';
+import { PORTS, REGISTRY_HOSTS } from '../render/layout.ts';
 import { managesContainerd, prepareArguments } from '../render/machine-options.ts';
 import { isWithin } from '../render/view/common.ts';
 import { GATE_SECONDS } from '../rollout/control-plane/gates.ts';
@@ -124,6 +125,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
     const pauseOn = new Map<string, readonly string[]>();
     const machines = [...transports].map(([name, transport]) => ({
       node: nodeNamed(cluster, name),
+      transport,
       look: async (questions: PreflightQuestions) => {
         const report = await inspectMachine(transport, questions, { packageDir, signal });
         if (!managesContainerd(cluster, nodeNamed(cluster, name))) pauseOn.set(name, pauseOfRuntime(cluster, report));
@@ -143,7 +145,11 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
           const look = await agent.images([...needed], node.kubelet.criSocket, cluster).catch(() => undefined);
           return look ? unavailableImages(node.name, look, bundle) : [];
         };
-        return [...found, ...(await mapConcurrent(machines, unavailable, MACHINES_AT_ONCE)).flat()];
+        const more = async (machine: (typeof machines)[number]) => [
+          ...(await forwardingFindings(machine.transport)),
+          ...(await unavailable(machine)),
+        ];
+        return [...found, ...(await mapConcurrent(machines, more, MACHINES_AT_ONCE)).flat()];
       });
     const found = await look();
     const fixable = found.filter(({ fix }) => fix);
@@ -160,6 +166,19 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
     await fixAsChange(run, request, fixable, fixOn);
     return look();
   });
+}
+
+/** Health checks connect to the components of a node through forwarded ports. No process has to listen for this check. */
+async function forwardingFindings(transport: Transport): Promise<readonly PreflightFinding[]> {
+  const { node } = transport;
+  try {
+    await transport.forward('127.0.0.1', PORTS.kubeletHealth);
+    return [];
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    const hint = error.hint ?? 'run the command again';
+    return [{ node, severity: 'error', what: errorTextOn(node, error), hint, fix: undefined }];
+  }
 }
 
 /** The pause image in the configuration of containerd, unless `apply` provides it under that name or changes the configuration. */

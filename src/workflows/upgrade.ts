@@ -1,7 +1,7 @@
 import type { Cluster } from '../config/cluster.ts';
 import { withSpec } from '../config/edit-lists.ts';
 import { at } from '../config/tree.ts';
-import { KNOWN_MINORS, newestPatch, parseVersion } from '../kubernetes/version.ts';
+import { KNOWN_MINORS, newestPatch, packageVersionProblem, parseVersion } from '../kubernetes/version.ts';
 import { inventoryOf } from '../operation/cluster-directory.ts';
 import type { HistoryEntry } from '../operation/history.ts';
 import type { ClusterOptions, Workspace } from '../operation/load-cluster.ts';
@@ -39,7 +39,7 @@ export function versionsAhead({ version, upgradedFrom }: Pick<Cluster, 'version'
 export function wayTo({ version, upgradedFrom }: Cluster, wanted: string): readonly string[] {
   const [, minor] = /^v?1\.(\d{1,4})$/.exec(wanted) ?? [];
   const newest = minor === undefined ? undefined : newestPatch(Number(minor));
-  const to = parseVersion(newest === undefined ? wanted : `v1.${minor}.${newest}`);
+  const to = packageVersionProblem(wanted) ?? parseVersion(newest === undefined ? wanted : `v1.${minor}.${newest}`);
   if ('error' in to) throw new BootstrapError('usage', `--to: ${to.error}`, to.hint ? { hint: to.hint } : {});
   if (to.minor < version.minor) {
     const hint = upgradedFrom

@@ -237,3 +237,11 @@ test.runIf(needTool('openssl'))('certs check and OpenSSL show the same expiry da
   });
   expect(Date.parse(said.replace('notAfter=', ''))).toBe(Date.parse(row.notAfter));
 });
+
+test('certs list shows that kube-vip reloads its certificate', () => {
+  const dir = ha('--endpoint', '10.0.0.10', '--load-balancer', 'kube-vip');
+  expect(rowOf(bootstrap(dir, 'certs', 'list', '-o', 'json').stdout, 'kube-vip')).toMatchObject({
+    uses: [{ component: 'kube-vip' }],
+    onRenewal: { kind: 'reload' },
+  });
+});

@@ -179,3 +179,13 @@ describe('certs renew', () => {
     expect(filesOf(dir)).toEqual(['cluster.yaml']);
   });
 });
+
+test('a renewal lists the user-data that still has the old certificates', () => {
+  const dir = emptyDir();
+  succeeds(bootstrap(dir, 'init', ...HA_OPTIONS));
+  succeeds(bootstrap(dir, 'user-data'));
+  expect(succeeds(bootstrap(dir, 'certs', 'renew', '--dry-run')).stderr).not.toContain('outdated');
+  expect(succeeds(bootstrap(dir, 'certs', 'renew', '--node', 'cp2')).stderr).toMatch(
+    /outdated.*: user-data\/cp2\.yaml;/,
+  );
+});

@@ -1,7 +1,8 @@
 import { cpSync, mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, test } from 'vitest';
-import { bootstrap, emptyDir } from '../support/cli.ts';
+import { newIdentity } from '../../src/pki/age/age.ts';
+import { bootstrap, bootstrapWith, emptyDir, filesOf } from '../support/cli.ts';
 import { file, THREE } from '../support/spec.ts';
 
 describe('--dir with several clusters', () => {
@@ -30,6 +31,33 @@ describe('--dir with several clusters', () => {
     expect(bootstrap(repository, 'render', '--dir', ...words, '--dry-run')).toEqual(ran);
     const all = bootstrap(repository, 'render', '--dry-run', '--dir', 'clusters/??', '--verbose').stdout;
     expect(all).toMatch(/^clusters\/eu\nnothing to change .*\n\nclusters\/us\n.*\+ +- --v=4\n/s);
+  });
+
+  test('`pki encrypt` encrypts each of them, and fails if it finds none', async () => {
+    const env = { BOOTSTRAP_AGE_IDENTITY: (await newIdentity()).secret.reveal() };
+    const encrypt = (...words: readonly string[]) => bootstrapWith(env, repository, 'pki', 'encrypt', ...words);
+    const before = filesOf(repository);
+    for (const [words, error] of [
+      [[], "or several with --dir 'clusters/*'"],
+      [['--dir', 'clusters/ue'], 'directory not found'],
+      [['--dir', 'cluster/*'], 'directory not found'],
+      [['--dir', 'clusters/*', 'addons/a.yaml'], 'files belong to one cluster'],
+    ] as const)
+      expect(encrypt(...words)).toMatchObject({ status: 64, stderr: expect.stringContaining(error) });
+    expect(filesOf(repository)).toEqual(before);
+    expect(encrypt('--dir', 'clusters/*').stdout).toMatch(/eu +\d+ files encrypted\n.*us +\d+ files encrypted/);
+    expect(filesOf(repository).filter((path) => /(?:eu|us)\/.*\.key$/.test(path))).toEqual([]);
+    expect(encrypt('--dir', emptyDir()).stdout).toContain('no keys found');
+  });
+
+  test('`config validate` and `certs check` take a pattern, and --file without --dir gets that hint', () => {
+    expect(bootstrap(repository, 'certs', 'check', '--dir', 'clusters/e?').stdout).toContain('no certificate expires');
+    write('us', `${THREE}\nfoo: 1`);
+    expect(bootstrap(repository, 'config', 'validate', '--dir', 'clusters/u?')).toMatchObject({
+      status: 65,
+      stdout: expect.stringContaining('clusters/us  1 error: spec.foo: unknown field'),
+    });
+    expect(bootstrap(repository, 'render', '-f', 'clusters/eu/cluster.yaml').stderr).toContain('add --dir clusters/eu');
   });
 
   test('an invalid cluster does not hide the others, and sets the exit status', () => {

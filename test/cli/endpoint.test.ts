@@ -2,14 +2,15 @@ import { X509Certificate } from 'node:crypto';
 import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { bootstrap, clusterDir, emptyDir, snapshot } from '../support/cli.ts';
+import { bootstrap, clusterDir, emptyDir, filesOf, snapshot } from '../support/cli.ts';
 import { file, THREE } from '../support/spec.ts';
 
 const moved = (host: string) => file(THREE.replace(/(controlPlaneEndpoint: )\S+/, `$1${host}`));
 
-function initialised(): string {
+function initialised(isApplied = true): string {
   const dir = clusterDir(moved('api.old.example.com'));
   expect(bootstrap(dir, 'init', '--quiet').status).toBe(0);
+  if (isApplied) expect(bootstrap(dir, 'user-data', '--node', 'cp1', '--out', '-').status).toBe(0);
   return dir;
 }
 
@@ -45,5 +46,28 @@ describe('a new control-plane endpoint in the cluster file', () => {
     writeFileSync(join(copy, 'cluster.yaml'), moved('third.example.com'));
     expect(bootstrap(copy, 'render').status).toBe(0);
     expect(namesOf(copy)).toMatch(/DNS:api\.example\.com, DNS:api\.old\.example\.com.* DNS:third\.example\.com/);
+  });
+});
+
+describe('an endpoint that was never applied', () => {
+  test('leaves no trace after a trial with --set', () => {
+    const dir = initialised();
+    const before = [namesOf(dir), filesOf(dir)];
+    expect(bootstrap(dir, 'render', '--set', 'spec.controlPlaneEndpoint=trial.example.org').status).toBe(0);
+    expect(namesOf(dir)).toMatch(/api\.old\.example\.com.*trial\.example\.org/);
+    expect(bootstrap(dir, 'render').stderr).toContain('trial.example.org:6443 was never applied');
+    expect([namesOf(dir), filesOf(dir)]).toEqual(before);
+  });
+
+  test.each([
+    ['a new cluster', false, []],
+    ['a running cluster', true, ['api.old.example.com']],
+  ])('is not kept after a typo was corrected in %s', (_, isApplied, kept) => {
+    const dir = initialised(isApplied);
+    for (const host of ['aip.example.com', 'api.example.com']) {
+      writeFileSync(join(dir, 'cluster.yaml'), moved(host));
+      expect(bootstrap(dir, 'render').status).toBe(0);
+    }
+    expect(namesOf(dir)?.match(/[\w.]+\.example\.com/g)).toEqual(['api.example.com', ...kept]);
   });
 });

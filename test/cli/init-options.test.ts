@@ -96,6 +96,12 @@ describe('options of init', () => {
     [['--ssh-jump=-oProxyCommand=x'], 'is not a jump host'],
     [['--worker', 'w1=@10.0.0.21'], '--worker w1=@10.0.0.21: "" is not a user name'],
     [['--worker', 'w1=10.0.0.11'], '--worker w1=10.0.0.11: "10.0.0.11" is already the address of cp1'],
+    [
+      ['--kubernetes-version', '1.35.3-1.1'],
+      'is the version of a package, not of Kubernetes and its images; write v1.35.3',
+    ],
+    [['--ssh-key', 'id.pub'], '--ssh-key id.pub: the file does not exist'],
+    [['--dir', 'clusters/*'], 'takes one directory, not a pattern'],
     [['--accept-new-host-keys'], 'need --apply'],
     [['--apply', '--wait-for-ssh', 'long'], '--wait-for-ssh long: not a time'],
   ])('an error in %j names the option, and nothing is written', (args, message) => {
@@ -131,6 +137,7 @@ describe.runIf(needTool('script'))('the prompts of init', () => {
       dir,
       ['init', ...`${known} ${machines}`.split(' ')],
       [
+        ['Settings', 'j\r'],
         ['Name of control-plane node 3', '\r'],
         ['IP address of cp3', 'fd00::13\r'],
         ['is IPv6', erased('10.0.0.13')],
@@ -147,6 +154,23 @@ describe.runIf(needTool('script'))('the prompts of init', () => {
     expect(specIn(dir)).toMatchObject({ controlPlaneEndpoint: '10.0.0.10', kubernetesVersion: newestVersion(34) });
   });
 
+  test('ask only for what has no default', async () => {
+    const dir = emptyDir();
+    const addresses = [1, 2, 3].map((i) => [`IP address of cp${i}`, `10.0.0.1${i}\r`] as const);
+    const ran = await onTerminal(
+      dir,
+      ['init', '--profile', 'ha'],
+      [['Settings', '\r'], ...addresses, ['Address of the load balancer', '10.0.0.10\r']],
+    );
+    expect(ran, ran.printed).toMatchObject({ status: 0, unasked: [] });
+    expect(ran.printed).toContain('You must provide a load balancer at 10.0.0.10:6443');
+    expect(specIn(dir)).toMatchObject({
+      controlPlaneEndpoint: '10.0.0.10',
+      packages: PACKAGES,
+      nodes: [1, 2, 3].map((i) => ({ name: `cp${i}`, addresses: [`10.0.0.1${i}`], taints: [] })),
+    });
+  });
+
   test('ask for everything that new machines need', async () => {
     const dir = emptyDir();
     const nodes = [1, 2, 3].flatMap((i) => [
@@ -157,8 +181,9 @@ describe.runIf(needTool('script'))('the prompts of init', () => {
       dir,
       ['init'],
       [
-        ['Name of the cluster', 'prod\r'],
         ['Type of control plane', '\r'],
+        ['Settings', 'j\r'],
+        ['Name of the cluster', 'prod\r'],
         ['Number of control-plane nodes', '\r'],
         ...nodes,
         ['Number of workers', '1\r'],
@@ -201,7 +226,7 @@ describe.runIf(needTool('script'))('the prompts of init', () => {
 
   test('write nothing after Ctrl-C', async () => {
     const dir = emptyDir();
-    const { printed } = await onTerminal(dir, ['init', '--profile', 'ha'], [['Name of the cluster', '\x03']]);
+    const { printed } = await onTerminal(dir, ['init', '--profile', 'ha'], [['Settings', '\x03']]);
     expect(printed).toContain('Nothing was written.');
     expect(snapshot(dir)).toEqual({});
   });

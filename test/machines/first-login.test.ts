@@ -6,8 +6,8 @@ import { bootstrap, bootstrapHere, clusterDir, emptyDir } from '../support/cli.t
 import { type Sshd, sshConfigIn, startSshd } from '../support/sshd.ts';
 import { needTool } from '../support/tools.ts';
 
-async function started(): Promise<Sshd> {
-  const sshd = await startSshd({ root: emptyDir() });
+async function started(...config: readonly string[]): Promise<Sshd> {
+  const sshd = await startSshd({ root: emptyDir(), config });
   onTestFinished(() => sshd.stop());
   return sshd;
 }
@@ -84,6 +84,18 @@ describe.runIf(needTool('sshd'))('a machine that was just created', { timeout: 6
     await expect.poll(attempts, { timeout: 30_000 }).toBeGreaterThan(before);
     renameSync(`${keys}.later`, keys);
     expect(CONNECTED).toContain((await waiting).status);
+  });
+
+  test('is reported if its sshd, or that of its jump host, forwards no ports', async () => {
+    const sshd = await started('DisableForwarding yes');
+    const direct = bootstrap(clusterAt(sshd), ...PREFLIGHT, '-o', 'json');
+    expect([direct.status, direct.stdout]).toEqual([2, expect.stringContaining('does not allow port forwarding')]);
+    const dir = clusterAt(sshd, { jumpHost: `${sshd.user}@127.0.0.1:${sshd.port}`, identityFile: sshd.identityFile });
+    const { status, stderr } = bootstrap(dir, ...PREFLIGHT);
+    expect([status, stderr]).toEqual([
+      69,
+      expect.stringContaining('the jump host 127.0.0.1 does not allow TCP forwarding'),
+    ]);
   });
 
   test('is reached through a jump host, whose key is checked too', async () => {

@@ -82,3 +82,7 @@ spec:
   });
   expect(readFileSync(file, 'utf8')).toBe(text);
 });
+
+test.each(['1.35.3-1.1', 'v1.35.3-150500.1.1', '1.35.3-00'])('--to %s, the version of a package, is rejected', (to) => {
+  expect(() => wayTo({ version: release('v1.35.0') } as Cluster, to)).toThrow('is the version of a package');
+});

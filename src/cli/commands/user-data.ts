@@ -8,6 +8,7 @@ import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
 import { load } from '../../operation/load-cluster.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { withDirectApiChange } from '../../operation/open-cluster.ts';
+import { USER_DATA } from '../../operation/outdated-user-data.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import { type Addition, unsupportedSettings } from '../../publish/user-data/additions.ts';
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
@@ -51,13 +52,17 @@ export async function userData(given: UserDataOptions): Promise<number> {
   if (!isPiped && !group && settings.secrets.kind !== 'none' && isEncrypted(join(space.dir, 'pki'))) {
     const what = 'the keys of this cluster are encrypted, but user-data would contain them unencrypted';
     throw new BootstrapError('refused', what, {
-      hint: `use a pipe: \`--node ${[...chosen][0]} --out -\`; or leave the keys out with --secrets none`,
+      hint: `use a pipe${options.iso ? ' instead of --iso' : ''}: \`--node ${[...chosen][0]} --out -\`; or leave the keys out with --secrets none${settings.secrets.kind === 'fetch' ? ', without --url' : ''}`,
     });
   }
   const scripts = readInstallScripts(space.packageDir);
-  const out = options.out === undefined ? join(space.dir, 'user-data') : resolve(options.out);
+  const out = options.out === undefined || isPiped ? join(space.dir, USER_DATA) : resolve(options.out);
   const work = async () => {
-    const rendered = await renderClusterDirectory(space, loaded, { onKey: keyProgress(io), dryRun: !!group });
+    const rendered = await renderClusterDirectory(space, loaded, {
+      onKey: keyProgress(io),
+      dryRun: !!group,
+      replacesUserData: isPiped || out !== join(space.dir, USER_DATA) ? undefined : chosen,
+    });
     io.progress('');
     if (!group) noteRendered(io, rendered);
     const token = group === undefined ? undefined : await tokenFor(group, options, opened, rendered);
@@ -68,7 +73,8 @@ export async function userData(given: UserDataOptions): Promise<number> {
       const own = fileSet && token ? withToken(fileSet, token.token) : fileSet;
       if (own) made.push(await userDataOf(cluster, node, own, { ...settings, generations }, scripts));
     }
-    const written = isPiped ? [] : await writeUserData(made, out, options, opened);
+    rendered.markApplied?.();
+    const written = await writeUserData(made, out, options, opened);
     return { rendered, token, made, written };
   };
   const { rendered, token, made, written } = await withLock(space.dir, 'bootstrap user-data', io, work);
@@ -87,7 +93,7 @@ export async function userData(given: UserDataOptions): Promise<number> {
     ...unsupportedSettings(cluster, settings.format, settings.provider),
     ...tooLargeFor(made, settings),
     ...unsetLabels(cluster, group),
-    ...olderFiles(written, out, space),
+    ...(isPiped ? [] : olderFiles(written, out, space)),
     ...(settings.own?.warnings ?? []),
   ];
   reportDiagnostics(warnings, io);
@@ -144,18 +150,21 @@ const LEFT_OUT: Readonly<Record<Addition, readonly [what: string, otherwise: str
 };
 
 /** The last lines of the output, because a stock image would start without a kubelet. */
-function withoutPackages(nodes: readonly string[], { secrets, own }: UserDataSettings): string {
+function withoutPackages(nodes: readonly string[], settings: UserDataSettings): string {
   const ways = [
-    ...(secrets.kind === 'inline' ? ['use --secrets fetch with --url, which moves the keys out of the user-data'] : []),
-    ...(own ? ['shorten the file of --merge'] : []),
+    ...(canFetch(settings) ? ['use --secrets fetch with --url, which moves the keys out of the user-data'] : []),
+    ...(settings.own ? ['shorten the file of --merge'] : []),
     'remove static pods or files from these nodes',
   ];
   return `Before you start ${listed(nodes)}: the image must contain containerd and the kubelet, because the user-data has no room for spec.packages. To make room, ${ways.join('; or ')}.`;
 }
 
-function tooLargeFor(made: readonly UserData[], { secrets }: UserDataSettings): readonly Diagnostic[] {
+/** Whether `--secrets fetch` is possible, and would make the user-data smaller. */
+const canFetch = ({ secrets, isGroup }: UserDataSettings): boolean => secrets.kind === 'inline' && !isGroup;
+
+function tooLargeFor(made: readonly UserData[], settings: UserDataSettings): readonly Diagnostic[] {
   const nodes = groupByKey(made.flatMap(({ node, leftOut }) => leftOut.map((each) => [each, node] as const)));
-  const fix = secrets.kind === 'inline' ? 'use --secrets fetch' : 'make it smaller';
+  const fix = canFetch(settings) ? 'use --secrets fetch with --url' : 'make it smaller';
   return [...nodes].map(([addition, names]) => {
     const [what, otherwise] = LEFT_OUT[addition];
     const message = `${listed(names)}: the user-data does not ${what}, because it would be too large for the provider`;
@@ -202,14 +211,12 @@ function settingsOf(options: UserDataOptions, own: Own | undefined): UserDataSet
     );
   if (secrets !== 'fetch' && url !== undefined)
     reject(`--url cannot be used with --secrets ${secrets}`, 'add --secrets fetch, or remove --url');
-  if (secrets === 'fetch' && out === '-')
-    reject('--out - cannot be used with --secrets fetch, which creates two files for each node', 'choose a directory');
   if (own && format !== 'cloud-config')
     reject(`--merge only works with --format cloud-config, not ${format}`, 'remove one of them');
   if (format === 'tar' && provider !== 'none')
     reject(`--provider ${provider} cannot be used with --format tar`, 'remove one of them');
   if (iso && provider !== 'nocloud') reject('--iso only works with --provider nocloud', 'add --provider nocloud');
-  if (iso && out === '-') reject('--out - cannot be used with --iso', 'choose a directory');
+  if (iso && out === '-') reject('--out - cannot be used with --iso', 'remove one of them');
   if (iso && format !== 'cloud-config')
     reject(`--iso only works with --format cloud-config, not ${format}`, 'remove one of them');
   if (ttl !== undefined && workers === undefined) reject('--ttl only works with --workers', 'remove it');
@@ -241,16 +248,19 @@ interface Written {
 }
 
 /**
- * Writes the files atomically, readable only by the owner because they contain keys.
+ * Writes the files atomically, readable only by the owner because they contain keys. With `--out -`, it only writes the file to
+ * upload, which is encrypted with a key in the user-data.
  * @param out created if it does not exist, with a .gitignore
  * @throws BootstrapError with the file that cannot be written
  */
 async function writeUserData(
   all: readonly UserData[],
   out: string,
-  { provider, format, iso }: UserDataOptions,
+  { provider, format, iso, out: given }: UserDataOptions,
   { cluster, space: { show } }: OpenedCluster,
 ): Promise<readonly Written[]> {
+  const isPiped = given === TO_STDOUT;
+  if (isPiped && !all.some(({ upload }) => upload)) return [];
   const isNew = !existsSync(out);
   await makeDirectory(out, 0o700);
   if (isNew) await keepFolderOutOfGit(out);
@@ -260,14 +270,14 @@ async function writeUserData(
     files.push({ path: join(out, path), content, mode });
     return show(join(out, path));
   };
-  const isSeed = provider === 'nocloud' && format === 'cloud-config';
+  const isSeed = !isPiped && provider === 'nocloud' && format === 'cloud-config';
   const written: Written[] = [];
   for (const made of all) {
     const { node, document, upload, hostname = node } = made;
     if (isSeed && !existsSync(join(out, node))) await makeDirectory(join(out, node), 0o700);
     written.push({
       made,
-      file: add(isSeed ? `${node}/user-data` : `${node}.${document.extension}`, document.content),
+      file: isPiped ? TO_STDOUT : add(isSeed ? `${node}/user-data` : `${node}.${document.extension}`, document.content),
       metaData: isSeed ? add(`${node}/meta-data`, metaData(instanceId(cluster.name, node), hostname)) : undefined,
       iso: iso ? show(join(out, `${node}.iso`)) : undefined,
       upload: upload && add(upload.name, upload.sealed.content),
@@ -373,9 +383,10 @@ function adviceText(written: readonly Written[], settings: UserDataSettings, hol
     sayIndented(`upload ${upload} to ${origin}${pathname}`);
   }
   if (settings.secrets.kind === 'fetch') sayIndented('delete the uploaded files when all machines are running');
-  sayIndented(
-    handOver({ file: first.iso ?? first.file, form: first.made.document.form, format: settings.format }, provider),
-  );
+  if (first.file !== TO_STDOUT)
+    sayIndented(
+      handOver({ file: first.iso ?? first.file, form: first.made.document.form, format: settings.format }, provider),
+    );
   sayIndented(lastStep(settings, holds, clusterFlags));
   return lines;
 }

@@ -76,7 +76,7 @@ export function certsCommand(root: CliCommand): void {
     .runs(async () => (await import('../commands/certs/list.ts')).certsList)
     .examples('bootstrap certs list --live', 'bootstrap certs list --prometheus /var/lib/node_exporter/bootstrap.prom');
   certs
-    .forCluster('check', 'check for expiring certificates; exits with 2 if one expires soon', CERTS_CHECK_OPTIONS)
+    .forClusters('check', 'check for expiring certificates; exits with 2 if one expires soon', CERTS_CHECK_OPTIONS)
     .runs(async () => (await import('../commands/certs/check.ts')).certsCheck)
     .examples('bootstrap certs check', 'bootstrap certs check --expires-within 90d --live');
   certs
@@ -84,7 +84,7 @@ export function certsCommand(root: CliCommand): void {
     .runs(async () => (await import('../commands/certs/schedule.ts')).certsSchedule)
     .examples('bootstrap certs schedule', 'bootstrap certs schedule --cron');
   certs
-    .forCluster('renew', 'renew certificates; restarts nothing with Kubernetes 1.36 or later', CERTS_RENEW_OPTIONS)
+    .forCluster('renew', 'renew certificates; the processes reload them without a restart', CERTS_RENEW_OPTIONS)
     .argument('[name...]', 'names from `certs list`, or all (default)')
     .runs(async () => (await import('../commands/certs/renew.ts')).certsRenew)
     .examples('bootstrap certs renew --apply', 'bootstrap certs renew apiserver etcd/server --node cp1');

@@ -2,15 +2,10 @@ import type { CliCommand } from '../command-parts.ts';
 import type { OptionTable } from '../option-table.ts';
 import { APPLYING, BUNDLE, DRY_RUN, FILE_CHANGE, NODES, RENEW, ROLLOUT, THROUGH_API } from '../shared-options.ts';
 
-const PRUNE = {
-  '--prune':
-    'delete API objects that were created from addons/ and are no longer in any of its files, and uninstall removed charts',
-} as const;
-
 export const PLAN_OPTIONS = {
   ...NODES,
   ...BUNDLE,
-  ...PRUNE,
+  '--prune': 'also show the API objects and charts that `apply --prune` would remove; removes nothing',
   '--out <file>': { text: 'save the plan for `bootstrap apply <file>`', conflicts: ['kubeconfig'] },
   ...THROUGH_API,
 } as const satisfies OptionTable;
@@ -30,7 +25,8 @@ export const APPLY_OPTIONS = {
   ...NODES,
   '--objects': 'apply only the API objects, without SSH; waits for the API server (default: 15m)',
   '--drop-endpoint <host[:port]>': 'remove an old endpoint from the certificates, unless a worker uses it',
-  ...PRUNE,
+  '--prune':
+    'delete API objects that were created from addons/ and are no longer in any of its files, and uninstall removed charts',
   '--dry-run': 'show the plan and exit, like `bootstrap plan`',
   '--frozen': 'for CI: write nothing to the cluster directory; fail if it lacks keys that must be kept',
   '--allow-older': 'with --frozen: apply a git commit that is older than the last applied one',

@@ -6,7 +6,7 @@ import { DIRECTORY } from '../shared-options.ts';
 export function configCommand(root: CliCommand): void {
   const config = root.group('config', 'check and show the cluster file');
   config
-    .forCluster('validate', 'check the cluster file and all flags in it; write nothing')
+    .forClusters('validate', 'check the cluster file and all flags in it; write nothing', {})
     .runs(async () => (await import('../commands/config.ts')).validate)
     .examples('bootstrap config validate', 'bootstrap config validate -f staging.yaml -o json');
   config

@@ -54,7 +54,7 @@ export function encryptionCommand(root: CliCommand): void {
 export function pkiCommand(root: CliCommand): void {
   const pki = root.group('pki', 'encrypt the keys in the cluster directory, so that you can store it in git');
   pki
-    .forCluster('encrypt', 'encrypt all current and future keys; run it again to resume', RECIPIENT)
+    .forClusters('encrypt', 'encrypt all current and future keys; run it again to resume', RECIPIENT, [], true)
     .argument('[file...]', 'instead, encrypt these manifests in addons/ or values files in charts/')
     .runs(async () => (await import('../commands/pki/encryption.ts')).encrypt)
     .examples('bootstrap pki encrypt', 'BOOTSTRAP_AGE_IDENTITY=~/age.txt bootstrap pki encrypt --recipient age1…');

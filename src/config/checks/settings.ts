@@ -8,7 +8,7 @@ import {
 } from '../../kubernetes/addresses.ts';
 import { parseDuration } from '../../kubernetes/duration.ts';
 import { checkKubeProxyConfig } from '../../kubernetes/kube-proxy-fields.ts';
-import { parseVersion, releaseOf } from '../../kubernetes/version.ts';
+import { packageVersionProblem, parseVersion, releaseOf } from '../../kubernetes/version.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { checkAccess } from '../access.ts';
@@ -28,6 +28,7 @@ import {
 
 /** Combinations of settings that the schema cannot check. */
 export function* checkSettings(spec: MapTree): Generator<Diagnostic> {
+  yield* checkVersion(spec);
   yield* checkUpgrade(spec);
   yield* checkEndpoint(spec);
   yield* checkLoadBalancer(spec);
@@ -41,6 +42,13 @@ export function* checkSettings(spec: MapTree): Generator<Diagnostic> {
   yield* checkEncryption(spec);
   yield* checkProxy(spec);
   yield* checkAccess(spec);
+}
+
+/** Only a warning, because a registry of the user may have such tags. */
+function* checkVersion(spec: MapTree): Generator<Diagnostic> {
+  const tree = at(spec, ['kubernetesVersion']);
+  const problem = packageVersionProblem(asText(tree) ?? '');
+  if (problem) yield warningAt(tree, problem.error, problem.hint);
 }
 
 /** Components can emulate an older minor version. Kubernetes supports and tests this only for the previous one. */

@@ -4,12 +4,13 @@ import { fileFlag, pathsInFlag, reloadSeconds } from '../../kubernetes/file-flag
 import { mountsOf, onHost } from '../../render/check/mounts.ts';
 import type { NodeDraft } from '../../render/draft-node.ts';
 import type { FlagUse } from '../../render/flag-use.ts';
+import { KUBE_VIP_KUBECONFIG } from '../../render/kube-vip.ts';
 import type { ProcessKubeconfig } from '../../render/kubeconfig.ts';
 import { type Json, listAt, textAt } from '../../util/json.ts';
 import type { PlacedFile } from './inventory.ts';
 
 export interface FileUse {
-  readonly component: Component;
+  readonly component: Component | 'kube-vip';
   /** `--tls-cert-file`, `/etc/kubernetes/scheduler.conf`, `authentication.x509.clientCAFile`. */
   readonly by: string;
   readonly path: string;
@@ -26,7 +27,21 @@ export function fileUses({ pods, kubelet, kubeconfigs }: NodeDraft): readonly Fi
   const ofKubelet = kubelet
     ? [...ofFlags('kubelet', kubelet.flags, kubeconfigs, (path) => path), ...ofConfig(kubelet.config)]
     : [];
-  const uses = [...ofPods, ...ofKubelet].map((use) => [[use.component, use.by, use.path].join('\n'), use] as const);
+  // it has no flag for its kubeconfig, and uses client-go like the scheduler
+  const ofKubeVip = kubeconfigs
+    .filter(({ path }) => path === KUBE_VIP_KUBECONFIG)
+    .flatMap(filesIn)
+    .map(
+      (path): FileUse => ({
+        component: 'kube-vip',
+        by: KUBE_VIP_KUBECONFIG,
+        path,
+        reloadSeconds: reloadSeconds('kube-scheduler', 'kubeconfig'),
+      }),
+    );
+  const uses = [...ofPods, ...ofKubelet, ...ofKubeVip].map(
+    (use) => [[use.component, use.by, use.path].join('\n'), use] as const,
+  );
   return [...new Map(uses).values()];
 }
 

@@ -8,7 +8,7 @@ import { BootstrapError, type Diagnostic, errorAt, type Located, warningAt } fro
 import type { Json } from '../../util/json.ts';
 import { oneOf } from '../../util/text.ts';
 import { CLOUD_CONFIG, cloudConfigText } from './cloud-config.ts';
-import { FIRST_BOOT_DIR } from './first-boot.ts';
+import { FIRST_BOOT_DIR, INSTALL } from './first-boot.ts';
 
 /** A file of the user that becomes a part of the user-data, unchanged. */
 export interface Own {
@@ -71,11 +71,6 @@ function* typeProblems(config: Tree): Generator<Diagnostic> {
       } else if (!isCommand(item)) yield errorAt(item, 'must be a command: a text, or a list of words');
     }
   }
-  for (const item of asList(at(config, ['runcmd']))) {
-    // all commands in runcmd become one script (cloudinit/util.py, shellify)
-    if (/^\s*(?:exit|exec)(?:\s|;|$)/.test(asText(item.kind === 'list' ? item.items[0] : item) ?? ''))
-      yield errorAt(item, 'ends the script before the first boot of bootstrap, which is last', 'remove it');
-  }
   // cloud-init ignores the complete cloud-config on other machines of the same launch (cloudinit/filters/launch_index.py)
   const index = at(config, ['launch-index']);
   if (index) yield errorAt(index, 'would hide all of this from other machines', 'remove it');
@@ -88,11 +83,13 @@ function isCommand(item: Tree): boolean {
 
 /**
  * Combines bootstrap's cloud-config with the user's file. cloud-init merges them: the user's files and commands come first, so
- * that they can install what bootstrap needs; only bootstrap's `bootcmd` comes earlier. For a script see {@link withParts}.
+ * that they can install what bootstrap needs; only bootstrap's `bootcmd` comes earlier. A script replaces bootstrap's `runcmd`:
+ * see {@link withParts}.
  * @param paths of the file set's files
  * @throws BootstrapError `usage` with each conflicting setting
  */
-export function mergeOwn(ours: CloudConfig, own: Own, paths: ReadonlySet<string>, isGroup = false): string {
+export function mergeOwn(config: CloudConfig, own: Own, paths: ReadonlySet<string>, isGroup = false): string {
+  const { runcmd: _, ...ours } = config;
   if (!own.config) return withParts(cloudConfigText(ours), [own]);
   const diagnostics = [...conflicts(ours, own.config, paths), ...(isGroup ? fixedNames(own.config) : [])];
   const [first] = diagnostics;
@@ -166,8 +163,10 @@ export function mimeDocument(parts: readonly MimePart[]): string {
   for (const { type, filename, encoding, body, isFirst } of bodies) {
     lines.push(
       `--${boundary}`,
-      `Content-Type: ${type}; charset="utf-8"`,
-      `Content-Transfer-Encoding: ${encoding}`,
+      // ASCII without an encoding is the default (RFC 2045, sections 5.2 and 6.1)
+      ...(encoding
+        ? [`Content-Type: ${type}; charset="utf-8"`, `Content-Transfer-Encoding: ${encoding}`]
+        : [`Content-Type: ${type}`]),
       `Content-Disposition: attachment; filename="${filename}"`,
       ...(type === 'text/cloud-config' ? [`Merge-Type: ${mergeType(isFirst ? 'prepend' : 'append')}`] : []),
       '',
@@ -178,8 +177,9 @@ export function mimeDocument(parts: readonly MimePart[]): string {
 }
 
 /**
- * Adds the user's own parts before bootstrap's cloud-config. cloud-init runs scripts in the order of their names
- * (cloudinit/subp.py, runparts): first the user's `part-001`, then bootstrap's `runcmd`, even if the first one fails.
+ * Adds the user's own parts before bootstrap's cloud-config, and a script that runs the first boot. cloud-init joins all `runcmd` items
+ * into one script (cloudinit/util.py, shellify), which any of them can end. It runs scripts in the order of their names, even if one
+ * fails (cloudinit/subp.py, runparts): the user's `part-001` and `runcmd`, then `start`.
  * @param first a cloud-config whose lists come before those of all others
  */
 export function withParts(
@@ -190,13 +190,14 @@ export function withParts(
   const type = 'text/cloud-config';
   return mimeDocument([
     ...own.map((part, i) => ({ ...part, filename: `part-${String(i + 1).padStart(3, '0')}` })),
+    { type: 'text/x-shellscript', filename: 'start', content: `#!/bin/sh\nsh ${INSTALL}` },
     { type, filename: 'cloud-config', content: cloudConfig },
     ...(first === undefined ? [] : [{ type, filename: 'bootcmd', content: first, isFirst: true }]),
   ]);
 }
 
-function encodePart(content: string): { readonly encoding: string; readonly body: string } {
-  if (PLAIN.test(content)) return { encoding: '7bit', body: content };
+function encodePart(content: string): { readonly encoding?: string; readonly body: string } {
+  if (PLAIN.test(content)) return { body: content };
   const base64 = Buffer.from(content).toString('base64');
   return { encoding: 'base64', body: base64.replace(/.{76}(?=.)/g, '$&\n') };
 }

@@ -168,7 +168,7 @@ function tooLarge({ pki }: Cluster, node: string, { counted }: Encoded, settings
     isOwnMost && 'a smaller --merge',
     settings.compress === 'none' && gzip !== 'no' && 'leave out --compress none',
     !isFetched && pki.algorithm.startsWith('RSA') && 'spec.pki.algorithm: ECDSA-P256',
-    !isFetched && format !== 'tar' && '--secrets fetch --url URL: the machine downloads its files',
+    !isFetched && !settings.isGroup && format !== 'tar' && '--secrets fetch --url URL: the machine downloads its files',
     own !== undefined && !isOwnMost && 'a smaller --merge',
     'a provider with a higher limit',
   ].filter(Boolean);

@@ -12,8 +12,16 @@ type NewNode = NewEntry<'nodes'>;
 export function addNodes({ space, cluster, current }: ChangeInput, nodes: readonly NewNode[]): Change {
   itemsInFile('nodes', cluster.spec, current.shown);
   const there = new Map(allNodes(cluster).map((node) => [node.name, node]));
-  const isNew = ({ name, role, addresses }: NewNode): boolean => {
+  const isNew = ({ name, role, group, addresses }: NewNode): boolean => {
     const known = there.get(name);
+    if (
+      known &&
+      group !== undefined &&
+      asText(at(cluster.spec, ['nodes', indexOf({ cluster, current }, name), 'group'])) !== group
+    )
+      throw new BootstrapError('usage', `${name} is already in ${current.shown}, but not in the group ${group}`, {
+        hint: `set \`group: ${group}\` in its entry, and run \`bootstrap apply\``,
+      });
     if (!known || (known.role === (role ?? 'control-plane') && known.addresses.join() === addresses.join()))
       return !known;
     const message = `${name} is already in ${space.show(space.clusterFile)}: a ${known.role} node at ${known.addresses.join(', ')}`;

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import type { Cluster } from '../../config/cluster.ts';
 import { type OutdatedDirectory, trustBundlesOn } from '../../health/generations.ts';
-import { rosterOf } from '../../operation/cluster-directory.ts';
+import { otherPkiHint, rosterOf } from '../../operation/cluster-directory.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { encryptionSettingsOf } from '../../pki/encryption.ts';
@@ -71,7 +71,7 @@ async function prepareJournal(run: RotationRun): Promise<Journal> {
   const inventory = pkiInventory(loaded.cluster);
   if (!store.read('ca.crt')) {
     const message = `${store.directory} does not contain a PKI yet`;
-    throw new BootstrapError('usage', message, { hint: '`bootstrap init` creates it' });
+    throw new BootstrapError('usage', message, { hint: otherPkiHint(run.space) ?? '`bootstrap init` creates it' });
   }
   const { subjects, given, isKeyLost } = settings;
   const sources = { now: new Date(), randomBytes, generateKey };

@@ -110,3 +110,15 @@ test('a reset requires --force only if the cluster needs the machine, or if it h
   expect([asked(['cp1', 'cp3'], 'cp1', ['cp1', 'cp2'], true), asked([], undefined, [])]).toEqual([[], []]);
   expect(asked([], undefined, [], true)).toEqual([expect.stringContaining('may be needed for the recovery')]);
 });
+
+test('`nodes add` says that new nodes join the control plane, and can put them in a group', async () => {
+  const dir = emptyDir();
+  writeFileSync(join(dir, 'cluster.yaml'), `${FILE}  nodeGroups: {gpu: {labels: {gpu: 'true'}}}\n`);
+  const add = (...args: readonly string[]) => bootstrapHere(dir, 'nodes', 'add', ...args, '--no-apply');
+  expect((await add('w2=10.0.0.22', 'w3=10.0.0.23', '--dry-run')).stderr).toContain(
+    'w2 and w3 will be control-plane nodes; for workers, use `bootstrap nodes add NAME=ADDRESS --role worker`',
+  );
+  expect(await add('w2=10.0.0.22', '--role', 'worker', '--group', 'gpu')).toMatchObject({ status: 0, stderr: '' });
+  expect(readFileSync(join(dir, 'cluster.yaml'), 'utf8')).toContain('role: worker\n      group: gpu\n');
+  expect((await add('w1=10.0.0.21', '--role', 'worker', '--group', 'gpu')).stderr).toContain('not in the group gpu');
+});

@@ -466,6 +466,11 @@ describe('an encrypted cluster directory', () => {
       stderr: expect.stringContaining('use a pipe: `--node cp1 --out -`'),
     });
     expect(succeeds(bootstrapWith(as(ann), dir, 'user-data', '--out', '-')).stdout).toContain('#cloud-config');
+    const fetch = ['user-data', '--secrets', 'fetch', '--url', 'https://files.example.com/', '--out', '-'];
+    const { stdout, stderr } = succeeds(bootstrapWith(as(ann), dir, ...fetch));
+    const [, bundle = ''] = /upload user-data\/(\S+)/.exec(stderr) ?? [];
+    expect(stdout).toContain(`https://files.example.com/${bundle}`);
+    expect(filesOf(join(dir, 'user-data'))).toEqual(['.gitignore', bundle]);
   });
 
   test.runIf(needTool('age'))('contains files that `age` can decrypt, and accepts identities of `age-keygen`', () => {

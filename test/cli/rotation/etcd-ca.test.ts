@@ -28,6 +28,7 @@ describe.runIf(HAS_TOOLS)('rotating the CA of a running etcd', { timeout: TIMEOU
   test('works under load, even if the command is interrupted: no write fails, and the old CA is removed everywhere', async () => {
     const world = shared();
     await done(apply(world));
+    await done(running(world.dir, 'user-data', '--node', 'cp1', '--secrets', 'none'));
     const kept = emptyDir();
     cpSync(join(world.dir, 'pki'), kept, { recursive: true });
     const old = readFileSync(join(kept, 'etcd/ca.crt'), 'utf8');
@@ -44,6 +45,7 @@ describe.runIf(HAS_TOOLS)('rotating the CA of a running etcd', { timeout: TIMEOU
     expect(await done(running(world.dir, 'certs', 'rotate-ca', '--status'))).toContain(`▸ ${phase}`);
     const said = await done(rotate(world, COMMAND));
     expect(said).toContain('The CA etcd is replaced. The old one is no longer trusted.');
+    expect(said.match(/user-data is now outdated.*user-data\/cp1\.yaml/g)).toHaveLength(1);
     expect(said).toContain('all servers reject client certificates of the old CA');
     // from before the first change, whatever was killed
     const [file = ''] = readdirSync(join(world.dir, 'snapshots/automatic')).filter((name) => name.endsWith('.json'));

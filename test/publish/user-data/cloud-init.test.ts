@@ -26,7 +26,9 @@ bootcmd: ["echo theirs >/etc/theirs-bootcmd"]
 write_files: [{path: /etc/theirs, content: "one\\ntwo\\n"}]
 runcmd:
   - [sh, -c, "ls /etc/kubernetes >/etc/theirs-saw 2>&1; true"]
-  - "false"
+  - |
+    false
+    exit 0
 `;
 const OWN_SCRIPT = '#!/bin/sh\necho "theirs ran before: $(ls -d /etc/kubernetes 2>&1)"\nexit 1\n';
 

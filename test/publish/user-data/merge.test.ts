@@ -11,7 +11,6 @@ const OURS = {
   hostname: 'cp1',
   bootcmd: [['install', '-d', '/etc/bootstrap']],
   write_files: [{ path: '/etc/bootstrap/install.sh', permissions: '0700', content: '#!/bin/sh\ntrue\n' }],
-  runcmd: [['sh', '/etc/bootstrap/install.sh']],
 };
 const PATHS = new Set(['/etc/kubernetes/pki/ca.crt']);
 
@@ -43,7 +42,7 @@ describe.runIf(needTool('cloud-init'))('cloud-init', () => {
       hostname: 'cp1',
       bootcmd: [...OURS.bootcmd, 'date'],
       write_files: [{ path: '/etc/motd', content: 'hi' }, ...OURS.write_files],
-      runcmd: ['echo hello', ...OURS.runcmd],
+      runcmd: ['echo hello'],
       package_update: true,
       users: ['default'],
     });
@@ -52,8 +51,14 @@ describe.runIf(needTool('cloud-init'))('cloud-init', () => {
   it("merges both parts even if the user's part has its own merge settings", () => {
     expect(config('merge_how: dict(replace)+list(replace)\nruncmd: [theirs]\nbootcmd: []\n')).toEqual({
       ...OURS,
-      runcmd: ['theirs', ...OURS.runcmd],
+      runcmd: ['theirs'],
     });
+  });
+
+  it("runs the first boot as a script of its own, after the user's commands, which cannot end it", () => {
+    const { config, scripts } = handled(merged('runcmd: [exit 0]\n', { ...OURS, runcmd: [['sh', 'install.sh']] }));
+    expect(config?.['runcmd']).toEqual(['exit 0']);
+    expect(scripts).toEqual({ start: '#!/bin/sh\nsh /etc/bootstrap/install.sh' });
   });
 
   it("keeps the user's domain and host name settings", () => {
@@ -67,7 +72,7 @@ describe.runIf(needTool('cloud-init'))('cloud-init', () => {
   it('merges the example from the documentation, whose commands run before the first-boot script', () => {
     const docs = readFileSync(new URL('../../../docs/user-data.md', import.meta.url), 'utf8');
     const { runcmd } = config(/^#cloud-config\n(.*?)^```$/ms.exec(docs)?.[1] ?? '') ?? {};
-    expect(runcmd).toEqual(['set -e', 'mkdir -p /srv/volumes', ...OURS.runcmd]);
+    expect(runcmd).toEqual(['set -e', 'mkdir -p /srv/volumes']);
   });
 });
 
@@ -89,7 +94,7 @@ describe('a user-supplied cloud-config', () => {
     ]);
   });
 
-  it("cannot have lists of the wrong type, stop bootstrap's script, or be for one of several machines", () => {
+  it('cannot have lists of the wrong type, or be for one of several machines', () => {
     const body = 'bootcmd: x\nruncmd: [1, [a, [b]], {a: b}, exit 0]\nwrite_files: [{content: x}, a]\nlaunch-index: 1\n';
     expect(told(() => merged(body))).toEqual([
       'own.yaml:2:10: bootcmd: must be a list; remove it if it is empty',
@@ -98,7 +103,6 @@ describe('a user-supplied cloud-config', () => {
       'own.yaml:3:23: runcmd[2]: must be a command: a text, or a list of words',
       'own.yaml:4:15: write_files[0]: must be a map with a path, a text',
       'own.yaml:4:29: write_files[1]: must be a map with a path, a text',
-      'own.yaml:3:31: runcmd[3]: ends the script before the first boot of bootstrap, which is last; remove it',
       'own.yaml:5:15: launch-index: would hide all of this from other machines; remove it',
     ]);
   });

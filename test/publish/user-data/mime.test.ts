@@ -34,9 +34,9 @@ describe.runIf(needTool('cloud-init'))('a document of several parts', () => {
 
   it("runs the user's script before bootstrap's commands", () => {
     const { scripts, config } = handled(withParts(CONFIG, [{ type: 'text/x-shellscript', content: SCRIPT }]));
-    expect(scripts).toEqual({ 'part-001': SCRIPT });
+    expect(scripts).toEqual({ 'part-001': SCRIPT, start: expect.stringContaining('install.sh') });
     // cc_runcmd saves its script as `runcmd` in the same directory, and they run in this order
-    expect(['runcmd', 'part-001'].sort()).toEqual(['part-001', 'runcmd']);
+    expect(['runcmd', ...Object.keys(scripts)].sort()).toEqual(['part-001', 'runcmd', 'start']);
     expect(config).toEqual({ runcmd: [['sh', 'ours']] });
   });
 

@@ -190,7 +190,7 @@ function problemTexts({ rows, keys }: Overview): readonly string[] {
   return [...told, ...keys.problems.map((text) => `service-account: ${text}`)];
 }
 
-/** What restarts if certificates are renewed. From Kubernetes 1.36 on nothing does, unless a flag of the user causes it. */
+/** What restarts if certificates are renewed. Nothing does, unless a flag of the user causes it. */
 function restartTexts({ rows }: Overview): readonly string[] {
   const restarts = rows.flatMap(({ kind, node, name, change }) =>
     kind === 'leaf' && change?.kind === 'restart'

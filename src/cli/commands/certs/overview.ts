@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { type CertificateInventory, certificateInventory } from '../../../health/certificates/inventory.ts';
 import { type LiveView, liveView } from '../../../health/certificates/live.ts';
-import { inventoryOf } from '../../../operation/cluster-directory.ts';
+import { inventoryOf, otherPkiHint } from '../../../operation/cluster-directory.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { factsIn } from '../../../pki/facts.ts';
@@ -91,7 +91,7 @@ function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, space: Work
       hint: 'git contains them once you have run `bootstrap pki encrypt`. `status` and `plan` need no certificates: run them with the same --kubeconfig',
     });
   throw new BootstrapError('usage', `${pki} contains no CAs and keys of this cluster yet`, {
-    hint: '`bootstrap init` creates them, and `bootstrap init --pki DIR` copies existing ones',
+    hint: otherPkiHint(space) ?? '`bootstrap init` creates them, and `bootstrap init --pki DIR` copies existing ones',
   });
 }
 

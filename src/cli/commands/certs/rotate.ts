@@ -4,6 +4,7 @@ import { lenientText } from '../../../config/read-file.ts';
 import { minorFacts } from '../../../kubernetes/facts.ts';
 import { reloadSeconds } from '../../../kubernetes/file-flags.ts';
 import { loadChecked } from '../../../operation/load-cluster.ts';
+import { outdatedUserData } from '../../../operation/outdated-user-data.ts';
 import { readCertificate } from '../../../pki/certificate.ts';
 import { PemError } from '../../../pki/pem-blocks.ts';
 import { beginRollback, canRollBack, currentRecord, isRollback, type Journal } from '../../../pki/rotation/journal.ts';
@@ -31,7 +32,7 @@ import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_ROTATE_CA_OPTIONS, CERTS_ROTATE_SA_KEY_OPTIONS } from '../../definitions/certs.ts';
 import { processIo, type TextOptions } from '../../io.ts';
 import { awaitNewMachines } from '../../new-machines.ts';
-import { parseTime } from '../../output/format.ts';
+import { parseTime, reportDiagnostics } from '../../output/format.ts';
 import { planText } from '../../output/plan-text.ts';
 import { askYesOrNo, confirm, consentFor, rejectWithoutTerminal, rolloutTimes } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
@@ -103,6 +104,9 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
     const decided = options.rollback ? rotation : await decideOnRestarts(rotation, journal, askToRestart);
     await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
     const outcome = await (options.rollback ? rollBackRotation : rotate)(decided, journal);
+    // only the cluster CA is also on workers
+    const isAffected = (name: string) => all.has(name) || journal.subjects.includes('kubernetes');
+    if (!isRollback(outcome.journal)) reportDiagnostics(outdatedUserData(space, isAffected), io);
     io.result(outcomeData(outcome), () => outcomeText(outcome, io));
     return 0;
   });

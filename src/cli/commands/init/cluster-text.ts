@@ -261,7 +261,7 @@ function newClusterText(cluster: InitOptions, inProfiles: (...path: readonly str
   }
   if (needsNetwork) {
     const plugin = doc.getIn(['spec', 'networking', 'plugin'], true) as Node;
-    plugin.comment = ' pod network; use none to install a different one, such as Cilium or Calico';
+    plugin.comment = ' pod network: flannel, cilium, or none to install a different one yourself, such as Calico';
   }
   if (installs) {
     const packages = doc.getIn(['spec', 'packages', 'repository'], true) as Node;

@@ -2,7 +2,9 @@ import { createSocket } from 'node:dgram';
 import { existsSync } from 'node:fs';
 import { hostname, networkInterfaces } from 'node:os';
 import { FORMATS } from '../../../config/formats.ts';
-import { BootstrapError } from '../../../util/errors.ts';
+import { packageVersionProblem } from '../../../kubernetes/version.ts';
+import { absolute } from '../../../machines/ssh-command.ts';
+import { BootstrapError, type Diagnostic } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import type { Io } from '../../io.ts';
 import type { InitOptions } from './init.ts';
@@ -28,6 +30,7 @@ export async function readOptions(given: InitOptions): Promise<InitOptions> {
     const message = value === undefined ? undefined : FORMATS[format]?.(value);
     return message === undefined ? [] : [optionProblem(`${option} ${value}`, message)];
   };
+  const version = packageVersionProblem(given.kubernetesVersion ?? '');
   const diagnostics = [
     ...check('--name', 'name', name),
     ...check(
@@ -37,6 +40,8 @@ export async function readOptions(given: InitOptions): Promise<InitOptions> {
     ),
     ...[controlPlane, ...workers].flatMap((each) => each.diagnostics),
     ...nodeFaults(machines),
+    ...(version ? [optionProblem(`--kubernetes-version ${given.kubernetesVersion}`, version.error, version.hint)] : []),
+    ...sshKeyProblems(given).filter(({ severity }) => severity === 'error'),
   ];
   if (diagnostics.length)
     throw new BootstrapError('usage', `${count(diagnostics.length, 'error')} in the options of \`bootstrap init\``, {
@@ -50,6 +55,20 @@ export async function readOptions(given: InitOptions): Promise<InitOptions> {
     machines,
     notCarried: inventory?.notCarried,
   };
+}
+
+/** A missing private key is only a warning: `apply` may run on a different machine. ssh accepts a public key if its agent has the private one. */
+export function sshKeyProblems({ sshKey }: InitOptions): readonly Diagnostic[] {
+  if (sshKey === undefined) return [];
+  const [option, isPublic, exists] = [`--ssh-key ${sshKey}`, sshKey.endsWith('.pub'), existsSync(absolute(sshKey))];
+  const usePrivate = `use the private key, usually ${sshKey.replace(/\.pub$/, '')}`;
+  if (isPublic && !exists)
+    return [optionProblem(option, 'the file does not exist, and has the name of a public key', usePrivate)];
+  if (!isPublic && exists) return [];
+  const problem = isPublic
+    ? optionProblem(option, 'is a public key, which only works if your SSH agent has the private one', usePrivate)
+    : optionProblem(option, 'the file does not exist', 'create it, or correct spec.ssh.identityFile');
+  return [{ ...problem, severity: 'warning' }];
 }
 
 /**

@@ -5,6 +5,7 @@ import { PUBLIC_PACKAGES } from '../../../config/defaults.ts';
 import { editorSchemaText, SCHEMA_FILE, SCHEMA_LINE } from '../../../config/editor-schema.ts';
 import type { NotCarried } from '../../../config/from-kubeadm/sort-fields.ts';
 import { isSchedulable, NO_SCHEDULABLE_NODE_YET } from '../../../health/schedulable.ts';
+import { formatHostPort, isAddress } from '../../../kubernetes/addresses.ts';
 import { endOfLifeNote } from '../../../kubernetes/end-of-life.ts';
 import { type RenderedDirectory, renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { writeGitignore } from '../../../operation/gitignore.ts';
@@ -33,7 +34,7 @@ import {
   notCarriedText,
   setsOf,
 } from './cluster-text.ts';
-import { readOptions } from './describe.ts';
+import { readOptions, sshKeyProblems } from './describe.ts';
 import type { NewNode } from './new-node.ts';
 import { diagnosticsAsWritten, withDiagnosticsAsWritten } from './settings.ts';
 
@@ -70,6 +71,7 @@ export async function init(given: InitOptions): Promise<number> {
   );
   const ending = endOfLifeNote(loaded.cluster.version.text, Date.now());
   const notes = [...(options.notCarried ?? []).map(notCarriedText), ...text.notes, ...(ending ? [ending] : [])];
+  reportDiagnostics(sshKeyProblems(options), io);
   await unlock(io, space, loaded.cluster);
   if (options.pki !== undefined) await unlockCopies(io, space, [options.pki]);
   const importFrom = text.pki ?? (options.pki === undefined ? undefined : pkiDirectory(resolve(options.pki)));
@@ -84,6 +86,7 @@ export async function init(given: InitOptions): Promise<number> {
   // `apply` prints the result and the warnings
   for (const note of [...notes, ...rendered.notes]) io.note(note);
   io.progress('');
+  if (text.sources && !text.pki) for (const note of balancerNote(loaded.cluster)) io.note(note);
   io.note(initReport(space, loaded.cluster, rendered, text, dryRun, { ...io, quiet: true }));
   // options and answers are in the cluster file now
   const { set: _set, profile: _profile, ...written } = options;
@@ -137,6 +140,16 @@ const POD_NETWORK = [
   'The pod network will be flannel. For Cilium, set spec.networking.plugin to cilium before',
   '`bootstrap apply`. To install another one yourself, such as Calico, set it to none.',
 ];
+
+/** An IP address as the endpoint is easily taken for a virtual one that the nodes will hold. */
+function balancerNote(cluster: Cluster): readonly string[] {
+  const { endpoint, loadBalancer, controlPlaneNodes: nodes } = cluster;
+  if (!endpoint || loadBalancer.type !== 'external' || !isAddress(endpoint.host)) return [];
+  if (!nodes.length || nodes.some(({ addresses }) => addresses.includes(endpoint.host))) return [];
+  return [
+    `You must provide a load balancer at ${formatHostPort(endpoint)} that forwards to the API servers. To let the control-plane nodes hold this address instead, set spec.loadBalancer.type to kube-vip before \`bootstrap apply\`.`,
+  ];
+}
 
 /** The result of `init`: the created files and the next steps. */
 function initReport(
@@ -193,6 +206,7 @@ function initReport(
     '',
     list(rows.map(([name = '', text = '']) => [`  ${name}`, text])),
     ...(created && cluster.networking.plugin === 'flannel' ? ['', ...POD_NETWORK] : []),
+    ...(created && !adopted ? balancerNote(cluster).flatMap((note) => ['', ...wrap(note, columns)]) : []),
     ...(created && !adopted && hasControlPlane && !allNodes(cluster).some(({ taints }) => isSchedulable(taints))
       ? ['', ...wrap(NO_SCHEDULABLE_NODE_YET, { columns, clusterFlags })]
       : []),

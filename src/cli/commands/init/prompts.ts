@@ -17,7 +17,7 @@ export function withPatch(version: string | undefined): string | undefined {
 }
 
 /**
- * Prompts for the options that are not given.
+ * Prompts for the options that are not given and have no default. One choice offers the other questions.
  * @param missing returns how many control-plane nodes these profiles need in addition
  * @throws Interrupted on Ctrl-C
  */
@@ -26,18 +26,25 @@ export async function askForOptions(
   missing: (profiles: readonly string[]) => number,
   errorsOf: AnswerCheck,
 ): Promise<InitOptions> {
-  const ask = await prompts();
-  ask.intro('A new cluster');
-  const name = given.name ?? (await ask.text('Name of the cluster', 'kubernetes', FORMATS['name']));
+  const terminal = await prompts();
+  terminal.intro('A new cluster');
   const profile = given.profile?.length
     ? given.profile
     : [
-        await ask.select('Type of control plane', {
+        await terminal.select('Type of control plane', {
           ha: '3, 5 or 7 control-plane nodes with etcd on each',
           single: 'one control-plane node',
         }),
       ];
   const isSingle = profile.includes('single');
+  const choice = await terminal.select('Settings', {
+    defaults: defaultsText(given, isSingle),
+    custom: 'also ask for names, workers, the load balancer, SSH, packages and the version',
+  });
+  const ask = choice === 'custom' ? terminal : withDefaults(terminal);
+  const name =
+    given.name ??
+    (choice === 'custom' ? await ask.text('Name of the cluster', 'kubernetes', FORMATS['name']) : undefined);
   const machines = [...(given.machines ?? [])];
   const ordered = (all: readonly NewNode[]) => [
     ...all.filter(isControlPlane),
@@ -106,6 +113,29 @@ export async function askForOptions(
   ask.outro('Done.');
   return { ...given, ...answers, kubernetesVersion };
 }
+
+/** The defaults that matter most, without those that options replace. */
+function defaultsText({ machines = [], ...given }: InitOptions, isSingle: boolean): string {
+  const hasWorkers = !machines.every(isControlPlane);
+  return [
+    ...(isSingle || machines.some(isControlPlane) ? [] : ['3 control-plane nodes']),
+    ...(hasWorkers ? [] : ['no workers']),
+    ...(isSingle || given.loadBalancer ? [] : ['your own load balancer']),
+    ...(given.sshUser || given.sshKey ? [] : ["your ssh's settings"]),
+    'install containerd and the kubelet (on Red Hat: open firewalld, make SELinux permissive)',
+  ].join(', ');
+}
+
+/** Answers each question with its default, and prompts only if it has none, or if the default is not valid. */
+const withDefaults = (ask: Prompts): Prompts => ({
+  ...ask,
+  text: async (message, fallback, check) =>
+    fallback === undefined || check?.(fallback) ? ask.text(message, undefined, check) : fallback,
+  optional: async () => undefined,
+  select: async <Value extends string>(_: string, hints: Readonly<Record<Value, string>>) =>
+    Object.keys(hints)[0] as Value,
+  confirm: async (_, initialValue) => initialValue,
+});
 
 const isControlPlane = ({ role }: NewNode): boolean => role === undefined;
 

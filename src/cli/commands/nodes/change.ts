@@ -1,9 +1,9 @@
-import type { ClusterNode } from '../../../config/cluster.ts';
+import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
 import type { DamagedMembers } from '../../../health/etcd-data/damage.ts';
 import type { ClusterDirectory } from '../../../operation/cluster-directory.ts';
 import type { Run } from '../../../operation/run.ts';
 import { BootstrapError, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
-import { count } from '../../../util/text.ts';
+import { count, listed } from '../../../util/text.ts';
 import { deleteRemovedNodes, removalTask } from '../../../workflows/apply/removed-nodes.ts';
 import { withVerifiedRepair } from '../../../workflows/apply/result.ts';
 import { replaceTasks } from '../../../workflows/apply/task.ts';
@@ -37,10 +37,22 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
   const entries = nodes.map(({ name, addresses, ssh }) => ({
     name,
     ...role,
+    ...(options.group !== undefined && { group: options.group }),
     addresses,
     ...(ssh && { ssh: { user: String(ssh.user) } }),
   }));
-  return changeFile(options, 'nodes add', (input) => addNodes(input, entries), showing(options));
+  const decide = (input: ChangeInput) => {
+    const change = addNodes(input, entries);
+    const added = entries
+      .map(({ name }) => name)
+      .filter((name) => !allNodes(input.cluster).some((node) => node.name === name));
+    if (!role && added.length)
+      processIo(options).note(
+        `${listed(added, 9)} will ${added.length > 1 ? 'be control-plane nodes' : 'be a control-plane node'}; for workers, use \`bootstrap nodes add NAME=ADDRESS --role worker\``,
+      );
+    return change;
+  };
+  return changeFile(options, 'nodes add', decide, showing(options));
 }
 
 /** `nodes replace NAME`: sets a node up again. On the same machine, damaged etcd data is moved aside first. */

@@ -66,6 +66,9 @@ async function opened(options: CommonOptions, names: readonly string[]) {
     throw new BootstrapError(
       'usage',
       `${name} is not a YAML or JSON file in addons/ or charts/ of the cluster directory`,
+      existsSync(join(name, 'cluster.yaml'))
+        ? { hint: "for several clusters, quote the pattern: --dir 'clusters/*'" }
+        : {},
     );
   });
   await unlock(io, space);

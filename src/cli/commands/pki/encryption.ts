@@ -1,16 +1,17 @@
-import { existsSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, readdirSync } from 'node:fs';
+import { dirname, join } from 'node:path';
 import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { writeGitignore } from '../../../operation/gitignore.ts';
 import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
+import { USER_DATA } from '../../../operation/outdated-user-data.ts';
 import { openAddonFiles, rekeyAddonFiles, sealedAddonFiles } from '../../../pki/age/addon-files.ts';
 import { decryptKeys, encryptKeys, isEncrypted, openCopies, rekeyKeys, type Sealed } from '../../../pki/age/keys.ts';
 import { readRecipients, SEALED } from '../../../pki/store.ts';
 import { wasRendered } from '../../../publish/directory.ts';
 import { KEY, sealServedKey } from '../../../publish/serve/published.ts';
-import { makeDirectory } from '../../../util/atomic-file.ts';
 import { BootstrapError, errorAt, warningAt } from '../../../util/errors.ts';
-import { count } from '../../../util/text.ts';
+import { shellQuoted } from '../../../util/posix-quote.ts';
+import { count, listed } from '../../../util/text.ts';
 import { type SealedSnapshots, sealSnapshots } from '../../../workflows/etcd/seal-snapshots.ts';
 import type { CommonOptions, OptionsOf } from '../../command-parts.ts';
 import type { RECIPIENT } from '../../definitions/secure.ts';
@@ -21,9 +22,6 @@ import { withLock, workspace } from '../../workspace.ts';
 import { decryptFiles, encryptFiles } from './addon-files.ts';
 
 type EncryptOptions = OptionsOf<typeof RECIPIENT>;
-
-/** May contain unencrypted secrets, and is not encrypted by these commands. */
-const USER_DATA = 'user-data';
 
 /** `pki encrypt`: encrypts all current and future secrets in the cluster directory; also before there is a cluster. */
 export async function encrypt(options: EncryptOptions, ...named: readonly string[]): Promise<number> {
@@ -37,7 +35,10 @@ export async function encrypt(options: EncryptOptions, ...named: readonly string
   const { done, after } = result;
   const isNew = done.files.length + after.written.length > 0;
   const hasUserData = existsSync(join(space.dir, USER_DATA));
-  return report(io, space, result, isNew ? `encrypted ${what(done.files, after)}` : 'all keys are encrypted', [
+  const unchanged = hasKeys(space.dir)
+    ? 'all keys are encrypted'
+    : `no keys found in ${space.show(join(space.dir, 'pki'))}; \`bootstrap init\` will encrypt new ones`;
+  return report(io, space, result, isNew ? `encrypted ${what(done.files, after)}` : unchanged, [
     ...(hasUserData ? [`${USER_DATA}/ may contain unencrypted secrets: delete files that you do not need`] : []),
     ...(isNew && !options.quiet
       ? [
@@ -101,10 +102,41 @@ function notEncrypted({ dir, show }: Workspace): BootstrapError {
   });
 }
 
+const hasKeys = (dir: string): boolean => ['ca.crt', 'sa.pub'].some((name) => existsSync(join(dir, 'pki', name)));
+
+const isCluster = (dir: string): boolean => existsSync(join(dir, 'cluster.yaml')) || hasKeys(dir);
+
+function foldersIn(dir: string): readonly string[] {
+  try {
+    const entries = readdirSync(dir, { withFileTypes: true });
+    return entries.flatMap((each) => (each.isFile() || each.name.startsWith('.') ? [] : join(dir, each.name)));
+  } catch {
+    return [];
+  }
+}
+
+/** A directory can be encrypted before `init`. @throws BootstrapError `usage` if the user probably means a different one */
+function rejectWrongDirectory({ dir, clusterFile, show }: Workspace): void {
+  if (!existsSync(dir))
+    throw new BootstrapError('usage', `--dir ${show(dir)}: directory not found`, {
+      hint: `check the name; for a new cluster, create it first: mkdir -p ${shellQuoted(show(dir))}`,
+    });
+  if (hasKeys(dir)) return;
+  const nearby = () => foldersIn(dir).flatMap((each) => [each, ...foldersIn(each)]);
+  const meant = existsSync(clusterFile) ? [dirname(clusterFile)].filter(hasKeys) : nearby().filter(isCluster);
+  const [first, second] = meant.map(show);
+  if (first === undefined) return;
+  const several = second === undefined ? '' : `, or several with --dir ${shellQuoted(join(dirname(first), '*'))}`;
+  throw new BootstrapError('usage', `${show(dir) === '.' ? 'this directory' : show(dir)} contains no keys`, {
+    hint: `select a cluster directory (${listed(meant.map(show))}) with --dir ${shellQuoted(first)}${several}`,
+  });
+}
+
 /** Prepares all these commands. Errors in the cluster file are reported before any key is changed. */
 async function opened(options: EncryptOptions) {
   const io = processIo(options);
   const space = workspace(options);
+  rejectWrongDirectory(space);
   const loaded = existsSync(space.clusterFile) ? await loadChecked(space, options) : undefined;
   const [nodes, root] = [join(space.dir, 'nodes'), join(space.dir, 'pki')];
   // admin.conf contains a key too, even if nodes/ was removed; without a CA it belongs to a different cluster
@@ -126,7 +158,6 @@ async function opened(options: EncryptOptions) {
     work: (root: string) => Promise<T>,
     last: (done: T) => Promise<SealedSnapshots>,
   ) => {
-    await makeDirectory(space.dir, 0o755);
     return withLock(space.dir, `bootstrap pki ${name}`, io, async () => {
       const served = join(space.dir, 'serve');
       // if this fails, opening the keys fails too, and reports the reason
@@ -165,7 +196,7 @@ const what = (keys: readonly string[], { written }: SealedSnapshots): string =>
 /** Lists the recipients, and marks new and removed ones. @returns 1 if a file failed; the keys are encrypted anyway */
 function report(
   io: Io,
-  { show }: Workspace,
+  { dir, show }: Workspace,
   { done, after }: { readonly done: Sealed; readonly after: SealedSnapshots },
   heading: string,
   advice: readonly string[],
@@ -173,12 +204,15 @@ function report(
   const { files, recipients, before } = done;
   const gone = before.filter((recipient) => !recipients.includes(recipient));
   const isNew = (recipient: string) => before.length > 0 && !before.includes(recipient);
-  io.result({ files: [...files, ...after.written].map(show), recipients: [...recipients] }, () => [
-    `${heading} for`,
-    ...recipients.map((recipient) => `  ${io.color.bold(recipient)}${isNew(recipient) ? '  (new)' : ''}`),
-    ...(gone.length ? ['no longer for', ...gone.map((recipient) => `  ${recipient}`)] : []),
-    ...advice.flatMap((text) => wrap(text, io.columns)),
-  ]);
+  io.result(
+    { files: [...files, ...after.written].map(show), recipients: [...recipients], hasKeys: hasKeys(dir) },
+    () => [
+      `${heading} for`,
+      ...recipients.map((recipient) => `  ${io.color.bold(recipient)}${isNew(recipient) ? '  (new)' : ''}`),
+      ...(gone.length ? ['no longer for', ...gone.map((recipient) => `  ${recipient}`)] : []),
+      ...advice.flatMap((text) => wrap(text, io.columns)),
+    ],
+  );
   reportDiagnostics(after.failed, io);
   return after.failed.length ? 1 : 0;
 }

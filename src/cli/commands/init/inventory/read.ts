@@ -1,4 +1,5 @@
 import { isUtf8 } from 'node:buffer';
+import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { NotCarried } from '../../../../config/from-kubeadm/sort-fields.ts';
 import { readBytes, textOf } from '../../../../config/read-file.ts';
@@ -29,6 +30,10 @@ interface Machines {
  */
 export async function readInventory(file: string): Promise<Machines> {
   const option = `--nodes ${file}`;
+  if (!existsSync(file) && /^\d+$|=|^[\d.]+(?:,|$)/.test(file))
+    throw new BootstrapError('usage', `${option}: takes a file that lists the machines`, {
+      hint: 'name each machine instead: --node cp1=10.0.0.11 --node cp2=10.0.0.12 --node cp3=10.0.0.13, and --worker w1=10.0.0.21 for workers. In a terminal, `bootstrap init --profile ha` prompts for them',
+    });
   const bytes = file === '-' ? await readStdin(MAX_BYTES) : readBytes(resolve(file), file, MAX_BYTES);
   const { machines, endpoint, unused } = await parse(bytes, file).catch((error: unknown) => {
     if (!(error instanceof InventoryError)) throw error;
