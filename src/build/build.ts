@@ -28,6 +28,12 @@ const APART: Readonly<Record<string, { readonly imported: RegExp; readonly sourc
   prompts: { imported: /^@clack\/prompts$/, source: '@clack/prompts' },
 };
 
+const MORE_EXPORTS: Readonly<Record<string, string>> = {
+  handlebars: "export { default } from 'handlebars';",
+  // for the code cache
+  main: "export { startProgram } from './src/machines/run-program.ts';",
+};
+
 const apart: Plugin = {
   name: 'apart',
   setup({ onResolve }) {
@@ -82,11 +88,10 @@ await build({
 });
 const metafiles: Metafile[] = [];
 for (const [name, { source }] of Object.entries(APART)) {
-  const hasDefault = source === 'handlebars';
   const { metafile } = await build({
     ...options,
     stdin: {
-      contents: `export * from '${source}';${hasDefault ? `export { default } from '${source}';` : ''}`,
+      contents: `export * from '${source}';${MORE_EXPORTS[name] ?? ''}`,
       resolveDir: root,
       sourcefile: `${name}.entry.ts`,
     },

@@ -1,14 +1,15 @@
+import { once } from 'node:events';
 import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { cacheName, loadScript } from '../cli/entry/load-program.ts';
 
-type Main = (argv: readonly string[]) => Promise<void>;
+type Bundle = typeof import('../cli/main.ts') & Pick<typeof import('../machines/run-program.ts'), 'startProgram'>;
 
 /** Runs the built program once for each type of command and stores V8's compiled code. */
 export async function writeCodeCache(outdir: string): Promise<void> {
   const loaded = loadScript(join(outdir, 'main.cjs'), '');
-  const { main } = loaded.exports() as { readonly main: Main };
+  const { main, startProgram } = loaded.exports() as Bundle;
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-build-'));
   const quiet = silence();
   try {
@@ -17,6 +18,8 @@ export async function writeCodeCache(outdir: string): Promise<void> {
     if (process.exitCode) throw new Error(`the built program does not work:\n${quiet.said()}`);
     await main(['render', '--dir', dir]);
     await main(['config', 'validate', '--dir', dir]);
+    // compiles zx, which every command with a connection uses
+    await once(await startProgram(['true']), 'close');
     writeFileSync(join(outdir, cacheName()), loaded.script.createCachedData());
   } finally {
     quiet.end();

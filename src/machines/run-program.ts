@@ -68,7 +68,11 @@ async function start(words: readonly string[], { env, opensKeys, signal }: Progr
     // Ctrl-C on a terminal must not reach the program: the caller terminates it gracefully
     detached: true,
   });
+  // zx formats a stack trace for each program, which takes milliseconds in the bundle
+  const { stackTraceLimit } = Error;
+  Error.stackTraceLimit = 0;
   const ended = $`${words}`;
+  Error.stackTraceLimit = stackTraceLimit;
   // they would keep the secrets in the environment of this program until the next one starts
   Object.assign($, { env: {}, signal: undefined });
   const { child, pid } = ended;

@@ -31,13 +31,7 @@ import { currentRecord, JOURNAL } from '../pki/rotation/journal.ts';
 import { readJournal } from '../pki/rotation/overlay.ts';
 import { subjectsText } from '../pki/rotation/phases.ts';
 import { inMemory, openPkiStore, type PkiFile, type PkiStore, readStored, SEALED } from '../pki/store.ts';
-import {
-  type DirectoryPlan,
-  planDirectory,
-  UNAPPLIED_ENDPOINT,
-  wasRendered,
-  writeDirectory,
-} from '../publish/directory.ts';
+import { type DirectoryPlan, planDirectory, wasRendered, writeDirectory } from '../publish/directory.ts';
 import { serverIn } from '../render/kubeconfig.ts';
 import { API_SERVER_CERTIFICATE, type ServedNode } from '../render/layout.ts';
 import { clusterKubeconfigs, renderCluster } from '../render/render.ts';
@@ -341,13 +335,13 @@ function isForeign({ path, content }: AtomicFile): boolean {
   return existsSync(path) && !readFileSync(path, 'utf8').includes(authority);
 }
 
-const UNAPPLIED = join('nodes', UNAPPLIED_ENDPOINT);
+/** Contains the API endpoint as long as it was only rendered. Without this file, clients may use the endpoint. */
+const UNAPPLIED = '.bootstrap-unapplied';
 
 async function recordUnapplied({ dir }: Workspace, place: HostPort | undefined): Promise<void> {
   const path = join(dir, UNAPPLIED);
   if (!place) rmSync(path, { force: true });
-  else if (existsSync(dirname(path)))
-    await writeFilesAtomic([{ path, content: `${formatHostPort(place)}\n`, mode: 0o644 }], { durable: false });
+  else await writeFilesAtomic([{ path, content: `${formatHostPort(place)}\n`, mode: 0o644 }], { durable: false });
 }
 
 const forgottenEndpoint = (place: HostPort): Diagnostic =>

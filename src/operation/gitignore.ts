@@ -13,6 +13,7 @@ const IN_PLAIN = `# made by bootstrap init: keys and what is rendered from them
 /super-admin.conf
 /serve/
 /.bootstrap.lock*
+/.bootstrap-unapplied
 # copies that a killed command has left
 .*.tmp-*
 `;

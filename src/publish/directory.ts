@@ -26,9 +26,6 @@ import { sha256 } from '../util/sha256.ts';
 /** Lists the rendered files and their hashes: only these files are ever replaced or deleted. */
 const INDEX = '.rendered.json';
 
-/** Contains the API endpoint as long as it was only rendered. Without this file, clients may use the endpoint. */
-export const UNAPPLIED_ENDPOINT = '.unapplied-endpoint';
-
 /** `cp1/etc/kubernetes/…` → SHA-256 of the rendered content. */
 type Index = Readonly<Record<string, string>>;
 
@@ -136,8 +133,7 @@ export function planDirectory(
   for (const path of present) {
     const node = path.split('/')[0] ?? '';
     const isSkipped = members.has(node) && !chosen.has(node);
-    if ([INDEX, UNAPPLIED_ENDPOINT].includes(path) || wanted.has(path) || isSkipped || isTemporaryName(basename(path)))
-      continue;
+    if (path === INDEX || wanted.has(path) || isSkipped || isTemporaryName(basename(path))) continue;
     const isBanned = banned.has(path.slice(node.length));
     const before = index[path] === undefined && !isBanned ? undefined : contentOf(join(root, path));
     const isOurs = before !== undefined && index[path] === sha256(before);

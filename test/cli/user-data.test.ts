@@ -144,7 +144,7 @@ describe('a file given with --merge', () => {
     writeFileSync(own, '#cloud-config\npackages: [containerd]\nruncmd:\n- [modprobe, br_netfilter]\n');
     const merged = run(dir, ['--merge', own, '--out', '-']).stdout;
     expect(merged).toMatch(
-      /^MIME-Version: 1\.0\n[\s\S]*modprobe, br_netfilter[\s\S]*"sh", "\/etc\/bootstrap\/install\.sh"/,
+      /^MIME-Version: 1\.0\n[\s\S]*modprobe, br_netfilter[\s\S]*\nsh \/etc\/bootstrap\/install\.sh\n/,
     );
     writeFileSync(own, '#!/bin/sh\necho mine\n');
     const { stdout } = run(dir, ['--merge', own, '--out', '-']);
