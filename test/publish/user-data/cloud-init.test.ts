@@ -283,7 +283,7 @@ describe.runIf(canBoot())('a machine with the real cloud-init', { timeout: 240_0
   });
 
   test("repeats the user's commands after a power failure during them, and then starts correctly", async () => {
-    const commands = '#cloud-config\nruncmd: ["echo run >>/etc/theirs", "[ -e /etc/power ] || kill -KILL $$ $PPID"]\n';
+    const commands = '#cloud-config\nruncmd: ["echo run >>/etc/theirs", "[ -e /etc/power ] || kill -KILL $PPID $$"]\n';
     const machine = machineWith(await userData({ own: own(commands) }));
     expect(machine.boot()).toMatchObject({ systemctl: [] });
     machine.write('etc/power', '');
