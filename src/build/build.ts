@@ -25,8 +25,13 @@ const APART: Readonly<Record<string, { readonly imported: RegExp; readonly sourc
   handlebars: { imported: /^handlebars$/, source: 'handlebars' },
   csv: { imported: /^csv-parse\/sync$/, source: 'csv-parse/sync' },
   diff: { imported: /^diff$/, source: 'diff' },
-  zx: { imported: /^zx\/core$/, source: 'zx/core' },
   prompts: { imported: /^@clack\/prompts$/, source: '@clack/prompts' },
+};
+
+const MORE_EXPORTS: Readonly<Record<string, string>> = {
+  handlebars: "export { default } from 'handlebars';",
+  // for the code cache
+  main: "export { startProgram } from './src/machines/run-program.ts';",
 };
 
 const apart: Plugin = {
@@ -83,11 +88,10 @@ await build({
 });
 const metafiles: Metafile[] = [];
 for (const [name, { source }] of Object.entries(APART)) {
-  const hasDefault = source === 'handlebars';
   const { metafile } = await build({
     ...options,
     stdin: {
-      contents: `export * from '${source}';${hasDefault ? `export { default } from '${source}';` : ''}`,
+      contents: `export * from '${source}';${MORE_EXPORTS[name] ?? ''}`,
       resolveDir: root,
       sourcefile: `${name}.entry.ts`,
     },
