@@ -53,7 +53,8 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
   const wanted = allNodes(cluster).filter(({ name }) => chosen.has(name));
   const machines = new Set([...reached.map(({ name }) => name), ...unreachable.keys()]);
   const [first] = cluster.controlPlaneNodes;
-  const { objects } = objectsOf(loaded, input.rendered);
+  // a cluster of only workers has no API
+  const objects = first ? objectsOf(loaded, input.rendered).objects : [];
   const [etcd, looks, podNetwork, flannel, writes, work = [], ofApi = [], seen] = await Promise.all([
     observeEtcd(cluster, machines, nodeClients),
     api && probesOf(input),
