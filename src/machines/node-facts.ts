@@ -17,6 +17,8 @@ export interface NodeFacts {
   readonly kubelet: { readonly active: string; readonly enabled: string };
   /** Left out if systemd does not report it. */
   readonly kubeletProcess?: KubeletProcess;
+  /** The command line of the running kubelet. Only on a node without a revision. */
+  readonly kubeletCommand?: readonly string[];
   /** The file system of the revisions. */
   readonly disk: { readonly freeBytes: number; readonly writable: boolean };
   /** Directories with etcd data: the configured one, and those of older manifests. */
@@ -99,7 +101,7 @@ export type RollbackCode = (typeof ROLLBACK_CODES)[number];
 /** What a plan is made from. */
 export type PlanFacts = Pick<
   NodeFacts,
-  'kubelet' | 'files' | 'manifests' | 'current' | 'index' | 'transaction' | 'shutOut'
+  'kubelet' | 'kubeletCommand' | 'files' | 'manifests' | 'current' | 'index' | 'transaction' | 'shutOut'
 >;
 
 interface RevisionFacts {
@@ -203,6 +205,7 @@ export function parseFacts(output: string): NodeFacts {
   const reverted = one('reverted');
   const code = ROLLBACK_CODES.find((each) => each === one('reverted-code')?.[0]);
   const upload = one('upload');
+  const kubeletCommand = one('kubelet-command')?.filter(Boolean);
   const [[unrestorable] = [], [instance] = [], [problem = ''] = []] = [
     one('unrestorable'),
     one('instance'),
@@ -220,6 +223,7 @@ export function parseFacts(output: string): NodeFacts {
     needsReboot: one('reboot') !== undefined,
     kubelet: { active, enabled },
     ...readKubeletProcess(one('kubelet-process')),
+    ...(kubeletCommand?.length && { kubeletCommand }),
     disk: { freeBytes: Number(freeBytes), writable: writable === 'yes' },
     etcdData: all('etcd-data').map(([place = '']) => place),
     ...(path && { shutOut: { path, owner, wanted } }),

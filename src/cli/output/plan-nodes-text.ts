@@ -31,7 +31,7 @@ function shownParts(plan: NodePlan, verbose = false): readonly unknown[] {
   // the content of new files that are only counted may differ: certificates contain the node name
   const counted = countedFiles(plan, verbose);
   const files = changes.map((change) => (counted.includes(change) ? change.path : fileText(change, pods, verbose).key));
-  return [files, pods, kubelet, kubeletWhy, drift, strays, clashes, recorded, unfinished];
+  return [files, pods, kubelet, kubeletWhy, plan.kubeletCommand, drift, strays, clashes, recorded, unfinished];
 }
 
 function revisionText(plan: NodePlan, isThroughApi: boolean): string {
@@ -149,7 +149,7 @@ const KUBELET_DOES = { restart: 'restarts', reload: 'restarts', start: 'starts' 
 
 /** What starts, restarts and stops, and why. */
 function restartTexts(plan: NodePlan): readonly string[] {
-  const { pods, kubelet, kubeletWhy, currentRevision, changes, recorded } = plan;
+  const { pods, kubelet, kubeletWhy, kubeletCommand, currentRevision, changes, recorded } = plan;
   if (!nodeChanges(plan)) return [];
   const isFresh = ({ kind }: PodChange) => currentRevision === undefined && kind === 'start';
   const fresh = pods.filter(isFresh).map(({ pod }) => pod);
@@ -160,6 +160,9 @@ function restartTexts(plan: NodePlan): readonly string[] {
       : kubelet === 'none'
         ? []
         : [`kubelet ${KUBELET_DOES[kubelet]}: ${kubeletWhy.join('; ')}`]),
+    ...(kubeletCommand
+      ? [`old command line: ${kubeletCommand.before.join(' ')}`, `new command line: ${kubeletCommand.after.join(' ')}`]
+      : []),
     ...pods.filter((pod) => !isFresh(pod)).map(podText),
   ];
   if (lines.length) return lines;

@@ -2,12 +2,13 @@ import { driftOf, isRecorded, unmanagedManifests } from '../../health/drift.ts';
 import { podNameIn } from '../../health/manifest.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
 import { fileTexts, shutdownDelay } from '../../health/process.ts';
+import { unitCommand } from '../../kubernetes/kubelet-unit.ts';
 import { readManifest, sameManifest } from '../../kubernetes/manifest.ts';
 import type { KubeletAction } from '../../machines/agent.ts';
 import type { PlanFacts } from '../../machines/node-facts.ts';
 import { isTurnedOff } from '../../machines/node-facts.ts';
 import { type NodeFile, type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
-import { KUBELET_CLIENT_CERTIFICATE, KUBELET_CONFIG, MANIFESTS } from '../../render/layout.ts';
+import { KUBELET_CLIENT_CERTIFICATE, KUBELET_CONFIG, KUBELET_DROP_IN, MANIFESTS } from '../../render/layout.ts';
 import { type JsonMap, sameJson, withEntries } from '../../util/json.ts';
 import { type Expired, isFromOtherCa } from './expired.ts';
 import { type FileChangesInput, fileChanges, leftovers, manifestReasons, stateOf } from './file-changes.ts';
@@ -129,10 +130,23 @@ export function planNode(input: NodePlanInput): NodePlan {
     strays,
     clashes: clashesOf(fileSet, strays, contents),
     ...(staysOff ? { kubelet: 'none', kubeletWhy: [] } : kubeletAction(facts, read, identity)),
+    ...commandChange(fileSet, facts),
     givesUpIdentity: expired?.kubelet === 'own' || expired?.isOfOtherCa === true,
     pods: podChanges(input, changes),
     unfinished: transaction && { revision: transaction.to, state: transaction.state },
   };
+}
+
+/** Without a configuration, a kubelet only runs for a moment, before it exits again. */
+function commandChange({ files }: NodeFiles, facts: PlanFacts): Pick<NodePlan, 'kubeletCommand'> {
+  const dropIn = files.find(({ path }) => path === KUBELET_DROP_IN);
+  if (!facts.kubeletCommand || !dropIn || !facts.files.has(KUBELET_CONFIG)) return {};
+  const shown = (words: readonly string[]) =>
+    words.map((word, i) =>
+      words[i - 1] === '--manifest-url-header' ? '…' : word.replace(/^(--manifest-url-header=).*/s, '$1…'),
+    );
+  const after = unitCommand(new Map([[dropIn.path, String(dropIn.content)]]));
+  return { kubeletCommand: { before: shown(facts.kubeletCommand), after: shown(after) } };
 }
 
 /** Pods that stop before another pod of their node is replaced, and return after it (templates/node/parts/apiserver.sh). */

@@ -74,7 +74,7 @@ function nodeData(plan: NodePlan, role: ClusterNode['role']) {
     drift: drift.map((each) => ({ ...each })),
     strays,
     clashes: clashes.map((each) => ({ ...each })),
-    kubelet: { action: kubelet, why: kubeletWhy },
+    kubelet: { action: kubelet, why: kubeletWhy, ...(plan.kubeletCommand && { command: plan.kubeletCommand }) },
     pods: plan.pods.map((pod) => ({ ...pod })),
   };
 }

@@ -118,6 +118,8 @@ export interface NodePlan {
   readonly kubelet: KubeletAction;
   /** Why the kubelet is started or restarted; empty if it is not. */
   readonly kubeletWhy: readonly string[];
+  /** Only if the first revision takes over a running kubelet. */
+  readonly kubeletCommand?: { readonly before: readonly string[]; readonly after: readonly string[] };
   /** The kubelet discards the client certificate that it has renewed itself, and uses the one from the revision. */
   readonly givesUpIdentity: boolean;
   /** State files that the kubelet would reject with its new settings, and whether the node is drained before they are removed. */

@@ -21,18 +21,11 @@ import { mountFor, mountsOf, onHost } from '../../render/check/mounts.ts';
 import type { PlannedPod } from '../../render/context.ts';
 import { draftCluster, manifestPath, type NodeDraft } from '../../render/draft-node.ts';
 import { ONLY_AT_FIRST } from '../../render/initial-cluster.ts';
-import {
-  BLOCK_OF,
-  ENCRYPTION_PROVIDERS,
-  KUBELET_CONFIG,
-  MANIFESTS,
-  PKI,
-  POD_COMPONENTS,
-  type PodComponent,
-} from '../../render/layout.ts';
+import { BLOCK_OF, ENCRYPTION_PROVIDERS, PKI, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { BootstrapError, type Located } from '../../util/errors.ts';
 import { below, isMap, type Json, type JsonMap, listAt, mapOf, sameJson, textAt } from '../../util/json.ts';
 import { SecretPem } from '../../util/secret.ts';
+import { kubeletDifferences, readKubelet } from './read-kubelet.ts';
 
 interface NodeFound extends Differences {
   readonly files: ReadonlyMap<string, string>;
@@ -75,16 +68,6 @@ export function readControlPlane(
   );
 }
 
-/** Files with additional kubelet flags, read by kubeadm's drop-in (10-kubeadm.conf, and the packages' own files). */
-const KUBELET_FLAGS = ['/var/lib/kubelet/kubeadm-flags.env', '/etc/default/kubelet', '/etc/sysconfig/kubelet'];
-
-/** Flags that the drop-in sets itself, or that have a field in the cluster file. */
-const OWN_FLAGS: ReadonlySet<string> = new Set(
-  'bootstrap-kubeconfig config container-runtime-endpoint hostname-override kubeconfig node-ip pod-infra-container-image'.split(
-    ' ',
-  ),
-);
-
 const pairFiles = (path: string) => [`${path}.crt`, `${path}.key`];
 const LEAF_FILES = [
   'apiserver',
@@ -104,31 +87,30 @@ async function readNode(
   isManaged: boolean,
 ): Promise<NodeFound> {
   const { node } = input;
-  const [facts, contents] = await Promise.all([
-    agent.facts({ paths: [], etcdDataDir: node.etcd.dataDir, manifestsDir: MANIFESTS }),
+  const [started, contents] = await Promise.all([
+    readKubelet(agent, node),
     agent.read([
       ...POD_COMPONENTS.map(manifestPath),
-      KUBELET_CONFIG,
       ENCRYPTION_PROVIDERS,
-      ...KUBELET_FLAGS,
       ...[...SHARED_FILES, ...LEAF_FILES].map((path) => `${PKI}/${path}`),
     ]),
   ]);
   const files = new Map([...contents].map(([path, content]) => [path, content.toString('utf8')]));
   const treeOf = (path: string): Tree | undefined => {
-    const text = files.get(path);
+    const text = files.get(path) ?? started.files.get(path);
     return text === undefined ? undefined : readKubernetesYaml({ file: `${node.name}:${path}`, text }).documents[0];
   };
   const manifests = pods.flatMap((pod) => {
     const found = treeOf(manifestPath(pod.component));
     return found ? [manifestDifferences(pod, found, node, isManaged)] : [];
   });
-  const config = treeOf(KUBELET_CONFIG);
+  const config = treeOf(started.configFile);
+  const command = kubeletDifferences(started, node);
   const settings = [
     ...manifests.flatMap((each) => each.settings),
     ...(config && isMap(kubelet) ? kubeletConfigDifferences(config, kubelet) : []),
-    ...KUBELET_FLAGS.flatMap((path) => kubeletFlags(files.get(path) ?? '', `${node.name}:${path}`)),
-    ...hostnameOf(node, facts.hostname),
+    ...command.settings,
+    ...hostnameOf(node, started.hostname),
   ];
   return {
     files,
@@ -136,13 +118,13 @@ async function readNode(
       ? [...settings.filter(({ path }) => !SET_BY_BOOTSTRAP.test(path.join('.'))), ...encryptionOf(node, files)]
       : settings,
     // `plan` shows the others
-    left: isManaged ? [] : manifests.flatMap(({ left }) => left),
+    left: isManaged ? [] : [...manifests, command].flatMap(({ left }) => left),
   };
 }
 
 /** Settings that follow from other fields of the cluster file. */
 const SET_BY_BOOTSTRAP =
-  /^(?:apiServer\.extraArgs\.(?:encryption-provider-config|etcd-servers)|kubelet\.config\.(?:authentication\.x509|resolvConf|staticPodURL|syncFrequency))/;
+  /^(?:apiServer\.extraArgs\.(?:encryption-provider-config|etcd-servers)|kubelet\.extraArgs\.node-labels|kubelet\.config\.(?:authentication\.x509|resolvConf|staticPodURL|syncFrequency))/;
 
 /** The setting of spec.encryption, unless a KMS plugin encrypts. */
 function encryptionOf({ name }: ClusterNode, files: ReadonlyMap<string, string>): readonly FoundSetting[] {
@@ -155,20 +137,6 @@ function encryptionOf({ name }: ClusterNode, files: ReadonlyMap<string, string>)
     { path: ['encryption', 'provider'], value: kind, at },
     { path: ['encryption', 'resources'], value: resources, at },
   ];
-}
-
-/** Parses `KUBELET_KUBEADM_ARGS="--node-labels=a=b --v=4"` like systemd. */
-function kubeletFlags(text: string, file: string): readonly FoundSetting[] {
-  return text.split('\n').flatMap((line, i) => {
-    const args = /^KUBELET_(?:KUBEADM|EXTRA)_ARGS=(["']?)(.*)\1\s*$/.exec(line)?.[2] ?? '';
-    return flagsIn(args.split(/\s+/))
-      .filter(({ name }) => !OWN_FLAGS.has(name))
-      .map(({ name, value = 'true' }) => ({
-        path: ['kubelet', 'extraArgs', name],
-        value,
-        at: atLine(file, i + 1, name),
-      }));
-  });
 }
 
 function atLine(file: string, line: number, path: string): Located {
@@ -411,10 +379,11 @@ const SET_ON_NODE: ReadonlySet<string> = new Set(['containerRuntimeEndpoint']);
 export function placeSettings(nodes: readonly (readonly FoundSetting[])[]): readonly PlacedValue[] {
   const key = ({ path }: FoundSetting) => JSON.stringify(path);
   const [first = [], ...others] = nodes;
-  // a field outside the blocks, such as `hostname`, always belongs to the node
+  // a field outside the blocks, such as `hostname`, always belongs to the node. So does the socket, which overrides that of an annotation
   const shared = first.filter(
     (setting) =>
       setting.path.length > 1 &&
+      !['criSocket', 'node-ip'].includes(setting.path.at(-1) ?? '') &&
       others.every((other) => other.some((each) => key(each) === key(setting) && sameJson(each.value, setting.value))),
   );
   const isShared = new Set(shared.map(key));

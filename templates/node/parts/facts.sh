@@ -17,6 +17,7 @@ do_facts() {
   printf 'disk\t%s\t%s\n' "$((${free% *} * ${free#* }))" "$writable"
   facts_manifests "$root$2"
   facts_state "$1"
+  [ -n "$current" ] || facts_kubelet_command
   facts_index
   facts_etcd "$1" "$2"
   ! cannot_read_data "$root$2/etcd.yaml" || printf 'shut-out\t%s\t%s\n' "$whose" "${foreign%%"$nl"*}"
@@ -36,10 +37,10 @@ needs_reboot() {
 }
 
 do_kubelet() {
-  active=unknown enabled=unknown process=''
+  active=unknown enabled=unknown process='' main=0
   if find_tool systemctl &&
     unit=$("$tool" show -p LoadState -p ActiveState -p UnitFileState -p SubState -p NRestarts -p ExecMainStartTimestampMonotonic \
-      kubelet.service 2>/dev/null); then
+      -p MainPID kubelet.service 2>/dev/null); then
     load='' phase='' restarts='' started=''
     for line in $unit; do
       case $line in
@@ -47,6 +48,7 @@ do_kubelet() {
         ActiveState=*) active=${line#*=} ;;
         UnitFileState=*) enabled=${line#*=} ;;
         SubState=*) phase=${line#*=} ;;
+        MainPID=*) main=${line#*=} ;;
         NRestarts=*) restarts=${line#*=} ;;
         ExecMainStartTimestampMonotonic=*) started=${line#*=} ;;
       esac
@@ -58,6 +60,16 @@ do_kubelet() {
   fi
   printf 'kubelet\t%s\t%s\n' "$active" "$enabled"
   [ -z "$process" ] || printf 'kubelet-process\t%s\n' "$process"
+}
+
+# The unit may start the kubelet through a script.
+facts_kubelet_command() {
+  [ "$main" != 0 ] || return 0
+  for pid in "$main" $(cat "$root/proc/$main/task/$main/children" 2>/dev/null); do
+    { read -r name <"$root/proc/$pid/comm"; } 2>/dev/null && [ "$name" = kubelet ] || continue
+    printf 'kubelet-command\t%s\n' "$(tr '\t\n\0' '  \t' <"$root/proc/$pid/cmdline")"
+    return
+  done
 }
 
 facts_manifests() {

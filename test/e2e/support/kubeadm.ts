@@ -14,7 +14,7 @@ Environment="KUBELET_KUBECONFIG_ARGS=--bootstrap-kubeconfig=/etc/kubernetes/boot
 Environment="KUBELET_CONFIG_ARGS=--config=/var/lib/kubelet/config.yaml"
 EnvironmentFile=-/var/lib/kubelet/kubeadm-flags.env
 ExecStart=
-ExecStart=/usr/bin/kubelet $KUBELET_KUBECONFIG_ARGS $KUBELET_CONFIG_ARGS $KUBELET_KUBEADM_ARGS
+ExecStart=/usr/bin/kubelet $KUBELET_KUBECONFIG_ARGS $KUBELET_CONFIG_ARGS $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS
 `;
 
 const configuration = (
@@ -53,14 +53,16 @@ async function put(host: string, path: string, content: string): Promise<void> {
   rmSync(file);
 }
 
-/** Starts three new hosts like those with the packages of kubeadm. */
-export async function newKubeadmHosts(): Promise<void> {
+/** Starts three new hosts like those with the packages of kubeadm. @param kubeletFlags are set in another drop-in */
+export async function newKubeadmHosts(kubeletFlags?: string): Promise<void> {
   await rig('down');
   await rig('up', '3');
   rmSync(CLUSTER, { recursive: true, force: true });
   mkdirSync(CLUSTER, { recursive: true, mode: 0o700 });
   for (const name of NAMES) {
     await put(name, '/usr/lib/systemd/system/kubelet.service.d/10-kubeadm.conf', DROP_IN);
+    const extra = `[Service]\nEnvironment="KUBELET_EXTRA_ARGS=${kubeletFlags}"\n`;
+    if (kubeletFlags) await put(name, '/usr/lib/systemd/system/kubelet.service.d/15-extra.conf', extra);
     await inHost(name, 'sysctl -qw net.ipv4.ip_forward=1; systemctl daemon-reload; systemctl enable -q kubelet');
   }
 }

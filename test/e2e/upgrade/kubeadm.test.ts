@@ -11,6 +11,24 @@ import { inHost } from '../support/rig.ts';
 
 const SCENARIO = 'kubeadm';
 const MANIFESTS = '/etc/kubernetes/manifests';
+const ROOT_DIR = '/var/lib/other-kubelet';
+
+/** A pod with a file in an emptyDir, which is below the kubelet's root directory. */
+const KEEPER = {
+  spec: {
+    ...{ nodeName: 'cp2', hostNetwork: true, tolerations: [{ operator: 'Exists' }] },
+    volumes: [{ name: 'data', emptyDir: {} }],
+    containers: [
+      {
+        ...{ name: 'keeper', image: 'nginx', imagePullPolicy: 'IfNotPresent' },
+        volumeMounts: [{ name: 'data', mountPath: '/data' }],
+      },
+    ],
+  },
+};
+const VOLUME = `${ROOT_DIR}/pods/*/volumes/kubernetes.io~empty-dir/data`;
+const keeperState = () =>
+  kubectl('get', 'pod', 'keeper', '-o', 'jsonpath={.status.containerStatuses[0].containerID} {.status.phase}');
 
 /** Returns the SHA-256 of each configuration file of the control plane, by host. */
 const sums = (): Promise<readonly string[]> =>
@@ -22,7 +40,7 @@ const sums = (): Promise<readonly string[]> =>
 
 describe('a cluster of kubeadm', { timeout: 20 * 60_000 }, () => {
   beforeAll(async () => {
-    await newKubeadmHosts();
+    await newKubeadmHosts(`--root-dir=${ROOT_DIR}`);
     await createWithKubeadm();
     await allReady();
   });
@@ -37,7 +55,16 @@ describe('a cluster of kubeadm', { timeout: 20 * 60_000 }, () => {
   });
 
   test('is adopted one node at a time, without loss of data', async () => {
+    await kubectl('run', 'keeper', '--image=nginx', `--overrides=${JSON.stringify(KEEPER)}`);
+    await kubectl('wait', 'pod/keeper', '--for=condition=Ready', '--timeout=120s');
+    await inHost('cp2', `cd ${VOLUME} && echo kept >file`);
+    const keeper = await keeperState();
+    const plan = (await bootstrap('plan')).stdout.replaceAll(/\s+/g, ' ');
+    expect(plan).toMatch(new RegExp(`old command line: .*?=${ROOT_DIR} new command line: .*?--root-dir=${ROOT_DIR}`));
     const { stderr, seconds } = must(await bootstrap('apply', '--yes'));
+    for (const name of NAMES) expect(await inHost(name, 'pgrep -ax kubelet')).toContain(`--root-dir=${ROOT_DIR}`);
+    expect([await keeperState(), await inHost('cp2', `cat ${VOLUME}/file`)]).toEqual([keeper, 'kept\n']);
+    await kubectl('delete', 'pod', 'keeper');
     figure(SCENARIO, '`apply`, which adopts the cluster', seconds, 's');
     expect(stderr).toContain('One at a time: ');
     expect(stderr).not.toContain('fieldRef');

@@ -1,0 +1,78 @@
+import { posix } from 'node:path';
+
+/** Where systemd looks for units, in the order of precedence (systemd.unit(5)). */
+const UNIT_DIRS = ['/etc', '/run', '/usr/local/lib', '/usr/lib', '/lib'].map((dir) => `${dir}/systemd/system`);
+
+/** The files of kubelet.service; `/**` stands for everything in a directory. */
+export const KUBELET_UNIT_PATHS = UNIT_DIRS.flatMap((dir) => [`${dir}/kubelet.service`, `${dir}/kubelet.service.d/**`]);
+
+/** What kubeadm's drop-in (10-kubeadm.conf) contains, for a machine whose unit was not found. */
+const KUBEADM_UNIT = `[Service]
+EnvironmentFile=-/var/lib/kubelet/kubeadm-flags.env
+EnvironmentFile=-/etc/default/kubelet
+EnvironmentFile=-/etc/sysconfig/kubelet
+ExecStart=/usr/bin/kubelet $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS`;
+
+/** Texts by path. */
+type Files = ReadonlyMap<string, string>;
+
+/** The unit and its drop-ins in the order in which systemd reads them. Of files with the same name, only one counts. */
+export function unitFilesIn(files: Files): readonly string[] {
+  const paths = [...files.keys()];
+  const dropIns = UNIT_DIRS.toReversed().flatMap((dir) =>
+    paths.filter((path) => posix.dirname(path) === `${dir}/kubelet.service.d` && path.endsWith('.conf')),
+  );
+  const byName = new Map(dropIns.map((path) => [posix.basename(path), path]));
+  const unit = UNIT_DIRS.map((dir) => `${dir}/kubelet.service`).find((path) => files.has(path));
+  return [...(unit ? [unit] : []), ...[...byName.keys()].sort().flatMap((name) => byName.get(name) ?? [])];
+}
+
+/** The values of a setting since the last empty one, which resets it. */
+function valuesOf(files: Files, key: string): readonly string[] {
+  const texts = unitFilesIn(files).map((path) => files.get(path) ?? '');
+  const values = (texts.length ? texts : [KUBEADM_UNIT]).flatMap((text) => {
+    const joined = text.replace(/^[ \t]*[#;].*\n?/gm, '').replace(/\\\r?\n/g, ' ');
+    return [...joined.matchAll(new RegExp(`^[ \\t]*${key}[ \\t]*=(.*)`, 'gm'))].map(([, value = '']) => value.trim());
+  });
+  return values.slice(values.lastIndexOf('') + 1).map((value) => value.replaceAll('%%', '%'));
+}
+
+/** The paths of `EnvironmentFile=`. */
+export const environmentFilesOf = (files: Files): readonly string[] =>
+  valuesOf(files, 'EnvironmentFile').map((path) => path.replace(/^-/, ''));
+
+/**
+ * The command line with which systemd would start the kubelet (systemd.service(5), "Command lines").
+ * @param files those of the unit, and of {@link environmentFilesOf}
+ */
+export function unitCommand(files: Files): readonly string[] {
+  const variables = new Map([
+    ...valuesOf(files, 'Environment')
+      .flatMap(splitWords)
+      .map((word) => [word.replace(/=.*/s, ''), word.replace(/^[^=]*=/, '')] as const),
+    ...environmentFilesOf(files).flatMap((path) => readEnvironmentFile(files.get(path) ?? '')),
+  ]);
+  return splitWords((valuesOf(files, 'ExecStart').at(-1) ?? '').replace(/^[-+!:]+/, '')).flatMap((word) =>
+    /^\$\w+$/.test(word)
+      ? splitWords(variables.get(word.slice(1)) ?? '')
+      : word.replace(/\$\$|\$\{(\w+)\}/g, (_, name?: string) => (name ? (variables.get(name) ?? '') : '$')),
+  );
+}
+
+const splitWords = (text: string): readonly string[] =>
+  (text.match(/(?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|\S)+/gs) ?? []).map((word) =>
+    word.replace(
+      /"((?:\\.|[^"\\])*)"|'([^']*)'|\\(.)/gs,
+      (_, double?: string, single?: string, escaped?: string) =>
+        double?.replace(/\\(.)/gs, '$1') ?? single ?? escaped ?? '',
+    ),
+  );
+
+/** Quotes count only at the start of a value, and a backslash continues a line (systemd.exec(5), `EnvironmentFile=`). */
+function readEnvironmentFile(text: string): readonly (readonly [string, string])[] {
+  const assignment = /^[ \t]*(\w+)[ \t]*=[ \t]*(?:"((?:\\.|[^"\\])*)"|'([^']*)')?((?:\\.|[^\n\\])*)/gms;
+  return [...text.matchAll(assignment)].map(([, name = '', double = '', single = '', rest = '']) => [
+    name,
+    double.replace(/\\(["\\`$])|\\\n/g, '$1') + single + rest.replace(/\\\n|\\(.)/g, '$1').trimEnd(),
+  ]);
+}

@@ -1,0 +1,135 @@
+import { posix } from 'node:path';
+import type { ClusterNode } from '../../config/cluster.ts';
+import { flagsIn, lastFlag, valuesByName } from '../../kubernetes/command-line.ts';
+import { environmentFilesOf, KUBELET_UNIT_PATHS, unitCommand, unitFilesIn } from '../../kubernetes/kubelet-unit.ts';
+import { parseManifest } from '../../kubernetes/manifest.ts';
+import type { NodeAgent } from '../../machines/agent.ts';
+import { KUBELET_CONFIG, KUBELET_DROP_IN, MANIFESTS } from '../../render/layout.ts';
+import type { Located } from '../../util/errors.ts';
+import { type Json, sameJson, textAt } from '../../util/json.ts';
+
+/** How the kubelet of a node was started. */
+interface FoundKubelet {
+  /** The command line of its process; undefined if it does not run. */
+  readonly running: readonly string[] | undefined;
+  /** Texts by path: its unit, the environment files of the unit, and its configuration. */
+  readonly files: ReadonlyMap<string, string>;
+}
+
+/** Reads the kubelet's process and files. `configFile`: the path of its `--config`. */
+export async function readKubelet(agent: NodeAgent, { etcd }: ClusterNode) {
+  const files = new Map<string, string>();
+  const list = (paths: readonly string[]) => agent.facts({ paths, etcdDataDir: etcd.dataDir, manifestsDir: MANIFESTS });
+  const read = async (paths: readonly string[]) => {
+    if (paths.length) for (const [path, content] of await agent.read(paths)) files.set(path, String(content));
+  };
+  const facts = await list(KUBELET_UNIT_PATHS);
+  await read([...facts.files.keys()].filter((path) => path.includes('/system/kubelet.service')));
+  await read(environmentFilesOf(files));
+  const running = facts.kubeletCommand;
+  const { configFile, configDir } = configPlaces(running ?? unitCommand(files));
+  const inDir = configDir === undefined ? [] : [...(await list([`${configDir}/**`])).files.keys()];
+  await read([configFile, ...dropInsOf(configDir, inDir)]);
+  return { running, files, configFile, hostname: facts.hostname };
+}
+
+function configPlaces(command: readonly string[]) {
+  const flag = (name: string) => lastFlag(flagsIn(command), name)?.value || undefined;
+  return { configFile: flag('config') ?? KUBELET_CONFIG, configDir: flag('config-dir')?.replace(/\/+$/, '') };
+}
+
+/** The files of `--config-dir` in the order in which the kubelet merges them. */
+const dropInsOf = (dir: string | undefined, paths: readonly string[]): readonly string[] =>
+  paths.filter((path) => dir !== undefined && path.startsWith(`${dir}/`) && path.endsWith('.conf')).sort();
+
+const PROGRAM = '/usr/bin/kubelet';
+
+/** Flags that are not carried over: why, and the value with which nothing is lost. */
+const NOT_CARRIED: ReadonlyMap<string, readonly [why: string, usual?: string]> = new Map([
+  ['kubeconfig', ['bootstrap installs /etc/kubernetes/kubelet.conf', '/etc/kubernetes/kubelet.conf']],
+  ['bootstrap-kubeconfig', ['bootstrap installs a client certificate', '/etc/kubernetes/bootstrap-kubelet.conf']],
+  ['config', [`the settings of this file are carried over, and installed as ${KUBELET_CONFIG}`, KUBELET_CONFIG]],
+  [
+    'pod-infra-container-image',
+    ['the container runtime chooses the pause image; Kubernetes 1.35 has removed the flag'],
+  ],
+]);
+
+/** Flags that follow from other fields of the cluster file. */
+const HAVE_FIELDS = ['container-runtime-endpoint', 'hostname-override'];
+
+/** Of other flags that are repeated, the kubelet uses only the last. */
+const ADD_UP =
+  /^(?:node-labels|feature-gates|allowed-unsafe-sysctls|cluster-dns|tls-cipher-suites|manifest-url-header)$/;
+
+/** /var/run is a link to /run. */
+const socketPath = (socket: string): string => socket.replace(/^unix:\/\//, '').replace(/^\/var\/run\//, '/run/');
+
+/** The cluster file settings that keep the kubelet's flags and CRI socket, and what they cannot keep. Pure. */
+export function kubeletDifferences({ running, files }: FoundKubelet, node: ClusterNode) {
+  const configured = unitCommand(files);
+  const command = running ?? configured;
+  const flags = valuesByName(flagsIn(command));
+  const unitFiles = unitFilesIn(files);
+  const placeOf = (path: string, text: RegExp, candidates = [...unitFiles, ...environmentFilesOf(files)]): Located => {
+    const places = candidates.flatMap((file) =>
+      (files.get(file) ?? '')
+        .split('\n')
+        .flatMap((line, i) => (text.test(line) && !/^\s*[#;]/.test(line) ? [{ file, line: i + 1 }] : [])),
+    );
+    const place = places.at(-1);
+    return place
+      ? { path, origin: { kind: 'file', place: { file: `${node.name}:${place.file}`, line: place.line, column: 1 } } }
+      : { path, origin: { kind: 'default', rule: `the command line of the kubelet on ${node.name}` } };
+  };
+  const flagPlace = (name: string) => placeOf(name, new RegExp(`-${name.replace(/\W/g, '.')}(?![\\w-])`));
+  const setting = (path: readonly string[], value: Json, at: Located) => ({ path: ['kubelet', ...path], value, at });
+
+  const extraArgs = [...flags].flatMap(([name, values]) => {
+    const last = values.at(-1) ?? '';
+    if (NOT_CARRIED.has(name) || HAVE_FIELDS.includes(name)) return [];
+    if (name === 'node-ip' && last === node.addresses.join()) return [];
+    return [setting(['extraArgs', name], values.length > 1 && ADD_UP.test(name) ? values : last, flagPlace(name))];
+  });
+
+  const { configFile, configDir } = configPlaces(command);
+  const field = 'containerRuntimeEndpoint';
+  const sockets = [
+    ...[configFile, ...dropInsOf(configDir, [...files.keys()])].map((file) => ({
+      value: textAt(parseManifest(files.get(file) ?? ''), field),
+      at: placeOf(field, new RegExp(field), [file]),
+    })),
+    { value: flags.get('container-runtime-endpoint')?.at(-1) ?? '', at: flagPlace('container-runtime-endpoint') },
+  ];
+  const socket = sockets.findLast(({ value }) => value);
+  const isOtherSocket = socket && socketPath(socket.value) !== socketPath(node.kubelet.criSocket);
+
+  const [program = PROGRAM] = command;
+  const overriding = unitFiles.filter(
+    (path) => path.endsWith('.conf') && posix.basename(path) > posix.basename(KUBELET_DROP_IN),
+  );
+  const override = placeOf('ExecStart', /^\s*ExecStart\s*=/, overriding);
+  const left = [
+    ...[...NOT_CARRIED].flatMap(([name, [why, usual]]) =>
+      flags.has(name) && flags.get(name)?.at(-1) !== usual ? [{ at: flagPlace(name), why }] : [],
+    ),
+    ...[...valuesByName(flagsIn(configured))].flatMap(([name, values]) =>
+      sameJson(values, flags.get(name))
+        ? []
+        : [
+            {
+              at: flagPlace(name),
+              why: 'the running kubelet does not have this value; to use it, add it to extraArgs',
+            },
+          ],
+    ),
+    ...([PROGRAM, '/bin/kubelet', 'kubelet'].includes(program)
+      ? []
+      : [{ at: placeOf('ExecStart', /^\s*ExecStart\s*=/), why: `bootstrap starts ${PROGRAM}, not ${program}` }]),
+    ...(override.origin.kind === 'file'
+      ? [{ at: override, why: `it overrides ${KUBELET_DROP_IN}; remove it from this file before the first apply` }]
+      : []),
+  ];
+  const criSocket = isOtherSocket ? [setting(['criSocket'], socket.value.replace(/^\//, 'unix:///'), socket.at)] : [];
+  return { settings: [...extraArgs, ...criSocket], left };
+}
