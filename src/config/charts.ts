@@ -2,7 +2,7 @@ import { basename } from 'node:path';
 import { VERSIONS } from '../kubernetes/default-versions.ts';
 import { isDnsLabel } from '../kubernetes/names.ts';
 import { type Diagnostic, errorAt, warningAt } from '../util/errors.ts';
-import type { JsonMap } from '../util/json.ts';
+import { below, type Json, type JsonMap } from '../util/json.ts';
 import { isRounded } from './numbers.ts';
 import {
   asBoolean,
@@ -82,7 +82,7 @@ export function buildCharts(spec: Tree): readonly Chart[] {
 /** Gives the plain scalars below `values` the meaning that they have in a values file. */
 export function withHelmValues(spec: MapTree): MapTree {
   const converted = (tree: Tree): Tree =>
-    tree.kind === 'scalar' ? { ...tree, value: helmValue(tree) } : mapValues(tree, converted);
+    tree.kind === 'scalar' ? { ...tree, value: helmValue(tree), inYaml12: tree.value } : mapValues(tree, converted);
   const entries = [['networking', 'cilium'], ...asList(at(spec, ['charts'])).map((_, i) => ['charts', i])];
   return entries.reduce((tree, entry) => {
     const values = at(tree, [...entry, 'values']);
@@ -93,6 +93,41 @@ export function withHelmValues(spec: MapTree): MapTree {
 /** JSON has no `.inf` and `.nan`. */
 const helmValue = ({ value, inYaml11 = value, source }: ScalarTree) =>
   typeof inYaml11 === 'number' && !Number.isFinite(inYaml11) ? source : inYaml11;
+
+/**
+ * Finds the plain scalars that an installed release has with their meaning in YAML 1.2, which earlier versions of bootstrap used: "yes"
+ * for `yes`, 750 for `0750`. An upgrade would change them, although the cluster file may be the same.
+ * @param installed the values of the release
+ */
+export function reinterpretedValues(chart: Pick<Chart, 'at' | 'values'>, installed: Json): readonly Diagnostic[] {
+  const visit = (tree: Tree | undefined, now: Json | undefined, next: Json | undefined): readonly Diagnostic[] => {
+    if (!tree) return [];
+    if (tree.kind !== 'scalar') {
+      const children = tree.kind === 'map' ? [...tree.entries] : [...itemsOf(tree).entries()];
+      return children.flatMap(([key, child]) => visit(child, below(now, key), below(next, key)));
+    }
+    if (now === undefined || now !== tree.inYaml12 || now === next || next !== tree.value) return [];
+    const { source } = tree;
+    if (typeof next === 'boolean')
+      return [
+        errorAt(
+          tree,
+          `the installed release has the text "${source}", but Helm reads ${source} as ${next}`,
+          `write "${source}" to keep the release as it is, or ${next} to change it`,
+        ),
+      ];
+    const [has, keep] =
+      typeof now === 'string' ? ['text', 'put it in quotes'] : ['decimal number', 'remove leading zeros'];
+    return [
+      errorAt(
+        tree,
+        `the installed release has this as a ${has}, but Helm reads it as a different value`,
+        `${keep} to keep the release as it is, or write the decimal number that you mean`,
+      ),
+    ];
+  };
+  return visit(at(chart.at, ['values']), installed, chart.values);
+}
 
 /** Numbers are not quoted in the message, because they may be passwords. */
 function* checkValues(tree: Tree): Generator<Diagnostic> {

@@ -1,4 +1,5 @@
 import { listRevisions, readRelease } from '../../clients/helm.ts';
+import { reinterpretedValues } from '../../config/charts.ts';
 import type { AddonRecord } from '../../health/addons.ts';
 import { deleteCommand } from '../../kubernetes/protected-kinds.ts';
 import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
@@ -54,9 +55,17 @@ export function planByDigest(chart: LoadedChart, record: AddonRecord | undefined
   return isSame ? [] : [releaseChange(chart, record.version ?? '')];
 }
 
-/** The line of a release that Helm must change. */
+/**
+ * The line of a release that Helm must change.
+ * @throws BootstrapError `cluster-file` if a value with two readings would change the release
+ */
 export function planRelease(chart: LoadedChart, { state, base, attempted, fallback }: ReleaseState): ObjectChange {
   if (!base) return creationOf(releaseName(chart));
+  const diagnostics = reinterpretedValues(chart, base.config ?? {});
+  if (diagnostics.length)
+    throw new BootstrapError('cluster-file', `values with two readings would change ${releaseName(chart)}`, {
+      diagnostics,
+    });
   const rollback = fallback && `; rolled back to revision ${fallback.version} if it fails or does not become ready`;
   const from = attempted && versionChange(attempted, chart.version) === 'downgrade' ? attempted : versionOf(base);
   return releaseChange(chart, from, state === 'interrupted' ? ` (resumed${rollback ?? ''})` : '');
