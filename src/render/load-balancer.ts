@@ -47,6 +47,8 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
   const config = fill('haproxy.cfg', {
     bind: formatHostPort(place),
     health: formatHostPort(health),
+    // as a value, so that a copy of the template without this check gets a warning
+    checksEtcd: true,
     // hundreds of nodes may run these checks
     interval: cluster.loadBalancer.type === 'local' ? '10s' : '1s',
     servers: cluster.controlPlaneNodes.map((each) => ({

@@ -143,6 +143,9 @@ describe('certs schedule', () => {
       const unit = bootstrapWith(env, dir, 'certs', 'schedule').stdout;
       const [name = '', value] = readSystemdWord(/^Environment=(.*)$/m.exec(unit)?.[1] ?? '').split('=');
       expect(start(commandIn(unit)).stderr).toContain('no identity is configured');
+      const metrics = bootstrap(dir, 'certs', 'schedule', '--prometheus', 'certs.prom');
+      expect([metrics.status, unitsIn(metrics.stdout).size]).toEqual([0, 2]);
+      expect(metrics.stderr).toContain('no job renews certificates');
       // they have read the keys, and only lack the node
       const ended = { status: 69, stderr: expect.stringContaining('cannot connect') };
       expect(start(['sh', '-c', line])).toMatchObject(ended);

@@ -39,6 +39,15 @@ test('an old copy of the kubelet drop-in is reported if kube-vip needs the file 
   expect(await warnings(specOf(3), old)).toEqual([]);
 });
 
+test('an old copy of the configuration of HAProxy is reported if it lacks the check of etcd', async () => {
+  const name = 'load-balancer/haproxy.cfg';
+  const spec = specOf(3, { controlPlaneEndpoint: '10.0.0.100:8443', loadBalancer: { type: 'haproxy-keepalived' } });
+  const old = without(name, 'checksEtcd');
+  expect(await warnings(spec, { [name]: old })).toEqual([expect.stringContaining('uri /livez')]);
+  const withCheck = builtin(name).replace(/\{\{#if checksEtcd\}\}\n(.*?)\{\{\/if\}\}\n/s, '$1');
+  expect(await warnings(spec, { [name]: withCheck })).toEqual([]);
+});
+
 test('old copies of the kube-vip templates are reported if they disable the load balancer for Services', async () => {
   const [pod, rights] = ['manifests/kube-vip.yaml', 'cluster/kube-vip.yaml'];
   const old = {

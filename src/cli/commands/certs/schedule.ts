@@ -59,17 +59,19 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
     ...(space.trusted ? ['--trust-cluster-file'] : []),
   ];
   const run = (...words: readonly string[]): Job['argv'] => [...ownProgram(), ...words];
-  const identity = await identityFile(space);
-  const jobs: Job[] = [
-    {
+  // the metrics need no keys
+  const onlyMetrics = prometheus !== undefined && givenIdentity() === undefined && isEncrypted(join(space.dir, 'pki'));
+  const identity = onlyMetrics ? undefined : await identityFile(space);
+  const jobs: Job[] = [];
+  if (!onlyMetrics)
+    jobs.push({
       name: 'renew',
       description: `Renew certificates of the Kubernetes control plane "${cluster.name}"`,
       argv: run('certs', 'renew', '--expires-within', expiresWithin, '--apply', '--yes', ...where),
       variables: identity === undefined ? {} : { [IDENTITY]: identity },
       often: within > TWO_DAYS ? 'daily' : 'hourly',
       onCalendar,
-    },
-  ];
+    });
   if (prometheus !== undefined)
     jobs.push({
       name: 'metrics',
@@ -93,9 +95,14 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
       `save each part to the file in its first line, then run \`systemctl daemon-reload\` and \`systemctl enable --now ${timers.join(' ')}\``,
     );
   }
-  note(
-    `the job runs as ${user}, who must be able to connect to the nodes with ssh, without an agent or a passphrase prompt`,
-  );
+  if (onlyMetrics)
+    note(
+      `no job renews certificates, because the keys are encrypted. To get that job too, run this command with ${IDENTITY}=FILE`,
+    );
+  else
+    note(
+      `the job runs as ${user}, who must be able to connect to the nodes with ssh, without an agent or a passphrase prompt`,
+    );
   if (identity !== undefined) note(`it decrypts the keys with ${identity}, so this file must be kept`);
   return 0;
 }

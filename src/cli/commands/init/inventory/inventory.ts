@@ -48,7 +48,9 @@ export function rejectGuess(
   if (new Set(filled.map(([, each]) => [...new Set(each)].sort().join())).size > 1)
     throw new InventoryError(`${oneOf(filled.map(([each]) => `"${each}"`))} could be the control-plane nodes`, hint);
   const areOthers = workers.length > 0 && !workers.some((worker) => machines.includes(worker));
-  if (machines.length > 1 && !areOthers && filled.every(([each]) => SERVERS.test(each)))
+  // without any workers, the size of an etcd cluster leaves little doubt
+  const areAlone = !workers.length && [3, 5, 7].includes(new Set(machines).size);
+  if (machines.length > 1 && !areOthers && !areAlone && filled.every(([each]) => SERVERS.test(each)))
     throw new InventoryError(`"${name}" could be the control-plane nodes, or all machines`, hint);
 }
 

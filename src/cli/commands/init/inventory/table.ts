@@ -12,11 +12,20 @@ import {
 } from './inventory.ts';
 
 /** A name or a comment that suggests a worker. Without a role, such a machine must not get the keys of a control-plane node. */
-const SUGGESTS_WORKER = /worker|(?<![a-z])(?:agents?(?![a-z])|w-?\d)/i;
+const SUGGESTS_WORKER = /worker|(?<![a-z])agents?(?![a-z])/i;
+const SUGGESTS_CONTROL_PLANE = /master|control|(?<![a-z])(?:cp|ctrl)(?![a-z])/i;
+
+/** `w1` is a worker, but in `cp-eu-w1-a`, or if all names have the same number, it is a region. */
+function hasWorkerNumber(name: string, names: readonly string[]): boolean {
+  const numberIn = (text: string) => /(?<![a-z])w-?\d+/i.exec(text)?.[0];
+  if (numberIn(name) === undefined || SUGGESTS_CONTROL_PLANE.test(name)) return false;
+  return names.length === 1 || names.some((other) => numberIn(other) !== numberIn(name));
+}
 
 /** Reads lines such as `cp1=10.0.0.11`, `cp1 ubuntu@10.0.0.11` or `node01 10.0.0.21 worker`; `#` starts a comment. */
 export function readList(text: string): Inventory {
   let heading = '';
+  const names = text.match(/^[ \t]*[^\s=#]+/gm) ?? [];
   const machines = text.split('\n').flatMap((whole, i): Machine[] => {
     const line = whole.replace(/#.*/, '').trim();
     if (/^\s*#/.test(whole)) heading = /^\W*(?:worker|agent)s?(?: nodes)?\W*$/i.test(whole) ? whole : '';
@@ -28,7 +37,8 @@ export function readList(text: string): Inventory {
         `line ${i + 1} is not a machine`,
         'use the form NAME=ADDRESS or NAME ADDRESS with an IP address, for workers with " worker" at the end',
       );
-    if (!role && SUGGESTS_WORKER.test(`${heading} ${name} ${whole.replace(/[^#]*/, '')}`))
+    const words = `${heading} ${name} ${whole.replace(/[^#]*/, '')}`;
+    if (!role && (SUGGESTS_WORKER.test(words) || hasWorkerNumber(name, names)))
       throw new InventoryError(
         `line ${i + 1}: ${name} looks like a worker, but has no role`,
         'add " worker" or " control-plane" after its address',
@@ -70,9 +80,13 @@ export async function readCsv(text: string): Promise<Inventory> {
   const roles = named.length ? named : filled.filter((i) => !known.includes(i) && areRoles(cellsOf(i)));
   if (roles.length > 1)
     throw new InventoryError(`has roles in the columns ${listed(roles.map(titleOf))}`, 'keep only one of them');
-  const names = filled.filter((i) => !known.includes(i) && !roles.includes(i)).map(titleOf);
+  const others = filled.filter((i) => !known.includes(i) && !roles.includes(i));
+  const names = others.map(titleOf);
   const indexOf = (column: Column) => (column === 'role' ? roles : titled(column))[0] ?? -1;
-  if (!roles.length && ((names.length && rows.length > 1) || SUGGESTS_WORKER.test(text))) {
+  const hosts = cellsOf(indexOf('name'));
+  const doubtful = others.filter((i) => mayBeRoles(keys[i] ?? '', cellsOf(i), hosts)).map(titleOf);
+  const hasWorkers = SUGGESTS_WORKER.test(text) || hosts.some((name) => hasWorkerNumber(name, hosts));
+  if (!roles.length && (doubtful.length || hasWorkers)) {
     const rename = names.length ? `if the roles are in another column (${listed(names)}), rename it; ` : '';
     throw new InventoryError('has no column "role", so all machines would be control-plane nodes', rename + CSV_FORM);
   }
@@ -100,6 +114,19 @@ export async function readCsv(text: string): Promise<Inventory> {
 function areRoles(cells: readonly string[]): boolean {
   const others = cells.filter((cell) => !LIKELY_WORKERS.test(cell));
   return others.length > 0 && others.length < cells.length && others.every((cell) => LIKELY_CONTROL_PLANE.test(cell));
+}
+
+/** Titles of columns that describe the place or the hardware of a machine. */
+const NOT_ROLES = /rack|zone|^(?:az|dc|os)$|region|site|location|room|datacent|cpu|cores|ram|memory|disk|model|vendor/;
+
+/** Whether a column could divide the machines into control-plane nodes and others, with words that are not known. */
+function mayBeRoles(title: string, cells: readonly string[], names: readonly string[]): boolean {
+  if (cells.some((cell) => LIKELY_CONTROL_PLANE.test(cell)))
+    return !cells.every((cell) => LIKELY_CONTROL_PLANE.test(cell));
+  if (cells.length > 1 && cells.some((cell) => LIKELY_WORKERS.test(cell))) return true;
+  if (NOT_ROLES.test(title) || names.every((name) => SUGGESTS_CONTROL_PLANE.test(name))) return false;
+  const kinds = new Set(cells).size;
+  return kinds === 2 || (kinds > 2 && kinds < cells.length);
 }
 
 async function rowsOf(text: string): Promise<readonly (readonly string[])[]> {
