@@ -1,6 +1,6 @@
 import { resolve } from 'node:path';
 import { cidrsIn, contains, parseEndpoint } from '../kubernetes/addresses.ts';
-import { minimumContainerd } from '../kubernetes/containerd-releases.ts';
+import { containerdChoices, minimumContainerd } from '../kubernetes/containerd-releases.ts';
 import { parseDuration } from '../kubernetes/duration.ts';
 import { type KubernetesVersion, parseVersion } from '../kubernetes/version.ts';
 import type { Json } from '../util/json.ts';
@@ -216,6 +216,7 @@ function buildPackages(
     dnf: text('containerd', 'dnfRepository'),
     apt: text('containerd', 'aptRepository').replace(/\/+$/, ''),
     minimum: minimumContainerd(version),
+    choices: containerdChoices(version),
   };
   const originOf = (program: string, repository: string): PackageOrigin => {
     const [source, sha256] = [text(program, 'source'), text(program, 'sha256')];

@@ -195,6 +195,8 @@ export interface FallbackRepositories {
   readonly apt: string;
   /** The oldest suitable version, unless the cluster file sets one. */
   readonly minimum: string;
+  /** Minor versions in the order of preference, unless the cluster file sets a version. */
+  readonly choices: readonly string[];
 }
 
 export type KeyAlgorithm = 'RSA-2048' | 'RSA-3072' | 'RSA-4096' | 'ECDSA-P256' | 'ECDSA-P384';

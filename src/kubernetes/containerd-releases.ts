@@ -1,16 +1,25 @@
 import { VERSIONS } from './default-versions.ts';
-import { isOlder, type KubernetesVersion, minorsBetween, type Release, releaseOf } from './version.ts';
+import { isOlder, type KubernetesVersion, minorsBetween, minorText, type Release, releaseOf } from './version.ts';
 
 /** Older versions ignore the label that keeps the kubelet from deleting an image. */
 const FIRST_WITH_PINNING: Release = { major: 1, minor: 6, patch: 22 };
 
+type Minor = Pick<KubernetesVersion, 'minor'>;
+
+const releaseIn = (version: string) => releaseOf(version) ?? releaseOf(`${version}.9999`);
+
 /**
- * Why a containerd version should not be used with a Kubernetes version; undefined if it is supported or unknown.
+ * Why a containerd version should not be used with a Kubernetes version; undefined if it is supported, or is not a version.
  * @param version as containerd prints it, or a minor version such as `2.1`, which means its newest patch
  * @param hasBundle whether the images are imported from an offline bundle
  */
-export function unsupportedContainerd(version: string, kubernetes: KubernetesVersion, hasBundle: boolean) {
-  const release = releaseOf(version) ?? releaseOf(`${version}.9999`);
+export function unsupportedContainerd(version: string, kubernetes: Minor, hasBundle: boolean) {
+  const release = releaseIn(version);
+  if (release && !supportedWith(kubernetes.minor).length)
+    return {
+      what: `it is not known whether containerd ${version} supports Kubernetes 1.${kubernetes.minor}`,
+      hint: 'see containerd.io/releases, or update bootstrap',
+    };
   const firsts = supportedWith(kubernetes.minor).flatMap((text) => releaseOf(text) ?? []);
   const next = release && firsts.find((first) => minorsBetween(release, first) >= 0);
   if (!next || !isOlder(release, next)) return undefined;
@@ -19,16 +28,48 @@ export function unsupportedContainerd(version: string, kubernetes: KubernetesVer
   const effect = losesImages ? ', and lets the kubelet delete the images of the bundle' : '';
   return {
     what: `containerd ${version} is not supported with Kubernetes 1.${kubernetes.minor}${effect}`,
-    hint: `install ${needed} or later. \`apply\` does that with spec.packages.containerd: on Debian and Ubuntu, set aptRepository: https://download.docker.com/linux; on Red Hat, set version`,
+    hint: `install ${needed} or later. \`apply\` does that with spec.packages.containerd: on Debian and Ubuntu, set aptRepository: https://download.docker.com/linux; if that is already set, or on Red Hat, set version`,
   };
 }
 
-/** The version from which on all versions of containerd support a Kubernetes version. */
-export function minimumContainerd({ minor }: Pick<KubernetesVersion, 'minor'>): string {
-  return supportedWith(minor).at(-1) ?? '';
+/** The version from which on all versions of containerd support a Kubernetes version. If that is unknown, the default one. */
+export function minimumContainerd({ minor }: Minor): string {
+  return supportedWith(minor).at(-1) ?? `${VERSIONS.defaultContainerd}.0`;
 }
 
-function supportedWith(minor: number): readonly string[] {
-  const row = Object.entries(VERSIONS.containerd).findLast(([first]) => Number(first.slice('1.'.length)) <= minor);
-  return row?.[1].split(' ') ?? [];
+const supportedWith = (minor: number): readonly string[] => VERSIONS.containerd[`1.${minor}`]?.split(' ') ?? [];
+
+/** How many minor versions after the default one a node looks for. */
+const NEWER_CHOICES = 4;
+
+/**
+ * The minor versions of containerd that a node installs unless the cluster file sets one, in the order of preference: the default one,
+ * the next newer ones, then older ones that support this Kubernetes version.
+ */
+export function containerdChoices(kubernetes: Minor): readonly string[] {
+  const [major, preferred = 0] = VERSIONS.defaultContainerd.split('.').map(Number);
+  const oldest = releaseOf(minimumContainerd(kubernetes))?.minor ?? 0;
+  const newer = Array.from({ length: NEWER_CHOICES + 1 }, (_, i) => Math.max(preferred, oldest) + i);
+  const older = Array.from({ length: preferred - oldest }, (_, i) => preferred - 1 - i);
+  return [...newer, ...older].map((minor) => `${major}.${minor}`);
+}
+
+const LONG_TERM = ['1.7', '2.0', '2.3'];
+
+/**
+ * Why containerd does not support a move between two versions; undefined if it does, or if one is unknown. It supports upgrades to the next
+ * minor version, between LTS versions, and from 1.6 or 1.7 to 2.0 (RELEASES.md, "Upgrade Path").
+ */
+export function unsupportedMove(from: string, to: string): string | undefined {
+  const [before, after] = [releaseIn(from), releaseIn(to)];
+  if (!before || !after || minorText(before) === minorText(after)) return undefined;
+  const [now, next] = [minorText(before), minorText(after)];
+  if (isOlder(after, before)) return `containerd does not support a downgrade from ${now} to ${next}`;
+  const following = now === '1.7' ? '2.0' : `${before.major}.${before.minor + 1}`;
+  if (next === following || (now === '1.6' && next === '2.0') || [now, next].every((each) => LONG_TERM.includes(each)))
+    return undefined;
+  const step = LONG_TERM.includes(now)
+    ? (LONG_TERM.findLast((each) => each > now && each < next) ?? following)
+    : following;
+  return `containerd does not support an upgrade from ${now} to ${next}: set spec.packages.containerd.version to "${step}" first`;
 }

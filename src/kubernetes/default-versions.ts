@@ -8,9 +8,11 @@ export interface DefaultVersions {
   readonly kubernetes: Readonly<Record<string, MinorVersions>>;
   /**
    * By Kubernetes minor version: the first patch of each containerd minor version that is tested with it, oldest first (containerd's
-   * RELEASES.md, "Kubernetes Support"). All later ones are supported too. The last row also applies to later Kubernetes versions.
+   * RELEASES.md, "Kubernetes Support"). All later ones are supported too.
    */
   readonly containerd: Readonly<Record<string, string>>;
+  /** The minor version of containerd that new nodes get: an LTS version. */
+  readonly defaultContainerd: string;
   /** The image tag of the newest patch, by minor version. */
   readonly etcd: Readonly<Record<keyof typeof data.etcd, string>>;
   /**

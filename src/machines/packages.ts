@@ -14,10 +14,11 @@ export interface MachinePackages extends Guarded<PackageChanges> {
   installed(): Promise<InstalledPrograms>;
   /**
    * Downloads a version of a program to the node, without changing anything that is running.
-   * @param version a version prefix; '' = the newest
+   * @param version a version prefix; '' = the first of the origin's choices that exists, or else the newest
+   * @returns the minor version of containerd, if the node has chosen it from these
    * @throws BootstrapError `refused` if it is not available
    */
-  prepare(program: Program, version: string, origin: PackageOrigin): Promise<void>;
+  prepare(program: Program, version: string, origin: PackageOrigin): Promise<string | undefined>;
   /** Installs age and curl. @param fromBundle from the packages that were copied */
   installUploadPrograms(fromBundle: boolean): Promise<Records>;
   /**
@@ -81,7 +82,7 @@ const TIMEOUT_SECONDS = {
 
 /** The last arguments of the verbs `prepare-repository` and `collect`. */
 export const fallbackArguments = (fallback: FallbackRepositories | undefined): readonly string[] =>
-  fallback ? [fallback.dnf, fallback.apt, fallback.minimum] : [];
+  fallback ? [fallback.dnf, fallback.apt, fallback.minimum, fallback.choices.join(' ')] : [];
 
 export function openPackages(transport: Transport, { signal, ...scripts }: ScriptOptions): CompletePackages {
   const call = (verb: keyof typeof TIMEOUT_SECONDS, args: readonly string[], payload?: Buffer) => {
@@ -107,16 +108,16 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
       if (origin.kind === 'repository') {
         const { name, url, key, fallback } = origin;
         const [, minor = ''] = /^(\d+\.\d+)/.exec(version) ?? [];
-        await call(
+        const records = await call(
           'prepare-repository',
           [program, version, name, url && `${url}/v${minor}`, ...fallbackArguments(fallback)],
           Buffer.from(key),
         );
-        return;
+        return records.get('chosen')?.[0]?.[0];
       }
       if (origin.kind === 'bundle') {
         await call('prepare-repository', [program, version, origin.name, 'bundle']);
-        return;
+        return undefined;
       }
       const { kind, place, sha256 } = origin;
       if (kind === 'file')
@@ -124,6 +125,7 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
           call('take', [`files/${sha256}.part`, String(offset), String(part.length)], part),
         );
       await call('prepare-file', [program, version, sha256, kind === 'url' ? place : '']);
+      return undefined;
     },
     install: (program, args = []) => call('install', [program, ...args]),
     installUploadPrograms: (fromBundle) => call('upload-programs', [fromBundle ? 'bundle' : '']),

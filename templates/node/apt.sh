@@ -45,6 +45,15 @@ apt_update() {
   ! reports_expired_key || expired=yes updated="$updated${nl}The key of a package source has expired: replace it on this node"
 }
 
+# PACKAGE. Unlike apt-get, apt-mark does not wait for the lock of dpkg.
+apt_hold() {
+  left=60
+  until try apt-mark hold "$1"; do
+    case $left,$said in 0,*) return 1 ;; *lock*) sleep 5 ;; *) return 1 ;; esac
+    left=$((left - 1))
+  done
+}
+
 # Renews the key of our source if that has expired; other sources do not matter.
 check_apt_key() {
   [ -n "$expired" ] && grep -qsF "signed-by=$root$key" "$source" && has_expired_apt_key || return 0

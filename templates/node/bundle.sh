@@ -73,23 +73,23 @@ own_pause() {
   [ -z "$pause$other" ] || try ctr_images tag "$other" "$pause"
 }
 
-# CONTAINERD VERSION KUBELET REPOSITORY REPO_FILE APT_REPOSITORY MINIMUM [PACKAGE…]; the repository's key on standard input. Runs in a
+# CONTAINERD VERSION KUBELET REPOSITORY REPO_FILE APT_REPOSITORY MINIMUM CHOICES [PACKAGE…]; the repository's key on standard input. Runs in a
 # container of a distribution: prints a tar with the packages of containerd (the package's name and version) and of the kubelet, and all
 # packages that they need.
 do_collect() {
-  [ $# -ge 7 ] || exit 64
+  [ $# -ge 8 ] || exit 64
   key=$(cat)
   # it deletes downloaded packages
   rm -f /etc/apt/apt.conf.d/docker-clean
   dir=$bundle/packages/$(platform)
   mkdir -p -- "$dir" || exit 1
-  (shift 7 && collect_others "$@") || exit
+  (shift 8 && collect_others "$@") || exit
   if has_apt && ! has curl; then
     apt_update
     apt ca-certificates curl || fail "curl cannot be installed: $(why)"
     apt-get clean
   fi
-  (do_prepare_repository containerd "$2" "$1" '' "$5" "$6" "$7" </dev/null) || exit
+  (do_prepare_repository containerd "$2" "$1" '' "$5" "$6" "$7" "$8" </dev/null >&2) || exit
   (printf '%s' "$key" | do_prepare_repository kubelet "$3" kubelet "$4") || exit
   cd "$dir" || exit 1
   if has_apt; then

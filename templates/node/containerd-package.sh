@@ -27,6 +27,34 @@ note_reverted() {
     echo "$tried $version $package" >"$state/containerd.reverted") || :
 }
 
+# MINORS: sets $choices to those that this node may install. It never chooses an older minor version than it has.
+set_choices() {
+  choices=
+  [ -z "$wanted" ] || return 0
+  installed containerd
+  for choice in $1; do
+    [ "$(printf '%s\n' "$version" "$choice.9999" | sort -V | tail -n 1)" = "$version" ] || choices=${choices:+$choices }$choice
+  done
+}
+
+# FUNCTION PACKAGES MINOR…: calls the function for each package, with $wanted set to each minor version, until it succeeds.
+choose() {
+  finder=$1 candidates=$2
+  shift 2
+  for choice; do
+    for each in $candidates; do
+      wanted=$choice
+      $finder "$each"
+      set -- $?
+      wanted=
+      [ "$1" != 0 ] || { printf 'chosen\t%s\n' "$choice"; return 0; }
+      # only a missing package is a reason to take another version
+      [ "$finder" = apt_find ] || case $said in *' match'*) ;; *) forget_packages; refuse "dnf cannot download $spec: $(why)" ;; esac
+    done
+  done
+  return 1
+}
+
 # REPOSITORY MINIMUM: downloads the package, and sets $spec. The repository is added only if the node's sources have no suitable version.
 apt_containerd() {
   [ -z "$1" ] || [ -n "$wanted" ] || minimum=$2
@@ -34,13 +62,17 @@ apt_containerd() {
   if [ "$name" = containerd ]; then
     if [ "$(containerd_package)" = $DOCKERS ]; then names="$DOCKERS $name"; else names="$name $DOCKERS"; fi
   fi
-  apt_find $names || { [ -n "$1" ] && add_apt_repository "$1" && apt_find $names; } || {
+  if [ -n "$choices" ]; then choose apt_find "$names" "${choices%% *}"; else apt_find $names; fi || {
+    [ -z "$1" ] || add_apt_repository "$1"
+    choose apt_find "$names" $choices || apt_find $names
+  } || {
     # a source that apt cannot read makes each `apt-get update` fail
     [ -z "${added:-}" ] || rm -f -- "$added"
     advice="${nl}Set spec.packages.containerd.aptRepository to a repository that has it, such as https://download.docker.com/linux"
     [ -z "$1" ] && [ "$kind" != bundle ] || advice=
     refuse "apt has no $name ${wanted:+$wanted }${minimum:+$minimum or later }here:${versions:- none at all}${updated:+$nl$updated}$advice"
   }
+  case $spec in $DOCKERS=*) ;; *) [ -z "${added:-}" ] || rm -f -- "$added" ;; esac
   apt_replace --download-only $spec || { forget_packages; fail "$spec cannot be downloaded: $(why)"; }
 }
 
@@ -78,6 +110,13 @@ apt_replace() {
 
 # REPO_FILE MINIMUM: downloads the package, and sets $spec. RHEL, Rocky Linux and AlmaLinux have no package containerd.
 dnf_containerd() {
+  if [ -n "$choices" ]; then
+    names=$name
+    [ "$name" != containerd ] || names="$name $DOCKERS"
+    ! choose dnf_fetch "$names" "${choices%% *}" || return 0
+    case $names in *$DOCKERS) add_repo_file "$1" ;; esac
+    ! choose dnf_fetch "$names" $choices || return 0
+  fi
   if [ "$name" = containerd ] && [ -n "$1" ] && [ -z "$wanted" ]; then
     spec=$name
     dnf_run install --downloadonly "$name >= $2"

@@ -39,7 +39,7 @@ read_settings() {
   # containerd 1 prints only the options that a table in the file sets
   systemd_cgroup=$(setting "runtimes.$runtime.options" SystemdCgroup | grep -x true || echo false)
   cni_dirs=$(setting cni 'bin_dirs*')
-  pause=$(printf '%s\n' "$settings" | sed -nE "s/^ *sandbox(_image)? = .(.*).$/\2/p" | head -n 1)
+  pause=$(printf '%s\n' "$settings" | sed -nE "s/^ *sandbox(_image)? = .(.*).$/\2/p" | head -n 1) # if registry
   # containerd 2.2 takes its default, a list, for one directory (containerd#12636). Older settings for registries exclude config_path
   case $(setting registry config_path | tr -d "\"'"),$settings in
     /etc/containerd/certs.d:*cri.v1.images*) hosts=no ;;
@@ -62,7 +62,7 @@ cni_places() { printf '%s ' /opt/cni/bin /usr/lib/cni /usr/libexec/cni "$cni_dir
 
 # WANTED: whether the settings suit a kubelet; flannel and most other pod networks install their plugins to /opt/cni/bin.
 is_suitable() {
-  [ "${mirrors:-},$hosts" != yes,no ] && ! lacks_pause || return 1
+  [ "${mirrors:-},$hosts" != yes,no ] && ! lacks_pause || return 1 # if registry
   case $cri,$systemd_cgroup,$cni_dirs in "on,$1,"*/opt/cni/bin*) return 0 ;; esac
   return 1
 }
@@ -85,6 +85,13 @@ set_toml() {
     END { if (!done) printf "\n[%s]\n%s = %s\n", table, key, value }
   ' "$new.old" >"$new"
   rm -f "$new.old"
+}
+
+set_pause() {
+  case $plugin in
+    *grpc*) set_toml '' sandbox_image "\"$wanted_pause\"" ;;
+    *) set_toml pinned_images sandbox "\"$wanted_pause\"" ;;
+  esac
 }
 
 # WANTED: writes the settings that differ to a copy of the configuration, $new.
@@ -111,12 +118,8 @@ edit_settings() {
     *\[*) set_toml cni bin_dirs "[\"/opt/cni/bin\", ${cni_dirs#*\[}" ;;
     *) set_toml cni bin_dir '"/opt/cni/bin"' ;;
   esac
-  case $plugin in
-    *grpc*) ! lacks_pause || set_toml '' sandbox_image "\"$wanted_pause\"" ;;
-    *)
-      plugin=io.containerd.cri.v1.images
-      ! lacks_pause || set_toml pinned_images sandbox "\"$wanted_pause\"" ;;
-  esac
+  case $plugin in *runtime) plugin=io.containerd.cri.v1.images ;; esac
+  ! lacks_pause || set_pause # if registry
   [ "$hosts" != no ] || set_toml registry config_path '"/etc/containerd/certs.d"'
   read_settings "$new" && is_suitable "$1"
 }
@@ -131,7 +134,9 @@ configure_containerd() {
     mkdir -p "$root${config%/*}" 2>/dev/null
     edit_settings "$1" 2>/dev/null || {
       rm -f "$new" 2>/dev/null
-      echo "$config could not be adapted: there and in its imports, enable the CRI plugin, set SystemdCgroup = $1 for $runtime, add /opt/cni/bin to the directories for CNI plugins${mirrors:+, set config_path = /etc/containerd/certs.d}${wanted_pause:+, set the sandbox image $wanted_pause}, then restart containerd" >&2
+      more=
+      more="${mirrors:+, set config_path = /etc/containerd/certs.d}${wanted_pause:+, set the sandbox image $wanted_pause}" # if registry
+      echo "$config could not be adapted: there and in its imports, enable the CRI plugin, set SystemdCgroup = $1 for $runtime, add /opt/cni/bin to the directories for CNI plugins$more, then restart containerd" >&2
       return 1
     }
     [ ! -f "$root$config" ] || [ -f "$root$config.before-kubernetes" ] || cp -p "$root$config" "$root$config.before-kubernetes"

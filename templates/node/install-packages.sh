@@ -62,7 +62,6 @@ do_install() {
   rm -f -- "$state/$program.begun"
   installed "$program"
   [ "$wanted" = - ] || fits "$version" || fail "$wanted was installed, but $tool is ${version:-not there}"
-  [ "$kind" != repository ] || ! has apt-mark || try apt-mark hold "${what%%=*}"
   if [ -z "$before" ]; then
     (prepare_machine "$@") || exit 1
     # the kubelet starts later, together with its configuration
@@ -75,6 +74,8 @@ do_install() {
   [ "$program" = kubelet ] || { rm -f -- "$state/containerd.package"; own_pause; }
   case $kind in repository) ;; *) rm -f -- "$what" "$what.deb" "$what.rpm" ;; esac
   rm -f -- "$state/$program.next"
+  [ "$kind" != repository ] || ! has_apt || apt_hold "${what%%=*}" ||
+    fail "$program was installed, but is not held: $(why)${nl}Run \`apt-mark hold ${what%%=*}\` on this node"
 }
 
 # A kubelet of another minor version restarts all static pods at the same time. Stopping kube-apiserver first lets it close its

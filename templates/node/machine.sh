@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # What pods need of a machine: kernel modules, IPv4 forwarding, a suitable containerd configuration, no swap, open ports.
 # preflight.sh, packages.sh and the user-data are sent with this text in place of the line that reads it; user-data without
-# comments and indentation, so no string may depend on them.
+# comments and indentation, so no string may depend on them. `# if FEATURE`: see user-data/install.sh.
 
 # Set by tests, instead of /.
 root=${BOOTSTRAP_NODE_ROOT:-}
@@ -51,7 +51,8 @@ load_bridge_filter() {
     fi
   fi
   printf 'the kernel module br_netfilter cannot be loaded: %s\n%s\n' "$cause" "$remedy" >&2
-  case " $* " in *' no-bridge '*) ;; *) return 1 ;; esac
+  case " $* " in *' no-bridge '*) return 0 ;; esac # if no-bridge
+  return 1
 }
 
 disable_swap() {
@@ -75,15 +76,16 @@ disable_swap() {
 # may work without br_netfilter.
 # [no-bridge] [swap] [cgroupfs] [other-runtime] [mirrors] [pause=IMAGE] [permissive] [arguments of open_firewalld]
 prepare_machine() {
-  case " $* " in *' cgroupfs '*) wanted=false ;; *) wanted=true ;; esac
-  for word; do case $word in mirrors) mirrors=yes ;; pause=*) wanted_pause=${word#*=} ;; esac; done
+  wanted=true
+  case " $* " in *' cgroupfs '*) wanted=false ;; esac # if cgroupfs
+  for word; do case $word in mirrors) mirrors=yes ;; pause=*) wanted_pause=${word#*=} ;; esac; done # if registry
   prepared=0
   umask 022
   load_modules || prepared=1
   load_bridge_filter "$@" || prepared=1
-  case " $* " in *' other-runtime '*) ;; *) configure_containerd "$wanted" || prepared=1 ;; esac
-  case " $* " in *' swap '*) disable_swap || prepared=1 ;; esac
-  case " $* " in *' permissive '*) permissive_selinux || prepared=1 ;; esac
-  case " $* " in *' port='*) open_firewalld "$@" || prepared=1 ;; esac
+  case " $* " in *' other-runtime '*) ;; *) configure_containerd "$wanted" || prepared=1 ;; esac # if containerd
+  case " $* " in *' swap '*) disable_swap || prepared=1 ;; esac # if swap
+  case " $* " in *' permissive '*) permissive_selinux || prepared=1 ;; esac # if permissive
+  case " $* " in *' port='*) open_firewalld "$@" || prepared=1 ;; esac # if port
   return $prepared
 }

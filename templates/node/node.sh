@@ -36,7 +36,7 @@
 #   restore-step       the time of that restore, and how far it has come on this node: prepared, stopping or placing
 # Output: lines with tab-separated fields. Exit status: 0 success, 1 failed, 64 usage, 69 etcd's programs are missing, 75 locked by
 # another process, 76 rejected.
-# shellcheck source-path=SCRIPTDIR disable=SC2015,SC2317 # `a && b || c` runs c also if b fails; functions are called by name
+# shellcheck source-path=SCRIPTDIR disable=SC2015,SC2317,SC2329 # `a && b || c` runs c also if b fails; functions are called by name
 set -u
 umask 077
 unset CDPATH IFS

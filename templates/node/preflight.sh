@@ -8,7 +8,7 @@
 #
 # SOCKET: of the container runtime. NAME: must be resolvable. PORTS: must be free. PEERS (ADDRESS@PORT): must be reachable.
 # DATA: the etcd data directory, or ''. IP: the address of a Service, or ''.
-# shellcheck disable=SC2317 # verbs are called by name
+# shellcheck disable=SC2317,SC2329 # verbs are called by name
 set -u
 umask 022
 unset CDPATH IFS

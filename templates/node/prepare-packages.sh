@@ -25,12 +25,14 @@ download() { # URL FILE
   fi
 }
 
-# PROGRAM VERSION NAME REPOSITORY [REPO_FILE APT_REPOSITORY MINIMUM]; the repository's key on standard input. NAME is the package, VERSION
+# PROGRAM VERSION NAME REPOSITORY [REPO_FILE APT_REPOSITORY MINIMUM CHOICES]; the repository's key on standard input. NAME is the package, VERSION
 # may be incomplete. REPOSITORY is a URL, `bundle`, or '' for the package sources of this machine. One of the URLs REPO_FILE and
-# APT_REPOSITORY is added if these have no containerd of VERSION or, if that is '', of MINIMUM or later.
+# APT_REPOSITORY is added if these have no containerd of VERSION or, if that is '', of the first minor version in CHOICES. If none of CHOICES
+# exists, the newest version from MINIMUM on is taken.
 do_prepare_repository() {
   [ $# -ge 4 ] || exit 64
   program=$1 wanted=$2 name=$3 repository=$4 kind=repository
+  [ "$program" = kubelet ] || set_choices "${8:-}"
   mkdir -p -- "$state" || exit 1
   case $repository in
     bundle)

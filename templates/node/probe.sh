@@ -51,7 +51,7 @@ find_pod() {
 }
 
 in_pod() { nsenter -n/proc/self/fd/4 "$@"; }
-# shellcheck disable=SC2317 # it is called as PLACE
+# shellcheck disable=SC2317,SC2329 # it is called as PLACE
 on_node() { "$@"; }
 
 # PLACE PATH BYTES: three attempts, since UDP packets get lost, and a Service may still list a pod that has just terminated

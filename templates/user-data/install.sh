@@ -1,6 +1,7 @@
 #!/bin/sh
 # Installs the files from the user-data at first boot, and again at the next boot if it was interrupted or has failed. Requires a
-# POSIX shell, coreutils, gzip and systemd. Comments are removed, because the size of user-data is limited.
+# POSIX shell, coreutils, gzip and systemd. Comments are removed, because the size of user-data is limited. So are lines
+# that end with `# if FEATURE` if the machine does not use that feature, and functions that no remaining line calls (first-boot.ts).
 #
 # /etc/bootstrap (mode 0700) is created by the user-data and deleted at the end:
 #   install.sh   this script
@@ -39,7 +40,7 @@ fail() {
 
 untouched() { fail "$*; nothing was changed"; }
 
-# shellcheck disable=SC2317 # a trap calls it
+# shellcheck disable=SC2317,SC2329 # a trap calls it
 ended() {
   status=$?
   unlock || :
@@ -104,7 +105,7 @@ unpack() {
   gzip -dc "$here/payload" >all
   sed '/^end$/q' all >list
   tail -c +$(($(wc -c <list) + 1)) all | {
-    while IFS=$tab read -r op one two three path <&3; do
+    while IFS=$tab read -r op one two _ path <&3; do
       case $op in
         f)
           out=files$path
@@ -114,7 +115,6 @@ unpack() {
         pem) take "$one" | pem "$two" >>"$out" ;;
         data) take "$one" | pem "$two" | base64 -w 0 >>"$out" ;;
       esac
-      : "$three"
     done
   } 3<list
   cp list all
@@ -165,8 +165,9 @@ place() {
     sync "$at"
     mv -fT "$at" "$root$path"
   done <list
-  users=/etc/sysusers.d/etcd.conf
-  [ "$root" ] || [ ! -f $users ] || systemd-sysusers $users || : # works without a user name, too
+  # etcd works without a user name, too
+  users=/etc/sysusers.d/etcd.conf # if etcd-user
+  [ "$root" ] || [ ! -f $users ] || systemd-sysusers $users || : # if etcd-user
   sync
 }
 
@@ -191,6 +192,13 @@ finish() {
   rm -rf "$work" "$here/payload" "$here/key" "$here" "$again"
 }
 
+wait_for_secrets() {
+  systemd disable kubelet.service
+  finish
+  say "the kubelet waits for the secrets: run \`bootstrap apply\`"
+  exit 0
+}
+
 [ -f "$here/settings" ] || {
   finish
   exit 0
@@ -209,9 +217,9 @@ if [ ! -f "$state/current" ]; then
   # shellcheck disable=SC2086 # words
   cause=$(load_bridge_filter $prepare 2>&1) || fail "$cause; the next boot retries"
   # shellcheck source=/dev/null
-  [ "$secrets" != fetch ] || . "$here/fetch.sh"
+  [ "$secrets" != fetch ] || . "$here/fetch.sh" # if fetch
   # shellcheck source=/dev/null
-  [ ! -f "$here/packages.sh" ] || . "$here/packages.sh"
+  [ ! -f "$here/packages.sh" ] || . "$here/packages.sh" # if packages
 fi
 mkdir -p "$state/revisions"
 chmod 700 "$state"
@@ -226,33 +234,30 @@ if [ -f "$state/current" ]; then
 else
   [ ! -d "$state/transaction" ] || untouched "a revision installed by \`bootstrap apply\` is not confirmed yet"
   # shellcheck source=/dev/null
-  [ ! -f "$here/bundle.sh" ] || . "$here/bundle.sh"
+  [ ! -f "$here/bundle.sh" ] || . "$here/bundle.sh" # if bundle
   case $(systemd show -p LoadState kubelet.service) in
-    *not-found) gzip -dc "$here/payload" | grep -aq '/system/kubelet.service$' ||
-      untouched 'kubelet.service not found: install the kubelet in the image' ;;
+    *not-found)
+      gzip -dc "$here/payload" | grep -aq '/system/kubelet.service$' || # if unit
+        untouched 'kubelet.service not found: install the kubelet in the image' ;;
     *) systemd stop kubelet.service ;;
   esac
   rm -rf "$work"
   mkdir "$work"
   cd "$work"
   unpack
-  check_user
+  check_user # if etcd-user
   place
   # shellcheck disable=SC2086 # words
   { prepare_machine $prepare || :; } 2>&1 | while read -r line; do say "$line"; done
   # shellcheck disable=SC2086 # words
-  [ ! "${restart:-}" ] || { systemd daemon-reload && systemd restart $restart; } || say "$restart cannot be restarted"
-  if [ "$secrets" = none ]; then
-    systemd disable kubelet.service
-    finish
-    say "the kubelet waits for the secrets: run \`bootstrap apply\`"
-    exit 0
-  fi
+  [ ! "${restart:-}" ] || { systemd daemon-reload && systemd restart $restart; } || say "$restart cannot be restarted" # if restart
+  [ "$secrets" != none ] || wait_for_secrets # if no-secrets
   [ ! -d "$here/root" ] || cp -R "$here/root/." "$root/"
   record
 fi
 what='the kubelet cannot be started'
-[ "$root" ] || restorecon -RF /etc/kubernetes /var/lib/kubelet "$state" 2>/dev/null || : # only with SELinux
+# only with SELinux
+[ "$root" ] || restorecon -RF /etc/kubernetes /var/lib/kubelet "$state" 2>/dev/null || :
 systemd daemon-reload
 systemd enable kubelet.service
 # --no-block, because units that the kubelet waits for may wait for this script (cloud-final.service has no timeout)

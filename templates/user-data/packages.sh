@@ -1,7 +1,8 @@
 # The part of install.sh for spec.packages: installs containerd and the kubelet from repositories, with the same files as
 # templates/node/packages.sh, which is too large for user-data. cloud-init's own modules cannot download a key or hold a package.
-# Settings: repository ('' for the sources of the machine), minor, kubelet and kubelet_version, runtime ('' if it is not containerd),
-# runtime_version, runtime_repo (for dnf), runtime_apt and runtime_min. /etc/bootstrap/packages.asc is the key of the repository, if the cluster file has one.
+# Settings: repository ('' for the sources of the machine), minor, kubelet and kubelet_version, runtime (names of its package; '' if it is
+# not containerd), versions (in the order of preference), any (`-` unless the cluster file sets a version), runtime_repo (for dnf) and runtime_apt.
+# /etc/bootstrap/packages.asc is the key of the repository, if the cluster file has one.
 # shellcheck shell=sh disable=SC2034,SC2154
 
 what='containerd and the kubelet cannot be installed'
@@ -13,7 +14,8 @@ get() { if command -v curl; then curl -fsL --retry 5 -o "$1" "$url"; else /usr/l
 # FILE PATH: saves the key of the newest minor version, because older ones keep an expired copy (kubernetes/release#3818).
 save_key() {
   mkdir -p "${1%/*}"
-  cp "$here/packages.asc" "$1" 2>/dev/null || for each in $(seq $((minor + 9)) -1 "$minor"); do
+  cp "$here/packages.asc" "$1" 2>/dev/null || # if key
+  for each in $(seq $((minor + 9)) -1 "$minor"); do
     url=$repository/v1.$each/$2
     get "$1" && grep -q PGP "$1" && break
     rm -f "$1"
@@ -21,7 +23,30 @@ save_key() {
   chmod 644 "$1" || fail "cannot download $url; the next boot retries"
 }
 
-! find_program containerd || [ "$runtime_version" ] || runtime=
+# VERSION…: sets $name and $spec to the first package for which `offer` succeeds. `-` is any version.
+pick() {
+  for each; do
+    for name in $runtime; do
+      spec="$name$mark$each*"
+      [ "$each" != - ] || spec=$name
+      offer "$spec" && return
+    done
+  done
+  false
+}
+
+# REPOSITORY: it is added unless the machine's sources have the first version.
+# shellcheck disable=SC2086 # words
+pick_runtime() {
+  spec=
+  [ ! "$runtime" ] || pick "${versions%% *}" || {
+    [ ! "$1" ] || add_repository
+    pick $versions || { [ ! "$1" ] || runtime=containerd.io; pick $any; }
+    [ "$each" = "${versions%% *}" ] || say "containerd ${versions%% *}* was not found, using $spec"
+  }
+}
+
+! find_program containerd || [ ! "$any" ] || runtime=
 if command -v apt-get >/dev/null && [ -d "$root/etc/apt" ]; then
   add() {
     DEBIAN_FRONTEND=noninteractive apt-get -qy -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold --no-install-recommends \
@@ -32,25 +57,27 @@ if command -v apt-get >/dev/null && [ -d "$root/etc/apt" ]; then
     save_key "$key" deb/Release.key
     echo "deb [signed-by=$key] $repository/v1.$minor/deb/ /" >"$root/etc/apt/sources.list.d/kubernetes.list"
   fi
-  [ "$root" ] || dpkg --configure -a || : # after a power failure
-  # automatic updates often have the lock at first boot
-  update() { for each in $(seq 30); do apt-get -q update && break; sleep 5; done; }
-  update
-  [ ! "$runtime" ] || [ ! "$runtime_apt" ] ||
-    if [ "$runtime_version" ]; then apt-get -s install "$runtime=$runtime_version*"; else apt-get -s satisfy "$runtime (>= $runtime_min~)"; fi >/dev/null 2>&1 || {
-    runtime=containerd.io
-    apt-cache madison $runtime | grep -q . || {
+  # after a power failure
+  [ "$root" ] || dpkg --configure -a || :
+  # automatic updates often have the locks at first boot
+  retry() { for _ in $(seq 30); do "$@" && return; sleep 5; done; false; }
+  retry apt-get -q update || :
+  offer() { apt-get -s install "$1" >/dev/null 2>&1; }
+  add_repository() {
+    apt-cache madison containerd.io | grep -q . || {
       # shellcheck source=/dev/null
       each=$(. "$root/etc/os-release" && [ "${UBUNTU_CODENAME:-}" ] && echo "ubuntu $UBUNTU_CODENAME" || echo "$ID $VERSION_CODENAME")
       key=${key%/*}/docker.asc url=$runtime_apt/${each% *}/gpg
       mkdir -p "${key%/*}"
       get "$key" || fail "cannot download $url; the next boot retries"
       echo "deb [signed-by=$key] $runtime_apt/$each stable" >"$root/etc/apt/sources.list.d/containerd.list"
-      update
+      retry apt-get -q update || :
     }
   }
-  add "$kubelet=$kubelet_version-*" ${runtime:+"$runtime${runtime_version:+=$runtime_version*}"}
-  apt-mark hold "$kubelet" ${runtime:+"$runtime"}
+  mark='='
+  pick_runtime "$runtime_apt"
+  add "$kubelet=$kubelet_version-*" ${spec:+"$spec"}
+  retry apt-mark hold "$kubelet" ${spec:+"$name"}
 else
   add() { dnf -y --setopt=disable_excludes=kubernetes install "$@"; }
   key=$root/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes
@@ -60,12 +87,13 @@ else
       'exclude=kubelet kubeadm kubectl cri-tools kubernetes-cni' >"$root/etc/yum.repos.d/kubernetes.repo"
   fi
   add "$kubelet-$kubelet_version"
-  each=${runtime_version:+-$runtime_version*}
-  ! grep -qsx ID=fedora "$root/etc/os-release" || runtime_repo=$(echo "$runtime_repo" | sed s,/linux/rhel/,/linux/fedora/,)
-  [ ! "$runtime" ] || add "$runtime${each:-${runtime_repo:+ >= $runtime_min}}" || {
-    [ ! "$runtime_repo" ] || curl -fsSL --retry 5 -o "$root/etc/yum.repos.d/${runtime_repo##*/}" "$runtime_repo"
-    add "containerd.io$each"
+  offer() { add "$1"; }
+  add_repository() {
+    ! grep -qsx ID=fedora "$root/etc/os-release" || runtime_repo=$(echo "$runtime_repo" | sed s,/linux/rhel/,/linux/fedora/,)
+    curl -fsSL --retry 5 -o "$root/etc/yum.repos.d/${runtime_repo##*/}" "$runtime_repo"
   }
+  mark=-
+  pick_runtime "$runtime_repo"
 fi
 add cri-tools 2>/dev/null || :
 [ ! "$runtime" ] || systemd enable --now containerd.service

@@ -42,6 +42,7 @@ const OURS: DefaultVersions = {
     '1.36': { newest: 'v1.36.9', endOfLife: '2027-06-28', etcd: '3.6', coreDns: 'v1.13.1', pause: '3.10.1' },
   },
   containerd: { '1.35': '1.7.28 2.1.5 2.2.0', '1.36': '2.2.0' },
+  defaultContainerd: '2.3',
   etcd: { '3.6': '3.6.9-0' } as DefaultVersions['etcd'],
   images: {
     haproxy: { repository: 'docker.io/library', tag: '3.4.4' },
@@ -184,6 +185,7 @@ describe('the comparison with upstream', () => {
     ['haproxy | 3.4.4 | 3.4.3', changed(HAPROXY, '3.4.4', '3.4.3')],
     ['kubernetes 1.35 coreDns | v1.13.1 | v1.13.2', changed(KUBEADM, 'v1.13.1', 'v1.13.2')],
     ['containerd for 1.36 | 2.2.0 | 2.2.1 2.3.0', changed(CONTAINERD, '2.3.0+, 2.2.0', '2.3.0+, 2.2.1')],
+    ['containerd | 2.3 | 2.4', changed(CONTAINERD, '2.3.0+, 2.2.0', '2.4.0+, 2.3.0+, 2.2.0')],
     ['helm | 4.2.0 | 4.2.1', changed(HELM, '4.2.0', '4.2.1')],
   ])('leaves the decision to a person: %s', async (row, changes) => {
     const { root, run } = await given(changes);

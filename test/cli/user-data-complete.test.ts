@@ -65,7 +65,7 @@ describe('spec.packages in user-data', () => {
       const box = makeAptBox();
       onTestFinished(() => box.remove());
       box.publish(box.packageOf('kubelet', '1.36.2-1.1', 'Kubernetes v1.36.2'), ...box.debianContainerd('1.7.24'));
-      const docker = box.publishAtDocker(box.dockerContainerd('2.3.4'));
+      const docker = box.publishAtDocker(box.dockerContainerd('2.3.4'), box.dockerContainerd('2.4.2'));
       const boot = machineFor(cluster('packages: {containerd: {aptRepository: "https://127.0.0.1:1"}}'), box.root);
       // the cluster file accepts no file: URL
       boot.write(SETTINGS, boot.read(SETTINGS).replace('https://127.0.0.1:1', docker));
@@ -91,7 +91,7 @@ describe('spec.packages in user-data', () => {
     const repo = boot.at('/etc/yum.repos.d/docker.repo');
     const dnf = (situation: string) => replay('dnf-4.23.0', situation);
     const programs = {
-      dnf: `echo "$*" >>${bin}/calls; case "$*" in *'containerd >= '*) ${dnf('unknown package')} ;; *containerd.io) [ -e ${repo} ] ;; *) ${dnf('install')} ;; esac`,
+      dnf: `echo "$*" >>${bin}/calls; case "$*" in *containerd-*) ${dnf('unknown package')} ;; *containerd.io*) [ -e ${repo} ] ;; *) ${dnf('install')} ;; esac`,
       curl: `while [ "$1" != -o ]; do shift; done; case $3 in */v1.37/*|*.repo) echo "PGP $3" ;; */kubelet) printf '${KUBELET}' ;; *) exit 22 ;; esac >"$2"`,
     };
     for (const [name, text] of Object.entries(programs))
@@ -108,8 +108,9 @@ describe('spec.packages in user-data', () => {
     expect(boot.run(withDnf(boot))).toMatchObject({ status: 0 });
     expect(boot.read('/etc/yum.repos.d/kubernetes.repo')).toContain('baseurl=https://127.0.0.1:1/k8s/v1.36/rpm/\n');
     expect(boot.read('/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes')).toContain('/v1.37/rpm/');
+    const tried = ['containerd-2.3.*', 'containerd.io-2.3.*'];
     const installed = readFileSync(join(boot.beside, 'bin/calls'), 'utf8').match(/\S+$/gm);
-    expect(installed).toEqual(['kubelet-1.36.2', '2.2.0', 'containerd.io', 'cri-tools']);
+    expect(installed).toEqual(['kubelet-1.36.2', ...tried, ...tried, 'cri-tools']);
     expect(boot.systemctl()).toContain('enable --now containerd.service');
   });
 
@@ -133,7 +134,7 @@ describe('spec.packages in user-data', () => {
       return [boot.read('/etc/selinux/config'), hasFirewalld];
     };
     expect(modeAfterBoot(false)).toEqual(['SELINUX=enforcing\n', false]);
-    expect(modeAfterBoot(true)).toEqual(['SELINUX=permissive\n', true]);
+    expect(modeAfterBoot(true)).toEqual(['SELINUX=permissive\n', false]);
   });
 
   test('downloads and verifies a single file', () => {
@@ -153,6 +154,8 @@ describe('spec.packages in user-data', () => {
 
   test('causes a warning if Debian would install an unsupported containerd', () => {
     expect(warnings(cluster('packages: {}'))).toMatch(/Debian's containerd 1\.7\.24 is not supported.*aptRepository/s);
+    const old = 'packages: {containerd: {version: 2.1.9, aptRepository: "https://127.0.0.1:1"}}';
+    expect(warnings(cluster(old))).toContain('containerd 2.1.9 is not supported');
   });
 
   test('if it has no room, the last lines say what the image needs and how to make room', () => {
@@ -210,7 +213,10 @@ describe('user-data for AWS', () => {
   test('has space for the defaults and spec.packages; with backups, it says what to do', () => {
     const dir = emptyDir();
     bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages');
-    expect(warnings(dir, '--provider', 'aws')).toBe('');
+    expect(machineFor(dir).read('/etc/bootstrap/install.sh')).toContain('firewall-cmd');
+    expect(warnings(dir, '--provider', 'aws', '--out', dir)).toBe('');
+    // the size varies by some bytes with the keys. If this fails, cluster files that use this room lose their packages
+    expect(16_384 - readFileSync(join(dir, 'cp1.yaml.gz')).length).toBeGreaterThan(820);
     const backup = ['--provider', 'aws', '--set', 'spec.etcd.backup.schedule=daily'];
     expect(warnings(dir, ...backup)).toMatch(
       /^warning: cp1, cp2 and cp3: .* spec\.etcd\.backup.*use --secrets fetch.*\n$/,

@@ -1,10 +1,11 @@
 import { execFileSync } from 'node:child_process';
 import { rmSync } from 'node:fs';
+import { join } from 'node:path';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import type { PackageOrigin } from '../../src/config/cluster.ts';
 import { type CompletePackages, openPackages } from '../../src/machines/packages.ts';
 import { makeAptBox } from '../support/apt-box.ts';
-import { PACKAGE } from '../support/node-box.ts';
+import { PACKAGE, program } from '../support/node-box.ts';
 import { needTool } from '../support/tools.ts';
 
 const CONFIG = '/etc/containerd/config.toml';
@@ -15,7 +16,7 @@ let packages: CompletePackages;
 
 const from = (apt = '', name = 'containerd'): PackageOrigin => ({
   ...{ kind: 'repository', name, url: '', key: '' },
-  fallback: { apt, dnf: '', minimum: '2.2.0' },
+  fallback: { apt, dnf: '', minimum: '2.2.0', choices: ['2.3', '2.4', '2.5', '2.2'] },
 });
 
 async function install(origin: PackageOrigin, version = '') {
@@ -36,14 +37,30 @@ describe.skipIf(!needTool('apt-get') || !needTool('curl'))('containerd from apt'
   });
   afterEach(() => box.remove());
 
-  test("a new machine gets Docker's package only if that of its distribution is too old", async () => {
-    const docker = box.publishAtDocker(box.dockerContainerd('2.3.4'));
-    box.publish(...box.debianContainerd('2.2.1'));
+  test("a new machine gets the default minor version, and Docker's package only if its distribution lacks it", async () => {
+    const docker = box.publishAtDocker(...['2.4.2', '2.3.4', '2.3.1'].map((each) => box.dockerContainerd(each)));
+    box.publish(...box.debianContainerd('2.3.0'));
     await packages.prepare('containerd', '', from(docker));
     expect(box.has(SOURCE)).toBe(false);
-    box.publish(...box.debianContainerd('1.7.24'));
+    box.publish(...box.debianContainerd('2.2.1'));
     expect(await install(from(docker))).toBe('containerd.io 2.3.4');
     expect(box.read('/var/lib/dpkg/status')).toContain('Status: hold ok installed');
+  });
+
+  test('without the default minor version, the next newer one is chosen', async () => {
+    box.publish(...['2.5.0', '2.4.2', '2.2.1'].map((each) => box.dockerContainerd(each)));
+    expect(await packages.prepare('containerd', '', from())).toBe('2.4');
+  });
+
+  test('a hold waits for the lock of dpkg, and fails for other errors', async () => {
+    box.publish(...box.debianContainerd('2.3.0'));
+    const lock = 'echo "dpkg: error: dpkg frontend lock was locked by another process"';
+    program(
+      join(box.dir, 'bin/apt-mark'),
+      `if mkdir "$0.once"; then ${lock}; else echo 'E: broken'; fi 2>&-; exit 100`,
+    );
+    program(join(box.dir, 'bin/sleep'), '');
+    await expect(install(from())).rejects.toThrow(/not held: E: broken.*apt-mark hold containerd/s);
   });
 
   test.each([
@@ -64,7 +81,7 @@ describe.skipIf(!needTool('apt-get') || !needTool('curl'))('containerd from apt'
   test('a package that needs the old containerd is never removed', async () => {
     const docker = box.packageOf('docker.io', '26', '', { control: 'Depends: containerd (>= 1.2)\n' });
     box.publish(...box.debianContainerd('1.7.24'), docker, box.dockerContainerd('2.3.4'));
-    await install(from());
+    await install(from(), '1.7');
     execFileSync('apt-get', ['-y', 'install', 'docker.io'], { env: { ...process.env, ...box.env }, stdio: 'pipe' });
     await expect(install(from('', 'containerd.io'))).rejects.toMatchObject({
       code: 'refused',
@@ -76,7 +93,7 @@ describe.skipIf(!needTool('apt-get') || !needTool('curl'))('containerd from apt'
   test("if the installation fails, the old programs are restored and the error has dpkg's reason", async () => {
     const failing = box.dockerContainerd('2.3.4', { 'DEBIAN/preinst': '#!/bin/sh\nexit 3\n' });
     box.publish(...box.debianContainerd('1.7.24'), failing);
-    await install(from());
+    await install(from(), '1.7');
     await expect(install(from(), '2.3')).rejects.toThrow(/1\.7\.24~ds1 was restored: .*error exit status 3/s);
     expect([(await packages.installed()).versions.containerd, box.read(CONFIG)]).toEqual([
       '1.7.24~ds1',

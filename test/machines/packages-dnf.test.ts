@@ -53,10 +53,15 @@ describe('with dnf', () => {
       message: expect.stringContaining('set spec.packages.containerd.dnfRepository'),
     });
     const added = recording(
-      `*containerd.io) [ -e "$BOOTSTRAP_NODE_ROOT/etc/yum.repos.d/docker.repo" ] || ${missing} *'containerd >= 2.2.0') ${missing}`,
+      `*containerd.io) [ -e "$BOOTSTRAP_NODE_ROOT/etc/yum.repos.d/docker.repo" ] || ${missing} *'containerd >= 2.2.0' | *-2.[34].*) ${missing}`,
     );
     program(join(added.box.dir, 'bin/curl'), 'while [ "$1" != -o ]; do shift; done; echo "$3" >"$2"');
-    const fallback = { dnf: 'https://example.com/linux/rhel/docker.repo', apt: '', minimum: '2.2.0' };
+    const fallback = {
+      dnf: 'https://example.com/linux/rhel/docker.repo',
+      apt: '',
+      minimum: '2.2.0',
+      choices: ['2.3', '2.4'],
+    };
     const source = async () => {
       rmSync(added.box.at('etc/yum.repos.d'), { recursive: true, force: true });
       await added.packages.prepare('containerd', '', { ...named('containerd'), fallback } as PackageOrigin);
@@ -65,6 +70,16 @@ describe('with dnf', () => {
     expect(await source()).toBe(`${fallback.dnf}\n`);
     added.box.write('/etc/os-release', 'ID=fedora\n');
     expect(await source()).toBe('https://example.com/linux/fedora/docker.repo\n');
+  });
+
+  test('the default minor version of containerd is preferred, then the next newer one', async () => {
+    const fallback = { dnf: '', apt: '', minimum: '2.2.0', choices: ['2.3', '2.4'] };
+    const chosen = (missing: string) =>
+      recording(`${missing}) ${dnf('unknown package')} ;;`).packages.prepare('containerd', '', {
+        ...named('containerd'),
+        fallback,
+      } as PackageOrigin);
+    expect([await chosen('*containerd-*'), await chosen('*-2.3.*')]).toEqual(['2.3', '2.4']);
   });
 
   test("if Docker's package cannot be downloaded, the error has dnf's reason", async () => {

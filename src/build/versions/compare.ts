@@ -62,7 +62,15 @@ export async function compare(ours: DefaultVersions, upstream: Upstream, now: nu
   if (isNearOrPast(defaultEnd, now))
     ask('default', ours.default, minorOf(newestKnown), `${ours.default} gets no fixes after ${defaultEnd}`);
 
-  for (const [minor, supported] of await containerdSupport(upstream)) {
+  const runtimes = await containerdSupport(upstream);
+  if (byVersion(runtimes.newest, ours.defaultContainerd) > 0)
+    ask(
+      'containerd',
+      ours.defaultContainerd,
+      runtimes.newest,
+      'if it is an LTS version, test it and change defaultContainerd',
+    );
+  for (const [minor, supported] of runtimes.rows) {
     const name = `containerd for ${minor}`;
     if (minor in kubernetes) ask(name, ours.containerd[minor] ?? 'none', supported, 'changes the checks of machines');
   }

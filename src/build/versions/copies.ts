@@ -16,10 +16,11 @@ export function copiesOf(versions: DefaultVersions): readonly Copy[] {
   const etcdVersion = etcdTag?.replace(/-.*/, '');
   const docs = (...pages: readonly string[]) => pages.map((page) => `docs/${page}.md`);
   const runtimes = Object.entries(containerd).map(
-    ([since, firsts], i, all) => `  | ${since}${all[i + 1] ? '' : ' and later'} | ${oneOf(firsts.split(' '))} |\n`,
+    ([minor, firsts]) => `  | ${minor} | ${oneOf(firsts.split(' '))} |\n`,
   );
   return [
-    [docs('preparation'), /(?:^ {2}\| 1\.\d+(?: and later)? \| \d.*\n)+/gm, runtimes.join('')],
+    [docs('preparation'), /(?:^ {2}\| 1\.\d+ \| \d.*\n)+/gm, runtimes.join('')],
+    [docs('preparation'), /(?<=New nodes get containerd )\d+\.\d+/g, versions.defaultContainerd],
     [docs('first-cluster', 'production', 'upgrade'), /(?<=kubernetesVersion: |finished: )v[\d.]+/g, current?.newest],
     [docs('upgrade'), /(?<=from: )v[\d.]+/g, previous?.newest],
     [docs('registries', 'offline'), /(?<=spec\.kubernetesVersion=)v[\d.]+/g, Object.values(kubernetes).at(-1)?.newest],

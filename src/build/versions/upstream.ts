@@ -71,15 +71,16 @@ export async function kubeadmTags(upstream: Upstream, version: string) {
   return { etcd: constant('DefaultEtcdVersion'), coreDns: constant('CoreDNSVersion'), pause: constant('PauseVersion') };
 }
 
-/** The table "Kubernetes Support" of containerd, in the form of `versions.json`. */
-export async function containerdSupport(upstream: Upstream): Promise<ReadonlyMap<string, string>> {
+/** The table "Kubernetes Support" of containerd, in the form of `versions.json`, and the newest minor version in it. */
+export async function containerdSupport(upstream: Upstream) {
   const address = `${GITHUB}/containerd/containerd/main/RELEASES.md`;
   const [, section = ''] = /^#+ Kubernetes Support$(.*?)^#/ms.exec(`${await upstream.text(address)}\n#`) ?? [];
   const rows = [...section.matchAll(/^\| *(1\.\d+) *\|([^|]+)\|/gm)].map(
     ([, minor = '', cell = '']) => [minor, firstPatches(cell)] as const,
   );
   if (!rows.length) throw changed(address, 'the table "Kubernetes Support"');
-  return new Map(rows);
+  const minors = section.match(/\d+\.\d+(?=\.\d+\+)/g) ?? [];
+  return { rows: new Map(rows), newest: minors.sort(byVersion).at(-1) ?? '' };
 }
 
 /** `2.3.0+, 2.2.0+, 2.1.5+` → `2.1.5 2.2.0`: the first version that ends with .0 stands for all later ones that do. */

@@ -1,5 +1,5 @@
 import { type Cluster, type ClusterNode, holdsAddress, type PackageSettings } from '../../config/cluster.ts';
-import { unsupportedContainerd } from '../../kubernetes/containerd-releases.ts';
+import { containerdChoices, unsupportedContainerd } from '../../kubernetes/containerd-releases.ts';
 import { fallbackArguments } from '../../machines/packages.ts';
 import { type Generation, generationsText } from '../../pki/generation.ts';
 import { proxyExport } from '../../render/containerd.ts';
@@ -36,13 +36,20 @@ export function packageInstaller(
   const { text, minor } = upgradedFrom ?? version;
   const key = kubelet.kind === 'repository' && kubelet.key ? { 'packages.asc': kubelet.key } : {};
   if (kubelet.kind === 'repository' && containerd.kind === 'repository') {
-    const { dnf = '', apt = '', minimum = '' } = containerd.fallback ?? {};
+    const { dnf = '', apt = '' } = containerd.fallback ?? {};
+    const names = containerd.name === 'containerd' ? 'containerd containerd.io' : containerd.name;
+    const versions =
+      containerdVersion ||
+      containerdChoices(version)
+        .map((each) => `${each}.`)
+        .join(' ');
     const settings = {
       ...{ repository: kubelet.url, minor: String(minor), kubelet: kubelet.name, kubelet_version: text.slice(1) },
-      ...{ runtime: usesContainerd(node) ? containerd.name : '', runtime_version: containerdVersion },
-      ...{ runtime_repo: dnf, runtime_apt: apt, runtime_min: minimum },
+      ...{ runtime: usesContainerd(node) ? names : '', versions, any: containerdVersion ? '' : '-' },
+      ...{ runtime_repo: dnf, runtime_apt: apt },
     };
-    return { files: { 'packages.sh': proxyExport(cluster) + scripts.packages, ...key }, settings };
+    const script = scripts.only({ key: kubelet.key !== '' }).packages;
+    return { files: { 'packages.sh': proxyExport(cluster) + script, ...key }, settings };
   }
   // single files need the script of `apply`, which is larger
   const programs = [
@@ -153,6 +160,9 @@ function oldContainerd(
   { containerd, containerdVersion }: PackageSettings,
 ): readonly Diagnostic[] {
   const isChosen = containerd.kind !== 'repository' || containerd.name !== 'containerd' || containerd.fallback?.apt;
-  const found = isChosen ? undefined : unsupportedContainerd(containerdVersion || DEBIAN_CONTAINERD, version, false);
+  const found =
+    isChosen && !containerdVersion
+      ? undefined
+      : unsupportedContainerd(containerdVersion || DEBIAN_CONTAINERD, version, false);
   return found ? [warning(containerdVersion ? found.what : `Debian's ${found.what}`, found.hint)] : [];
 }

@@ -96,7 +96,7 @@ export function cloudConfigText(data: Readonly<Record<string, Json>>): string {
       if (isCommand) list.flow = true;
     },
   });
-  return `${CLOUD_CONFIG}\n${document.toString({ lineWidth: 0, flowCollectionPadding: false })}`;
+  return `${CLOUD_CONFIG}\n${document.toString({ lineWidth: 0, indentSeq: false, flowCollectionPadding: false })}`;
 }
 
 /** Parsers treat leading and trailing white space in block literals differently. */

@@ -88,14 +88,28 @@ const MEM_LEVELS = [3, 4, 5, 6, 7, 8, 9] as const;
 export function compressFully(content: Buffer): Buffer {
   const whole = shortest(MEM_LEVELS.map((memLevel) => gzipSync(content, { level: 9, memLevel })));
   whole[SYSTEM_OFFSET] = UNKNOWN;
-  const at = content.toString('latin1').search(/: [A-Za-z0-9+/]{1000}/);
-  if (at < 0) return whole;
-  // base64 of compressed data has no useful repetitions; a separate block without references saves 200 bytes
-  const blocks = [
-    deflate(content.subarray(0, at), { finishFlush: constants.Z_SYNC_FLUSH }),
-    deflate(content.subarray(at), { strategy: constants.Z_HUFFMAN_ONLY }),
-  ];
+  const blocks = separateBlocks(content);
+  if (!blocks) return whole;
   return shortest([whole, Buffer.concat([whole.subarray(0, HEADER_BYTES), ...blocks, whole.subarray(-TRAILER_BYTES)])]);
+}
+
+/** Compresses the parts of a cloud-config or a payload that have different kinds of content, each with its own Huffman codes. */
+function separateBlocks(content: Buffer): readonly Buffer[] | undefined {
+  const text = content.toString('latin1');
+  const part = (from: number, to?: number, strategy: number = constants.Z_DEFAULT_STRATEGY) =>
+    deflate(content.subarray(from, to), {
+      strategy,
+      ...(from > 0 && { dictionary: content.subarray(0, from) }),
+      ...(to !== undefined && { finishFlush: constants.Z_SYNC_FLUSH }),
+    });
+  // base64 of compressed data has no useful repetitions; a separate block without references saves 200 bytes
+  const base64 = text.search(/: [A-Za-z0-9+/]{1000}/);
+  if (base64 >= 0) return [part(0, base64), part(base64, undefined, constants.Z_HUFFMAN_ONLY)];
+  // the list of a payload, its certificates and keys, its YAML files
+  const keys = text.indexOf('\nend\n') + '\nend\n'.length;
+  const yaml = text.indexOf('apiVersion', keys);
+  if (!text.includes('\nend\n') || yaml <= keys) return undefined;
+  return [part(0, keys), shortest([part(keys, yaml), part(keys, yaml, constants.Z_FILTERED)]), part(yaml)];
 }
 
 const deflate = (content: Buffer, options: ZlibOptions): Buffer =>

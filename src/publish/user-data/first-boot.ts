@@ -123,13 +123,55 @@ ExecStart=/bin/sh ${PREPARE_SCRIPT}
 WantedBy=multi-user.target
 `;
 
+/** What only some machines need. Lines of the scripts end with `# if FEATURE`. */
+type Feature =
+  | 'no-secrets'
+  | 'fetch'
+  | 'bundle'
+  | 'packages'
+  | 'unit'
+  | 'restart'
+  | 'etcd-user'
+  | 'containerd'
+  | 'registry'
+  | 'cgroupfs'
+  | 'no-bridge'
+  | 'swap'
+  | 'permissive'
+  | 'port';
+
+/** The features that a machine uses. @param configuresContainerd false: containerd keeps the configuration of the image */
+export function featuresOf(
+  { fileSet, prepare, offline, packages }: UserDataMachine,
+  secrets: Secrets['kind'],
+  configuresContainerd: boolean,
+): Readonly<Record<Feature, boolean>> {
+  const has = (path: string) => fileSet.files.some((file) => file.path.includes(path));
+  const prepares = (name: string) => prepare.split(' ').some((word) => word.replace(/=.*/, '') === name);
+  const containerd = configuresContainerd && !prepares('other-runtime');
+  return {
+    'no-secrets': secrets === 'none',
+    fetch: secrets === 'fetch',
+    bundle: offline !== undefined,
+    packages: packages !== undefined,
+    unit: fileSet.files.some(({ path }) => path.endsWith('/system/kubelet.service')),
+    restart: READERS.some(([file]) => has(file)),
+    'etcd-user': has('/etc/sysusers.d/'),
+    containerd,
+    registry: containerd && (prepares('mirrors') || prepares('pause')),
+    cgroupfs: prepares('cgroupfs'),
+    'no-bridge': prepares('no-bridge'),
+    swap: prepares('swap'),
+    permissive: prepares('permissive'),
+    port: prepares('port'),
+  };
+}
+
 /** The scripts of the first boot without comments, empty lines and indentation, because the size of user-data is limited. */
 export interface InstallScripts {
   readonly install: string;
   /** Defines `prepare_machine`; part of `install`. */
   readonly machine: string;
-  /** The part of `machine` for firewalld and SELinux. */
-  readonly redHat: string;
   /** An additional part of `install` that downloads the payload. */
   readonly fetch: string;
   /** An additional part of `install` that installs an offline bundle. */
@@ -140,43 +182,45 @@ export interface InstallScripts {
   readonly installer: string;
   /** node.sh with only the verbs for scheduled snapshots. The first change by `apply` replaces it. */
   readonly backup: string;
-  /** A shorter version for user-data that would be too large: containerd keeps the configuration of the image. */
-  readonly small?: InstallScripts;
+  /** The same scripts with only the code for these features. */
+  only(features: Readonly<Record<string, boolean>>): InstallScripts;
 }
 
 /** @param packageDir the root directory of the package, with `templates/` */
 export function readInstallScripts(packageDir: string): InstallScripts {
-  const read = (name: string) => withoutComments(readScript(join(packageDir, 'templates', name)));
-  const [install, machine] = [read('user-data/install.sh'), read('node/machine.sh')];
-  const containerd = read('node/containerd.sh');
-  const shorter = (script: string) => script.replace(containerd, () => 'configure_containerd() { :; }\n');
+  const read = (name: string) => readScript(join(packageDir, 'templates', name)).replace(/^ *(?:#(?!!).*)?\n/gm, '');
+  const texts = new Map(
+    ['install', 'fetch', 'bundle', 'packages'].map((name) => [name, read(`user-data/${name}.sh`)]),
+  ).set('machine', read('node/machine.sh'));
   // these have multi-line strings
-  const whole = (name: string) => readScript(join(packageDir, 'templates/node', name)).replace(/^ *(?:#.*)?\n/gm, '');
-  const parts = {
-    redHat: read('node/red-hat.sh'),
-    fetch: read('user-data/fetch.sh'),
-    bundle: read('user-data/bundle.sh'),
-    packages: read('user-data/packages.sh'),
-    installer: whole('packages.sh'),
-    backup: onlyFunctions(whole('node.sh'), ['do_backup', 'do_try_snapshot']),
+  const whole = (name: string) => read(`node/${name}`).replace(/^#.*\n| # if [\w-]+$/gm, '');
+  const installer = whole('packages.sh');
+  const backup = onlyFunctions(whole('node.sh'), ['do_backup', 'do_try_snapshot']);
+  const only = (features: Readonly<Record<string, boolean>>): InstallScripts => {
+    const text = (name: string) =>
+      (texts.get(name) ?? '').replace(/^(.*) # if ([\w-]+)\n/gm, (_, line: string, feature: string) =>
+        features[feature] === false ? '' : `${line}\n`,
+      );
+    // the parts call functions of install.sh
+    const called = ['fetch', 'bundle', 'packages'].flatMap((part) =>
+      features[part] === false ? [] : (text(part).match(/[\w-]+/g) ?? []),
+    );
+    return {
+      install: compact(onlyFunctions(text('install'), called)),
+      machine: compact(onlyFunctions(text('machine'), ['prepare_machine'])),
+      fetch: compact(text('fetch')),
+      bundle: compact(text('bundle')),
+      packages: compact(text('packages')),
+      ...{ installer, backup, only },
+    };
   };
-  return { install, machine, ...parts, small: { install: shorter(install), machine: shorter(machine), ...parts } };
+  return only({});
 }
 
-/** The shorter scripts for a cluster that changes neither firewalld nor SELinux. */
-export function withoutRedHat(scripts: InstallScripts): InstallScripts {
-  const { install, machine, redHat } = scripts;
-  return { ...scripts, install: install.replace(redHat, ''), machine: machine.replace(redHat, '') };
-}
-
-/** The shorter scripts for a node whose etcd runs as root. */
-export function withoutEtcdUser(scripts: InstallScripts): InstallScripts {
-  return { ...scripts, install: scripts.install.replace(/^check_user\(\) \{\n.*?^\}\n|^check_user\n/gms, '') };
-}
-
-/** Removing indentation is safe: the scripts contain no here-documents and no multi-line strings. */
-function withoutComments(script: string): string {
-  const lines = script.split('\n').map((line) => line.trim());
-  const code = lines.filter((line) => line.startsWith('#!') || !/^(?:#|$)/.test(line));
-  return `${code.join('\n')}\n`;
-}
+/** Removes indentation and needless line breaks. This is safe: the scripts have no here-documents, and only awk has a multi-line string. */
+const compact = (script: string): string =>
+  script
+    .replace(/^ +/gm, '')
+    .replace(/ \\\n/g, ' ')
+    .replace(/(; then|; do|^else| in| \{| \|\|| &&| ;;)\n/gm, '$1 ')
+    .replace(/\n(fi|done|\}|else)(?=\s)/g, '; $1');

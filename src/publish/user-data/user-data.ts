@@ -10,7 +10,7 @@ import { sha256 } from '../../util/sha256.ts';
 import { ADDITIONS, type Addition, additionalFiles, packageInstaller } from './additions.ts';
 import { cloudConfig, cloudConfigText } from './cloud-config.ts';
 import { type Compress, type Encoded, encode, type Format, fits } from './encode.ts';
-import { firstBootFiles, type InstallScripts, withoutEtcdUser, withoutRedHat } from './first-boot.ts';
+import { featuresOf, firstBootFiles, type InstallScripts } from './first-boot.ts';
 import { ignitionConfig } from './ignition.ts';
 import { mergeOwn, type Own } from './merge.ts';
 import { packPayload, tarOf } from './payload.ts';
@@ -81,8 +81,6 @@ export async function userDataOf(
     containerd: true,
     metadata: isReadable && metadata.length > 0 && !settings.allowsMetadata,
   };
-  const changesRedHat = cluster.packages?.openFirewalld || cluster.packages?.permissiveSelinux;
-  const hasEtcdUser = whole.files.some(({ path }) => path.startsWith('/etc/sysusers.d/'));
   const wanted = ADDITIONS.filter((each) => applies[each]);
   for (let dropped = 0; ; dropped++) {
     const has = (addition: Addition) => wanted.includes(addition, dropped);
@@ -94,9 +92,11 @@ export async function userDataOf(
       packages: has('packages') ? packages : undefined,
       additional: additionalFiles(additional, scripts),
     };
-    const sized = has('containerd') ? scripts : (scripts.small ?? scripts);
-    const chosen = hasEtcdUser ? sized : withoutEtcdUser(sized);
-    const made = await documentOf(machine, settings, changesRedHat ? chosen : withoutRedHat(chosen));
+    const made = await documentOf(
+      machine,
+      settings,
+      scripts.only(featuresOf(machine, secrets.kind, has('containerd'))),
+    );
     const about = { node: node.name, hostname: machine.hostname, added: wanted.slice(dropped) };
     if (fits(made.document, PROVIDERS[name])) return { ...about, ...made, leftOut: wanted.slice(0, dropped) };
     if (dropped === wanted.length) throw tooLarge(cluster, node.name, made.document, settings);

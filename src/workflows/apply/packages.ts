@@ -3,7 +3,8 @@ import type { Cluster, PackageSettings } from '../../config/cluster.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { leaseRenewal } from '../../health/node-client.ts';
 import { processOf } from '../../health/process.ts';
-import { unsupportedContainerd } from '../../kubernetes/containerd-releases.ts';
+import { containerdChoices, unsupportedContainerd, unsupportedMove } from '../../kubernetes/containerd-releases.ts';
+import { VERSIONS } from '../../kubernetes/default-versions.ts';
 import { nodeNameOf, PATHS } from '../../kubernetes/objects.ts';
 import { isVersion, minorText, releaseOf, skewOf } from '../../kubernetes/version.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
@@ -120,6 +121,9 @@ async function planDownloads(
     ...(drains && api ? await drainObstacles(api, node, signal) : { losses: [], held: [] }),
   }));
   const why = 'is drained for its new kubelet';
+  const [preferred = ''] = settings.containerd.kind === 'repository' ? containerdChoices(cluster.version) : [];
+  // a bundle has its own version
+  const expected = ({ files }: PackageChange) => (files.length ? '' : preferred);
   return {
     obstacles: [
       ...obstacles,
@@ -133,11 +137,12 @@ async function planDownloads(
         cluster,
         changes.map(({ node }) => [node, runtimes.get(node) ?? '']),
       ),
+      ...moveWarnings(changes, expected),
     ],
     step: 'kubelets and container runtimes',
     part: {
       label: 'packages',
-      rows: textsByName(changes.map((change) => [changeText(change), change.node])),
+      rows: textsByName(changes.map((change) => [changeText(change, expected(change)), change.node])),
       summary: [`packages on ${count(changes.length, 'node')}`],
       done: `packages installed on ${changes.map(({ node }) => node).join(', ')}`,
       data: {
@@ -170,11 +175,23 @@ export function containerdWarnings(
   });
 }
 
+/** @param chosen the version of containerd that a node gets if the cluster file sets none */
+function moveWarnings(changes: readonly PackageChange[], chosen: (change: PackageChange) => string): readonly string[] {
+  const found = changes.flatMap((change) => {
+    const { from = '', to = '' } = change.programs.find(({ program }) => program === 'containerd') ?? {};
+    const why = unsupportedMove(from, to || chosen(change));
+    return why ? [[why, change.node] as const] : [];
+  });
+  return [...groupByKey(found)].map(([why, nodes]) => `${listed(nodes)}: ${why}`);
+}
+
 /** `kubelet 1.35.6 → 1.36.6, after draining`. */
-function changeText({ programs, drains, isCordoned }: PackageChange): string {
+function changeText({ programs, drains, isCordoned }: PackageChange, containerd: string): string {
   const each = programs.map(({ program, from, to }) => {
     if (!from) return `${program}${to && ` ${to}`} installed`;
-    return from === to ? `${program} ${to} restarted` : `${program} ${from} → ${to || 'the newest version'}`;
+    return from === to
+      ? `${program} ${to} restarted`
+      : `${program} ${from} → ${to || (containerd ? `${containerd}, if available` : 'the newest version')}`;
   });
   return [...each, ...(drains ? ['after draining'] : []), ...(isCordoned ? ['then uncordoned'] : [])].join(', ');
 }
@@ -197,6 +214,7 @@ async function preparePackages(
     if (held)
       throw new BootstrapError('refused', `${held[0]}: ${held[1]}`, { hint: 'first `bootstrap apply` without --node' });
   }
+  const others = new Map<string, string>();
   await mapConcurrent(changes, async ({ machine: node, programs, files }) => {
     // containerd is the larger part
     const needed = files.filter(
@@ -209,9 +227,18 @@ async function preparePackages(
       run.waiting(`fetching ${program} ${to} on ${node.name}`);
       const origin = packages[program];
       const name = 'name' in origin ? origin.name : program;
-      await node.packages?.prepare(program, to, files.length ? { kind: 'bundle', name } : origin);
+      const chosen = await node.packages?.prepare(program, to, files.length ? { kind: 'bundle', name } : origin);
+      if (chosen && chosen !== VERSIONS.defaultContainerd) others.set(node.name, chosen);
     }
   });
+  for (const [chosen, nodes] of groupByKey(changes.map(({ node }) => [others.get(node), node] as const)))
+    if (chosen)
+      run.warn(
+        `${listed(nodes)}: containerd ${chosen} is installed instead of ${VERSIONS.defaultContainerd}, the version that is tested with bootstrap`,
+        'to choose a version, set spec.packages.containerd.version',
+      );
+  const moved = changes.filter(({ node }) => others.has(node));
+  for (const warning of moveWarnings(moved, ({ node }) => others.get(node) ?? '')) run.warn(warning);
 
   // the control-plane nodes are already locked
   const hosts = bare.map(({ machine }) => machine).filter((machine) => !connections.controlPlane.includes(machine));
@@ -428,7 +455,7 @@ function programChanges(
   const { versions, stale } = installed;
   const { kubelet, containerd } = versions;
   const wanted = wantedKubelet(cluster, kubelet);
-  // `from`: '' if it is not installed; `to`: '' = the newest available version; both without `v`
+  // `from`: '' if it is not installed; `to`: '' = the node chooses; both without `v`
   return [
     ...(usesContainerd(machine.node) && needsContainerd(cluster, settings, installed, isBundled)
       ? [{ program: 'containerd' as const, from: containerd, to: settings.containerdVersion }]
@@ -441,14 +468,19 @@ function programChanges(
 export function needsContainerd(
   { version }: Pick<Cluster, 'version'>,
   { containerd: origin, containerdVersion: wanted }: PackageSettings,
-  { versions: { containerd: now }, containerdPackage }: InstalledPrograms,
+  { versions: { containerd: now, kubelet }, containerdPackage }: InstalledPrograms,
   isBundled: boolean,
 ): boolean {
   // the package version may be more detailed than the program's
   if (!now || (!isVersion(now, wanted) && !isVersion(wanted, now))) return true;
   if (origin.kind !== 'repository' || !containerdPackage) return false;
   if (origin.name === 'containerd.io' && containerdPackage !== origin.name) return true;
-  return !wanted && !isBundled && Boolean(origin.fallback?.apt && unsupportedContainerd(now, version, false));
+  // earlier releases accepted the same versions for 1.37 as for 1.36, so such a node keeps its containerd until the next upgrade
+  const minor = version.minor === 37 && releaseOf(kubelet)?.minor === 37 ? 36 : version.minor;
+  const isKnown = `1.${minor}` in VERSIONS.containerd;
+  return (
+    !wanted && !isBundled && isKnown && Boolean(origin.fallback?.apt && unsupportedContainerd(now, { minor }, false))
+  );
 }
 
 /**

@@ -13,7 +13,7 @@ import { basename, dirname, join, resolve } from 'node:path';
 import { isSea } from 'node:sea';
 import { type Cluster, s3Of } from '../../config/cluster.ts';
 import { PUBLIC_PACKAGES } from '../../config/defaults.ts';
-import { minimumContainerd } from '../../kubernetes/containerd-releases.ts';
+import { containerdChoices, minimumContainerd } from '../../kubernetes/containerd-releases.ts';
 import { containersIn, fullImageName } from '../../kubernetes/manifest.ts';
 import { readScript } from '../../machines/node-script.ts';
 import { fallbackArguments } from '../../machines/packages.ts';
@@ -142,6 +142,7 @@ async function addPackages(
     dnf: own?.dnf || dnf,
     apt: own?.apt || apt,
     minimum: minimumContainerd(version),
+    choices: containerdChoices(version),
   });
   const args = [
     'collect',

@@ -23,7 +23,7 @@ describe("a cluster with Debian's containerd", { timeout: 20 * 60_000 }, () => {
     const processes = await controlPlane();
     edit({ 'spec.packages.containerd': PUBLIC_PACKAGES.containerd });
     const { did, failed, summary } = await withoutRetries(['10.99.0.20:6443'], () => bootstrap('apply', '--yes'));
-    expect(must(did).stderr).toMatch(/containerd 1\.7\.\S+ → the newest version/);
+    expect(must(did).stderr).toMatch(/containerd 1\.7\.\S+ → 2\.\d+, if available/);
     figure(SCENARIO, 'apply', `${Math.round(did.seconds)} s; ${summary}`);
     expect(failed).toEqual([]);
     expect(await controlPlane()).toEqual(processes);

@@ -156,16 +156,16 @@ describe('the text of a cloud-config', () => {
     };
     expect(cloudConfigText(data)).toBe(`#cloud-config
 write_files:
-  - path: /etc/bootstrap/install.sh
-    permissions: "0700"
-    content: |
-      #!/bin/sh
-      set -eu
-      if true; then
-      \techo "a: b"
-      fi
+- path: /etc/bootstrap/install.sh
+  permissions: "0700"
+  content: |
+    #!/bin/sh
+    set -eu
+    if true; then
+    \techo "a: b"
+    fi
 runcmd:
-  - ["sh", "/etc/bootstrap/install.sh"]
+- ["sh", "/etc/bootstrap/install.sh"]
 `);
   });
 

@@ -60,3 +60,20 @@ test.each([
   };
   expect(cluster.packages && needsContainerd(cluster, cluster.packages, installed, false)).toBe(expected);
 });
+
+test.each([
+  ['1.37.4', false],
+  ['1.36.6', true],
+])('with Kubernetes 1.37 and the kubelet %s, containerd 2.2 is replaced: %s', (kubelet, expected) => {
+  const packages = 'packages: {containerd: {aptRepository: "https://a.example"}}';
+  const cluster = clusterOf(
+    file(`kubernetesVersion: v1.37.4\n${packages}\nnodes: [{name: cp1, addresses: [10.0.0.11]}]`),
+  );
+  const installed = {
+    versions: { containerd: '2.2.1', kubelet },
+    containerdPackage: 'containerd',
+    stale: new Set([]),
+    platform: '',
+  };
+  expect(cluster.packages && needsContainerd(cluster, cluster.packages, installed, false)).toBe(expected);
+});
