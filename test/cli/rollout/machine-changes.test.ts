@@ -60,7 +60,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       writeFileSync(at('/var/lib/dpkg/info/containerd.list'), '/usr/bin/containerd\n');
       world.clusterFile({ packages: { containerd: { aptRepository: 'https://127.0.0.1:1/linux' } } });
       const { stdout, stderr } = bootstrap(2, 'upgrade', '--to', '1.35', '--check');
-      expect(stdout).toContain('containerd 1.7.24 → the newest version');
+      expect(stdout).toContain('containerd 1.7.24 → 2.3, if available');
       expect(stderr).not.toContain('is not supported');
     });
 

@@ -53,7 +53,12 @@ test('a kubelet is upgraded to another minor version only after its node was dra
   const cluster = {
     controlPlaneNodes: [],
     version: { text: 'v1.36.6', minor: 36, patch: 6 },
-    packages: { kubelet: { kind: 'repository', name: 'kubelet' }, drain: true, containerdVersion: '' },
+    packages: {
+      kubelet: { kind: 'repository', name: 'kubelet' },
+      containerd: { kind: 'repository' },
+      drain: true,
+      containerdVersion: '',
+    },
   } as unknown as Cluster;
 
   const upgrade = async (signal: AbortSignal) => {
