@@ -5,7 +5,7 @@ import { MINOR } from './places.ts';
 export const WEB = `apiVersion: v1
 kind: ConfigMap
 metadata: {name: web}
-data: {Corefile: ". {\\n  health :8080\\n  erratic\\n}\\n"}
+data: {Corefile: ". {\\n  health :8080\\n  hosts\\n}\\n"}
 ---
 apiVersion: apps/v1
 kind: Deployment

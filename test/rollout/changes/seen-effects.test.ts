@@ -20,6 +20,7 @@ const TESTS: readonly (readonly [file: string, title: string, ...fields: readonl
   ['cli/rollout/load-balancer', 'installs a local load balancer', 'spec.loadBalancer'],
   ['cli/rollout/machine-changes', 'get the rules that firewalld lacks', 'spec.packages.openFirewalld'],
   ['cli/rollout/members', 'grows from one node to three', 'spec.nodes[]'],
+  ['e2e/changes/profile-templates', 'restarts only its component when a value changes', 'spec.values'],
   ['cli/rollout/members', 'with a new peer URL', 'spec.etcd.local.extraArgs.initial-advertise-peer-urls'],
   ['cli/rollout/one-node', 'from the machine itself and over ssh', 'spec.transport'],
   ['cli/rollout/one-node', 'a new name without a restart', 'spec.apiServer.certSANs'],

@@ -214,6 +214,15 @@ async function restore(world: World): Promise<void> {
   };
   const restart = (node: string) =>
     world.node(node).ssh('rm -f "$BOOTSTRAP_NODE_ROOT/var/lib/bootstrap/repairs"; systemctl restart kubelet');
-  await Promise.all(world.names.map(restart));
-  for (const node of world.names) await eventually(`${node} serves`, () => isUp(node), 120);
+  // an API server that starts before the quorum is back exits again
+  for (let round = 1; ; round++) {
+    await Promise.all(world.names.map(restart));
+    try {
+      for (const node of world.names) await eventually(`${node} serves`, () => isUp(node), 30);
+      return;
+    } catch (error) {
+      const pods = world.names.map((node) => JSON.stringify(world.node(node).pods()));
+      if (round === 4) throw new Error(`the cluster does not recover:\n${pods.join('\n')}`, { cause: error });
+    }
+  }
 }
