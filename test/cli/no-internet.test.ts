@@ -21,6 +21,8 @@ const LOCAL = [
   'images list',
   'profiles list',
   'profiles show ha',
+  'templates list',
+  'templates show manifests/etcd.yaml.hbs',
   'config validate',
   'config show',
   'config schema',
