@@ -352,7 +352,7 @@ function isForeign({ path, content }: AtomicFile): boolean {
   return existsSync(path) && !readFileSync(path, 'utf8').includes(authority);
 }
 
-/** Contains the API endpoint as long as it was only rendered. Without this file, clients may use the endpoint. */
+/** Records an API endpoint that was rendered but not applied yet. If this file is missing, clients may already use the endpoint. */
 const UNAPPLIED = '.bootstrap-unapplied';
 
 async function recordUnapplied({ dir }: Workspace, place: HostPort | undefined): Promise<void> {

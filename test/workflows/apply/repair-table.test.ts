@@ -138,7 +138,7 @@ describe('`apply`', () => {
     ['a new mode of its manifest', FOUND['back-off']('cp1'), { changes: [{ ...CHANGE, rewritten: false }] }, 1],
     ['the manifest of another pod', FOUND.crashes('cp1'), { changes: [CHANGE] }, 1],
     [
-      'a file that is no manifest',
+      'a file that is not a manifest',
       FOUND['node-missing']('cp1'),
       { changes: [{ ...CHANGE, effect: { kind: 'none' } }] },
       1,

@@ -237,7 +237,7 @@ async function afterError(run: RepairRun, { node, repairs }: NodeRepair, error: 
   await noteFailed(run, node, repairs, `${node} could not be repaired: ${errorTextOn(node, error)}`);
 }
 
-/** Waits until what has restarted works, and its problem is no longer found. */
+/** Waits until the restarted processes are healthy, and the problem has disappeared. */
 async function confirm(run: RepairRun, { node, repairs, isReady }: Begun): Promise<void> {
   const { context } = run;
   let problems: readonly Problem[] = [];
