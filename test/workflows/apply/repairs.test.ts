@@ -138,10 +138,11 @@ test.each([
   ['its kubelet has reported a cordon', [event('NodeNotSchedulable', 1), event('NodeReady', 2)], [], true],
   ['it was uncordoned afterwards', [event('NodeSchedulable', 2), event('NodeNotSchedulable', 1)], [], false],
   ['the history has a drain', [], [command(true, 1), { begun: at(2), by: 'ann' }], true],
+  ['the drain was more than a day ago', [], [{ ...command(true, 1), begun: '2029-12-31T00:00:00Z' }], false],
   ['kubectl has uncordoned it after the drain', [event('NodeSchedulable', 2)], [command(true, 1)], false],
   ['the history has an uncordon', [event('NodeNotSchedulable', 1)], [command(false, 2)], false],
 ])('a Node that registers again is cordoned, or not, if %s', (_, events, history, expected) =>
-  expect(wasCordoned('W1', events, history)).toBe(expected),
+  expect(wasCordoned('W1', events, history, Date.parse(at(5)))).toBe(expected),
 );
 
 test.each([

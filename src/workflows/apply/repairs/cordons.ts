@@ -19,22 +19,26 @@ const HISTORY_MS = 24 * 3600_000;
 const REGISTER_SECONDS = 10;
 
 /** Whether the last thing that is known of a Node is that it was cordoned. Events expire after an hour. Pure. */
-export function wasCordoned(node: string, events: readonly ApiEvent[], history: readonly HistoryEntry[]): boolean {
+export function wasCordoned(
+  node: string,
+  events: readonly ApiEvent[],
+  history: readonly HistoryEntry[],
+  now: number,
+): boolean {
+  const recent = history.filter(({ begun }) => now - Date.parse(begun) < HISTORY_MS);
   const known = [
     ...events.map(({ reason = '', lastTimestamp = '' }) => ({ at: lastTimestamp, is: CORDON_EVENTS[reason] })),
-    ...history.map(({ begun, cordoned }) => ({ at: begun, is: cordoned?.[node.toLowerCase()] })),
+    ...recent.map(({ begun, cordoned }) => ({ at: begun, is: cordoned?.[node.toLowerCase()] })),
   ].filter(({ is }) => is !== undefined);
   return known.toSorted((a, b) => Date.parse(a.at) - Date.parse(b.at)).at(-1)?.is === true;
 }
 
 async function readCordoned(api: ApiClient, nodes: readonly string[]): Promise<readonly string[]> {
-  const history = historyIn(await api.get(GENERATIONS_PATH).catch(unlessRejected)).filter(
-    ({ begun }) => Date.now() - Date.parse(begun) < HISTORY_MS,
-  );
+  const history = historyIn(await api.get(GENERATIONS_PATH).catch(unlessRejected));
   const found = nodes.map(async (node) => {
     const query = { fieldSelector: `involvedObject.kind=Node,involvedObject.name=${node.toLowerCase()}` };
     const events = await api.list(PATHS.events.in('default'), { query }).catch(unlessRejected);
-    return wasCordoned(node, events ?? [], history) ? node : [];
+    return wasCordoned(node, events ?? [], history, Date.now()) ? node : [];
   });
   return (await Promise.all(found)).flat();
 }

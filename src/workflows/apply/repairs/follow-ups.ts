@@ -10,6 +10,7 @@ import { scaled } from '../../../util/timeouts.ts';
 import { changingApi, deliverObjects, desiredObjects } from '../api-objects.ts';
 import { observedInPlan, problemsBefore } from '../problems.ts';
 import type { TaskContext, TaskInput } from '../task.ts';
+import { withOutcome } from './results.ts';
 import { repair, repairRun, repairState, stillDue } from './run.ts';
 import { idOf, type Repair, repairsFor, stageOf } from './table.ts';
 import { plannedRepairs } from './tasks.ts';
@@ -92,22 +93,18 @@ export async function endRepairs(input: TaskInput, context: TaskContext, problem
   const { isPlanned, results, refusals } = repairState(input);
   const planned = isPlanned ? await plannedRepairs(input) : [];
   const isLeft = (key: string) => problems.some((each) => each.key === key);
-  const unused = planned.filter(
-    (each) => ![...results.values()].some(({ repair }) => repair.problem.key === each.problem.key),
-  );
+  const settled = [...results.values()].map(({ repair }) => repair.problem.key);
+  const unused = planned.filter(({ problem }) => !settled.includes(problem.key));
   stillDue(repairRun(input, context), unused, problems);
   const seen = await observedInPlan(input);
-  const isRepaired = (key: string) =>
-    [...results.values()].some(({ repair, outcome }) => repair.problem.key === key && outcome === 'helped');
+  const repaired = withOutcome(results.values(), 'helped').map(({ problem }) => problem.key);
+  const failedOn = withOutcome(results.values(), 'did-not-help').map(({ node }) => node);
   for (const { name, agent } of input.machines) {
     const recorded = input.surveyed.get(name)?.facts.failedRepairs ?? [];
-    const hasNew = [...results.values()].some(
-      ({ repair, outcome }) => repair.node === name && outcome === 'did-not-help',
-    );
     const kept = recorded.filter(
-      ({ problem }) => seen.problems.some(({ key }) => key === problem) && !isRepaired(problem),
+      ({ problem }) => seen.problems.some(({ key }) => key === problem) && !repaired.includes(problem),
     );
-    if (kept.length < recorded.length && !hasNew) await agent.noteRepairs(kept).catch(unlessOfNode);
+    if (kept.length < recorded.length && !failedOn.includes(name)) await agent.noteRepairs(kept).catch(unlessOfNode);
   }
   for (const each of planned) {
     const refusal = refusals.get(idOf(each));

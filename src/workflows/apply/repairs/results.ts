@@ -9,8 +9,8 @@ export interface RepairResult {
   readonly outcome: Outcome;
 }
 
-const withOutcome = (results: readonly RepairResult[], ...outcomes: readonly Outcome[]): readonly Repair[] =>
-  results.flatMap(({ repair, outcome }) => (outcomes.includes(outcome) ? repair : []));
+export const withOutcome = (results: Iterable<RepairResult>, ...outcomes: readonly Outcome[]): readonly Repair[] =>
+  [...results].flatMap(({ repair, outcome }) => (outcomes.includes(outcome) ? repair : []));
 
 /** For the history. */
 export const restartedIn = (results: readonly RepairResult[] = []): readonly string[] =>

@@ -16,7 +16,7 @@ import { type CheckResult, checkResult } from '../../../util/wait.ts';
 import { problemsOn } from '../problems.ts';
 import { shared, type TaskContext, type TaskInput } from '../task.ts';
 import { carryOut, responds, restartCheck } from './on-node.ts';
-import { isOnlyStart, type Outcome, type RepairResult } from './results.ts';
+import { isOnlyStart, type Outcome, type RepairResult, withOutcome } from './results.ts';
 import { byNode, idOf, isDown, type NodeRepair, onNode, REPAIRS, type Repair, repairsFor, subjectOf } from './table.ts';
 
 /** Seconds for a restarted process to become healthy. */
@@ -128,11 +128,11 @@ export async function repair(run: RepairRun, wanted: readonly Repair[], known?: 
 /** Leaves out what has not helped on another node, and processes that respond after all. */
 async function worthTrying(run: RepairRun, repairs: readonly Repair[]): Promise<readonly Repair[]> {
   const { input, context } = run;
-  const failed = [...repairState(input).results.values()].filter(({ outcome }) => outcome === 'did-not-help');
+  const failed = withOutcome(repairState(input).results.values(), 'did-not-help');
   const kept = repairs.map(async (each): Promise<readonly Repair[]> => {
     const { node, state, problem } = each;
     const isSame = ({ cause, component }: Problem) => cause === problem.cause && component === problem.component;
-    const other = isDown(each) ? undefined : failed.find(({ repair }) => isSame(repair.problem))?.repair.node;
+    const other = isDown(each) ? undefined : failed.find((tried) => isSame(tried.problem))?.node;
     if (other !== undefined) {
       settle(run, [each], 'skipped', `that has not helped on ${other}`);
       return [];

@@ -2,7 +2,7 @@ import type { PlanPart } from '../../../rollout/plan/types.ts';
 import { count } from '../../../util/text.ts';
 import { problemsBefore, rejectIfDown } from '../problems.ts';
 import { shared, type Task, type TaskContext, type TaskInput } from '../task.ts';
-import { isOnlyStart, repairData, subjectsText } from './results.ts';
+import { isOnlyStart, repairData, subjectsText, withOutcome } from './results.ts';
 import { repair, repairRun, repairState, repairWithinStep } from './run.ts';
 import { byNode, idOf, type NodeRepair, type Repair, repairsFor, type Stage, stageOf, subjectOf } from './table.ts';
 
@@ -108,7 +108,7 @@ export const restartWorking: Task = async (input) => {
   if (!runtimes.length && !processes.length) return undefined;
   const { refusals, results } = repairState(input);
   const run = async (context: TaskContext) => {
-    const hasImproved = input.changing.length > 0 || [...results.values()].some(({ outcome }) => outcome === 'helped');
+    const hasImproved = input.changing.length > 0 || withOutcome(results.values(), 'helped').length > 0;
     for (const stage of [runtimes, processes]) {
       const due = stillOpen(input, stage).filter((each) => hasImproved || !refusals.has(idOf(each)));
       await repair(repairRun(input, context), due);
