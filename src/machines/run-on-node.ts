@@ -169,7 +169,7 @@ export interface RemoteMachine {
  * Detects how to run commands as root. With a prefix instead of the real root directory (tests), root is not needed.
  * LC_ALL=C makes the messages of sudo parseable. Arguments after the mark are a command, which then runs as root.
  */
-const ROOT_CHECK = [
+export const ROOT_CHECK = [
   'if [ "$(id -u)" = 0 ] || [ -n "${BOOTSTRAP_NODE_ROOT-}" ]; then w=root t=',
   'else t=$(LC_ALL=C sudo -n -- sh -c : 2>&1) && w=sudo || w=no; fi',
   'printf "%s\\n" "$1" "$w" "$(id -un)" "$t"',

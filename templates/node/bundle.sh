@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2015,SC2034,SC2086,SC2154 # variables are set and used in packages.sh
+# shellcheck shell=sh
 # Installs from an offline bundle (docs/offline.md). Part of packages.sh. The files of the bundle that a node needs are copied to $bundle,
 # with the same paths.
 

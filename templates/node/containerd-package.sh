@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2015,SC2016,SC2034,SC2086,SC2154 # variables are set and used in packages.sh
+# shellcheck shell=sh
 # Chooses between the distribution's package of containerd and Docker's, and replaces one by the other. Part of packages.sh.
 
 # Docker's package. It includes runc, and conflicts with the packages containerd and runc.
@@ -84,6 +84,7 @@ $(. "$root/etc/os-release" && if [ -n "${UBUNTU_CODENAME:-}" ]; then echo "ubunt
 EOF
   [ -n "$suite" ] || refuse "/etc/os-release has no VERSION_CODENAME, so $1 cannot be added: add a source of $DOCKERS on this node"
   url=${1%/}/$family key=$root/etc/apt/keyrings/docker.asc
+  # shellcheck disable=SC2016 # a field of apt
   ! apt-get indextargets --no-release-info --format '$(REPO_URI)' | grep -qxF "$url/" || return 1
   mkdir -p -- "${key%/*}" "$root/etc/apt/sources.list.d" || exit 1
   [ -s "$key" ] || { download "$url/gpg" "$key.new" && try mv -f -- "$key.new" "$key"; } ||

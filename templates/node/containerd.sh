@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2154 # $root and $tool are set in machine.sh
+# shellcheck shell=sh
 # Reads containerd's configuration, and changes what pods need. Part of machine.sh; user-data too large for its provider goes without it.
 
 # Sets $containerd, and $config to the file that its service reads. Flatcar has --config ${CONTAINERD_CONFIG}.

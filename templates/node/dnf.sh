@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2015,SC2034,SC2086,SC2154 # variables are set and used in packages.sh
+# shellcheck shell=sh
 # Adds the Kubernetes repository to dnf, and downloads and installs packages with it. Part of packages.sh.
 
 dnf_source() {

@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2015,SC2034,SC2086,SC2154 # variables are set and used in packages.sh
+# shellcheck shell=sh
 # Installs what was prepared, and restores the previous version if the new one does not run. Part of packages.sh.
 
 # `bundle` or '': installs the programs that upload etcd snapshots, if they are missing.

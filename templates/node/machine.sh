@@ -78,6 +78,7 @@ disable_swap() {
 prepare_machine() {
   wanted=true
   case " $* " in *' cgroupfs '*) wanted=false ;; esac # if cgroupfs
+  # shellcheck disable=SC2034 # for containerd.sh
   for word; do case $word in mirrors) mirrors=yes ;; pause=*) wanted_pause=${word#*=} ;; esac; done # if registry
   prepared=0
   umask 022
@@ -87,5 +88,5 @@ prepare_machine() {
   case " $* " in *' swap '*) disable_swap || prepared=1 ;; esac # if swap
   case " $* " in *' permissive '*) permissive_selinux || prepared=1 ;; esac # if permissive
   case " $* " in *' port='*) open_firewalld "$@" || prepared=1 ;; esac # if port
-  return $prepared
+  return "$prepared"
 }

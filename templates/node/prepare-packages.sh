@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2015,SC2034,SC2086,SC2154 # variables are set and used in packages.sh
+# shellcheck shell=sh
 # Downloads and checks packages and files, without affecting running programs. Part of packages.sh.
 
 # PATH OFFSET SIZE…; on standard input the next SIZE bytes of each file from OFFSET.

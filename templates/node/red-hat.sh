@@ -1,6 +1,5 @@
 # shellcheck shell=sh
 # firewalld and SELinux, for machine.sh and firewalld.sh.
-# shellcheck disable=SC2154 # $root and $tool are set by machine.sh
 
 # Changes the running firewall and its configuration. A reload would drop the user's runtime rules.
 allow() {

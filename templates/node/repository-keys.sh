@@ -1,4 +1,4 @@
-# shellcheck shell=sh disable=SC2015,SC2034,SC2086,SC2154 # variables are set and used in packages.sh
+# shellcheck shell=sh
 # Saves the key of the Kubernetes repository, and replaces it if it has expired. Part of packages.sh.
 
 # gpgv prints EXPKEYSIG; Sequoia, which apt 3 and rpm use, `Expired on`; rpm's own parser `key … has expired`.

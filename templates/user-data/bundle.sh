@@ -1,6 +1,6 @@
 # The part of install.sh for machines without internet access: installs the packages and images of an offline bundle (docs/offline.md), so that
-# only the kubelet's own files are missing. Setting `bundle`: its URL, or a path on this machine; `sums`: the SHA-256 of its SHA256SUMS.
-# shellcheck shell=sh disable=SC2034,SC2154
+# only the kubelet's own files are missing.
+# shellcheck shell=sh
 
 offline=$state/bundle
 what="the bundle cannot be installed from $bundle"

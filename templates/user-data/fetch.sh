@@ -2,9 +2,9 @@
 # Also requires curl and openssl. /etc/bootstrap additionally contains:
 #   fetch        configuration for `curl -K` with the URL, which may be presigned and must not appear in the arguments
 #   key          the key for openssl
-# The setting `encrypted` is the SHA-256 of the download. Nothing is written to other directories.
+# Nothing is written to other directories.
 # BOOTSTRAP_FETCH_FOR, _STALL, _PAUSE: seconds, for tests.
-# shellcheck shell=sh disable=SC2154
+# shellcheck shell=sh
 
 for tool in curl openssl; do
   command -v $tool >/dev/null || untouched "$tool not found: install it in the image"

@@ -5,14 +5,13 @@
 #
 # /etc/bootstrap (mode 0700) is created by the user-data and deleted at the end:
 #   install.sh   this script
-#   settings     name='value' lines: secrets (inline, none, fetch), digest (of the bundle), etcd (data directory, or ''),
-#                prepare (arguments of prepare_machine), sha256 (of the unpacked payload), by, restart (units with new files)
+#   settings     see settings.sh
 #   payload      see src/publish/user-data/payload.ts
 #   fetch.sh     instead of a payload that has to be downloaded
 #   bundle.sh    for machines without internet access
 #   packages.sh  installs spec.packages
 #   root/<path>  files that are not part of the revision
-# shellcheck disable=SC2154 # settings
+# shellcheck source-path=SCRIPTDIR source-path=SCRIPTDIR/../node
 set -eu
 umask 077
 export LC_ALL=C PATH="${PATH:+$PATH:}/usr/sbin:/usr/bin:/sbin:/bin"
@@ -203,7 +202,7 @@ wait_for_secrets() {
   finish
   exit 0
 }
-# shellcheck source=/dev/null
+# shellcheck source=settings.sh
 . "$here/settings"
 read -r boot </proc/sys/kernel/random/boot_id
 # cloud-init runs this only once, so a per-boot script repeats it after an interruption
@@ -216,9 +215,9 @@ if [ ! -f "$state/current" ]; then
   : >"$here/begun"
   # shellcheck disable=SC2086 # words
   cause=$(load_bridge_filter $prepare 2>&1) || fail "$cause; the next boot retries"
-  # shellcheck source=/dev/null
+  # shellcheck source=fetch.sh
   [ "$secrets" != fetch ] || . "$here/fetch.sh" # if fetch
-  # shellcheck source=/dev/null
+  # shellcheck source=packages.sh
   [ ! -f "$here/packages.sh" ] || . "$here/packages.sh" # if packages
 fi
 mkdir -p "$state/revisions"
@@ -233,7 +232,7 @@ if [ -f "$state/current" ]; then
   }
 else
   [ ! -d "$state/transaction" ] || untouched "a revision installed by \`bootstrap apply\` is not confirmed yet"
-  # shellcheck source=/dev/null
+  # shellcheck source=bundle.sh
   [ ! -f "$here/bundle.sh" ] || . "$here/bundle.sh" # if bundle
   case $(systemd show -p LoadState kubelet.service) in
     *not-found)

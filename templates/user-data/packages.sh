@@ -1,9 +1,7 @@
 # The part of install.sh for spec.packages: installs containerd and the kubelet from repositories, with the same files as
 # templates/node/packages.sh, which is too large for user-data. cloud-init's own modules cannot download a key or hold a package.
-# Settings: repository ('' for the sources of the machine), minor, kubelet and kubelet_version, runtime (names of its package; '' if it is
-# not containerd), versions (in the order of preference), any (`-` unless the cluster file sets a version), runtime_repo (for dnf) and runtime_apt.
 # /etc/bootstrap/packages.asc is the key of the repository, if the cluster file has one.
-# shellcheck shell=sh disable=SC2034,SC2154
+# shellcheck shell=sh
 
 what='containerd and the kubelet cannot be installed'
 umask 022

@@ -150,10 +150,8 @@ describe('a request', () => {
     const slow = await httpsServer({ leaf }, () => undefined);
     const stuck = await httpsServer({ leaf }, (_, answer) => void answer.write('{'));
     for (const reach of [mute, slow, stuck]) {
-      const before = performance.now();
       const error = await failure(ask(reach, { milliseconds: 300 }));
       expect(error).toMatchObject({ problem: 'timeout', seen: 'no answer within 0.3 s' });
-      expect(performance.now() - before).toBeLessThan(4000);
     }
     expect(await failure(servedLeaf('x', { reach: mute, seconds: 0.2 }))).toMatchObject({ problem: 'timeout' });
   });

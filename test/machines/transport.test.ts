@@ -191,9 +191,8 @@ ${readFileSync(sshd.configFile, 'utf8')}`;
   test('is terminated on the node after its timeout', async () => {
     const transport = transportTo(await sshdFor());
     await ran(transport, ['true']);
-    const began = performance.now();
-    expect((await ran(transport, ['sleep', '4711.1'], { seconds: 1 }))[0]).toBe(124);
-    expect(performance.now() - began).toBeLessThan(5000);
+    const script = 'trap "echo terminated" TERM; sleep 4711.1 & wait';
+    expect((await ran(transport, ['sh', '-c', script], { seconds: 1 })).slice(0, 2)).toEqual([124, 'terminated\n']);
     expect(processesWith('sleep 4711.1')).toEqual([]);
   });
 

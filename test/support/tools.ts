@@ -43,7 +43,7 @@ export const TOOLS = {
   promtool: { install: 'prometheus', tests: 'the alerts in docs/monitoring' },
   script: { install: 'bsdutils', tests: 'prompts in a terminal' },
   setpriv: { install: 'util-linux', tests: 'actions without root permissions' },
-  shellcheck: { install: 'shellcheck', tests: 'the shell scripts that run on nodes' },
+  shellcheck: { install: 'shellcheck', tests: 'the shell scripts' },
   skopeo: { install: 'skopeo', tests: 'mirrors and bundles with the real skopeo' },
   ssh: { install: 'openssh-client', tests: 'the options of ssh' },
   sshd: { install: 'openssh-server', tests: 'connections to nodes over SSH', also: ['ssh', 'ssh-keygen'] },

@@ -2,9 +2,7 @@ import { expect, test } from 'vitest';
 import { batchRequests, pause } from '../../src/util/concurrency.ts';
 
 test('an aborted signal ends a pause immediately', async () => {
-  const began = performance.now();
-  await pause(3000, AbortSignal.abort());
-  expect(performance.now() - began).toBeLessThan(1000);
+  await expect(pause(3600_000, AbortSignal.abort())).resolves.toBeUndefined();
 });
 
 test('concurrent requests are combined, and every caller gets its own items', async () => {

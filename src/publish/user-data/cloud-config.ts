@@ -15,7 +15,7 @@ import { FIRST_BOOT_DIR, type FirstBootFile, INSTALL } from './first-boot.ts';
  * failure they would never run again. `bootcmd` runs at every boot: if install.sh was never started, all of them run again,
  * but only once, because they may contain a reboot. After that, and once it was started, only install.sh is retried.
  */
-const RETRY = [
+export const RETRY = [
   `cd /var/lib/cloud && [ -e ${FIRST_BOOT_DIR}/settings ] && [ ! -L scripts/per-boot/bootstrap ] || exit 0`,
   `mkdir ${FIRST_BOOT_DIR}/again && exec rm -f instance/sem/config_package* instance/sem/config_scripts_user`,
   `ln -s ${INSTALL} scripts/per-boot/bootstrap`,

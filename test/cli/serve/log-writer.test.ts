@@ -41,9 +41,8 @@ test.each([
     const descriptor = opened(path, constants.O_RDWR | flag);
     const told: string[] = [];
     const writer = logWriter(descriptor, (why) => told.push(why));
-    const began = performance.now();
+    // the reader starts afterwards, so a write that waits would never end
     for (let i = 0; i < 300; i++) writer.write(`${'x'.repeat(32 * 1024)}\n`);
-    expect(performance.now() - began).toBeLessThan(1000);
     expect(told).toEqual(['the reader is too slow']);
     const reader = spawn('head', ['-c', String(3 * 1024 * 1024), path], { stdio: ['ignore', 'pipe', 'inherit'] });
     let bytes = 0;

@@ -242,7 +242,7 @@ describe('`bootstrap serve`', { timeout: 60_000 }, () => {
     expect(Math.abs(Date.now() / 1000 - taken)).toBeLessThan(60);
   });
 
-  test('does not wait for connected clients without a request', async () => {
+  test('does not wait for connected clients without a request', { tags: ['slow'] }, async () => {
     const serving = await started(await published());
     const open = connect({ port: serving.port, host: '127.0.0.1', ca: tls.certificate });
     open.on('error', () => undefined);

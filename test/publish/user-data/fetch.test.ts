@@ -180,7 +180,7 @@ test.runIf(hasTools).each<readonly [string, Answer, RegExp]>([
   },
 );
 
-tools('a server that hangs causes a timeout', async () => {
+tools('a server that hangs causes a timeout', { tags: ['slow'] }, async () => {
   const source = await server(hanging());
   const made = box(source.origin);
   const { status, stderr, seconds } = await made.run({ BOOTSTRAP_FETCH_FOR: '3' });

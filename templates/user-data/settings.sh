@@ -1,0 +1,28 @@
+# The variables of /etc/bootstrap/settings, which first-boot.ts writes. Only ShellCheck reads this file.
+# shellcheck shell=sh
+
+secrets=''  # inline, none or fetch
+digest=''   # of the node's files
+etcd=''     # the data directory, or ''
+prepare=''  # the arguments of prepare_machine
+sha256=''   # of the unpacked payload
+by=''       # the author of the revision
+restart=''  # units with new files
+
+# fetch.sh
+encrypted='' # the SHA-256 of the download
+
+# bundle.sh
+bundle='' # its URL, or a path on this machine
+sums=''   # the SHA-256 of its SHA256SUMS
+
+# packages.sh
+repository='' # '' for the sources of the machine
+minor=''
+kubelet=''
+kubelet_version=''
+runtime=''  # the names of its package; '' if it is not containerd
+versions='' # of containerd, in the order of preference
+any=''      # `-` unless the cluster file sets a version
+runtime_repo=''
+runtime_apt=''
