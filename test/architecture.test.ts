@@ -87,6 +87,7 @@ test('only disrupt-node.ts issues a permit, and nothing stops or restarts withou
     [],
   );
   expect(filesWith(/\bwithoutGates\(/).sort()).toEqual([
+    'src/rollout/control-plane/all-at-once.ts',
     'src/rollout/control-plane/roll-out.ts',
     'src/workflows/apply/packages.ts',
     'src/workflows/apply/restored-trust.ts',

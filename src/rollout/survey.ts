@@ -8,6 +8,7 @@ import { manifestsOf } from '../health/pods/desired.ts';
 import { CLOCK_LIMIT_MS, isUnprovisioned, MIN_FREE_BYTES } from '../health/preflight/checks.ts';
 import { fileTexts } from '../health/process.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
+import { revisionFiles } from '../machines/revisions.ts';
 import { COMPONENT_MANIFESTS, KUBELET_UNIT } from '../render/layout.ts';
 import { RUNNING_PATHS, type Running, runningBy } from './changes/running.ts';
 import type { ClusterView, Observer } from './control-plane/observer.ts';
@@ -161,3 +162,6 @@ export function findBlockers(
       : []),
   ];
 }
+
+export const currentRevisionFiles = async ({ node, plan: { currentRevision } }: PlannedNode) =>
+  currentRevision === undefined ? undefined : revisionFiles(node.agent, currentRevision);

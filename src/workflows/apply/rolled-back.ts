@@ -2,7 +2,7 @@ import { unlessRejected } from '../../health/addons.ts';
 import type { Reverted, RollbackCode } from '../../machines/node-facts.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import { revertedRuntimes } from './packages.ts';
+import { revertedRuntimes } from './package-changes.ts';
 import type { Task } from './task.ts';
 import { revertedBefore } from './workload-changes.ts';
 

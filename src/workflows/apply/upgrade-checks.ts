@@ -3,7 +3,7 @@ import type { ManagedNode } from '../../health/managed-node.ts';
 import { findingLines, upgradeProblems } from '../../health/preflight/checks.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { inspectAll } from '../preflight.ts';
-import { needsContainerd } from './packages.ts';
+import { needsContainerd } from './package-changes.ts';
 import { rejectObstacles } from './run-tasks.ts';
 import type { PlannedTask, Task, TaskInput } from './task.ts';
 

@@ -6,7 +6,7 @@ import { type NodeFacts, startsAtBoot } from '../../machines/node-facts.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
-import { controlPlaneChecks } from '../../rollout/control-plane/roll-out.ts';
+import { controlPlaneChecks } from '../../rollout/control-plane/steps.ts';
 import { type DisruptiveStep, NotReady, type StepActions } from '../../rollout/disrupt-node.ts';
 import { nodesToUncordon, rejectLossesOn, uncordonNode } from '../../rollout/drain.ts';
 import { type StepOutcome, takeSteps } from '../../rollout/take-steps.ts';

@@ -1,0 +1,84 @@
+import { BootstrapError } from '../../util/errors.ts';
+import { anyTimedOut, errorCheck, pendingLine } from '../../util/failed-check.ts';
+import { retryable } from '../../util/wait.ts';
+import { runAction, withoutGates } from '../disrupt-node.ts';
+import type { Mode } from '../plan/types.ts';
+import { activation, commitStep, lastLogLines, type NodeChecks, type RevisionStep, runtimeActions } from '../step.ts';
+import { interrupted } from '../take-steps.ts';
+import type { ApplyContext } from './observer.ts';
+import { controlPlaneChecks } from './steps.ts';
+
+/** Why all nodes may change at the same time. */
+export const exceptionOf = (mode: Mode) => (mode === 'first-boot' ? 'new' : 'dead');
+
+const NOT_UP = [
+  'the control plane did not start',
+  'nothing was rolled back, so that you can find the cause; fix it and run `bootstrap apply` again',
+] as const;
+const NOT_HEALTHY = [
+  'the new certificates are installed, but the control plane is not healthy',
+  'nothing was rolled back, because the old certificates have expired; `bootstrap status` shows the problem, `bootstrap apply` resumes',
+] as const;
+
+/**
+ * Updates all control-plane nodes at once. Only for clusters without a quorum: the initial etcd members need each other to start,
+ * and members with new certificates cannot connect to members with expired ones. Nodes that fail are not rolled back. The next
+ * run resumes from there.
+ * @throws BootstrapError `failed` with the failed checks of each node
+ */
+export async function startAllAtOnce(context: ApplyContext, steps: readonly RevisionStep[], mode: Mode): Promise<void> {
+  const began = performance.now();
+  const isRenewal = mode === 'renewal';
+  const [failure, hint] = isRenewal ? NOT_HEALTHY : NOT_UP;
+  // no automatic rollback: there is no working revision to return to
+  const withoutRollback = { ...context, confirmSeconds: 0 };
+  let isLost = false;
+  const outcomes = await Promise.all(
+    steps.map(async (staged) => {
+      const step = { ...staged, permit: withoutGates(exceptionOf(mode)) };
+      const { node } = step;
+      try {
+        const own = controlPlaneChecks(context.observer, node, false);
+        const checks: NodeChecks = {
+          ...own,
+          // at first boot there was no kube-apiserver for the kubelet to connect to
+          begin: (expected) =>
+            own.begin({ ...expected, heartbeat: expected.heartbeat && isRenewal, isFirstBoot: mode === 'first-boot' }),
+          isReady: async () => {
+            const seen = await retryable(node.name, own.isReady, ['unreachable', 'failed']);
+            return seen.kind === 'pending' && isLost ? { ...seen, kind: 'failed' } : seen;
+          },
+        };
+        for (const action of runtimeActions(withoutRollback, checks, step)) {
+          const pending = await runAction(context, node.name, action);
+          if (pending.length)
+            throw new BootstrapError('failed', pendingLine(pending), { timedOut: anyTimedOut(pending) });
+        }
+        return { step, pending: await runAction(context, node.name, activation(withoutRollback, checks, step, 'all')) };
+      } catch (error) {
+        // otherwise the others might wait for this one forever
+        isLost = true;
+        if (!(error instanceof BootstrapError) && !context.signal.aborted) throw error;
+        return { step, pending: [errorCheck(node.name, error)] };
+      }
+    }),
+  );
+  const failed = outcomes.filter(({ pending }) => pending.length);
+  if (context.signal.aborted && failed.length) throw interrupted([{ node: 'the cluster', confirmSeconds: 0 }]);
+  // at first boot either all members work or none; new certificates are useful on every node that works
+  if (isRenewal || !failed.length) {
+    // independently: working nodes must not wait for one that is down
+    const healthy = outcomes.filter(({ pending }) => !pending.length);
+    const ends = await Promise.allSettled(healthy.map(({ step }) => commitStep(withoutRollback, step, began)));
+    const broken = ends.find((end) => end.status === 'rejected');
+    if (broken) throw broken.reason;
+  }
+  if (!failed.length) return;
+  const reports = await Promise.all(
+    failed.map(async ({ step: { node }, pending }) =>
+      [`${node.name}: ${pendingLine(pending)}`, await lastLogLines(node, pending)].filter(Boolean).join('\n'),
+    ),
+  );
+  const timedOut = failed.some(({ pending }) => anyTimedOut(pending));
+  throw new BootstrapError('failed', [failure, ...reports].join('\n'), { hint, timedOut });
+}

@@ -1,0 +1,56 @@
+import { minorsBetween, type Release, releaseOf } from '../../kubernetes/version.ts';
+import { mayStart } from '../changes/etcd.ts';
+import { releaseIn } from '../changes/releases.ts';
+import { type Running, runningWith } from '../changes/running.ts';
+import { isInProgress } from '../step.ts';
+import { currentRevisionFiles, type PlannedNode, type Survey } from '../survey.ts';
+import type { ClusterView } from './observer.ts';
+
+/** A step that upgrades etcd to a newer minor version. */
+export interface EtcdMinorUpgrade {
+  /** The version that a rollback would restore. */
+  readonly from: Release;
+  /** This is the last node to be upgraded: once its new member runs, the old version can no longer start. */
+  readonly isLast: boolean;
+}
+
+/**
+ * Finds the nodes whose etcd is upgraded to a newer minor version, compared with the revision that a rollback would restore.
+ * @param nodes in the order of the rollout
+ * @param wanted the desired configuration of a node
+ */
+export async function etcdMinorUpgrades(
+  { running }: Survey,
+  nodes: readonly PlannedNode[],
+  wanted: (node: PlannedNode) => Running,
+): Promise<ReadonlyMap<string, EtcdMinorUpgrade>> {
+  const minorUpgrades = await Promise.all(
+    nodes.map(async (planned, i) => {
+      const [from, to] = [await rollbackTarget(planned), wanted(planned)].map((each) => releaseIn(each, 'etcd'));
+      if (!from || !to || minorsBetween(from, to) < 1) return [];
+      const done = new Set(nodes.slice(0, i + 1).map(({ node }) => node.name));
+      const isLast = ![...running].some(([other, its]) => {
+        const release = releaseIn(its, 'etcd');
+        return !done.has(other) && release !== undefined && minorsBetween(release, from) >= 0;
+      });
+      return [[planned.node.name, { from, isLast }] as const];
+    }),
+  );
+  return new Map(minorUpgrades.flat());
+}
+
+/** A revision that was never confirmed is rolled back to the current revision. */
+async function rollbackTarget(planned: PlannedNode): Promise<Running> {
+  const fileSet = isInProgress(planned.plan) ? await currentRevisionFiles(planned) : undefined;
+  return fileSet ? runningWith(fileSet) : planned.running;
+}
+
+/** Whether the previous version of a node's member could still start in the current etcd cluster. */
+export function canDowngradeEtcd({ from }: EtcdMinorUpgrade, node: string, { etcd }: ClusterView): boolean {
+  const said = [...etcd.versions].flatMap(([other, version]) => {
+    const release = other === node ? undefined : releaseOf(version);
+    return release ? [[other, release] as const] : [];
+  });
+  // if no member responds, a downgrade cannot break anything
+  return !etcd.answering.size || mayStart(etcd, new Map(said), from);
+}

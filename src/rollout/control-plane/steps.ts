@@ -1,0 +1,152 @@
+import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
+import { minorText } from '../../kubernetes/version.ts';
+import type { Permit } from '../../machines/permit.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import type { FailedCheck } from '../../util/failed-check.ts';
+import { type DisruptiveStep, disruptNode, type StepActions } from '../disrupt-node.ts';
+import { STOPS_BEFORE } from '../plan/make-plan.ts';
+import type { FileChange } from '../plan/types.ts';
+import {
+  drainOf,
+  isInProgress,
+  keepStep,
+  type NodeChecks,
+  type PermittedStep,
+  type RevisionStep,
+  rejectChangedNode,
+  revisionChange,
+} from '../step.ts';
+import type { NodeStep } from '../take-steps.ts';
+import { addMember, moveMember, promoteWhenReady } from './change-members.ts';
+import { canDowngradeEtcd, type EtcdMinorUpgrade } from './etcd-minor-upgrade.ts';
+import { type Gates, passGates } from './gates.ts';
+import type { PendingMember } from './members.ts';
+import type { ApplyContext, Observer } from './observer.ts';
+import { checkReadiness } from './readiness.ts';
+
+export interface ControlPlaneStep extends RevisionStep {
+  /** Undefined if the minor version of etcd does not change. */
+  readonly minorUpgrade?: EtcdMinorUpgrade | undefined;
+  /** Set if the node's member has not joined etcd yet. */
+  readonly joining?: PendingMember | undefined;
+  /** The step only restores the files of a member that needs them and a restart; see `Gates`. */
+  readonly isStuck?: boolean;
+  readonly raisesQuota?: boolean;
+}
+
+/** @param heartbeat after a rollback, the kubelet must connect to the API again */
+export function controlPlaneChecks(observer: Observer, node: ManagedNode, heartbeat: boolean): NodeChecks {
+  let found: ManagedNode | undefined;
+  return {
+    begin: (step) => observer.begin(node, step),
+    isReady: async () => checkReadiness(await observer.readiness(node)),
+    watch: observer.watch(node.name),
+    // uses the manifests that are on the node now, from any source
+    isReadyAsBefore: async () => {
+      if (!found) {
+        const there = await observer.asFound(node);
+        await observer.begin(there, { stops: [], changed: [], heartbeat });
+        found = there;
+      }
+      return checkReadiness(await observer.readiness(found));
+    },
+  };
+}
+
+/**
+ * Updates control-plane nodes one at a time. The first node that does not become ready is rolled back, and the rollout stops.
+ * @param steps in the order of the plan, in which unfinished ones come first
+ */
+export function rollingSteps(
+  context: ApplyContext,
+  { controlPlane, nodes, keepsMembers }: Gates,
+  steps: readonly ControlPlaneStep[],
+): readonly NodeStep[] {
+  return steps.map((step, i) => {
+    const { node, plan, hasBefore, minorUpgrade, joining, isStuck, raisesQuota } = step;
+    // because there was no quorum to lose
+    const begun = steps.slice(i + 1).filter((each) => isInProgress(each.plan));
+    const startedTogether = new Set(begun.map((each) => each.node.name));
+    const gates = { controlPlane, nodes, keepsMembers, raisesQuota, startedTogether };
+    const isMade = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
+    const etcd = plan.pods.find(({ pod }) => pod === 'etcd');
+    const begin = async (permit: Permit): Promise<StepActions> => {
+      if (joining) await addMember(context, joining);
+      const moveBack = etcd && (await moveMember(context, node));
+      const checks = memberChecks(context, { ...step, permit }, async () => {
+        // it may have run for hours, and other nodes may depend on it now
+        if (isMade) await passGates(context, node.name, { ...gates, keepsMembers: true });
+        await moveBack?.();
+      });
+      // no automatic rollback to a revision that can no longer start
+      const confirmSeconds = hasBefore && !minorUpgrade?.isLast ? context.confirmSeconds : 0;
+      const awaitSafe = () => passGates(context, node.name, { ...gates, keepsMembers: true });
+      return revisionChange(
+        { ...context, confirmSeconds },
+        { ...checks, awaitSafe },
+        { ...step, permit, isLearner: joining !== undefined },
+      );
+    };
+    const disruption: DisruptiveStep = {
+      node: node.name,
+      controlPlane: {
+        ...gates,
+        context,
+        joining,
+        isStuck,
+        stopsEtcd: !joining && etcd !== undefined && etcd.kind !== 'start',
+      },
+      isMade,
+      drain: drainOf(context, step),
+      verify: async () => rejectChangedNode(step, await node.agent.facts(factsRequest(node))),
+      begin,
+    };
+    return { node: node.name, take: () => disruptNode(context, disruption) };
+  });
+}
+
+/** Readiness checks that also promote a learner, and keep an etcd version that cannot be downgraded. */
+function memberChecks(
+  context: ApplyContext,
+  step: ControlPlaneStep & PermittedStep,
+  beforeRollback: () => Promise<void>,
+): NodeChecks {
+  const { observer } = context;
+  const { node, plan, minorUpgrade } = step;
+  const own = controlPlaneChecks(observer, node, plan.kubelet !== 'none');
+  let learner = step.joining;
+  return {
+    ...own,
+    isReady: async () => {
+      if (learner && (await promoteWhenReady(context, learner))) {
+        await node.agent.apiServer('start');
+        learner = undefined;
+      }
+      const seen = await own.isReady();
+      return learner && seen.kind === 'pending' ? { ...seen, pending: withJoiningFirst(seen.pending) } : seen;
+    },
+    mustKeep: async (pending) => {
+      if (minorUpgrade && !canDowngradeEtcd(minorUpgrade, node.name, await observer.cluster())) {
+        // if this cannot be recorded on the node, the next run finds the revision unconfirmed
+        await keepStep(context, step, pending).catch((error: unknown) => {
+          if (!(error instanceof BootstrapError)) throw error;
+        });
+        return `all other members are newer than etcd ${minorText(minorUpgrade.from)}, so that version would not start`;
+      }
+      await beforeRollback();
+      return undefined;
+    },
+  };
+}
+
+/** A new member accepts connections at once, but responds only after a request to the leader, which it may have to repeat (etcd, publishV3). */
+function withJoiningFirst(pending: readonly FailedCheck[]): readonly FailedCheck[] {
+  const silent = pending.find(({ component, timedOut }) => component === 'etcd' && timedOut);
+  if (!silent) return pending;
+  const text = `${silent.text}; a new member responds once it has the data and has announced itself`;
+  return [{ ...silent, text }, ...pending.filter((each) => each !== silent)];
+}
+
+/** A manifest that is hidden until the etcd member of its node is a voter. */
+const awaitsPromotion = ({ kind, effect }: FileChange): boolean =>
+  kind === 'create' && effect.kind === 'manifest' && STOPS_BEFORE.has(effect.pod);
