@@ -3,6 +3,7 @@ import { dirname, join } from 'node:path';
 import type { Command } from 'commander';
 import { describe, expect, test } from 'vitest';
 import { program } from '../src/cli/program.ts';
+import { problemsOfExample, yamlExamplesOf } from './support/examples.ts';
 import { below, blocksOf, PAGES, ROOT, read } from './support/manual.ts';
 
 describe('commands', () => {
@@ -165,6 +166,46 @@ describe('commands', () => {
   test('with a mistake are noticed', () => {
     const lines = ['plann', 'plan --fast', 'plan cp1', 'certs renw', 'status -o xml', 'init --node', 'etcd restore'];
     expect(lines.filter((line) => problemOf(wordsOf(line), true) === undefined)).toEqual([]);
+  });
+});
+
+describe('YAML examples', () => {
+  const examples = PAGES.flatMap((page) => yamlExamplesOf(read(page)).map((example) => ({ page, ...example })));
+
+  test('are found in code blocks and in here-documents', () => {
+    expect(examples.length).toBeGreaterThan(40);
+    expect(examples.map(({ file }) => file)).toContain('static-web.yaml');
+    const page = "- item\n\n  ```yml title\n  a: 1\n  ```\n\n```sh\ncat <<'END' | kubectl apply -f -\nb: 2\nEND\n```\n";
+    expect(yamlExamplesOf(page)).toMatchObject([
+      { line: 3, text: 'a: 1\n' },
+      { line: 8, text: 'b: 2\n' },
+    ]);
+  });
+
+  test.for(examples.map((example) => [example.page, example.line, example] as const))(
+    'in %s, line %i, is valid',
+    async ([, , example]) => expect(await problemsOfExample(example)).toEqual([]),
+  );
+
+  const POD = 'apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec:\n  containers: [{name: web, image: nginx}]\n';
+  const PROFILE = 'apiVersion: bootstrap/v1alpha1\nkind: Profile\n';
+
+  test.for([
+    ['a pod with `spec:` twice', POD.replace('spec:\n', 'spec:\nspec:\n'), 'keys must be unique'],
+    ['a pod with an unknown field', POD.replace('image', 'imag'), 'imag'],
+    ['an unknown field', 'spec: {apiServr: {}}', 'apiServr'],
+    ['an unknown flag', 'spec: {apiServer: {extraArgs: {event-tl: 2h}}}', 'event-tl'],
+    [
+      'a patch that does not apply',
+      'spec: {patches: [{target: etcd, type: json, patch: [{op: remove, path: /x}]}]}',
+      '/x',
+    ],
+    ['a profile with an unknown flag', `${PROFILE}spec: {scheduler: {extraArgs: {fast: true}}}`, 'fast'],
+    ['an addon without a name', 'apiVersion: v1\nkind: Secret\nmetadata: {namespace: default}', 'name'],
+    ['a cloud-config with a duplicate key', '#cloud-config\nruncmd: []\nruncmd: []', 'keys must be unique'],
+    ['an unknown kind of example', 'replicas: 3', 'unknown kind of example'],
+  ] as const)('fail for %s', async ([, text, problem]) => {
+    expect((await problemsOfExample({ text })).join('\n')).toContain(problem);
   });
 });
 

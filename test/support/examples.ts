@@ -1,7 +1,11 @@
-import { readFileSync } from 'node:fs';
-import { parse } from 'yaml';
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { basename, dirname, join } from 'node:path';
+import { rootCertificates } from 'node:tls';
+import { parse, parseAllDocuments, parseDocument } from 'yaml';
+import { bootstrapHere, emptyDir } from './cli.ts';
+import { blocksOf, read } from './manual.ts';
 
-const PAGE = readFileSync(new URL('../../docs/what-next.md', import.meta.url), 'utf8');
+const PAGE = read('docs/what-next.md');
 
 /** The examples of docs/what-next.md by heading: fields of the spec, and files by their paths. */
 export const EXAMPLES = new Map(
@@ -15,3 +19,112 @@ export const EXAMPLES = new Map(
       return [section.slice(0, section.indexOf('\n')), { spec: parse(blocks[0] ?? '').spec, files }] as const;
     }),
 );
+
+export interface Example {
+  readonly text: string;
+  readonly page?: string;
+  /** The path in its first comment, or the file that a here-document writes. */
+  readonly file?: string | undefined;
+}
+
+const CODE_BLOCK = /^( *)```ya?ml\b.*\n(?<body>[\s\S]*?)^\1```/gim;
+const HERE_DOCUMENT = /^( *)(?=.*(?:\.ya?ml|-f -)).*<<-? ?['"]?(\w+).*\n(?<body>[\s\S]*?)^\1\2$/gm;
+
+/** The YAML in the code blocks of a page, and in its here-documents for a YAML file or for kubectl. */
+export function yamlExamplesOf(page: string): readonly (Example & { readonly line: number })[] {
+  return [...page.matchAll(CODE_BLOCK), ...page.matchAll(HERE_DOCUMENT)].map(
+    ({ 0: all, 1: indent, groups, index }) => ({
+      line: page.slice(0, index).split('\n').length,
+      text: (groups?.['body'] ?? '').replace(new RegExp(`^${indent}`, 'gm'), ''),
+      file: /^.*(?:> ?|\n *# )(\S+\.ya?ml)/.exec(all)?.[1],
+    }),
+  );
+}
+
+type Files = Readonly<Record<string, string>>;
+
+const pod = (name: string) =>
+  `{apiVersion: v1, kind: Pod, metadata: {name: ${name}}, spec: {containers: [{name: main, image: "nginx:1.29"}]}}`;
+
+/** Files that examples refer to, but do not show. */
+const REFERENCED: Files = {
+  'charts/argocd.yaml': '{}',
+  'company.crt': rootCertificates[0] ?? '',
+  'kms-plugin.yaml': pod('kms-plugin'),
+  'nvidia.toml': '',
+  ssh_config: '',
+  'static-web.yaml': pod('static-web'),
+};
+
+/** A CA, and a client certificate with its key, for an external etcd. */
+async function etcdCredentials(): Promise<Files> {
+  const dir = emptyDir();
+  await bootstrapHere(dir, 'init', '--node', 'cp1=10.0.0.11');
+  const pem = (name: string) => readFileSync(join(dir, 'pki', name), 'utf8');
+  return { 'etcd-ca.crt': pem('ca.crt'), 'etcd-client.crt': pem('admin.crt'), 'etcd-client.key': pem('admin.key') };
+}
+
+const NODES = [
+  ...[1, 2, 3].map((i) => ({ name: `cp${i}`, addresses: [`10.0.0.1${i}`] })),
+  { name: 'node01', role: 'worker', addresses: ['10.0.0.21'] },
+];
+
+/** Completes a part of a cluster file. */
+function clusterFile(text: string, page?: string): string {
+  const document = parseDocument(text);
+  const add = (path: readonly string[], value: unknown) => document.hasIn(path) || document.setIn(path, value);
+  if (document.has('kind')) return text;
+  add(['apiVersion'], 'bootstrap/v1alpha1');
+  add(['kind'], 'Cluster');
+  add(['spec', 'nodes'], NODES);
+  if (page === 'docs/hardening.md') add(['spec', 'profiles'], ['ha', 'hardened']);
+  if (document.getIn(['spec', 'loadBalancer', 'type']) !== 'local') add(['spec', 'controlPlaneEndpoint'], '10.0.0.10');
+  return String(document);
+}
+
+/** The templates of a profile that a page shows, each with its path in a first comment. */
+const templatesOf = (profile: string, page?: string): Files =>
+  Object.fromEntries(
+    (page ? blocksOf(page, 'handlebars') : [])
+      .map((text) => [/^\{\{! (\S+)/.exec(text)?.[1] ?? '', text] as const)
+      .filter(([path]) => path.startsWith(`profiles/${profile}/`)),
+  );
+
+/** The cluster directory that uses an example; empty for YAML of other programs, undefined if its kind is unknown. */
+function directoryFor({ text, file, page }: Example): Files | undefined {
+  const first = parseAllDocuments(text)[0]?.toJS() ?? {};
+  const withSpec = (spec: string) => ({ 'cluster.yaml': clusterFile(`spec: ${spec}`, page) });
+  if (text.startsWith('#cloud-config\n') || first[0]?.alert) return {};
+  if (first.kind === 'Profile') {
+    const name = basename(file ?? 'example', '.yaml');
+    return { ...withSpec(`{profiles: [${name}]}`), [`profiles/${name}.yaml`]: text, ...templatesOf(name, page) };
+  }
+  if (first.kind === 'Cluster' || (first.spec && !first.kind)) return { 'cluster.yaml': clusterFile(text, page) };
+  // an indented example continues the `spec` of the previous one
+  if (/^ {2}\w/.test(text)) return withSpec(`\n${text}`);
+  if (first.kind === 'Pod' && !file?.startsWith('addons/'))
+    return { ...withSpec('{staticPods: [{source: pod.yaml, nodes: [node01]}]}'), 'pod.yaml': text };
+  if (first.apiVersion && first.kind) return { ...withSpec('{}'), 'addons/example.yaml': text };
+  return undefined;
+}
+
+/** Parses an example strictly, and runs `config validate`, which loads and renders it. Warnings are problems too. */
+export async function problemsOfExample(example: Example): Promise<readonly string[]> {
+  const syntax = parseAllDocuments(example.text).flatMap(({ errors, warnings }) => [...errors, ...warnings]);
+  if (syntax.length) return syntax.map(({ message }) => message);
+  const files = directoryFor(example);
+  if (!files) return ['unknown kind of example: add it to `directoryFor` in test/support/examples.ts'];
+  if (!files['cluster.yaml']) return [];
+  const dir = emptyDir();
+  const referenced = Object.entries(REFERENCED).filter(([path]) => example.text.includes(path));
+  const credentials = example.text.includes('etcd-client.key') ? await etcdCredentials() : {};
+  for (const [path, text] of [...referenced, ...Object.entries({ ...credentials, ...files })]) {
+    mkdirSync(dirname(join(dir, path)), { recursive: true });
+    writeFileSync(join(dir, path), text);
+  }
+  const { stdout } = await bootstrapHere(dir, 'config', 'validate', '-o', 'json', '--trust-cluster-file');
+  const { faults = [{ path: '', message: stdout }] } = JSON.parse(stdout);
+  const problems: readonly string[] = faults.map(({ path, message }: Record<string, string>) => `${path}: ${message}`);
+  // the README has its template in a table, which test/cli/readme.test.ts renders
+  return problems.filter((problem) => example.page !== 'README.md' || !problem.includes('not used by any template'));
+}
