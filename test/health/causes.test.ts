@@ -139,6 +139,9 @@ describe('the manual', () => {
 
   test('explains all codes', () => {
     const codes = Object.values(CAUSES).flatMap(({ code }) => (typeof code === 'string' ? [code] : []));
-    expect(codes.filter((code) => !rowsOf('docs/status.md').has(code))).toEqual([]);
+    const [, listed = ''] =
+      /^These codes have the name of their cause(.*?)^The other/ms.exec(read('docs/status.md')) ?? [];
+    const isNamedAfterCause = (code: string) => steps.has(code) && listed.includes(`\`${code}\``);
+    expect(codes.filter((code) => !rowsOf('docs/status.md').has(code) && !isNamedAfterCause(code))).toEqual([]);
   });
 });
