@@ -9,7 +9,7 @@ import { inHost } from './rig.ts';
 import { until } from './until.ts';
 
 /** Creates a new cluster of three control-plane nodes with flannel. */
-export async function flannelCluster(): Promise<void> {
+export async function flannelCluster(program = bootstrap): Promise<void> {
   needNetworkImages(['flannel', 'flannel-cni-plugin']);
   process.env['RIG_NO_CNI'] = '1';
   await newHosts().finally(() => delete process.env['RIG_NO_CNI']);
@@ -17,7 +17,7 @@ export async function flannelCluster(): Promise<void> {
     ...NO_SHUTDOWN_DELAY,
     'spec.networking': { plugin: 'flannel', podSubnet: '10.245.0.0/16', serviceSubnet: '10.32.0.0/16' },
   });
-  must(await bootstrap('apply', '--yes'));
+  must(await program('apply', '--yes'));
 }
 
 export async function createObjects(...items: readonly object[]): Promise<void> {
