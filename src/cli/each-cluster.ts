@@ -41,7 +41,7 @@ export async function runForEach(
   options: SharedOptions,
 ): Promise<number> {
   const io = processIo({ ...options, dir: '.' });
-  const dirs = clusterDirs(given);
+  const dirs = clusterDirs(given, name === 'bootstrap pki encrypt' ? ['cluster.yaml', 'pki'] : ['cluster.yaml']);
   if (command.args.length)
     throw new BootstrapError(
       'usage',
@@ -212,8 +212,8 @@ function givenOptions(command: Command): readonly string[] {
   return [...(command.parent ? givenOptions(command.parent) : []), ...own];
 }
 
-/** Directories without a cluster file are left out: `clusters/*` also matches `clusters/common`. */
-function clusterDirs(given: readonly string[]): readonly string[] {
+/** Directories with none of these entries are left out: `clusters/*` also matches `clusters/common`. */
+function clusterDirs(given: readonly string[], entries: readonly string[]): readonly string[] {
   const found = given.flatMap((path) => {
     const paths = !isPattern(path) && existsSync(path) ? [path.replace(/(?<=.)\/+$/, '')] : matches(path);
     if (!paths.length)
@@ -222,7 +222,7 @@ function clusterDirs(given: readonly string[]): readonly string[] {
       });
     return paths;
   });
-  const dirs = [...new Set(found)].filter((dir) => existsSync(join(dir, 'cluster.yaml')));
+  const dirs = [...new Set(found)].filter((dir) => entries.some((entry) => existsSync(join(dir, entry))));
   if (dirs.length) return dirs;
   throw new BootstrapError('usage', `--dir ${given.join(' ')}: no directory contains a cluster.yaml`);
 }

@@ -53,7 +53,12 @@ export function readProfile(name: string, folders: readonly ProfileFolder[], wan
   if (!folder) {
     const names = profileNames(folders);
     const message = `profile ${JSON.stringify(name.slice(0, 80))} does not exist`;
-    throw placedError(wantedAt, message, didYouMean(name, names) ?? `available: ${names.join(', ')}`);
+    throw placedError(
+      wantedAt,
+      message,
+      didYouMean(name, names) ??
+        `available: ${names.join(', ')}; your own belong in profiles/ of the cluster directory`,
+    );
   }
   const file = `${folder.shown}/${name}.yaml`;
   const path = join(folder.path, `${name}.yaml`);

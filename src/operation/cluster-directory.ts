@@ -5,7 +5,7 @@ import { isDeepStrictEqual } from 'node:util';
 import { allNodes, type Cluster } from '../config/cluster.ts';
 import { isFor, reachableBy } from '../health/endpoints/report.ts';
 import type { DirectoryTrust } from '../health/generations.ts';
-import { formatHostPort, type HostPort } from '../kubernetes/addresses.ts';
+import { formatHostPort, type HostPort, parseEndpoint } from '../kubernetes/addresses.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import { isEncrypted } from '../pki/age/keys.ts';
 import type { Renewal } from '../pki/assess.ts';
@@ -49,6 +49,7 @@ import { thisUser } from '../util/lock.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { Secret } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
+import { keepOutOfGit } from './gitignore.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
 import { outdatedUserData } from './outdated-user-data.ts';
 import { rejectOutsidePaths } from './own-files.ts';
@@ -108,6 +109,8 @@ export interface RenderedDirectory {
   readonly warnings: readonly Diagnostic[];
   /** Call this before the files leave the directory: clients may then use their endpoint. Undefined in a dry run. */
   readonly markApplied?: () => void;
+  /** Earlier endpoints that are not in the certificates, because they were not applied from this directory. */
+  readonly forgotten: readonly HostPort[];
 }
 
 /** A cluster directory with its checked cluster file. */
@@ -215,19 +218,21 @@ export async function renderClusterDirectory(
   const texts =
     isComplete && (!dryRun || options.comparesObjects) ? objectTexts({ cluster, context }, identities) : undefined;
   const recorded = texts && options.comparesObjects ? recordedObjects(root) : undefined;
-  const objects = texts?.size && recorded ? (recorded.size ? objectChanges(recorded, texts) : undefined) : [];
+  const objects = hasApi(cluster) ? texts && (recorded?.size ? objectChanges(recorded, texts) : undefined) : [];
+  const forgotten = readUnapplied(space.dir).slice(known?.forgotten ? 0 : 1);
   if (!dryRun) {
     removeStaleTemps(space.dir);
     if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes, texts);
     await writeFilesAtomic(written, { durable: false });
     if (isNewCluster || known?.move)
-      await recordUnapplied(space, known?.move === 'back' ? undefined : apiPlace(cluster));
+      await recordUnapplied(space, known?.move === 'back' ? [] : [apiPlace(cluster), ...forgotten]);
   }
   // a rotation reports its user-data once, at the end
   const renewed = new Set(dryRun || onDisk.read(JOURNAL) ? [] : nodes.changes.flatMap(nodeOfRenewal));
   const former = removedNodeNames(space, cluster);
   return {
     former,
+    forgotten,
     fileSets: renderResult.fileSets,
     placed,
     served: renderResult.served,
@@ -352,20 +357,31 @@ function isForeign({ path, content }: AtomicFile): boolean {
   return existsSync(path) && !readFileSync(path, 'utf8').includes(authority);
 }
 
-/** Records an API endpoint that was rendered but not applied yet. If this file is missing, clients may already use the endpoint. */
+/**
+ * The API endpoint that was rendered but not applied from this directory, then earlier ones that were left out of the certificates for that
+ * reason. If this file is missing, clients may already use the endpoint.
+ */
 const UNAPPLIED = '.bootstrap-unapplied';
 
-async function recordUnapplied({ dir }: Workspace, place: HostPort | undefined): Promise<void> {
+const readUnapplied = (dir: string): readonly HostPort[] =>
+  (readStored(join(dir, UNAPPLIED))?.text.match(/\S+/g) ?? []).flatMap((text) => {
+    const place = parseEndpoint(text, 0);
+    return 'error' in place ? [] : place;
+  });
+
+async function recordUnapplied({ dir }: Workspace, places: readonly HostPort[]): Promise<void> {
   const path = join(dir, UNAPPLIED);
-  if (!place) rmSync(path, { force: true });
-  else await writeFilesAtomic([{ path, content: `${formatHostPort(place)}\n`, mode: 0o644 }], { durable: false });
+  if (!places.length) return rmSync(path, { force: true });
+  const content = places.map((place) => `${formatHostPort(place)}\n`).join('');
+  await writeFilesAtomic([{ path, content, mode: 0o644 }], { durable: false });
+  if (existsSync(join(dir, '.gitignore'))) await keepOutOfGit(dir, path);
 }
 
 const forgottenEndpoint = (place: HostPort): Diagnostic =>
   warningAt(
     undefined,
-    `the previous endpoint ${formatHostPort(place)} was never applied, so the certificates do not keep it`,
-    `if you have copied nodes/ to machines yourself, add ${place.host} to spec.apiServer.certSANs`,
+    `the previous endpoint ${formatHostPort(place)} was never applied from this directory, so the new certificates do not include it`,
+    `\`bootstrap apply\` keeps it if the nodes have it; if you install nodes in another way, add ${place.host} to spec.apiServer.certSANs`,
   );
 
 interface KnownEndpoints {
@@ -389,8 +405,8 @@ function knownEndpoints({ dir }: Pick<Workspace, 'dir'>, cluster: Cluster, store
   if (!known || sameEndpoint(known.current, next)) return { endpoints: recorded };
   const move = keptEndpoints(known).some((each) => sameEndpoint(each, next)) ? 'back' : 'new';
   const moved = movedTo(known, next, now);
-  if (readStored(join(dir, UNAPPLIED))?.text.trim() !== formatHostPort(known.current))
-    return { endpoints: moved, move };
+  const [unapplied] = readUnapplied(dir);
+  if (!unapplied || !sameEndpoint(unapplied, known.current)) return { endpoints: moved, move };
   const former = moved.former.filter((each) => !sameEndpoint(each, known.current));
   return { endpoints: former.length ? { ...moved, former } : undefined, move, forgotten: known.current };
 }

@@ -41,11 +41,19 @@ describe('--dir with several clusters', () => {
       [[], "or several with --dir 'clusters/*'"],
       [['--dir', 'clusters/ue'], 'directory not found'],
       [['--dir', 'cluster/*'], 'directory not found'],
+      [['--dir', 'clusters/eu', 'clusters/us', '--recipient', 'age1'], 'quote the pattern'],
       [['--dir', 'clusters/*', 'addons/a.yaml'], 'files belong to one cluster'],
     ] as const)
       expect(encrypt(...words)).toMatchObject({ status: 64, stderr: expect.stringContaining(error) });
     expect(filesOf(repository)).toEqual(before);
-    expect(encrypt('--dir', 'clusters/*').stdout).toMatch(/eu +\d+ files encrypted\n.*us +\d+ files encrypted/);
+    const other = join(emptyDir(), 'other');
+    cpSync(join(repository, 'clusters/eu'), other, {
+      recursive: true,
+      filter: (path) => !path.endsWith('cluster.yaml'),
+    });
+    const { status, stdout, stderr } = encrypt('--dir', 'clusters/*', '--dir', other);
+    expect(stdout).toMatch(/eu +\d+ files encrypted\n.*us +\d+ files encrypted\n.*other +error: /);
+    expect([status, stderr]).toEqual([64, expect.stringContaining('bootstrap certs schedule')]);
     expect(filesOf(repository).filter((path) => /(?:eu|us)\/.*\.key$/.test(path))).toEqual([]);
     expect(encrypt('--dir', emptyDir()).stdout).toContain('no keys found');
   });

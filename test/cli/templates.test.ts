@@ -54,11 +54,18 @@ test('`templates show` can be redirected to the copy, also without a cluster fil
   expect(await run('templates', 'show', 'scheduler')).toMatchObject({ status: 64 });
 });
 
+test('`templates show` warns if a profile has an error, because its template is not shown', async () => {
+  write('profiles/one.yaml', 'spec: [');
+  write(`profiles/one/templates/${SCHEDULER}`, labelled('one'));
+  expect((await run('templates', 'show', SCHEDULER, '--profile', 'one')).stderr).toContain('profiles/one.yaml:');
+});
+
 test('`render --dry-run` shows a changed API object until it is rendered', async () => {
   await run('init');
   const { stdout } = await run('templates', 'show', 'cluster/Corefile');
   write('templates/cluster/Corefile.hbs', stdout.replace('cache 30', 'cache 60'));
   expect((await run('render', '--dry-run')).stdout).toMatch(/^\+.*cache 60[\s\S]*~ ConfigMap kube-system\/coredns/m);
+  expect((await run('render', '--dry-run', '--node', 'cp1')).stderr).toContain('API objects were not compared');
   expect(JSON.parse((await run('render', '-o', 'json')).stdout).objects).toContainEqual({
     kind: 'change',
     name: 'ConfigMap kube-system/coredns',

@@ -33,9 +33,7 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
   const diff = dryRun && !quiet && !io.isData ? await renderedDiff(rendered, io.color) : '';
   if (dryRun && !rendered.objects && rendered.nodes.unchanged)
-    io.note(
-      `API objects were not compared, because the last render did not record them; \`bootstrap plan${io.clusterFlags}\` shows their changes`,
-    );
+    io.note(`API objects were not compared; \`bootstrap plan${io.clusterFlags}\` shows their changes`);
   const objects = (rendered.objects ?? []).map(({ kind, name }) => ({ kind, name }));
   io.result({ ...renderedData(rendered), objects }, () => {
     const lines = renderedLines(rendered, { dryRun, summary: false });

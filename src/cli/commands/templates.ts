@@ -39,7 +39,10 @@ export async function listTemplates(options: CommonOptions): Promise<number> {
 export async function showTemplate(options: CommonOptions, given = ''): Promise<number> {
   const io = processIo(options);
   const name = templateNamed(given);
-  const { versionsOf, loaded } = await findTemplates(workspace(options), options);
+  const { versionsOf, loaded, diagnostics } = await findTemplates(workspace(options), options);
+  // a profile with an error may have the template that is meant
+  const errors = diagnostics.filter(({ severity, place }) => severity === 'error' && !place?.file.endsWith('.hbs'));
+  reportDiagnostics(asWarnings(errors), io);
   const { builtin, own } = versionsOf(name);
   // in `templates show NAME > templates/NAME`, the shell has already created an empty file
   const { source, file, read } = own.findLast((each) => each.read() !== '') ?? builtin;

@@ -4,8 +4,8 @@ import { DRAIN, FILE_CHANGE, MAINTENANCE, NEVER_ASKS, NEW_MACHINES } from '../sh
 
 export const NODES_ADD_OPTIONS = {
   ...FILE_CHANGE,
-  '--role <role>': { text: 'role of the new nodes', choices: ['control-plane', 'worker'], default: 'control-plane' },
-  '--group <name>': 'entry of spec.nodeGroups whose settings the new nodes get',
+  '--role <role>': { text: 'role of the new nodes (default: control-plane)', choices: ['control-plane', 'worker'] },
+  '--group <name>': 'entry of spec.nodeGroups whose settings the new nodes get; needs --role',
 } as const satisfies OptionTable;
 
 export const NODES_REMOVE_OPTIONS = {

@@ -71,14 +71,17 @@ export function endpointsRecorded(known: Endpoints, controlPlane: EndpointsSeen[
 /**
  * The recorded endpoints, and all endpoints in use whose name would be missing in the certificates.
  * @param wanted the names for the certificate of each control-plane node
+ * @param forgotten endpoints that are in use only if a node has them: a different copy of the directory may have applied them
  */
 export function endpointsFound(
   known: Endpoints,
   { controlPlane, clients }: EndpointsSeen,
   wanted: ReadonlyMap<string, readonly string[]>,
   now: Date,
+  forgotten: readonly HostPort[] = [],
 ): Endpoints {
   const used = [
+    ...forgotten.filter(({ host }) => [...controlPlane.values()].some(({ names }) => isFor(names, host))),
     ...(clients?.objects ?? []).map(({ server }) => server),
     ...(clients?.workers ?? []).flatMap(({ servers }) => servers),
   ];

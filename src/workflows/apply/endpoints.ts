@@ -148,9 +148,10 @@ export function resolveEndpoints(
     const most = drop === undefined ? MOST_ASKED : undefined;
     const seen = { controlPlane, clients: api && (await clientsOf(cluster, rendered, api, most, signal)) };
     const now = new Date();
-    const found = endpointsFound(known, seen, wantedNames(connections), now);
+    const found = endpointsFound(known, seen, wantedNames(connections), now, rendered.forgotten);
     const settled = drop === undefined ? found : dropEndpoint(found, endpointReport(found, seen), drop, now);
     const fresh = isDeepStrictEqual(settled, known) ? rendered : await renderWith({ endpoints: settled });
+    if ([...controlPlane.values()].some(({ names }) => isFor(names, known.current.host))) fresh.markApplied?.();
     const changed = withDesiredFiles(connections, fresh.fileSets);
     const endpoints = endpointReport(settled, seen, wantedNames(changed));
     return { rendered: fresh, connections: changed, endpoints };

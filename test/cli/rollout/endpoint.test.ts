@@ -2,10 +2,11 @@ import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, describe, expect, test } from 'vitest';
+import { emptyDir } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
 import { run, servedNames, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { textAt } from '../../world/json.ts';
-import { eventually } from '../../world/world.ts';
+import { eventually, startWorld } from '../../world/world.ts';
 
 // @module-tag slow: 85 s
 const CLUSTER_INFO = '/api/v1/namespaces/kube-public/configmaps/cluster-info';
@@ -156,5 +157,28 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         expect(stdout).toMatch(/^error +the kubelet of w1 cannot connect to the API$/m);
       });
     });
+  },
+);
+
+test.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
+  'an endpoint that a different copy of the directory has applied stays in the certificates, also while the API is down',
+  { timeout: TIMEOUT_MS },
+  async () => {
+    const world = await startWorld({ nodes: 1 });
+    run(world.dir, ['init'], { status: 0 });
+    const other = emptyDir();
+    cpSync(world.dir, other, { recursive: true });
+    run(other, ['apply', '--yes'], { status: 0 });
+    rmSync(join(world.node('cp1').root, 'etc/kubernetes/manifests/kube-apiserver.yaml'));
+    await eventually('the API is down', () =>
+      servedNames(world).then(
+        (names) => !names,
+        () => true,
+      ),
+    );
+    world.clusterFile({ controlPlaneEndpoint: `127.0.0.2:${world.endpointPort}` });
+    run(world.dir, ['render'], { status: 0 });
+    run(world.dir, ['apply', '--yes'], { status: 0 });
+    expect(await servedNames(world)).toMatch(/DNS:localhost.*127\.0\.0\.2/);
   },
 );

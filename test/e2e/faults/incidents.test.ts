@@ -131,7 +131,7 @@ const INCIDENTS: readonly Incident[] = [
   {
     title: 'the file systems of two members are full',
     cause: async () => {
-      await onEach(WITH_DISK, 'fallocate -l $(df -B1 --output=avail /var/lib/etcd | tail -n 1) /var/lib/etcd/filler');
+      await onEach(WITH_DISK, '! cat /dev/zero >/var/lib/etcd/filler');
       expect((await bootstrap('status')).stdout).toMatch(/file system of etcd .* is full/);
       await writeMebibytes(20);
     },

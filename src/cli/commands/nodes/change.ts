@@ -33,6 +33,8 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
   const diagnostics = [...ofForm, ...nodeFaults(nodes)];
   if (diagnostics.length)
     throw new BootstrapError('usage', `${count(diagnostics.length, 'error')} in the node arguments`, { diagnostics });
+  if (options.group !== undefined && options.role === undefined)
+    throw new BootstrapError('usage', '--group needs --role', { hint: 'add --role worker, or --role control-plane' });
   const role = options.role === 'worker' && { role: 'worker' as const };
   const entries = nodes.map(({ name, addresses, ssh }) => ({
     name,
@@ -46,7 +48,7 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
     const added = entries
       .map(({ name }) => name)
       .filter((name) => !allNodes(input.cluster).some((node) => node.name === name));
-    if (!role && added.length)
+    if (!options.role && added.length)
       processIo(options).note(
         `${listed(added, 9)} will ${added.length > 1 ? 'be control-plane nodes' : 'be a control-plane node'}; for workers, use \`bootstrap nodes add NAME=ADDRESS --role worker\``,
       );

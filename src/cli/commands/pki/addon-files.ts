@@ -16,11 +16,11 @@ import { workspace } from '../../workspace.ts';
 
 /** `pki encrypt FILE…`: replaces manifests or values files by files that are encrypted like the keys. */
 export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: readonly string[]): Promise<number> {
+  const { io, space, paths } = await opened(options, names);
   if (options.recipient?.length)
     throw new BootstrapError('usage', 'files have the recipients of the keys', {
       hint: '`bootstrap pki rekey --recipient` adds one',
     });
-  const { io, space, paths } = await opened(options, names);
   const recipients = readRecipients(join(space.dir, 'pki'));
   if (!recipients)
     throw new BootstrapError('usage', 'the keys are not encrypted yet', {

@@ -40,7 +40,7 @@ export async function encrypt(options: EncryptOptions, ...named: readonly string
     : `no keys found in ${space.show(join(space.dir, 'pki'))}; \`bootstrap init\` will encrypt new ones`;
   return report(io, space, result, isNew ? `encrypted ${what(done.files, after)}` : unchanged, [
     ...(hasUserData ? [`${USER_DATA}/ may contain unencrypted secrets: delete files that you do not need`] : []),
-    ...(isNew && !options.quiet
+    ...(isNew && (!options.quiet || io.isData)
       ? [
           'Keys in copies, backups and the git history are not encrypted.',
           'If you have scheduled renewals, replace the job with a new one from `bootstrap certs schedule`: it needs your identity.',
@@ -213,6 +213,8 @@ function report(
       ...advice.flatMap((text) => wrap(text, io.columns)),
     ],
   );
-  reportDiagnostics(after.failed, io);
+  // also for several clusters, whose commands print data
+  const warnings = io.isData ? advice.map((text) => warningAt(undefined, text)) : [];
+  reportDiagnostics([...warnings, ...after.failed], io);
   return after.failed.length ? 1 : 0;
 }
