@@ -149,10 +149,10 @@ describe('explain', () => {
       bootstrap(dir, 'explain', field).stdout.split('If you change it on a running cluster:\n')[1];
     expect(said('spec.scheduler.extraArgs')).toBe('    kube-scheduler restarts, one node at a time\n');
     expect(said('spec.nodes[0].etcd.local.dataDir')).toMatch(
-      /^ {4}rejected: etcd would start without its data\n {4}instead: keep it; [\s\S]+\n$/,
+      /^ {4}rejected: etcd would start without its data\n {4}instead: keep the path\. [\s\S]+\n$/,
     );
     expect(said('spec.nodes[0].role')).toMatch(
-      /\n {4}rejected if the node was a control-plane node.+[\s\S]+\n {4}instead:\n {6}1\. remove it from the cluster file/,
+      /\n {4}rejected if a control-plane node becomes a worker.+[\s\S]+\n {4}instead:\n {6}1\. remove the node from the cluster file/,
     );
     expect(said('spec.networking')).toBeUndefined();
     const { change } = JSON.parse(bootstrap(dir, 'explain', 'spec.networking.dnsDomain', '-o', 'json').stdout);

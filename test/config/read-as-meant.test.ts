@@ -128,5 +128,5 @@ test('a file that is just too large is reported with its exact size', () => {
 
 test('`explain` says that a virtual IP address cannot simply be changed', () => {
   const { stdout } = bootstrap(clusterDir(withOne('')), 'explain', 'spec.controlPlaneEndpoint');
-  expect(stdout.replace(/\s+/g, ' ')).toMatch(/kube-vip or keepalived holds the address, a new one is rejected/);
+  expect(stdout.replace(/\s+/g, ' ')).toMatch(/kube-vip or keepalived holds the virtual IP, a new address is rejected/);
 });

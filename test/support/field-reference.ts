@@ -15,8 +15,10 @@ const HEAD = `# Fields of the cluster file
 
 [Cluster file](cluster-file.md) explains how values are merged. \`bootstrap explain spec.FIELD\` shows the value in your cluster.
 
-Names in the tables leave out \`spec.\`. A required field is required only if the block around it is there. The effect of a change also applies
-to the fields below, and to the same field of a node. Processes restart [one node at a time](apply.md#how-it-is-carried-out).
+The tables omit the \`spec.\` prefix. A required field is required only if you set its parent field.
+
+"Effect of a change" describes what happens on a running cluster. An entry also covers nested fields that have no entry of their own, and
+the same field under \`spec.nodes[]\`. Components restart [one node at a time](apply.md#how-it-is-carried-out).
 `;
 
 const SPEC = definition('spec').properties ?? {};
@@ -94,14 +96,34 @@ function defaultOf(path: string, { description = '' }: Field): string {
   if (tree?.origin.kind !== 'default' || !tree.origin.rule || tree.kind === 'map') return words;
   const value = stringify(toJson(tree), { collectionStyle: 'flow', flowCollectionPadding: false }).trim();
   if (words.startsWith(value)) return `\`${value}\`${words.slice(value.length)}`;
-  return words ? `\`${value}\`: ${words}` : `\`${value}\``;
+  return words ? `\`${value}\` (${words})` : `\`${value}\``;
 }
 
-function effect({ restarts, only, note, refused }: FieldChange): string {
-  const restarted = `restarts ${restarts.join(', ') || 'nothing'}${only ? ` (only ${only})` : ''}`;
-  const allowed = `${[restarted, note].filter(Boolean).join('; ')}.`;
-  if (!refused) return allowed;
-  const rejected = refused.when === undefined ? '**always rejected**' : `${allowed} **Rejected** if ${refused.when}`;
-  const steps = insteadLines(refused.instead);
-  return `${rejected}: ${refused.why}. Instead${steps.length > 1 ? `:\n  ${steps.join('\n  ')}` : `, ${steps[0]}.`}`;
+/** The usual effect comes first. A rejection follows as a nested list: the condition, the reason and the alternative. */
+function effect(change: FieldChange): string {
+  const { refused } = change;
+  if (!refused) return allowedEffect(change);
+  const steps = insteadLines(refused.instead.map(sentence));
+  return [
+    ...(refused.when === undefined
+      ? ['every change is **rejected**.']
+      : [allowedEffect(change), `**Rejected** if ${refused.when}.`]),
+    `Reason: ${sentence(refused.why)}`,
+    `What to do:${steps.length > 1 ? '\n    ' : ' '}${steps.join('\n    ')}`,
+  ].join('\n  - ');
+}
+
+function allowedEffect({ restarts, only, note }: FieldChange): string {
+  // `restarts` does not list network plugins, so the note reports their restart
+  if (!restarts.length && note?.includes(' restarts ')) return `${note}.`;
+  const names = restarts.map((name) => (name === 'kubelet' || name === 'load balancer' ? `the ${name}` : name));
+  const list = [names.slice(0, -1).join(', '), ...names.slice(-1)].filter(Boolean).join(' and ');
+  const restarted = list ? `restarts ${list}${only ? `, but only ${only}` : ''}.` : 'no restart.';
+  return note ? `${restarted} ${sentence(note)}` : restarted;
+}
+
+/** Adds a period and a capital letter. The names of programs stay in lower case. */
+function sentence(text: string): string {
+  const startsWithName = /^(?:etcd|containerd|kube-)/.test(text);
+  return `${startsWithName ? text : text.replace(/^./, (letter) => letter.toUpperCase())}.`;
 }

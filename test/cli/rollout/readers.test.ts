@@ -72,7 +72,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     test('sees in `plan` that `apply` cannot encrypt Secrets', () => {
       const { stderr } = asAnn(['plan', '--set', 'spec.encryption.provider=secretbox'], 76);
       expect(stderr).toContain('spec.encryption: cp1: kube-apiserver does not encrypt its data yet');
-      expect(stderr).toContain('encryption rotate --apply`: it applies the change in phases');
+      expect(stderr).toContain('encryption rotate --apply`, which applies the change in phases');
     });
 
     test('sees why a command is not possible', () => {

@@ -69,7 +69,7 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
       expect(stderr).toMatch(
         /spec\.encryption: cp\d could not read secrets that cp\d writes \(secretbox:[0-9a-f]{8}\)/,
       );
-      expect(stderr).toContain('`bootstrap encryption rotate --apply`: it applies the change in phases');
+      expect(stderr).toContain('`bootstrap encryption rotate --apply`, which applies the change in phases');
     }
     const { stdout } = run(world.dir, ['encryption', 'status'], { status: 2 });
     expect(stdout).toMatch(/secrets +31 +not encrypted +does not match the cluster file/);

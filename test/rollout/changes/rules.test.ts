@@ -146,11 +146,11 @@ test('the error lists all rejected fields with alternatives', () => {
     `these changes would break the running cluster, so nothing was changed:
   spec.etcd.local.dataDir: cp1: one
   spec.etcd.local.dataDir: cp2: two
-    keep it; for a new disk, copy the data there, mount it at the same path and run \`bootstrap apply\`
+    keep the path. To move to a new disk, copy the data to the disk, mount the disk at the same path and run \`bootstrap apply\`
   spec.nodes[].role: cp3 is no control-plane node any more
-    1. remove it from the cluster file and run \`bootstrap apply\`
+    1. remove the node from the cluster file and run \`bootstrap apply\`
     2. run \`bootstrap reset --node NAME\`
-    3. add it again as a worker
+    3. add the node again as a worker
   spec.kubernetesVersion: two minors at once
     take v1.37 first`,
   );
