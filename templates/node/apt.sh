@@ -45,10 +45,16 @@ apt_update() {
   ! reports_expired_key || expired=yes updated="$updated${nl}The key of a package source has expired: replace it on this node"
 }
 
-# PACKAGE. Unlike apt-get, apt-mark does not wait for the lock of dpkg.
+# PACKAGE: whether it is installed, completely or partly.
+apt_has() {
+  # shellcheck disable=SC2016 # a field of dpkg
+  dpkg-query --admindir="$root/var/lib/dpkg" -Wf '${db:Status-Status}\n' "$1" 2>/dev/null | grep -qvx -e not-installed -e config-files
+}
+
+# PACKAGE…. Unlike apt-get, apt-mark does not wait for the lock of dpkg.
 apt_hold() {
   left=60
-  until try apt-mark hold "$1"; do
+  until try apt-mark hold "$@"; do
     case $left,$said in 0,*) return 1 ;; *lock*) sleep 5 ;; *) return 1 ;; esac
     left=$((left - 1))
   done

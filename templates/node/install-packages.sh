@@ -56,26 +56,46 @@ do_install() {
   esac && { [ "$program" = kubelet ] || restore_containerd_files; } || {
     trouble=$(why)
     [ "$program" = containerd ] && [ -n "$before" ] && put_back containerd && start containerd &&
-      fail "containerd cannot be installed, and $before was restored: $trouble"
-    fail "$program cannot be installed: $trouble"
+      fail_install "containerd cannot be installed, and $before was restored: $trouble"
+    fail_install "$program cannot be installed: $trouble"
   }
+  hold_packages
   rm -f -- "$state/$program.begun"
   installed "$program"
-  [ "$wanted" = - ] || fits "$version" || fail "$wanted was installed, but $tool is ${version:-not there}"
+  [ "$wanted" = - ] || fits "$version" || fail_install "$wanted was installed, but $tool is ${version:-not there}"
   if [ -z "$before" ]; then
-    (prepare_machine "$@") || exit 1
+    (prepare_machine "$@") || { [ -z "$unheld" ] || fail "$unheld"; exit 1; }
     # the kubelet starts later, together with its configuration
-    [ "$program" = kubelet ] || start "$program" || fail "$program does not keep running: $said"
+    [ "$program" = kubelet ] || start "$program" || fail_install "$program does not keep running: $said"
   elif ! start "$program"; then
     trouble=$said
-    put_back "$program" && start "$program" && fail "$program did not keep running, and $before was restored: $trouble"
-    fail "$program did not keep running, and neither does $before: $trouble"
+    put_back "$program" && start "$program" && fail_install "$program did not keep running, and $before was restored: $trouble"
+    fail_install "$program did not keep running, and neither does $before: $trouble"
   fi
   [ "$program" = kubelet ] || { rm -f -- "$state/containerd.package"; own_pause; }
   case $kind in repository) ;; *) rm -f -- "$what" "$what.deb" "$what.rpm" ;; esac
   rm -f -- "$state/$program.next"
-  [ "$kind" != repository ] || ! has_apt || apt_hold "${what%%=*}" ||
-    fail "$program was installed, but is not held: $(why)${nl}Run \`apt-mark hold ${what%%=*}\` on this node"
+  [ -z "$unheld" ] || fail "$unheld"
+}
+
+# apt clears the hold of a package that it changes, also if it fails. After a failure, the previous package of containerd may still be
+# installed. Sets $unheld to the error.
+hold_packages() {
+  unheld='' names=''
+  [ "$kind" = repository ] && has_apt || return 0
+  previous=
+  [ "$program" = kubelet ] || previous=$(grep -svxF "${what%%=*}" "$state/containerd.package")
+  for each in "${what%%=*}" $previous; do
+    ! apt_has "$each" || names="$names $each"
+  done
+  [ -z "$names" ] || apt_hold $names ||
+    unheld="$program is not held: $(why)${nl}Run \`apt-mark hold$names\` as root on this node; \`apply\` does not retry this"
+}
+
+# MESSAGE: holds the packages, and fails. A failed hold is reported too.
+fail_install() {
+  hold_packages
+  fail "$1${unheld:+$nl$unheld}"
 }
 
 # A kubelet of another minor version restarts all static pods at the same time. Stopping kube-apiserver first lets it close its

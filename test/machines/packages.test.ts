@@ -38,6 +38,16 @@ describe.skipIf(!needTool('apt-get'))('a kubelet', () => {
     expect(box.systemctl()).toContain('restart kubelet.service');
   });
 
+  test('is still held after a failed installation', async () => {
+    const files = { 'DEBIAN/postinst': '#!/bin/sh\nexit 3\n' };
+    box.publish(kubelet('1.36.5'), box.packageOf('kubelet', '1.36.6-1.1', 'Kubernetes v1.36.6', { files }));
+    await packages.prepare('kubelet', '1.36.5', REPOSITORY);
+    await packages.install('kubelet');
+    await packages.prepare('kubelet', '1.36.6', REPOSITORY);
+    await expect(packages.install('kubelet')).rejects.toThrow('kubelet cannot be installed');
+    expect(box.read('/var/lib/dpkg/status')).toContain('Status: hold ok');
+  });
+
   test('an unavailable version is rejected with a list of the available versions', async () => {
     box.publish(kubelet('1.35.6'));
     await expect(packages.prepare('kubelet', '1.36.6', REPOSITORY)).rejects.toMatchObject({
