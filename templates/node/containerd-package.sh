@@ -55,7 +55,8 @@ choose() {
   return 1
 }
 
-# REPOSITORY MINIMUM: downloads the package, and sets $spec. The repository is added only if the node's sources have no suitable version.
+# REPOSITORY MINIMUM: downloads the package, and sets $spec. The repository is added only if the node's sources lack the desired or preferred
+# version. If it is unreachable, another supported version from these sources is taken.
 apt_containerd() {
   [ -z "$1" ] || [ -n "$wanted" ] || minimum=$2
   names=$name
@@ -68,6 +69,7 @@ apt_containerd() {
   } || {
     # a source that apt cannot read makes each `apt-get update` fail
     [ -z "${added:-}" ] || rm -f -- "$added"
+    [ -z "$unusable" ] || fail "$unusable"
     advice="${nl}Set spec.packages.containerd.aptRepository to a repository that has it, such as https://download.docker.com/linux"
     [ -z "$1" ] && [ "$kind" != bundle ] || advice=
     refuse "apt has no $name ${wanted:+$wanted }${minimum:+$minimum or later }here:${versions:- none at all}${updated:+$nl$updated}$advice"
@@ -82,13 +84,19 @@ add_apt_repository() {
   read -r family suite <<EOF
 $(. "$root/etc/os-release" && if [ -n "${UBUNTU_CODENAME:-}" ]; then echo "ubuntu $UBUNTU_CODENAME"; else echo "$ID ${VERSION_CODENAME:-}"; fi)
 EOF
-  [ -n "$suite" ] || refuse "/etc/os-release has no VERSION_CODENAME, so $1 cannot be added: add a source of $DOCKERS on this node"
+  [ -n "$suite" ] || {
+    ! apt_find $names || return 1
+    refuse "/etc/os-release has no VERSION_CODENAME, so $1 cannot be added: add a source of $DOCKERS on this node"
+  }
   url=${1%/}/$family key=$root/etc/apt/keyrings/docker.asc
   # shellcheck disable=SC2016 # a field of apt
   ! apt-get indextargets --no-release-info --format '$(REPO_URI)' | grep -qxF "$url/" || return 1
   mkdir -p -- "${key%/*}" "$root/etc/apt/sources.list.d" || exit 1
-  [ -s "$key" ] || { download "$url/gpg" "$key.new" && try mv -f -- "$key.new" "$key"; } ||
-    fail "the key of the repository cannot be downloaded from $url/gpg: $(why)"
+  [ -s "$key" ] || { download "$url/gpg" "$key.new" && try mv -f -- "$key.new" "$key"; } || {
+    unusable="the key of the repository cannot be downloaded from $url/gpg: $(why)"
+    rm -f -- "$key.new"
+    return 1
+  }
   added=$root/etc/apt/sources.list.d/containerd.list
   printf 'deb [signed-by=%s] %s %s stable\n' "$key" "$url" "$suite" >"$added" || exit 1
   apt_update
@@ -128,19 +136,25 @@ dnf_containerd() {
     containerd:*' match'* | $DOCKERS:*' match'*) ;;
     *) forget_packages; refuse "dnf cannot download $spec: $(why)" ;;
   esac
-  dnf_fetch $DOCKERS || { add_repo_file "$1" && dnf_fetch $DOCKERS; } || case $1:$said in
+  dnf_fetch $DOCKERS || { add_repo_file "$1" && dnf_fetch $DOCKERS; } && return
+  [ -z "$unusable" ] || fail "$unusable"
+  case $1:$said in
     :*' match'*) refuse "dnf has no containerd${wanted:+ $wanted} here: set spec.packages.containerd.dnfRepository to a repository \
 that has it, such as https://download.docker.com/linux/rhel/docker-ce.repo" ;;
     *) forget_packages; refuse "dnf cannot download $spec: $(why)" ;;
   esac
 }
 
-# URL. Docker's packages for Fedora are in a different directory.
+# URL. Sets $unusable if it is unreachable. Docker's packages for Fedora are in a different directory.
 add_repo_file() {
   url=$1 file=$root/etc/yum.repos.d/${1##*/}
-  [ -n "$1" ] && [ ! -e "$file" ] && mkdir -p -- "${file%/*}" || return 1
+  [ -n "$1" ] && [ -z "$unusable" ] && [ ! -e "$file" ] && mkdir -p -- "${file%/*}" || return 1
   ! grep -qsx ID=fedora "$root/etc/os-release" || url=$(printf '%s' "$url" | sed 's,/linux/rhel/,/linux/fedora/,')
-  download "$url" "$file.new" && try mv -f -- "$file.new" "$file" || fail "$url cannot be downloaded: $(why)"
+  download "$url" "$file.new" && try mv -f -- "$file.new" "$file" && dnf_run makecache && return
+  unusable="the repository $url cannot be used: $(why)"
+  # a repository that dnf cannot read makes each of its commands fail
+  rm -f -- "$file" "$file.new"
+  return 1
 }
 
 # Saves what a different package replaces or removes, besides the programs.

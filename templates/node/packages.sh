@@ -34,6 +34,8 @@ expired=
 sources=
 removal=--no-remove
 minimum=
+# why the repository of containerd cannot be used
+unusable=
 DNF_KEY=/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes
 # Timeout in seconds for a new kubelet or container runtime to run stably.
 PATIENCE=60

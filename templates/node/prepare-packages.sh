@@ -16,7 +16,7 @@ download() { # URL FILE
   if has curl; then
     try curl -fsSL --retry 3 --connect-timeout 20 -o "$2" "$1"
   elif has wget; then
-    try wget -q -O "$2" "$1"
+    try wget -q -t 4 -T 20 -O "$2" "$1"
   elif [ -x /usr/lib/apt/apt-helper ]; then
     try /usr/lib/apt/apt-helper download-file "$1" "$2"
   else

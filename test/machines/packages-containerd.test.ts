@@ -25,6 +25,8 @@ async function install(origin: PackageOrigin, version = '') {
   return installed();
 }
 
+const held = () => execFileSync('apt-mark', ['showhold'], { env: { ...process.env, ...box.env }, encoding: 'utf8' });
+
 async function installed() {
   const { containerdPackage, versions } = await packages.installed();
   return `${containerdPackage} ${versions.containerd}`;
@@ -60,8 +62,31 @@ describe.skipIf(!needTool('apt-get') || !needTool('curl'))('containerd from apt'
       `if mkdir "$0.once"; then ${lock}; else echo 'E: broken'; fi 2>&-; exit 100`,
     );
     program(join(box.dir, 'bin/sleep'), '');
-    await expect(install(from())).rejects.toThrow(/not held: E: broken.*apt-mark hold containerd/s);
+    await expect(install(from())).rejects.toThrow(/not held: E: broken.*apt-mark hold containerd`/s);
   });
+
+  test('the package is held after a new version did not keep running', async () => {
+    box.publish(...['2.2.1', '2.3.4'].map((each) => box.dockerContainerd(each)));
+    await install(from(), '2.2');
+    program(
+      join(box.dir, 'bin/systemctl'),
+      `case $1 in restart) ! grep -q 2.3.4 ${box.at('/usr/bin/containerd')} ;; esac`,
+    );
+    await expect(install(from(), '2.3')).rejects.toThrow('2.2.1 was restored');
+    expect(held()).toBe('containerd.io\n');
+  });
+
+  test.each(['gpg', 'dists'])(
+    "without %s of Docker's repository, only a supported local version is taken",
+    async (lost) => {
+      const docker = box.publishAtDocker(box.dockerContainerd('2.3.4'));
+      rmSync(join(box.shelf, 'debian', lost), { recursive: true });
+      box.publish(...box.debianContainerd('1.7.24'));
+      await expect(install(from(docker))).rejects.toThrow(`${docker}/debian`);
+      box.publish(...box.debianContainerd('2.2.1'));
+      expect([await packages.prepare('containerd', '', from(docker)), box.has(SOURCE)]).toEqual(['2.2', false]);
+    },
+  );
 
   test.each([
     ['its configuration', () => {}, 'version = 2\n'],

@@ -82,6 +82,22 @@ describe('with dnf', () => {
     expect([await chosen('*containerd-*'), await chosen('*-2.3.*')]).toEqual(['2.3', '2.4']);
   });
 
+  test.each([
+    ['its file', 'exit 7'],
+    ['its metadata', 'while [ "$1" != -o ]; do shift; done; : >"$2"'],
+  ])("if Docker's repository cannot send %s, only a supported local version is taken", async (_, curl) => {
+    const fallback = { dnf: 'https://127.0.0.1:1/docker.repo', apt: '', minimum: '2.2.0', choices: ['2.3', '2.2'] };
+    const chosen = (missing: string) => {
+      const { box, packages } = recording(`${missing}) ${dnf('unknown package')} ;;`);
+      const path = join(box.dir, 'bin/dnf');
+      program(path, `[ ! -e ${box.at('/etc/yum.repos.d/docker.repo')} ] || exit 1\n${readFileSync(path, 'utf8')}`);
+      program(join(box.dir, 'bin/curl'), curl);
+      return packages.prepare('containerd', '', { ...named('containerd'), fallback } as PackageOrigin);
+    };
+    expect(await chosen('*-2.3.*')).toBe('2.2');
+    await expect(chosen('*containerd*')).rejects.toThrow(`the repository ${fallback.dnf} cannot be used`);
+  });
+
   test("if Docker's package cannot be downloaded, the error has dnf's reason", async () => {
     const { packages } = recording(`*containerd) ${dnf('unknown package')} ;; *.io) ${dnf('read-only /usr')} ;;`);
     await expect(packages.prepare('containerd', '', named('containerd'))).rejects.toThrow(
