@@ -205,7 +205,8 @@ export function parseFacts(output: string): NodeFacts {
   const reverted = one('reverted');
   const code = ROLLBACK_CODES.find((each) => each === one('reverted-code')?.[0]);
   const upload = one('upload');
-  const kubeletCommand = one('kubelet-command')?.filter(Boolean);
+  // each word ends with a tab, and may be empty
+  const kubeletCommand = one('kubelet-command')?.filter((word, i, words) => word || i < words.length - 1);
   const [[unrestorable] = [], [instance] = [], [problem = ''] = []] = [
     one('unrestorable'),
     one('instance'),

@@ -105,7 +105,7 @@ async function readNode(
     return found ? [manifestDifferences(pod, found, node, isManaged)] : [];
   });
   const config = treeOf(started.configFile);
-  const command = kubeletDifferences(started, node);
+  const command = kubeletDifferences(started, node, input.catalogue);
   const settings = [
     ...manifests.flatMap((each) => each.settings),
     ...(config && isMap(kubelet) ? kubeletConfigDifferences(config, kubelet) : []),

@@ -1,6 +1,8 @@
 import { posix } from 'node:path';
 import type { ClusterNode } from '../../config/cluster.ts';
-import { flagsIn, lastFlag, valuesByName } from '../../kubernetes/command-line.ts';
+import type { Catalogue } from '../../kubernetes/catalogue.ts';
+import { type Flag, flagsIn, lastFlag, valuesByName } from '../../kubernetes/command-line.ts';
+import { REPEATABLE } from '../../kubernetes/flag-types.ts';
 import { environmentFilesOf, KUBELET_UNIT_PATHS, unitCommand, unitFilesIn } from '../../kubernetes/kubelet-unit.ts';
 import { parseManifest } from '../../kubernetes/manifest.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
@@ -33,8 +35,18 @@ export async function readKubelet(agent: NodeAgent, { etcd }: ClusterNode) {
   return { running, files, configFile, hostname: facts.hostname };
 }
 
+/** Also reads what else the kubelet accepts: `-v 4`, `-v4`, a negative number as the next word, and `_` for `-` in names. */
+function kubeletFlags(command: readonly string[]): readonly Flag[] {
+  const words = command.map((word, i) => {
+    const next = command[i + 1] ?? '';
+    if (/^--[^=]+$/.test(word) && /^-\d/.test(next)) return `${word}=${next}`;
+    return word.replace(/^-v$/, '--v').replace(/^-v(?=\d)/, '--v=');
+  });
+  return flagsIn(words).map(({ name, value }) => ({ name: name.replaceAll('_', '-'), value }));
+}
+
 function configPlaces(command: readonly string[]) {
-  const flag = (name: string) => lastFlag(flagsIn(command), name)?.value || undefined;
+  const flag = (name: string) => lastFlag(kubeletFlags(command), name)?.value || undefined;
   return { configFile: flag('config') ?? KUBELET_CONFIG, configDir: flag('config-dir')?.replace(/\/+$/, '') };
 }
 
@@ -58,18 +70,14 @@ const NOT_CARRIED: ReadonlyMap<string, readonly [why: string, usual?: string]> =
 /** Flags that follow from other fields of the cluster file. */
 const HAVE_FIELDS = ['container-runtime-endpoint', 'hostname-override'];
 
-/** Of other flags that are repeated, the kubelet uses only the last. */
-const ADD_UP =
-  /^(?:node-labels|feature-gates|allowed-unsafe-sysctls|cluster-dns|tls-cipher-suites|manifest-url-header)$/;
-
 /** /var/run is a link to /run. */
 const socketPath = (socket: string): string => socket.replace(/^unix:\/\//, '').replace(/^\/var\/run\//, '/run/');
 
 /** The cluster file settings that keep the kubelet's flags and CRI socket, and what they cannot keep. Pure. */
-export function kubeletDifferences({ running, files }: FoundKubelet, node: ClusterNode) {
+export function kubeletDifferences({ running, files }: FoundKubelet, node: ClusterNode, catalogue: Catalogue) {
   const configured = unitCommand(files);
   const command = running ?? configured;
-  const flags = valuesByName(flagsIn(command));
+  const flags = valuesByName(kubeletFlags(command));
   const unitFiles = unitFilesIn(files);
   const placeOf = (path: string, text: RegExp, candidates = [...unitFiles, ...environmentFilesOf(files)]): Located => {
     const places = candidates.flatMap((file) =>
@@ -82,14 +90,16 @@ export function kubeletDifferences({ running, files }: FoundKubelet, node: Clust
       ? { path, origin: { kind: 'file', place: { file: `${node.name}:${place.file}`, line: place.line, column: 1 } } }
       : { path, origin: { kind: 'default', rule: `the command line of the kubelet on ${node.name}` } };
   };
-  const flagPlace = (name: string) => placeOf(name, new RegExp(`-${name.replace(/\W/g, '.')}(?![\\w-])`));
+  const flagPlace = (name: string) => placeOf(name, new RegExp(`-${name.replace(/\W/g, '.')}(?![a-z_-])`));
   const setting = (path: readonly string[], value: Json, at: Located) => ({ path: ['kubelet', ...path], value, at });
 
   const extraArgs = [...flags].flatMap(([name, values]) => {
     const last = values.at(-1) ?? '';
     if (NOT_CARRIED.has(name) || HAVE_FIELDS.includes(name)) return [];
     if (name === 'node-ip' && last === node.addresses.join()) return [];
-    return [setting(['extraArgs', name], values.length > 1 && ADD_UP.test(name) ? values : last, flagPlace(name))];
+    // the kubelet merges repeated lists and maps; of other flags, it uses the last
+    const addsUp = REPEATABLE.has(catalogue.find('kubelet', name)?.type ?? '');
+    return [setting(['extraArgs', name], values.length > 1 && addsUp ? values : last, flagPlace(name))];
   });
 
   const { configFile, configDir } = configPlaces(command);
@@ -113,7 +123,7 @@ export function kubeletDifferences({ running, files }: FoundKubelet, node: Clust
     ...[...NOT_CARRIED].flatMap(([name, [why, usual]]) =>
       flags.has(name) && flags.get(name)?.at(-1) !== usual ? [{ at: flagPlace(name), why }] : [],
     ),
-    ...[...valuesByName(flagsIn(configured))].flatMap(([name, values]) =>
+    ...[...valuesByName(kubeletFlags(configured))].flatMap(([name, values]) =>
       sameJson(values, flags.get(name))
         ? []
         : [

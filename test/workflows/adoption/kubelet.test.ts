@@ -1,6 +1,7 @@
 import { createColors } from 'picocolors';
 import { expect, onTestFinished, test } from 'vitest';
 import { nodeSections } from '../../../src/cli/output/plan-nodes-text.ts';
+import { loadCatalogue } from '../../../src/kubernetes/catalogue.ts';
 import { openAgent } from '../../../src/machines/open-agent.ts';
 import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
 import { planNode } from '../../../src/rollout/plan/make-plan.ts';
@@ -13,6 +14,7 @@ const [NODE] = clusterOf(
 ).controlPlaneNodes;
 if (!NODE) throw new Error('no node');
 
+const CATALOGUE = await loadCatalogue(36);
 const DROP_INS = '/etc/systemd/system/kubelet.service.d';
 const DEFAULTS = '/etc/default/kubelet';
 const CONFIG = '/var/lib/kubelet/config.yaml';
@@ -30,11 +32,13 @@ const extra = (text: string) => ({ [DEFAULTS]: `KUBELET_EXTRA_ARGS=${text}\n` })
 const dropIn = (text: string, name = '20-a') => ({ [`${DROP_INS}/${name}.conf`]: `[Service]\n${text}\n` });
 
 const taken = (files: Readonly<Record<string, string>>, running?: readonly string[]) =>
-  kubeletDifferences({ running, files: new Map(Object.entries({ ...KUBEADM, ...files })) }, NODE);
+  kubeletDifferences({ running, files: new Map(Object.entries({ ...KUBEADM, ...files })) }, NODE, CATALOGUE);
 const valuesOf = ({ settings }: ReturnType<typeof taken>) =>
   Object.fromEntries(settings.map(({ path, value }) => [path.at(-1), value]));
 
-test.each([
+type Row = readonly [string, Readonly<Record<string, string>>, object];
+
+test.each<Row>([
   ['nothing', extra('--node-ip=10.0.0.11 --hostname-override=cp1'), {}],
   ['a drop-in', dropIn('Environment="KUBELET_EXTRA_ARGS=--root-dir=/data --v 2"'), { 'root-dir': '/data', v: '2' }],
   ['the last of two places', { ...dropIn('Environment=KUBELET_EXTRA_ARGS=--v=1'), ...extra('--v=2') }, { v: '2' }],
@@ -53,6 +57,18 @@ test.each([
     extra('--node-labels=a=b --node-labels=c=d --v=1 --v=2'),
     { 'node-labels': ['a=b', 'c=d'], v: '2' },
   ],
+  ...Object.entries({
+    'system-reserved': ['cpu=500m', 'memory=2Gi'],
+    'eviction-hard': ['memory.available<500Mi', 'nodefs.available<1Gi'],
+    'enforce-node-allocatable': ['pods', 'kube-reserved'],
+  }).map(
+    ([name, values]) =>
+      [`each --${name}`, extra(values.map((value) => `--${name}=${value}`).join(' ')), { [name]: values }] as const,
+  ),
+  ['-v 4', extra('-v 4'), { v: '4' }],
+  ['-v4', extra('-v4'), { v: '4' }],
+  ['a negative number', extra('--oom-score-adj -900'), { 'oom-score-adj': '-900' }],
+  ['a name with underscores', extra('--max_pods=40'), { 'max-pods': '40' }],
   ['another address', extra('--node-ip=192.168.0.11'), { 'node-ip': '192.168.0.11' }],
   ['the socket of the configuration', { [CONFIG]: `containerRuntimeEndpoint: ${CRIO}` }, { criSocket: CRIO }],
   ['the usual socket', { [CONFIG]: 'containerRuntimeEndpoint: unix:///run/containerd/containerd.sock' }, {}],
@@ -89,13 +105,18 @@ test('the process counts, not the files, and the first plan shows both command l
   const files = {
     ...{ ...KUBEADM, ...extra('--v=4'), [CONFIG]: `containerRuntimeEndpoint: ${CRIO}` },
     ...{ '/proc/7/comm': 'start.sh\n', '/proc/7/task/7/children': '8 ', '/proc/8/comm': 'kubelet\n' },
-    '/proc/8/cmdline': `${command} --manifest-url-header=a:hush `.replaceAll(' ', '\0'),
+    '/proc/8/cmdline': `${command} --manifest-url-header=a:hush --resolv-conf  `.replaceAll(' ', '\0'),
   };
   for (const [path, text] of Object.entries(files)) box.write(path, text);
   program(`${box.dir}/bin/systemctl`, 'echo ActiveState=active; echo MainPID=7');
   const agent = openAgent(box.transport(), { packageDir: PACKAGE });
-  const found = kubeletDifferences(await readKubelet(agent, NODE), NODE);
-  expect(valuesOf(found)).toEqual({ 'root-dir': '/data', 'manifest-url-header': 'a:hush', criSocket: CRIO });
+  const found = kubeletDifferences(await readKubelet(agent, NODE), NODE, CATALOGUE);
+  expect(valuesOf(found)).toEqual({
+    'root-dir': '/data',
+    'manifest-url-header': 'a:hush',
+    'resolv-conf': '',
+    criSocket: CRIO,
+  });
   expect(found.left).toMatchObject([{ at: { path: 'v' }, why: expect.stringContaining('does not have this value') }]);
 
   const content = Buffer.from('[Service]\nExecStart=\nExecStart=/usr/bin/kubelet \\\n    --root-dir=/data\n');
@@ -109,6 +130,6 @@ test('the process counts, not the files, and the first plan shows both command l
     verbose: false,
     quiet: false,
   });
-  expect(text).toContain(`old command line: ${command} --manifest-url-header=…\n`);
+  expect(text).toContain(`old command line: ${command} --manifest-url-header=… --resolv-conf`);
   expect(text).toContain('new command line: /usr/bin/kubelet --root-dir=/data');
 });
