@@ -7,7 +7,7 @@ what='containerd and the kubelet cannot be installed'
 umask 022
 
 # FILE: downloads $url.
-get() { if command -v curl; then curl -fsL --retry 5 -o "$1" "$url"; else /usr/lib/apt/apt-helper download-file "$url" "$1"; fi >/dev/null 2>&1; }
+get() { if command -v curl; then curl -fsL --connect-timeout 20 --retry 5 -o "$1" "$url"; else /usr/lib/apt/apt-helper download-file "$url" "$1"; fi >/dev/null 2>&1; }
 
 # FILE PATH: saves the key of the newest minor version, because older ones keep an expired copy (kubernetes/release#3818).
 save_key() {
@@ -33,12 +33,16 @@ pick() {
   false
 }
 
-# REPOSITORY: it is added unless the machine's sources have the first version.
+# REPOSITORY: it is added unless the machine's sources have the first version. If it is unreachable, these may have another one.
 # shellcheck disable=SC2086 # words
 pick_runtime() {
-  spec=
+  spec='' list=''
   [ ! "$runtime" ] || pick "${versions%% *}" || {
-    [ ! "$1" ] || add_repository
+    [ ! "$1" ] || add_repository || {
+      # apt and dnf would fail because of it
+      rm -f "$list"
+      say "cannot use $1"
+    }
     pick $versions || { [ ! "$1" ] || runtime=containerd.io; pick $any; }
     [ "$each" = "${versions%% *}" ] || say "containerd ${versions%% *}* was not found, using $spec"
   }
@@ -67,9 +71,11 @@ if command -v apt-get >/dev/null && [ -d "$root/etc/apt" ]; then
       each=$(. "$root/etc/os-release" && [ "${UBUNTU_CODENAME:-}" ] && echo "ubuntu $UBUNTU_CODENAME" || echo "$ID $VERSION_CODENAME")
       key=${key%/*}/docker.asc url=$runtime_apt/${each% *}/gpg
       mkdir -p "${key%/*}"
-      get "$key" || fail "cannot download $url; the next boot retries"
-      echo "deb [signed-by=$key] $runtime_apt/$each stable" >"$root/etc/apt/sources.list.d/containerd.list"
-      retry apt-get -q update || :
+      get "$key" || return
+      list=$root/etc/apt/sources.list.d/containerd.list
+      echo "deb [signed-by=$key] $runtime_apt/$each stable" >"$list"
+      retry apt-get -q update
+      apt-cache madison containerd.io | grep -q .
     }
   }
   mark='='
@@ -85,10 +91,12 @@ else
       'exclude=kubelet kubeadm kubectl cri-tools kubernetes-cni' >"$root/etc/yum.repos.d/kubernetes.repo"
   fi
   add "$kubelet-$kubelet_version"
-  offer() { add "$1"; }
+  # only a missing package is a reason to take another version
+  offer() { said=$(add "$1" 2>&1) || case $said in *' match'*) false ;; *) fail "$said; the next boot retries" ;; esac; }
   add_repository() {
-    ! grep -qsx ID=fedora "$root/etc/os-release" || runtime_repo=$(echo "$runtime_repo" | sed s,/linux/rhel/,/linux/fedora/,)
-    curl -fsSL --retry 5 -o "$root/etc/yum.repos.d/${runtime_repo##*/}" "$runtime_repo"
+    url=$runtime_repo each=$root/etc/yum.repos.d/${runtime_repo##*/}
+    ! grep -qsx ID=fedora "$root/etc/os-release" || url=$(echo "$url" | sed s,/linux/rhel/,/linux/fedora/,)
+    get "$each" && list=$each && dnf -y makecache
   }
   mark=-
   pick_runtime "$runtime_repo"

@@ -59,21 +59,22 @@ describe('spec.packages in user-data', () => {
     expect(String(installed)).toBe('containerd 2.2.1 hold ok installed\nkubelet 1.36.2-1.1 hold ok installed\n');
   });
 
-  test.runIf(needTool('apt-get') && needTool('curl'))(
-    "takes containerd from Docker's repository if apt's is too old",
-    () => {
-      const box = makeAptBox();
-      onTestFinished(() => box.remove());
-      box.publish(box.packageOf('kubelet', '1.36.2-1.1', 'Kubernetes v1.36.2'), ...box.debianContainerd('1.7.24'));
-      const docker = box.publishAtDocker(box.dockerContainerd('2.3.4'), box.dockerContainerd('2.4.2'));
-      const boot = machineFor(cluster('packages: {containerd: {aptRepository: "https://127.0.0.1:1"}}'), box.root);
-      // the cluster file accepts no file: URL
-      boot.write(SETTINGS, boot.read(SETTINGS).replace('https://127.0.0.1:1', docker));
-      const ran = boot.run({ ...box.env, PATH: `${boot.path}:${process.env['PATH']}` });
-      expect(ran.status, ran.stderr).toBe(0);
-      expect(boot.read('/usr/bin/containerd')).toContain('v2.3.4');
-    },
-  );
+  test.runIf(needTool('apt-get') && needTool('curl')).each([
+    ["Docker's repository if apt's is too old", '1.7.24', '', 'v2.3.4'],
+    ["the distribution if Docker's repository is unreachable", '2.2.1', '/missing', '2.2.1~ds1'],
+  ])('takes containerd from %s', (_, local, suffix, expected) => {
+    const box = makeAptBox();
+    onTestFinished(() => box.remove());
+    box.publish(box.packageOf('kubelet', '1.36.2-1.1', 'Kubernetes v1.36.2'), ...box.debianContainerd(local));
+    const docker = box.publishAtDocker(box.dockerContainerd('2.3.4'), box.dockerContainerd('2.4.2'));
+    const boot = machineFor(cluster('packages: {containerd: {aptRepository: "https://127.0.0.1:1"}}'), box.root);
+    // the cluster file accepts no file: URL
+    boot.write(SETTINGS, boot.read(SETTINGS).replace('https://127.0.0.1:1', docker + suffix));
+    const ran = boot.run({ ...box.env, PATH: `${boot.path}:${process.env['PATH']}` });
+    expect(ran.status, ran.stderr).toBe(0);
+    expect(boot.read('/usr/bin/containerd')).toContain(expected);
+    expect(ran.stderr.includes('was not found, using')).toBe(suffix !== '');
+  });
 
   test.runIf(needTool('apt-get'))('stops before the files are installed if a package is missing', () => {
     const box = makeAptBox();
@@ -85,13 +86,13 @@ describe('spec.packages in user-data', () => {
   });
 
   /** A PATH with dnf. Its curl serves the key only for Kubernetes 1.37, and the program `kubelet`. */
-  function withDnf(boot: ScratchBoot): NodeJS.ProcessEnv {
+  function withDnf(boot: ScratchBoot, cases = ''): NodeJS.ProcessEnv {
     const bin = join(boot.beside, 'bin');
     mkdirSync(bin);
     const repo = boot.at('/etc/yum.repos.d/docker.repo');
     const dnf = (situation: string) => replay('dnf-4.23.0', situation);
     const programs = {
-      dnf: `echo "$*" >>${bin}/calls; case "$*" in *containerd-*) ${dnf('unknown package')} ;; *containerd.io*) [ -e ${repo} ] ;; *) ${dnf('install')} ;; esac`,
+      dnf: `echo "$*" >>${bin}/calls; case "$*" in ${cases} *containerd-*) ${dnf('unknown package')} ;; *containerd.io*) [ -e ${repo} ] || { ${dnf('unknown package')}; } ;; *) ${dnf('install')} ;; esac`,
       curl: `while [ "$1" != -o ]; do shift; done; case $3 in */v1.37/*|*.repo) echo "PGP $3" ;; */kubelet) printf '${KUBELET}' ;; *) exit 22 ;; esac >"$2"`,
     };
     for (const [name, text] of Object.entries(programs))
@@ -110,8 +111,23 @@ describe('spec.packages in user-data', () => {
     expect(boot.read('/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes')).toContain('/v1.37/rpm/');
     const tried = ['containerd-2.3.*', 'containerd.io-2.3.*'];
     const installed = readFileSync(join(boot.beside, 'bin/calls'), 'utf8').match(/\S+$/gm);
-    expect(installed).toEqual(['kubelet-1.36.2', ...tried, ...tried, 'cri-tools']);
+    expect(installed).toEqual(['kubelet-1.36.2', ...tried, 'makecache', ...tried, 'cri-tools']);
     expect(boot.systemctl()).toContain('enable --now containerd.service');
+  });
+
+  test.each([
+    [
+      "takes a local version if Docker's repository is unreachable",
+      '*makecache) exit 1 ;;',
+      0,
+      'using containerd-2.2.*',
+    ],
+    ['takes no other version after a failed download', '*-2.3.*) echo timeout; exit 1 ;;', 1, 'timeout; the next boot'],
+  ])('with dnf, %s', (_, cases, status, message) => {
+    const boot = machineFor(cluster('packages: {containerd: {dnfRepository: "https://127.0.0.1:1/docker.repo"}}'));
+    const ran = boot.run(withDnf(boot, `${cases} *containerd-2.2.*) ;;`));
+    expect(ran).toMatchObject({ status, stderr: expect.stringContaining(message) });
+    expect(boot.has('/etc/yum.repos.d/docker.repo')).toBe(false);
   });
 
   test("stops with dnf's reason before anything is installed if the kernel lacks br_netfilter", () => {
@@ -207,7 +223,7 @@ describe('user-data for AWS', () => {
   test('checks the UID of the etcd user only if there is one', () => {
     const script = (spec: string) => machineFor(cluster(spec)).read('/etc/bootstrap/install.sh');
     expect(script('')).not.toContain('check_user');
-    expect(script('profiles: [hardened]').match(/^check_user/gm)).toHaveLength(2);
+    expect(script('profiles: [hardened]').match(/\bcheck_user\b/g)).toHaveLength(2);
   });
 
   test('has space for the defaults and spec.packages; with backups, it says what to do', () => {

@@ -103,8 +103,11 @@ function separateBlocks(content: Buffer): readonly Buffer[] | undefined {
       ...(to !== undefined && { finishFlush: constants.Z_SYNC_FLUSH }),
     });
   // base64 of compressed data has no useful repetitions; a separate block without references saves 200 bytes
-  const base64 = text.search(/: [A-Za-z0-9+/]{1000}/);
-  if (base64 >= 0) return [part(0, base64), part(base64, undefined, constants.Z_HUFFMAN_ONLY)];
+  const base64 = /(?<=: )[A-Za-z0-9+/]{1000,}/.exec(text);
+  if (base64) {
+    const end = base64.index + base64[0].length;
+    return [part(0, base64.index), part(base64.index, end, constants.Z_HUFFMAN_ONLY), part(end)];
+  }
   // the list of a payload, its certificates and keys, its YAML files
   const keys = text.indexOf('\nend\n') + '\nend\n'.length;
   const yaml = text.indexOf('apiVersion', keys);

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { onlyFunctions, readScript } from '../../machines/node-script.ts';
-import { CONTAINERD_DROP_IN, MODULES_FILE, SYSCTLS_FILE } from '../../render/layout.ts';
+import { CONTAINERD_DROP_IN, KUBELET_DROP_IN, MODULES_FILE, SYSCTLS_FILE } from '../../render/layout.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Payload } from './payload.ts';
 import { BY, type Secrets, type UserDataMachine } from './seal.ts';
@@ -130,6 +130,7 @@ type Feature =
   | 'bundle'
   | 'packages'
   | 'unit'
+  | 'root-dir'
   | 'restart'
   | 'etcd-user'
   | 'containerd'
@@ -155,6 +156,7 @@ export function featuresOf(
     bundle: offline !== undefined,
     packages: packages !== undefined,
     unit: fileSet.files.some(({ path }) => path.endsWith('/system/kubelet.service')),
+    'root-dir': fileSet.files.some(({ path, content }) => path === KUBELET_DROP_IN && content.includes('--root-dir')),
     restart: READERS.some(([file]) => has(file)),
     'etcd-user': has('/etc/sysusers.d/'),
     containerd,
@@ -217,10 +219,16 @@ export function readInstallScripts(packageDir: string): InstallScripts {
   return only({});
 }
 
-/** Removes indentation and needless line breaks. This is safe: the scripts have no here-documents, and only awk has a multi-line string. */
+/**
+ * Removes indentation and line breaks, except before functions. This is safe: the scripts have no here-documents, and only awk has a
+ * multi-line string, in which `;` also separates rules.
+ */
 const compact = (script: string): string =>
   script
     .replace(/^ +/gm, '')
     .replace(/ \\\n/g, ' ')
+    // the pattern of a `case`
+    .replace(/^([^(\n]*\))\n/gm, '$1 ')
     .replace(/(; then|; do|^else| in| \{| \|\|| &&| ;;)\n/gm, '$1 ')
-    .replace(/\n(fi|done|\}|else)(?=\s)/g, '; $1');
+    .replace(/\n(fi|done|\}|else)(?=\s)/g, '; $1')
+    .replace(/(?<!^#!.*|awk .*)\n(?!\w+\(\) |' |$)/g, '; ');
