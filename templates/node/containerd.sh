@@ -54,7 +54,9 @@ setting() { printf '%s\n' "$settings" | sed -n "/\.$1\]\$/,/^ *\[/s/^ *$2 = //p"
 
 # Whether pods already run with the cgroup driver that containerd 2 has reported to the kubelet (KEP 4033): they would be lost.
 keeps_driver() {
-  case $settings in *io.containerd.cri.v1.runtime*) [ -n "$(ls -A "$root/var/lib/kubelet/pods" 2>/dev/null)" ] ;; *) return 1 ;; esac
+  set -- /var/lib/kubelet
+  set -- "$(kubelet_dir)" # if root-dir
+  case $settings in *io.containerd.cri.v1.runtime*) [ -n "$(ls -A "$root$1/pods" 2>/dev/null)" ] ;; *) return 1 ;; esac
 }
 
 # Directories that may contain CNI plugins: Debian uses /usr/lib, the RHEL family /usr/libexec.

@@ -14,6 +14,8 @@ find_program() {
   [ -x "$tool" ]
 }
 
+# shellcheck source=parts/kubelet-dir.sh source-path=SCRIPTDIR
+. "${0%/*}/parts/kubelet-dir.sh"
 # shellcheck source=containerd.sh source-path=SCRIPTDIR
 . "${0%/*}/containerd.sh"
 

@@ -216,6 +216,7 @@ trap 'exit 143' HUP INT TERM
 . "${0%/*}/parts/revisions.sh"
 . "${0%/*}/parts/compare.sh"
 . "${0%/*}/parts/kubelet.sh"
+. "${0%/*}/parts/kubelet-dir.sh"
 . "${0%/*}/parts/apiserver.sh"
 . "${0%/*}/parts/manifests.sh"
 . "${0%/*}/parts/place.sh"

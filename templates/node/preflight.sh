@@ -318,7 +318,9 @@ recheck() { # SOCKET NAME PEERS DATA IP
   [ -z "$2" ] || resolves "$2" &
   case $socket in *containerd*) service=containerd ;; *crio*) service=crio ;; *) service= ;; esac
   [ -z "$service" ] || { unit "$service" && say runtime-unit "$service" "$load" "$active" "$([ "$active" != inactive ] || "$tool" is-enabled "$service.service" 2>/dev/null)"; }
-  file_systems ${4:+"$4"} /var/lib/kubelet ${service:+"/var/lib/$service"} /var/lib/bootstrap
+  of_kubelet=$(kubelet_dir)
+  say kubelet-dir "$of_kubelet"
+  file_systems ${4:+"$4"} "$of_kubelet" ${service:+"/var/lib/$service"} /var/lib/bootstrap
   of_kernel
   name_servers
   of_network

@@ -44,6 +44,12 @@ describe('`status`', () => {
       /^free space/,
     ],
     [
+      'a disk near eviction with another root directory of the kubelet',
+      withNode('cp2', { machine: new Map([...disk('/data', 14_000), ['kubelet-dir', [['/data']]]]) }),
+      ['disk-low cp2'],
+      /^free space/,
+    ],
+    [
       'a read-only disk',
       withNode('cp2', { machine: disk('/var/lib/etcd', 50_000, { writable: 'no' }) }),
       ['disk-read-only cp2'],

@@ -149,6 +149,25 @@ test('preflight reads the cgroup driver of the runtime that pods use, also if th
   );
 });
 
+test.each([
+  ['etc/systemd/system/kubelet.service.d/20-bootstrap.conf', '    --root-dir=/data \\\n    --v=2\n'],
+  ['etc/default/kubelet', 'KUBELET_EXTRA_ARGS="--root-dir /data"\n# --root-dir=/old\n'],
+])('the disk and the pods of the kubelet are found in the root directory from %s', (path, text) => {
+  const files = { ...READY, 'usr/bin/containerd': fakeContainerd('2.1.9'), [path]: text };
+  const found = (more = {}) => findings({ cp1: lookAt({ ...files, ...more }) }).join();
+  expect(found({ 'etc/containerd/config.toml': 'version = 3\n' })).toContain('manages cgroups');
+  expect(found({ 'etc/containerd/config.toml': 'version = 3\n', 'data/pods/1/x': '' })).not.toContain(
+    'manages cgroups',
+  );
+  const root = temporaryDirectory();
+  for (const dir of ['data', dirname(path)]) mkdirSync(join(root, dir), { recursive: true });
+  writeFileSync(join(root, path), text);
+  const env = { PATH: '/usr/bin:/bin', BOOTSTRAP_NODE_ROOT: root };
+  expect(String(execFileSync('sh', [SCRIPT, 'recheck', '/none', '', '', '', ''], { env }))).toContain(
+    'kubelet-dir\t/data\n',
+  );
+});
+
 test('preflight warns about a containerd that the Kubernetes version does not support, or that spec.packages would install', () => {
   const debian = { cp1: lookAt({ ...READY, 'usr/bin/containerd': fakeContainerd('1.6.20') }) };
   const withVersion = (version: string) => clusterOf(specOf(3, { packages: { containerd: { version } } }));

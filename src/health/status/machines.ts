@@ -110,11 +110,12 @@ function fileSystemsOf({ machine, contact }: ReachedNode): readonly FileSystem[]
     return [
       { path: '/var/lib/bootstrap', users: ['bootstrap'], freeBytes, inodes: 0, freeInodes: 0, isWritable: writable },
     ];
+  const [kubeletDir] = machine.get('kubelet-dir')?.[0] ?? [];
   // the ID of some file systems is 0
   const same = groupByKey(lines.map((fields) => [[1, 2, 3, 7].map((i) => fields[i]).join(), fields]));
   return [...same.values()].map((all) => {
     const [path = '', , size, blocks, free, inodes, freeInodes, isWritable] = all[0] ?? [];
-    const users = all.map(([each = '']) => USERS[each] ?? 'etcd');
+    const users = all.map(([each = '']) => (each === kubeletDir ? 'the kubelet' : (USERS[each] ?? 'etcd')));
     return {
       path: oneLine(path),
       users: users.length > 1 ? users.filter((user) => user !== 'bootstrap') : users,

@@ -1,3 +1,4 @@
+import { posix } from 'node:path';
 import { kubeletConfigIn } from '../../health/pods/desired.ts';
 import { keepsExiting } from '../../health/work/kubelet.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
@@ -21,7 +22,7 @@ function kubeletFlag({ files }: NodeFiles, name: string): string | undefined {
 }
 
 const stateFile = (fileSet: NodeFiles, manager: string): string =>
-  `${kubeletFlag(fileSet, 'root-dir') ?? '/var/lib/kubelet'}/${manager}_manager_state`;
+  posix.join(kubeletFlag(fileSet, 'root-dir') ?? '/var/lib/kubelet', `${manager}_manager_state`);
 
 export const stateFilesOf = (fileSet: NodeFiles): readonly string[] =>
   MANAGERS.map(({ name }) => stateFile(fileSet, name));

@@ -1,4 +1,4 @@
-# Uses: etcd-data facts pods transaction kubelet apiserver manifests runtime rollback etcd-programs
+# Uses: etcd-data facts pods transaction kubelet kubelet-dir apiserver manifests runtime rollback etcd-programs
 
 # [ETCD_DATA_DIR]: prints what `reset` would remove.
 do_remains() {
@@ -84,6 +84,14 @@ find_installed() {
   for file in "$root"/var/lib/kubelet/pki/kubelet* "$root"/var/lib/kubelet/*_manager_state; do
     [ ! -f "$file" ] && [ ! -L "$file" ] || generated=$generated$file$nl
   done
+  # from the revisions, because an interrupted reset may have removed the installed file
+  lines
+  for place in $(words && root_dirs_in "$state"/revisions/[0-9]*/files/etc/systemd/system/kubelet.service.d/20-bootstrap.conf | sort -u); do
+    for file in "$root$place/cpu_manager_state" "$root$place/memory_manager_state"; do
+      [ ! -f "$file" ] || generated=$generated$file$nl
+    done
+  done
+  words
 }
 
 # DIRECTORY: whether it contains the database of a cluster that `bootstrap` has managed, and no etcd uses it.

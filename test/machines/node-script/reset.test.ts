@@ -80,6 +80,16 @@ test('a reset removes exactly what was installed, and lists it beforehand', asyn
   expect(await box.agent().remains()).toBeUndefined();
 });
 
+test('the state of the kubelet is also removed from another root directory', async () => {
+  const box = makeBox();
+  onTestFinished(() => box.remove());
+  const dropIn = file('/etc/systemd/system/kubelet.service.d/20-bootstrap.conf', '    "--root-dir=/my data" \\\n');
+  await apply(box.agent(), nodeFiles([...wanted.files.filter(({ path }) => path !== dropIn.path), dropIn]), 'start');
+  box.write('/my data/cpu_manager_state', '{}');
+  await reset(box);
+  expect(box.has('/my data/cpu_manager_state')).toBe(false);
+});
+
 test('the etcd data can be kept, and an uncommitted revision is removed too', async () => {
   const box = await copied();
   const agent = box.agent({}, HOLDER);

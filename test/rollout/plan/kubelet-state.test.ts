@@ -27,7 +27,7 @@ test.each([
   ['its CPUs change', { now: STATIC, wanted: { ...STATIC, reservedSystemCPUs: '0' } }, { files: [CPU], drains: true }],
   [
     'the kubelet has another directory',
-    { wanted: STATIC, flags: '--root-dir=/k' },
+    { wanted: STATIC, flags: '--root-dir=/k/' },
     { files: ['/k/cpu_manager_state'], drains: true },
   ],
   ['the kubelet does not run', { wanted: STATIC, active: 'activating' }, { files: [CPU], drains: false }],
