@@ -41,7 +41,7 @@ export async function showTemplate(options: CommonOptions, given = ''): Promise<
   const name = templateNamed(given);
   const { versionsOf, loaded, diagnostics } = await findTemplates(workspace(options), options);
   // a profile with an error may have the template that is meant
-  const errors = diagnostics.filter(({ severity, place }) => severity === 'error' && !place?.file.endsWith('.hbs'));
+  const errors = diagnostics.filter(({ severity, at }) => severity === 'error' && at?.origin.kind === 'profile');
   reportDiagnostics(asWarnings(errors), io);
   const { builtin, own } = versionsOf(name);
   // in `templates show NAME > templates/NAME`, the shell has already created an empty file

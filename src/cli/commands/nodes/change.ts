@@ -34,7 +34,9 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
   if (diagnostics.length)
     throw new BootstrapError('usage', `${count(diagnostics.length, 'error')} in the node arguments`, { diagnostics });
   if (options.group !== undefined && options.role === undefined)
-    throw new BootstrapError('usage', '--group needs --role', { hint: 'add --role worker, or --role control-plane' });
+    throw new BootstrapError('usage', '--group needs --role', {
+      hint: 'for workers, use `bootstrap nodes add NAME=ADDRESS --role worker --group NAME`',
+    });
   const role = options.role === 'worker' && { role: 'worker' as const };
   const entries = nodes.map(({ name, addresses, ssh }) => ({
     name,
