@@ -1,0 +1,41 @@
+import { readFileSync } from 'node:fs';
+import { parse } from 'yaml';
+
+/** The commits that were released, oldest first. */
+export const RELEASES = ['2285306', 'cb1ff91', 'bd70f61', 'c781eeff', '564c1ee7'];
+
+/** An entry of known-differences.yaml. */
+export interface Known {
+  readonly changelog: string;
+  readonly releases: readonly string[];
+  readonly differences: readonly string[];
+}
+
+export const KNOWN: readonly Known[] = parse(readFileSync(new URL('known-differences.yaml', import.meta.url), 'utf8'), {
+  // a commit can look like a number
+  schema: 'failsafe',
+});
+
+/** `*` matches text without spaces, `**` any text, and `{a,b}` one of the alternatives. */
+export function matches(pattern: string, difference: string): boolean {
+  const source = pattern
+    .replaceAll(/[.+?^$()|[\]\\]/g, '\\$&')
+    .replaceAll(/\{([^{}]*,[^{}]*)\}/g, (_, list: string) => `(?:${list.replaceAll(',', '|')})`)
+    .replaceAll(/\*\*?/g, (stars) => (stars === '*' ? '\\S*' : '.*'));
+  return new RegExp(`^${source}$`).test(difference);
+}
+
+export const patternsFor = (release: string): readonly string[] =>
+  KNOWN.filter(({ releases }) => releases.includes(release)).flatMap(({ differences }) => differences);
+
+export const unlisted = (differences: readonly string[], patterns: readonly string[]): readonly string[] =>
+  differences.filter((each) => !patterns.some((pattern) => matches(pattern, each)));
+
+export const unused = (differences: readonly string[], patterns: readonly string[]): readonly string[] =>
+  patterns.filter((pattern) => !differences.some((each) => matches(pattern, each)));
+
+/** The quotes that are in no line of this changelog. Links count as their text. */
+export function missingQuotes(changelog: string): readonly string[] {
+  const text = changelog.replaceAll(/\[([^\]]*)\]\([^)]*\)/g, '$1');
+  return KNOWN.map((each) => each.changelog).filter((quote) => !quote || !text.includes(quote));
+}
