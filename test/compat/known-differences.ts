@@ -17,7 +17,7 @@ export const KNOWN: readonly Known[] = parse(readFileSync(new URL('known-differe
 });
 
 /** `*` matches text without spaces, `**` any text, and `{a,b}` one of the alternatives. */
-export function matches(pattern: string, difference: string): boolean {
+function matches(pattern: string, difference: string): boolean {
   const source = pattern
     .replaceAll(/[.+?^$()|[\]\\]/g, '\\$&')
     .replaceAll(/\{([^{}]*,[^{}]*)\}/g, (_, list: string) => `(?:${list.replaceAll(',', '|')})`)
