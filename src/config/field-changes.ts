@@ -23,24 +23,26 @@ export interface FieldChange {
 }
 
 const CONTROL_PLANE = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'] as const;
-const KEEPS_PODS = 'pods keep running. A node that can no longer pull images or start a pod is rolled back';
+const KEEPS_PODS =
+  'pods keep running. If a node can no longer pull images or start a pod after the change, bootstrap rolls that node back';
 const GROUP_CHANGE = {
   restarts: ['kubelet', 'containerd'],
-  only: 'on the nodes of the group whose settings change',
-  note: 'a removed kernel parameter or module stays in effect until the next reboot',
+  only: 'on the nodes whose group settings change',
+  note: 'if you remove a kernel parameter or a kernel module, it stays in effect until the node reboots',
 } as const;
-const CHART_CHANGE = 'Helm upgrades the release. A release that does not become ready is rolled back';
+const CHART_CHANGE =
+  'Helm upgrades the release. If the upgraded release does not become ready, the upgrade is rolled back';
 const NEW_MACHINES = {
   restarts: [],
-  note: 'the change applies only when the kubelet or containerd is first installed on a machine. For existing machines, `bootstrap preflight` shows the commands to run',
+  note: 'the setting takes effect only when bootstrap first installs the kubelet or containerd on a machine. For existing machines, `bootstrap preflight` prints the commands that you must run',
 } as const;
 const AT_REGISTRATION = {
   restarts: ['kubelet'],
-  note: 'the change applies only to nodes that register later. For existing nodes, use `spec.nodes[].labels` and `taints`',
+  note: 'the new value applies only to nodes that register after the change. For existing nodes, use `spec.nodes[].labels` and `spec.nodes[].taints`',
 } as const;
 const MANAGER_POLICY = {
   restarts: ['kubelet'],
-  note: 'each node is drained first, and the state file of the CPU manager or memory manager is deleted. A rollback does the same',
+  note: 'before the restart, bootstrap drains the node and deletes the state file of the manager whose policy changes. A rollback also drains the node and deletes that file',
 } as const;
 const LOSES_ACCESS = 'all pods would lose access to the API';
 
@@ -54,51 +56,54 @@ export const FIELD_CHANGES = {
   'metadata.name': { restarts: ['kube-controller-manager', 'kube-scheduler', 'kubelet'] },
   'spec.profiles': {
     restarts: [],
-    note: 'the fields and templates of a profile have the same effect as if you changed them yourself',
+    note: 'however, a profile can change other fields or templates. Those changes have the same effect as if you made them yourself',
   },
   'spec.values': {
     restarts: [...CONTROL_PLANE, 'kubelet', 'containerd', 'load balancer', 'CoreDNS', 'kube-proxy'],
-    only: 'if the templates of the component use the value',
+    only: 'if a template of the component uses the changed value',
   },
   'spec.kubernetesVersion': {
     restarts: [...CONTROL_PLANE, 'kubelet', 'CoreDNS', 'kube-proxy'],
     only: 'if the image or flags of the component change',
     refused: {
-      when: 'the new version skips a minor version, is an older minor version, or does not support the kubelets in the cluster',
+      when: 'the new version skips a minor version or belongs to an older minor version. A version that does not support the kubelets in the cluster is also rejected',
       why: 'Kubernetes does not support such an upgrade, downgrade or version skew',
       instead: ['upgrade one minor version at a time, always to the latest patch release'],
     },
   },
   'spec.upgrade': {
     restarts: ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'],
-    note: 'a finished upgrade cannot be rolled back. Finishing also upgrades etcd if the new Kubernetes version uses a newer etcd minor version',
+    note: 'a finished upgrade cannot be rolled back. When you finish an upgrade, bootstrap also upgrades etcd if the new Kubernetes version uses a newer etcd minor version',
     refused: {
-      when: 'you set the field when the new minor version already runs without emulation',
+      when: 'you set `spec.upgrade` while the API servers already run the new minor version without emulating the previous version',
       why: 'kube-apiserver may have stored data that the previous version cannot read',
       instead: ['remove `spec.upgrade`. `bootstrap upgrade --to` sets the field when needed'],
     },
   },
-  'spec.bundle': { restarts: [], note: 'missing images are copied to the nodes' },
+  'spec.bundle': {
+    restarts: [],
+    note: 'bootstrap copies images from the bundle to the nodes that do not have those images',
+  },
   'spec.packages': {
     restarts: ['kubelet'],
     only: 'if the kubelet version changes',
-    note: 'a new containerd version restarts containerd without stopping containers',
+    note: 'if the containerd version changes, containerd restarts and the containers keep running',
   },
   'spec.packages.openFirewalld': {
     restarts: [],
-    note: 'missing firewalld rules are added on all nodes. Rules are never removed',
+    note: 'bootstrap adds missing firewalld rules on all nodes. bootstrap never removes firewalld rules',
   },
   'spec.packages.permissiveSelinux': NEW_MACHINES,
   'spec.controlPlaneEndpoint': {
     restarts: ['kubelet', 'kube-proxy'],
-    only: 'if they connect to the endpoint',
-    note: 'kube-proxy restarts on all nodes, the kubelet only on workers. The old endpoint stays in the certificates while clients use it, and `bootstrap plan` lists those clients. If kube-vip or keepalived holds the virtual IP, a new address is rejected: see `spec.loadBalancer`',
+    only: 'if the component connects to the API through this endpoint',
+    note: 'kube-proxy restarts on all nodes. The kubelet restarts only on workers. The old endpoint stays in the API server certificates while clients still use that endpoint. `bootstrap plan` lists those clients. If kube-vip or keepalived holds the virtual IP, a new address is rejected: see `spec.loadBalancer`',
   },
 
   'spec.nodes[]': {
     restarts: ['load balancer'],
     only: 'if you add or remove a control-plane node, because every HAProxy lists all API servers',
-    note: 'etcd members are added and removed one at a time, so etcd keeps quorum. The API server of a removed node is stopped. To clean up the machine, run `bootstrap reset`',
+    note: 'bootstrap adds and removes etcd members one at a time, so etcd keeps quorum. If you remove a control-plane node, bootstrap stops the API server on that node. To clean up the machine of a removed node, run `bootstrap reset`',
   },
   'spec.nodes[].name': {
     restarts: [],
@@ -109,11 +114,11 @@ export const FIELD_CHANGES = {
   },
   'spec.nodes[].hostname': {
     restarts: [],
-    note: 'the host name is added to the kubelet serving certificate (`spec.kubelet.serverCertificates`)',
+    note: 'if `spec.kubelet.serverCertificates` is true, bootstrap adds the host name to the serving certificate of the kubelet',
   },
   'spec.nodes[].role': {
     restarts: [...CONTROL_PLANE, 'kubelet'],
-    only: 'on the changed node',
+    only: 'on the node that you change',
     refused: {
       when: 'a control-plane node becomes a worker',
       why: 'the control plane components would keep running on the node',
@@ -126,52 +131,55 @@ export const FIELD_CHANGES = {
   },
   'spec.nodes[].addresses': {
     restarts: [...CONTROL_PLANE, 'kubelet', 'kube-proxy'],
-    only: 'on the changed node',
-    note: 'the peer URL of the etcd member is updated together with the node. Without a controlPlaneEndpoint, kube-proxy restarts on all nodes',
+    only: 'on the node that you change',
+    note: 'bootstrap also updates the peer URL of the etcd member on that node. If the cluster has no `controlPlaneEndpoint`, kube-proxy restarts on all nodes as well',
   },
-  'spec.nodes[].labels': { restarts: ['kubelet'], only: 'for labels that a kubelet may set on its own Node' },
+  'spec.nodes[].labels': {
+    restarts: ['kubelet'],
+    only: 'if you change a label that a kubelet is allowed to set on its own Node',
+  },
   'spec.nodes[].taints': { restarts: [], note: 'a NoExecute taint evicts pods that have no matching toleration' },
 
   'spec.transport': { restarts: [] },
   'spec.ssh': {
     restarts: [],
     refused: {
-      when: 'the new settings connect to the machine of another node',
-      why: 'the wrong machine would get the configuration of this node',
-      instead: ['correct the SSH settings so that they connect to the machine of this node'],
+      when: 'the new SSH settings of a node point to the machine of a different node',
+      why: 'bootstrap would install the configuration of a node on the wrong machine',
+      instead: ['correct the SSH settings so that each node points to its own machine'],
     },
   },
   'spec.loadBalancer.shutdownDelay': { restarts: ['kube-apiserver'] },
   'spec.loadBalancer': {
     restarts: ['kube-apiserver', 'load balancer', 'kubelet', 'kube-proxy'],
     only: 'if the change affects the component',
-    note: 'a load balancer on the nodes is installed or restarted on one control-plane node at a time. The previous holder of the virtual IP must release the address. A new type restarts kube-apiserver, because the shutdown delay changes. A change to or from `local` also restarts kube-proxy and the kubelets of workers',
+    note: 'bootstrap installs or restarts the load balancer pods on one control-plane node at a time. The load balancer that held the virtual IP before the change must release that address. Changing `type` restarts kube-apiserver, because the default `shutdownDelay` depends on the type. Changing `type` to or from `local` also restarts kube-proxy on all nodes and the kubelet on workers',
     refused: {
-      when: 'the control-plane nodes would release the virtual IP, or HAProxy would release its port',
-      why: 'clients would still connect to the old address and port',
+      when: 'the control-plane nodes would stop serving the API at the current virtual IP and port',
+      why: 'clients would keep using the old address and port, and would lose access to the API',
       instead: [
-        'keep the type and controlPlaneEndpoint. To move the virtual IP to another load balancer, prepare that load balancer first. Then delete kube-vip.yaml or keepalived.yaml in /etc/kubernetes/manifests on one control-plane node, and run `bootstrap apply`',
+        'keep the current `loadBalancer.type` and `controlPlaneEndpoint`. To move the virtual IP to a different load balancer, prepare that load balancer first. Then delete kube-vip.yaml (for kube-vip) or keepalived.yaml (for keepalived) from /etc/kubernetes/manifests on one control-plane node. Finally, run `bootstrap apply`',
       ],
     },
   },
 
   'spec.networking.serviceSubnet': {
     restarts: ['kube-apiserver', 'kube-controller-manager'],
-    note: 'you can add a second IP family, but existing ranges keep their size. If you enlarge a range, `plan` and `apply` warn until a ServiceCIDR object provides the larger range',
+    note: 'you can add a range for a second IP family. Changing the size of an existing range has no effect on Services. If you enlarge a range, `bootstrap plan` and `bootstrap apply` print a warning until you add a ServiceCIDR object with the larger range',
     refused: {
-      when: 'the first range starts at a different address',
-      why: 'Services keep their cluster IPs, and the certificates would no longer include the IP of the `kubernetes` Service',
+      when: 'you change the start address of the first CIDR in this field',
+      why: 'the `kubernetes` Service would keep its cluster IP, but the API server certificates would no longer include that IP',
       instead: [
-        'keep the range. For more addresses, add a ServiceCIDR object: https://kubernetes.io/docs/tasks/network/extend-service-ip-ranges/',
+        'keep the current range. If you need more Service IPs, add a ServiceCIDR object: https://kubernetes.io/docs/tasks/network/extend-service-ip-ranges/',
       ],
     },
   },
   'spec.networking.podSubnet': {
     restarts: ['kube-controller-manager', 'kube-proxy'],
-    note: 'the network plugin has its own setting for the pod subnet. If you add an IP family, only nodes that register later get a pod CIDR of that family',
+    note: 'the network plugin has its own setting for the pod subnet. If you add an IP family, existing nodes do not get a pod CIDR of that family. Only nodes that register after the change get such a CIDR',
     refused: {
       when: 'the pod CIDR of a node is outside the new subnet',
-      why: 'nodes keep their pod CIDRs, and kube-controller-manager does not start with a pod CIDR outside the subnet',
+      why: 'nodes keep their pod CIDRs. kube-controller-manager fails to start if the pod CIDR of any node is outside the subnet',
       instead: [
         'use a subnet that contains the pod CIDRs of all nodes. If the network plugin allocates pod addresses itself, remove the field',
       ],
@@ -179,22 +187,25 @@ export const FIELD_CHANGES = {
   },
   'spec.networking.plugin': {
     restarts: ['kubelet'],
-    note: 'the old plugin is not removed. A new plugin is rejected while the old plugin runs, because two pod networks conflict',
+    note: 'bootstrap does not remove the old network plugin. bootstrap rejects a new plugin while the old plugin is still running, because the two pod networks would conflict',
   },
   'spec.networking.cilium': { restarts: [], note: CHART_CHANGE },
-  'spec.charts': { restarts: [], note: `${CHART_CHANGE}. A removed chart is uninstalled only with --prune` },
+  'spec.charts': {
+    restarts: [],
+    note: `${CHART_CHANGE}. If you remove a chart from the list, its release is uninstalled only when you run \`bootstrap apply --prune\``,
+  },
   'spec.cloudProvider': {
     restarts: ['kubelet'],
-    note: 'the cloud controller manager initializes only nodes that register later',
+    note: 'the cloud controller manager initializes only the nodes that register after the change',
   },
   'spec.nodes[].providerID': {
     restarts: ['kubelet'],
-    note: 'the provider ID is set on a Node that has no ID yet. To change an existing ID, you must run `bootstrap nodes replace`',
+    note: 'if the Node object has no provider ID yet, the Node gets the new ID. To change an existing provider ID, you must run `bootstrap nodes replace`',
   },
   'spec.loadBalancer.services': { restarts: ['load balancer'] },
   'spec.networking.vxlanPort': {
     restarts: [],
-    note: 'flannel restarts on one node at a time. Until all nodes have the new port, pods on different nodes cannot connect to each other',
+    note: 'a change restarts flannel on one node at a time. Until all nodes use the new port, pods on different nodes cannot connect to each other',
     refused: {
       when: 'you remove the field while flannel uses a port other than 8472',
       why: 'each node would keep the old port until its next reboot',
@@ -204,17 +215,20 @@ export const FIELD_CHANGES = {
   'spec.networking.dnsDomain': {
     restarts: [],
     refused: {
-      why: 'running pods still look up names in the old domain, and the issuer of their service account tokens contains that domain',
+      why: 'running pods would still look up names in the old domain. The old domain is also part of the issuer URL in existing service account tokens',
       instead: [
-        'make CoreDNS serve both domains: add the new domain to the `kubernetes` line in the ConfigMap kube-system/coredns. `bootstrap apply` keeps your edit',
+        'make CoreDNS serve both the old and the new domain. Add the new domain to the `kubernetes` line in the ConfigMap kube-system/coredns. `bootstrap apply` does not overwrite your edit',
         'set `spec.kubelet.config.clusterDomain` to the new domain and run `bootstrap apply`. New pods then search the new domain first',
       ],
     },
   },
-  'spec.extraImages': { restarts: [], note: 'images that are in the bundle are copied to the nodes' },
+  'spec.extraImages': {
+    restarts: [],
+    note: 'if the bundle (`spec.bundle`) contains the listed images, bootstrap copies the images to the nodes',
+  },
   'spec.registryMirrors': {
     restarts: [],
-    note: 'the change applies to later image pulls. If containerd ignores the mirrors, run `bootstrap preflight --fix`',
+    note: 'containerd uses the new mirrors for future image pulls. If containerd ignores the mirrors, run `bootstrap preflight --fix`',
   },
   'spec.registries': { restarts: ['containerd'], note: KEEPS_PODS },
   'spec.httpProxy': { restarts: ['containerd'], note: KEEPS_PODS },
@@ -222,11 +236,11 @@ export const FIELD_CHANGES = {
     restarts: ['containerd'],
     note: KEEPS_PODS,
     refused: {
-      when: 'you change `root`, `state` or the overlayfs `root_path` on a node with running pods',
-      why: 'containerd would lose track of the running containers, which would keep running next to their replacements',
+      when: 'you change a containerd directory on a node that runs pods. The settings for these directories are `root`, `state` and the `root_path` of the overlayfs snapshotter',
+      why: 'containerd would lose track of the running containers. The old containers would keep running while the kubelet starts new copies',
       instead: [
         'drain one node, and run `systemctl stop kubelet && crictl rmp --all --force` on that node',
-        'apply the change only to that node (`--node NAME`), then repeat for the next node',
+        'apply the change only to that node, with `bootstrap apply --node NAME`. Then repeat both steps for each remaining node',
       ],
     },
   },
@@ -245,13 +259,13 @@ export const FIELD_CHANGES = {
       why: 'the load balancer and the workers could not connect to any API server',
       instead: [
         'change the port of one control-plane node (`spec.nodes[].apiServer.bindPort`) and run `bootstrap apply`',
-        'set the new port in the load balancer, then repeat for the next node',
+        'set the new port of that node in the load balancer. Then repeat both steps for each remaining control-plane node',
       ],
     },
   },
   'spec.apiServer.certSANs': {
     restarts: [],
-    note: 'clients that connect to a removed name fail to verify the certificate',
+    note: 'if you remove a name, clients that connect with that name can no longer verify the API server certificate',
   },
   'spec.apiServer.extraArgs.admission-control-config-file': {
     restarts: ['kube-apiserver'],
@@ -261,32 +275,32 @@ export const FIELD_CHANGES = {
     restarts: ['kube-apiserver'],
     refused: {
       when: 'you remove the flag',
-      why: 'encrypted resources could no longer be read',
+      why: 'kube-apiserver could no longer read the encrypted resources in etcd',
       instead: [
-        'keep the flag, and make `identity: {}` the first provider in the file. New writes are then unencrypted',
+        'keep the flag. To stop encrypting new data, make `identity: {}` the first provider in the EncryptionConfiguration file',
       ],
     },
   },
   'spec.apiServer.extraArgs.etcd-prefix': {
     restarts: [],
-    refused: { why: 'kube-apiserver would not find the stored objects', instead: ['keep the prefix'] },
+    refused: { why: 'kube-apiserver would not find the stored objects', instead: ['keep the current prefix'] },
   },
   'spec.apiServer.extraArgs.service-account-issuer': {
     restarts: ['kube-apiserver'],
     refused: {
-      when: 'the issuer of the current service account tokens would no longer be accepted',
+      when: 'kube-apiserver would no longer accept the issuer of the existing service account tokens',
       why: LOSES_ACCESS,
       instead: [
-        'add the new issuer after the old issuer and run `bootstrap apply`',
-        'put the new issuer first and run `bootstrap apply`. New tokens then have the new issuer, and both issuers are accepted',
-        'a day later, when all pods have new tokens, remove the old issuer',
+        'set the flag to a list with the old issuer first and the new issuer second. Then run `bootstrap apply`',
+        'move the new issuer to the start of the list and run `bootstrap apply`. New tokens then use the new issuer. kube-apiserver still accepts tokens from both issuers',
+        'wait one day, so that all pods have new tokens. Then remove the old issuer from the list',
       ],
     },
   },
   'spec.apiServer.extraArgs.service-account-key-file': {
     restarts: ['kube-apiserver'],
     refused: {
-      when: 'the key that signed the current service account tokens would no longer be accepted',
+      when: 'kube-apiserver would no longer accept the key that signed the existing service account tokens',
       why: LOSES_ACCESS,
       instead: ['run `bootstrap certs rotate-sa-key` to replace the key'],
     },
@@ -307,18 +321,18 @@ export const FIELD_CHANGES = {
   'spec.etcd.local.imageTag': {
     restarts: ['etcd', 'kube-apiserver'],
     refused: {
-      when: 'the new tag skips a minor version, is an older minor version, or requires a newer patch release of the current minor version first',
-      why: 'etcd members would not start, or would be incompatible',
+      when: 'the new tag skips a minor version or belongs to an older minor version. An upgrade to the next minor version is also rejected if the current patch release is too old for that upgrade',
+      why: 'the etcd members would fail to start, or would be incompatible with each other',
       instead: [
-        'upgrade all members to the latest patch release of the current minor version, then to the next minor version',
+        'first upgrade all etcd members to the latest patch release of their current minor version. Then upgrade to the next minor version',
       ],
     },
   },
   'spec.etcd.local.extraArgs.quota-backend-bytes': {
     restarts: ['etcd', 'kube-apiserver'],
-    note: 'you can raise the quota during a NOSPACE alarm. The alarm is then disarmed',
+    note: 'you can raise the quota while etcd has a NOSPACE alarm. bootstrap then clears the alarm',
     refused: {
-      when: 'the quota is smaller than the database',
+      when: 'the new quota is smaller than the etcd database',
       why: 'the cluster would accept no writes',
       instead: ['choose a larger quota, or shrink the database first with `bootstrap etcd defrag`'],
     },
@@ -327,27 +341,29 @@ export const FIELD_CHANGES = {
     restarts: [],
     refused: {
       why: 'etcd would start without its write-ahead log',
-      instead: ['keep the path. To move to a new disk, copy the log to the disk and mount the disk at the same path'],
+      instead: [
+        'keep the path. To move the write-ahead log to a new disk, copy the log to that disk. Then mount the disk at the same path',
+      ],
     },
   },
   'spec.etcd.local.extraArgs.initial-advertise-peer-urls': {
     restarts: ['etcd', 'kube-apiserver'],
-    note: 'the peer URL of the etcd member is changed first',
+    note: 'before the restart, bootstrap updates the peer URL in the member list of etcd',
   },
   'spec.etcd.local.serverCertSANs': { restarts: [] },
   'spec.etcd.local.peerCertSANs': { restarts: [] },
   'spec.etcd.backup': {
     restarts: [],
-    note: 'existing snapshots are kept, up to the number in `keep`. A new bucket is tested first',
+    note: 'existing snapshots are not deleted unless a node has more snapshots than `keep` allows. Before bootstrap applies new bucket settings, each node uploads a test file to the bucket',
   },
   'spec.etcd.external': { restarts: ['kube-apiserver'] },
   'spec.etcd.external.endpoints': {
     restarts: ['kube-apiserver'],
     refused: {
-      when: 'you replace all endpoints at the same time, or switch between stacked and external etcd',
-      why: 'kube-apiserver would lose its data',
+      when: 'you replace all endpoints at the same time. A switch between external etcd and etcd on the control-plane nodes is also rejected',
+      why: 'kube-apiserver could connect to an etcd cluster that does not contain the data of this cluster',
       instead: [
-        'keep one current endpoint until the next apply. The new endpoints must belong to the same etcd cluster: moving data is not supported yet',
+        'keep at least one of the current endpoints in the list, and run `bootstrap apply`. You can replace that endpoint afterwards. The new endpoints must belong to the same etcd cluster, because bootstrap cannot move data between etcd clusters',
       ],
     },
   },
@@ -356,16 +372,19 @@ export const FIELD_CHANGES = {
     restarts: ['kube-apiserver'],
     only: 'if encryption is turned on or off, or the socket of the KMS plugin moves',
     refused: {
-      why: 'some API servers could not decrypt existing data, or data that other API servers write',
+      why: 'some API servers would be unable to decrypt the existing data, or the data that other API servers write during the change',
       instead: [
         'change `spec.encryption` in the cluster file, but do not run `bootstrap apply`',
-        'if the socket of the KMS plugin moves, rename the plugin too',
+        'if you change `encryption.kms.endpoint`, also change `encryption.kms.name`',
         'run `bootstrap encryption rotate --apply`, which applies the change in phases and rewrites the stored resources',
       ],
     },
   },
 
-  'spec.kubelet': { restarts: ['kubelet'], note: 'workers that joined with a token keep their settings' },
+  'spec.kubelet': {
+    restarts: ['kubelet'],
+    note: 'the change does not affect workers that joined with a bootstrap token (`kubeadm join`)',
+  },
   'spec.kubelet.extraArgs.node-labels': AT_REGISTRATION,
   'spec.kubelet.config.registerWithTaints': AT_REGISTRATION,
   'spec.kubelet.config.cpuManagerPolicy': MANAGER_POLICY,
@@ -374,42 +393,51 @@ export const FIELD_CHANGES = {
     restarts: ['kubelet'],
     refused: {
       when: 'the control plane components of the node still run in the old container runtime',
-      why: 'every container would run twice',
+      why: 'every container would run in both the old and the new runtime',
       instead: [
         'on one control-plane node, run `systemctl stop kubelet` and stop the containers of the old runtime',
-        'apply the change only to that node (`--node NAME`), then repeat for the next node',
+        'apply the change only to that node, with `bootstrap apply --node NAME`. Then repeat both steps for each remaining node',
       ],
     },
   },
 
   'spec.kubelet.serverCertificates': {
     restarts: ['kubelet', 'kube-apiserver'],
-    only: 'as the certificates are installed',
-    note: 'each kubelet restarts when it gets a serving certificate. The API servers restart once all nodes have a certificate. Workers that joined with a token request their certificates from the cluster',
+    only: 'when the rollout of the serving certificates requires the restart',
+    note: 'each kubelet restarts when it gets a serving certificate. The API servers restart after all nodes have a serving certificate. Workers that joined with a bootstrap token (`kubeadm join`) request their serving certificates through the Kubernetes API',
   },
 
   'spec.dns': { restarts: ['CoreDNS'] },
-  'spec.dns.disabled': { restarts: [], note: 'if CoreDNS is already installed, you must delete it manually' },
-  'spec.proxy.disabled': { restarts: [], note: 'if kube-proxy is already installed, you must delete it manually' },
+  'spec.dns.disabled': {
+    restarts: [],
+    note: 'disabling CoreDNS does not uninstall it. If CoreDNS is already installed, you must delete it manually',
+  },
+  'spec.proxy.disabled': {
+    restarts: [],
+    note: 'disabling kube-proxy does not uninstall it. If kube-proxy is already installed, you must delete it manually',
+  },
   'spec.proxy.config': { restarts: ['kube-proxy'] },
   'spec.access.oidc': { restarts: ['kube-apiserver'], only: 'if you add the first issuer or remove the last issuer' },
   'spec.access.admins': { restarts: [] },
   'spec.monitoring': {
     restarts: ['kube-controller-manager', 'kube-scheduler'],
     only: 'if you add or remove `spec.monitoring`',
-    note: 'removing the field deletes the metrics proxies, their Services and the permissions',
+    note: 'if you remove the field, bootstrap deletes the kube-rbac-proxy pods that expose the metrics. bootstrap also deletes the metrics Services and revokes the permission to read the metrics',
   },
 
   'spec.pki.algorithm': {
     restarts: [],
-    note: 'all certificates are reissued with new keys. The CAs keep their keys until you run `bootstrap certs rotate-ca`',
+    note: 'bootstrap reissues all certificates with new keys, except the CA certificates. The CAs keep their keys until you run `bootstrap certs rotate-ca`',
   },
   'spec.pki.serviceAccountAlgorithm': {
     restarts: [],
     note: 'the change takes effect when you run `bootstrap certs rotate-sa-key`',
   },
   'spec.pki.caValidity': { restarts: [], note: 'the change takes effect when you run `bootstrap certs rotate-ca`' },
-  'spec.pki.certValidity': { restarts: [], note: 'the change applies only to certificates that are issued later' },
+  'spec.pki.certValidity': {
+    restarts: [],
+    note: 'the new lifetime applies only to certificates that are issued after the change',
+  },
   'spec.pki.encryption': {
     restarts: [],
     note: 'the change affects only the cluster directory. To encrypt the keys, run `bootstrap pki encrypt`',
@@ -418,20 +446,20 @@ export const FIELD_CHANGES = {
   'spec.leastPrivilege': { restarts: CONTROL_PLANE },
   'spec.hostCACertDirs': { restarts: ['kube-apiserver', 'kube-controller-manager'] },
 
-  'spec.patches': { restarts: [...CONTROL_PLANE, 'kubelet'], only: 'if the patch targets the component' },
+  'spec.patches': { restarts: [...CONTROL_PLANE, 'kubelet'], only: 'if a changed patch targets the component' },
   'spec.files': {
     restarts: [...CONTROL_PLANE, 'kubelet', 'static pods'],
-    only: 'if the process reads the file at startup and does not reload it',
+    only: 'if the component reads the changed file at startup and does not reload the file later',
   },
   'spec.staticPods': {
     restarts: ['static pods', 'kubelet'],
-    only: 'if the change affects them',
-    note: 'a pod restarts if its manifest changes. The kubelet restarts if it starts or stops polling a server',
+    only: 'if the change affects the component',
+    note: 'a static pod restarts if its manifest changes. The kubelet restarts if its node gets the first pod with `via: http`, or loses the last such pod',
   },
-  'spec.serve': { restarts: ['kubelet'], only: 'on nodes that get static pods by URL' },
+  'spec.serve': { restarts: ['kubelet'], only: 'on nodes that have static pods with `via: http`' },
   'spec.serve.endpoint': {
     restarts: ['kubelet', 'static pods'],
-    only: 'if the kubelet gets the pods by URL',
+    only: 'if the node downloads its static pods from `bootstrap serve` (`via: http`)',
     note: 'if the port changes, restart `bootstrap serve`',
   },
 } satisfies Readonly<Record<string, FieldChange>>;

@@ -13,12 +13,15 @@ const HEAD = `# Fields of the cluster file
 
 <!-- Generated from cluster.schema.json, defaults.ts and field-changes.ts in src/config. Do not edit: see CONTRIBUTING.md. -->
 
-[Cluster file](cluster-file.md) explains how values are merged. \`bootstrap explain spec.FIELD\` shows the value in your cluster.
+The page [Cluster file](cluster-file.md) explains how defaults, profiles and your own values are merged. To see the value that a field has in
+your cluster, run \`bootstrap explain spec.FIELD\`.
 
-The tables omit the \`spec.\` prefix. A required field is required only if you set its parent field.
+The tables omit the \`spec.\` prefix of field names. If the Default column shows "required", you must set the field whenever you set its
+parent field. The "cluster directory" is the directory that contains the cluster file.
 
-"Effect of a change" describes what happens on a running cluster. An entry also covers nested fields that have no entry of their own, and
-the same field under \`spec.nodes[]\`. Components restart [one node at a time](apply.md#how-it-is-carried-out).
+Below each table, the list "Effect of a change" describes what happens when you change a field and apply the change to a running cluster. If a
+nested field is not in the list, the entry for its parent field applies. The entry for a cluster-wide field, such as \`spec.kubelet\`, also
+applies to the same field of a single node, such as \`spec.nodes[].kubelet\`. Components restart [one node at a time](apply.md#how-it-is-carried-out).
 `;
 
 const SPEC = definition('spec').properties ?? {};
@@ -61,8 +64,9 @@ function rows(path: string, schema: SchemaNode, isRequired: boolean): readonly s
   const field: Field = resolveReference(schema);
   const [, name = ''] = /^(?:nodes\[\]|nodeGroups\.NAME)\.(\w+)$/.exec(path) ?? [];
   const isOverride = field.properties !== undefined && name in SPEC;
+  const owner = path.startsWith('nodes[]') ? 'this node' : 'the nodes of this group';
   const description = isOverride
-    ? `[${schema.description ?? `Overrides spec.${name}.`}](#spec${name.toLowerCase()})`
+    ? `[${schema.description ?? `Overrides spec.${name} for ${owner}.`}](#spec${name.toLowerCase()})`
     : (field.description ?? '').replace(DEFAULT_SENTENCE, '').trim();
   const cells = [`\`${path}\``, typeOf(field), isRequired ? 'required' : defaultOf(path, field), description];
   const row = `|${cells.map((cell) => ` ${cell}`.trimEnd().replace(/[|*]/g, '\\$&')).join(' |')} |`;
@@ -106,8 +110,8 @@ function effect(change: FieldChange): string {
   const steps = insteadLines(refused.instead.map(sentence));
   return [
     ...(refused.when === undefined
-      ? ['every change is **rejected**.']
-      : [allowedEffect(change), `**Rejected** if ${refused.when}.`]),
+      ? ['`bootstrap apply` **rejects** every change to this field.']
+      : [allowedEffect(change), `The change is **rejected** if ${refused.when}.`]),
     `Reason: ${sentence(refused.why)}`,
     `What to do:${steps.length > 1 ? '\n    ' : ' '}${steps.join('\n    ')}`,
   ].join('\n  - ');
@@ -115,15 +119,18 @@ function effect(change: FieldChange): string {
 
 function allowedEffect({ restarts, only, note }: FieldChange): string {
   // `restarts` does not list network plugins, so the note reports their restart
-  if (!restarts.length && note?.includes(' restarts ')) return `${note}.`;
+  if (!restarts.length && note?.startsWith('a change restarts ')) return sentence(note);
   const names = restarts.map((name) => (name === 'kubelet' || name === 'load balancer' ? `the ${name}` : name));
   const list = [names.slice(0, -1).join(', '), ...names.slice(-1)].filter(Boolean).join(' and ');
-  const restarted = list ? `restarts ${list}${only ? `, but only ${only}` : ''}.` : 'no restart.';
+  const restarted =
+    only && names.length > 1
+      ? `A change can restart ${list}. A component restarts only ${only}.`
+      : `A change restarts ${list || 'no components'}${only ? ` only ${only}` : ''}.`;
   return note ? `${restarted} ${sentence(note)}` : restarted;
 }
 
 /** Adds a period and a capital letter. The names of programs stay in lower case. */
 function sentence(text: string): string {
-  const startsWithName = /^(?:etcd|containerd|kube-)/.test(text);
+  const startsWithName = /^(?:bootstrap|etcd|containerd|kube-)/.test(text);
   return `${startsWithName ? text : text.replace(/^./, (letter) => letter.toUpperCase())}.`;
 }
