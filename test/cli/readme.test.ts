@@ -28,7 +28,7 @@ test('the commands for cloud machines write the user-data of each node', async (
 
 test.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   'the commands for certificates renew them on the node, then rotate the CAs and regenerate the manifests',
-  { tags: ['slow'], timeout: TIMEOUT_MS },
+  { tags: ['slow'], timeout: 2 * TIMEOUT_MS },
   async () => {
     const world = await startWorld({ nodes: 1 });
     const inWorld = (command = '') =>

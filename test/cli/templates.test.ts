@@ -61,6 +61,7 @@ test('`templates show` warns if a profile has an error, because its template is 
 });
 
 test('`render --dry-run` shows a changed API object until it is rendered', async () => {
+  write('cluster.yaml', file(NODES.replace(/]$/, ', {name: w1, role: worker, addresses: [192.0.2.21]}]')));
   await run('init');
   const { stdout } = await run('templates', 'show', 'cluster/Corefile');
   write('templates/cluster/Corefile.hbs', stdout.replace('cache 30', 'cache 60'));

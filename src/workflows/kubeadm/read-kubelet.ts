@@ -60,6 +60,7 @@ const PROGRAM = '/usr/bin/kubelet';
 const NOT_CARRIED: ReadonlyMap<string, readonly [why: string, usual?: string]> = new Map([
   ['kubeconfig', ['bootstrap installs /etc/kubernetes/kubelet.conf', '/etc/kubernetes/kubelet.conf']],
   ['bootstrap-kubeconfig', ['bootstrap installs a client certificate', '/etc/kubernetes/bootstrap-kubelet.conf']],
+  ['cert-dir', ['bootstrap renews and rotates the certificates in the default directory', '/var/lib/kubelet/pki']],
   ['config', [`the settings of this file are carried over, and installed as ${KUBELET_CONFIG}`, KUBELET_CONFIG]],
   [
     'pod-infra-container-image',
