@@ -118,7 +118,7 @@ test('`nodes add` says that new nodes join the control plane, and can put them i
   expect((await add('w2=10.0.0.22', 'w3=10.0.0.23', '--dry-run')).stderr).toContain(
     'w2 and w3 will be control-plane nodes; for workers, use `bootstrap nodes add NAME=ADDRESS --role worker`',
   );
-  expect((await add('w2=10.0.0.22', 'w3=10.0.0.23', '--group', 'gpu')).stderr).toContain('--group needs --role');
+  expect((await add('w2=10.0.0.22', 'w3=10.0.0.23', '--group', 'gpu')).stderr).toContain('need an explicit role');
   expect(await add('w2=10.0.0.22', '--role', 'worker', '--group', 'gpu')).toMatchObject({ status: 0, stderr: '' });
   expect(readFileSync(join(dir, 'cluster.yaml'), 'utf8')).toContain('role: worker\n      group: gpu\n');
   expect((await add('w1=10.0.0.21', '--role', 'worker', '--group', 'gpu')).stderr).toContain('not in the group gpu');

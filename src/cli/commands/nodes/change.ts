@@ -34,7 +34,7 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
   if (diagnostics.length)
     throw new BootstrapError('usage', `${count(diagnostics.length, 'error')} in the node arguments`, { diagnostics });
   if (options.group !== undefined && options.role === undefined)
-    throw new BootstrapError('usage', '--group needs --role', {
+    throw new BootstrapError('usage', 'nodes in a group need an explicit role', {
       hint: 'for workers, use `bootstrap nodes add NAME=ADDRESS --role worker --group NAME`',
     });
   const role = options.role === 'worker' && { role: 'worker' as const };
