@@ -31,6 +31,9 @@ src/rollout/control-plane/gates.ts:
 src/rollout/control-plane/members.ts:
   a text matches no member, and with a local etcd every node has one:
     - '[] => ["Stryker was here"]'
+src/workflows/apply/repairs/table.ts:
+  only the names of the control plane's pods are terminated:
+    - '[] => ["Stryker was here"]'
 src/workflows/etcd/choose-data.ts:
   it moves a threshold by one revision, which real revisions miss by orders of magnitude:
     - "earlier.revision > ADDED_TIME => earlier.revision >= ADDED_TIME"

@@ -60,7 +60,9 @@ export async function playIncident({
   const isOther = ({ causedBy, cause }: Problem) => causedBy === null && ![first?.cause, 'starting'].includes(cause);
   expect.soft(others.filter(isOther)).toEqual([]);
   const planned = await bootstrap('plan');
-  expect(planned.status !== 0 || planned.stderr.includes('warning: '), planned.stdout).toBe(true);
+  // `!` marks a file that the plan cannot repair
+  const isReported = planned.status !== 0 || planned.stderr.includes('warning: ') || /^ {2}! /m.test(planned.stdout);
+  expect(isReported, planned.stdout).toBe(true);
   if (applyExits !== undefined) {
     const applied = await bootstrap('apply', '--yes');
     expect(applied.status, applied.stderr).toBe(applyExits);

@@ -97,6 +97,13 @@ describe('the repair', () => {
     expect(order(repairsOf(...findings).toReversed())).toEqual(['cp3', 'cp2', 'cp1']);
   });
 
+  test('of a process that hangs comes before that of one that works, also on a node with both', () => {
+    const working = (node: string) => FOUND['stale-mount'](node, 'kube-scheduler');
+    const repairs = repairsOf(working('cp1'), working('cp2'), FOUND.hangs('cp2', 'kube-controller-manager'));
+    for (const each of [repairs, repairs.toReversed()])
+      expect(byNode(each).map(({ node }) => node)).toEqual(['cp2', 'cp1']);
+  });
+
   test('of a frozen process is not that of one that hangs', () => {
     const ids = [FOUND.frozen, FOUND.hangs, FOUND['back-off'], FOUND.crashes].flatMap((found) =>
       repairsOf(found('cp1', 'etcd')).map(idOf),
