@@ -8,7 +8,7 @@ export type RestartedProcess = Component | 'containerd' | 'static pods' | 'load 
 export interface FieldChange {
   /** Restarted one node at a time; empty if nothing restarts, or if every change is rejected. */
   readonly restarts: readonly RestartedProcess[];
-  /** When or where they restart, if not always. Printed after `only`, so it starts with a word such as `if` or `on`. */
+  /** When, where or which of them restart, if not always all. Printed after `only`, so it starts with words such as `if`, `on` or `the components`. */
   readonly only?: string;
   /** Other effects, as complete sentences without the first capital letter and the last period. */
   readonly note?: string;
@@ -42,7 +42,7 @@ const AT_REGISTRATION = {
 } as const;
 const MANAGER_POLICY = {
   restarts: ['kubelet'],
-  note: 'before the restart, bootstrap drains the node and deletes the state file of the manager whose policy changes. A rollback also drains the node and deletes that file',
+  note: 'before the restart, bootstrap drains the node and deletes the state file of this manager. A rollback does the same',
 } as const;
 const LOSES_ACCESS = 'all pods would lose access to the API';
 
@@ -60,13 +60,13 @@ export const FIELD_CHANGES = {
   },
   'spec.values': {
     restarts: [...CONTROL_PLANE, 'kubelet', 'containerd', 'load balancer', 'CoreDNS', 'kube-proxy'],
-    only: 'if a template of the component uses the changed value',
+    only: 'the components whose templates use the changed value',
   },
   'spec.kubernetesVersion': {
     restarts: [...CONTROL_PLANE, 'kubelet', 'CoreDNS', 'kube-proxy'],
-    only: 'if the image or flags of the component change',
+    only: 'the components whose image or flags change',
     refused: {
-      when: 'the new version skips a minor version or belongs to an older minor version. A version that does not support the kubelets in the cluster is also rejected',
+      when: 'you skip a minor version or return to an older one. It is also rejected if the new version does not support the running kubelets',
       why: 'Kubernetes does not support such an upgrade, downgrade or version skew',
       instead: ['upgrade one minor version at a time, always to the latest patch release'],
     },
@@ -75,14 +75,14 @@ export const FIELD_CHANGES = {
     restarts: ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'],
     note: 'a finished upgrade cannot be rolled back. When you finish an upgrade, bootstrap also upgrades etcd if the new Kubernetes version uses a newer etcd minor version',
     refused: {
-      when: 'you set `spec.upgrade` while the API servers already run the new minor version without emulating the previous version',
+      when: 'you add `spec.upgrade` after the API servers have started to run the new minor version without emulation',
       why: 'kube-apiserver may have stored data that the previous version cannot read',
       instead: ['remove `spec.upgrade`. `bootstrap upgrade --to` sets the field when needed'],
     },
   },
   'spec.bundle': {
     restarts: [],
-    note: 'bootstrap copies images from the bundle to the nodes that do not have those images',
+    note: 'bootstrap copies missing images from the bundle to the nodes',
   },
   'spec.packages': {
     restarts: ['kubelet'],
@@ -91,13 +91,13 @@ export const FIELD_CHANGES = {
   },
   'spec.packages.openFirewalld': {
     restarts: [],
-    note: 'bootstrap adds missing firewalld rules on all nodes. bootstrap never removes firewalld rules',
+    note: 'bootstrap adds missing firewalld rules on all nodes, but never removes a rule',
   },
   'spec.packages.permissiveSelinux': NEW_MACHINES,
   'spec.controlPlaneEndpoint': {
     restarts: ['kubelet', 'kube-proxy'],
-    only: 'if the component connects to the API through this endpoint',
-    note: 'kube-proxy restarts on all nodes. The kubelet restarts only on workers. The old endpoint stays in the API server certificates while clients still use that endpoint. `bootstrap plan` lists those clients. If kube-vip or keepalived holds the virtual IP, a new address is rejected: see `spec.loadBalancer`',
+    only: 'if they connect to the API through this endpoint',
+    note: 'this applies to the kubelet on workers and to kube-proxy on all nodes. The old endpoint stays in the API server certificates while clients still use it. `bootstrap plan` lists those clients. If kube-vip or keepalived holds the virtual IP, a new address is rejected: see `spec.loadBalancer`',
   },
 
   'spec.nodes[]': {
@@ -152,8 +152,8 @@ export const FIELD_CHANGES = {
   'spec.loadBalancer.shutdownDelay': { restarts: ['kube-apiserver'] },
   'spec.loadBalancer': {
     restarts: ['kube-apiserver', 'load balancer', 'kubelet', 'kube-proxy'],
-    only: 'if the change affects the component',
-    note: 'bootstrap installs or restarts the load balancer pods on one control-plane node at a time. The load balancer that held the virtual IP before the change must release that address. Changing `type` restarts kube-apiserver, because the default `shutdownDelay` depends on the type. Changing `type` to or from `local` also restarts kube-proxy on all nodes and the kubelet on workers',
+    only: 'in the following cases',
+    note: 'the load balancer restarts if its configuration changes. Changing `type` restarts kube-apiserver, because the default `shutdownDelay` depends on the type. Changing `type` to or from `local` also restarts kube-proxy on all nodes and the kubelet on workers. If you switch load balancers, the old one must release the virtual IP',
     refused: {
       when: 'the control-plane nodes would stop serving the API at the current virtual IP and port',
       why: 'clients would keep using the old address and port, and would lose access to the API',
@@ -176,10 +176,10 @@ export const FIELD_CHANGES = {
   },
   'spec.networking.podSubnet': {
     restarts: ['kube-controller-manager', 'kube-proxy'],
-    note: 'the network plugin has its own setting for the pod subnet. If you add an IP family, existing nodes do not get a pod CIDR of that family. Only nodes that register after the change get such a CIDR',
+    note: 'the network plugin has its own setting for the pod subnet. If you add an IP family, only nodes that register after the change get a pod CIDR of that family',
     refused: {
       when: 'the pod CIDR of a node is outside the new subnet',
-      why: 'nodes keep their pod CIDRs. kube-controller-manager fails to start if the pod CIDR of any node is outside the subnet',
+      why: 'the node would keep its pod CIDR, and kube-controller-manager would fail to start',
       instead: [
         'use a subnet that contains the pod CIDRs of all nodes. If the network plugin allocates pod addresses itself, remove the field',
       ],
@@ -187,7 +187,7 @@ export const FIELD_CHANGES = {
   },
   'spec.networking.plugin': {
     restarts: ['kubelet'],
-    note: 'bootstrap does not remove the old network plugin. bootstrap rejects a new plugin while the old plugin is still running, because the two pod networks would conflict',
+    note: 'you must remove the old network plugin yourself. While it runs, bootstrap rejects the new plugin, because the two pod networks would conflict',
   },
   'spec.networking.cilium': { restarts: [], note: CHART_CHANGE },
   'spec.charts': {
@@ -200,7 +200,7 @@ export const FIELD_CHANGES = {
   },
   'spec.nodes[].providerID': {
     restarts: ['kubelet'],
-    note: 'if the Node object has no provider ID yet, the Node gets the new ID. To change an existing provider ID, you must run `bootstrap nodes replace`',
+    note: 'a Node that already has a provider ID keeps it. To change that ID, run `bootstrap nodes replace`',
   },
   'spec.loadBalancer.services': { restarts: ['load balancer'] },
   'spec.networking.vxlanPort': {
@@ -236,7 +236,7 @@ export const FIELD_CHANGES = {
     restarts: ['containerd'],
     note: KEEPS_PODS,
     refused: {
-      when: 'you change a containerd directory on a node that runs pods. The settings for these directories are `root`, `state` and the `root_path` of the overlayfs snapshotter',
+      when: 'the node runs pods and you change one of these directories: `root`, `state`, or the `root_path` of the overlayfs snapshotter',
       why: 'containerd would lose track of the running containers. The old containers would keep running while the kubelet starts new copies',
       instead: [
         'drain one node, and run `systemctl stop kubelet && crictl rmp --all --force` on that node',
@@ -321,7 +321,7 @@ export const FIELD_CHANGES = {
   'spec.etcd.local.imageTag': {
     restarts: ['etcd', 'kube-apiserver'],
     refused: {
-      when: 'the new tag skips a minor version or belongs to an older minor version. An upgrade to the next minor version is also rejected if the current patch release is too old for that upgrade',
+      when: 'you skip a minor version or return to an older one. An upgrade to the next minor version is rejected if the current patch release is too old',
       why: 'the etcd members would fail to start, or would be incompatible with each other',
       instead: [
         'first upgrade all etcd members to the latest patch release of their current minor version. Then upgrade to the next minor version',
@@ -403,26 +403,26 @@ export const FIELD_CHANGES = {
 
   'spec.kubelet.serverCertificates': {
     restarts: ['kubelet', 'kube-apiserver'],
-    only: 'when the rollout of the serving certificates requires the restart',
+    only: 'in the following cases',
     note: 'each kubelet restarts when it gets a serving certificate. The API servers restart after all nodes have a serving certificate. Workers that joined with a bootstrap token (`kubeadm join`) request their serving certificates through the Kubernetes API',
   },
 
   'spec.dns': { restarts: ['CoreDNS'] },
   'spec.dns.disabled': {
     restarts: [],
-    note: 'disabling CoreDNS does not uninstall it. If CoreDNS is already installed, you must delete it manually',
+    note: 'disabling CoreDNS does not uninstall it, so you must delete it manually',
   },
   'spec.proxy.disabled': {
     restarts: [],
-    note: 'disabling kube-proxy does not uninstall it. If kube-proxy is already installed, you must delete it manually',
+    note: 'disabling kube-proxy does not uninstall it, so you must delete it manually',
   },
   'spec.proxy.config': { restarts: ['kube-proxy'] },
   'spec.access.oidc': { restarts: ['kube-apiserver'], only: 'if you add the first issuer or remove the last issuer' },
   'spec.access.admins': { restarts: [] },
   'spec.monitoring': {
     restarts: ['kube-controller-manager', 'kube-scheduler'],
-    only: 'if you add or remove `spec.monitoring`',
-    note: 'if you remove the field, bootstrap deletes the kube-rbac-proxy pods that expose the metrics. bootstrap also deletes the metrics Services and revokes the permission to read the metrics',
+    only: 'if you add or remove the whole field',
+    note: 'if you remove the field, bootstrap deletes the kube-rbac-proxy pods and Services that expose the metrics, and revokes the permission to read the metrics',
   },
 
   'spec.pki.algorithm': {
@@ -440,26 +440,26 @@ export const FIELD_CHANGES = {
   },
   'spec.pki.encryption': {
     restarts: [],
-    note: 'the change affects only the cluster directory. To encrypt the keys, run `bootstrap pki encrypt`',
+    note: 'to encrypt the keys in the cluster directory, run `bootstrap pki encrypt`',
   },
   'spec.timeouts': { restarts: CONTROL_PLANE },
   'spec.leastPrivilege': { restarts: CONTROL_PLANE },
   'spec.hostCACertDirs': { restarts: ['kube-apiserver', 'kube-controller-manager'] },
 
-  'spec.patches': { restarts: [...CONTROL_PLANE, 'kubelet'], only: 'if a changed patch targets the component' },
+  'spec.patches': { restarts: [...CONTROL_PLANE, 'kubelet'], only: 'the components whose patches change' },
   'spec.files': {
     restarts: [...CONTROL_PLANE, 'kubelet', 'static pods'],
-    only: 'if the component reads the changed file at startup and does not reload the file later',
+    only: 'the components that read the changed file at startup and never reload it',
   },
   'spec.staticPods': {
     restarts: ['static pods', 'kubelet'],
-    only: 'if the change affects the component',
-    note: 'a static pod restarts if its manifest changes. The kubelet restarts if its node gets the first pod with `via: http`, or loses the last such pod',
+    only: 'in the following cases',
+    note: 'a static pod restarts if its manifest changes. The kubelet restarts if you add the first `via: http` pod to its node, or remove the last one',
   },
   'spec.serve': { restarts: ['kubelet'], only: 'on nodes that have static pods with `via: http`' },
   'spec.serve.endpoint': {
     restarts: ['kubelet', 'static pods'],
-    only: 'if the node downloads its static pods from `bootstrap serve` (`via: http`)',
+    only: 'on nodes that have static pods with `via: http`',
     note: 'if the port changes, restart `bootstrap serve`',
   },
 } satisfies Readonly<Record<string, FieldChange>>;

@@ -19,9 +19,9 @@ your cluster, run \`bootstrap explain spec.FIELD\`.
 The tables omit the \`spec.\` prefix of field names. If the Default column shows "required", you must set the field whenever you set its
 parent field. The "cluster directory" is the directory that contains the cluster file.
 
-Below each table, the list "Effect of a change" describes what happens when you change a field and apply the change to a running cluster. If a
-nested field is not in the list, the entry for its parent field applies. The entry for a cluster-wide field, such as \`spec.kubelet\`, also
-applies to the same field of a single node, such as \`spec.nodes[].kubelet\`. Components restart [one node at a time](apply.md#how-it-is-carried-out).
+The lists "Effect of a change" describe what happens when you apply a change to a running cluster. If a nested field is not listed, see its
+parent field. For a per-node field such as \`spec.nodes[].kubelet\`, see the cluster-wide field, \`spec.kubelet\`.
+Components restart [one node at a time](apply.md#how-it-is-carried-out).
 `;
 
 const SPEC = definition('spec').properties ?? {};
@@ -122,10 +122,9 @@ function allowedEffect({ restarts, only, note }: FieldChange): string {
   if (!restarts.length && note?.startsWith('a change restarts ')) return sentence(note);
   const names = restarts.map((name) => (name === 'kubelet' || name === 'load balancer' ? `the ${name}` : name));
   const list = [names.slice(0, -1).join(', '), ...names.slice(-1)].filter(Boolean).join(' and ');
-  const restarted =
-    only && names.length > 1
-      ? `A change can restart ${list}. A component restarts only ${only}.`
-      : `A change restarts ${list || 'no components'}${only ? ` only ${only}` : ''}.`;
+  const restarted = only?.startsWith('the components ')
+    ? `A change restarts only ${only}. These can be ${list}.`
+    : `A change restarts ${list || 'no components'}${only ? `${names.length > 1 ? ', but' : ''} only ${only}` : ''}.`;
   return note ? `${restarted} ${sentence(note)}` : restarted;
 }
 
