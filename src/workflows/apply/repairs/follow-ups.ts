@@ -45,9 +45,14 @@ export async function finishingRepairs(input: TaskInput, context: TaskContext) {
         planned.some((other) => other.node === each.node && stageOf(other) === 'network')
       : planned.some((other) => idOf(other) === idOf(each)));
   const isOpen = (each: Repair) => !results.has(idOf(each));
+  // an overload may only have paused, unless a change or a repair has ended it
+  const repaired = withOutcome(results.values(), 'helped').map(({ problem }) => problem.key);
+  const slow = input.changing.length
+    ? []
+    : (await observedInPlan(input)).problems.filter(({ isSlow, key }) => isSlow && !repaired.includes(key));
   const restarted = new Set<string>();
   return async (all: readonly Problem[], own: readonly Problem[]): Promise<boolean> => {
-    const found = repairsFor(all, names).filter(
+    const found = repairsFor([...all, ...slow], names).filter(
       (each) => own.includes(each.problem) && isAllowed(each) && isOpen(each),
     );
     const [first] = found;
