@@ -42,7 +42,7 @@ const AT_REGISTRATION = {
 } as const;
 const MANAGER_POLICY = {
   restarts: ['kubelet'],
-  note: 'before the restart, bootstrap drains the node and deletes the state file of this manager. A rollback does the same',
+  note: 'before the restart, bootstrap drains the node and deletes the state file of the CPU or memory manager. A rollback does the same',
 } as const;
 const LOSES_ACCESS = 'all pods would lose access to the API';
 
@@ -97,7 +97,7 @@ export const FIELD_CHANGES = {
   'spec.controlPlaneEndpoint': {
     restarts: ['kubelet', 'kube-proxy'],
     only: 'if they connect to the API through this endpoint',
-    note: 'this applies to the kubelet on workers and to kube-proxy on all nodes. The old endpoint stays in the API server certificates while clients still use it. `bootstrap plan` lists those clients. If kube-vip or keepalived holds the virtual IP, a new address is rejected: see `spec.loadBalancer`',
+    note: 'the kubelet uses the endpoint on workers, and kube-proxy uses it on all nodes. The old endpoint stays in the API server certificates while clients still use it. `bootstrap plan` lists those clients. If kube-vip or keepalived holds the virtual IP, a new address is rejected: see `spec.loadBalancer`',
   },
 
   'spec.nodes[]': {
@@ -187,7 +187,7 @@ export const FIELD_CHANGES = {
   },
   'spec.networking.plugin': {
     restarts: ['kubelet'],
-    note: 'you must remove the old network plugin yourself. While it runs, bootstrap rejects the new plugin, because the two pod networks would conflict',
+    note: 'bootstrap rejects the new network plugin until you remove the old one, because the two pod networks would conflict',
   },
   'spec.networking.cilium': { restarts: [], note: CHART_CHANGE },
   'spec.charts': {
