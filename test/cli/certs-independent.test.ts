@@ -4,6 +4,8 @@ import { describe, expect, test } from 'vitest';
 import { bootstrap, emptyDir, snapshot } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
+// @module-tag slow: 10 s
+
 const BASE = 'nodes: [{name: cp1, addresses: [192.0.2.1]}]\npki: {serviceAccountAlgorithm: ECDSA-P256}';
 const CERTIFICATE = 'nodes/cp1/etc/kubernetes/pki/apiserver.crt';
 const SCHEDULER = 'nodes/cp1/etc/kubernetes/manifests/kube-scheduler.yaml';

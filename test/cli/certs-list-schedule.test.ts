@@ -9,6 +9,8 @@ import { BOOTSTRAP, bootstrap, bootstrapWith, emptyDir } from '../support/cli.ts
 import { needTool } from '../support/tools.ts';
 import { freePorts } from '../world/ports.ts';
 
+// @module-tag slow: 10 s
+
 const ODD = 'a b%c$d\'e"f\\g';
 
 /** A cluster in a directory with everything in its name that somebody could take for something else. */

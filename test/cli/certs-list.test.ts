@@ -7,6 +7,8 @@ import { bootstrap, emptyDir, filesOf, HA_OPTIONS, snapshot } from '../support/c
 import { expectExposition } from '../support/exposition.ts';
 import { needTool } from '../support/tools.ts';
 
+// @module-tag slow: 10 s
+
 interface Row {
   readonly name: string;
   readonly node: string | null;

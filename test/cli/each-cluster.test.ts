@@ -5,6 +5,8 @@ import { newIdentity } from '../../src/pki/age/age.ts';
 import { bootstrap, bootstrapWith, emptyDir, filesOf } from '../support/cli.ts';
 import { file, THREE } from '../support/spec.ts';
 
+// @module-tag slow: 10 s
+
 describe('--dir with several clusters', () => {
   let repository = '';
   const write = (name: string, spec: string) =>

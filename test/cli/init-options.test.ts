@@ -7,6 +7,8 @@ import { bootstrap, bootstrapWith, emptyDir, HA_OPTIONS, snapshot } from '../sup
 import { onTerminal } from '../support/terminal.ts';
 import { needTool } from '../support/tools.ts';
 
+// @module-tag slow: 15 s
+
 const specIn = (dir: string) => parse(readFileSync(join(dir, 'cluster.yaml'), 'utf8')).spec;
 const PACKAGES = { repository: 'https://pkgs.k8s.io/core:/stable:' };
 const NO_NODE = 'No node runs ordinary pods';

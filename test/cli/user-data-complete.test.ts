@@ -10,6 +10,8 @@ import { file } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
 import { type ScratchBoot, scratchBoot } from '../support/user-data-machine.ts';
 
+// @module-tag slow: 25 s
+
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}, {name: w1, role: worker, addresses: [10.0.0.21]}]';
 const SMALL = `kubernetesVersion: v1.36.2\npki: {serviceAccountAlgorithm: ECDSA-P256}\n${ONE}`;
 const DROP_IN = '/etc/systemd/system/kubelet.service.d/30-user-data.conf';

@@ -1,6 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { differences, recordedCases } from './validate-cases.ts';
 
+// @module-tag slow: 25 s
+
 const COMPONENTS = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kubelet', 'etcd'];
 
 describe('config validate', () => {

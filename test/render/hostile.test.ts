@@ -11,6 +11,8 @@ import { readSystemdWord } from '../../src/render/systemd-word.ts';
 import { clusterOf, contextFor, fakePki, specOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';
 
+// @module-tag slow: 10 s
+
 /** Strings that break out of a naive template, a YAML parser or a unit file. */
 const ATTACKS = [
   'x\n        privileged: true',

@@ -21,6 +21,8 @@ import { secretsIn } from '../../support/secrets.ts';
 import { file } from '../../support/spec.ts';
 import { needTool } from '../../support/tools.ts';
 
+// @module-tag slow: 35 s
+
 const ann = await newIdentity();
 const bob = await newIdentity();
 const eve = await newIdentity();
@@ -72,7 +74,7 @@ function plainFiles(dir: string, secrets: readonly string[]): readonly string[] 
 }
 
 describe('an encrypted cluster directory', () => {
-  test('never contains an unencrypted key, whatever commands are run', { tags: ['slow'] }, async () => {
+  test('never contains an unencrypted key, whatever commands are run', async () => {
     const dir = emptyDir();
     const out = emptyDir();
     const verbs: readonly (readonly string[])[] = [
@@ -101,7 +103,7 @@ describe('an encrypted cluster directory', () => {
 
   test.runIf(needTool('strace'))(
     'never gets an unencrypted key, not even in a temporary file',
-    { tags: ['slow'] },
+
     () => {
       const written = (dir: string) => {
         const log = join(emptyDir(), 'writes');

@@ -17,6 +17,8 @@ import { parse } from 'yaml';
 import { BOOTSTRAP, bootstrap, emptyDir, filesOf, type Ran, snapshot } from '../../support/cli.ts';
 import { file } from '../../support/spec.ts';
 
+// @module-tag slow: 15 s
+
 const NODES = `controlPlaneEndpoint: api.example.com
 nodes:
   - {name: cp1, addresses: [10.0.0.11]}   # the first

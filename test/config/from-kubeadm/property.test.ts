@@ -7,6 +7,8 @@ import { clusterOf } from '../../support/spec.ts';
 import { convertChecked } from './convert-checked.ts';
 import { fullDocument, yamlOf } from './full-documents.ts';
 
+// @module-tag slow: 15 s
+
 type Json = Record<string, unknown>;
 
 /** Removes undefined values, which YAML cannot represent. */

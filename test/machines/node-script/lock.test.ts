@@ -6,6 +6,8 @@ import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import { type Holder, LEASE_SECONDS, thisHolder } from '../../../src/machines/open-agent.ts';
 import { type Box, facts, makeBox, put, sample, thrown } from '../../support/node-box.ts';
 
+// @module-tag slow: 10 s
+
 const ANN = 'bootstrap apply by ann@desk (process 1)';
 const BOB = 'bootstrap apply by bob@elsewhere (process 2)';
 

@@ -252,7 +252,7 @@ for (const missing of ['curl', 'openssl'])
     made.record();
     rmSync(join(made.beside, 'bin', missing));
     // and it is not in the other directories of install.sh
-    made.write(INSTALL, made.read(INSTALL).replace(/:\}\/usr\/sbin:\S+"$/m, '}"'), 0o700);
+    made.write(INSTALL, made.read(INSTALL).replace(/:\}\/usr\/sbin:[^\s"]+"/, '}"'), 0o700);
     await expectUntouched(
       made,
       new RegExp(`^bootstrap: ${missing} not found: install it in the image; nothing was changed\n$`),

@@ -14,6 +14,8 @@ import { machineOf, realBundles, SCRIPTS, scratchBoot, treeOf } from '../../supp
 import { bootIgnition, contentOf, effectiveConfig } from './ignition-machine.ts';
 import { cp1, leftByInstall, secretsIn, without } from './left-by-install.ts';
 
+// @module-tag slow: 25 s
+
 const SPECS = {
   single: 'profiles: [single]\nnodes: [{name: cp1, addresses: [10.0.0.11]}]',
   ha: `profiles: [ha]

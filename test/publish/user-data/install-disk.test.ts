@@ -15,6 +15,8 @@ import {
   scratchBoot,
 } from '../../support/user-data-machine.ts';
 
+// @module-tag slow: 10 s
+
 const SMALL = nodeFiles([
   file('/etc/kubernetes/pki/ca.crt', 'certificate\n'),
   file('/etc/kubernetes/pki/ca.key', 'key\n', { mode: 0o600 }),

@@ -50,7 +50,7 @@ test('every change that is documented as rejected is tested', () => {
   expect(Object.keys(all).filter((field) => all[field]?.refused && !isTried(field))).toEqual([]);
 });
 
-describe('the effects of changing a field', () => {
+describe('the effects of changing a field', { tags: ['slow'] }, () => {
   const states = new Map<Site, States>();
   const known = (site: Site): States => {
     const found = states.get(site);

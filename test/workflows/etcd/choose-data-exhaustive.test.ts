@@ -4,6 +4,8 @@ import type { ReadCandidate } from '../../../src/workflows/etcd/candidates.ts';
 import { chooseData } from '../../../src/workflows/etcd/choose-data.ts';
 import { DAMAGED, dataAt, UNREADABLE } from '../../support/data-fixtures.ts';
 
+// @module-tag slow: 10 s
+
 const OWN = 'created20260101T000000';
 
 /** A revision and the write from which on it is wrong, or a state without data. */
