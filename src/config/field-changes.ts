@@ -27,14 +27,14 @@ const KEEPS_PODS =
   'pods keep running. If a node can no longer pull images or start a pod after the change, bootstrap rolls that node back';
 const GROUP_CHANGE = {
   restarts: ['kubelet', 'containerd'],
-  only: 'on the nodes whose group settings change',
+  only: 'on the nodes that get different settings from their group',
   note: 'if you remove a kernel parameter or a kernel module, it stays in effect until the node reboots',
 } as const;
 const CHART_CHANGE =
   'Helm upgrades the release. If the upgraded release does not become ready, the upgrade is rolled back';
 const NEW_MACHINES = {
   restarts: [],
-  note: 'the setting takes effect only when bootstrap first installs the kubelet or containerd on a machine. For existing machines, `bootstrap preflight` prints the commands that you must run',
+  note: 'the setting affects only new machines, when bootstrap first installs the kubelet or containerd. For existing machines, `bootstrap preflight` prints the commands that you must run',
 } as const;
 const AT_REGISTRATION = {
   restarts: ['kubelet'],
@@ -42,7 +42,7 @@ const AT_REGISTRATION = {
 } as const;
 const MANAGER_POLICY = {
   restarts: ['kubelet'],
-  note: 'before the restart, bootstrap drains the node and deletes the state file of the CPU or memory manager. A rollback does the same',
+  note: 'before the restart, bootstrap drains the node and deletes the state file of the CPU or memory manager. bootstrap repeats both steps if it rolls the change back',
 } as const;
 const LOSES_ACCESS = 'all pods would lose access to the API';
 
@@ -66,16 +66,16 @@ export const FIELD_CHANGES = {
     restarts: [...CONTROL_PLANE, 'kubelet', 'CoreDNS', 'kube-proxy'],
     only: 'the components whose image or flags change',
     refused: {
-      when: 'you skip a minor version or return to an older one. It is also rejected if the new version does not support the running kubelets',
+      when: 'you skip a minor version or return to an older one. The change is also rejected if the new version does not support the running kubelets',
       why: 'Kubernetes does not support such an upgrade, downgrade or version skew',
       instead: ['upgrade one minor version at a time, always to the latest patch release'],
     },
   },
   'spec.upgrade': {
     restarts: ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'],
-    note: 'a finished upgrade cannot be rolled back. When you finish an upgrade, bootstrap also upgrades etcd if the new Kubernetes version uses a newer etcd minor version',
+    note: 'a finished upgrade cannot be rolled back. If the new Kubernetes version uses a newer etcd minor version, finishing the upgrade also upgrades etcd',
     refused: {
-      when: 'you add `spec.upgrade` after the API servers have started to run the new minor version without emulation',
+      when: 'you add `spec.upgrade` when the API servers already run the new minor version and do not emulate the old one',
       why: 'kube-apiserver may have stored data that the previous version cannot read',
       instead: ['remove `spec.upgrade`. `bootstrap upgrade --to` sets the field when needed'],
     },
@@ -97,13 +97,13 @@ export const FIELD_CHANGES = {
   'spec.controlPlaneEndpoint': {
     restarts: ['kubelet', 'kube-proxy'],
     only: 'if they connect to the API through this endpoint',
-    note: 'the kubelet uses the endpoint on workers, and kube-proxy uses it on all nodes. The old endpoint stays in the API server certificates while clients still use it. `bootstrap plan` lists those clients. If kube-vip or keepalived holds the virtual IP, a new address is rejected: see `spec.loadBalancer`',
+    note: 'on workers, the kubelet uses the endpoint. On all nodes, kube-proxy uses it. The old endpoint stays in the API server certificates while clients still use it. `bootstrap plan` lists those clients. If kube-vip or keepalived holds the virtual IP, a new address is rejected: see `spec.loadBalancer`',
   },
 
   'spec.nodes[]': {
     restarts: ['load balancer'],
-    only: 'if you add or remove a control-plane node, because every HAProxy lists all API servers',
-    note: 'bootstrap adds and removes etcd members one at a time, so etcd keeps quorum. If you remove a control-plane node, bootstrap stops the API server on that node. To clean up the machine of a removed node, run `bootstrap reset`',
+    only: 'if you add or remove a control-plane node',
+    note: 'that restart is needed because every HAProxy lists all API servers. bootstrap adds and removes etcd members one at a time, so etcd keeps quorum. If you remove a control-plane node, bootstrap stops the API server on that node. To clean up the machine of a removed node, run `bootstrap reset`',
   },
   'spec.nodes[].name': {
     restarts: [],
@@ -132,7 +132,7 @@ export const FIELD_CHANGES = {
   'spec.nodes[].addresses': {
     restarts: [...CONTROL_PLANE, 'kubelet', 'kube-proxy'],
     only: 'on the node that you change',
-    note: 'bootstrap also updates the peer URL of the etcd member on that node. If the cluster has no `controlPlaneEndpoint`, kube-proxy restarts on all nodes as well',
+    note: 'bootstrap also updates the peer URL of the etcd member on that node. Exception: if the cluster has no `controlPlaneEndpoint`, kube-proxy restarts on all nodes',
   },
   'spec.nodes[].labels': {
     restarts: ['kubelet'],
@@ -153,19 +153,19 @@ export const FIELD_CHANGES = {
   'spec.loadBalancer': {
     restarts: ['kube-apiserver', 'load balancer', 'kubelet', 'kube-proxy'],
     only: 'in the following cases',
-    note: 'the load balancer restarts if its configuration changes. Changing `type` restarts kube-apiserver, because the default `shutdownDelay` depends on the type. Changing `type` to or from `local` also restarts kube-proxy on all nodes and the kubelet on workers. If you switch load balancers, the old one must release the virtual IP',
+    note: 'the load balancer restarts if its configuration changes. Changing `type` restarts kube-apiserver, because the default `shutdownDelay` depends on the type. Changing `type` to or from `local` also restarts kube-proxy on all nodes and the kubelet on workers. Before a new load balancer can take over the virtual IP, the old one must release that address',
     refused: {
       when: 'the control-plane nodes would stop serving the API at the current virtual IP and port',
       why: 'clients would keep using the old address and port, and would lose access to the API',
       instead: [
-        'keep the current `loadBalancer.type` and `controlPlaneEndpoint`. To move the virtual IP to a different load balancer, prepare that load balancer first. Then delete kube-vip.yaml (for kube-vip) or keepalived.yaml (for keepalived) from /etc/kubernetes/manifests on one control-plane node. Finally, run `bootstrap apply`',
+        'keep the current `loadBalancer.type` and `controlPlaneEndpoint`. To move the virtual IP to a different load balancer, prepare that load balancer first. Then delete kube-vip.yaml (for kube-vip) or keepalived.yaml (for keepalived) from /etc/kubernetes/manifests on one control-plane node. The missing file tells bootstrap that the new load balancer is ready. Finally, run `bootstrap apply`',
       ],
     },
   },
 
   'spec.networking.serviceSubnet': {
     restarts: ['kube-apiserver', 'kube-controller-manager'],
-    note: 'you can add a range for a second IP family. Changing the size of an existing range has no effect on Services. If you enlarge a range, `bootstrap plan` and `bootstrap apply` print a warning until you add a ServiceCIDR object with the larger range',
+    note: 'you can add a range for a second IP family. If you resize an existing range, Services still get their addresses from the original range. If you enlarge a range, `bootstrap plan` and `bootstrap apply` print a warning until you add a ServiceCIDR object with the larger range',
     refused: {
       when: 'you change the start address of the first CIDR in this field',
       why: 'the `kubernetes` Service would keep its cluster IP, but the API server certificates would no longer include that IP',
@@ -176,7 +176,7 @@ export const FIELD_CHANGES = {
   },
   'spec.networking.podSubnet': {
     restarts: ['kube-controller-manager', 'kube-proxy'],
-    note: 'the network plugin has its own setting for the pod subnet. If you add an IP family, only nodes that register after the change get a pod CIDR of that family',
+    note: 'if you installed the network plugin yourself, also update its own pod subnet setting. If you add an IP family, only nodes that register after the change get a pod CIDR of that family',
     refused: {
       when: 'the pod CIDR of a node is outside the new subnet',
       why: 'the node would keep its pod CIDR, and kube-controller-manager would fail to start',
@@ -208,7 +208,7 @@ export const FIELD_CHANGES = {
     note: 'a change restarts flannel on one node at a time. Until all nodes use the new port, pods on different nodes cannot connect to each other',
     refused: {
       when: 'you remove the field while flannel uses a port other than 8472',
-      why: 'each node would keep the old port until its next reboot',
+      why: 'each node would keep the old port until its next reboot, and only then switch to port 8472',
       instead: ['set the port to 8472 and run `bootstrap apply`. Then you can remove the field'],
     },
   },
@@ -217,7 +217,7 @@ export const FIELD_CHANGES = {
     refused: {
       why: 'running pods would still look up names in the old domain. The old domain is also part of the issuer URL in existing service account tokens',
       instead: [
-        'make CoreDNS serve both the old and the new domain. Add the new domain to the `kubernetes` line in the ConfigMap kube-system/coredns. `bootstrap apply` does not overwrite your edit',
+        'make CoreDNS serve both the old and the new domain. To do so, add the new domain to the `kubernetes` line in the ConfigMap kube-system/coredns. `bootstrap apply` does not overwrite your edit',
         'set `spec.kubelet.config.clusterDomain` to the new domain and run `bootstrap apply`. New pods then search the new domain first',
       ],
     },
@@ -228,7 +228,7 @@ export const FIELD_CHANGES = {
   },
   'spec.registryMirrors': {
     restarts: [],
-    note: 'containerd uses the new mirrors for future image pulls. If containerd ignores the mirrors, run `bootstrap preflight --fix`',
+    note: 'containerd uses the new mirrors for future image pulls. If containerd ignores the mirrors, run `bootstrap preflight --fix` to correct its configuration',
   },
   'spec.registries': { restarts: ['containerd'], note: KEEPS_PODS },
   'spec.httpProxy': { restarts: ['containerd'], note: KEEPS_PODS },
@@ -236,7 +236,7 @@ export const FIELD_CHANGES = {
     restarts: ['containerd'],
     note: KEEPS_PODS,
     refused: {
-      when: 'the node runs pods and you change one of these directories: `root`, `state`, or the `root_path` of the overlayfs snapshotter',
+      when: 'you change one of these directory settings on a node that runs pods: `root`, `state`, or the `root_path` of the overlayfs snapshotter',
       why: 'containerd would lose track of the running containers. The old containers would keep running while the kubelet starts new copies',
       instead: [
         'drain one node, and run `systemctl stop kubelet && crictl rmp --all --force` on that node',
@@ -248,7 +248,7 @@ export const FIELD_CHANGES = {
   'spec.nodes[].group': GROUP_CHANGE,
   'spec.imageRepository': {
     restarts: [...CONTROL_PLANE, 'CoreDNS', 'kube-proxy'],
-    note: 'if `spec.registries` is not set, containerd keeps the old `pause` image until you run `bootstrap preflight --fix`',
+    note: 'if `spec.registries` is not set, containerd still uses the old `pause` image. To switch to the new image, run `bootstrap preflight --fix`',
   },
 
   'spec.apiServer': { restarts: ['kube-apiserver'] },
@@ -256,10 +256,10 @@ export const FIELD_CHANGES = {
     restarts: ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kubelet'],
     refused: {
       when: 'the port changes on all API servers at the same time',
-      why: 'the load balancer and the workers could not connect to any API server',
+      why: 'the load balancer and the workers would be unable to connect to any API server',
       instead: [
         'change the port of one control-plane node (`spec.nodes[].apiServer.bindPort`) and run `bootstrap apply`',
-        'set the new port of that node in the load balancer. Then repeat both steps for each remaining control-plane node',
+        'configure the load balancer with the new port of that node. Then repeat both steps for each remaining control-plane node',
       ],
     },
   },
@@ -275,7 +275,7 @@ export const FIELD_CHANGES = {
     restarts: ['kube-apiserver'],
     refused: {
       when: 'you remove the flag',
-      why: 'kube-apiserver could no longer read the encrypted resources in etcd',
+      why: 'kube-apiserver would be unable to read the encrypted resources in etcd',
       instead: [
         'keep the flag. To stop encrypting new data, make `identity: {}` the first provider in the EncryptionConfiguration file',
       ],
@@ -291,7 +291,7 @@ export const FIELD_CHANGES = {
       when: 'kube-apiserver would no longer accept the issuer of the existing service account tokens',
       why: LOSES_ACCESS,
       instead: [
-        'set the flag to a list with the old issuer first and the new issuer second. Then run `bootstrap apply`',
+        'set the flag to a list: first the old issuer, then the new issuer. Then run `bootstrap apply`',
         'move the new issuer to the start of the list and run `bootstrap apply`. New tokens then use the new issuer. kube-apiserver still accepts tokens from both issuers',
         'wait one day, so that all pods have new tokens. Then remove the old issuer from the list',
       ],
@@ -321,7 +321,7 @@ export const FIELD_CHANGES = {
   'spec.etcd.local.imageTag': {
     restarts: ['etcd', 'kube-apiserver'],
     refused: {
-      when: 'you skip a minor version or return to an older one. An upgrade to the next minor version is rejected if the current patch release is too old',
+      when: 'you skip a minor version or return to an older one. Even an upgrade to the next minor version is rejected if etcd runs a patch release that is too old',
       why: 'the etcd members would fail to start, or would be incompatible with each other',
       instead: [
         'first upgrade all etcd members to the latest patch release of their current minor version. Then upgrade to the next minor version',
@@ -354,14 +354,14 @@ export const FIELD_CHANGES = {
   'spec.etcd.local.peerCertSANs': { restarts: [] },
   'spec.etcd.backup': {
     restarts: [],
-    note: 'existing snapshots are not deleted unless a node has more snapshots than `keep` allows. Before bootstrap applies new bucket settings, each node uploads a test file to the bucket',
+    note: 'a node deletes existing snapshots only if it has more than `keep` allows. Before bootstrap applies new bucket settings, each node uploads a test file to the bucket',
   },
   'spec.etcd.external': { restarts: ['kube-apiserver'] },
   'spec.etcd.external.endpoints': {
     restarts: ['kube-apiserver'],
     refused: {
       when: 'you replace all endpoints at the same time. A switch between external etcd and etcd on the control-plane nodes is also rejected',
-      why: 'kube-apiserver could connect to an etcd cluster that does not contain the data of this cluster',
+      why: 'kube-apiserver might connect to an etcd cluster that does not contain the data of this Kubernetes cluster',
       instead: [
         'keep at least one of the current endpoints in the list, and run `bootstrap apply`. You can replace that endpoint afterwards. The new endpoints must belong to the same etcd cluster, because bootstrap cannot move data between etcd clusters',
       ],
@@ -372,7 +372,7 @@ export const FIELD_CHANGES = {
     restarts: ['kube-apiserver'],
     only: 'if encryption is turned on or off, or the socket of the KMS plugin moves',
     refused: {
-      why: 'some API servers would be unable to decrypt the existing data, or the data that other API servers write during the change',
+      why: 'some API servers would be unable to decrypt existing data, or to decrypt data written by other API servers during the change',
       instead: [
         'change `spec.encryption` in the cluster file, but do not run `bootstrap apply`',
         'if you change `encryption.kms.endpoint`, also change `encryption.kms.name`',
@@ -404,7 +404,7 @@ export const FIELD_CHANGES = {
   'spec.kubelet.serverCertificates': {
     restarts: ['kubelet', 'kube-apiserver'],
     only: 'in the following cases',
-    note: 'each kubelet restarts when it gets a serving certificate. The API servers restart after all nodes have a serving certificate. Workers that joined with a bootstrap token (`kubeadm join`) request their serving certificates through the Kubernetes API',
+    note: 'each kubelet restarts when it gets a serving certificate. The API servers restart once all nodes have a serving certificate. Workers that joined with a bootstrap token (`kubeadm join`) request their serving certificates through the Kubernetes API',
   },
 
   'spec.dns': { restarts: ['CoreDNS'] },
@@ -421,13 +421,13 @@ export const FIELD_CHANGES = {
   'spec.access.admins': { restarts: [] },
   'spec.monitoring': {
     restarts: ['kube-controller-manager', 'kube-scheduler'],
-    only: 'if you add or remove the whole field',
-    note: 'if you remove the field, bootstrap deletes the kube-rbac-proxy pods and Services that expose the metrics, and revokes the permission to read the metrics',
+    only: 'if you add or remove `spec.monitoring` itself',
+    note: 'if you remove the field, bootstrap deletes the kube-rbac-proxy pods and the Services that expose the metrics. It also revokes the permission to read the metrics',
   },
 
   'spec.pki.algorithm': {
     restarts: [],
-    note: 'bootstrap reissues all certificates with new keys, except the CA certificates. The CAs keep their keys until you run `bootstrap certs rotate-ca`',
+    note: 'all certificates except the CA certificates are reissued with new keys. The CAs keep their keys until you run `bootstrap certs rotate-ca`',
   },
   'spec.pki.serviceAccountAlgorithm': {
     restarts: [],
@@ -449,12 +449,12 @@ export const FIELD_CHANGES = {
   'spec.patches': { restarts: [...CONTROL_PLANE, 'kubelet'], only: 'the components whose patches change' },
   'spec.files': {
     restarts: [...CONTROL_PLANE, 'kubelet', 'static pods'],
-    only: 'the components that read the changed file at startup and never reload it',
+    only: 'the components that read the changed file just once, at startup',
   },
   'spec.staticPods': {
     restarts: ['static pods', 'kubelet'],
     only: 'in the following cases',
-    note: 'a static pod restarts if its manifest changes. The kubelet restarts if you add the first `via: http` pod to its node, or remove the last one',
+    note: 'a static pod restarts if its manifest changes. A kubelet restarts when its node gets its first pod with `via: http`, or loses its last such pod',
   },
   'spec.serve': { restarts: ['kubelet'], only: 'on nodes that have static pods with `via: http`' },
   'spec.serve.endpoint': {

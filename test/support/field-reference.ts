@@ -16,10 +16,10 @@ const HEAD = `# Fields of the cluster file
 The page [Cluster file](cluster-file.md) explains how defaults, profiles and your own values are merged. To see the value that a field has in
 your cluster, run \`bootstrap explain spec.FIELD\`.
 
-The tables omit the \`spec.\` prefix of field names. If the Default column shows "required", you must set the field whenever you set its
-parent field. The "cluster directory" is the directory that contains the cluster file.
+The tables omit the \`spec.\` prefix of field names. If the Default column shows "required", you must set that field whenever you set its
+parent. The "cluster directory" is the directory that contains the cluster file.
 
-The lists "Effect of a change" describe what happens when you apply a change to a running cluster. If a nested field is not listed, see its
+Each "Effect of a change" list describes what happens when you apply a change to a running cluster. If a nested field is not listed, see its
 parent field. For a per-node field such as \`spec.nodes[].kubelet\`, see the cluster-wide field, \`spec.kubelet\`.
 Components restart [one node at a time](apply.md#how-it-is-carried-out).
 `;
@@ -123,7 +123,7 @@ function allowedEffect({ restarts, only, note }: FieldChange): string {
   const names = restarts.map((name) => (name === 'kubelet' || name === 'load balancer' ? `the ${name}` : name));
   const list = [names.slice(0, -1).join(', '), ...names.slice(-1)].filter(Boolean).join(' and ');
   const restarted = only?.startsWith('the components ')
-    ? `A change restarts only ${only}. These can be ${list}.`
+    ? `A change restarts only ${only}. The components that can restart are ${list}.`
     : `A change restarts ${list || 'no components'}${only ? `${names.length > 1 ? ', but' : ''} only ${only}` : ''}.`;
   return note ? `${restarted} ${sentence(note)}` : restarted;
 }
