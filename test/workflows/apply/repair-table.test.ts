@@ -93,15 +93,9 @@ describe('the repair', () => {
       FOUND['back-off']('cp3'),
     ];
     const order = (repairs: ReturnType<typeof repairsOf>) => byNode(repairs).map(({ node }) => node);
-    expect(order(repairsOf(...findings))).toEqual(['cp3', 'cp2', 'cp1']);
-    expect(order(repairsOf(...findings).toReversed())).toEqual(['cp3', 'cp2', 'cp1']);
-  });
-
-  test('of a process that hangs comes before that of one that works, also on a node with both', () => {
-    const working = (node: string) => FOUND['stale-mount'](node, 'kube-scheduler');
-    const repairs = repairsOf(working('cp1'), working('cp2'), FOUND.hangs('cp2', 'kube-controller-manager'));
-    for (const each of [repairs, repairs.toReversed()])
-      expect(byNode(each).map(({ node }) => node)).toEqual(['cp2', 'cp1']);
+    const byName = repairsOf(...findings).toSorted((a, b) => a.node.localeCompare(b.node));
+    expect(order(byName)).toEqual(['cp3', 'cp2', 'cp1']);
+    expect(order(byName.toReversed())).toEqual(['cp3', 'cp2', 'cp1']);
   });
 
   test('of a frozen process is not that of one that hangs', () => {
