@@ -168,25 +168,15 @@ end_kubelet() {
     *'does not exist'*) ;; # its package was removed
     *) fail "the kubelet cannot be stopped: $said" ;;
   esac
-  # on a busy machine, a call can fail, or a process may still be exiting
-  for delay in 0 1 2; do
-    sleep "$delay"
-    # shellcheck disable=SC2086
-    find_crictl && stop_containers && try crictl pods -q && { [ -z "$said" ] || try crictl rmp -f $said; }
-    has_pod_processes || return 0
-  done
-  fail "pods still run here and cannot be stopped: restart this machine, then run the same command again"
-}
-
-has_pod_processes() {
+  # shellcheck disable=SC2086
+  find_crictl && stop_containers && try crictl pods -q && { [ -z "$said" ] || try crictl rmp -f $said; }
   pod_cgroups ''
   lines
   for group in $groups; do
     words
-    ! has_processes "$group" || return 0
+    ! has_processes "$group" || fail "pods still run here and cannot be stopped: restart this machine, then run the same command again"
   done
   words
-  return 1
 }
 
 # Stops them in parallel, which crictl does not. If the whole cluster ends, etcd and CoreDNS would only wait for their clients.

@@ -1,6 +1,5 @@
 import { randomInt } from 'node:crypto';
 import { existsSync, rmSync } from 'node:fs';
-import { join } from 'node:path';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import type { Holder } from '../../../src/machines/open-agent.ts';
 import {
@@ -12,7 +11,6 @@ import {
   makeBox,
   manifest,
   nodeFiles,
-  program,
   put,
   sample,
   tree,
@@ -122,17 +120,6 @@ test('etcd data of old installations is removed from the configured directory, e
   await agent.reset('pods');
   await agent.reset('all', '/srv/etcd');
   expect(Object.keys(tree(box))).toEqual(['/srv/foreign/member/snap/db', '/var/lib/etcd/member/snap/db']);
-});
-
-test('the pods are stopped again if a process is left after the first attempt', async () => {
-  const box = await copied();
-  const cgroup = '/sys/fs/cgroup/kubepods/pod0123/cgroup.events';
-  box.write(cgroup, 'populated 1\n');
-  const tried = join(box.dir, 'tried');
-  const list = `if [ -e '${tried}' ]; then echo 'populated 0' >'${box.at(cgroup)}'; fi; : >'${tried}'`;
-  program(join(box.dir, 'bin/crictl'), `case "$*" in *'pods -q') ${list} ;; esac`);
-  await reset(box);
-  expect(existsSync(box.state(''))).toBe(false);
 });
 
 test('pods of a stopped kubelet are terminated; if this fails, their files are not removed', async () => {
