@@ -93,6 +93,3 @@ export function leftOut(why: string): void {
 }
 
 export const LEFT_OUT = 'LEFT OUT: ';
-
-/** For tests that need to mount a file system, which only root can do. */
-export const NO_MOUNT = 'run as root to test full disks';

@@ -1,4 +1,4 @@
-import { spawn, spawnSync } from 'node:child_process';
+import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import {
   existsSync,
@@ -14,8 +14,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { BOOTSTRAP } from '../../support/cli.ts';
+import { canMount, mountDisk, remount } from '../../support/small-disk.ts';
 import { type Sshd, sshConfigIn, startSshd } from '../../support/sshd.ts';
-import { leftOut, NO_MOUNT, needTool } from '../../support/tools.ts';
+import { needTool } from '../../support/tools.ts';
 import { clusterFile, nodePorts, PORTS_PER_NODE } from '../../world/cluster-file.ts';
 import { parsed, run, TIMEOUT_MS } from '../../world/commands.ts';
 import { type Json, listAt, textAt } from '../../world/json.ts';
@@ -25,18 +26,14 @@ import { type Json, listAt, textAt } from '../../world/json.ts';
 const SCRIPT = '/usr/bin/script';
 const NAMES = ['cp1', 'cp2', 'cp3'];
 
-const asRoot = (...argv: readonly string[]): boolean => {
-  const [program = '', ...args] = process.geteuid?.() === 0 ? argv : ['sudo', '-n', ...argv];
-  return spawnSync(program, args, { stdio: 'ignore' }).status === 0;
-};
-
 /** Bare machines on which no program is but sshd and what every machine has. */
 describe.runIf(needTool('sshd'))('machines that bootstrap cannot change', { timeout: TIMEOUT_MS }, () => {
   const base = mkdtempSync(join(tmpdir(), 'bootstrap-refusals-'));
   const dir = join(base, 'cluster');
   const root = (name: string) => join(base, name);
   const sshds = new Map<string, Sshd>();
-  let isMounted = false;
+  const isMounted = canMount();
+  let unmount = () => {};
 
   /** How a node is reached: as its own sshd wants it, but for this. */
   function sayNodes(other: Readonly<Record<string, Json>> = {}): void {
@@ -62,15 +59,13 @@ describe.runIf(needTool('sshd'))('machines that bootstrap cannot change', { time
 
   beforeAll(async () => {
     for (const path of [dir, ...NAMES.map(root)]) mkdirSync(path);
-    const options = `size=80m,mode=700,uid=${process.geteuid?.()},gid=${process.getegid?.()}`;
-    isMounted = asRoot('mount', '-t', 'tmpfs', '-o', options, 'bootstrap-test', root('cp2'));
-    if (!isMounted) leftOut(NO_MOUNT);
+    if (isMounted) unmount = mountDisk(root('cp2'), '80m');
     await Promise.all(NAMES.map(async (name) => sshds.set(name, await startSshd({ root: root(name) }))));
     sayNodes();
     run(dir, ['init'], { status: 0 });
   }, TIMEOUT_MS);
   afterAll(async () => {
-    if (isMounted) asRoot('umount', root('cp2'));
+    unmount();
     for (const sshd of sshds.values()) await sshd.stop();
     rmSync(base, { recursive: true, force: true });
   }, TIMEOUT_MS);
@@ -140,20 +135,18 @@ describe.runIf(needTool('sshd'))('machines that bootstrap cannot change', { time
     expect(left()).toEqual(untouched);
   });
 
-  test('a machine with a full or read-only disk is not changed', () => {
-    if (!isMounted) return;
+  test.runIf(isMounted)('a machine with a full or read-only disk is not changed', () => {
     sayNodes();
-    const remount = (how: string) => expect(asRoot('mount', '-o', `remount,${how}`, root('cp2'))).toBe(true);
-    remount('size=1m');
+    remount(root('cp2'), 'size=1m');
     const small = run(dir, ['apply', '--yes'], { status: 76 });
     expect(small.stderr).toMatch(/cp2: only \d MiB are free in \/var\/lib: /);
-    remount('size=80m,nr_inodes=25');
+    remount(root('cp2'), 'size=80m,nr_inodes=25');
     // who has no runtime either, and goes on all the same
     const full = run(dir, ['apply', '--yes', '--force'], { status: 1 });
     expect(full.stderr).toMatch(
       /\nerror: cp2: the files cannot be stored on this node: no space left on the file system of \/var\/lib\/bootstrap \(\d+ KiB and 0 inodes free\)/,
     );
-    remount('nr_inodes=1000,ro');
+    remount(root('cp2'), 'nr_inodes=1000,ro');
     const readOnly = run(dir, ['apply', '--yes', '--force']);
     expect(readOnly.status).toBe(1);
     expect(readOnly.stderr).toMatch(/error: cp2: .*Read-only file system/);
@@ -161,7 +154,7 @@ describe.runIf(needTool('sshd'))('machines that bootstrap cannot change', { time
       expect(existsSync(join(root(name), 'etc/kubernetes')), name).toBe(false);
       expect(existsSync(join(root(name), 'var/lib/bootstrap/lock')), name).toBe(false);
     }
-    remount('rw');
+    remount(root('cp2'), 'rw');
   });
 
   test.runIf(needTool('script'))(

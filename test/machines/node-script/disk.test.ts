@@ -1,9 +1,8 @@
-import { execFileSync, spawnSync } from 'node:child_process';
-import { chmodSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { execFileSync } from 'node:child_process';
+import { chmodSync, readdirSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { afterAll, afterEach, describe, expect, test } from 'vitest';
+import { afterEach, beforeEach, describe, expect, test } from 'vitest';
 import {
   apply,
   type Box,
@@ -18,7 +17,7 @@ import {
   tree,
   wholly,
 } from '../../support/node-box.ts';
-import { leftOut, NO_MOUNT } from '../../support/tools.ts';
+import { canMount, remount, smallDisk } from '../../support/small-disk.ts';
 
 const WHO = 'bootstrap apply by ann@desk (process 1)';
 
@@ -30,28 +29,13 @@ const sample = (word: string, kib = 1) =>
     manifest('etcd', `etcd ${word}\n`),
   ]);
 
-const asRoot = (...argv: readonly string[]): boolean => {
-  const [program = '', ...args] = process.geteuid?.() === 0 ? argv : ['sudo', '-n', ...argv];
-  return spawnSync(program, args, { stdio: 'ignore' }).status === 0;
-};
-
-/** A separate file system of 1 MiB; undefined if it cannot be mounted. */
-const disk = mkdtempSync(join(tmpdir(), 'bootstrap-disk-'));
-const options = `size=1m,mode=700,uid=${process.geteuid?.()},gid=${process.getegid?.()}`;
-const isMounted = asRoot('mount', '-t', 'tmpfs', '-o', options, 'bootstrap-test', disk);
-if (!isMounted) leftOut(NO_MOUNT);
-afterAll(() => {
-  if (isMounted) asRoot('umount', disk);
-  rmSync(disk, { recursive: true, force: true });
-});
-
-describe.runIf(isMounted)('on a small disk', () => {
+describe.runIf(canMount())('on a small disk', () => {
+  let disk: string;
   let box: Box;
-  afterEach(() => {
-    asRoot('mount', '-o', 'remount,rw', disk);
-    for (const name of readdirSync(disk)) rmSync(join(disk, name), { recursive: true, force: true });
-    box.remove();
+  beforeEach(() => {
+    disk = smallDisk('1m');
   });
+  afterEach(() => box.remove());
 
   /** Fills the disk except for this space. */
   const fill = (kib: number) => {
@@ -131,14 +115,14 @@ describe.runIf(isMounted)('on a small disk', () => {
     const agent = await withOne();
     await put(agent, sample('two'), 'restart', 60);
     const before = seen();
-    expect(asRoot('mount', '-o', 'remount,ro', disk)).toBe(true);
+    remount(disk, 'ro');
     expect((await facts(agent)).disk.writable).toBe(false);
     expect((await thrown(agent.rollBack('x'))).message).toContain('Read-only file system');
     expect((await thrown(agent.commit(2))).message).toContain('Read-only file system');
     expect((await thrown(agent.lock(WHO))).message).toContain('Read-only file system');
     expect((await thrown(put(agent, sample('three')))).message).toContain('Read-only file system');
     expect(seen()).toEqual(before);
-    expect(asRoot('mount', '-o', 'remount,rw', disk)).toBe(true);
+    remount(disk, 'rw');
     await agent.rollBack('it is writable again');
     expect(seen()).toEqual(wholly(sample('one')));
   });

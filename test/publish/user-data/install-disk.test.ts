@@ -1,11 +1,9 @@
-import { spawnSync } from 'node:child_process';
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
-import { tmpdir } from 'node:os';
+import { readdirSync, rmSync, statfsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, afterEach, describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { revisionIndex } from '../../../src/node-files/revision-index.ts';
 import { file, MANIFESTS, manifest, nodeFiles } from '../../support/node-box.ts';
-import { leftOut, NO_MOUNT } from '../../support/tools.ts';
+import { canMount, mountDisk, remount, smallDisk } from '../../support/small-disk.ts';
 import {
   bootFiles,
   type Ended,
@@ -25,41 +23,9 @@ const SMALL = nodeFiles([
   manifest('kube-apiserver', 'apiserver\n'),
 ]);
 
-const asRoot = (...argv: readonly string[]): boolean => {
-  const [program = '', ...args] = process.geteuid?.() === 0 ? argv : ['sudo', '-n', ...argv];
-  return spawnSync(program, args, { stdio: 'ignore' }).status === 0;
-};
-const options = `size=400k,mode=700,uid=${process.geteuid?.()},gid=${process.getegid?.()}`;
-const mounted: string[] = [];
-function mount(dir: string): boolean {
-  mkdirSync(dir, { recursive: true });
-  const works = asRoot('mount', '-t', 'tmpfs', '-o', options, 'bootstrap-test', dir);
-  if (works) mounted.unshift(dir);
-  return works;
-}
-
-/** A separate file system for the complete machine. */
-const disk = mkdtempSync(join(tmpdir(), 'bootstrap-disk-'));
-const canMount = mount(disk);
-if (!canMount) leftOut(NO_MOUNT);
-
-const boots: ScratchBoot[] = [];
-afterEach(() => {
-  for (const dir of mounted.filter((each) => each !== disk)) {
-    asRoot('umount', dir);
-    mounted.splice(mounted.indexOf(dir), 1);
-  }
-  for (const boot of boots.splice(0)) boot.remove();
-  for (const name of readdirSync(disk)) rmSync(join(disk, name), { recursive: true, force: true });
-});
-afterAll(() => {
-  if (canMount) asRoot('umount', disk);
-  rmSync(disk, { recursive: true, force: true });
-});
-
 function machine(root?: string): ScratchBoot {
   const boot = scratchBoot(root === undefined ? {} : { root });
-  boots.push(boot);
+  onTestFinished(() => boot.remove());
   return boot;
 }
 
@@ -74,8 +40,9 @@ function expectSaid({ status, stderr }: Ended, cause: RegExp): void {
 const placed = (boot: ScratchBoot) =>
   Object.keys(filesOf(SMALL)).filter((path) => boot.tree()[path] === filesOf(SMALL)[path]);
 
-describe.runIf(canMount)('a first boot', () => {
+describe.runIf(canMount())('a first boot', () => {
   test('reports a lack of disk space, starts nothing, and succeeds once there is space', () => {
+    const disk = smallDisk('400k');
     let failed = 0;
     for (let kib = 0; ; kib += 12) {
       const boot = machine(disk);
@@ -111,14 +78,14 @@ describe.runIf(canMount)('a first boot', () => {
     'reports a read-only %s, starts nothing, and succeeds once it is writable',
     (path) => {
       const boot = machine();
-      expect(mount(boot.at(path))).toBe(true);
+      onTestFinished(mountDisk(boot.at(path), '400k'));
       boot.deliver(bootFiles(machineOf(SMALL)));
-      expect(asRoot('mount', '-o', 'remount,ro', boot.at(path))).toBe(true);
+      remount(boot.at(path), 'ro');
       expectSaid(boot.run(), /Read-only file system/);
       expect(boot.systemctl()).not.toContain('restart --no-block kubelet.service');
       expect(boot.has('/var/lib/bootstrap/current')).toBe(false);
       expect(boot.tree(MANIFESTS)).toEqual({});
-      expect(asRoot('mount', '-o', 'remount,rw', boot.at(path))).toBe(true);
+      remount(boot.at(path), 'rw');
       expect(boot.run()).toMatchObject({ status: 0 });
       expect(placed(boot)).toHaveLength(5);
     },
