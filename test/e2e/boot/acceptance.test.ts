@@ -4,6 +4,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { bareHosts } from '../support/bare-hosts.ts';
 import { NAMES } from '../support/cluster.ts';
+import { imageLayout } from '../support/network-images.ts';
 import { HOME, KUBE_BIN, LOGS, OLDER, OLDER_BIN, PROGRAM, RIG, ROOT, VERSION } from '../support/places.ts';
 import { RIG_SETTINGS } from '../support/quick-start.ts';
 import { ended, inHost, rig, startRig } from '../support/rig.ts';
@@ -13,6 +14,8 @@ const BOOTSTRAP = `exec ${PROGRAM.join(' ')} "$@"`;
 const LOGINS = ['ubuntu@10.99.0.11', 'ubuntu@cp2', 'root@10.99.0.13'];
 /** The hosts share the disk of this machine, which can have less than the default of 15% free. */
 const EVICTION = 'spec.kubelet.config.evictionHard={nodefs.available: 1Gi, imagefs.available: 1Gi}';
+/** kube-vip is optional on the rig. */
+const [BALANCER, ENDPOINT] = imageLayout('kube-vip') ? ['kube-vip', ['--endpoint', '10.99.0.20']] : ['local', []];
 
 /** New hosts, whose copies of pkgs.k8s.io also have the older kubelet. */
 async function newMachines(): Promise<void> {
@@ -48,15 +51,8 @@ afterAll(() => rig('down'));
 describe('`npm run acceptance`', { timeout: 90 * 60_000 }, () => {
   beforeAll(newMachines);
 
-  test(`passes with ${OLDER} and ${VERSION}`, async () => {
-    const { status, stdout } = await acceptance('passes', [
-      '--from',
-      OLDER,
-      '--to',
-      VERSION,
-      '--endpoint',
-      '10.99.0.20',
-    ]);
+  test(`passes with ${OLDER}, ${VERSION} and the load balancer ${BALANCER}`, async () => {
+    const { status, stdout } = await acceptance('passes', ['--from', OLDER, '--to', VERSION, ...ENDPOINT]);
     console.log(stdout);
     expect(status, stdout).toBe(0);
     expect(stdout.match(/ {2}passed {2}/g)).toHaveLength(10);

@@ -4,6 +4,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { bareHosts } from '../support/bare-hosts.ts';
 import { NAMES } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
+import { needNetworkImages } from '../support/network-images.ts';
 import { HOME, LOGS, ROOT } from '../support/places.ts';
 import { asInReadme, forRig, QUICK_START } from '../support/quick-start.ts';
 import { recordingSvg, type Written } from '../support/recording.ts';
@@ -78,6 +79,7 @@ describe("the README's commands, on machines without containerd and a kubelet", 
   beforeAll(async () => {
     rmSync(DIR, { recursive: true, force: true });
     for (const dir of [DIR, LOGS]) mkdirSync(dir, { recursive: true });
+    needNetworkImages();
     await bareHosts();
     await rig('start', ...NAMES);
     for (const node of NAMES) expect(await inHost(node, 'command -v containerd || command -v kubelet || :')).toBe('');

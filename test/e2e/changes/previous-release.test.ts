@@ -31,11 +31,13 @@ async function everything(): Promise<ReadonlyMap<string, string>> {
 
 describe(`a cluster of release ${RELEASE}`, { timeout: 15 * 60_000 }, () => {
   beforeAll(async () => {
-    await flannelCluster((...args) => {
+    await flannelCluster(async (...args) => {
       // this version has written the cluster file, and the earlier one creates the rest
       for (const name of readdirSync(CLUSTER))
         if (!/^(cluster\.yaml|ssh_config|known_hosts|id_)/.test(name)) rmSync(join(CLUSTER, name), { recursive: true });
-      return earlierRelease(RELEASE)(...args);
+      const earlier = earlierRelease(RELEASE);
+      must(await earlier('init'));
+      return earlier(...args);
     });
     await waitUntilHealthy();
   }, 15 * 60_000);

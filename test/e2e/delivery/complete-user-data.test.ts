@@ -7,6 +7,7 @@ import { edit, must, NAMES, sshToRig } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
 import { OUT } from '../support/first-boot.ts';
 import { kubectl, kubeJson } from '../support/kube.ts';
+import { needNetworkImages } from '../support/network-images.ts';
 import { CLUSTER } from '../support/places.ts';
 import { forRig, QUICK_START } from '../support/quick-start.ts';
 import { inHost, rig, startRig } from '../support/rig.ts';
@@ -25,6 +26,7 @@ describe('machines without containerd and a kubelet that get only user-data', { 
   const mocks: ReturnType<typeof startRig>[] = [];
 
   beforeAll(async () => {
+    needNetworkImages();
     await bareHosts();
     rmSync(CLUSTER, { recursive: true, force: true });
     mkdirSync(join(CLUSTER, 'mock'), { recursive: true, mode: 0o700 });

@@ -23,7 +23,7 @@ export function shelveContainerd(dir: string, file = 'containerd'): void {
  * its own copy of pkgs.k8s.io and of Docker's repository.
  */
 export async function bareHosts(): Promise<void> {
-  needNetworkImages();
+  needNetworkImages(['flannel', 'flannel-cni-plugin']);
   await rig('down');
   await rig('up', '0');
   process.env['RIG_NO_CNI'] = '1';
@@ -46,6 +46,7 @@ export async function readmeCluster(
   changes: Parameters<typeof edit>[0],
   prepare: () => Promise<unknown>,
 ): Promise<void> {
+  needNetworkImages();
   await bareHosts();
   await rig('start', ...NAMES);
   await prepare();
