@@ -109,8 +109,6 @@ export interface RenderedDirectory {
   readonly warnings: readonly Diagnostic[];
   /** Call this before the files leave the directory: clients may then use their endpoint. Undefined in a dry run. */
   readonly markApplied?: () => void;
-  /** Earlier endpoints that are not in the certificates, because they were not applied from this directory. */
-  readonly forgotten: readonly HostPort[];
 }
 
 /** A cluster directory with its checked cluster file. */
@@ -219,20 +217,18 @@ export async function renderClusterDirectory(
     isComplete && (!dryRun || options.comparesObjects) ? objectTexts({ cluster, context }, identities) : undefined;
   const recorded = texts && options.comparesObjects ? recordedObjects(root) : undefined;
   const objects = hasApi(cluster) ? texts && (recorded?.size ? objectChanges(recorded, texts) : undefined) : [];
-  const forgotten = readUnapplied(space.dir).slice(known?.forgotten ? 0 : 1);
   if (!dryRun) {
     removeStaleTemps(space.dir);
     if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes, texts);
     await writeFilesAtomic(written, { durable: false });
     if (isNewCluster || known?.move)
-      await recordUnapplied(space, known?.move === 'back' ? [] : [apiPlace(cluster), ...forgotten]);
+      await recordUnapplied(space, known?.move === 'back' ? undefined : apiPlace(cluster));
   }
   // a rotation reports its user-data once, at the end
   const renewed = new Set(dryRun || onDisk.read(JOURNAL) ? [] : nodes.changes.flatMap(nodeOfRenewal));
   const former = removedNodeNames(space, cluster);
   return {
     former,
-    forgotten,
     fileSets: renderResult.fileSets,
     placed,
     served: renderResult.served,
@@ -357,23 +353,18 @@ function isForeign({ path, content }: AtomicFile): boolean {
   return existsSync(path) && !readFileSync(path, 'utf8').includes(authority);
 }
 
-/**
- * The API endpoint that was rendered but not applied from this directory, then earlier ones that were left out of the certificates for that
- * reason. If this file is missing, clients may already use the endpoint.
- */
+/** The API endpoint that was rendered but not applied from this directory. If this file is missing, clients may already use the endpoint. */
 const UNAPPLIED = '.bootstrap-unapplied';
 
-const readUnapplied = (dir: string): readonly HostPort[] =>
-  (readStored(join(dir, UNAPPLIED))?.text.match(/\S+/g) ?? []).flatMap((text) => {
-    const place = parseEndpoint(text, 0);
-    return 'error' in place ? [] : place;
-  });
+function isUnapplied(dir: string, place: HostPort): boolean {
+  const recorded = parseEndpoint(readStored(join(dir, UNAPPLIED))?.text.trim() ?? '', 0);
+  return !('error' in recorded) && sameEndpoint(recorded, place);
+}
 
-async function recordUnapplied({ dir }: Workspace, places: readonly HostPort[]): Promise<void> {
+async function recordUnapplied({ dir }: Workspace, place: HostPort | undefined): Promise<void> {
   const path = join(dir, UNAPPLIED);
-  if (!places.length) return rmSync(path, { force: true });
-  const content = places.map((place) => `${formatHostPort(place)}\n`).join('');
-  await writeFilesAtomic([{ path, content, mode: 0o644 }], { durable: false });
+  if (!place) return rmSync(path, { force: true });
+  await writeFilesAtomic([{ path, content: `${formatHostPort(place)}\n`, mode: 0o644 }], { durable: false });
   if (existsSync(join(dir, '.gitignore'))) await keepOutOfGit(dir, path);
 }
 
@@ -405,8 +396,7 @@ function knownEndpoints({ dir }: Pick<Workspace, 'dir'>, cluster: Cluster, store
   if (!known || sameEndpoint(known.current, next)) return { endpoints: recorded };
   const move = keptEndpoints(known).some((each) => sameEndpoint(each, next)) ? 'back' : 'new';
   const moved = movedTo(known, next, now);
-  const [unapplied] = readUnapplied(dir);
-  if (!unapplied || !sameEndpoint(unapplied, known.current)) return { endpoints: moved, move };
+  if (!isUnapplied(dir, known.current)) return { endpoints: moved, move };
   const former = moved.former.filter((each) => !sameEndpoint(each, known.current));
   return { endpoints: former.length ? { ...moved, former } : undefined, move, forgotten: known.current };
 }

@@ -71,17 +71,17 @@ export function endpointsRecorded(known: Endpoints, controlPlane: EndpointsSeen[
 /**
  * The recorded endpoints, and all endpoints in use whose name would be missing in the certificates.
  * @param wanted the names for the certificate of each control-plane node
- * @param forgotten endpoints that are in use only if a node has them: a different copy of the directory may have applied them
+ * @param presumed endpoints that count as in use if the certificate of a node is valid for them
  */
 export function endpointsFound(
   known: Endpoints,
   { controlPlane, clients }: EndpointsSeen,
   wanted: ReadonlyMap<string, readonly string[]>,
   now: Date,
-  forgotten: readonly HostPort[] = [],
+  presumed: readonly HostPort[] = [],
 ): Endpoints {
   const used = [
-    ...forgotten.filter(({ host }) => [...controlPlane.values()].some(({ names }) => isFor(names, host))),
+    ...presumed.filter(({ host }) => [...controlPlane.values()].some(({ names }) => isFor(names, host))),
     ...(clients?.objects ?? []).map(({ server }) => server),
     ...(clients?.workers ?? []).flatMap(({ servers }) => servers),
   ];

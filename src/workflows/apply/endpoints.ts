@@ -23,6 +23,8 @@ import { newerCertificates } from '../../operation/read-managed-nodes.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Endpoints } from '../../pki/endpoints.ts';
 import { openPkiStore } from '../../pki/store.ts';
+import { serverIn } from '../../render/kubeconfig.ts';
+import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
 import { apiPlace } from '../../render/view/common.ts';
 import { runningOn, runningWith } from '../../rollout/changes/running.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
@@ -148,7 +150,8 @@ export function resolveEndpoints(
     const most = drop === undefined ? MOST_ASKED : undefined;
     const seen = { controlPlane, clients: api && (await clientsOf(cluster, rendered, api, most, signal)) };
     const now = new Date();
-    const found = endpointsFound(known, seen, wantedNames(connections), now, rendered.forgotten);
+    const presumed = seen.clients ? [] : await configuredEndpoints(connections);
+    const found = endpointsFound(known, seen, wantedNames(connections), now, presumed);
     const settled = drop === undefined ? found : dropEndpoint(found, endpointReport(found, seen), drop, now);
     const fresh = isDeepStrictEqual(settled, known) ? rendered : await renderWith({ endpoints: settled });
     if ([...controlPlane.values()].some(({ names }) => isFor(names, known.current.host))) fresh.markApplied?.();
@@ -156,6 +159,12 @@ export function resolveEndpoints(
     const endpoints = endpointReport(settled, seen, wantedNames(changed));
     return { rendered: fresh, connections: changed, endpoints };
   });
+}
+
+/** The endpoints in `admin.conf` of the control-plane nodes. While no API server responds, they are the only sign of what workers use. */
+async function configuredEndpoints({ controlPlane }: Connections): Promise<readonly HostPort[]> {
+  const read = await Promise.all(controlPlane.map(({ agent }) => agent.read([ADMIN_KUBECONFIG])));
+  return read.flatMap((files) => serverIn(String(files.get(ADMIN_KUBECONFIG) ?? '')) ?? []);
 }
 
 const wantedNames = ({ controlPlane }: Connections): ReadonlyMap<string, readonly string[]> =>

@@ -177,7 +177,7 @@ test.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       ),
     );
     world.clusterFile({ controlPlaneEndpoint: `127.0.0.2:${world.endpointPort}` });
-    run(world.dir, ['render'], { status: 0 });
+    run(world.dir, ['user-data'], { status: 0 });
     run(world.dir, ['apply', '--yes'], { status: 0 });
     expect(await servedNames(world)).toMatch(/DNS:localhost.*127\.0\.0\.2/);
   },

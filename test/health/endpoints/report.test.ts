@@ -78,6 +78,11 @@ describe('a directory without recorded endpoints', () => {
     expect(hosts(endpointsFound(fresh, own, each([NEW.host, '10.0.0.11'], [NEW.host]), TUESDAY))).toEqual([]);
   });
 
+  test('keeps a presumed endpoint only if the certificate of a node is valid for it', () => {
+    const down = { ...seen([]), clients: undefined };
+    expect(hosts(endpointsFound(fresh, down, wanted, TUESDAY, [OLD, at('tunnel.example.com')]))).toEqual([OLD.host]);
+  });
+
   test('does not change if no API server responds', () => {
     expect(endpointsFound(moved, { controlPlane: new Map(), clients: undefined }, wanted, TUESDAY)).toEqual(moved);
   });
