@@ -2,6 +2,7 @@ import { driftOf, isRecorded, unmanagedManifests } from '../../health/drift.ts';
 import { podNameIn } from '../../health/manifest.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
 import { fileTexts, shutdownDelay } from '../../health/process.ts';
+import { flagsIn, lastFlag } from '../../kubernetes/command-line.ts';
 import { unitCommand } from '../../kubernetes/kubelet-unit.ts';
 import { readManifest, sameManifest } from '../../kubernetes/manifest.ts';
 import type { KubeletAction } from '../../machines/agent.ts';
@@ -140,7 +141,8 @@ export function planNode(input: NodePlanInput): NodePlan {
 /** Without a configuration, a kubelet only runs for a moment, before it exits again. */
 function commandChange({ files }: NodeFiles, facts: PlanFacts): Pick<NodePlan, 'kubeletCommand'> {
   const dropIn = files.find(({ path }) => path === KUBELET_DROP_IN);
-  if (!facts.kubeletCommand || !dropIn || !facts.files.has(KUBELET_CONFIG)) return {};
+  const config = lastFlag(flagsIn(facts.kubeletCommand ?? []), 'config')?.value ?? KUBELET_CONFIG;
+  if (!facts.kubeletCommand || !dropIn || (config === KUBELET_CONFIG && !facts.files.has(config))) return {};
   const shown = (words: readonly string[]) =>
     words.map((word, i) =>
       words[i - 1] === '--manifest-url-header' ? '…' : word.replace(/^(--manifest-url-header=).*/s, '$1…'),

@@ -375,15 +375,26 @@ export function kubeletConfigDifferences(own: Tree, cluster: Json): readonly Fou
 /** kubeadm writes the CRI socket into each node's configuration; the cluster file has a separate field for it. */
 const SET_ON_NODE: ReadonlySet<string> = new Set(['containerRuntimeEndpoint']);
 
+/**
+ * Kubelet settings, as flags and as fields, that stay with their nodes: in `spec.kubelet`, every later worker would get them too. The
+ * socket of a node overrides that of an annotation.
+ */
+const OF_ONE_MACHINE: ReadonlySet<string> = new Set([
+  ...['criSocket', 'node-ip', 'address', 'healthz-bind-address', 'healthzBindAddress', 'pod-cidr', 'podCIDR'],
+  ...['provider-id', 'providerID', 'node-labels', 'register-with-taints', 'registerWithTaints'],
+  ...['tls-cert-file', 'tlsCertFile', 'tls-private-key-file', 'tlsPrivateKeyFile'],
+  ...['reserved-cpus', 'reservedSystemCPUs', 'reserved-memory', 'reservedMemory'],
+]);
+
 /** Moves settings that all nodes share to the cluster's blocks. The others stay with the nodes. */
 export function placeSettings(nodes: readonly (readonly FoundSetting[])[]): readonly PlacedValue[] {
   const key = ({ path }: FoundSetting) => JSON.stringify(path);
   const [first = [], ...others] = nodes;
-  // a field outside the blocks, such as `hostname`, always belongs to the node. So does the socket, which overrides that of an annotation
+  // a field outside the blocks, such as `hostname`, always belongs to the node
   const shared = first.filter(
     (setting) =>
       setting.path.length > 1 &&
-      !['criSocket', 'node-ip'].includes(setting.path.at(-1) ?? '') &&
+      !(setting.path[0] === 'kubelet' && OF_ONE_MACHINE.has(setting.path.at(-1) ?? '')) &&
       others.every((other) => other.some((each) => key(each) === key(setting) && sameJson(each.value, setting.value))),
   );
   const isShared = new Set(shared.map(key));

@@ -163,3 +163,15 @@ test('the host name of the only node belongs to that node, not to the cluster', 
   const placed = placeSettings([[{ path: ['hostname'], value: 'machine', at }]]);
   expect(placed.map(({ path }) => path)).toEqual(['spec.nodes[0].hostname']);
 });
+
+test.each([
+  ['extraArgs.address', 'spec.nodes[0]'],
+  ['extraArgs.register-with-taints', 'spec.nodes[0]'],
+  ['extraArgs.node-labels', 'spec.nodes[0]'],
+  ['config.providerID', 'spec.nodes[0]'],
+  ['extraArgs.cloud-provider', 'spec'],
+])('the kubelet setting %s of the only node is written to %s', (name, place) => {
+  const at = { path: '', origin: { kind: 'default', rule: '' } } as const;
+  const placed = placeSettings([[{ path: ['kubelet', ...name.split('.')], value: 'x', at }]]);
+  expect(placed.map(({ path }) => path)).toEqual([`${place}.kubelet.${name}`]);
+});

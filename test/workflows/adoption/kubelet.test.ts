@@ -89,6 +89,7 @@ test.each<Row>([
 
 test.each([
   [extra('--kubeconfig=/root/k.conf'), DEFAULTS, 'bootstrap installs /etc/kubernetes/kubelet.conf'],
+  [extra('--cert-dir=/data/pki'), DEFAULTS, 'in the default directory'],
   [extra('--pod-infra-container-image=pause'), DEFAULTS, 'the pause image'],
   [dropIn('ExecStart=\nExecStart=/opt/bin/kubelet'), `${DROP_INS}/20-a.conf`, 'not /opt/bin/kubelet'],
   [dropIn('ExecStart=\nExecStart=/usr/bin/kubelet', 'override'), `${DROP_INS}/override.conf`, 'it overrides'],
@@ -98,38 +99,43 @@ test.each([
   ]);
 });
 
-test('the process counts, not the files, and the first plan shows both command lines without secrets', async () => {
-  const box = makeBox();
-  onTestFinished(() => box.remove());
-  const command = `/usr/bin/kubelet --config=${CONFIG} --kubeconfig=/etc/kubernetes/kubelet.conf --root-dir=/data`;
-  const files = {
-    ...{ ...KUBEADM, ...extra('--v=4'), [CONFIG]: `containerRuntimeEndpoint: ${CRIO}` },
-    ...{ '/proc/7/comm': 'start.sh\n', '/proc/7/task/7/children': '8 ', '/proc/8/comm': 'kubelet\n' },
-    '/proc/8/cmdline': `${command} --manifest-url-header=a:hush --resolv-conf  `.replaceAll(' ', '\0'),
-  };
-  for (const [path, text] of Object.entries(files)) box.write(path, text);
-  program(`${box.dir}/bin/systemctl`, 'echo ActiveState=active; echo MainPID=7');
-  const agent = openAgent(box.transport(), { packageDir: PACKAGE });
-  const found = kubeletDifferences(await readKubelet(agent, NODE), NODE, CATALOGUE);
-  expect(valuesOf(found)).toEqual({
-    'root-dir': '/data',
-    'manifest-url-header': 'a:hush',
-    'resolv-conf': '',
-    criSocket: CRIO,
-  });
-  expect(found.left).toMatchObject([{ at: { path: 'v' }, why: expect.stringContaining('does not have this value') }]);
+test.each([CONFIG, '/etc/kubelet.yaml'])(
+  'the process counts, and the first plan shows both command lines without secrets: %s',
+  async (config) => {
+    const box = makeBox();
+    onTestFinished(() => box.remove());
+    const command = `/usr/bin/kubelet --config=${config} --kubeconfig=/etc/kubernetes/kubelet.conf --root-dir=/data`;
+    const files = {
+      ...{ ...KUBEADM, ...extra('--v=4'), [config]: `containerRuntimeEndpoint: ${CRIO}` },
+      ...{ '/proc/7/comm': 'start.sh\n', '/proc/7/task/7/children': '8 ', '/proc/8/comm': 'kubelet\n' },
+      '/proc/8/cmdline': `${command} --manifest-url-header=a:hush --resolv-conf  `.replaceAll(' ', '\0'),
+    };
+    for (const [path, text] of Object.entries(files)) box.write(path, text);
+    program(`${box.dir}/bin/systemctl`, 'echo ActiveState=active; echo MainPID=7');
+    const agent = openAgent(box.transport(), { packageDir: PACKAGE });
+    const found = kubeletDifferences(await readKubelet(agent, NODE), NODE, CATALOGUE);
+    expect(valuesOf(found)).toEqual({
+      'root-dir': '/data',
+      'manifest-url-header': 'a:hush',
+      'resolv-conf': '',
+      criSocket: CRIO,
+    });
+    expect(found.left.filter(({ at }) => at.path !== 'config')).toMatchObject([
+      { at: { path: 'v' }, why: expect.stringContaining('does not have this value') },
+    ]);
 
-  const content = Buffer.from('[Service]\nExecStart=\nExecStart=/usr/bin/kubelet \\\n    --root-dir=/data\n');
-  const unit = { path: `${DROP_INS}/20-bootstrap.conf`, content, mode: 0o644, owner: 'root:root', sensitive: false };
-  const fileSet = makeNodeFiles('cp1', [], [{ ...unit, effect: { kind: 'kubelet-unit' } }]);
-  const facts = await agent.facts({ paths: [CONFIG], etcdDataDir: '/var/lib/etcd', manifestsDir: '/m' });
-  const plan = planNode({ fileSet, facts, contents: new Map(), now: 0, diff: () => '' });
-  const [text] = nodeSections([plan], false, {
-    color: createColors(false),
-    columns: 300,
-    verbose: false,
-    quiet: false,
-  });
-  expect(text).toContain(`old command line: ${command} --manifest-url-header=… --resolv-conf`);
-  expect(text).toContain('new command line: /usr/bin/kubelet --root-dir=/data');
-});
+    const content = Buffer.from('[Service]\nExecStart=\nExecStart=/usr/bin/kubelet \\\n    --root-dir=/data\n');
+    const unit = { path: `${DROP_INS}/20-bootstrap.conf`, content, mode: 0o644, owner: 'root:root', sensitive: false };
+    const fileSet = makeNodeFiles('cp1', [], [{ ...unit, effect: { kind: 'kubelet-unit' } }]);
+    const facts = await agent.facts({ paths: [CONFIG], etcdDataDir: '/var/lib/etcd', manifestsDir: '/m' });
+    const plan = planNode({ fileSet, facts, contents: new Map(), now: 0, diff: () => '' });
+    const [text] = nodeSections([plan], false, {
+      color: createColors(false),
+      columns: 300,
+      verbose: false,
+      quiet: false,
+    });
+    expect(text).toContain(`old command line: ${command} --manifest-url-header=… --resolv-conf`);
+    expect(text).toContain('new command line: /usr/bin/kubelet --root-dir=/data');
+  },
+);
