@@ -2,7 +2,15 @@ import { describe, expect, test } from 'vitest';
 import { CAUSES, type Finding, finding } from '../../../src/health/causes/table.ts';
 import { NO_CONTAINERS } from '../../../src/health/containers.ts';
 import type { NodePlan } from '../../../src/rollout/plan/types.ts';
-import { byNode, idOf, REPAIRS, repairsFor, stageOf, subjectOf } from '../../../src/workflows/apply/repairs/table.ts';
+import {
+  byNode,
+  idOf,
+  lastingOverload,
+  REPAIRS,
+  repairsFor,
+  stageOf,
+  subjectOf,
+} from '../../../src/workflows/apply/repairs/table.ts';
 import { CHANGE, planNothing } from '../../support/control-plane-fixtures.ts';
 import { BLOCKED, FREED, FROZEN, FULL, problemsOf } from '../../support/incident-fixtures.ts';
 import { CONTROL_PLANE, FOUND, problemsIn, WORKERS } from '../../support/repair-fixtures.ts';
@@ -174,6 +182,20 @@ describe('`apply`', () => {
         .map(({ node }) => node)
         .sort(),
     ).toEqual(expected);
+  });
+
+  test.each([
+    ['only a worker has changed', 'w1', 'haproxy', false, 1],
+    ['a different API server was restarted', 'cp1', 'kube-apiserver', false, 1],
+    ['only the scheduler of its node was restarted', 'cp3', 'kube-scheduler', false, 1],
+    ['it was restarted', 'cp3', 'kube-apiserver', false, 0],
+    ['it was repaired', 'w1', 'haproxy', true, 0],
+  ])('counts an API server that was slow in the plan, or not, if %s', (_, node, pod, isRepaired, left) => {
+    const planned = problemsIn([slow('kube-apiserver')]);
+    const repaired = isRepaired ? planned.map(({ key }) => key) : [];
+    expect(lastingOverload(planned, repaired, [{ node, pods: [{ pod, kind: 'restart', why: [] }] }])).toHaveLength(
+      left,
+    );
   });
 });
 

@@ -12,7 +12,7 @@ import { observedInPlan, problemsBefore } from '../problems.ts';
 import type { TaskContext, TaskInput } from '../task.ts';
 import { withOutcome } from './results.ts';
 import { repair, repairRun, repairState, stillDue } from './run.ts';
-import { idOf, type Repair, repairsFor, stageOf } from './table.ts';
+import { idOf, lastingOverload, type Repair, repairsFor, stageOf } from './table.ts';
 import { plannedRepairs } from './tasks.ts';
 
 /** The chosen nodes whose Node is missing, and registers during this run. */
@@ -20,6 +20,9 @@ export const registering = async (input: TaskInput): Promise<readonly string[]> 
   (await problemsBefore(input)).flatMap(({ cause, node = '', causedBy, isAttempted }) =>
     cause === 'node-missing' && input.chosen.has(node) && (causedBy?.isAttempted ?? isAttempted) ? node : [],
   );
+
+const repairedKeys = (input: TaskInput): readonly string[] =>
+  withOutcome(repairState(input).results.values(), 'helped').map(({ problem }) => problem.key);
 
 /**
  * Does the repairs that need the API, or whose problems only become visible after the others.
@@ -45,11 +48,11 @@ export async function finishingRepairs(input: TaskInput, context: TaskContext) {
         planned.some((other) => other.node === each.node && stageOf(other) === 'network')
       : planned.some((other) => idOf(other) === idOf(each)));
   const isOpen = (each: Repair) => !results.has(idOf(each));
-  // an overload may only have paused, unless a change or a repair has ended it
-  const repaired = withOutcome(results.values(), 'helped').map(({ problem }) => problem.key);
-  const slow = input.changing.length
-    ? []
-    : (await observedInPlan(input)).problems.filter(({ isSlow, key }) => isSlow && !repaired.includes(key));
+  const slow = lastingOverload(
+    (await observedInPlan(input)).problems,
+    repairedKeys(input),
+    input.changing.map(({ plan }) => plan),
+  );
   const restarted = new Set<string>();
   return async (all: readonly Problem[], own: readonly Problem[]): Promise<boolean> => {
     const found = repairsFor([...all, ...slow], names).filter(
@@ -102,7 +105,7 @@ export async function endRepairs(input: TaskInput, context: TaskContext, problem
   const unused = planned.filter(({ problem }) => !settled.includes(problem.key));
   stillDue(repairRun(input, context), unused, problems);
   const seen = await observedInPlan(input);
-  const repaired = withOutcome(results.values(), 'helped').map(({ problem }) => problem.key);
+  const repaired = repairedKeys(input);
   const failedOn = withOutcome(results.values(), 'did-not-help').map(({ node }) => node);
   for (const { name, agent } of input.machines) {
     const recorded = input.surveyed.get(name)?.facts.failedRepairs ?? [];

@@ -104,6 +104,23 @@ export function repairsFor(
   });
 }
 
+/**
+ * The slow components of the plan that still count at the end of the run: an overload may only have paused, unless a repair or a restart
+ * of that component has ended it.
+ * @param repaired the keys of the problems that a repair has ended
+ */
+export const lastingOverload = (
+  planned: readonly Problem[],
+  repaired: readonly string[],
+  changed: readonly Pick<NodePlan, 'node' | 'pods'>[],
+): readonly Problem[] =>
+  planned.filter(
+    ({ isSlow, key, node, component }) =>
+      isSlow &&
+      !repaired.includes(key) &&
+      !changed.some((plan) => plan.node === (node ?? plan.node) && plan.pods.some(({ pod }) => pod === component)),
+  );
+
 /** A new manifest is a new pod, with new mounts and without a back-off. */
 function isDoneBy(
   { changes, pods, kubelet }: NodePlan,
