@@ -2,7 +2,7 @@ import { basename } from 'node:path';
 import { VERSIONS } from '../kubernetes/default-versions.ts';
 import { isDnsLabel } from '../kubernetes/names.ts';
 import { type Diagnostic, errorAt, warningAt } from '../util/errors.ts';
-import { below, type Json, type JsonMap } from '../util/json.ts';
+import { below, type Json, type JsonMap, listAt, textAt } from '../util/json.ts';
 import { isRounded } from './numbers.ts';
 import {
   asBoolean,
@@ -100,13 +100,31 @@ const helmValue = ({ value, inYaml11 = value, source }: ScalarTree) =>
  * @param installed the values of the release
  */
 export function reinterpretedValues(chart: Pick<Chart, 'at' | 'values'>, installed: Json): readonly Diagnostic[] {
-  const visit = (tree: Tree | undefined, now: Json | undefined, next: Json | undefined): readonly Diagnostic[] => {
+  const visit = (
+    tree: Tree | undefined,
+    before: readonly (Json | undefined)[],
+    next: Json | undefined,
+  ): readonly Diagnostic[] => {
     if (!tree) return [];
-    if (tree.kind !== 'scalar') {
-      const children = tree.kind === 'map' ? [...tree.entries] : [...itemsOf(tree).entries()];
-      return children.flatMap(([key, child]) => visit(child, below(now, key), below(next, key)));
-    }
-    if (now === undefined || now !== tree.inYaml12 || now === next || next !== tree.value) return [];
+    if (tree.kind === 'map')
+      return [...tree.entries].flatMap(([key, child]) =>
+        visit(
+          child,
+          before.map((each) => below(each, key)),
+          below(next, key),
+        ),
+      );
+    if (tree.kind !== 'scalar')
+      return itemsOf(tree).flatMap((child, i) => {
+        // an item may have moved, so only a different name rules it out
+        const item = below(next, i);
+        const namesakes = before
+          .flatMap((list) => listAt(list))
+          .filter((each) => textAt(each, 'name') === textAt(item, 'name'));
+        return visit(child, namesakes, item);
+      });
+    const now = tree.inYaml12;
+    if (now === undefined || !before.includes(now) || now === next || next !== tree.value) return [];
     const { source } = tree;
     if (typeof next === 'boolean')
       return [
@@ -126,7 +144,7 @@ export function reinterpretedValues(chart: Pick<Chart, 'at' | 'values'>, install
       ),
     ];
   };
-  return visit(at(chart.at, ['values']), installed, chart.values);
+  return visit(at(chart.at, ['values']), [installed], chart.values);
 }
 
 /** Numbers are not quoted in the message, because they may be passwords. */

@@ -4,11 +4,13 @@ import { describeDiagnostic } from '../../src/util/errors.ts';
 import type { Json } from '../../src/util/json.ts';
 import { clusterOf, file, THREE } from '../support/spec.ts';
 
-function problems(written: string, installed: Json): readonly string[] {
-  const chart = `{name: db, chart: "oci://example.com/db", version: 1.0.0, namespace: db, values: {a: [{b: ${written}}]}}`;
+function problemsOf(values: string, installed: Json): readonly string[] {
+  const chart = `{name: db, chart: "oci://example.com/db", version: 1.0.0, namespace: db, values: ${values}}`;
   const { charts } = clusterOf(file(`${THREE}\ncharts: [${chart}]`));
-  return charts.flatMap((each) => reinterpretedValues(each, { a: [{ b: installed }] })).map(describeDiagnostic);
+  return charts.flatMap((each) => reinterpretedValues(each, installed)).map(describeDiagnostic);
 }
+
+const problems = (written: string, installed: Json) => problemsOf(`{a: [{b: ${written}}]}`, { a: [{ b: installed }] });
 
 test.each([
   ['yes', 'yes', /values\.a\[0\]\.b: .*write "yes" to keep the release as it is, or true/s],
@@ -28,4 +30,12 @@ test.each([
   ['750', 750],
 ])('%s is accepted for a release that has %j', (written, installed) => {
   expect(problems(written, installed)).toEqual([]);
+});
+
+test.each<[string, Json, number]>([
+  ['[{name: TZ, value: UTC}, {name: A, value: yes}]', [{ name: 'A', value: 'yes' }], 1],
+  ['[{name: B, value: yes}, {name: A, value: "yes"}]', [{ name: 'A', value: 'yes' }], 0],
+  ['[--save, --appendonly, yes]', ['--appendonly', 'yes'], 1],
+])('the items of %s are compared with those of the release in any order', (written, installed, count) => {
+  expect(problemsOf(`{a: ${written}}`, { a: installed })).toHaveLength(count);
 });
