@@ -48,7 +48,9 @@ pick_runtime() {
   }
 }
 
-! find_program containerd || [ ! "$any" ] || runtime=
+# a machine keeps its own containerd, but one that an earlier boot has installed may not be held or enabled yet
+find_program containerd || : >"$here/new"
+[ -e "$here/new" ] || [ ! "$any" ] || runtime=
 if command -v apt-get >/dev/null && [ -d "$root/etc/apt" ]; then
   add() {
     DEBIAN_FRONTEND=noninteractive apt-get -qy -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold --no-install-recommends \

@@ -78,6 +78,20 @@ describe('spec.packages in user-data', () => {
     expect(ran.stderr.includes('was not found, using')).toBe(suffix !== '');
   });
 
+  test.runIf(needTool('apt-get'))('holds containerd at the next boot if the first one could not', () => {
+    const box = makeAptBox();
+    onTestFinished(() => box.remove());
+    box.publish(box.packageOf('kubelet', '1.36.2-1.1', 'Kubernetes v1.36.2'), ...box.debianContainerd('2.3.0'));
+    const boot = machineFor(cluster('packages: {}'), box.root);
+    const locked = emptyDir();
+    for (const [name, status] of Object.entries({ 'apt-mark': 100, sleep: 0 }))
+      writeFileSync(join(locked, name), `#!/bin/sh\nexit ${status}\n`, { mode: 0o755 });
+    const PATH = `${boot.path}:${process.env['PATH']}`;
+    expect(boot.run({ ...box.env, PATH: `${locked}:${PATH}` }).stderr).toContain('the next boot retries');
+    expect(boot.run({ ...box.env, PATH })).toMatchObject({ status: 0 });
+    expect(boot.read('/var/lib/dpkg/status')).toContain('Package: containerd\nStatus: hold ok installed');
+  });
+
   test.runIf(needTool('apt-get'))('stops before the files are installed if a package is missing', () => {
     const box = makeAptBox();
     onTestFinished(() => box.remove());
