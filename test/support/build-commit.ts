@@ -1,21 +1,30 @@
 import { execFileSync } from 'node:child_process';
-import { existsSync, mkdirSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
+const BUILDS = join(ROOT, 'node_modules/.cache/builds');
 
 /** Builds the program of a commit, unless an earlier run has done so. @returns its entry file */
 export function buildCommit(commit: string): string {
   const hash = execFileSync('git', ['rev-parse', `${commit}^{commit}`], { cwd: ROOT, encoding: 'utf8' }).trim();
-  const dir = join(ROOT, 'node_modules/.cache/compat', hash);
-  const [program, mark] = [join(dir, 'dist/bootstrap.cjs'), join(dir, 'built')];
-  if (existsSync(mark)) return program;
-  mkdirSync(dir, { recursive: true });
-  const archive = execFileSync('git', ['archive', hash], { cwd: ROOT, maxBuffer: 2 ** 30 });
-  execFileSync('tar', ['-x'], { cwd: dir, input: archive });
-  execFileSync('npm', ['ci', '--ignore-scripts', '--no-audit', '--no-fund'], { cwd: dir, stdio: 'pipe' });
-  execFileSync('npm', ['run', 'build'], { cwd: dir, stdio: 'pipe' });
-  writeFileSync(mark, '');
+  const done = join(BUILDS, hash);
+  const program = join(done, 'dist/bootstrap.cjs');
+  if (existsSync(program)) return program;
+  mkdirSync(BUILDS, { recursive: true });
+  // several test files may build the same commit at once
+  const dir = mkdtempSync(`${done}-`);
+  try {
+    const archive = execFileSync('git', ['archive', hash], { cwd: ROOT, maxBuffer: 2 ** 30 });
+    execFileSync('tar', ['-x'], { cwd: dir, input: archive });
+    execFileSync('npm', ['ci', '--ignore-scripts', '--no-audit', '--no-fund'], { cwd: dir, stdio: 'pipe' });
+    execFileSync('npm', ['run', 'build'], { cwd: dir, stdio: 'pipe' });
+    renameSync(dir, done);
+  } catch (error) {
+    if (!existsSync(program)) throw error;
+  } finally {
+    rmSync(dir, { recursive: true, force: true });
+  }
   return program;
 }
