@@ -1,10 +1,24 @@
-import { existsSync, readFileSync, writeFileSync } from 'node:fs';
-import { relative } from 'node:path';
+import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join, relative } from 'node:path';
+import { fileURLToPath } from 'node:url';
 import type { Reporter, TestModule } from 'vitest/node';
 import { LEFT_OUT } from './support/tools.ts';
 
 /** For `onConsoleLog`: whether to print this immediately. The reasons for skipped tests are printed once, at the end. */
 export const isSeenAtOnce = (text: string): boolean => !text.startsWith(LEFT_OUT);
+
+/** The duration in the tag of a slow file; 0 for other files. */
+export const secondsOf = (path: string): number =>
+  Number(/@module-tag slow: (\d+) s/.exec(readFileSync(path, 'utf8'))?.[1] ?? 0);
+
+const TESTS = fileURLToPath(new URL('.', import.meta.url));
+
+/** The files that `npm test` does not load: Vitest would run their top level, only to skip all their tests. */
+export const slowFiles = (
+  process.argv.includes('!slow') ? readdirSync(TESTS, { recursive: true, encoding: 'utf8' }) : []
+)
+  .filter((path) => path.endsWith('.test.ts') && secondsOf(join(TESTS, path)))
+  .map((path) => `test/${path}`);
 
 /** Set by .ci/run: a file with the tests that passed in its first run, which the second run skips. */
 const PROVEN = process.env['PROVEN'] ?? '';
@@ -35,7 +49,8 @@ export function leftOutReporter(): Reporter {
     onTestRunEnd(modules) {
       const slow = modules.flatMap(slowTestsLeftOut).length;
       const lines = [...reasons].sort();
-      if (slow) lines.push(`npm run test:all for ${slow} slow tests, most of them with complete control planes`);
+      if (slowFiles.length)
+        lines.push(`npm run test:all for ${slowFiles.length} slow files and ${slow} other slow tests`);
       if (provenBefore.length) lines.push(`${provenBefore.length} files whose tests all passed in \`npm test\``);
       if (lines.length) console.log(['Skipped:', ...lines].join('\n  '), '\n');
       if (PROVEN) writeFileSync(PROVEN, JSON.stringify(provenBy(modules)));

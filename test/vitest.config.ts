@@ -1,9 +1,8 @@
-import { readFileSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { configDefaults, defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
-import { isSeenAtOnce, leftOutReporter, provenBefore } from './left-out.ts';
+import { isSeenAtOnce, leftOutReporter, provenBefore, secondsOf, slowFiles } from './left-out.ts';
 import { scratchDir } from './scratch.ts';
 
 /** Starts the slowest files first, so that all cores are busy until the end. */
@@ -14,9 +13,6 @@ class LongestFirst extends BaseSequencer {
     return (await super.sort(files)).sort((a, b) => of(b) - of(a));
   }
 }
-
-const secondsOf = (path: string): number =>
-  Number(/@module-tag slow: (\d+) s/.exec(readFileSync(path, 'utf8'))?.[1] ?? 0);
 
 export default defineConfig({
   test: {
@@ -31,6 +27,7 @@ export default defineConfig({
       // needs charts that are not in the repository
       ...(process.env['CHARTS'] ? [] : ['test/integration/published-charts.test.ts']),
       ...provenBefore,
+      ...slowFiles,
     ],
     // set in the first line of a file, `// @module-tag slow: 40 s`, or for one test: { tags: ['slow'] }
     tags: [{ name: 'slow', description: 'takes more than 5 s of work; left out by `npm test`' }],
@@ -49,7 +46,7 @@ export default defineConfig({
     // tests do not change modules, and restore what they change in the process (umask, environment). Loading all modules only once
     // saves half a minute for every hundred files
     isolate: false,
-    setupFiles: ['test/as-found.ts'],
+    setupFiles: ['test/less-cpu.ts', 'test/as-found.ts'],
     testTimeout: 60_000,
     hookTimeout: 60_000,
   },

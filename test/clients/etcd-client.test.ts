@@ -20,6 +20,8 @@ import { SecretPem } from '../../src/util/secret.ts';
 import { bootstrap, HA_OPTIONS } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
 
+// @module-tag slow: 13 s
+
 const NODES = ['cp1', 'cp2', 'cp3'];
 
 test('IDs keep all digits, as numbers and as strings', async () => {

@@ -6,6 +6,8 @@ import { bootstrap, bootstrapHere, clusterDir, emptyDir } from '../support/cli.t
 import { type Sshd, sshConfigIn, startSshd } from '../support/sshd.ts';
 import { needTool } from '../support/tools.ts';
 
+// @module-tag slow: 14 s
+
 async function started(...config: readonly string[]): Promise<Sshd> {
   const sshd = await startSshd({ root: emptyDir(), config });
   onTestFinished(() => sshd.stop());

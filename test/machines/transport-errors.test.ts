@@ -8,6 +8,8 @@ import { emptyDir } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
 import { programs, ran, sshdFor, told, transportTo } from '../support/transport-fixtures.ts';
 
+// @module-tag slow: 15 s
+
 /** Runs a command on a terminal and answers yes. */
 function runSayingYes(command: string): void {
   const askpass = join(programs({ yes: 'echo yes' }), 'yes');
@@ -105,7 +107,7 @@ describe.runIf(needTool('sshd'))('connection errors with their cause and solutio
     expect(message).toMatch(/allows logging in, but not running commands: This account is currently not available\.$/);
   });
 
-  test('an account with a forced command that reads its input is reported', { tags: ['slow'] }, async () => {
+  test('an account with a forced command that reads its input is reported', async () => {
     const sshd = await sshdFor({ config: ['ForceCommand cat; echo "Only file transfers are allowed."; exit 1'] });
     const { message } = await told(ran(transportTo(sshd), ['true']));
     expect(message).toMatch(/allows logging in, but not running commands: Only file transfers are allowed\.$/);

@@ -2,6 +2,8 @@
 const { join } = require('node:path');
 const { parentPort, workerData } = require('node:worker_threads');
 
+require('./quick-rsa.cjs');
+
 const { program, ended } = workerData;
 const { main } = require(join(program, '../main.cjs'));
 const streams = [process.stdout, process.stderr];

@@ -64,7 +64,7 @@ export function watchMasters(world: World) {
   const watching = (async () => {
     while (!over) {
       await look();
-      await delay(40);
+      await delay(100);
     }
   })();
   return {

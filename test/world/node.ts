@@ -48,7 +48,7 @@ const READY: Readonly<Record<string, string>> = {
 };
 
 /** Faster than the default, which is resistant to quantum computers. Tests of transports use the default. */
-const KEX = 'KexAlgorithms curve25519-sha256';
+const CHEAP_SSH = ['KexAlgorithms curve25519-sha256', 'Ciphers aes128-gcm@openssh.com'];
 
 export interface WorldNode {
   readonly name: string;
@@ -118,7 +118,10 @@ export async function startNode({ machine, ...options }: NodeOptions): Promise<W
     }
   }
 
-  const [sshd] = await Promise.all([startSshd({ root, path, env: { WORLD_MACHINE: state }, config: [KEX] }), boot()]);
+  const [sshd] = await Promise.all([
+    startSshd({ root, path, env: { WORLD_MACHINE: state }, config: CHEAP_SSH }),
+    boot(),
+  ]);
   const sshdFolder = dirname(sshd.configFile);
   const at = (file: string) => join(root, file);
 

@@ -5,7 +5,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { emptyDir } from '../../support/cli.ts';
 import { seededRandom } from '../../support/random.ts';
-import { apply, done, HAS_TOOLS, starts, startsSince } from '../../support/rollout-faults.ts';
+import { HAS_TOOLS, starts, startsSince } from '../../support/rollout-faults.ts';
 import { now } from '../../support/rotation.ts';
 import { running } from '../../support/running.ts';
 import { parsed, run, sharedWorld } from '../../world/commands.ts';
@@ -14,13 +14,20 @@ import { eventually, type World } from '../../world/world.ts';
 
 const random = seededRandom();
 
-// @module-tag slow: 420 s
+// @module-tag slow: 350 s
 const TIMEOUT_MS = 600_000;
 /** What the writer of the world writes is among them. */
 const RESOURCES = ['secrets', 'configmaps'];
 const ROTATE = ['encryption', 'rotate', '--apply', '--yes'];
+const APPLY = ['apply', '--yes'];
 const encryption = { provider: 'secretbox', resources: RESOURCES };
 const SECRETS = '/api/v1/namespaces/default/secrets';
+
+/** Runs a command that must succeed, and returns all its output. */
+function succeed({ dir }: World, ...args: readonly string[]): string {
+  const { stdout, stderr } = run(dir, args, { status: 0 });
+  return `${stdout}${stderr}`;
+}
 
 function etcdctl(world: World, ...args: readonly string[]): string {
   const pki = join(world.dir, 'pki');
@@ -61,7 +68,7 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
 
   test('are not encrypted by `apply`, because some API servers would not have the key', async () => {
     const world = shared();
-    await done(apply(world));
+    succeed(world, ...APPLY);
     for (let i = 0; i < 30; i++) await addSecret(world, `s${i}`, `hunter${i}`);
     world.clusterFile({ encryption });
     for (const command of [['plan'], ['apply', '--yes'], ['apply', '--yes', '--node', 'cp2']]) {
@@ -87,8 +94,8 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     await killed.kill();
     expect(now(world)?.phase, killed.said()).toBe(phase);
     // at any moment everything else goes by the phase as well
-    expect(await done(apply(world))).toBeTruthy();
-    const said = await done(running(world.dir, ...ROTATE));
+    expect(succeed(world, ...APPLY)).toBeTruthy();
+    const said = succeed(world, ...ROTATE);
     expect(said).toContain('no object uses the old encryption any more');
     expect(said).toContain(`are stored with secretbox:${keyIn(world)}`);
     expect(now(world)).toBeUndefined();
@@ -119,7 +126,7 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     cpSync(world.dir, outdated, { recursive: true });
     const before = starts(world);
     const writer = world.writer();
-    const paused = await done(running(world.dir, ...ROTATE, '--pause-before', 'encrypt'));
+    const paused = succeed(world, ...ROTATE, '--pause-before', 'encrypt');
     expect(paused).toContain('paused before encrypt');
     // a colleague's change, which nobody has been shown
     world.clusterFile({ encryption, scheduler: { extraArgs: { v: 4 } } });
@@ -129,7 +136,7 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     world.clusterFile({ encryption });
     const halfway = parsed(run(world.dir, ['encryption', 'status', '-o', 'json'], { status: 2 }));
     expect(halfway).toMatchObject({ rotation: 'trust' });
-    await done(running(world.dir, ...ROTATE, '--pause-before', 'distrust'));
+    succeed(world, ...ROTATE, '--pause-before', 'distrust');
     // what was proven is so no more
     run(world.dir, ['rollback', '--yes', '--node', 'cp2'], { status: 0 });
     let late = 0;
@@ -138,8 +145,8 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
       return inEtcd(world, '/registry/secrets/default/late').some((value) => value.includes(old));
     });
     expect(run(world.dir, ROTATE, { status: 76 }).stderr).toContain('cp2: differs from the cluster file');
-    await done(apply(world));
-    await done(running(world.dir, ...ROTATE));
+    succeed(world, ...APPLY);
+    succeed(world, ...ROTATE);
     const { failed, lost, errors } = writer.stop();
     expect({ failed, lost }, errors.join('\n')).toEqual({ failed: 0, lost: 0 });
     expect(startsSince(world, before)).toEqual({});
@@ -166,24 +173,24 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     expect(run(world.dir, ['apply', '--yes'], { status: 76 }).stderr).toMatch(
       /cp1 could not read secrets that are stored already \(secretbox:/,
     );
-    const said = await done(running(world.dir, ...ROTATE));
+    const said = succeed(world, ...ROTATE);
     expect(said).toContain('Nothing is encrypted any longer.');
     expect(inEtcd(world, '/registry/').filter((value) => value.startsWith('k8s:enc:'))).toEqual([]);
     expect(await isReadable(world)).toBe(true);
-    expect(await done(apply(world))).toContain('nothing to do');
+    expect(succeed(world, ...APPLY)).toContain('nothing to do');
     expect(run(world.dir, ROTATE, { status: 64 }).stderr).toContain('set spec.encryption');
   });
 
   test('are restored to their previous state if a rotation is rolled back', async () => {
     const world = shared();
     world.clusterFile({ encryption: { provider: 'aescbc' } });
-    await done(running(world.dir, ...ROTATE, '--pause-before', 'distrust'));
+    succeed(world, ...ROTATE, '--pause-before', 'distrust');
     expect(inEtcd(world, '/registry/secrets/')[0]).toMatch(/^k8s:enc:aescbc:v1:/);
-    const said = await done(running(world.dir, ...ROTATE, '--rollback'));
+    const said = succeed(world, ...ROTATE, '--rollback');
     expect(said).toContain('The rotation was rolled back. Nothing is encrypted any longer.');
     expect(inEtcd(world, '/registry/').filter((value) => value.startsWith('k8s:enc:'))).toEqual([]);
     world.clusterFile();
-    expect(await done(apply(world))).toContain('nothing to do');
+    expect(succeed(world, ...APPLY)).toContain('nothing to do');
   });
 
   test('are not changed if the user configures a custom EncryptionConfiguration', async () => {
@@ -199,7 +206,7 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
       files: [{ path, content, sensitive: true }],
       apiServer: { extraArgs: { 'encryption-provider-config': path } },
     });
-    await done(apply(world));
+    succeed(world, ...APPLY);
     await addSecret(world, 'own', 'hunter');
     expect(run(world.dir, ['encryption', 'rotate'], { status: 76 }).stderr).toContain(
       'the API servers use your own EncryptionConfiguration',
@@ -223,7 +230,7 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
   test('stay readable after a restore in the last phase of a rotation, and are written with the new key', async () => {
     const world = shared();
     world.clusterFile({ encryption: { provider: 'secretbox' } });
-    await done(apply(world));
+    succeed(world, ...APPLY);
     for (const name of ['a', 'b']) await addSecret(world, name, 'hunter');
     const old = keyIn(world);
     run(world.dir, ['etcd', 'snapshot', '--out', 'old.db'], { status: 0 });
@@ -233,9 +240,9 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
     expect(run(world.dir, ['etcd', 'restore', 'old.db', '--yes'], { status: 0 }).stderr).toContain(
       'encrypted with a key that was about to be removed, so the key is kept',
     );
-    await done(apply(world));
+    succeed(world, ...APPLY);
     expect(await passwords(world)).toEqual(['aHVudGVy', 'aHVudGVy']);
-    await done(running(world.dir, ...ROTATE));
+    succeed(world, ...ROTATE);
     expect(await passwords(world)).toEqual(['aHVudGVy', 'aHVudGVy']);
     expect(everyKeyIn(world)).toEqual(new Set([keyIn(world)]));
     expect(keyIn(world)).not.toBe(old);
@@ -243,9 +250,9 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
 
   test('prevent a rollback to files from before the restore', async () => {
     const world = shared();
-    await done(apply(world));
+    succeed(world, ...APPLY);
     run(world.dir, ['etcd', 'restore', 'old.db', '--yes'], { status: 76 });
-    await done(apply(world));
+    succeed(world, ...APPLY);
     run(world.dir, ['etcd', 'restore', 'old.db', '--yes'], { status: 0 });
     expect(run(world.dir, ['rollback', '--yes'], { status: 76 }).stderr).toMatch(
       /cp1 could not read secrets that are stored already \(secretbox:/,
@@ -259,8 +266,8 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
     await world.api().request(`${SECRETS}/b`, { method: 'DELETE' });
     await addSecret(world, 'b', 'hunter');
     const before = ['a', 'b'].map((name) => [name, inEtcd(world, `/registry/secrets/default/${name}`)[0] ?? '']);
-    await done(running(world.dir, ...ROTATE));
-    await done(apply(world));
+    succeed(world, ...ROTATE);
+    succeed(world, ...APPLY);
     for (const [name, value = ''] of before) etcdctl(world, 'put', `/registry/secrets/default/${name}`, value);
     expect(run(world.dir, ['encryption', 'status'], { status: 2 }).stdout).toContain('does not match the cluster file');
     world.clusterFile({ encryption: { provider: 'aescbc' } });
@@ -270,15 +277,15 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
     );
     expect(stderr).toContain('if you have changed spec.encryption, restore its previous value before');
     world.clusterFile({ encryption: { provider: 'secretbox' } });
-    await done(apply(world));
-    await done(running(world.dir, ...ROTATE));
+    succeed(world, ...APPLY);
+    succeed(world, ...ROTATE);
     expect(await passwords(world)).toEqual(['aHVudGVy', 'aHVudGVy']);
     expect(everyKeyIn(world)).toEqual(new Set([keyIn(world)]));
   });
 
   test('stay encrypted in an apply after a restore, even if spec.encryption is missing by mistake', async () => {
     const world = shared();
-    await done(apply(world));
+    succeed(world, ...APPLY);
     run(world.dir, ['etcd', 'snapshot', '--out', 'present.db'], { status: 0 });
     world.clusterFile();
     run(world.dir, ['etcd', 'restore', 'present.db', '--yes'], { status: 0 });
@@ -286,7 +293,7 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
       /cp1 could not read secrets that are stored already \(secretbox:/,
     );
     world.clusterFile({ encryption: { provider: 'secretbox' } });
-    expect(await done(apply(world))).toContain('nothing to change');
+    expect(succeed(world, ...APPLY)).toContain('nothing to change');
   });
 
   test('are counted if the cluster file no longer lists them', () => {
@@ -300,7 +307,7 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
 
   test('are rotated without the changes of the cluster file that were made while a phase was interrupted', async () => {
     const world = shared();
-    await done(apply(world));
+    succeed(world, ...APPLY);
     const killed = running(world.dir, ...ROTATE);
     await killed.says(/^trust: /m);
     await killed.kill();
@@ -308,8 +315,8 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
     expect(run(world.dir, ROTATE, { status: 76 }).stderr).toContain('a rotation does not apply other changes');
     const manifest = () => readFileSync(join(world.node('cp1').root, SCHEDULER), 'utf8');
     expect(manifest()).not.toContain('--v=4');
-    await done(apply(world));
+    succeed(world, ...APPLY);
     expect(manifest()).toContain('--v=4');
-    await done(running(world.dir, ...ROTATE));
+    succeed(world, ...ROTATE);
   });
 });

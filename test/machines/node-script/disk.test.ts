@@ -19,6 +19,8 @@ import {
 } from '../../support/node-box.ts';
 import { canMount, remount, smallDisk } from '../../support/small-disk.ts';
 
+// @module-tag slow: 6 s
+
 const WHO = 'bootstrap apply by ann@desk (process 1)';
 
 /** A bundle with a file of `kib` KiB. */

@@ -6,6 +6,8 @@ import { newestEtcdTag } from '../../../src/kubernetes/etcd-releases.ts';
 import { replay } from '../../recorded/recorded.ts';
 import { facts, MANIFESTS, makeBox, program } from '../../support/node-box.ts';
 
+// @module-tag slow: 6 s
+
 const FOLDER = '/var/backups/etcd';
 const DEFAULT_IMAGE = `example.com:5000/etcd:${newestEtcdTag('3.6')}`;
 const DATA = Buffer.from('data');

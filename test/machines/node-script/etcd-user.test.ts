@@ -22,6 +22,8 @@ import {
 } from '../../support/node-box.ts';
 import { leftOut, needTool } from '../../support/tools.ts';
 
+// @module-tag slow: 10 s
+
 const DATA = '/var/lib/etcd';
 const KEY = '/etc/kubernetes/etcd/server.key';
 
@@ -163,11 +165,10 @@ describe.runIf(canMount())('the etcd data', () => {
   test('belongs to the user of etcd, and to root again after a rollback', () => follow('sh'));
   test.each(['bash', 'busybox sh'])(
     'belongs to the etcd user, and to root again after a rollback, if the shell is %s',
-    { tags: ['slow'] },
     follow,
   );
 
-  test('changes its owner only while no etcd is running', { timeout: 60_000, tags: ['slow'] }, async () => {
+  test('changes its owner only while no etcd is running', { timeout: 60_000 }, async () => {
     const box = machine('sh');
     execFileSync('chmod', ['755', box.root]);
     const agent = box.agent();

@@ -25,6 +25,8 @@ import {
   whole,
 } from './fetch-server.ts';
 
+// @module-tag slow: 12 s
+
 const dir = mkdtempSync(join(tmpdir(), 'bootstrap-fetch-'));
 const hasTools = needTool('curl') && needTool('openssl');
 const tools = test.runIf(hasTools);
@@ -180,7 +182,7 @@ test.runIf(hasTools).each<readonly [string, Answer, RegExp]>([
   },
 );
 
-tools('a server that hangs causes a timeout', { tags: ['slow'] }, async () => {
+tools('a server that hangs causes a timeout', async () => {
   const source = await server(hanging());
   const made = box(source.origin);
   const { status, stderr, seconds } = await made.run({ BOOTSTRAP_FETCH_FOR: '3' });

@@ -22,6 +22,8 @@ import {
 } from '../../support/user-data-machine.ts';
 import { canTrace, traced } from './trace.ts';
 
+// @module-tag slow: 18 s
+
 const WHO = 'bootstrap apply by ann@desk (process 1)';
 const DONE = 'bootstrap: all files are installed, the kubelet is starting\n';
 const START = ['daemon-reload', 'enable kubelet.service', 'restart --no-block kubelet.service'];

@@ -1,5 +1,6 @@
 import { type JsonMap, listAt, textAt } from '../json.ts';
 import type { EtcdClient } from './etcd-client.ts';
+import { objectOf } from './objects.ts';
 import type { ResourcePath } from './resource-path.ts';
 import type { User } from './user.ts';
 
@@ -17,8 +18,7 @@ export async function mayUse(etcd: EtcdClient, user: User, method: string, path:
   const { resource, namespace } = path;
   if (user.groups.includes('system:masters') || CONTROL_PLANE.includes(user.name)) return true;
   if (user.groups.includes('system:nodes') && NODES_OWN.includes(resource)) return true;
-  const objects = async (prefix: string) =>
-    (await etcd.list(`${RBAC}/${prefix}`)).map(({ value }) => JSON.parse(value) as JsonMap);
+  const objects = async (prefix: string) => (await etcd.list(`${RBAC}/${prefix}`)).map(objectOf);
   const bindings = [
     ...(await objects('clusterrolebindings/')),
     ...(namespace ? await objects(`rolebindings/${namespace}/`) : []),

@@ -1,7 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import { parse } from 'yaml';
 import { canonical, isMap, type Json, type JsonMap, mapAt, mergePatch, textAt } from '../json.ts';
-import type { Entry, EtcdClient, Freshness } from './etcd-client.ts';
+import type { Entry, EtcdClient } from './etcd-client.ts';
+import type { Freshness } from './registry-copy.ts';
 import { keyOf, pluralOf, prefixOf, type ResourcePath } from './resource-path.ts';
 import { applyTo, updated } from './server-side-apply.ts';
 import { revisionOf } from './watch.ts';
@@ -215,11 +216,11 @@ function parsed(text: string): unknown {
 
 /** With resourceVersion=0 and for watches, cached data is accepted (kubernetes.io/docs/reference/using-api/api-concepts). */
 const freshness = (query: URLSearchParams): Freshness =>
-  query.get('resourceVersion') === '0' || query.has('watch') ? 'any' : 'latest';
+  query.has('watch') ? 'recent' : query.get('resourceVersion') === '0' ? 'any' : 'latest';
 
 const objects = new WeakMap<Entry, JsonMap>();
 
-function objectOf(entry: Entry): JsonMap {
+export function objectOf(entry: Entry): JsonMap {
   const known = objects.get(entry);
   if (known) return known;
   const object = withRevision(JSON.parse(entry.value) as JsonMap, entry.revision);

@@ -75,7 +75,7 @@ export function watchMembers(world: World, nodes: () => readonly string[]) {
     }
     before = up;
   };
-  const stop = repeat(40, look);
+  const stop = repeat(80, look);
   return {
     /** Call it before a fault stops a member. @param isSudden the next member may have passed its checks already */
     fail(name: string, isSudden: boolean): void {
