@@ -34,14 +34,16 @@ export default defineConfig({
     reporters: ['default', leftOutReporter()],
     onConsoleLog: isSeenAtOnce,
     sequence: { sequencer: LongestFirst },
-    // a test with a control plane uses two thirds of a core
-    maxWorkers: Math.max(3, availableParallelism() - 1),
+    // a test with a control plane waits for about half of its time
+    maxWorkers: Math.max(4, availableParallelism() - 1),
     env: {
       TMPDIR: scratchDir(),
       // so that suggested commands start with `bootstrap`, as for users
       PATH: `${fileURLToPath(new URL('support/bin', import.meta.url))}:${process.env['PATH']}`,
       // reading all CAs of the machine would take 60 ms at each start of Node, and no test needs them
       NODE_EXTRA_CA_CERTS: '',
+      // fewer garbage collections in kube-apiserver, Helm and other programs in Go
+      GOGC: '300',
     },
     // tests do not change modules, and restore what they change in the process (umask, environment). Loading all modules only once
     // saves half a minute for every hundred files

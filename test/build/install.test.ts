@@ -6,7 +6,7 @@ import { describe, expect, test } from 'vitest';
 import { emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { read } from '../support/manual.ts';
 
-// @module-tag slow: 90 s
+// @module-tag slow: 60 s
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 

@@ -8,7 +8,7 @@ import { emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
 import { programs } from '../support/transport-fixtures.ts';
 
-// @module-tag slow: 60 s
+// @module-tag slow: 100 s
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 

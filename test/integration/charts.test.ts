@@ -11,7 +11,7 @@ import { BROKEN, ENDLESS, hasChartTools, realApi } from '../support/real-api.ts'
 import { running } from '../support/running.ts';
 import { eventually } from '../world/world.ts';
 
-// @module-tag slow: 60 s
+// @module-tag slow: 100 s
 describe.runIf(hasChartTools())('with the real API server and Helm', { timeout: 300_000 }, () => {
   const { dir, write, setSpec, get, send, run, apply, plan, history } = realApi();
   const shop = (version: string, more = {}) => ({

@@ -7,7 +7,7 @@ import { file } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
 import { canHaveNetwork, startNetwork } from './company-network.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 50 s
 
 const addon = (...images: readonly string[]) => `apiVersion: v1
 kind: Pod

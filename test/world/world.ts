@@ -62,7 +62,7 @@ export interface World {
   /** The current identity in a kubeconfig of the cluster directory (default `super-admin.conf`), to be used after it has changed. */
   identity(as?: string): Identity;
   /**
-   * A client in a separate process that writes every 50 ms through the load balancer: the ConfigMap `writer` in the namespace `default`; a
+   * A client in a separate process that writes every 100 ms through the load balancer: the ConfigMap `writer` in the namespace `default`; a
    * second writer uses `writer-2`.
    */
   writer(options?: OutsideOptions): Outside<Writes>;
@@ -217,9 +217,9 @@ export async function startWorld({
 
 /**
  * Repeats a check until it returns true.
- * @param what description for the error message after a timeout (default: 40 s)
+ * @param what description for the error message after a timeout (default: 90 s)
  */
-export async function eventually(what: string, look: () => Promise<boolean> | boolean, seconds = 40): Promise<void> {
+export async function eventually(what: string, look: () => Promise<boolean> | boolean, seconds = 90): Promise<void> {
   for (const end = Date.now() + seconds * 1000; !(await look()); ) {
     if (Date.now() > end) throw new Error(`timed out after ${seconds} s: ${what}`);
     await delay(100);

@@ -6,7 +6,7 @@ import { needTool } from '../../support/tools.ts';
 import { run, TIMEOUT_MS } from '../../world/commands.ts';
 import { startWorld, type World } from '../../world/world.ts';
 
-// @module-tag slow: 15 s
+// @module-tag slow: 30 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   'the machines of a running cluster',
   { timeout: TIMEOUT_MS },

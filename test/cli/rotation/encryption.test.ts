@@ -101,7 +101,7 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     expect(now(world)).toBeUndefined();
     const { done: written, failed, lost, errors } = writer.stop();
     expect({ failed, lost }, errors.join('\n')).toEqual({ failed: 0, lost: 0 });
-    expect(written).toBeGreaterThan(50);
+    expect(written).toBeGreaterThan(25);
     for (const name of world.names) {
       expect(startsSince(world, before)[`${name} kube-apiserver`]).toBe(1);
       expect(startsSince(world, before)[`${name} etcd`]).toBeUndefined();

@@ -55,7 +55,7 @@ describe.runIf(HAS_TOOLS)('rotating the CA of a running etcd', { timeout: TIMEOU
 
     const { done: written, failed, lost, errors } = writer.stop();
     expect({ failed, lost }, errors.join('\n')).toEqual({ failed: 0, lost: 0 });
-    expect(written).toBeGreaterThan(100);
+    expect(written).toBeGreaterThan(50);
     // each member twice: to trust both, to trust the new one alone; the controllers not at all
     const restarted = startsSince(world, before);
     for (const name of world.names) {

@@ -22,7 +22,7 @@ import {
 } from '../../support/node-box.ts';
 import { leftOut, needTool } from '../../support/tools.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 30 s
 
 const DATA = '/var/lib/etcd';
 const KEY = '/etc/kubernetes/etcd/server.key';

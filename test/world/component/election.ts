@@ -4,18 +4,16 @@ import { type JsonMap, microTime, textAt } from '../json.ts';
 
 /** Milliseconds; the real values are 2 s and 15 s. */
 const EVERY_MS = 1500;
-const DURATION_MS = 6000;
+const DURATION_MS = 3000;
 const PATH = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases';
 
 /**
- * Tries to acquire the Lease of a program, and does the leader's work while holding it. As in client-go's leaderelection, a lease expires
- * if it has not changed for its duration by the local clock. Unlike there, a leader that cannot renew it becomes a follower instead of
- * exiting.
+ * Tries to acquire the Lease of a program, and does the leader's work while holding it. Unlike in client-go's leaderelection, its
+ * duration counts from its renewTime, and a leader that cannot renew it becomes a follower instead of exiting.
  * @param work called repeatedly while leading
  */
 export function lead(api: ApiClient, name: string, work: () => Promise<void> = async () => undefined): void {
   const me = `${process.env['HOSTNAME'] ?? ''}_${randomUUID()}`;
-  let seen = { version: '', at: 0 };
   /** The lease as last written by this process. */
   let own: JsonMap | undefined;
 
@@ -46,10 +44,9 @@ export function lead(api: ApiClient, name: string, work: () => Promise<void> = a
     if (status === 404) return write('POST', undefined);
     if (status !== 200) return false;
     const live = body as JsonMap;
-    const version = textAt(live, 'metadata', 'resourceVersion');
-    if (version !== seen.version) seen = { version, at: Date.now() };
+    const isExpired = Date.now() - Date.parse(textAt(live, 'spec', 'renewTime')) > DURATION_MS;
     const isMine = textAt(live, 'spec', 'holderIdentity') === me;
-    return isMine || Date.now() - seen.at > DURATION_MS ? write('PUT', live) : false;
+    return isMine || isExpired ? write('PUT', live) : false;
   }
 
   const again = (): void => {

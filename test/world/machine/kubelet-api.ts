@@ -116,11 +116,11 @@ export function registerNode(
 }
 
 /** Renews the node's Lease if it is time, and immediately at startup (component-helpers/apimachinery/lease). */
-export function heartbeat(api: ApiClient, node: string): () => Promise<void> {
+export function heartbeat(api: ApiClient, node: string): (isDue?: boolean) => Promise<void> {
   const path = '/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases';
   let last = 0;
-  return async () => {
-    if (Date.now() - last < LEASE_MS) return;
+  return async (isDue = Date.now() - last >= LEASE_MS) => {
+    if (!isDue) return;
     const spec = { holderIdentity: node, leaseDurationSeconds: 40, renewTime: microTime() };
     const renewed = await api.request(`${path}/${node}`, {
       method: 'PATCH',

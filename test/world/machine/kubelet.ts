@@ -91,7 +91,8 @@ export function startKubelet(
     try {
       await register?.();
       await beat?.();
-      await sync?.(mirrored);
+      // after a restart of its API server, `bootstrap` waits for the next renewal
+      if (await sync?.(mirrored)) await beat?.(true);
     } catch (error) {
       log(`Unable to reach the API err="${String(error)}"`);
       await delay(RETRY_MS);

@@ -48,12 +48,15 @@ export function mirrorPods(api: ApiClient, node: string) {
     );
   }
 
-  /** @throws Error if the API does not respond; the next call completes the missing changes */
-  return async function sync(wanted: ReadonlyMap<string, Mirrored>): Promise<void> {
+  /**
+   * @returns whether a pod has changed
+   * @throws Error if the API does not respond; the next call completes the missing changes
+   */
+  return async function sync(wanted: ReadonlyMap<string, Mirrored>): Promise<boolean> {
     const changed = [...wanted].filter(([name, { pod, status }]) => told.get(name) !== textOf({ pod, status }));
     const gone = [...told.keys()].some((name) => !wanted.has(name));
     const isCalm = !changed.length && !gone;
-    if (isCalm && Date.now() - listed < RELIST_MS) return;
+    if (isCalm && Date.now() - listed < RELIST_MS) return false;
     const there = await list(isCalm ? '0' : '');
     listed = Date.now();
     for (const [name, { namespace }] of there) {
@@ -70,6 +73,7 @@ export function mirrorPods(api: ApiClient, node: string) {
       await call('PATCH', `${path(pod.namespace, name)}/status`, { status });
       told.set(name, textOf({ pod, status }));
     }
+    return !isCalm;
   };
 }
 

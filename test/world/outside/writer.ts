@@ -19,7 +19,7 @@ export interface Writes {
   readonly errors: readonly string[];
 }
 
-const EVERY_MS = 50;
+const EVERY_MS = 100;
 const TIMEOUT_MS = 1500;
 /** Delay before the second attempt: the load balancer needs time to detect the failure. */
 const PAUSE_MS = 250;
@@ -27,7 +27,7 @@ const PAUSE_MS = 250;
 const READ_BACK = 10;
 
 /**
- * A client that changes its own ConfigMap every 50 ms and retries once after a failure: `writer SETTINGS-FILE`. Its trusted CAs and
+ * A client that changes its own ConfigMap every 100 ms and retries once after a failure: `writer SETTINGS-FILE`. Its trusted CAs and
  * identity are reloaded when these files change; open connections are kept.
  */
 const { host, port, path, identity, errors, failed: noteFailure, save: saveTally } = clientSettings();
