@@ -34,8 +34,8 @@ export default defineConfig({
     reporters: ['default', leftOutReporter()],
     onConsoleLog: isSeenAtOnce,
     sequence: { sequencer: LongestFirst },
-    // a test with a control plane waits for about half of its time
-    maxWorkers: Math.max(4, availableParallelism() - 1),
+    // three keep two cores nine tenths busy. With four, each takes longer, and the polling of its cluster uses up the rest
+    maxWorkers: Math.max(3, availableParallelism() - 1),
     env: {
       TMPDIR: scratchDir(),
       // so that suggested commands start with `bootstrap`, as for users
