@@ -29,7 +29,7 @@ export default defineConfig({
       ...provenBefore,
       ...slowFiles,
     ],
-    // set in the first line of a file, `// @module-tag slow: 40 s`, or for one test: { tags: ['slow'] }
+    // set for a file, `// @module-tag slow: 40 s`, or for one test: { tags: ['slow'] }
     tags: [{ name: 'slow', description: 'takes more than 5 s of work; left out by `npm test`' }],
     reporters: ['default', leftOutReporter()],
     onConsoleLog: isSeenAtOnce,

@@ -11,6 +11,8 @@ import { needTool } from '../support/tools.ts';
 import { parseOptions } from './options.ts';
 import { quickStart } from './readme.ts';
 
+// @module-tag slow: 5 s
+
 // test/e2e/boot/acceptance.test.ts runs it on hosts
 const LOGINS = ['ubuntu@192.0.2.1', 'root@two.example.com', 'ubuntu@192.0.2.3'];
 const optionsOf = (...args: readonly string[]) => parseOptions([...LOGINS, ...args], ROOT);

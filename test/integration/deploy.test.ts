@@ -7,6 +7,8 @@ import { parseAllDocuments, stringify } from 'yaml';
 import { BOOTSTRAP, emptyDir } from '../support/cli.ts';
 import { leftOut, needTool } from '../support/tools.ts';
 
+// @module-tag slow: 5 s
+
 const JOBS = fileURLToPath(new URL('../../docs/deploy/jobs', import.meta.url));
 const MODULE = fileURLToPath(new URL('../../docs/deploy/terraform', import.meta.url));
 

@@ -10,6 +10,8 @@ import { makeAptBox, sha256Of } from '../support/apt-box.ts';
 import { PACKAGE } from '../support/node-box.ts';
 import { needTool } from '../support/tools.ts';
 
+// @module-tag slow: 5 s
+
 describe.runIf(needTool('apt-get') && needTool('gpg') && needTool('curl'))('a repository whose key has expired', () => {
   let home: string;
   const keys = { expired: '', extended: '', other: '' };

@@ -15,6 +15,8 @@ import { makeBox, PACKAGE } from '../support/node-box.ts';
 import { temporaryDirectory } from '../support/pki-tools.ts';
 import { clusterOf, specOf } from '../support/render-fixtures.ts';
 
+// @module-tag slow: 7 s
+
 type Spec = NonNullable<Parameters<typeof specOf>[1]>;
 
 const SCRIPT = new URL('../../templates/node/preflight.sh', import.meta.url).pathname;

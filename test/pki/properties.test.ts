@@ -15,6 +15,8 @@ import { testCluster } from '../support/pki-clusters.ts';
 import { DAY, openssl } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';
 
+// @module-tag slow: 6 s
+
 let signer: Signer;
 let key: SecretPem;
 const now = new Date();

@@ -2,6 +2,8 @@ import { expect, onTestFinished, test } from 'vitest';
 import { nodeFilesDigest } from '../../../src/node-files/node-files.ts';
 import { apply, file, makeBox, manifest, nodeFiles, put, thrown, tree, wholly } from '../../support/node-box.ts';
 
+// @module-tag slow: 5 s
+
 const SETTINGS = '/etc/containerd/bootstrap/10-bootstrap.toml';
 const SYSCTLS = '/etc/sysctl.d/99-zz-bootstrap.conf';
 const RESTART = 'restart containerd.service';

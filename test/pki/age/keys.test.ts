@@ -6,6 +6,8 @@ import type { Sealing } from '../../../src/pki/age/keys.ts';
 import { SecretText } from '../../../src/util/secret.ts';
 import { temporaryDirectory } from '../../support/pki-tools.ts';
 
+// @module-tag slow: 5 s
+
 const KEY = 'a key\n';
 const by = (identity?: string): Sealing => ({
   identity,
