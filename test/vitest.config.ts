@@ -34,7 +34,7 @@ export default defineConfig({
     reporters: ['default', leftOutReporter()],
     onConsoleLog: isSeenAtOnce,
     sequence: { sequencer: LongestFirst },
-    // three keep two cores nine tenths busy. With four, each takes longer, and the polling of its cluster uses up the rest
+    // three workers use about 90 % of two cores; four were not faster
     maxWorkers: Math.max(3, availableParallelism() - 1),
     env: {
       TMPDIR: scratchDir(),
