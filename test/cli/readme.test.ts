@@ -1,18 +1,21 @@
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import { cpSync, existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, test } from 'vitest';
 import { bootstrapHere, emptyDir } from '../support/cli.ts';
-import { blocksOf, read } from '../support/manual.ts';
+import { blocksOf, ROOT, read } from '../support/manual.ts';
 import { needTool } from '../support/tools.ts';
 import { run as runIn, TIMEOUT_MS } from '../world/commands.ts';
 import { startWorld } from '../world/world.ts';
 
-const [QUICK_START = [], , USER_DATA = [], CERTIFICATES = []] = blocksOf('README.md', 'sh').map((block) =>
+const [[INIT = ''] = [], TESTS, WITHOUT_MACHINES = [], QUICK_START = []] = blocksOf('README.md', 'sh').map((block) =>
   block
     .trim()
     .replace(/\s*\\\n\s*/g, ' ')
     .split('\n'),
 );
+
+const CERTIFICATES = read('README.md').match(/(?<=`)bootstrap certs .*? --apply(?=`)/g) ?? [];
 
 async function run(dir: string, command = ''): Promise<string> {
   const { status, stdout, stderr } = await bootstrapHere(dir, ...command.split(' ').slice(1));
@@ -20,10 +23,63 @@ async function run(dir: string, command = ''): Promise<string> {
   return stdout;
 }
 
-test('the commands for cloud machines write the user-data of each node', async () => {
-  const dir = emptyDir();
-  for (const command of USER_DATA) await run(dir, command);
-  expect(readdirSync(join(dir, 'cloud/user-data')).join()).toMatch(/cp1.*cp2.*cp3/);
+const runShell = (cwd: string, line: string) =>
+  execFileSync('bash', ['-c', line], { cwd, encoding: 'utf8', stdio: 'pipe' });
+
+const USER_DATA = 'user-data/cp3.yaml.gz';
+const CERTIFICATE = 'nodes/cp3/etc/kubernetes/pki/apiserver.crt';
+const MANIFEST = 'nodes/cp3/etc/kubernetes/manifests/kube-apiserver.yaml';
+
+/** Runs a line, and returns which of these three files it has written. */
+function listChanges(clone: string, line: string): readonly string[] {
+  const paths = [USER_DATA, CERTIFICATE, MANIFEST];
+  const readAll = () =>
+    paths.map((path) => join(clone, 'demo', path)).map((path) => existsSync(path) && readFileSync(path, 'hex'));
+  const before = readAll();
+  runShell(clone, line);
+  const after = readAll();
+  return paths.filter((_, i) => after[i] !== before[i]);
+}
+
+function expectDemo(clone: string, init: string): void {
+  runShell(clone, init);
+  const [listing = ''] = blocksOf('README.md', 'text');
+  const shown = runShell(clone, `echo ${listing.replaceAll('\n', ' ')}`)
+    .trim()
+    .split(' ');
+  expect(shown).toContain(`demo/${MANIFEST}`);
+  expect(shown.filter((path) => !existsSync(join(clone, path)))).toEqual([]);
+  expect(WITHOUT_MACHINES.map((line) => listChanges(clone, line))).toEqual([[USER_DATA], [CERTIFICATE]]);
+}
+
+test.runIf(needTool('bash'))(
+  'the commands without machines write the listed files, user-data and new certificates',
+  { timeout: TIMEOUT_MS },
+  () => {
+    const clone = emptyDir();
+    symlinkSync(join(ROOT, 'dist'), join(clone, 'dist'));
+    expectDemo(clone, INIT.replace('npm ci && ', ''));
+  },
+);
+
+test.runIf(needTool('bash'))(
+  'the commands without machines run as printed in a fresh clone, and leave it clean',
+  { tags: ['slow'], timeout: 900_000 },
+  () => {
+    const clone = emptyDir();
+    // unlike `git clone`, this includes changes that are not committed
+    const files = runShell(ROOT, 'git ls-files -z --cached --others --exclude-standard').split('\0');
+    for (const path of files.filter((each) => each && existsSync(join(ROOT, each))))
+      cpSync(join(ROOT, path), join(clone, path));
+    runShell(clone, 'git init --quiet && git add .');
+    expectDemo(clone, INIT);
+    expect(runShell(clone, 'git ls-files --modified --others --exclude-standard')).toBe('');
+  },
+);
+
+test('the command for the tests is what CI runs with only Node.js and git', () => {
+  const inCi = read('.ci/run').match(/(?<=^PATH=\$bare )npm \w+/gm);
+  expect(TESTS).toEqual([inCi?.join(' && ')]);
 });
 
 test.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(

@@ -25,6 +25,7 @@ export function copiesOf(versions: DefaultVersions): readonly Copy[] {
     [docs('upgrade'), /(?<=from: )v[\d.]+/g, previous?.newest],
     [docs('registries', 'offline'), /(?<=spec\.kubernetesVersion=)v[\d.]+/g, Object.values(kubernetes).at(-1)?.newest],
     [['README.md'], /(?<=It supports Kubernetes )1\.\d+ to 1\.\d+/g, `${minors[0]} to ${minors.at(-1)}`],
+    [['README.md'], /(?<=kube-apiserver:)v[\d.]+/g, current?.newest],
     [docs('kubeadm'), /(?<=for example )[\d.]+ with Kubernetes 1\.\d+/g, `${etcdVersion} with Kubernetes ${minor}`],
     [docs('production', 'what-next'), /(?<=cilium:[\s{]+version: )[\d.]+/g, cilium],
     [docs('releases'), /(?<=`bootstrap`, Helm )[\d.]+/g, helm],

@@ -8,7 +8,7 @@ export function commandsIn(page: string, heading: string): readonly string[] {
   return (/```sh\n(.*?)\n```/s.exec(section)?.[1] ?? '').split(/(?<!\\)\n/);
 }
 
-export const QUICK_START = commandsIn('README.md', 'Quick start');
+export const QUICK_START = commandsIn('README.md', 'Quick start over SSH');
 
 /** Arguments of `init`: the rig's network uses the default subnets, and its hosts share a kernel with cgroup v1. */
 export const RIG_SETTINGS =
