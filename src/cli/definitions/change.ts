@@ -95,6 +95,7 @@ export function rollbackCommand(root: CliCommand): void {
 export const RENDER_OPTIONS = {
   ...NODES,
   ...RENEW,
+  '--publish': 'also update serve/: kubelets load its pods at their next poll',
   '--dry-run': 'show what would change, write nothing',
 } as const satisfies OptionTable;
 

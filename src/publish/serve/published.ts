@@ -150,13 +150,41 @@ export async function publishServed(
   // the index is written last: until then, the server sees hashes that do not match, and waits
   if (changed.length) await writeFilesAtomic(changed);
   for (const name of leftovers) rmSync(join(dir, LISTS, name), { force: true });
-  rmSync(join(dir, wanted.recipients ? KEY : KEY + SEALED), { force: true });
+  removeUnusedKey(dir, wanted);
   return changed.length > 0;
 }
 
+/** Replaces only the server's certificate and key. @param index the published one */
+export async function publishCertificate(dir: string, index: ServedIndex, wanted: WantedServed): Promise<void> {
+  await writeFilesAtomic([
+    ...(await keyFiles(dir, wanted)),
+    servedFile(dir, CERTIFICATE, wanted.tls.certificate),
+    indexFile(dir, { ...index, tls: hashKeyPair(wanted.tls) }),
+  ]);
+  removeUnusedKey(dir, wanted);
+}
+
+/** The key is stored either encrypted or unencrypted. */
+const removeUnusedKey = (dir: string, { recipients }: WantedServed): void =>
+  rmSync(join(dir, recipients ? KEY : KEY + SEALED), { force: true });
+
+const hashKeyPair = ({ certificate, key }: KeyPair) => ({
+  certificate: sha256(certificate),
+  key: sha256(key.reveal()),
+});
+
+const servedFile = (dir: string, name: string, content: string): AtomicFile => ({
+  path: join(dir, name),
+  content,
+  mode: 0o600,
+});
+
+const indexFile = (dir: string, index: ServedIndex) =>
+  servedFile(dir, INDEX, `${JSON.stringify(index, undefined, 1)}\n`);
+
 function filesOf(
   dir: string,
-  { cluster, endpoint, pollSeconds, tls: { certificate, key }, tokens }: WantedServed,
+  { cluster, endpoint, pollSeconds, tls, tokens }: WantedServed,
   lists: ReadonlyMap<string, readonly JsonMap[]>,
 ): readonly AtomicFile[] {
   const texts = new Map([...lists].map(([node, pods]) => [node, listText(node, pods)]));
@@ -167,13 +195,17 @@ function filesOf(
     const list = text === undefined ? undefined : { sha256: sha256(text), pods };
     return [node, { token: sha256(token.reveal()), ...(list && { list }) }];
   });
-  const tls = { certificate: sha256(certificate), key: sha256(key.reveal()) };
-  const index: ServedIndex = { version: 1, cluster, endpoint, pollSeconds, tls, nodes: Object.fromEntries(nodes) };
-  const file = (name: string, content: string): AtomicFile => ({ path: join(dir, name), content, mode: 0o600 });
   return [
-    file(CERTIFICATE, certificate),
-    ...[...texts].map(([node, text]) => file(listFile(node), text)),
-    file(INDEX, `${JSON.stringify(index, undefined, 1)}\n`),
+    servedFile(dir, CERTIFICATE, tls.certificate),
+    ...[...texts].map(([node, text]) => servedFile(dir, listFile(node), text)),
+    indexFile(dir, {
+      version: 1,
+      cluster,
+      endpoint,
+      pollSeconds,
+      tls: hashKeyPair(tls),
+      nodes: Object.fromEntries(nodes),
+    }),
   ];
 }
 

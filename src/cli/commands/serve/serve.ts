@@ -161,7 +161,7 @@ function servedDir({ dir, from }: ServeOptions): string {
   throw new BootstrapError('usage', `${path}: directory not found`, {
     hint:
       from === undefined
-        ? '`bootstrap apply` creates it if a pod has `via: http`; select the cluster directory with --dir'
+        ? '`bootstrap apply` creates it if a pod has `via: http`, and `bootstrap render --publish` does so without SSH; select the cluster directory with --dir'
         : 'copy serve/ from the cluster directory to it',
   });
 }

@@ -1,0 +1,113 @@
+import { join } from 'node:path';
+import { formatHostPort } from '../kubernetes/addresses.ts';
+import { certificatesIn, isIssuedBy } from '../pki/certificate.ts';
+import { readRecipients, readStored } from '../pki/store.ts';
+import {
+  CERTIFICATE,
+  planServed,
+  publishCertificate,
+  publishedIndex,
+  publishServed,
+  type ServedChange,
+  type WantedServed,
+} from '../publish/serve/published.ts';
+import { authorityOf } from '../render/kubeconfig.ts';
+import { type Diagnostic, warning } from '../util/errors.ts';
+import { sha256 } from '../util/sha256.ts';
+import { listed } from '../util/text.ts';
+import type { RenderedCluster } from './cluster-directory.ts';
+
+/** How `serve/` differs from the rendered cluster. */
+export interface ServePlan {
+  readonly changes: readonly ServedChange[];
+  /** What is outdated, for messages: `the pods of w1`. */
+  readonly outdated: readonly string[];
+  readonly warnings: readonly string[];
+  /** Kubelets load the result at their next poll. The caller must hold the lock of the cluster directory. */
+  readonly publish: (nodes: ReadonlySet<string>) => Promise<void>;
+}
+
+export const serveFolder = ({ space }: Pick<RenderedCluster, 'space'>): string => join(space.dir, 'serve');
+
+/** @param chosen nodes whose pods may change */
+export function planServeFolder(directory: RenderedCluster, chosen: ReadonlySet<string>): ServePlan {
+  const root = serveFolder(directory);
+  const [index, wanted] = [publishedIndex(root), wantedServed(directory)];
+  const changes = planServed(root, wanted, chosen);
+  const outdated = changes.length ? [`the pods of ${listed(changes.map(({ node }) => node))}`] : [];
+  if (index && wanted) {
+    const withNewToken = [...wanted.tokens].flatMap(([node, token]) =>
+      chosen.has(node) && index.nodes[node]?.list && index.nodes[node].token !== sha256(token.reveal()) ? node : [],
+    );
+    if (withNewToken.length) outdated.push(`the token of ${listed(withNewToken)}`);
+    if (index.endpoint !== wanted.endpoint) outdated.push('the endpoint');
+    if (index.tls.certificate !== sha256(wanted.tls.certificate)) outdated.push('the server certificate');
+  }
+  return {
+    changes,
+    outdated,
+    warnings: describeMove(index?.endpoint, wanted?.endpoint),
+    publish: async (nodes) => {
+      const changing = new Set([...nodes].filter((node) => chosen.has(node)));
+      if (wanted || chosen.size) await publishServed(root, wanted, changing);
+    },
+  };
+}
+
+const HOW_TO_PUBLISH = '`bootstrap apply` updates it; without SSH, run `bootstrap render --publish`';
+
+/** For commands that render the files of nodes, but must not change what running kubelets load. */
+export function warnIfUnpublished(directory: RenderedCluster, chosen: ReadonlySet<string>): readonly Diagnostic[] {
+  const { outdated } = planServeFolder(directory, chosen);
+  const shown = directory.space.show(serveFolder(directory));
+  return outdated.length ? [warning(`${shown}/ is not up to date: ${outdated.join(', ')}`, HOW_TO_PUBLISH)] : [];
+}
+
+/**
+ * Copies the current server certificate to `serve/`, if that exists, and keeps its pods and tokens. It warns instead if kubelets might
+ * reject the certificate. The caller must hold the lock of the cluster directory.
+ */
+export async function renewServedCertificate(
+  directory: RenderedCluster,
+): Promise<{ readonly isRenewed: boolean; readonly warnings: readonly Diagnostic[] }> {
+  const root = serveFolder(directory);
+  const [index, wanted] = [publishedIndex(root), wantedServed(directory)];
+  if (!index || !wanted || index.tls.certificate === sha256(wanted.tls.certificate))
+    return { isRenewed: false, warnings: [] };
+  const keep = (reason: string) => ({
+    isRenewed: false,
+    warnings: [warning(`${directory.space.show(root)}/ keeps its old certificate, because ${reason}`, HOW_TO_PUBLISH)],
+  });
+  if (index.endpoint !== wanted.endpoint) return keep('spec.serve.endpoint has changed');
+  const [old] = certificatesIn(readStored(join(root, CERTIFICATE))?.text ?? '');
+  const trusted = certificatesIn(authorityOf(directory.rendered.identities, 'kubernetes').bundle);
+  if (old && !trusted.some((ca) => isIssuedBy(old, ca))) return keep('the cluster CA has changed');
+  await publishCertificate(root, index, wanted);
+  return { isRenewed: true, warnings: [] };
+}
+
+const EFFECTS = { start: 'starts', restart: 'is replaced', stop: 'stops' } as const;
+
+/** `default/web starts, default/cache stops`. */
+export const describePodChanges = ({ pods }: ServedChange): string =>
+  pods.map(({ name, kind }) => `${name} ${EFFECTS[kind]}`).join(', ');
+
+/** For `-o json`. */
+export const servedData = (changes: readonly ServedChange[]) =>
+  changes.map(({ node, kind, pods }) => ({ node, kind, pods: pods.map((pod) => ({ ...pod })) }));
+
+/** The UID of a pod by URL depends on the URL (pkg/kubelet/config/common.go), and the server chooses its port at startup. */
+function describeMove(from: string | undefined, to: string | undefined): readonly string[] {
+  if (from === undefined || to === undefined || from === to) return [];
+  const restart = 'If its port changes, restart `bootstrap serve` afterwards';
+  return [`spec.serve.endpoint changes from ${from} to ${to}, so all pods by URL restart. ${restart}`];
+}
+
+function wantedServed({ space, loaded, rendered: { served, identities } }: RenderedCluster): WantedServed | undefined {
+  const { name, serve } = loaded.cluster;
+  if (!serve || !identities.serve) return undefined;
+  const { pair, tokens } = identities.serve;
+  const endpoint = formatHostPort(serve.endpoint);
+  const recipients = readRecipients(join(space.dir, 'pki'));
+  return { cluster: name, endpoint, pollSeconds: serve.pollSeconds, served, tokens, tls: pair, recipients };
+}
