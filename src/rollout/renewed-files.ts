@@ -16,6 +16,7 @@ import { otherNode } from './changes/node.ts';
 import { RUNNING_PATHS, runningWith } from './changes/running.ts';
 import { stateOf } from './plan/file-changes.ts';
 import { unconfirmedIn } from './plan/has-changes.ts';
+import type { FileChange } from './plan/types.ts';
 
 /**
  * The current files of a node, with the certificates and keys of its desired file set. All other files are kept, whichever release or
@@ -92,6 +93,10 @@ export function isOfPki(path: string): boolean {
   const isIn = [PKI, ETCD_PART, HAPROXY_DIR, POD_SERVER_CA].some((dir) => isWithin(path, dir));
   return path === ADMIN_KUBECONFIG || path === ENDPOINTS_FILE || (isIn && /\.(crt|key|pub)$/.test(path));
 }
+
+/** Whether a renewal may make this change. A manifest also changes if its pod must restart for a new certificate. */
+export const isRenewal = ({ kind, path, effect, rewritten, diff }: FileChange): boolean =>
+  kind !== 'remove' && (!rewritten || isOfPki(path) || (effect.kind === 'manifest' && diff === ''));
 
 /** What each component sees of the PKI may be in a directory of its own (spec.leastPrivilege): the path of the same file in `PKI`. */
 export function originalOf(path: string): string {

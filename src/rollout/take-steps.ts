@@ -13,6 +13,20 @@ export interface NodeStep {
   take(): Promise<StepOutcome>;
 }
 
+/** Records the error of a node whose failure does not stop the command. */
+export type SkipNode = (node: string, error: BootstrapError) => void;
+
+/** Runs the work for one node. With `skip`, its error is recorded instead of thrown, and the result is undefined. */
+export async function runOrSkip<T>(node: string, skip: SkipNode | undefined, work: () => Promise<T>) {
+  try {
+    return await work();
+  } catch (error) {
+    if (!skip || !(error instanceof BootstrapError)) throw error;
+    skip(node, error);
+    return undefined;
+  }
+}
+
 /**
  * Updates nodes one at a time, or the first one alone and then `atOnce` in parallel. After a failure, running steps are finished
  * and no new ones are started.

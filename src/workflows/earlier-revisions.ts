@@ -54,7 +54,7 @@ export function rollbackTasks(revisionOf: (node: string) => number, ...before: T
     prePullPodImages,
     ...before,
     controlPlaneTask({ ...ONLY_FILES, deliver }),
-    workersTask(deliver),
+    workersTask({ deliver }),
     drainForNewPolicies,
   ];
   return tasks.map(despiteObstacles);

@@ -1,6 +1,7 @@
 import type { UnifiedDiff } from '../../config/unified-diff.ts';
 import { ETCD_MANIFEST, readReachable, type WorkerNode } from '../../health/managed-node.ts';
 import { KUBELET_CONFIG, KUBELET_KUBECONFIG } from '../../render/layout.ts';
+import { BootstrapError } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
 import { otherNode, otherRuntime } from '../changes/node.ts';
 import { type Running, runningWith } from '../changes/running.ts';
@@ -8,6 +9,7 @@ import { nodeChanges } from '../plan/has-changes.ts';
 import type { NodePlan } from '../plan/types.ts';
 import { isInProgress } from '../step.ts';
 import { findBlockers, type PlannedNode, planNodeChanges, surveyNode } from '../survey.ts';
+import { runOrSkip, type SkipNode } from '../take-steps.ts';
 
 /** What `apply` would do on one worker. */
 export interface WorkerPlan extends PlannedNode<WorkerNode> {
@@ -21,6 +23,10 @@ export interface WorkerPlanOptions {
   readonly now: () => number;
   /** The control-plane nodes are not checked. */
   readonly alone?: boolean;
+  /** With it, a worker that fails a check is left out, and the others are still updated. */
+  readonly skip?: SkipNode | undefined;
+  /** More reasons against the plan of a worker. */
+  readonly findObstacles?: (plan: NodePlan) => readonly string[];
 }
 
 /**
@@ -29,11 +35,21 @@ export interface WorkerPlanOptions {
  * @throws BootstrapError if a reachable node cannot be read
  */
 export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerPlanOptions) {
-  const { found, unreachable } = await readReachable(nodes, (node) => planWorker(node, options));
-  const plans = found.toSorted((a, b) => Number(isInProgress(b.plan)) - Number(isInProgress(a.plan)));
-  const obstacles = plans
-    .filter(({ plan }) => nodeChanges(plan))
-    .flatMap((each) => obstaclesThere(each, options.now()).map((what) => `${each.node.name}: ${what}`));
+  const { skip, findObstacles } = options;
+  const obstaclesOf = (each: WorkerPlan) =>
+    nodeChanges(each.plan) ? [...obstaclesThere(each, options.now()), ...(findObstacles?.(each.plan) ?? [])] : [];
+  const { found, unreachable } = await readReachable(nodes, (node) =>
+    runOrSkip(node.name, skip, async () => {
+      const planned = await planWorker(node, options);
+      const reasons = skip ? obstaclesOf(planned) : [];
+      if (reasons.length) throw new BootstrapError('refused', reasons.join('; '), { node: node.name });
+      return planned;
+    }),
+  );
+  const plans = found
+    .flatMap((each) => each ?? [])
+    .sort((a, b) => Number(isInProgress(b.plan)) - Number(isInProgress(a.plan)));
+  const obstacles = skip ? [] : plans.flatMap((each) => obstaclesOf(each).map((what) => `${each.node.name}: ${what}`));
   return { plans, obstacles, unreachable };
 }
 

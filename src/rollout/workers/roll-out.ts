@@ -25,7 +25,7 @@ import {
   stageStep,
   unhealthyAfterRollback,
 } from '../step.ts';
-import { type StepOutcome, takeSteps } from '../take-steps.ts';
+import { runOrSkip, type StepOutcome, takeSteps } from '../take-steps.ts';
 import { workerChecks } from './check-pods.ts';
 import { atOnce, type MaxUnavailable, planWorker, type WorkerPlan, type WorkerPlanOptions } from './plan.ts';
 
@@ -63,9 +63,18 @@ export async function rollOutWorkers(context: WorkerContext, plans: readonly Wor
   context.onEvent({ kind: 'worker-order', nodes: due.map(({ node }) => node.name), atOnce: most });
   const steps = due.map((planned) => ({
     node: planned.node.name,
-    take: () => withNodeLocks([planned.node], context.who, () => workOn(context, planned)),
+    take: () => updateWorker(context, planned),
   }));
   await takeSteps(steps, context.signal, most);
+}
+
+async function updateWorker(context: WorkerContext, planned: WorkerPlan): Promise<StepOutcome> {
+  const { node } = planned;
+  const { skip, who } = context;
+  const outcome = await runOrSkip(node.name, skip, () => withNodeLocks([node], who, () => workOn(context, planned)));
+  if (!skip || outcome?.kind !== 'failed' || context.signal.aborted) return outcome ?? { kind: 'done' };
+  skip(node.name, outcome.error);
+  return { kind: 'done' };
 }
 
 async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<StepOutcome> {

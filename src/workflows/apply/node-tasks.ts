@@ -12,7 +12,7 @@ import { planAll, type RolloutRequest } from '../../rollout/control-plane/plan.t
 import { rollOutPlan } from '../../rollout/control-plane/roll-out.ts';
 import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import { planWorkers } from '../../rollout/workers/plan.ts';
-import { rollOutWorkers } from '../../rollout/workers/roll-out.ts';
+import { rollOutWorkers, type WorkerContext } from '../../rollout/workers/roll-out.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { thisUser } from '../../util/lock.ts';
 import { mapInOrderOf } from '../../util/order.ts';
@@ -139,14 +139,17 @@ export async function reachesEndpoint(
   return false;
 }
 
-/** Updates the workers. @param deliver returns the number of a worker's next revision; by default it is made of the rendered files */
-export function workersTask(deliver?: (node: ManagedNode) => Promise<number>): NodesTask {
+/** Updates the workers. By default, their next revisions are made of the rendered files. */
+export function workersTask({
+  deliver,
+  ...checks
+}: Partial<Pick<WorkerContext, 'deliver' | 'skip' | 'findObstacles'>>): NodesTask {
   return {
     planNodes: async (input) => {
       const { loaded, chosen, connections, rendered, generations } = input;
       const isChosen = (name: string) => chosen.has(name) && loaded.cluster.workers.some((node) => node.name === name);
       const away = new Map([...connections.unreachable, ...generations.unreachable].filter(([name]) => isChosen(name)));
-      const options = { diff: await loadUnifiedDiff(), now: Date.now };
+      const options = { ...checks, diff: await loadUnifiedDiff(), now: Date.now };
       const { plans, obstacles, unreachable } = await planWorkers(
         connections.workers.filter(({ name }) => chosen.has(name) && !away.has(name)),
         { ...options, alone: !hasChosenControlPlane(input) },
@@ -173,4 +176,4 @@ export function workersTask(deliver?: (node: ManagedNode) => Promise<number>): N
   };
 }
 
-export const updateWorkerNodes = workersTask();
+export const updateWorkerNodes = workersTask({});

@@ -1,11 +1,19 @@
 import { revisionsWithRemovedTrust } from '../../health/generations.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
+import { runOrSkip, type SkipNode } from '../../rollout/take-steps.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { count, groupByKey } from '../../util/text.ts';
-import type { Task } from './task.ts';
+import type { PlannedTask, Task, TaskInput } from './task.ts';
 
 /** Deletes revisions that contain a CA or key that is no longer trusted. */
-export const deleteUntrustedRevisions: Task = ({ rendered, surveyed, changing, connections }) => {
+export const deleteUntrustedRevisions: Task = (input) => planRevisionDeletion(input);
+
+/** @param skip called for each worker on which the deletion fails; without it, the task fails */
+export function planRevisionDeletion(
+  { rendered, surveyed, changing, connections }: TaskInput,
+  skip?: SkipNode,
+): PlannedTask | undefined {
   const replaced = new Set(changing.map(({ node }) => node.name));
   const due = new Map(
     [...surveyed].flatMap(([name, { facts, contents }]) => {
@@ -33,7 +41,11 @@ export const deleteUntrustedRevisions: Task = ({ rendered, surveyed, changing, c
       await remove(connections.controlPlane);
       // the control-plane nodes are locked already
       const workers = connections.workers.filter(({ name }) => due.has(name));
-      await withNodeLocks(workers, run.who, () => remove(workers));
+      await mapConcurrent(
+        workers,
+        (node) => runOrSkip(node.name, skip, () => withNodeLocks([node], run.who, () => remove([node]))),
+        MACHINES_AT_ONCE,
+      );
     },
   };
-};
+}

@@ -1,3 +1,4 @@
+import { readGenerationRecords } from '../../health/generations.ts';
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import {
   type ClusterDirectory,
@@ -11,10 +12,13 @@ import { beginChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Renewal } from '../../pki/assess.ts';
 import { plansInFileOrder } from '../../rollout/plan/has-changes.ts';
-import type { FileChange, Plan } from '../../rollout/plan/types.ts';
-import { hasSameFiles, isOfPki, renewedFiles } from '../../rollout/renewed-files.ts';
+import type { NodePlan, Plan } from '../../rollout/plan/types.ts';
+import { hasSameFiles, isRenewal, renewedFiles } from '../../rollout/renewed-files.ts';
+import { runOrSkip, type SkipNode } from '../../rollout/take-steps.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { mapInOrderOf } from '../../util/order.ts';
+import { listed } from '../../util/text.ts';
 import { resolveEndpoints } from '../apply/endpoints.ts';
 import { prePullPodImages } from '../apply/images.ts';
 import { approveRenewals } from '../apply/kubelet-certificates.ts';
@@ -23,12 +27,12 @@ import {
   rejectPartialFirstBoot,
   takeEtcdSnapshot,
   updateControlPlaneFiles,
-  updateWorkerNodes,
+  workersTask,
 } from '../apply/node-tasks.ts';
-import { deleteUntrustedRevisions } from '../apply/old-revisions.ts';
+import { planRevisionDeletion } from '../apply/old-revisions.ts';
 import { renewServerCertificate } from '../apply/published-pods.ts';
 import { type Applied, type ApplyRequest, runTasks } from '../apply/run-tasks.ts';
-import type { TaskList } from '../apply/task.ts';
+import type { Task, TaskList } from '../apply/task.ts';
 
 interface RenewalRequest extends ClusterDirectory, Pick<RenderDirectoryOptions, 'dryRun' | 'onKey'> {
   readonly renewal: Renewal;
@@ -52,18 +56,24 @@ export interface AppliedRenewal extends Applied {
   readonly renewed: RenderedDirectory;
   /** Nodes on which `bootstrap apply` would change more than certificates. */
   readonly pending: readonly string[];
+  /** Workers that have failed a check, before or during their update. The next renewal updates them. */
+  readonly failed: ReadonlyMap<string, BootstrapError>;
 }
 
+/** The container runtime of a worker is left to the health checks of that worker, whose images do not change. */
+const prePullControlPlaneImages: Task = (input, earlier) =>
+  prePullPodImages({ ...input, changing: input.controlPlane?.nodes ?? [] }, earlier);
+
 /** What `certs renew --apply` does, in this order. */
-const RENEW: TaskList = [
+const renewalTasks = (skip: SkipNode): TaskList => [
   () => ({ check: rejectOtherChanges }),
   rejectPartialFirstBoot,
-  prePullPodImages,
+  prePullControlPlaneImages,
   recordGeneration,
   takeEtcdSnapshot,
   updateControlPlaneFiles,
-  updateWorkerNodes,
-  deleteUntrustedRevisions,
+  workersTask({ skip, findObstacles: describeOtherChanges }),
+  (input) => planRevisionDeletion(input, skip),
   renewServerCertificate,
   approveRenewals,
 ];
@@ -78,32 +88,57 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
   return withCluster(run, opening, async (opened) => {
     const { connections, rendered: renewed } = opened;
     const pending = new Set<string>();
+    const failed = new Map<string, BootstrapError>();
+    const skip: SkipNode = (node, error) => {
+      if (run.signal.aborted) throw error;
+      if (!failed.has(node)) failed.set(node, error);
+    };
     await run.step('reading the nodes', () =>
-      mapConcurrent(managed(connections, chosen), async (node) => {
+      readNodes(connections, chosen, skip, async (node) => {
         const { current } = await node.agent.facts(factsRequest(node));
         if (current === undefined) pending.add(node.name);
+        // `beginChange` reads these records too, but would fail for all nodes
+        else if (node.node.role === 'worker') await readGenerationRecords([node]);
       }),
     );
-    const deployed = new Set([...chosen].filter((name) => !pending.has(name)));
+    const deployed = [...chosen].filter((name) => !pending.has(name));
     // before the locks, which would be the first files on these machines
-    if (!deployed.size) throw notDeployed();
-    return beginChange(run, opened, {}, async (change) => {
+    if (!deployed.length) throw notDeployed();
+    const remaining = () => new Set(deployed.filter((name) => !failed.has(name)));
+    return beginChange(run, opened, { ignored: new Set(failed.keys()) }, async (change) => {
       const renderWith = (known: RenderDirectoryOptions) => opened.renderWith({ ...known, renewal: undefined });
       const resolved = await resolveEndpoints(run, { ...opened, chosen, renderWith });
-      const fileSets = await mapConcurrent(managed(resolved.connections, deployed), async (node) => {
+      const fileSets = await readNodes(resolved.connections, remaining(), skip, async (node) => {
         const fileSet = (await renewedFiles(node)) ?? node.fileSet;
         if (!hasSameFiles(fileSet, node.fileSet)) pending.add(node.name);
         return fileSet;
       });
       const desired = { ...resolved, connections: withDesiredFiles(resolved.connections, fileSets) };
-      const applied = await runTasks(run, { ...request, chosen: deployed }, change, desired, RENEW);
-      return { ...applied, renewed, pending: connections.names.filter((name) => pending.has(name)) };
+      const applied = await runTasks(run, { ...request, chosen: remaining() }, change, desired, renewalTasks(skip));
+      const { names } = connections;
+      return {
+        ...applied,
+        renewed,
+        pending: names.filter((name) => pending.has(name)),
+        failed: mapInOrderOf(names, failed),
+      };
     });
   });
 }
 
-const managed = ({ controlPlane, workers }: Connections, chosen: ReadonlySet<string>): readonly ManagedNode[] =>
-  [...controlPlane, ...workers].filter(({ name }) => chosen.has(name));
+/** Reads the chosen nodes in parallel, and skips the workers for which that fails. */
+async function readNodes<T>(
+  { controlPlane, workers }: Connections,
+  chosen: ReadonlySet<string>,
+  skip: SkipNode,
+  read: (node: ManagedNode) => Promise<T>,
+): Promise<readonly T[]> {
+  const nodes = [...controlPlane, ...workers].filter(({ name }) => chosen.has(name));
+  const found = await mapConcurrent(nodes, (node) =>
+    controlPlane.includes(node) ? read(node) : runOrSkip(node.name, skip, () => read(node)),
+  );
+  return found.filter((each) => each !== undefined);
+}
 
 const notDeployed = () =>
   new BootstrapError('usage', 'no node of this cluster runs yet, so no certificates were renewed on nodes', {
@@ -122,6 +157,7 @@ function rejectOtherChanges(plan: Plan): void {
   throw new BootstrapError('refused', message, { hint });
 }
 
-/** A manifest also changes if its pod must restart for a new certificate. */
-const isRenewal = ({ kind, path, effect, rewritten, diff }: FileChange): boolean =>
-  kind !== 'remove' && (!rewritten || isOfPki(path) || (effect.kind === 'manifest' && diff === ''));
+function describeOtherChanges({ changes }: NodePlan): readonly string[] {
+  const paths = changes.filter((change) => !isRenewal(change)).map(({ path }) => path);
+  return paths.length ? [`other files than certificates would change (${listed(paths)}): run \`bootstrap apply\``] : [];
+}

@@ -6,14 +6,15 @@ import type { PkiChange } from '../../../pki/ensure.ts';
 import { type LeafEntry, leafName, leafNode, type PkiInventory } from '../../../pki/inventory.ts';
 import { day, days } from '../../../pki/life.ts';
 import type { Pki } from '../../../pki/pki.ts';
-import { groupByKey, listed } from '../../../util/text.ts';
+import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout } from '../../../util/errors.ts';
+import { count, groupByKey, listed } from '../../../util/text.ts';
 import { renewCertificates, renewOnNodes } from '../../../workflows/certs/renew.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_RENEW_OPTIONS } from '../../definitions/certs.ts';
-import type { Data, TextOptions } from '../../io.ts';
+import type { Data, Io, TextOptions } from '../../io.ts';
 import { awaitNewMachines, checkSshOptions } from '../../new-machines.ts';
 import { appliedData, appliedText } from '../../output/apply-text.ts';
-import { reportDiagnostics, wrap } from '../../output/format.ts';
+import { reportDiagnostics, reportError, wrap } from '../../output/format.ts';
 import { renderedLines } from '../../output/render-text.ts';
 import { exitStatusWithSkipped, rolloutRequest, rolloutTimes, withRollout } from '../../rollout/rollout-request.ts';
 import { keyProgress, openForRenewal, withLock } from '../../workspace.ts';
@@ -62,15 +63,32 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
     },
   };
   const applied = await withRollout(opened, 'bootstrap apply', false, (run) => renewOnNodes(run, rollout));
-  const { pending } = applied;
+  const { pending, failed } = applied;
   const commands = '`bootstrap plan` shows them, `bootstrap apply` applies them';
   if (pending.length) io.note(wrap(`other changes for ${listed(pending, 4)} are pending: ${commands}`, io).join('\n'));
-  const data = { ...renewedData(resultOf(applied.renewed)), applied: appliedData(applied), pending };
-  const isCurrent = pending.length > 0 && !applied.revisions.size;
-  io.result(data, () =>
-    isCurrent ? 'nothing to do: the nodes already have these certificates' : appliedText(applied, opened),
-  );
-  return exitStatusWithSkipped(io, applied.unreached, 0);
+  const data = {
+    ...renewedData(resultOf(applied.renewed)),
+    applied: appliedData(applied),
+    pending,
+    failed: [...failed].map(([node, error]) => ({ node, error: errorTextOn(node, error) })),
+  };
+  io.result(data, () => {
+    if (applied.revisions.size || !(failed.size || pending.length)) return appliedText(applied, opened);
+    return failed.size ? 'no node was changed' : 'nothing to do: the nodes already have these certificates';
+  });
+  const status = exitStatusWithSkipped(io, applied.unreached, 0);
+  return failed.size ? reportFailedWorkers(io, failed) : status;
+}
+
+/** @returns the exit status of their errors; 1 if these differ */
+function reportFailedWorkers(io: Io, failed: ReadonlyMap<string, BootstrapError>): number {
+  const [first = 'failed', other] = new Set([...failed.values()].map(({ code }) => code));
+  const code = other ? 'failed' : first;
+  const reasons = [...failed].map(([node, error]) => `${node}: ${errorTextOn(node, error)}`);
+  const message = [`the renewal failed on ${count(failed.size, 'worker')}:`, ...reasons].join('\n  ');
+  const hint = 'once this is fixed, run the same command again';
+  reportError(new BootstrapError(code, message, { hint, timedOut: [...failed.values()].some(isTimeout) }), io, false);
+  return EXIT_STATUS[code];
 }
 
 interface RenewalResult {
