@@ -68,8 +68,10 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
     const tls = reading.last()?.tls ?? loadTls(dir);
     if (tls) server.use(tls);
     const closeMetrics = metricsPlace && (await serveMetricsAt(io, metricsPlace, metrics, reading, server));
+    // before the message: without its handler, SIGHUP terminates the process
+    const stopped = untilStopped(reading);
     io.note(`listening on ${formatHostPort(server.at)}`);
-    await untilStopped(reading);
+    await stopped;
     io.note('stopping; a second signal exits immediately');
     closeMetrics?.();
     grace = GRACE_MS;
