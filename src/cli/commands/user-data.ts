@@ -9,6 +9,7 @@ import { load } from '../../operation/load-cluster.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { withDirectApiChange } from '../../operation/open-cluster.ts';
 import { USER_DATA } from '../../operation/outdated-user-data.ts';
+import { warnIfUnpublished } from '../../operation/served-pods.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import { type Addition, unsupportedSettings } from '../../publish/user-data/additions.ts';
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
@@ -92,6 +93,7 @@ export async function userData(given: UserDataOptions): Promise<number> {
     ...rendered.warnings,
     ...unsupportedSettings(cluster, settings.format, settings.provider),
     ...tooLargeFor(made, settings),
+    ...(group ? [] : warnIfUnpublished({ space, loaded, rendered }, chosen)),
     ...unsetLabels(cluster, group),
     ...(isPiped ? [] : olderFiles(written, out, space)),
     ...(settings.own?.warnings ?? []),

@@ -74,7 +74,7 @@ test('`render --publish` creates, updates and removes the pods of a running serv
   expect(read('nodes/a/var/lib/kubelet/config.yaml')).not.toContain('staticPodURL');
 });
 
-test.for(['render'])('`%s` publishes nothing, and warns until its advice is followed', async (command) => {
+test.for(['render', 'user-data'])('`%s` publishes nothing, and warns until its advice is followed', async (command) => {
   const { dir, folder, run, writePod } = await createSite();
   const steps = [
     ['the pods of a and b', () => {}],
@@ -120,4 +120,20 @@ test('the server keeps its certificate if kubelets might reject the new one', as
   await run('init');
   expect((await renewIn(dir)).warnings[0]?.message).toContain('the cluster CA has changed');
   expect(snapshot(folder)).toEqual(before);
+});
+
+test('`certs renew` gives the server its new certificate, but no pending changes of pods or tokens', async () => {
+  const { dir, read, run, writePod, startServer } = await createSite();
+  await run('render --publish');
+  const [certificate, { nodes }] = [read('pki/serve.crt'), JSON.parse(read('serve/index.json'))];
+  writePod('web', 'web:2');
+  rmSync(join(dir, 'pki/nodes/b/static-pod-url.token'));
+  await run('certs renew --dry-run');
+  expect(read('serve/tls/server.crt')).toBe(certificate);
+  expect((await run('certs renew')).stderr).toContain('update any copies');
+  expect(read('serve/tls/server.crt')).not.toBe(certificate);
+  expect(read('serve/tls/server.crt')).toBe(read('pki/serve.crt'));
+  expect(JSON.parse(read('serve/index.json')).nodes).toEqual(nodes);
+  const poll = await startServer();
+  expect(await poll('a')).toEqual(['web:1']);
 });

@@ -1,5 +1,6 @@
 import { restartsBy } from '../../../health/certificates/uses.ts';
 import { inventoryOf, type RenderedDirectory } from '../../../operation/cluster-directory.ts';
+import { renewServedCertificate } from '../../../operation/served-pods.ts';
 import type { Renewal } from '../../../pki/assess.ts';
 import { readCertificate } from '../../../pki/certificate.ts';
 import type { PkiChange } from '../../../pki/ensure.ts';
@@ -45,9 +46,14 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
     reportDiagnostics([...loaded.warnings, ...warnings], io);
   };
   if (!installs) {
-    const work = () => renewCertificates({ ...request, dryRun });
-    const renewed = await (dryRun ? work() : withLock(space.dir, 'bootstrap certs renew', io, work));
+    const work = async () => {
+      const rendered = await renewCertificates({ ...request, dryRun });
+      return { renewed: rendered, served: dryRun ? undefined : await renewServedCertificate({ ...opened, rendered }) };
+    };
+    const { renewed, served } = await (dryRun ? work() : withLock(space.dir, 'bootstrap certs renew', io, work));
     report(renewed);
+    reportDiagnostics(served?.warnings ?? [], io);
+    if (served?.isRenewed) io.note('serve/ has the new server certificate; update any copies of this folder');
     const result = resultOf(renewed);
     io.result(renewedData(result), () => renewedText(result, io));
     return 0;
