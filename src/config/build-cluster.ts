@@ -137,6 +137,11 @@ export function buildCluster(
     etcd: buildEtcd(at(spec, ['etcd']), asText(at(metadata, ['name'])) ?? '', contents),
     encryption: buildEncryption(at(spec, ['encryption'])),
     bundle: contents.bundle === undefined ? undefined : { file: contents.bundle, url: text('bundle', 'url') },
+    sourceTemplates: [
+      ...contents.files,
+      ...contents.patches,
+      ...contents.staticPods.map(({ source }) => source),
+    ].flatMap(({ template, ...entry }) => (template ? { template, ...('path' in entry && { path: entry.path }) } : [])),
     charts: buildCharts(spec),
     access: buildAccess(spec, contents.cas),
     hasCloudProvider: at(spec, ['cloudProvider']) !== undefined,
@@ -269,6 +274,7 @@ function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecConte
     containerdConfigs: [spec, group].flatMap(
       (owner) => contents.containerdConfigs.get(asText(at(owner, ['containerd', 'config'])) ?? '') ?? [],
     ),
+    values: [group, node].flatMap((owner) => at(owner, ['values']) ?? []),
     patches: contents.patches.filter(isForThis),
     files: contents.files.filter(isForThis),
     staticPods: contents.staticPods.filter(isForThis).map(({ source, stopped }) => ({

@@ -1,12 +1,12 @@
 import type { HostPort } from '../kubernetes/addresses.ts';
 import type { Component } from '../kubernetes/component.ts';
 import type { KubernetesVersion } from '../kubernetes/version.ts';
-import type { Located } from '../util/errors.ts';
+import type { Located, Origin, Place } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
 import type { Access } from './access.ts';
 import type { Chart } from './charts.ts';
 import type { Registries } from './registries.ts';
-import { asList, asText, at, type MapTree, type Tree } from './tree.ts';
+import { asList, asText, at, type MapTree, type Segment, type Tree } from './tree.ts';
 
 /** A profile as a part of a cluster. */
 interface ProfileLayer {
@@ -54,6 +54,8 @@ export interface Cluster {
   /** How kubelet and containerd are installed; undefined if bootstrap does not install them. */
   readonly packages: PackageSettings | undefined;
   readonly access: Access;
+  /** The templates of all files, static pods and patches, also of those that no node gets. */
+  readonly sourceTemplates: readonly { readonly template: SourceTemplate; readonly path?: string }[];
   readonly charts: readonly Chart[];
   /** `cloudProvider: external` */
   readonly hasCloudProvider: boolean;
@@ -269,6 +271,8 @@ export interface ClusterNode extends NodeSettings {
   readonly kernelModules: readonly string[];
   /** The user's settings for containerd, as TOML: those for all nodes, then those of its group. */
   readonly containerdConfigs: readonly string[];
+  /** What overrides `spec.values`: the values of the node's group, then its own. */
+  readonly values: readonly Tree[];
   readonly patches: readonly Patch[];
   readonly files: readonly NodeFile[];
   readonly staticPods: readonly NodeStaticPods[];
@@ -359,17 +363,27 @@ interface KubeletSettings {
 
 export type PatchTarget = Exclude<Component, 'kubelet'> | 'kubeletconfiguration';
 
+/** A `source` that ends in `.hbs`. `fillSources` replaces the content of its entry for each node. */
+export interface SourceTemplate {
+  /** For messages. */
+  readonly file: string;
+  readonly text: string;
+  /** It is in a `templates/` folder. Other files can be templates for another program. */
+  readonly isInFolder: boolean;
+}
+
 /** A patch for this node: a JSON merge patch (RFC 7386) or a JSON patch (RFC 6902). */
 export interface Patch {
   readonly target: PatchTarget;
   readonly type: 'merge' | 'json';
   readonly patch: Json;
+  readonly template?: SourceTemplate | undefined;
   readonly at: Located;
 }
 
 /** An entry of `spec.staticPods` on one of its nodes. */
 interface NodeStaticPods {
-  /** The same object on all nodes. */
+  /** The same object on all nodes, unless it comes from a template. */
   readonly source: StaticPodSource;
   /** The manifest is stored on the node, but not run. */
   readonly isStopped: boolean;
@@ -383,9 +397,12 @@ export interface StaticPodSource {
         /** File name for messages. */
         readonly file: string;
         readonly text: string;
+        /** For a filled template: converts a place in the text to that in the template. */
+        readonly origin?: (place: Place) => Origin;
       }
     /** It stands in the cluster file itself. */
     | { readonly kind: 'manifest'; readonly tree: Tree };
+  readonly template?: SourceTemplate | undefined;
   /** Overrides the pod name. */
   readonly name: Tree | undefined;
   /** How the kubelet gets them: from its manifests directory, or from the URL that it polls. */
@@ -400,6 +417,9 @@ export interface NodeFile {
   readonly mode: number;
   readonly owner: string;
   readonly sensitive: boolean;
+  readonly template?: SourceTemplate | undefined;
+  /** For a filled template: the place in the template that a field of the content comes from. */
+  readonly placeOf?: (path: readonly Segment[]) => Located;
   readonly at: Located;
 }
 

@@ -1,14 +1,14 @@
 import { existsSync, lstatSync, realpathSync, statSync } from 'node:fs';
 import { basename, dirname, join, relative, resolve, sep } from 'node:path';
-import { BootstrapError, type Diagnostic, errorAt, placedError } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt, type Located, placedError, warningAt } from '../util/errors.ts';
 import type { SpecContents } from './build-cluster.ts';
-import { controlPlaneTrees, type PatchTarget } from './cluster.ts';
+import { controlPlaneTrees, type Patch, type PatchTarget, type SourceTemplate } from './cluster.ts';
 import { FORMATS } from './formats.ts';
 import { isSensitiveFile } from './masked.ts';
 import { groupOf } from './node-groups.ts';
 import { checkNumbers, withFileModes } from './numbers.ts';
-import { asUtf8, readBytes, readTextFile } from './read-file.ts';
-import { readYaml } from './read-yaml.ts';
+import { asUtf8, lenientText, readBytes, readTextFile } from './read-file.ts';
+import { readYaml, type YamlSource } from './read-yaml.ts';
 import { readCaFile, readContainerdConfig } from './registries.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree, toJson } from './tree.ts';
 
@@ -23,6 +23,15 @@ const NOTHING = '/dev/null';
 /** Contents of files that are not written to disk yet, by absolute path, each with its name for messages. */
 export type GivenSources = ReadonlyMap<string, { readonly file: string; readonly text: string }>;
 
+/**
+ * Finds a `source` in the template folders, by its absolute path or its name there.
+ * @throws BootstrapError if it cannot be read, or exists nowhere
+ */
+export type FindTemplate = (source: string, path: string) => SourceTemplate | undefined;
+
+/** Matches the tags that only templates for bootstrap have. */
+export const OWN_TAG = /\{\{\s{0,9}(?:(?:yaml|word|flag) |#(?:if|unless|each) (?:values\.|isControlPlane))/;
+
 /** Which files the cluster file may refer to. */
 interface Sources {
   /** The directory of the cluster file. Paths are relative to it, also those in profiles. */
@@ -33,6 +42,7 @@ interface Sources {
   readonly trusted?: boolean | undefined;
   /** Manifests of static pods that are not read from disk. */
   readonly given?: GivenSources | undefined;
+  readonly findTemplate?: FindTemplate | undefined;
 }
 
 /** The path of a file that the cluster file refers to. @throws BootstrapError if reading it is not allowed */
@@ -48,7 +58,7 @@ export function referencedPath(name: Tree, { base, dir = base, trusted }: Source
 /** Reads the files that `patches`, `files`, `staticPods` and `packages` refer to, and the ssh configuration. */
 export function readContents(
   spec: Tree,
-  { base, dir = base, trusted = false, given = new Map() }: Sources,
+  { base, dir = base, trusted = false, given = new Map(), findTemplate }: Sources,
 ): SpecContents & { readonly diagnostics: readonly Diagnostic[] } {
   const diagnostics: Diagnostic[] = [];
   /** Leaves out a value that cannot be read, and reports it. */
@@ -62,6 +72,15 @@ export function readContents(
     }
   };
   const placeOf = (name: Tree) => referencedPath(name, { base, dir, trusted });
+  const readTemplate = (name: Tree, source: string | undefined): SourceTemplate | undefined => {
+    if (!source?.endsWith('.hbs')) return undefined;
+    const path = placeOf(name);
+    const found = findTemplate?.(source, path);
+    if (found) return found;
+    const lenient = lenientText(readBytes(path, source, MAX_FILE_BYTES));
+    const text = OWN_TAG.test(lenient) ? readTextFile(path, source) : lenient;
+    return { file: source, text, isInFolder: false };
+  };
   /** Reads the entries of a list. Each has either its content or, as `source`, the name of a file with it. */
   const readEntries = <T>(
     list: Tree | undefined,
@@ -80,19 +99,34 @@ export function readContents(
   const controlPlane = controlPlaneTrees(spec).flatMap((node) => asText(at(node, ['name'])) ?? []);
   const patches = readEntries(at(spec, ['patches']), 'patch', (patch, content, source) => {
     const type = asText(at(patch, ['type'])) === 'json' ? 'json' : 'merge';
-    const tree = source === undefined ? content : readPatch(placeOf(content), source);
-    if (source !== undefined) diagnostics.push(...checkNumbers(tree, true));
-    const expected = type === 'json' ? 'a JSON patch is a list of operations' : 'a merge patch is a map';
-    if ((type === 'json') !== (tree.kind === 'list')) throw placedError(content, expected, 'see "type"');
     const target = asText(at(patch, ['target'])) as PatchTarget;
     const nodes = nodesOf(patch) ?? (target === 'kubeletconfiguration' ? undefined : controlPlane);
+    const template = readTemplate(content, source);
+    if (isFilled(template))
+      return { target, type, patch: type === 'json' ? [] : {}, template, nodes, at: content } as const;
+    const tree =
+      source === undefined ? content : readPatch({ file: source, text: readTextFile(placeOf(content), source) });
+    if (source !== undefined) diagnostics.push(...checkNumbers(tree, true));
+    checkPatchType(tree, type, content);
     return { target, type, patch: toJson(tree), nodes, at: content } as const;
   });
   const readFiles = (owner: Tree, byDefault: readonly string[] | undefined) =>
     readEntries(at(owner, ['files']), 'content', (file, content, source) => {
       const path = asText(at(file, ['path'])) ?? '';
+      // a file that keeps the extension is a template for a program on the node
+      const template = path.endsWith('.hbs') ? undefined : readTemplate(content, source);
       const read =
-        source === undefined ? Buffer.from(asText(content) ?? '') : readBytes(placeOf(content), source, MAX_FILE_BYTES);
+        source === undefined || isFilled(template)
+          ? Buffer.from(template?.text ?? asText(content) ?? '')
+          : readBytes(placeOf(content), source, MAX_FILE_BYTES);
+      if (!template && !path.endsWith('.hbs') && OWN_TAG.test(read.toString()))
+        diagnostics.push(
+          warningAt(
+            content,
+            'has template tags, but is installed unchanged',
+            'to fill them, use a "source" whose name ends in .hbs',
+          ),
+        );
       const bytes = source !== undefined && POLICY.test(path) ? asUtf8(read, source) : read;
       const sensitive = isSensitiveFile(file) || bytes.includes('PRIVATE KEY');
       return {
@@ -101,6 +135,7 @@ export function readContents(
         mode: Number.parseInt(asText(at(file, ['mode'])) ?? (sensitive ? '0600' : '0644'), 8),
         owner: asText(at(file, ['owner'])) ?? 'root:root',
         sensitive,
+        ...(template && { template }),
         nodes: nodesOf(file) ?? byDefault,
         at: file,
       };
@@ -132,11 +167,14 @@ export function readContents(
     'manifest',
     (entry, content, source): SpecContents['staticPods'][number] => {
       const path = source === undefined ? '' : placeOf(content);
-      const fromFile = () => given.get(path) ?? { file: source ?? '', text: readTextFile(path, source ?? '') };
+      const template = given.has(path) ? undefined : readTemplate(content, source);
+      const fromFile = () =>
+        given.get(path) ?? template ?? { file: source ?? '', text: readTextFile(path, source ?? '') };
       const stopped = at(entry, ['stopped']);
       return {
         source: {
           from: source === undefined ? { kind: 'manifest', tree: content } : { kind: 'file', ...fromFile() },
+          ...(template && { template }),
           name: at(entry, ['name']),
           via: asText(at(entry, ['via'])) === 'http' ? 'http' : 'file',
           at: entry,
@@ -199,8 +237,19 @@ function nodesOf(tree: Tree): readonly string[] | undefined {
   return nodes && asStrings(nodes);
 }
 
-function readPatch(path: string, shown: string): Tree {
-  const read = readYaml({ file: shown, text: readTextFile(path, shown) });
+/** Whether a source is a template for bootstrap, and not for another program. */
+export const isFilled = (template: SourceTemplate | undefined): boolean =>
+  template !== undefined && (template.isInFolder || OWN_TAG.test(template.text));
+
+/** @throws BootstrapError if the patch does not have the form of its type */
+export function checkPatchType(patch: Tree, type: Patch['type'], place: Located): void {
+  const expected = type === 'json' ? 'a JSON patch is a list of operations' : 'a merge patch is a map';
+  if ((type === 'json') !== (patch.kind === 'list')) throw placedError(place, expected, 'see "type"');
+}
+
+/** Parses a patch. @throws BootstrapError unless it is one YAML document */
+export function readPatch(source: YamlSource): Tree {
+  const [read, shown] = [readYaml(source), source.file];
   if (read.diagnostics.length)
     throw new BootstrapError('cluster-file', `${shown} is invalid`, { diagnostics: read.diagnostics });
   const [tree, second] = read.documents;

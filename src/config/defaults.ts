@@ -2,7 +2,7 @@ import { etcdImageTag, minorFacts } from '../kubernetes/facts.ts';
 import { DEFAULT_VERSION, parseVersion } from '../kubernetes/version.ts';
 import type { Json } from '../util/json.ts';
 import { isWorker } from './cluster.ts';
-import { asList, asText, at, fromJson, type MapTree, type Segment, setAt, type Tree } from './tree.ts';
+import { asList, asText, at, fromJson, type MapTree, mergeTrees, type Segment, setAt, type Tree } from './tree.ts';
 
 /** The official package repository of Kubernetes, and Docker's for distributions without a recent containerd. */
 export const PUBLIC_PACKAGES = {
@@ -142,9 +142,12 @@ export function withName(metadata: Tree | undefined): Tree {
 }
 
 function setDefault(spec: Tree, path: readonly Segment[], value: Json | undefined, rule: string): Tree {
-  if (value === undefined || at(spec, path)) return spec;
+  const own = at(spec, path);
+  const appends = own?.kind === 'list' && own.form === 'append';
+  if (value === undefined || (own && !appends)) return spec;
   const parent = at(spec, path.slice(0, -1));
   if (parent && parent.kind !== 'map' && parent.kind !== 'list') return spec;
   const full = path.reduce<string>((p, s) => (typeof s === 'number' ? `${p}[${s}]` : `${p}.${s}`), 'spec');
-  return setAt(spec, path, fromJson(value, full, { kind: 'default', rule }), 'spec');
+  const tree = fromJson(value, full, { kind: 'default', rule });
+  return setAt(spec, path, mergeTrees(tree, own) ?? tree, 'spec');
 }

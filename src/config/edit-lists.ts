@@ -11,7 +11,7 @@ import {
 } from 'yaml';
 import { BootstrapError, describeOrigin, errorAt, type Origin } from '../util/errors.ts';
 import { below, isList, isMap, type Json, type JsonMap, listAt, withEntries } from '../util/json.ts';
-import { asList, at, itemsOf, type Segment, type Tree } from './tree.ts';
+import { asList, at, itemsOf, LIST_FORMS, type Segment, type Tree } from './tree.ts';
 
 /** The exact text of a cluster file on disk, including byte-order mark and line endings, and its name in messages. */
 export interface ClusterFileText {
@@ -59,19 +59,29 @@ type Edit = readonly [path: readonly Segment[], value: Json | undefined];
  */
 export function withEntry<L extends List>(list: L, file: ClusterFileText, entry: NewEntry<L>): string {
   const added = { ...entry } as JsonMap;
-  const index = listAt(meaning(file.text), 'spec', list).length;
+  const path = pathOfList(list, file);
+  const index = listAt(meaning(file.text), ...path).length;
   const byHand = `add \`- {${fieldsOf(added, '').join(', ')}}\` to spec.${list} in an editor`;
-  return edited(file, [[['spec', list, index], added]], byHand);
+  return edited(file, [[[...path, index], added]], byHand);
+}
+
+/** The path of a list, with `append` or `replace` if the file has it. */
+function pathOfList(list: List, { text }: ClusterFileText): readonly string[] {
+  const forms = LIST_FORMS.filter((form) => text.includes(form) && below(meaning(text), 'spec', list, form));
+  return ['spec', list, ...forms];
 }
 
 /** Removes the entry with this index, and the list with its last entry. */
 export function withoutEntry(list: List, file: ClusterFileText, index: number): string {
-  return edited(file, [[['spec', list, index], undefined]]);
+  const path = pathOfList(list, file);
+  // without an empty `replace`, the entries of profiles would return
+  const keepsForm = path.length > 2 && listAt(meaning(file.text), ...path).length === 1;
+  return edited(file, [keepsForm ? [path, []] : [[...path, index], undefined]]);
 }
 
 /** Changes fields of the entry with this index. */
 export function withFields(list: List, file: ClusterFileText, index: number, fields: EntryFields): string {
-  const edits = Object.entries(fields).map(([key, value]): Edit => [['spec', list, index, key], value]);
+  const edits = Object.entries(fields).map(([key, value]): Edit => [[...pathOfList(list, file), index, key], value]);
   return edited(file, edits);
 }
 
@@ -104,8 +114,10 @@ export function withSpec(file: ClusterFileText, { upgrade = {}, registryMirrors 
  */
 export function itemsInFile(list: List, spec: Tree, clusterFile: string): readonly Tree[] {
   const tree = at(spec, [list]);
-  const items = asList(tree);
-  const foreign = items.length && tree ? externalOrigin(tree) : undefined;
+  // the file can append to the entries of profiles
+  const isOwn = ({ origin }: Tree) => list === 'nodes' || tree?.origin.kind !== 'file' || origin.kind !== 'profile';
+  const items = asList(tree).filter(isOwn);
+  const foreign = items.length && tree?.kind === 'list' ? externalOrigin({ ...tree, items }) : undefined;
   if (foreign) throw elsewhere(list, foreign, clusterFile);
   return items;
 }
@@ -118,10 +130,12 @@ function externalOrigin(tree: Tree): Origin | undefined {
 
 function elsewhere(list: List, origin: Origin, clusterFile: string): BootstrapError {
   if (origin.kind === 'profile') {
+    const append =
+      list === 'staticPods' ? `. To add other pods, first write \`staticPods: {append: []}\` in ${clusterFile}` : '';
     return new BootstrapError(
       'cluster-file',
       `spec.${list} is set in the profile ${origin.profile} (${describeOrigin(origin)}), not in ${clusterFile}`,
-      { hint: 'a list in the cluster file would replace it: edit the profile, then run `bootstrap apply`' },
+      { hint: `a list in the cluster file would replace it: edit the profile, then run \`bootstrap apply\`${append}` },
     );
   }
   return new BootstrapError(
@@ -178,6 +192,7 @@ function meaning(text: string): Json | undefined {
 function withValue(text: string, [path, value]: Edit): string {
   const [parent, key] = [path.slice(0, -1), path.at(-1)];
   if (value === undefined || key === undefined) return without(text, path);
+  if (typeof key === 'number' && parent.length > 2) return withItem(text, parent, fieldsOf(value as JsonMap, text));
   if (typeof key === 'number') return withAdded(text, String(parent.at(-1)), fieldsOf(value as JsonMap, text));
   const { items = [] } = collectionAt(text, parent) ?? {};
   // a missing block is created with its first field

@@ -1,4 +1,5 @@
 import { CLUSTER_SCHEMA, type SchemaNode } from './schema.ts';
+import { LIST_FORMS } from './tree.ts';
 
 /** Next to the cluster file. */
 export const SCHEMA_FILE = 'cluster.schema.json';
@@ -44,6 +45,13 @@ function forEditors({ format = '', ...node }: FullNode, isOptional = false): obj
     ...(typeof additionalProperties === 'object' && { additionalProperties: forEditors(additionalProperties, true) }),
     ...(propertyNames && { propertyNames: forEditors(propertyNames) }),
     ...(items && { items: forEditors(items) }),
+    ...(items && {
+      type: [...new Set([type, 'object', isOptional ? 'null' : []].flat())],
+      properties: Object.fromEntries(LIST_FORMS.map((form) => [form, { type: 'array', items: forEditors(items) }])),
+      additionalProperties: false,
+      minProperties: 1,
+      maxProperties: 1,
+    }),
     ...($defs && {
       $defs: Object.fromEntries(Object.entries($defs).map(([key, def]) => [key, forEditors(def, true)])),
     }),

@@ -59,7 +59,7 @@ export const FIELD_CHANGES = {
     note: 'however, a profile can change other fields or templates. Those changes have the same effect as if you made them yourself',
   },
   'spec.values': {
-    restarts: [...CONTROL_PLANE, 'kubelet', 'containerd', 'load balancer', 'CoreDNS', 'kube-proxy'],
+    restarts: [...CONTROL_PLANE, 'kubelet', 'containerd', 'load balancer', 'CoreDNS', 'kube-proxy', 'static pods'],
     only: 'the components whose templates use the changed value',
   },
   'spec.kubernetesVersion': {

@@ -7,6 +7,7 @@ import {
   type Origin,
   uniqueDiagnostics,
 } from '../util/errors.ts';
+import { count, listed } from '../util/text.ts';
 import { buildCluster } from './build-cluster.ts';
 import { checkCertificateLinks } from './ca-directories.ts';
 import { checkCharts, withHelmValues } from './charts.ts';
@@ -14,8 +15,9 @@ import { checkNetworking } from './checks/networking.ts';
 import { checkNodes } from './checks/nodes.ts';
 import { checkSettings } from './checks/settings.ts';
 import type { Cluster } from './cluster.ts';
-import { type GivenSources, readContents } from './contents.ts';
+import { type FindTemplate, type GivenSources, readContents } from './contents.ts';
 import { withDefaults, withName } from './defaults.ts';
+import { checkLayers, withListForms } from './layers.ts';
 import { wrongFileKind } from './mistaken-file.ts';
 import { checkGroups, withGroups } from './node-groups.ts';
 import { checkNumbers, withFileModes } from './numbers.ts';
@@ -52,6 +54,8 @@ export interface LoadOptions {
   /** `--trust-cluster-file`: allow files outside of the cluster directory, and any ssh_config. */
   readonly trusted?: boolean;
   readonly profileFolders: readonly ProfileFolder[];
+  /** Looks up sources in the template folders of these profiles and of the cluster. */
+  readonly findTemplates?: (profiles: readonly Profile[]) => FindTemplate;
   /** `--profile`: replaces the list in the file. */
   readonly profiles?: readonly string[];
   /** `--set` options, in order. */
@@ -97,11 +101,18 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   const spec = withDefaults(mergedSpec(profiles, document));
   const sound = structure.length ? withDefaults(mergedSpec(profiles, withoutInvalid(document, structure))) : spec;
   const { dir, trusted, sources: given } = options;
-  const contents = readContents(sound, { base: dirname(options.file), dir, trusted, given });
+  const contents = readContents(sound, {
+    base: dirname(options.file),
+    dir,
+    trusted,
+    given,
+    findTemplate: options.findTemplates?.(profiles),
+  });
   // the schema reports values of the wrong type; the other checks ignore them
   const diagnostics = [
     ...structure,
     ...profileProblems,
+    ...checkLayers([...profiles.map((profile) => profile.spec), at(document, ['spec']) ?? document]),
     ...checkNodes(spec),
     ...checkNetworking(spec),
     ...checkSettings(spec),
@@ -139,8 +150,11 @@ function withoutInvalid(tree: Tree, diagnostics: readonly Diagnostic[]): Tree {
 
 /** The error for a cluster file with these problems, including warnings. */
 export function clusterFileError(shown: string, diagnostics: readonly Diagnostic[]): BootstrapError {
-  const errors = diagnostics.filter((diagnostic) => diagnostic.severity === 'error').length;
-  return new BootstrapError('cluster-file', `${shown} has ${errors} error${errors === 1 ? '' : 's'}`, { diagnostics });
+  const errors = diagnostics.filter((diagnostic) => diagnostic.severity === 'error');
+  const places = errors.map(({ at }) => (at?.origin.kind === 'file' ? at.origin.place.file : ''));
+  const files = [...new Set(places.map((file) => (file.endsWith('.hbs') ? file : shown)))];
+  const message = `${listed(files) || shown} ${files.length > 1 ? 'have' : 'has'} ${count(errors.length, 'error')}`;
+  return new BootstrapError('cluster-file', message, { diagnostics });
 }
 
 /** A problem in a default value has no place in the file, so it is reported at "spec". */
@@ -170,7 +184,7 @@ function readClusterFile({ file, shown, text, sets = [] }: LoadOptions): Tree {
     wrongFileKind(documents, shown) ??
     (second && errorAt(second, 'a second document starts here; a cluster file contains only one'));
   if (mistaken) throw clusterFileError(shown, [mistaken]);
-  return sets.reduce(applySet, document);
+  return sets.reduce((tree, option) => withListForms(applySet(tree, option)), withListForms(document));
 }
 
 function chosenProfiles(

@@ -17,7 +17,7 @@ export function isSensitiveFile(file: Tree): boolean {
 
 /** Whether this is the value of an environment variable, in the cluster file or a manifest: it can be a password. */
 export function isEnvValue({ path }: Pick<Located, 'path'>): boolean {
-  return /(?:^|\.)(?:env|extraEnvs)\[\d+\]\.value$/.test(path);
+  return /(?:^|\.)(?:env|extraEnvs(?:\.append|\.replace)?)\[\d+\]\.value$/.test(path);
 }
 
 /** Whether a message must not quote this value: also `NAME=value` instead of a variable, or a login instead of a registry. */

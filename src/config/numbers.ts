@@ -1,4 +1,5 @@
 import { type Diagnostic, errorAt, warningAt } from '../util/errors.ts';
+import { isTemplateValue } from './layers.ts';
 import { asText, at, itemsOf, mapValues, type Tree, toJson } from './tree.ts';
 
 /** `0400`: decimal in YAML 1.2, but octal for Kubernetes and the kernel. */
@@ -26,7 +27,7 @@ export function withFileModes(tree: Tree): Tree {
 
 /** Numbers in configurations and patches that would not mean to Kubernetes what the same text means in its own files. */
 export function* checkNumbers(tree: Tree, isForKubernetes = false): Generator<Diagnostic> {
-  const isForTemplates = tree.path.startsWith('spec.values');
+  const isForTemplates = isTemplateValue(tree.path);
   // Helm reads the values of charts
   if (tree.path.endsWith('.values') && !isForTemplates) return;
   for (const item of itemsOf(tree))
@@ -35,7 +36,13 @@ export function* checkNumbers(tree: Tree, isForKubernetes = false): Generator<Di
   const { value, inYaml11 = value } = tree;
   if (isRounded(tree))
     yield errorAt(tree, 'is too large, and would be rounded', `use at most ${Number.MAX_SAFE_INTEGER}`);
-  if (isForTemplates && typeof value === 'number' && /\.\d*0$/.test(tree.source))
+  if (
+    isForTemplates &&
+    typeof value === 'number' &&
+    String(value) !== tree.source &&
+    !isRounded(tree) &&
+    !(isOctal(tree) && inYaml11 !== value)
+  )
     yield warningAt(tree, `is a number, so templates insert ${value}`, 'if it is a text, write it in quotes');
   if (!isOctal(tree) || inYaml11 === value) return;
   const message = 'is read as a decimal number, but Kubernetes would read it as an octal one';

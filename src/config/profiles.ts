@@ -4,6 +4,7 @@ import { BootstrapError, type Diagnostic, errorAt, type Located, placedError } f
 import { count, didYouMean } from '../util/text.ts';
 import { controlPlaneTrees } from './cluster.ts';
 import { OUTSIDE, pathBelow, TRUST_HINT } from './contents.ts';
+import { withListForms } from './layers.ts';
 import { readTextFile } from './read-file.ts';
 import { readYaml } from './read-yaml.ts';
 import { at, locate, type MapTree, type Tree, toJson } from './tree.ts';
@@ -31,6 +32,8 @@ export interface Profile {
   readonly extends: readonly string[];
   readonly requires: ProfileRequires;
   readonly spec: Tree;
+  /** With `append` and `replace` as they are in the file. */
+  readonly writtenSpec: Tree;
   readonly text: string;
 }
 
@@ -66,7 +69,8 @@ export function readProfile(name: string, folders: readonly ProfileFolder[], wan
     throw placedError(wantedAt, `${file} ${OUTSIDE}`, TRUST_HINT);
   const text = isEmbedded(path) ? String(readAsset(path)) : readTextFile(path, file);
   const read = readYaml({ file, text, origin: (place) => ({ kind: 'profile', profile: name, place }) });
-  const [tree] = read.documents;
+  const [written] = read.documents;
+  const tree = written && withListForms(written);
   const diagnostics = tree ? validateDocument(tree, 'Profile') : read.diagnostics;
   if (diagnostics.length) throw new BootstrapError('cluster-file', `profile "${name}" is invalid`, { diagnostics });
   if (!tree) throw placedError(undefined, `${file}: is empty`);
@@ -80,6 +84,7 @@ export function readProfile(name: string, folders: readonly ProfileFolder[], wan
     extends: json.extends ?? [],
     requires: json.requires ?? {},
     spec: at(tree, ['spec']) ?? tree,
+    writtenSpec: at(written, ['spec']) ?? tree,
   };
 }
 

@@ -29,7 +29,7 @@ import {
 } from '../util/errors.ts';
 import { bytesInWords, quote } from '../util/text.ts';
 import { fieldPaths } from './schema.ts';
-import { childPath, type MapTree, mapValues, type ScalarTree, type Tree } from './tree.ts';
+import { childPath, copyToPath, type MapTree, type ScalarTree, type Tree } from './tree.ts';
 
 /** Enough for thousands of nodes; an anchor bomb exceeds it within its first few levels. */
 const MAX_VALUES = 200_000;
@@ -328,9 +328,4 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
 function scalarSource({ value, source = String(value) }: Scalar): string {
   if (typeof value === 'string') return value;
   return value === null || /^(?:true|false)$/i.test(source) ? String(value) : source.trim();
-}
-
-/** Copies a value to a different path. */
-export function copyToPath(tree: Tree, path: string): Tree {
-  return mapValues({ ...tree, path }, (value, segment) => copyToPath(value, childPath(path, segment)));
 }

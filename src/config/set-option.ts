@@ -1,9 +1,23 @@
 import { parseDocument } from 'yaml';
 import { BootstrapError, type Origin } from '../util/errors.ts';
+import { nearest } from '../util/text.ts';
 import { NUMBERS_AS_WRITTEN } from '../util/yaml-document.ts';
 import { withoutLogin } from './masked.ts';
-import { copyToPath, HIDDEN, readYaml } from './read-yaml.ts';
-import { asList, at, childPath, fromJson, type Segment, setAt, type Tree } from './tree.ts';
+import { HIDDEN, readYaml } from './read-yaml.ts';
+import { definition, fieldPaths } from './schema.ts';
+import {
+  asList,
+  at,
+  childPath,
+  copyToPath,
+  fromJson,
+  LIST_FORMS,
+  mergeTrees,
+  readListForm,
+  type Segment,
+  setAt,
+  type Tree,
+} from './tree.ts';
 
 /**
  * Parses a path in the notation of messages: `spec.nodes[0].labels["a.b/c"]`.
@@ -61,11 +75,20 @@ export function parseSet(option: string): SetOption {
   const segments = parsePath(option.slice(0, equals));
   if (segments[0] !== 'spec' && segments[0] !== 'metadata') {
     throw new BootstrapError('usage', `${text}: the path must start with "spec." or "metadata."`, {
-      hint: `did you mean --set spec.${shownSet(option)}?`,
+      hint: `did you mean --set ${suggestSet(shownSet(option), String(segments[0]))}?`,
     });
   }
   const raw = option.slice(equals + 1);
   return { segments, raw, yaml: /^[[{"']/.test(raw) || !/:(?:\s|$)|^(?:[#&*]|!(?!!))/.test(raw) };
+}
+
+/** Completes a path that starts with `first`. In Helm, such a path is the name of a value. */
+function suggestSet(option: string, first: string): string {
+  const fields = Object.keys(definition('spec').properties ?? {});
+  const similar = nearest(first, fields);
+  const nested = fieldPaths(first).filter((path) => !path.includes('['));
+  const path = nested.length === 1 ? nested[0] : similar ? `spec.${similar}` : `spec.values.${first}`;
+  return option.replace(first, () => nearest(first, ['spec', 'metadata']) ?? path ?? first);
 }
 
 /**
@@ -73,7 +96,12 @@ export function parseSet(option: string): SetOption {
  * @throws BootstrapError `usage`
  */
 export function applySet(document: Tree, option: string): Tree {
-  const { segments, raw, yaml } = parseSet(option);
+  const { segments: given, raw, yaml } = parseSet(option);
+  // `patches.append[0]` is `patches[0]` in the parsed document
+  const segments = given.filter((segment, i) => {
+    const parent = at(document, given.slice(0, i));
+    return !(parent?.kind === 'list' && parent.form === segment && i < given.length - 1);
+  });
   const text = `--set ${shownSet(option)}`;
   const origin: Origin = { kind: 'option', text };
   const read = yaml ? readYaml({ file: text, text: raw, origin: () => origin }) : undefined;
@@ -82,7 +110,12 @@ export function applySet(document: Tree, option: string): Tree {
   const path = segments.reduce<string>(childPath, '');
   const value = read?.documents[0];
   const tree = value ? copyToPath(value, path) : fromJson(yaml ? null : raw, path, origin);
-  return setAt(document, segments, tree);
+  const changed = setAt(document, segments, tree);
+  // `append` also keeps the entries of the cluster file
+  const place = LIST_FORMS.some((form) => form === segments.at(-1)) ? segments.slice(0, -1) : segments;
+  const [old, now] = [at(document, place), at(changed, place)];
+  const list = old && now && readListForm(now) && (readListForm(old) ?? old);
+  return list?.kind === 'list' ? setAt(changed, place, mergeTrees(list, now) ?? list) : changed;
 }
 
 /** Items can be appended to a list, but must not leave gaps. */

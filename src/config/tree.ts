@@ -27,7 +27,12 @@ export interface MapTree extends Located {
 interface ListTree extends Located {
   readonly kind: 'list';
   readonly items: readonly Tree[];
+  /** Set if the list was written as `{append: […]}` or `{replace: […]}`. */
+  readonly form?: ListForm | undefined;
 }
+
+export const LIST_FORMS = ['append', 'replace'] as const;
+type ListForm = (typeof LIST_FORMS)[number];
 
 export type Segment = string | number;
 
@@ -116,10 +121,29 @@ export function fromJson(value: Json, path: string, origin: Origin): Tree {
   return { kind: 'scalar', path, origin, value: value as ScalarTree['value'], source: String(value) };
 }
 
-/** Merges `over` into `base`: maps are merged recursively, everything else is replaced. Keys of `base` come first. */
+/** Copies a value to a different path. */
+export function copyToPath(tree: Tree, path: string): Tree {
+  return mapValues({ ...tree, path }, (value, segment) => copyToPath(value, childPath(path, segment)));
+}
+
+/** The list in `{append: […]}` or `{replace: […]}`; undefined for any other value. */
+export function readListForm(tree: Tree): ListTree | undefined {
+  if (tree.kind !== 'map' || tree.entries.size !== 1) return undefined;
+  const form = LIST_FORMS.find((each) => tree.entries.has(each));
+  const list = form && tree.entries.get(form);
+  return list?.kind === 'list' ? { ...(copyToPath(list, tree.path) as ListTree), form } : undefined;
+}
+
+/** Merges `over` into `base`: maps recursively, with the keys of `base` first. Everything else is replaced, unless a list appends. */
 export function mergeTrees(base: Tree | undefined, over: Tree | undefined): Tree | undefined {
   if (!base || !over) return over ?? base;
-  if (base.kind !== 'map' || over.kind !== 'map') return over;
+  const list = (base.kind === 'list' && readListForm(over)) || over;
+  if (list.kind === 'list' && list.form === 'append' && !isNull(base)) {
+    // a flag with one value can be repeated
+    if (base.kind !== 'list') return { ...list, form: 'replace', items: [base, ...list.items] };
+    return { ...list, form: base.form, items: [...base.items, ...list.items] };
+  }
+  if (base.kind !== 'map' || over.kind !== 'map') return list;
   const entries = new Map(base.entries);
   for (const [key, value] of over.entries) entries.set(key, mergeTrees(entries.get(key), value) ?? value);
   const keys = new Map([...(base.keys ?? []), ...(over.keys ?? [])]);
@@ -145,6 +169,7 @@ export function setAt(tree: Tree | undefined, segments: readonly Segment[], valu
   if (typeof segment === 'number') {
     const items = tree?.kind === 'list' ? [...tree.items] : [];
     items[segment] = below;
+    if (tree?.kind === 'list') return { ...tree, items };
     return { kind: 'list', path: tree?.path ?? path, origin: tree?.origin ?? value.origin, items };
   }
   const entries = new Map(tree?.kind === 'map' ? tree.entries : []);

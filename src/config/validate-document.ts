@@ -165,6 +165,15 @@ function wrongType(where: Located, wanted: unknown, value: Tree | undefined, sch
   const types = (Array.isArray(wanted) ? wanted : [wanted]).map((t) => TYPE_WORDS[String(t)] ?? String(t));
   const message = `must be ${types.join(' or ')}, not ${show(value)}`;
   const isSecret = mayBeSecret(where);
+  if (
+    wanted === 'array' &&
+    entriesOf(value).some(([key]) => /^\W*(?:app?end|replace|add|prepend|merge|extend)$/i.test(key))
+  )
+    return errorAt(
+      where,
+      message,
+      'to combine it with the lists of profiles, write either {append: […]} or {replace: […]}',
+    );
   const taint = /\.taints(?:\[\d+\])?$/.test(where.path) ? taintAsMap(asText(value) ?? '') : undefined;
   if (taint) return errorAt(where, message, `write ${wanted === 'array' ? `[${taint}]` : taint}`);
   const spaced = types.includes('a map') && value?.kind === 'scalar' && !isSecret && withSpace(value.source);

@@ -21,7 +21,8 @@ import { asWarnings, type RenderContext } from '../render/context.ts';
 import { checkCluster } from '../render/render.ts';
 import { builtinTemplates } from '../render/template/builtin.ts';
 import { checkUserTemplates } from '../render/template/check.ts';
-import { TEMPLATE_NAMES, type TemplateSet } from '../render/template/template.ts';
+import { fillSources } from '../render/template/sources.ts';
+import { TEMPLATE_NAMES } from '../render/template/template.ts';
 import { withUserTemplates } from '../render/template/user.ts';
 import { lockedFiles, type OwnAddons } from '../rollout/objects/plan-addons.ts';
 import { BootstrapError, type Diagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../util/errors.ts';
@@ -31,7 +32,15 @@ import { didYouMean } from '../util/text.ts';
 import { checkArchives, storeCharts } from './chart-archives.ts';
 import { loadAddons, loadCharts } from './load-addons.ts';
 import { renderCharts } from './render-charts.ts';
-import { type TemplateFile, templateFiles, templateFolders, unusedFiles } from './template-files.ts';
+import {
+  checkSourceFiles,
+  sourceMatcher,
+  type TemplateFile,
+  templateFiles,
+  templateFinder,
+  templateFolders,
+  unusedFiles,
+} from './template-files.ts';
 
 /** Command-line options that override the cluster file, or apply to `addons/`. */
 export interface ClusterOptions {
@@ -93,7 +102,12 @@ export async function loadChecked(
   use: 'validate' | 'install' | 'keep' = 'install',
 ): Promise<CheckedCluster> {
   const { diagnostics, broken, omitted: _, ...unchecked } = await loadUnchecked(space, options, instead);
-  rejectBroken(broken.filter(({ changesFiles }) => changesFiles || use !== 'keep'));
+  // an error in the cluster file can be the reason why a template is unknown or lacks a value
+  const errors = diagnostics.filter(({ severity }) => severity === 'error');
+  rejectBroken(
+    broken.filter(({ changesFiles }) => changesFiles || use !== 'keep'),
+    errors,
+  );
   const loaded = { ...unchecked, context: { ...unchecked.context, keepsSettings: use === 'keep' } };
   const found = [
     ...asWarnings(broken.flatMap((part) => part.diagnostics)),
@@ -115,12 +129,14 @@ export async function loadChecked(
 }
 
 /** @throws BootstrapError with the error of the bundle, or with the errors in all templates */
-function rejectBroken(broken: readonly BrokenPart[]): void {
+function rejectBroken(broken: readonly BrokenPart[], others: readonly Diagnostic[] = []): void {
   const bundle = broken.find(({ kind }) => kind === 'bundle');
   if (bundle) throw bundle.error;
   const diagnostics = broken.flatMap((part) => part.diagnostics);
   if (diagnostics.length)
-    throw new BootstrapError('cluster-file', 'there are errors in the templates', { diagnostics });
+    throw new BootstrapError('cluster-file', 'there are errors in the templates', {
+      diagnostics: [...others, ...diagnostics],
+    });
 }
 
 /** Rendering this many nodes takes a fraction of a second; thousands can block the event loop for longer than a lock is valid. */
@@ -133,10 +149,10 @@ export async function loadUnchecked(
   instead?: NewClusterFile,
 ): Promise<UncheckedCluster> {
   const from = loadOptions(space, options, instead);
-  const { cluster, diagnostics, omitted } = withHint(space, () => inspectCluster(from));
-  if (!cluster) throw clusterFileError(from.shown, diagnostics);
-  renewLocksInThread(allNodes(cluster).length > MANY_NODES);
-  const { templates, broken } = await loadTemplates(space, cluster);
+  const { cluster: unfilled, diagnostics, omitted } = withHint(space, () => inspectCluster(from));
+  if (!unfilled) throw clusterFileError(from.shown, diagnostics);
+  renewLocksInThread(allNodes(unfilled).length > MANY_NODES);
+  const { cluster, context, broken, warnings } = await loadRendering(space, unfilled);
   let { packages } = cluster;
   try {
     if (options.bundle !== undefined) openOfflineBundle(resolve(options.bundle));
@@ -167,8 +183,8 @@ export async function loadUnchecked(
   };
   return {
     cluster: { ...cluster, packages },
-    context: { catalogue: await loadCatalogue(cluster.version.minor), templates },
-    diagnostics: [...unread(space), ...unusedFiles(space, cluster, omitted), ...diagnostics],
+    context,
+    diagnostics: [...unread(space), ...unusedFiles(space, cluster, omitted), ...diagnostics, ...warnings],
     omitted,
     broken,
     addons: readOnce,
@@ -186,16 +202,14 @@ function bundledPackages({ bundle }: Pick<Cluster, 'bundle'>): PackageSettings |
   return { kubelet: from('kubelet'), containerd: from('containerd'), ...defaults };
 }
 
-function loadOptions(
-  { dir, clusterFile, show, profileFolders, trusted }: Workspace,
-  options: ClusterOptions,
-  instead?: NewClusterFile,
-): LoadOptions {
+function loadOptions(space: Workspace, options: ClusterOptions, instead?: NewClusterFile): LoadOptions {
+  const { dir, clusterFile, show, profileFolders, trusted } = space;
   const bundle = options.bundle === undefined ? undefined : resolve(options.bundle);
   return {
     file: clusterFile,
     shown: show(clusterFile),
     profileFolders,
+    findTemplates: (profiles) => templateFinder(space, profiles),
     dir,
     trusted,
     ...(instead && { text: instead.text }),
@@ -257,11 +271,34 @@ export interface Workspace {
   readonly trusted: boolean;
 }
 
-/** Loads the flags of the cluster's minor version, and the built-in and user-defined templates. */
-export async function renderContext(cluster: Cluster, space: Workspace): Promise<RenderContext> {
-  const { templates, broken } = await loadTemplates(space, cluster);
+/** Prepares the result of `load` for rendering. @throws BootstrapError with the errors in all templates */
+export async function prepareRendering(
+  space: Workspace,
+  unfilled: Cluster,
+): Promise<Pick<CheckedCluster, 'cluster' | 'context'>> {
+  const { cluster, context, broken } = await loadRendering(space, unfilled);
   rejectBroken(broken);
-  return { catalogue: await loadCatalogue(cluster.version.minor), templates };
+  return { cluster, context };
+}
+
+/** Loads the flags of the cluster's minor version and all templates, and fills those of files, static pods and patches. */
+async function loadRendering(space: Workspace, unfilled: Cluster) {
+  const { templates, broken, warnings, hasIdleSources } = await loadTemplates(space, unfilled);
+  const { cluster, names: sourceNames, diagnostics } = await fillSources(unfilled);
+  const errors = diagnostics.filter(({ severity }) => severity === 'error');
+  if (errors.length) broken.push({ kind: 'template', changesFiles: true, diagnostics: errors, error: undefined });
+  const context: RenderContext = {
+    catalogue: await loadCatalogue(cluster.version.minor),
+    templates,
+    sourceNames,
+    hasIdleSources,
+  };
+  return {
+    cluster,
+    context,
+    broken,
+    warnings: [...warnings, ...diagnostics.filter(({ severity }) => severity === 'warning')],
+  };
 }
 
 /** Also reads `addons/` and `charts/`, for commands that do not apply them. @throws BootstrapError `cluster-file` with their errors */
@@ -285,29 +322,29 @@ export async function withAddonWarnings(loaded: CheckedCluster): Promise<Checked
 }
 
 /** The built-in templates, replaced by those of the user in the order of {@link templateFolders}. */
-async function loadTemplates(
-  space: Workspace,
-  { layers }: Cluster,
-): Promise<{ templates: TemplateSet; broken: BrokenPart[] }> {
+async function loadTemplates(space: Workspace, cluster: Cluster) {
   let templates = builtinTemplates();
   const broken: BrokenPart[] = [];
-  for (const folder of templateFolders(space, layers)) {
+  const sources: TemplateFile[] = [];
+  const isSource = sourceMatcher(space, cluster);
+  for (const folder of templateFolders(space, cluster.layers)) {
     const kind = folder.dir === space.dir ? 'template' : 'common template';
     const isOptional = folder.source === 'common';
     const skip = (error: unknown, changesFiles: boolean) =>
       broken.push({ kind, changesFiles, diagnostics: diagnosticsOf(error), error });
-    const add = async ({ name, file, read }: TemplateFile) => {
-      templates = await withUserTemplates(templates, [{ name, file, text: read(), isOptional }]);
+    const add = async ({ name, file, source, read }: TemplateFile) => {
+      templates = await withUserTemplates(templates, [{ name, file, source, text: read(), isOptional }]);
     };
     try {
       for (const file of templateFiles(space, folder)) {
+        const isBuiltin = TEMPLATE_NAMES.some((each) => each === file.name);
+        if (!isBuiltin && (isSource(file) || /^(?:pods|files|patches)\//.test(file.name))) sources.push(file);
         // `common/` may also contain the templates of other programs
-        const isUsed = !isOptional || TEMPLATE_NAMES.some((each) => each === file.name);
-        await add(file).catch((error: unknown) => skip(error, isUsed));
+        else await add(file).catch((error: unknown) => skip(error, !isOptional || isBuiltin));
       }
     } catch (error) {
       skip(error, true);
     }
   }
-  return { templates, broken };
+  return { templates, broken, ...checkSourceFiles(sources, cluster, isSource) };
 }

@@ -1,10 +1,12 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, relative, resolve, sep } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
-import { commonDir, pathBelow, TRUST_HINT, whyNotRead } from '../config/contents.ts';
+import { commonDir, type FindTemplate, pathBelow, TRUST_HINT, whyNotRead } from '../config/contents.ts';
 import { readTextFile } from '../config/read-file.ts';
+import { checkOrigin, digestOf, type Version } from '../render/template/origin.ts';
 import { TEMPLATE_NAMES } from '../render/template/template.ts';
 import { BootstrapError, type Diagnostic, warningAt } from '../util/errors.ts';
+import { didYouMean } from '../util/text.ts';
 import type { Workspace } from './load-cluster.ts';
 import { filesIn, referencesIn, rejectOutsidePaths } from './own-files.ts';
 
@@ -23,6 +25,9 @@ export interface TemplateFile {
   readonly name: string;
   /** For messages. */
   readonly file: string;
+  readonly path: string;
+  /** `profile NAME`, `common` or `cluster`. */
+  readonly source: string;
   /** @throws BootstrapError if it cannot or must not be read */
   readonly read: () => string;
 }
@@ -45,19 +50,88 @@ export function templateFolders({ dir }: Workspace, profiles: Cluster['layers'])
 /** The templates in a folder. @throws BootstrapError if it cannot or must not be read */
 export function templateFiles(
   space: Workspace,
-  { dir, path: folder, source }: TemplateFolder,
+  { dir, path: folder, source, profile }: TemplateFolder,
 ): readonly TemplateFile[] {
   if (source === 'profile' && existsSync(join(dir, folder)))
     rejectOutsidePaths({ ...space, dir }, join(dir, folder), 'cluster-file');
   return filesIn({ ...space, dir }, folder, /\.hbs$/).map(({ name, path, file }) => ({
     name: name.replace(/\.hbs$/, ''),
     file,
+    path,
+    source: profile === undefined ? source : `profile ${profile}`,
     read() {
       const problem = space.trusted ? undefined : whyNotRead(path, dir);
       if (problem) throw new BootstrapError('cluster-file', `${file} ${problem}`, { hint: TRUST_HINT });
       return readTextFile(path, file);
     },
   }));
+}
+
+/** The name of the template that a `source` refers to, if no file has that path. */
+const nameOfSource = (source: string): string => source.replace(/^(?:\.\/)?(?:templates\/)?|\.hbs$/g, '');
+
+/** Looks up sources in the template folders. A file with the path of the source takes precedence. */
+export function templateFinder(space: Workspace, profiles: Cluster['layers']): FindTemplate {
+  let files: readonly TemplateFile[] | undefined;
+  return (source, path) => {
+    files ??= templateFolders(space, profiles).flatMap((folder) => templateFiles(space, folder));
+    const exists = existsSync(path);
+    const found = files.findLast((each) => (exists ? each.path === path : each.name === nameOfSource(source)));
+    if (found) return { file: found.file, text: found.read(), isInFolder: true };
+    if (exists) return undefined;
+    throw new BootstrapError('cluster-file', `template ${JSON.stringify(source)} does not exist`, {
+      hint:
+        didYouMean(
+          source,
+          files.map(({ name }) => `${name}.hbs`),
+        ) ?? `create templates/${nameOfSource(source)}.hbs in the cluster directory, or below profiles/NAME/`,
+    });
+  };
+}
+
+/** Returns a test for the templates that the cluster or one of its profiles has as a `source`, also in a list that was replaced. */
+export function sourceMatcher({ clusterFile }: Workspace, { spec, layers }: Cluster): (file: TemplateFile) => boolean {
+  const sources = [spec, ...layers.map((layer) => layer.spec)].flatMap((each) =>
+    [...referencesIn(each)].map(([, text]) => text),
+  );
+  const known = new Set(
+    sources
+      .filter((text) => text.endsWith('.hbs'))
+      .flatMap((text) => [nameOfSource(text), resolve(dirname(clusterFile), text)]),
+  );
+  return ({ name, path }) => known.has(name) || known.has(path);
+}
+
+/**
+ * Warns about templates for files, static pods and patches that no entry uses, or whose original has changed.
+ * @param files in the order of {@link templateFolders}
+ */
+export function checkSourceFiles(
+  files: readonly TemplateFile[],
+  cluster: Cluster,
+  isSource: (file: TemplateFile) => boolean,
+) {
+  const filled = new Set(cluster.sourceTemplates.map(({ template }) => template.file));
+  const versions = new Map<string, Version>();
+  const warnings = files.flatMap((each) => {
+    const { name, file, source } = each;
+    const hint = `add \`source: ${name}.hbs\` to an entry of spec.staticPods, spec.files or spec.patches`;
+    if (!isSource(each)) return source === 'common' ? [] : warningAt(undefined, `${file} is not used`, hint);
+    try {
+      const text = each.read();
+      const version = { name, file, source, text, digest: digestOf(text), replaces: versions.get(name) };
+      versions.set(name, version);
+      return filled.has(file) ? checkOrigin(version) : [];
+    } catch (error) {
+      // the entry reports this, if the cluster needs the file
+      if (error instanceof BootstrapError) return [];
+      throw error;
+    }
+  });
+  return {
+    warnings,
+    hasIdleSources: files.some(({ source, file }) => source.startsWith('profile') && !filled.has(file)),
+  };
 }
 
 /**

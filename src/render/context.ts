@@ -11,6 +11,10 @@ export interface RenderContext {
   /** For the cluster's Kubernetes minor version. */
   readonly catalogue: Catalogue;
   readonly templates: TemplateSet;
+  /** The names that the templates of files, static pods and patches use. */
+  readonly sourceNames?: readonly string[];
+  /** A profile has such a template that this cluster replaces or does not use. */
+  readonly hasIdleSources?: boolean;
   /** Errors in settings are warnings, because the command does not install any: a cluster that runs with them must stay manageable. */
   readonly keepsSettings?: boolean;
   /** All errors are warnings, because the command uses only the rendered certificates and keys. Other files may be wrong. */

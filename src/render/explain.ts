@@ -100,7 +100,7 @@ function templateLine(
   const found = template?.flags[flag];
   if (!template || !found) return undefined;
   const fields = found.uses.flatMap((use) => sources[use] ?? []);
-  const values = found.uses.flatMap((use) => placeOfValue(cluster, use) ?? []);
+  const values = found.uses.flatMap((use) => placeOfValue({ cluster, node }, use) ?? []);
   return { file: template.file, line: found.line, from: [...locateSources(cluster, node, fields), ...values] };
 }
 

@@ -109,7 +109,8 @@ function effectOf(
   starts: ReadonlyMap<string, ReadonlySet<string>>,
   kubelet: ReadonlySet<string>,
 ): FileEffect {
-  if (path === KUBELET_DROP_IN || path === KUBELET_UNIT) return { kind: 'kubelet-unit' };
+  const isDropIn = dirname(path) === dirname(KUBELET_DROP_IN) && path.endsWith('.conf');
+  if (isDropIn || path === KUBELET_UNIT) return { kind: 'kubelet-unit' };
   const pods = [...starts].filter(([, files]) => isStartFile(files, path)).map(([pod]) => pod);
   const isForKubelet = isStartFile(kubelet, path);
   if (pods.length) return { kind: 'pods', pods, ...(isForKubelet && { kubelet: true }) };

@@ -1,10 +1,11 @@
-import { parseDocument } from 'yaml';
+import { isScalar, LineCounter, parseDocument, visit } from 'yaml';
 import { readBlockYaml } from '../util/block-yaml.ts';
 import { BootstrapError, errorAt } from '../util/errors.ts';
 import { isMap, type Json, type JsonMap } from '../util/json.ts';
 import type { RenderContext } from './context.ts';
+import { placeOfLine } from './template/fill.ts';
 import type { Scope } from './template/scope.ts';
-import { type Template, type TemplateName, templateOf, templatePlace } from './template/template.ts';
+import { type Template, type TemplateName, templateOf } from './template/template.ts';
 
 /** The first two steps: fills the template with the values of `view`, and parses it. */
 export function fillAndParse(
@@ -33,34 +34,40 @@ export function parseFilled(text: string, template: Template): JsonMap {
 const parsed = new WeakMap<Template, { readonly text: string; readonly data: JsonMap }>();
 
 function parseWithLibrary(text: string, template: Template): Json {
+  const lineCounter = new LineCounter();
   const document = parseDocument(text, {
     version: '1.2',
     schema: 'core',
     merge: false,
     strict: true,
-    uniqueKeys: true,
-    prettyErrors: true,
+    // the library's check of keys, and its excerpts, take quadratic time
+    uniqueKeys: false,
+    prettyErrors: false,
+    lineCounter,
   });
+  const reject = (offset: number | undefined, message: string): never => {
+    const { line, col } = lineCounter.linePos(offset ?? 0);
+    throw invalid(template, line, col, message);
+  };
   const [problem] = [...document.errors, ...document.warnings];
-  if (problem) {
-    const at = problem.linePos?.[0];
-    throw invalid(
-      template,
-      at?.line ?? 1,
-      at?.col ?? 1,
-      problem.message.split('\n')[0]?.replace(/ at line \d+, column \d+:?$/, '') ?? '',
-    );
-  }
-  try {
-    return document.toJS({ maxAliasCount: 0 }) as Json;
-  } catch {
-    throw invalid(template, 1, 1, 'contains an alias; write the value instead');
-  }
+  if (problem) reject(problem.pos[0], problem.message.split('\n')[0] ?? '');
+  visit(document, {
+    Alias: (_, { range }) => reject(range?.[0], 'contains an alias; write the value instead'),
+    Map(_, { items }) {
+      const seen = new Set<unknown>();
+      for (const key of items.map((pair) => pair.key).filter(isScalar)) {
+        if (seen.has(key.value)) reject(key.range?.[0], 'Map keys must be unique');
+        seen.add(key.value);
+      }
+    },
+  });
+  return document.toJS() as Json;
 }
 
-/** Line and column refer to the filled text, where blocks may have moved them. */
-function invalid({ file, builtin }: Template, line: number, column: number, problem: string): BootstrapError {
-  const at = builtin ? templatePlace(file, 1, 1) : templatePlace(file, line, column);
+/** Line and column refer to the filled text. */
+function invalid(template: Template, line: number, column: number, problem: string): BootstrapError {
+  const { file, builtin } = template;
+  const at = placeOfLine(template, line, column);
   const diagnostic = errorAt(at, `after filling, this is not valid YAML: ${problem}`);
   return new BootstrapError(builtin ? 'internal' : 'cluster-file', `the template ${file} is invalid`, {
     diagnostics: [diagnostic],

@@ -28,7 +28,7 @@ export function placeOfFlag(
   const { template: name, sources } = flagSources(component);
   const template = input.templates.get(name);
   const line = template?.flags[flag];
-  const value = line?.uses.map((each) => placeOfValue(input.cluster, each)).at(-1);
+  const value = line?.uses.map((each) => placeOfValue(input, each)).at(-1);
   if (value) return value;
   if (template && !template.builtin && (line || !use)) return templatePlace(template.file, line?.line ?? 1, 1);
   const paths = (line?.uses ?? []).flatMap((view) => sources[view] ?? []);

@@ -1,4 +1,5 @@
 import { basename } from 'node:path/posix';
+import { parsePath } from '../config/set-option.ts';
 import { at, fromJson, locate } from '../config/tree.ts';
 import { type Diagnostic, errorAt } from '../util/errors.ts';
 import { below, listAt } from '../util/json.ts';
@@ -6,7 +7,8 @@ import type { NodeInput, PlannedPod } from './context.ts';
 import { BLOCK_OF, type PodComponent } from './layout.ts';
 import { checkPod } from './static-pods/check-pod.ts';
 import { readPodTrees } from './static-pods/read-pods.ts';
-import { templatePlace } from './template/template.ts';
+import { placeOfField } from './template/fill.ts';
+import { templateOf } from './template/template.ts';
 import { flagSources } from './view/control-plane.ts';
 
 /** Checks that a pod is a valid static pod with its own name, in the network of its node. */
@@ -87,5 +89,5 @@ function settingOf({ node, templates }: NodeInput, component: PodComponent, path
     .find(Boolean);
   const place = setting === undefined ? undefined : [BLOCK_OF[component], setting];
   if (place && at(node.blocks, place)) return locate(node.blocks, place);
-  return templatePlace(templates.get(flagSources(component).template)?.file ?? component, 1, 1);
+  return placeOfField(templateOf({ templates }, flagSources(component).template), parsePath(path));
 }

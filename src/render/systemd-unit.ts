@@ -2,7 +2,8 @@ import type { ExtraArg } from '../config/cluster.ts';
 import { BootstrapError, errorAt } from '../util/errors.ts';
 import { overlayCommand } from './flag-use.ts';
 import { readSystemdWord, systemdWord } from './systemd-word.ts';
-import { type Template, templatePlace } from './template/template.ts';
+import { placeOfLine } from './template/fill.ts';
+import type { Template } from './template/template.ts';
 
 /** A parsed unit or drop-in: its lines, and the command of its last `ExecStart=`. */
 export interface Unit {
@@ -17,10 +18,10 @@ export interface Unit {
  * Parses a filled unit template, which must have one word of the command on each line.
  * @throws BootstrapError with the template if it has no command, or several words on a line
  */
-export function parseUnit(text: string, { file }: Template): Unit {
+export function parseUnit(text: string, template: Template): Unit {
   const lines = text.replace(/\n$/, '').split('\n');
   const first = lines.findLastIndex((line) => /^ExecStart=./.test(line));
-  if (first < 0) throw invalid(file, 1, 'has no ExecStart= with a command');
+  if (first < 0) throw invalid(template, 1, 'has no ExecStart= with a command');
   let last = first;
   while (lines[last]?.endsWith('\\')) last++;
   const words = lines.slice(first, last + 1).map((line) =>
@@ -30,7 +31,7 @@ export function parseUnit(text: string, { file }: Template): Unit {
       .trim(),
   );
   const crowded = words.findIndex((word) => !/^(?:"(?:[^"\\]|\\.)*"|[^\s"]*)$/.test(word));
-  if (crowded >= 0) throw invalid(file, first + crowded + 1, 'has more than one word of its command on a line');
+  if (crowded >= 0) throw invalid(template, first + crowded + 1, 'has more than one word of its command on a line');
   return {
     before: lines.slice(0, first),
     after: lines.slice(last + 1),
@@ -38,9 +39,9 @@ export function parseUnit(text: string, { file }: Template): Unit {
   };
 }
 
-function invalid(file: string, line: number, problem: string): BootstrapError {
-  return new BootstrapError('cluster-file', `the template ${file} is invalid`, {
-    diagnostics: [errorAt(templatePlace(file, line, 1), `after filling, it ${problem}`)],
+function invalid(template: Template, line: number, problem: string): BootstrapError {
+  return new BootstrapError('cluster-file', `the template ${template.file} is invalid`, {
+    diagnostics: [errorAt(placeOfLine(template, line), `after filling, it ${problem}`)],
   });
 }
 

@@ -1,5 +1,5 @@
 /** Characters that need no quotes, because systemd does not split, expand or unescape them (systemd.syntax(7)). */
-const PLAIN = /^[A-Za-z0-9_@/:.,=+-]+$/;
+export const PLAIN = /^[A-Za-z0-9_@/:.,=+-]+$/;
 
 const ESCAPES: Readonly<Record<string, string>> = { '"': '\\"', '\\': '\\\\', '%': '%%', $: '$$' };
 
@@ -15,7 +15,7 @@ export function systemdWord(text: string): string {
   return `"${body}"`;
 }
 
-function hexEscape(char: string): string {
+export function hexEscape(char: string): string {
   return `\\x${char.charCodeAt(0).toString(16).padStart(2, '0')}`;
 }
 

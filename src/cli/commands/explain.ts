@@ -5,7 +5,7 @@ import { CLUSTER_SCHEMA, type SchemaNode, schemaAt } from '../../config/schema.t
 import { parsePath } from '../../config/set-option.ts';
 import { at, itemsOf, type Segment, type Tree, toJson } from '../../config/tree.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
-import { load, renderContext, type Workspace } from '../../operation/load-cluster.ts';
+import { load, prepareRendering, type Workspace } from '../../operation/load-cluster.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import {
@@ -93,10 +93,11 @@ async function explainValue(space: Workspace, cluster: Cluster, path: string, be
 }
 
 /** The value of a KubeletConfiguration field that the cluster file does not set. */
-async function kubeletDefault(space: Workspace, cluster: Cluster, path: string, field: readonly Segment[]) {
+async function kubeletDefault(space: Workspace, unfilled: Cluster, path: string, field: readonly Segment[]) {
+  const { cluster, context } = await prepareRendering(space, unfilled);
   const [node] = allNodes(cluster);
   if (!node) return 'is not set';
-  const { value, origin } = explainKubeletField(cluster, node, await renderContext(cluster, space), field);
+  const { value, origin } = explainKubeletField(cluster, node, context, field);
   if (origin.kind === 'unknown') {
     throw new BootstrapError('usage', `${path}: ${origin.message}`, origin.hint ? { hint: origin.hint } : {});
   }
@@ -124,7 +125,7 @@ function checkKnown(segments: readonly Segment[], path: string): void {
 
 async function explainRendered(space: Workspace, options: CommonOptions, what: readonly string[]) {
   const [nodeName = '', componentName = '', flagText] = what;
-  const { cluster } = load(space, options);
+  const { cluster, context } = await prepareRendering(space, load(space, options).cluster);
   const node = nodeNamed(cluster, nodeName);
   const component = COMPONENTS.find((each) => each === componentName);
   if (!component) {
@@ -146,7 +147,7 @@ async function explainRendered(space: Workspace, options: CommonOptions, what: r
   const store = openPkiStore(space.dir);
   const signs = store.read('ca.crt') === undefined || store.read('ca.key') !== undefined;
   const flag = flagText.replace(/^--?/, '').replace(/=.*$/, '');
-  const found = explainFlag(cluster, node, component, flag, await renderContext(cluster, space), signs);
+  const found = explainFlag(cluster, node, component, flag, context, signs);
   if (found.origin.kind === 'unknown') {
     const { hint } = found.origin;
     const what = `${component} ${cluster.version.text} has no flag --${flag}`;

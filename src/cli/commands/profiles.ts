@@ -47,7 +47,7 @@ export function showProfile(options: CommonOptions, name = ''): number {
     description: profile.description,
     extends: profile.extends,
     requires: profile.requires as Json,
-    spec: toJson(profile.spec),
+    spec: toJson(profile.writtenSpec),
   };
   processIo(options).result(data, () => profile.text.trimEnd());
   return 0;

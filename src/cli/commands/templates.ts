@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs';
+import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { resolveProfiles } from '../../config/profiles.ts';
 import { loadUnchecked, type UncheckedCluster, type Workspace } from '../../operation/load-cluster.ts';
@@ -6,7 +6,8 @@ import { templateFiles, templateFolders } from '../../operation/template-files.t
 import { asWarnings } from '../../render/context.ts';
 import { builtinTemplates } from '../../render/template/builtin.ts';
 import { fillAll } from '../../render/template/check.ts';
-import { namedValues, sharedNamesOf } from '../../render/template/scope.ts';
+import { withOrigin } from '../../render/template/origin.ts';
+import { sharedNamesOf, valueNames } from '../../render/template/scope.ts';
 import { TEMPLATE_NAMES, type TemplateName, templateKindOf, templateOf } from '../../render/template/template.ts';
 import { readAsset } from '../../util/assets.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -19,9 +20,9 @@ import { workspace } from '../workspace.ts';
 /** `templates list`: lists each template with the file that takes precedence. */
 export async function listTemplates(options: CommonOptions): Promise<number> {
   const io = processIo(options);
-  const { versionsOf, diagnostics } = await findTemplates(workspace(options), options);
+  const { all, versionsOf, diagnostics } = await findTemplates(workspace(options), options);
   reportDiagnostics(asWarnings(diagnostics), io);
-  const data = TEMPLATE_NAMES.map((name) => {
+  const data = all.map((name) => {
     const { builtin, own } = versionsOf(name);
     const { source, file } = own.at(-1) ?? builtin;
     return { name: `${name}.hbs`, source, file, replaces: own.slice(0, -1).map((each) => each.file) };
@@ -38,8 +39,8 @@ export async function listTemplates(options: CommonOptions): Promise<number> {
 /** `templates show NAME`: prints the template. The names go to stderr, so that the output can be saved as a copy. */
 export async function showTemplate(options: CommonOptions, given = ''): Promise<number> {
   const io = processIo(options);
-  const name = templateNamed(given);
-  const { versionsOf, loaded, diagnostics } = await findTemplates(workspace(options), options);
+  const { all, versionsOf, loaded, diagnostics } = await findTemplates(workspace(options), options);
+  const name = templateNamed(given, all);
   // a profile with an error may have the template that is meant
   const errors = diagnostics.filter(({ severity, at }) => severity === 'error' && at?.origin.kind === 'profile');
   reportDiagnostics(asWarnings(errors), io);
@@ -47,13 +48,15 @@ export async function showTemplate(options: CommonOptions, given = ''): Promise<
   // in `templates show NAME > templates/NAME`, the shell has already created an empty file
   const { source, file, read } = own.findLast((each) => each.read() !== '') ?? builtin;
   const { parseTemplate } = await import('../../render/template/compile.ts');
-  const ofView = [
-    ...parseTemplate(builtin.file, builtin.read(), templateKindOf(name)).names,
-    ...(loaded ? namesInView(name, loaded) : []),
-  ];
-  const values = loaded ? [...namedValues(loaded.cluster).keys()] : [];
+  const ofView = !isBuiltin(name)
+    ? []
+    : [
+        ...parseTemplate(builtin.file, builtin.read(), templateKindOf(name)).names,
+        ...(loaded ? namesInView(name, loaded) : []),
+      ];
+  const values = loaded ? valueNames(loaded.cluster) : [];
   const names = [...new Set([...ofView.sort(), ...sharedNamesOf(name), ...values])];
-  const text = read();
+  const text = source === 'cluster' ? read() : withOrigin(source, read());
   io.result({ name: `${name}.hbs`, source, file, names, text }, () => text.replace(/\n$/, ''));
   if (!io.isData) io.note(`names in this template: ${names.join(', ')}, and values.NAME for each of spec.values`);
   return 0;
@@ -66,13 +69,15 @@ function namesInView(name: TemplateName, { cluster, context, diagnostics }: Unch
   return Object.keys(fillAll([templateOf(builtin, name)], cluster, builtin).filled.get(name)?.view ?? {});
 }
 
+const isBuiltin = (name: string): name is TemplateName => TEMPLATE_NAMES.some((each) => each === name);
+
 /** Accepts the name with or without `.hbs`, and the path of a file in `templates/`. */
-function templateNamed(given: string): TemplateName {
+function templateNamed(given: string, all: readonly string[]): string {
   const wanted = given.replace(/^templates\/|\.hbs$/g, '');
-  const name = TEMPLATE_NAMES.find((each) => each === wanted);
+  const name = all.find((each) => each === wanted);
   if (name) return name;
-  const containing = TEMPLATE_NAMES.filter((each) => wanted && each.includes(wanted));
-  const similar = containing.length ? `did you mean ${containing.join(' or ')}?` : didYouMean(wanted, TEMPLATE_NAMES);
+  const containing = all.filter((each) => wanted && each.includes(wanted));
+  const similar = containing.length ? `did you mean ${containing.join(' or ')}?` : didYouMean(wanted, all);
   throw new BootstrapError('usage', `template ${JSON.stringify(given)} does not exist`, {
     hint: similar ?? '`bootstrap templates list` shows the names',
   });
@@ -89,13 +94,12 @@ async function findTemplates(space: Workspace, options: CommonOptions) {
         diagnostics: [...loaded.diagnostics, ...loaded.broken.flatMap((part) => part.diagnostics)],
       }
     : resolveProfiles(chosen, space.profileFolders);
-  const files = templateFolders(space, profiles).flatMap((folder) => {
-    const source = folder.profile === undefined ? folder.source : `profile ${folder.profile}`;
-    return templateFiles(space, folder).map((file) => ({ ...file, source }));
-  });
-  const versionsOf = (name: TemplateName) => {
+  const files = templateFolders(space, profiles).flatMap((folder) => templateFiles(space, folder));
+  const added = files.filter((file) => !isBuiltin(file.name) && statSync(file.path, { throwIfNoEntry: false })?.size);
+  const all = [...new Set([...TEMPLATE_NAMES, ...added.map(({ name }) => name)])];
+  const versionsOf = (name: string) => {
     const read = () => String(readAsset(join(space.packageDir, 'templates', `${name}.hbs`)));
     return { builtin: { source: 'built-in', file: '', read }, own: files.filter((file) => file.name === name) };
   };
-  return { versionsOf, loaded, diagnostics };
+  return { all, versionsOf, loaded, diagnostics };
 }

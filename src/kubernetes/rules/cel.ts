@@ -87,7 +87,10 @@ function typeBefore(tokens: readonly string[], dot: number, variable: Variable):
   if (tokens[outer] !== '.') return name === variable ? name : undefined;
   const type = typeBefore(tokens, outer, variable);
   if (type === 'claims' || type === 'any') return 'any';
-  return FIELDS.get(type)?.has(name) ? name : undefined;
+  if (!FIELDS.get(type)?.has(name)) return undefined;
+  if (['groups', 'requirements'].includes(name)) return 'list';
+  // `request.user` is only the name, unlike the variable `user`
+  return name === 'extra' || (FIELDS.has(name) && name !== 'user') ? name : 'string';
 }
 
 function nameProblem(tokens: readonly string[], variable: Variable): ValueProblem {
@@ -104,6 +107,11 @@ function nameProblem(tokens: readonly string[], variable: Variable): ValueProble
         return `function ${quote(name)} does not exist; ${didYouMean(name, all) ?? 'see the CEL documentation'}`;
       const isList = MACROS.has(name) && !name.startsWith('opt') && type === 'any';
       return isList && `${name}() needs a list or map, not a claim of any type; write dyn(…).${name}(…)`;
+    }
+    if (type === 'string' || type === 'list') {
+      const meant = name === 'username' || name === 'name' ? 'user' : name;
+      const hint = tokens[dot - 1] === 'user' && FIELDS.get(variable)?.has(meant) ? `; use ${variable}.${meant}` : '';
+      return `${quote(tokens[dot - 1] ?? '')} is a ${type}, and has no field ${quote(name)}${hint}`;
     }
     const fields = FIELDS.get(type);
     if (fields && !fields.has(name)) return `field ${quote(name)} does not exist; use ${oneOf([...fields])}`;

@@ -1,3 +1,4 @@
+import { dirname } from 'node:path/posix';
 import { below, isList, isMap, type Json, listAt, textAt } from '../../util/json.ts';
 import { oneOf, quote } from '../../util/text.ts';
 import { isBase64 } from '../kubelet-config.ts';
@@ -16,6 +17,16 @@ const cel = (variable: 'claims' | 'user' | 'request', mustBeBool = false) =>
     const problem = celProblem(expression, variable, mustBeBool);
     return problem && `${quote(expression)} ${problem}`;
   });
+
+/** A socket of another process. Abstract sockets, whose names start with @, are not files. */
+const mountedSocket: FieldCheck = (value, { isUnmounted }) => {
+  const path = typeof value === 'string' ? value.replace(/^unix:(?:\/\/[^/]*)?/, '') : '';
+  if (!/^\/[^@]/.test(path) || !isUnmounted?.(path)) return undefined;
+  const directory = dirname(path);
+  const volume = `{name: socket${directory.toLowerCase().replace(/[^a-z0-9]+/g, '-')}, hostPath: ${directory}, mountPath: ${directory}, pathType: DirectoryOrCreate}`;
+  const problem = `${path} is not mounted in the pod; add to spec.apiServer.extraVolumes: ${volume}`;
+  return [{ ...violation([], problem), dependsOnNode: true }];
+};
 
 /** An HTTPS URL without user, query and fragment. */
 const issuerUrl = text((url) => {
@@ -202,9 +213,10 @@ const ENCRYPTION: FieldChecks = {
   'resources[].providers[].aesgcm.keys[].secret': keySize(16, 24, 32),
   'resources[].providers[].aescbc.keys[].secret': keySize(16, 24, 32),
   'resources[].providers[].secretbox.keys[].secret': keySize(32),
-  'resources[].providers[].kms.endpoint': text(
-    (url) => !url.startsWith('unix:') && `${quote(url)} is not a socket; write unix:///path`,
-  ),
+  'resources[].providers[].kms.endpoint': [
+    mountedSocket,
+    text((url) => !url.startsWith('unix:') && `${quote(url)} is not a socket; write unix:///path`),
+  ],
   'resources[].providers[].kms': (kms, settings) => {
     if (!isMap(kms)) return undefined;
     if ((textAt(kms, 'apiVersion') || 'v1') === 'v1') {
@@ -232,6 +244,7 @@ const EGRESS_SELECTOR: FieldChecks = {
     if (protocol === 'GRPC') return !uds && 'needs transport.uds for proxyProtocol: GRPC';
     return protocol === 'HTTPConnect' && tcp === uds && 'needs either transport.tcp or transport.uds';
   },
+  'egressSelections[].connection.transport.uds.udsName': mountedSocket,
   'egressSelections[].connection.transport.tcp': (tcp, settings) => {
     const [url, tls] = [textAt(tcp, 'url'), below(tcp, 'tlsConfig')];
     // http:// passes the validation, but then the program crashes (egress_selector.go, getTLSConfig)

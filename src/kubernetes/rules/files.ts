@@ -122,6 +122,7 @@ export const contentsOfFlags = (component: Component): FlagRules => ({
           ...found,
           at: [],
           file,
+          inFile: at,
           message: [`${file}:`, pathText(at), message].filter(Boolean).join(' '),
         })),
     ]),

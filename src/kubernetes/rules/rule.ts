@@ -23,6 +23,8 @@ export interface Violation extends Pick<Diagnostic, 'message' | 'hint' | 'depend
   readonly flag?: string;
   /** The file that it is about, by its path in the container. */
   readonly file?: string;
+  /** The field of that file. */
+  readonly inFile?: Path;
 }
 
 export type Path = readonly (string | number)[];
@@ -46,6 +48,8 @@ export interface RuleFinding extends Diagnostic {
   /** For the kubelet: the field of KubeletConfiguration, if the value comes from there. */
   readonly field?: Path;
   readonly file?: string;
+  /** The field of that file. */
+  readonly inFile?: Path;
 }
 
 const diagnosticOf = ({ at, isHarmless, ...violation }: Violation): Diagnostic => ({

@@ -23,6 +23,8 @@ export interface Known {
   readonly file: (path: string) => KnownFile | undefined;
   /** Whether a file does not exist, as far as is known: other tools can install files outside of /etc/kubernetes. */
   readonly isMissing: (path: string) => boolean;
+  /** Whether a path is outside of all volumes of the container. */
+  readonly isUnmounted?: (path: string) => boolean;
   /** Whether a feature gate is enabled, by default or explicitly. */
   readonly gate: (name: string) => boolean;
   /** The complete KubeletConfiguration. */

@@ -1,11 +1,13 @@
 import type { Cluster, Patch } from '../../config/cluster.ts';
 import { maskedJson } from '../../config/masked.ts';
+import { parsePath } from '../../config/set-option.ts';
 import { itemsOf, type Tree } from '../../config/tree.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { below, isList, isMap, type Json, listAt, textAt } from '../../util/json.ts';
 import { flowValue } from '../../util/yaml-emit.ts';
 import type { NodeInput } from '../context.ts';
 import type { PatchedPod } from '../plan-pods.ts';
+import { placeOfField } from '../template/fill.ts';
 import { type Template, templatePlace } from '../template/template.ts';
 
 /**
@@ -45,14 +47,18 @@ function setFields(cluster: Cluster): ReadonlySet<string> {
   return fields;
 }
 
-/** At the first line with the field, or with a name that the message quotes. */
-function inTemplate(diagnostic: Diagnostic, { file, text = '' }: Template): Diagnostic {
-  const [, field] = /\.config\.(.+)$/.exec(diagnostic.at?.path ?? '') ?? [];
-  const key = field?.match(/[A-Za-z]\w*/g)?.at(-1);
-  const word = key ? `${key}:` : /"([^"]+)"/.exec(diagnostic.message)?.[1];
+/** At the field, or at the first line with a name that the message quotes. */
+function inTemplate(diagnostic: Diagnostic, template: Template): Diagnostic {
+  const { file, text = '' } = template;
+  const path = diagnostic.at?.path ?? '';
+  const [, field] = /\.config\.(.+)$/.exec(path) ?? [];
+  if (field)
+    return { ...diagnostic, message: `${field}: ${diagnostic.message}`, at: placeOfField(template, parsePath(field)) };
+  const [resources] = /resources\..+$/.exec(path) ?? [];
+  if (resources) return { ...diagnostic, at: placeOfField(template, parsePath(`spec.containers[0].${resources}`)) };
+  const word = /"([^"]+)"/.exec(diagnostic.message)?.[1];
   const index = word ? text.split('\n').findIndex((line) => line.includes(word)) : 0;
-  const message = field ? `${field}: ${diagnostic.message}` : diagnostic.message;
-  return { ...diagnostic, message, at: templatePlace(file, Math.max(index, 0) + 1, 1) };
+  return { ...diagnostic, at: templatePlace(file, Math.max(index, 0) + 1, 1) };
 }
 
 /**

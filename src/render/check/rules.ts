@@ -22,7 +22,8 @@ import { KUBERNETES, MANIFESTS } from '../layout.ts';
 import type { DraftFile } from '../node-files.ts';
 import { placedAtField, placeOfFlag } from '../place.ts';
 import { policyTemplates } from '../policies.ts';
-import { type TemplateName, templatePlace } from '../template/template.ts';
+import { placeOfField } from '../template/fill.ts';
+import type { TemplateName } from '../template/template.ts';
 import { isWithin } from '../view/common.ts';
 import { anonymousProbes, clusterRules } from './cluster-rules.ts';
 import { mountFor, mountsOf, onHost } from './mounts.ts';
@@ -80,7 +81,12 @@ export function checkKubeletRules(input: NodeInput, kubelet: PlannedKubelet, fil
   withoutFindings.set(cluster, clean);
   const ofNode = checkProcess(input, kubelet, files, [clusterRules(input, 'kubelet', kubelet.flags)]);
   const flags = kubelet.flags.filter(({ name, at }) => at || !PER_NODE.has(name));
-  const key = JSON.stringify([node.role, kubelet.config, flags, node.files.map(({ path }) => path)]);
+  const key = JSON.stringify([
+    node.role,
+    kubelet.config,
+    flags,
+    node.files.map(({ path, template, content }) => [path, template && String(content)]),
+  ]);
   if (clean.has(key)) return ofNode;
   const diagnostics = findKubeletProblems(input, kubelet, files);
   if (!diagnostics.length) clean.add(key);
@@ -143,6 +149,7 @@ function checkProcess(
     isMissing: (path) =>
       !find(path) &&
       (isWithin(onHost(mounts, path), KUBERNETES) || (component !== 'kubelet' && mountFor(mounts, path) === undefined)),
+    isUnmounted: (path) => mountFor(mounts, path) === undefined,
     gate: (gate) => catalogue.isGateOn(component, gate, gates, emulated),
     config: config ?? {},
     controlPlane: cluster.controlPlaneNodes.length,
@@ -152,10 +159,13 @@ function checkProcess(
     ...checkFlagRules(rules, settings),
     ...(config ? checkFieldRules([...FIELD_RULES, FIXED], settings) : []),
   ];
-  return found.map(({ flag, field, file = '', ...finding }) => {
+  return found.map(({ flag, field, file = '', inFile = [], ...finding }) => {
     if (process.component === 'kubelet' && field) return placedAtField(input, process, { ...finding, path: field });
     const template = input.templates.get(policyTemplates(node).get(onHost(mounts, file)) as TemplateName);
-    const at = template && !template.builtin && templatePlace(template.file, 1, 1);
+    const at =
+      template && !template.builtin
+        ? placeOfField(template, inFile)
+        : node.files.find(({ path }) => path === onHost(mounts, file))?.placeOf?.(inFile);
     return { ...finding, at: at || placeOfFlag(input, component, lastFlag(flags, flag), flag) };
   });
 }

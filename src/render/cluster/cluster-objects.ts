@@ -13,7 +13,8 @@ import type { RenderContext } from '../context.ts';
 import { parseFilled } from '../parse.ts';
 import { mergePatch } from '../patch.ts';
 import { stampTemplate } from '../stamp.ts';
-import { type Template, type TemplateName, templateOf, templatePlace } from '../template/template.ts';
+import { placeOfLine } from '../template/fill.ts';
+import { type Template, type TemplateName, templateOf } from '../template/template.ts';
 import { resolvConfs } from '../view/kubelet.ts';
 import { isDeletable, isMonitored, monitoringView } from './monitoring.ts';
 import { type ClusterObject, type ClusterObjects, isBinding, nodeMarks, objectName } from './object.ts';
@@ -224,8 +225,9 @@ function identified(data: JsonMap, template: Template, line: number): ClusterObj
   return { apiVersion, kind, namespace, name, data };
 }
 
-function invalid({ file, builtin }: Template, line: number, problem: string, hint?: string): BootstrapError {
-  const diagnostic = errorAt(templatePlace(file, builtin ? 1 : line, 1), `after filling: ${problem}`, hint);
+function invalid(template: Template, line: number, problem: string, hint?: string): BootstrapError {
+  const { file, builtin } = template;
+  const diagnostic = errorAt(placeOfLine(template, line), `after filling: ${problem}`, hint);
   const code = builtin ? 'internal' : 'cluster-file';
   return new BootstrapError(code, `the template ${file} is invalid`, { diagnostics: [diagnostic] });
 }

@@ -1,5 +1,5 @@
 import { show } from '../../config/masked.ts';
-import { readKubernetesYaml } from '../../config/read-yaml.ts';
+import { readKubernetesYaml, type YamlSource } from '../../config/read-yaml.ts';
 import { at, fromJson, isNull, locate, type MapTree, type Tree, toJson } from '../../config/tree.ts';
 import { type Diagnostic, errorAt, type Located, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
@@ -19,14 +19,13 @@ export interface ReadPods {
 /**
  * Reads manifests in JSON or YAML with any number of documents: Pods, lists, and workloads with a pod template, which are converted.
  * Returns all errors in the documents; never throws.
- * @param file name for messages
  */
-export function readPods({ file, text }: { readonly file: string; readonly text: string }): ReadPods {
-  const { documents, diagnostics, warnings = [] } = readKubernetesYaml({ file, text });
+export function readPods(source: YamlSource): ReadPods {
+  const { documents, diagnostics, warnings = [] } = readKubernetesYaml(source);
   if (diagnostics.length) return { pods: [], diagnostics };
   const trees = documents.filter((tree) => !isNull(tree));
   if (!trees.length) {
-    const origin = { kind: 'file', place: { file, line: 1, column: 1 } } as const;
+    const origin = { kind: 'file', place: { file: source.file, line: 1, column: 1 } } as const;
     return { pods: [], diagnostics: [errorAt({ path: '', origin }, 'contains no pod: the file is empty')] };
   }
   const found = readPodTrees(trees);

@@ -1,6 +1,7 @@
 import type { Cluster } from '../../config/cluster.ts';
+import { asList, at, entriesOf, type Tree } from '../../config/tree.ts';
 import type { Authority } from '../../pki/pki.ts';
-import { BootstrapError, type Diagnostic, diagnosticsOf, warningAt } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 import { didYouMean, groupByKey } from '../../util/text.ts';
 import { clusterObjects, fillObjectTemplates } from '../cluster/cluster-objects.ts';
 import type { RenderContext } from '../context.ts';
@@ -8,8 +9,10 @@ import { draftNode } from '../draft-node.ts';
 import { POLICY_TEMPLATES, policyPath } from '../policies.ts';
 import { hasApi } from '../view/common.ts';
 import { builtinTemplates } from './builtin.ts';
+import { checkImages } from './images.ts';
 import { checkOmissions, type Filling } from './omissions.ts';
-import { namedValues } from './scope.ts';
+import { checkOrigin } from './origin.ts';
+import { isForNodes, valuesBelow } from './scope.ts';
 import { type Template, type TemplateName, templateOf, templatePlace } from './template.ts';
 
 /**
@@ -18,17 +21,19 @@ import { type Template, type TemplateName, templateOf, templatePlace } from './t
  */
 export function checkUserTemplates(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
   const own = [...context.templates.values()].filter(({ builtin }) => !builtin);
-  if (!own.length) return context.onlyCertificates ? [] : unusedValues(cluster, [], []);
-  const { fillings, filled, errors, isComplete } = fillAll(own, cluster, context);
+  if (!own.length) return context.onlyCertificates ? [] : unusedValues(cluster, context, []);
+  const { fillings, filled, errors, warnings, isComplete } = fillAll(own, cluster, context);
   const builtin = { templates: builtinTemplates() };
-  const omissions = own.flatMap((template) =>
-    checkOmissions(template, templateOf(builtin, template.name), fillings.get(template.name) ?? []),
-  );
+  const outdated = own.flatMap((template) => [
+    ...checkOmissions(template, templateOf(builtin, template.name), fillings.get(template.name) ?? []),
+    ...(filled.has(template.name) ? checkOrigin(template) : []),
+  ]);
+  const found = [...outdated, ...warnings, ...own.flatMap((template) => template.warnings ?? [])];
   // after an error, other templates may not have been reached
-  if (!isComplete || context.onlyCertificates) return [...omissions, ...errors];
+  if (!isComplete || context.onlyCertificates) return [...found, ...errors];
   const used = own.filter(({ name }) => filled.has(name));
   const idle = own.filter((template) => !used.includes(template) && !template.isOptional);
-  return [...omissions, ...idle.map(notRendered), ...unusedValues(cluster, used, own)];
+  return [...found, ...idle.map(notRendered), ...unusedValues(cluster, context, used)];
 }
 
 /** Only the names of the objects and errors matter here, not the certificate. */
@@ -41,11 +46,15 @@ const ANY_CA = { authorities: new Map([['kubernetes', { bundle: '' } as Authorit
  */
 export function fillAll(watched: readonly Template[], cluster: Cluster, context: RenderContext) {
   const all: (readonly [TemplateName, Filling])[] = [];
+  const warnings: (readonly Diagnostic[])[] = [];
   const templates = new Map(context.templates);
   for (const template of watched) {
     const fill: Template['fill'] = (view, scope) => {
       all.push([template.name, { view, scope }]);
-      return template.fill(view, scope);
+      const text = template.fill(view, scope);
+      const result = template.lastResult();
+      if (result) warnings.push(result.warnings, checkImages(result, cluster, view));
+      return text;
     };
     templates.set(template.name, { ...template, fill });
   }
@@ -65,11 +74,17 @@ export function fillAll(watched: readonly Template[], cluster: Cluster, context:
   errorsOf(() => fillObjectTemplates(cluster, recording));
   const fillings = groupByKey(all);
   const errors = errorsOf(() => clusterObjects(cluster, ANY_CA, recording));
-  // workers can differ in their unit and container runtime
+  // workers can differ in their unit, container runtime and values
   if (watched.some(({ name }) => /^(?:kubelet|containerd)\//.test(name) && !fillings.has(name)))
     draft(cluster.workers.slice(1));
+  else
+    draft(
+      [...new Map(cluster.workers.map((node) => [node.values.at(-1), node])).values()].filter(
+        ({ values }) => values.length,
+      ),
+    );
   const isComplete = ![...ofNodes, ...errors].some(({ severity }) => severity === 'error');
-  return { fillings, filled: new Map(all), errors, isComplete };
+  return { fillings, filled: new Map(all), errors, warnings: uniqueDiagnostics(warnings.flat()), isComplete };
 }
 
 function notRendered({ file, name }: Template): Diagnostic {
@@ -80,31 +95,49 @@ function notRendered({ file, name }: Template): Diagnostic {
   return warningAt(templatePlace(file, 1, 1), 'is not used, because this cluster does not render it', hint);
 }
 
+/** Each warning searches all names for a similar one. */
+const MOST_UNUSED = 20;
+
 /**
  * Warns about values that no template refers to.
  * @param rendered the templates that this cluster renders
- * @param own all templates of the user
  */
-function unusedValues(
-  cluster: Cluster,
-  rendered: readonly Template[],
-  own: readonly Template[],
-): readonly Diagnostic[] {
-  const valuesIn = (templates: readonly Template[]) =>
-    templates.flatMap(({ names = [] }) => names.filter((name) => name.startsWith('values.')));
+function unusedValues({ spec }: Cluster, context: RenderContext, rendered: readonly Template[]): readonly Diagnostic[] {
+  const { sourceNames = [], hasIdleSources } = context;
+  const namesIn = (templates: readonly Template[]) =>
+    indexNames([...sourceNames, ...templates.flatMap(({ names = [] }) => names)]);
   const withReplaced = (template: Template | undefined): readonly Template[] =>
     template ? [template, ...withReplaced(template.replaces)] : [];
   // a profile's default is not a mistake if this cluster replaces the profile's template, or does not render it
-  const [inRendered, inAny] = [valuesIn(rendered), valuesIn(own.flatMap(withReplaced))];
-  const isPart = (inner: string, outer: string) => inner.startsWith(`${outer}.`) || inner.startsWith(`${outer}[`);
-  const unused = [...namedValues(cluster)].filter(([name, { origin }]) => {
-    const names = origin.kind === 'profile' ? inAny : inRendered;
-    return !names.some((each) => each === name || isPart(each, name) || isPart(name, each));
-  });
-  return unused
-    .filter(([name]) => !unused.some(([outer]) => isPart(name, outer)))
-    .map(([name, { path, origin }]) => {
-      const hint = didYouMean(name, inRendered) ?? `remove it, or use it in a template as ${name}`;
-      return warningAt({ path, origin }, 'is not used by any template of this cluster', hint);
+  const inAny = namesIn([...context.templates.values()].flatMap(withReplaced));
+  const [inRendered, onNodes] = [namesIn(rendered), namesIn(rendered.filter(({ name }) => isForNodes(name)))];
+  const findUnused = (tree: Tree | undefined, parent: string, own: typeof inAny): ReturnType<typeof valuesBelow> =>
+    valuesBelow(tree, parent).flatMap(([name, value]) => {
+      const isDefault = value.origin.kind === 'profile';
+      const { used, parents } = isDefault ? inAny : own;
+      if (used.has(name) || (isDefault && hasIdleSources)) return [];
+      return parents.has(name) ? findUnused(value, name, own) : [[name, value] as const];
     });
+  const owners = [...entriesOf(at(spec, ['nodeGroups'])).map(([, group]) => group), ...asList(at(spec, ['nodes']))];
+  const unused = [
+    ...findUnused(at(spec, ['values']), 'values', inRendered),
+    ...owners.flatMap((owner) => findUnused(at(owner, ['values']), 'values', onNodes)),
+  ];
+  const warnings = unused.slice(0, MOST_UNUSED).map(([name, { path, origin }]) => {
+    if (inRendered.used.has(name))
+      return warningAt({ path, origin }, 'is only used by templates that belong to no node', `set spec.${name}`);
+    const hint = didYouMean(name, inRendered.used) ?? `remove it, or use it in a template as ${name}`;
+    return warningAt({ path, origin }, 'is not used by any template of this cluster', hint);
+  });
+  const more = unused.length - warnings.length;
+  return more ? [...warnings, warningAt(undefined, `more values are not used by any template: ${more}`)] : warnings;
+}
+
+/** The names of values, and those of the maps that contain them. */
+function indexNames(names: readonly string[]) {
+  const used = new Set(names.filter((name) => name.startsWith('values.')));
+  const parents = new Set(
+    [...used].flatMap((name) => [...name.matchAll(/[.[]/g)].map(({ index }) => name.slice(0, index))),
+  );
+  return { used, parents };
 }

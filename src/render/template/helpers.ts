@@ -1,8 +1,8 @@
-import { flowValue, quotedScalar, type YamlValue } from '../../util/yaml-emit.ts';
-import { systemdWord } from '../systemd-word.ts';
+import { bytesInWords } from '../../util/text.ts';
+import { LIMITS } from './limits.ts';
 import type { TemplateKind } from './template.ts';
 
-/** Helpers that insert a value; compile.ts checks their positions. */
+/** Helpers that insert a value; lint.ts checks their positions. */
 export const EMITTERS: Readonly<Record<TemplateKind, readonly string[]>> = {
   yaml: ['yaml', 'flag'],
   systemd: ['word', 'flag'],
@@ -12,108 +12,184 @@ export const EMITTERS: Readonly<Record<TemplateKind, readonly string[]>> = {
 export const BLOCKS: readonly string[] = ['if', 'unless', 'each'];
 
 /** The form of Kubernetes and etcd flags; other names could be confused with values. */
-const FLAG_NAME = /^[a-z0-9][a-z0-9-]*$/;
+export const FLAG_NAME = /^[a-z0-9][a-z0-9-]*$/;
 
-/** Domain names, addresses and similar words, without characters that need quoting in any language. */
-const PLAIN_WORD = /^[A-Za-z0-9[][A-Za-z0-9._:/[\]-]*$/;
+/** Stands for a value until the text around it is known, which determines the quoting. Text files cannot contain it. */
+export const SLOT = '\0';
 
-/** An invalid value in a template; line and column count from 1. */
-export class FillError extends Error {
+/** An argument of a tag, with its name and place in the template; line and column count from 1. */
+export interface Argument {
+  readonly value: unknown;
+  readonly of: string;
   readonly line: number;
   readonly column: number;
-  /** The name in the template. */
-  readonly of: string;
-  readonly missing: boolean;
+}
 
-  constructor(of: string, options: HelperOptions, problem: string, missing = false) {
+/** A value that cannot be used at its place in a template. */
+export class FillError extends Error {
+  readonly argument: Argument;
+  readonly reason: 'missing' | 'invalid' | 'limit';
+
+  constructor(argument: Argument, problem: string, reason: FillError['reason'] = 'invalid') {
     super(problem);
-    this.of = of;
-    this.line = options.loc.start.line;
-    this.column = options.loc.start.column + 1;
-    this.missing = missing;
+    this.argument = argument;
+    this.reason = reason;
   }
 }
 
-/** The last argument of each Handlebars helper. compile.ts puts the path in the template into `hash.of`. */
+/** A number whose text would change, such as `1.10` or `0644`. */
+export class SpelledNumber {
+  readonly value: number;
+
+  constructor(value: number) {
+    this.value = value;
+  }
+}
+
+/** What the helpers record while a template is filled once. */
+export interface FillState {
+  /** Rejects values that only get a warning in copies of built-in templates, where earlier releases accepted them. */
+  readonly isStrict: boolean;
+  /** The value for each {@link SLOT}. */
+  readonly insertions: Argument[];
+  /** By line of the template. */
+  readonly warnings: Map<number, readonly [argument: Argument, problem: string]>;
+  steps: number;
+  /** A lower bound for the length of the result. */
+  size: number;
+}
+
+export function warn(state: FillState, argument: Argument, problem: string): void {
+  state.warnings.set(argument.line, [argument, problem]);
+}
+
+/** Reports a value that earlier releases accepted. @throws FillError in a strict template */
+export function discourage(state: FillState, argument: Argument, problem: string): void {
+  if (state.isStrict) throw new FillError(argument, problem);
+  warn(state, argument, problem);
+}
+
+/** @throws FillError if a result of this size is too large */
+export function checkSize(size: number, argument: Argument): void {
+  if (size <= LIMITS.outputBytes) return;
+  throw new FillError(argument, `makes the result exceed the limit of ${bytesInWords(LIMITS.outputBytes)}`, 'limit');
+}
+
+/** The context of a template, or of one item in a loop. compile.ts prefixes all names with `item`. */
+export interface Context {
+  readonly item: unknown;
+  readonly state: FillState;
+}
+
+/** The last argument of each Handlebars helper. compile.ts puts the names of the other arguments into `hash.of`. */
 interface HelperOptions {
-  readonly hash: { readonly of?: string };
+  readonly hash: { readonly of: string };
   readonly loc: { readonly start: { readonly line: number; readonly column: number } };
+  fn(context: Context): string;
+  inverse(context: Context): string;
 }
 
-interface BlockOptions extends HelperOptions {
-  fn(context: unknown): string;
-  inverse(context: unknown): string;
+type Arguments = readonly [Argument, ...Argument[]];
+
+function countStep(state: FillState, argument: Argument): void {
+  if (++state.steps <= LIMITS.steps) return;
+  throw new FillError(
+    argument,
+    `makes the template exceed the limit of ${LIMITS.steps} evaluated tags and loop items`,
+    'limit',
+  );
 }
 
-type Helper = (this: unknown, ...args: never[]) => string;
-
-/** The helpers for one kind of template, by name. They throw {@link FillError} if the value is missing. */
-export function helpersFor(kind: TemplateKind): Readonly<Record<string, Helper>> {
-  const quote = kind === 'yaml' ? quotedScalar : systemdWord;
-  return {
-    ...(kind === 'yaml' && {
-      yaml: (value: unknown, options: HelperOptions) => {
-        try {
-          return flowValue(present(value, options) as YamlValue);
-        } catch (error) {
-          if (!(error instanceof RangeError)) throw error;
-          throw new FillError(describe(options), options, 'contains a number that is not finite');
-        }
-      },
-    }),
-    ...(kind === 'systemd' && {
-      word: (value: unknown, options: HelperOptions) => systemdWord(scalar(value, options)),
-    }),
-    ...(kind === 'words' && {
-      word: (value: unknown, options: HelperOptions) => {
-        const text = scalar(value, options);
-        if (!PLAIN_WORD.test(text))
-          throw new FillError(describe(options), options, 'is not a single word without special characters');
-        return text;
-      },
-    }),
-    flag: (name: unknown, value: unknown, options: HelperOptions) => {
-      if (typeof name !== 'string' || !FLAG_NAME.test(name))
-        throw new FillError(describe(options), options, 'is not a flag name');
-      return quote(`--${name}=${scalar(value, options)}`);
-    },
-    if(this: unknown, value: unknown, options: BlockOptions) {
-      return holds(value, options) ? options.fn(this) : options.inverse(this);
-    },
-    unless(this: unknown, value: unknown, options: BlockOptions) {
-      return holds(value, options) ? options.inverse(this) : options.fn(this);
-    },
-    each(this: unknown, value: unknown, options: BlockOptions) {
-      const items = present(value, options);
-      if (!Array.isArray(items)) throw new FillError(describe(options), options, 'is not a list');
-      if (items.includes(null)) throw new FillError(describe(options), options, 'has an empty item');
-      return items.map((item) => options.fn(item)).join('');
-    },
+/** A helper whose arguments all have a value. */
+const helper = (run: (given: Arguments, context: Context, options: HelperOptions) => string) =>
+  function (this: Context, ...values: unknown[]): string {
+    const options = values.pop() as HelperOptions;
+    const { line, column } = options.loc.start;
+    const given = options.hash.of.split('\n').map((of, i) => ({ value: values[i], of, line, column: column + 1 }));
+    for (const argument of given) {
+      countStep(this.state, argument);
+      if (argument.value === undefined) throw new FillError(argument, 'has no value', 'missing');
+    }
+    return run(given as unknown as Arguments, this, options);
   };
+
+function insert(state: FillState, argument: Argument): string {
+  state.insertions.push(argument);
+  return SLOT;
 }
 
-function describe(options: HelperOptions): string {
-  return options.hash.of ?? 'this';
-}
-
-function present(value: unknown, options: HelperOptions): unknown {
-  if (value === undefined) throw new FillError(describe(options), options, 'has no value', true);
-  return value;
-}
-
-/** The text of a flag's value. Lists are joined with commas, as in kubeadm; the template must exclude null. */
-function scalar(value: unknown, options: HelperOptions): string {
-  const given = present(value, options);
-  if (Array.isArray(given)) return given.map((item) => scalar(item, options)).join(',');
-  if (typeof given !== 'string' && typeof given !== 'number' && typeof given !== 'boolean') {
-    throw new FillError(describe(options), options, `is ${given === null ? 'null' : 'a map'}, not text`);
+/** Joins arguments to one text. Errors name the last argument that is a name. */
+function joinTexts(state: FillState, prefix: string, given: Arguments): Argument {
+  const named = given.findLast(({ of }) => of !== '') ?? given[0];
+  let value = prefix;
+  for (const argument of given) {
+    const text = joinItems(state, argument);
+    state.size += text.length;
+    checkSize(state.size, argument);
+    value += text;
   }
-  return String(given);
+  return { ...named, value };
+}
+
+const emit = helper((given, { state }) => insert(state, given.length > 1 ? joinTexts(state, '', given) : given[0]));
+
+/** All helpers by name. They throw {@link FillError}. */
+export const HELPERS = {
+  yaml: emit,
+  word: emit,
+  flag: helper(([name, first = name, ...rest], { state }) => {
+    if (typeof name.value !== 'string' || !FLAG_NAME.test(name.value))
+      throw new FillError(name, 'is not a flag name; write a name without dashes in front, such as "v"');
+    return insert(state, joinTexts(state, `--${name.value}=`, [first, ...rest]));
+  }),
+  if: helper(([test], context, { fn, inverse }) => (isTrue(context.state, test) ? fn : inverse)(context)),
+  unless: helper(([test], context, { fn, inverse }) => (isTrue(context.state, test) ? inverse : fn)(context)),
+  each: helper(([list], { state }, { fn }) => {
+    if (!Array.isArray(list.value))
+      throw new FillError(list, 'is not a list; write its value as [a, b] or [{name: a}, {name: b}]');
+    let text = '';
+    for (const item of list.value) {
+      if (item === null) throw new FillError(list, 'has an empty item');
+      countStep(state, list);
+      const before = state.size;
+      // always a new object: Handlebars skips a level of `../` if an item equals that of the outer loop
+      const part = fn({ item, state });
+      // the marks of line numbers can be most of a short line
+      state.size = Math.max(state.size, before + part.length / 8);
+      checkSize(state.size, list);
+      text += part;
+    }
+    return text;
+  }),
+};
+
+/** The text of a scalar, or the texts of a list. */
+export function textsOf(state: FillState, argument: Argument): readonly string[] {
+  return [argument.value].flat(LIMITS.depth as 1).map((value) => {
+    if (value instanceof SpelledNumber) {
+      // the check of the cluster file warns about it
+      if (state.isStrict) throw new FillError(argument, `would become ${value.value}; write the value in quotes`);
+      return String(value.value);
+    }
+    if (typeof value === 'object') throw new FillError(argument, `is ${value === null ? 'null' : 'a map'}, not text`);
+    return String(value);
+  });
+}
+
+/** Joins a list with commas, as in the flags of Kubernetes. */
+export function joinItems(state: FillState, argument: Argument): string {
+  const texts = textsOf(state, argument);
+  if (texts.length > 1 && texts.some((text) => text.includes(',')))
+    discourage(state, argument, 'has an item with a comma, which also separates the items; use {{#each}}');
+  return texts.join(',');
 }
 
 /** Rejects numbers, so that a 0 cannot disable a block by accident. */
-function holds(value: unknown, options: HelperOptions): boolean {
-  const given = present(value, options);
-  if (typeof given === 'number') throw new FillError(describe(options), options, 'is a number, not true or false');
-  return Array.isArray(given) ? given.length > 0 : Boolean(given);
+function isTrue(state: FillState, argument: Argument): boolean {
+  const { value } = argument;
+  if (typeof value === 'number' || value instanceof SpelledNumber)
+    throw new FillError(argument, 'is a number, not true or false');
+  if (typeof value === 'string' && /^(?:false|no|off)$/i.test(value))
+    warn(state, argument, `is the text "${value}", which counts as true; write false without quotes`);
+  return Array.isArray(value) ? value.length > 0 : Boolean(value);
 }

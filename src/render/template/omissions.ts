@@ -1,5 +1,6 @@
 import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
+import { originComment, readOrigin, showBuiltin } from './origin.ts';
 import type { Scope } from './scope.ts';
 import { type Template, templatePlace } from './template.ts';
 
@@ -21,28 +22,51 @@ export function checkOmissions(
   original: Template,
   fillings: readonly Filling[],
 ): readonly Diagnostic[] {
-  const omissions: Omissions = new Map(
-    fillings.flatMap((filling) => [...(unlessInvalid(() => omittedBy(template, original, filling)) ?? [])]),
+  const compared = fillings.flatMap(
+    (filling) => unlessInvalid(() => compareResults(template, original, filling)) ?? [],
   );
-  return omissions.size ? [warningFor(template, omissions)] : [];
+  const omissions: Omissions = new Map(compared.flatMap((each) => [...each.omissions]));
+  const changed = [...new Set(compared.flatMap((each) => each.changed))];
+  const isUnrecorded = !readOrigin(template.text ?? '') && changed.length > 0;
+  return [
+    ...(omissions.size ? [warningFor(template, omissions)] : []),
+    ...(isUnrecorded ? [reportUnrecorded(template, original, changed)] : []),
+  ];
 }
 
-function omittedBy(template: Template, original: Template, { view, scope }: Filling): Omissions {
+/** Without a recorded origin, a change by the user looks the same as a later change of the original. */
+function reportUnrecorded(template: Template, { source, digest }: Template, lines: readonly string[]): Diagnostic {
+  const message = `may be a copy of an earlier version: it records no origin, and lacks these lines of the built-in template: ${listed(
+    lines.map((line) => `\`${line}\``),
+    MOST_LINES,
+  )}`;
+  const hint = `${showBuiltin(template)}. When the copy is up to date, add the line ${originComment(source, digest)}`;
+  return warningAt(templatePlace(template.file, 1, 1), message, hint);
+}
+
+/** @returns `changed`: the missing lines that belong to no ignored name and to no flag */
+function compareResults(template: Template, original: Template, { view, scope }: Filling) {
   const all = linesOf(original.fill(view, scope));
-  const missing = without(all, linesOf(template.fill(view, scope)));
-  const isIgnored = (name: string) => !new RegExp(`\\b${name}\\b`).test(template.text ?? '');
+  // images have their own check
+  const missing = without(all, linesOf(template.fill(view, scope))).filter((line) => !line.startsWith('image: '));
+  const comments = template.text?.match(/\{\{!.*?\}\}/gs)?.join() ?? '';
+  const mentions = (text: string, name: string) => new RegExp(`\\b${name}\\b`).test(text);
   const omissions: Omissions = new Map();
-  for (const [name, value] of Object.entries(view).filter(([name]) => isIgnored(name))) {
+  const explained = new Set<string>();
+  for (const [name, value] of missing.length ? Object.entries(view) : []) {
+    if (template.names?.includes(name)) continue;
     const anyway = unlessInvalid(() => original.fill({ ...view, [name]: otherValue(value) }, scope));
     const affected = new Set(anyway === undefined ? [] : without(all, linesOf(anyway)));
     const lines = missing.filter((line) => affected.has(line));
-    if (lines.length) omissions.set(name, lines);
+    for (const line of lines) explained.add(line);
+    if (lines.length && !mentions(comments, name)) omissions.set(name, lines);
   }
   for (const [flag, { uses }] of Object.entries(original.flags)) {
     const lines = missing.filter((line) => line.includes(`--${flag}=`));
-    if (lines.length && !uses.length && isIgnored(flag)) omissions.set(flag, lines);
+    if (lines.length && !uses.length && !mentions(template.text ?? '', flag)) omissions.set(flag, lines);
   }
-  return omissions;
+  const isCopy = missing.length < all.length * 0.75;
+  return { omissions, changed: missing.filter((line) => isCopy && !explained.has(line) && !/^"?--/.test(line)) };
 }
 
 /** Each of the others removes only one equal line: `- get` in one rule does not replace it in another. */
@@ -75,15 +99,15 @@ const linesOf = (text: string): readonly string[] =>
   text
     .replace(/- name: (\S+)\n +value: /g, '$1: ')
     .split('\n')
-    .map((line) => line.replace(/^[\s]*(?:- )?|[\s\\]*$/g, ''))
+    .map((line) => line.replace(/^\s*(?:- )?|(?<![\s\\])[\s\\]*$/g, ''))
     .filter((line) => line !== '' && !line.startsWith('#'));
 
 /** Maximum number of lines in a warning. */
 const MOST_LINES = 6;
 
-function warningFor({ file, name }: Template, omissions: Omissions): Diagnostic {
+function warningFor(template: Template, omissions: Omissions): Diagnostic {
   const lines = [...new Set([...omissions.values()].flat())].map((line) => `\`${line}\``);
   const message = `lacks lines that the built-in template has for this cluster: ${listed(lines, MOST_LINES)}`;
-  const hint = `if it is a copy from an earlier version, update it: outside of the cluster directory, \`bootstrap templates show ${name}.hbs\` prints the built-in one. To omit them on purpose, add the comment {{! without ${[...omissions.keys()].join(', ')} }}`;
-  return warningAt(templatePlace(file, 1, 1), message, hint);
+  const hint = `if it is a copy from an earlier version, update it: ${showBuiltin(template)}. To omit them on purpose, add the comment {{! without ${[...omissions.keys()].join(', ')} }}`;
+  return warningAt(templatePlace(template.file, 1, 1), message, hint);
 }

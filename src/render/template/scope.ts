@@ -1,6 +1,7 @@
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
-import { at, entriesOf, isNull, locate, type Tree, toJson } from '../../config/tree.ts';
+import { at, child, entriesOf, isNull, locate, mergeTrees, type Tree } from '../../config/tree.ts';
 import type { Located } from '../../util/errors.ts';
+import { SpelledNumber } from './helpers.ts';
 
 /** What a template is filled for. API objects and kubeconfigs belong to no node. */
 export interface Scope {
@@ -8,39 +9,92 @@ export interface Scope {
   readonly node?: ClusterNode;
 }
 
+const OF_CLUSTER = {
+  kubernetesVersion: ({ version }: Cluster) => version.text,
+  // during an upgrade, the API servers only offer the APIs of the previous minor version
+  emulatedVersion: ({ version, upgradedFrom }: Cluster) => `1.${(upgradedFrom ?? version).minor}`,
+  imageRepository: (cluster: Cluster) => cluster.imageRepository,
+  clusterName: (cluster: Cluster) => cluster.name,
+};
+
 const OF_NODE = {
   nodeName: (node: ClusterNode) => node.name,
   nodeAddress: (node: ClusterNode) => node.addresses[0],
   isControlPlane: (node: ClusterNode) => node.role === 'control-plane',
 };
 
-/** The names that every template of the user can use, with their values. */
+export const NODE_NAMES: readonly string[] = Object.keys(OF_NODE);
+
+/** The names that every template of the user can use besides `values`, with their values. */
 export function sharedNames({ cluster, node }: Scope): object {
-  return {
-    clusterName: cluster.name,
-    ...(node && Object.fromEntries(Object.entries(OF_NODE).map(([name, valueFor]) => [name, valueFor(node)]))),
-    // Handlebars cannot compare maps that have no prototype
-    ...Object.fromEntries([...namedValues(cluster)].map(([name, tree]) => [name, structuredClone(toJson(tree))])),
-  };
+  return Object.fromEntries([
+    ...Object.entries(OF_CLUSTER).map(([name, valueFor]) => [name, valueFor(cluster)]),
+    ...(node ? Object.entries(OF_NODE).map(([name, valueFor]) => [name, valueFor(node)]) : []),
+  ]);
 }
 
-/** The names of {@link sharedNames} for this template, except for those of `spec.values`. */
+export const isForNodes = (template: string): boolean => !/^(?:cluster\/|kubeconfig)/.test(template);
+
+/** The names of {@link sharedNames} for this template. */
 export const sharedNamesOf = (template: string): readonly string[] => [
-  'clusterName',
-  ...(/^(?:cluster\/|kubeconfig)/.test(template) ? [] : Object.keys(OF_NODE)),
+  ...Object.keys(OF_CLUSTER),
+  ...(isForNodes(template) ? NODE_NAMES : []),
 ];
 
-/** `spec.values` by their names in templates: `values.audit`, `values.audit.level`. An empty value counts as missing. */
-export function namedValues({ spec }: Cluster): ReadonlyMap<string, Tree> {
-  const below = (tree: Tree | undefined, name: string): readonly (readonly [string, Tree])[] =>
-    entriesOf(tree).flatMap(([key, value]) => {
-      // keys with dots, such as those of labels, are only inserted with their map
-      const child = key.includes('.') ? `${name}[${JSON.stringify(key)}]` : `${name}.${key}`;
-      return isNull(value) ? [] : [[child, value] as const, ...below(value, child)];
-    });
-  return new Map(below(at(spec, ['values']), 'values'));
+/** Finds a name such as `values.audit.level`. Only this value is merged, because there can be thousands of values and nodes. */
+function findValue({ cluster, node }: Scope, name: string): Tree | undefined {
+  const [first, ...keys] = name.split('.');
+  if (first !== 'values') return undefined;
+  let layers = [at(cluster.spec, ['values']) ?? [], node?.values ?? []].flat();
+  for (const key of keys) {
+    const maps = layers.slice(layers.findLastIndex(({ kind }) => kind !== 'map') + 1);
+    layers = maps.flatMap((map) => child(map, key) ?? []);
+  }
+  return layers.reduce<Tree | undefined>(mergeTrees, undefined);
+}
+
+const converted = new WeakMap<Tree, unknown>();
+
+function toValue(tree: Tree): unknown {
+  if (tree.kind === 'scalar')
+    return typeof tree.value === 'number' && String(tree.value) !== tree.source
+      ? new SpelledNumber(tree.value)
+      : tree.value;
+  if (converted.has(tree)) return converted.get(tree);
+  const value =
+    tree.kind === 'list'
+      ? tree.items.map(toValue)
+      : Object.fromEntries([...tree.entries].map(([key, item]) => [key, toValue(item)]));
+  converted.set(tree, value);
+  return value;
+}
+
+/** The values with these names, after the overrides of the node and its group. An empty value counts as missing. */
+export function valuesOf(scope: Scope, names: readonly string[]): Readonly<Record<string, unknown>> {
+  return Object.fromEntries(
+    names.flatMap((name) => {
+      const tree = findValue(scope, name);
+      return tree && !isNull(tree) ? [[name, toValue(tree)]] : [];
+    }),
+  );
+}
+
+/** The values in a map, by their names in templates. Keys with dots, such as those of labels, are only inserted with their map. */
+export const valuesBelow = (tree: Tree | undefined, name: string): readonly (readonly [string, Tree])[] =>
+  entriesOf(tree)
+    .filter(([, value]) => !isNull(value))
+    .map(([key, value]) => [key.includes('.') ? `${name}[${JSON.stringify(key)}]` : `${name}.${key}`, value]);
+
+/** The names of all of `spec.values`: `values.audit`, `values.audit.level`. */
+export function valueNames({ spec }: Cluster): readonly string[] {
+  const below = (tree: Tree | undefined, name: string): readonly string[] =>
+    valuesBelow(tree, name).flatMap(([inner, value]) => [inner, ...below(value, inner)]);
+  return below(at(spec, ['values']), 'values');
 }
 
 /** Where a name such as `values.level` is set, or could be set; undefined for other names. */
-export const placeOfValue = ({ spec }: Cluster, name: string): Located | undefined =>
-  name.startsWith('values.') ? locate(spec, name.split('.')) : undefined;
+export function placeOfValue(scope: Scope, name: string): Located | undefined {
+  if (!name.startsWith('values.')) return undefined;
+  const { path, origin } = findValue(scope, name) ?? locate(scope.cluster.spec, name.split('.'));
+  return { path, origin };
+}

@@ -1,7 +1,5 @@
-import { BootstrapError, describeOrigin, errorAt, type Located } from '../../util/errors.ts';
-import { didYouMean } from '../../util/text.ts';
-import { FillError } from './helpers.ts';
-import { placeOfValue, type Scope, sharedNames } from './scope.ts';
+import { BootstrapError, type Diagnostic, type Located } from '../../util/errors.ts';
+import type { Scope } from './scope.ts';
 
 /** All templates. Users can replace each of them with a template of the same name. */
 export const TEMPLATE_NAMES = [
@@ -56,9 +54,18 @@ export interface FlagLine {
 }
 
 /** A precompiled template in `src/generated/templates.ts`. */
-export interface CompiledTemplate extends Pick<Template, 'file' | 'flags'> {
+export interface CompiledTemplate extends Pick<Template, 'file' | 'flags' | 'digest'> {
   /** Handlebars' precompiled form. */
   readonly spec: object;
+}
+
+/** The result of a template. */
+export interface Filled {
+  readonly file: string;
+  readonly text: string;
+  /** For each line of the text, the line of the template; only for templates of the user. */
+  readonly lines: readonly number[];
+  readonly warnings: readonly Diagnostic[];
 }
 
 export interface Template {
@@ -66,6 +73,12 @@ export interface Template {
   /** For messages: `templates/manifests/etcd.yaml.hbs`. */
   readonly file: string;
   readonly builtin: boolean;
+  /** `built-in`, `profile NAME`, `common` or `cluster`. */
+  readonly source: string;
+  /** Identifies this version for its copies. */
+  readonly digest: string;
+  /** Problems in its text that do not prevent filling it. */
+  readonly warnings?: readonly Diagnostic[];
   /** Only for templates of the user. */
   readonly text?: string;
   /** The names that it uses; only for templates of the user. */
@@ -81,6 +94,8 @@ export interface Template {
    * @throws BootstrapError with template, line and name if a value is missing
    */
   fill(view: object, scope: Scope): string;
+  /** The details of the last call of `fill`; undefined if it has failed. */
+  readonly lastResult: () => Filled | undefined;
 }
 
 export type TemplateSet = ReadonlyMap<TemplateName, Template>;
@@ -94,41 +109,4 @@ export function templateOf({ templates }: { readonly templates: TemplateSet }, n
 
 export function templatePlace(file: string, line: number, column: number): Located {
   return { path: '', origin: { kind: 'file', place: { file, line, column } } };
-}
-
-/** Wraps a Handlebars function, so that errors contain their place in the template. */
-export function makeTemplate(source: Omit<Template, 'fill'>, run: (view: object) => string): Template {
-  return {
-    ...source,
-    fill(view, scope) {
-      const names = source.builtin ? view : { ...sharedNames(scope), ...view };
-      const failure = (line: number, column: number, message: string, hint: string | undefined) =>
-        new BootstrapError(
-          source.builtin ? 'internal' : 'cluster-file',
-          `the template ${source.file} cannot be filled`,
-          {
-            diagnostics: [errorAt(templatePlace(source.file, line, column), message, hint)],
-          },
-        );
-      try {
-        return run(names);
-      } catch (error) {
-        if (error instanceof FillError)
-          throw failure(error.line, error.column, `"${error.of}" ${error.message}`, hintFor(error, names, scope));
-        if (source.builtin || !(error instanceof TypeError)) throw error;
-        throw failure(1, 1, `Handlebars: ${error.message}`, 'a name can have one "../" for each {{#each}} around it');
-      }
-    },
-  };
-}
-
-function hintFor({ of, missing }: FillError, view: object, { cluster }: Scope): string | undefined {
-  const name = of.replace(/^(?:\.\.\/)+/, '');
-  const place = placeOfValue(cluster, name);
-  if (!missing) return place && `it is set at ${describeOrigin(place.origin)}`;
-  const names = Object.keys(view);
-  if (names.includes(name)) return `inside {{#each}}, write ../${of}`;
-  const similar = didYouMean(name, names);
-  if (!place) return similar ?? `names in this template: ${names.join(', ')}`;
-  return [`set ${place.path} in the cluster file or in a profile`, similar].filter(Boolean).join(', or ');
 }

@@ -1,7 +1,8 @@
 import { BootstrapError, errorAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
-import { helpersFor } from './helpers.ts';
-import { makeTemplate, TEMPLATE_NAMES, type TemplateSet, templateKindOf, templatePlace } from './template.ts';
+import { makeTemplate } from './fill.ts';
+import { digestOf } from './origin.ts';
+import { TEMPLATE_NAMES, type TemplateSet, templateKindOf, templatePlace } from './template.ts';
 
 /** A template of the user: `name` is its path below the templates directory without `.hbs`. */
 export interface UserTemplate {
@@ -9,41 +10,34 @@ export interface UserTemplate {
   /** For messages. */
   readonly file: string;
   readonly text: string;
+  /** `profile NAME`, `common` or `cluster`. */
+  readonly source?: string;
   readonly isOptional?: boolean;
 }
 
 /**
- * Replaces templates in `base` with the user's templates of the same name. Only this function loads Handlebars' compiler. The templates can
+ * Replaces templates in `base` with the user's templates of the same name. The templates can
  * only insert values, because the result runs on every control-plane node.
  * @throws BootstrapError with all errors and their places
  */
 export async function withUserTemplates(base: TemplateSet, sources: readonly UserTemplate[]): Promise<TemplateSet> {
   if (!sources.length) return base;
-  const [{ default: Handlebars }, { COMPILE_OPTIONS, parseTemplate }] = await Promise.all([
-    import('handlebars'),
-    import('./compile.ts'),
-  ]);
+  const { compileTemplate } = await import('./compile.ts');
   const templates = new Map(base);
   const diagnostics = [];
-  for (const { name: given, file, text, isOptional } of sources) {
+  for (const { name: given, file, text, isOptional, source = 'cluster' } of sources) {
     const name = TEMPLATE_NAMES.find((each) => each === given);
     if (!name) {
-      const hint = didYouMean(given, TEMPLATE_NAMES) ?? '`bootstrap templates list` shows the names';
+      const similar = didYouMean(given, TEMPLATE_NAMES) ?? '`bootstrap templates list` shows the built-in names.';
+      const hint = `${similar} For a new static pod or file, add \`source: ${given}.hbs\` to an entry of spec.staticPods or spec.files`;
       diagnostics.push(errorAt(templatePlace(file, 1, 1), `unknown template "${given}"`, hint));
       continue;
     }
     try {
       const kind = templateKindOf(name);
-      const { ast, flags, names } = parseTemplate(file, text.replaceAll('\r\n', '\n'), kind);
-      const instance = Handlebars.create();
-      instance.registerHelper(helpersFor(kind) as unknown as Handlebars.HelperDeclareSpec);
-      templates.set(
-        name,
-        makeTemplate(
-          { name, file, builtin: false, text, flags, names, isOptional, replaces: templates.get(name) },
-          instance.compile(ast, COMPILE_OPTIONS(kind)),
-        ),
-      );
+      const compiled = compileTemplate(file, text, kind);
+      const origin = { source, digest: digestOf(text), replaces: templates.get(name) };
+      templates.set(name, makeTemplate({ name, file, kind, builtin: false, text, isOptional, ...origin, ...compiled }));
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
       diagnostics.push(...error.diagnostics);

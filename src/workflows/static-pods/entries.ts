@@ -44,7 +44,7 @@ export function podEntriesOf({ clusterFile, show }: Workspace, cluster: Cluster)
     const writtenStopped = stopped?.kind === 'list' ? asStrings(stopped) : stopped && asBoolean(stopped);
     const mine = names.filter((name) => written?.includes(name) ?? true);
     const source = asText(at(tree, ['source']));
-    const read = sources.find((each) => each.at.path === tree.path);
+    const read = sources.find((each) => each.at === tree);
     return {
       index,
       at: tree,

@@ -1,0 +1,135 @@
+import { type Diagnostic, describeOrigin, warningAt } from '../util/errors.ts';
+import { groupByKey, listed, quote } from '../util/text.ts';
+import { show } from './masked.ts';
+import { groupOf } from './node-groups.ts';
+import { definition, type SchemaNode, schemaChild } from './schema.ts';
+import {
+  asList,
+  asText,
+  at,
+  child,
+  entriesOf,
+  isNull,
+  mapValues,
+  mergeTrees,
+  readListForm,
+  type Tree,
+} from './tree.ts';
+
+/**
+ * Converts `{append: […]}` and `{replace: […]}` in a cluster file or profile to lists. `values` can contain any map, so there
+ * `mergeTrees` converts them if they override a list.
+ */
+export function withListForms(document: Tree): Tree {
+  return mapValues(document, (value, key) => (key === 'spec' ? convertLists(value, definition('spec')) : value));
+}
+
+function convertLists(tree: Tree, schema: SchemaNode | undefined): Tree {
+  const converted = ((!schema || schema.items) && readListForm(tree)) || tree;
+  // the items of other lists are not merged with anything
+  if (converted.kind === 'list' && converted.path !== 'spec.nodes') return converted;
+  return mapValues(converted, (value, key) =>
+    key === 'values' ? value : convertLists(value, schema && schemaChild(schema, key)),
+  );
+}
+
+/** The fields of the spec that a node or its group can override. */
+const OVERRIDES = ['values', 'apiServer', 'controllerManager', 'scheduler', 'etcd', 'kubelet', 'taints'];
+
+/**
+ * Warns if a later layer drops list entries of a profile, or changes the type of one of its values.
+ * @param layers the specs of the profiles and of the cluster file, in merge order
+ */
+export function* checkLayers(layers: readonly Tree[]): Generator<Diagnostic> {
+  let spec: Tree | undefined;
+  for (const layer of layers) {
+    yield* compareLayers(spec, layer);
+    spec = mergeTrees(spec, layer);
+  }
+  if (!spec) return;
+  for (const field of OVERRIDES) {
+    const common = child(spec, field);
+    for (const [, group] of entriesOf(child(spec, 'nodeGroups'))) yield* compareLayers(common, child(group, field));
+    for (const node of asList(child(spec, 'nodes'))) {
+      const own = child(node, field);
+      if (own) yield* compareLayers(mergeTrees(common, child(groupOf(spec, node), field)), own);
+    }
+  }
+  // a node's value is also compared with the profile's default if the cluster overrides that
+  const defaults = layers.slice(0, -1).reduce<Tree | undefined>(mergeTrees, undefined);
+  const groups = entriesOf(child(spec, 'nodeGroups')).map(([, group]) => group);
+  for (const owner of [...groups, ...asList(child(spec, 'nodes'))])
+    yield* compareTypes(child(defaults, 'values'), child(owner, 'values'));
+}
+
+/** Whether this path is `values` of the spec, a node group or a node, or is below it. */
+export const isTemplateValue = (path: string): boolean =>
+  /^spec\.(?:nodes\[\d+\]\.|nodeGroups(?:\.[\w-]+|\["[^"]*"\])\.)?values(?:$|[.[])/.test(path);
+
+function* compareLayers(base: Tree | undefined, over: Tree | undefined): Generator<Diagnostic> {
+  if (!base || !over) return;
+  if (over.path.endsWith('.values') && isTemplateValue(over.path)) yield* compareTypes(base, over);
+  if (base.kind === 'list' && (isNull(over) || (over.kind === 'list' && !over.form))) yield* reportDropped(base, over);
+  if (isNull(over)) for (const [, value] of entriesOf(base)) yield* compareLayers(value, over);
+  for (const [key, value] of entriesOf(over)) yield* compareLayers(child(base, key), value);
+}
+
+function* reportDropped(base: Tree, over: Tree): Generator<Diagnostic> {
+  // there, null is the explicit way to remove something
+  if (isNull(over) && /\.(?:extraArgs|config|values)[.[]/.test(over.path)) return;
+  const kept = new Set(asList(over).map(identityOf));
+  const dropped = asList(base).flatMap((item) =>
+    item.origin.kind === 'profile' && !kept.has(identityOf(item)) ? [[item.origin.profile, item] as const] : [],
+  );
+  const field = base.path.slice(base.path.lastIndexOf('.') + 1);
+  const hint = `to keep the profile's entries, write \`${field}: {append: […]}\`; to drop them, write \`${field}: {replace: […]}\``;
+  for (const [profile, items] of groupByKey(dropped))
+    yield warningAt(over, `drops entries of profile "${profile}": ${listed(items.map(describeEntry), 10)}`, hint);
+}
+
+const textOf = (item: Tree, fields: readonly string[]) => fields.map((key) => asText(at(item, [key]))).find(Boolean);
+
+/** An entry with the same name or path overrides that of the profile, and does not drop it. */
+function identityOf(item: Tree): string {
+  const content = (tree: Tree): unknown => {
+    if (tree.kind === 'scalar') return tree.value;
+    if (tree.kind === 'list') return tree.items.map(content);
+    return [...tree.entries].sort(([a], [b]) => (a < b ? -1 : 1)).map(([key, value]) => [key, content(value)]);
+  };
+  return textOf(item, ['name', 'path']) ?? JSON.stringify(content(item));
+}
+
+function describeEntry(item: Tree): string {
+  const place = describeOrigin(item.origin);
+  // arguments and values can be secrets
+  if (item.kind === 'scalar' && !/\.command\[|\.cilium\.values/.test(item.path)) return `${show(item)} (${place})`;
+  const name =
+    textOf(item, ['name', 'path', 'source', 'target', 'key', 'issuer', 'address']) ??
+    asText(at(item, ['manifest', 'metadata', 'name']));
+  return name ? `${quote(name)} (${place})` : `the entry at ${place}`;
+}
+
+function typeOf(tree: Tree): string {
+  if (tree.kind !== 'scalar') return `a ${tree.kind}`;
+  return typeof tree.value === 'string' ? 'a text' : `a ${typeof tree.value}`;
+}
+
+const TYPE_HINTS: Readonly<Record<string, string>> = {
+  'a boolean': 'write true or false without quotes: {{#if}} treats every text that is not empty as true',
+  'a number': 'write a number without quotes',
+  'a text': 'write a text in quotes',
+  'a list': 'write a list: […]',
+  'a map': 'write `name: value` pairs',
+};
+
+function* compareTypes(base: Tree | undefined, given: Tree | undefined): Generator<Diagnostic> {
+  if (!base || !given || isNull(base) || isNull(given)) return;
+  const over = (base.kind === 'list' && readListForm(given)) || given;
+  if (typeOf(base) !== typeOf(over) && base.origin.kind === 'profile') {
+    const message = `is ${typeOf(over)}, but the default of profile "${base.origin.profile}" is ${typeOf(base)} (${describeOrigin(base.origin)})`;
+    yield warningAt(over, message, TYPE_HINTS[typeOf(base)]);
+  }
+  for (const [key, value] of entriesOf(over)) yield* compareTypes(child(base, key), value);
+  if (new Set(asList(base).map(typeOf)).size !== 1) return;
+  for (const item of asList(over)) yield* compareTypes(child(base, 0), item);
+}

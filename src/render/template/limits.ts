@@ -1,0 +1,58 @@
+/** Limits of one template. The built-in ones need less than a twentieth of each; docs/profiles.md lists them. */
+export const LIMITS = {
+  tags: 4000,
+  /** Names and texts in all tags. */
+  arguments: 8000,
+  /** Blocks inside each other; each `else if` is one more. */
+  depth: 64,
+  /** Characters in a line with a tag. */
+  line: 4096,
+  /** Spaces and line breaks in a row, for which Handlebars needs quadratic time. */
+  blanks: 500,
+  /** Tags and loop items that are evaluated for one result. */
+  steps: 200_000,
+  outputBytes: 1024 * 1024,
+} as const;
+
+/** An error in a template; line and column count from 1. */
+export interface TemplateProblem {
+  readonly line: number;
+  readonly column: number;
+  readonly message: string;
+}
+
+/** The tags of a template without its parser. A tag that is not closed ends with the text. */
+export const TAGS = /(?<!(?<!\\)\\)\{\{(?:~?!--.*?(?:--~?\}\}|$)|~?!.*?(?:\}\}|$)|(?:"[^"\n]{0,200}"|.)*?(?:\}\}|$))/gs;
+
+export function problemAt(source: string, offset: number, message: string): TemplateProblem {
+  const lines = source.slice(0, offset).split('\n');
+  return { line: lines.length, column: (lines.at(-1)?.length ?? 0) + 1, message };
+}
+
+/** The first limit that the text exceeds. This runs before the parser, which would need too much time or memory. */
+export function findExcess(source: string): TemplateProblem | undefined {
+  const excess = (offset: number, what: string, hint: string) =>
+    problemAt(source, offset, `exceeds the limit of ${what}; ${hint}`);
+  for (const { 0: blanks, index } of source.matchAll(/\s{2,}/g))
+    if (blanks.length > LIMITS.blanks) return excess(index, `${LIMITS.blanks} blanks in a row`, 'remove some');
+  for (const { 0: line, index } of source.matchAll(/[^\n]+/g))
+    if (line.length > LIMITS.line && line.includes('{{'))
+      return excess(index, `${LIMITS.line} characters in a line with a tag`, 'move long texts to spec.values');
+  let tags = 0;
+  for (const { index } of source.matchAll(/\{\{/g))
+    if (++tags > LIMITS.tags) return excess(index, `${LIMITS.tags} tags`, 'use {{#each}} with a list in spec.values');
+  /** The depth before each open block. */
+  const open: number[] = [];
+  let [depth, words] = [0, 0];
+  for (const { 0: tag, index } of source.matchAll(TAGS)) {
+    if (/^\{\{~?!/.test(tag)) continue;
+    if (/^\{\{~?(?:#|\^\s*\w)/.test(tag)) open.push(depth++);
+    else if (/^\{\{~?\s*else\s+\w/.test(tag)) depth++;
+    else if (/^\{\{~?\//.test(tag)) depth = open.pop() ?? 0;
+    if (depth > LIMITS.depth) return excess(index, `${LIMITS.depth} nested blocks`, 'close some blocks first');
+    words += (tag.match(/"[^"]*"|'[^']*'|[^\s"'({}]{1,100}|\(/g)?.length ?? 1) - 1;
+    if (words > LIMITS.arguments)
+      return excess(index, `${LIMITS.arguments} arguments in all tags`, 'split the template');
+  }
+  return undefined;
+}

@@ -1,0 +1,51 @@
+import { createHash } from 'node:crypto';
+import { type Diagnostic, warningAt } from '../../util/errors.ts';
+import { templatePlace } from './template.ts';
+
+const ORIGIN = /^\{\{! origin: (built-in|common|profile \S+) ([0-9a-f]+) \}\}\r?(?:\n|$)/m;
+
+/** Identifies a version of a template. Comments for the reader of the template do not count. */
+export function digestOf(text: string): string {
+  const content = text.replace(/^\{\{!.*?(?:\}\}\n?|$(?!.))/gms, '').trimEnd();
+  return createHash('sha256').update(content).digest('hex').slice(0, 12);
+}
+
+/** The comment with which a copy records its original. @param source `built-in`, `common` or `profile NAME` */
+export const originComment = (source: string, digest: string): string => `{{! origin: ${source} ${digest} }}`;
+
+/** The text for a new copy of a template. */
+export const withOrigin = (source: string, text: string): string =>
+  `${originComment(source, digestOf(text))}\n${text.replace(ORIGIN, '')}`;
+
+/** The original that a copy has recorded, and the line of that comment. */
+export function readOrigin(text: string) {
+  const found = ORIGIN.exec(text);
+  if (!found) return undefined;
+  return { source: found[1], digest: found[2], line: text.slice(0, found.index).split('\n').length };
+}
+
+/** One of the templates with the same name. */
+export interface Version {
+  readonly name: string;
+  readonly file: string;
+  readonly source: string;
+  readonly digest: string;
+  readonly text?: string;
+  readonly replaces?: Version | undefined;
+}
+
+/** Warns if the original of a copy has changed, or the original of that one. */
+export function checkOrigin(copy: Version): readonly Diagnostic[] {
+  const recorded = readOrigin(copy.text ?? '');
+  let original = copy.replaces;
+  while (original && original.source !== recorded?.source) original = original.replaces;
+  if (!recorded || !original) return [];
+  if (recorded.digest === original.digest) return checkOrigin(original);
+  const isBuiltin = original.source === 'built-in';
+  const message = `its original, ${isBuiltin ? 'the built-in template' : original.file}, has changed since this copy was made`;
+  const hint = `${isBuiltin ? `${showBuiltin(copy)}. Add` : 'add'} the changes to the copy, then replace this line with ${originComment(original.source, original.digest)}`;
+  return [warningAt(templatePlace(copy.file, recorded.line, 1), message, hint)];
+}
+
+export const showBuiltin = ({ name }: Version): string =>
+  `outside of the cluster directory, \`bootstrap templates show ${name}.hbs\` prints the built-in one`;

@@ -1,0 +1,155 @@
+import { hexEscape, PLAIN, systemdWord } from '../systemd-word.ts';
+import { type Argument, discourage, FillError, type FillState, joinItems, SLOT, textsOf } from './helpers.ts';
+import type { Quote } from './quote.ts';
+
+// Each setting has its own parser in systemd (src/core/load-fragment.c). These are the groups with the same rules for quoting.
+const COMMAND = /^Exec(?:Condition|Start|StartPre|StartPost|Reload|Stop|StopPost|StopPre)$/;
+/** The rest of the line, with specifiers but without quotes. */
+const TEXT =
+  /^(?:Description|SyslogIdentifier|EnvironmentFile|PIDFile|What|Where|(?:Working|Root)Directory|(?:Condition|Assert)(?:Path|File|Directory)\w+)$/;
+/** Words that can be in quotes, with specifiers. */
+const WORDS =
+  /^(?:Documentation|(?:Requires|Wants)MountsFor|(?:ReadWrite|ReadOnly|Inaccessible|Exec|NoExec|Bind|BindReadOnly)Paths|(?:Runtime|State|Cache|Logs|Configuration)Directory|LogExtraFields)$/;
+const COMMA_LIST = /^(?:CPUAffinity|NUMAMask|Options|\w*Allowed(?:CPUs|MemoryNodes))$/;
+
+/** The place of a slot in a unit. */
+interface Position {
+  /** The name of the setting; undefined before its `=`. */
+  key: string | undefined;
+  isComment: boolean;
+  /** The open quotation mark, or ''. */
+  quote: string;
+  /** The current word so far, without quotation marks. */
+  word: string;
+  /** The first word of the setting, once it is complete. */
+  first: string | undefined;
+  isLineStart: boolean;
+  isEscaped: boolean;
+}
+
+const START: Position = {
+  key: undefined,
+  isComment: false,
+  quote: '',
+  word: '',
+  first: undefined,
+  isLineStart: true,
+  isEscaped: false,
+};
+
+/** Follows the syntax of systemd.syntax(7), in which comments can be between continued lines. */
+function advance(at: Position, char: string): void {
+  const { isEscaped } = at;
+  const isBlank = /\s/.test(char);
+  if (at.isComment || (at.isLineStart && '#;'.includes(char))) {
+    at.isComment = char !== '\n';
+    return;
+  }
+  at.isLineStart = char === '\n' || (at.isLineStart && isBlank);
+  at.isEscaped = char === '\\' && !isEscaped;
+  if (at.isEscaped) return;
+  if (char === '\n' && !isEscaped) Object.assign(at, START);
+  else if (at.key === undefined && char === '=') Object.assign(at, { key: at.word.trim(), word: '' });
+  else if (at.key === undefined || (isEscaped && char !== '\n')) at.word += char;
+  else if (char === at.quote || (!at.quote && `"'`.includes(char))) at.quote = at.quote ? '' : char;
+  else if (at.quote || !isBlank) at.word += char;
+  else if (at.word) Object.assign(at, { first: at.first ?? at.word, word: '' });
+}
+
+/** A value at its place. */
+interface Slot extends Position {
+  readonly argument: Argument;
+  /** It is a complete word without quotes. */
+  readonly isWord: boolean;
+  readonly after: string;
+}
+
+/** Quotes values for a unit or drop-in, as the parser of their setting needs it. */
+export function quoteForSystemd(state: FillState): Quote {
+  const at = { ...START };
+  return (argument, before, after) => {
+    // only the last setting matters
+    const [skipped = ''] = /^.*\n[A-Za-z[][^\n]*[^\\\n]\n/s.exec(before) ?? [];
+    if (skipped) Object.assign(at, START);
+    for (const char of before.slice(skipped.length)) advance(at, char);
+    const isWord = !at.word.trim() && !at.quote && /^(?:\s|\\\n)/.test(after);
+    const text = quoteSlot(state, { ...at, argument, isWord, after });
+    for (const char of at.word.length < 200 ? text : SLOT) advance(at, char);
+    return text;
+  };
+}
+
+function quoteSlot(state: FillState, slot: Slot): string {
+  const { argument, key, word, isWord } = slot;
+  const texts = textsOf(state, argument);
+  if (texts.some((text) => /[\0\p{Noncharacter_Code_Point}]/u.test(text)))
+    throw new FillError(argument, 'contains a character that systemd cannot read');
+  if (slot.isComment) return systemdWord(texts.join(','));
+  if (key === undefined) return quoteSetting(state, slot, texts.join(','));
+  const open = COMMAND.test(key) ? /(?:%|\$\{?\w*)$/ : /%$/;
+  if (slot.isEscaped || open.test(word.replace(/%%|\$\$/g, ' ')))
+    throw new FillError(argument, 'would become part of a specifier, a variable or an escape; put a space before it');
+  if (COMMAND.test(key)) return quoteArgument(slot, joinItems(state, argument));
+  if (!texts.join('') && !word && !(key === 'Environment' && isWord))
+    throw new FillError(argument, `is empty, which would reset ${key}=; put the line inside {{#if ${argument.of}}}`);
+  const isOneVariable = key === 'Environment' && !(texts.length && texts.every((text) => text.includes('=')));
+  const isJoined = !isWord || isOneVariable || TEXT.test(key) || COMMA_LIST.test(key);
+  const items = isJoined ? [joinItems(state, argument)] : texts;
+  return items
+    .map((text) => (key === 'Environment' ? quoteVariable(state, slot, text) : quoteValue(slot, text)))
+    .join(' ');
+}
+
+function quoteSetting(state: FillState, { argument, isWord }: Slot, text: string): string {
+  const problem = `would choose the setting; write its name in the template: Name={{word ${argument.of}}}`;
+  if (!isWord || !PLAIN.test(text)) throw new FillError(argument, problem);
+  discourage(state, argument, problem);
+  return text;
+}
+
+/** Quotes a text in a setting with C escapes and specifiers. In a part of a word, escapes work with and without quotes around it. */
+function escapeText({ isWord }: Slot, text: string): string {
+  if (isWord) return systemdWord(text).replaceAll('$$', '$');
+  return text.replace(/[\u0001-\u0020\u007f"'\\;#]/g, hexEscape).replaceAll('%', '%%');
+}
+
+function quoteArgument(slot: Slot, text: string): string {
+  const { argument, first, quote, word, isWord } = slot;
+  if (first === undefined && !/^[\w@/:.,=+ -]+$/.test(text))
+    throw new FillError(argument, 'is not the path of a program; insert each argument with its own {{word}}');
+  if (quote && !PLAIN.test(text))
+    throw new FillError(
+      argument,
+      'has special characters, which a shell could run; insert it as a separate argument, without quotes',
+    );
+  if (!text && !word && !isWord) throw new FillError(argument, `is empty; put the line inside {{#if ${argument.of}}}`);
+  const escaped = escapeText(slot, text);
+  // the prefix ":" turns off the substitution of variables (systemd.service(5))
+  return /^[-@+!]*:/.test(first ?? '') ? escaped : escaped.replaceAll('$', '$$$$');
+}
+
+function quoteVariable(state: FillState, slot: Slot, text: string): string {
+  const { argument, word, after, isWord } = slot;
+  const isName = after.startsWith('=') && !word.includes('=');
+  if ((isName ? /^[A-Za-z_]\w*$/ : /^[A-Za-z_]\w*=/).test(word + text)) return escapeText(slot, text);
+  const problem = `does not set a variable; write Environment=NAME={{word ${argument.of}}}`;
+  if (text || !isWord) throw new FillError(argument, problem);
+  discourage(state, argument, problem);
+  return '""';
+}
+
+function quoteValue({ argument, key = '', isWord, quote, after }: Slot, text: string): string {
+  if (PLAIN.test(text)) return text;
+  const isLiteral = !/[\p{Cc}\\]|^[\s#;]|\s$/u.test(text);
+  const escaped = text.replaceAll('%', '%%');
+  if (TEXT.test(key) && isLiteral) return escaped;
+  if (WORDS.test(key) && isLiteral && !/["']/.test(text) && (isWord || quote || !text.includes(' ')))
+    return isWord ? `"${escaped}"` : escaped;
+  // a "%" at the end of a line is not a specifier
+  const isPercentage = /^[\d.]+%$/.test(text) && /^ *\n/.test(after);
+  if (!WORDS.test(key) && isLiteral && (isPercentage || /^[\w@/:.,=+~*![\] -]*$/.test(text))) return text;
+  throw new FillError(
+    argument,
+    `has characters that systemd would not read unchanged in ${key}=; remove quotes, backslashes, line breaks and other special characters`,
+  );
+}

@@ -1,0 +1,108 @@
+import { Lexer } from 'yaml';
+import { flowValue, type YamlValue } from '../../util/yaml-emit.ts';
+import {
+  type Argument,
+  discourage,
+  FillError,
+  type FillState,
+  joinItems,
+  SLOT,
+  SpelledNumber,
+  textsOf,
+} from './helpers.ts';
+
+/** Returns the text for the next slot. @param before the text since the previous slot @param after the text up to the next one */
+export type Quote = (argument: Argument, before: string, after: string) => string;
+
+/** Quotes values for YAML. @param text with slots; undefined if they are known to be complete values */
+export function quoteForYaml(state: FillState, text: string | undefined): Quote {
+  const places = text === undefined ? [] : findYamlPlaces(text);
+  let next = 0;
+  return (argument, before, after) => {
+    const place = places[next++];
+    const value = plainValue(argument.value);
+    const isQuoted = typeof value === 'string' || typeof value === 'object';
+    const problem = `is inside a longer text, where its quotes would be kept; write the whole text as {{yaml "text " ${argument.of}}}`;
+    if (isQuoted && place === 'scalar') throw new FillError(argument, problem);
+    // a block can contain YAML, in which the quotes after a key or dash are right
+    if (isQuoted && place === 'block' && !/[:-] $/.test(before) && !after.startsWith(':'))
+      discourage(state, argument, problem);
+    try {
+      return flowValue(value);
+    } catch (error) {
+      if (!(error instanceof RangeError)) throw error;
+      throw new FillError(argument, 'contains a number that is not finite');
+    }
+  };
+}
+
+function plainValue(value: unknown): YamlValue {
+  if (value instanceof SpelledNumber) return value.value;
+  if (typeof value !== 'object' || value === null) return value as YamlValue;
+  if (Array.isArray(value)) return value.map(plainValue);
+  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, plainValue(item)]));
+}
+
+/** For each slot: whether it is a complete value, or a part of a block scalar or of another scalar with several lines. */
+function findYamlPlaces(text: string): readonly ('value' | 'block' | 'scalar')[] {
+  const places: ('value' | 'block' | 'scalar')[] = [];
+  let isBlock = false;
+  let isContent = false;
+  for (const token of new Lexer().lex(text.replaceAll(SLOT, `"${SLOT}"`))) {
+    const place = token === `"${SLOT}"` ? 'value' : isBlock ? 'block' : 'scalar';
+    for (let i = token.indexOf(SLOT); i >= 0; i = token.indexOf(SLOT, i + 1)) places.push(place);
+    isBlock = !isContent && (isBlock || /^[|>]/.test(token));
+    // the lexer puts this character before the content of a plain or block scalar
+    isContent = token === '\x1f';
+  }
+  return places;
+}
+
+/** The characters besides letters and digits that have no meaning in the syntax of a file. */
+function punctuationOf(name: string): string {
+  if (name.endsWith('haproxy.cfg')) return '_.:/[]@+=,*?&-';
+  return name.endsWith('Corefile') ? '_.:/[]@%+=,*-' : '_.:/[]@%+=,-';
+}
+
+/** For HAProxy, CoreDNS, keepalived, scripts and unknown formats: accepts only values that need no quotes. */
+export function quoteForWords(state: FillState, name: string): Quote {
+  const punctuation = punctuationOf(name);
+  const word = new RegExp(`^[\\p{L}\\p{N}${punctuation.replace(']', '\\]')}]+(?<!,)$`, 'u');
+  const hasKeywords = /(?:haproxy\.cfg|keepalived\.conf|Corefile|\.sh)$/.test(name);
+  let line = '';
+  return (argument, before, after) => {
+    line = (line + before).slice((line + before).lastIndexOf('\n') + 1);
+    const start = line;
+    line += SLOT;
+    const texts = textsOf(state, argument);
+    if (!texts.length || texts.includes(''))
+      throw new FillError(argument, `is empty; put the line inside {{#if ${argument.of}}}`);
+    if (!texts.every((text) => word.test(text))) {
+      const hint = `use letters, digits and ${punctuation} only, and a list for several words`;
+      throw new FillError(argument, `is not a single word without special characters; ${hint}`);
+    }
+    if (/(?:\\|\$\{?\w*)$/.test(start))
+      throw new FillError(argument, 'would become part of a variable or an escape; put a space before it');
+    const isZone = name.endsWith('Corefile') && start === '' && /^[^\n]*\{ *\n/.test(after);
+    if (hasKeywords && !start.trim() && !isZone) checkFirstWord(state, argument, texts);
+    return /(?:^|\s)$/.test(start) && /^(?:\s|$)/.test(after) ? texts.join(' ') : joinList(state, argument, start);
+  };
+}
+
+/** The first word of a line is a keyword, unless it is an address in a block of addresses. */
+function checkFirstWord(state: FillState, argument: Argument, [text = '', second]: readonly string[]): void {
+  if (second === undefined && /^(?=.*[.:])[\da-f.:/]+$/i.test(text)) return;
+  const problem = `would be the keyword of its line; write the keyword in the template: KEYWORD {{word ${argument.of}}}`;
+  if (second !== undefined || !/^[A-Za-z0-9[][\w.:/[\]-]*$/.test(text)) throw new FillError(argument, problem);
+  discourage(state, argument, problem);
+}
+
+/** In `{{word servers}}:53`, only the last item would get the port. */
+function joinList(state: FillState, argument: Argument, start: string): string {
+  if (textsOf(state, argument).length > 1 && !/=["']?$/.test(start))
+    throw new FillError(
+      argument,
+      `is a list, so it must be a separate word or follow "="; use {{#each ${argument.of}}}`,
+    );
+  return joinItems(state, argument);
+}

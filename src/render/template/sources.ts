@@ -1,0 +1,136 @@
+import type { Cluster, ClusterNode, NodeFile, Patch, SourceTemplate, StaticPodSource } from '../../config/cluster.ts';
+import { checkPatchType, isFilled, readPatch } from '../../config/contents.ts';
+import { checkNumbers } from '../../config/numbers.ts';
+import { readKubernetesYaml } from '../../config/read-yaml.ts';
+import { toJson } from '../../config/tree.ts';
+import { BootstrapError, type Diagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
+import { type Fillable, fillTemplate, originIn, placeInResult } from './fill.ts';
+import { checkImages } from './images.ts';
+import { NODE_NAMES } from './scope.ts';
+import { type Filled, type TemplateKind, templatePlace } from './template.ts';
+
+const UNIT = /\/systemd\/.*(?:service|socket|timer|mount|path|slice|scope|swap|target)(?:\.d\/[^/]+\.conf)?$/;
+
+/** @param path of a file on the node; undefined for pods and patches */
+function kindOf({ file }: SourceTemplate, path: string | undefined): TemplateKind {
+  if (path === undefined || /\.ya?ml$/.test(path) || /\.ya?ml\.hbs$/.test(file)) return 'yaml';
+  return UNIT.test(path) ? 'systemd' : 'words';
+}
+
+export interface FilledSources {
+  readonly cluster: Cluster;
+  /** The names that the templates use. */
+  readonly names: readonly string[];
+  readonly diagnostics: readonly Diagnostic[];
+}
+
+/** Fills the templates of `files`, `staticPods` and `patches` for each node. Entries with errors or an empty result are left out. */
+export async function fillSources(cluster: Cluster): Promise<FilledSources> {
+  if (!cluster.sourceTemplates.length) return { cluster, names: [], diagnostics: [] };
+  const { compiled, diagnostics } = await compileSources(cluster);
+  const results = new Map<object, Map<string, readonly unknown[]>>();
+  /** Nodes with the same values share the result, unless the template uses the names of a node. */
+  const fillEntry = <T extends { readonly template?: SourceTemplate | undefined }>(
+    entry: T,
+    node: ClusterNode,
+    convert: (entry: T, filled: Filled, kind: TemplateKind) => T,
+  ): readonly T[] => {
+    if (!entry.template || !compiled.has(entry.template)) return [entry];
+    const template = compiled.get(entry.template);
+    if (!template) return [];
+    const isPerNode = NODE_NAMES.some((name) => name !== 'isControlPlane' && template.names?.includes(name));
+    const key = isPerNode
+      ? node.name
+      : [node.role, ...node.values.map(({ path, origin }) => path + JSON.stringify(origin))].join();
+    const known = results.get(entry) ?? new Map<string, readonly T[]>();
+    results.set(entry, known);
+    if (known.has(key)) return known.get(key) as readonly T[];
+    known.set(key, []);
+    try {
+      const filled = fillTemplate(template, {}, { cluster, node });
+      diagnostics.push(filled.warnings, template.kind === 'yaml' ? checkImages(filled, cluster) : []);
+      const content = template.kind === 'yaml' ? /^ *(?!---)[^\s#]/m : /\S/;
+      if (content.test(filled.text)) known.set(key, [convert(entry, filled, template.kind)]);
+    } catch (error) {
+      if (!(error instanceof BootstrapError)) throw error;
+      diagnostics.push(diagnosticsOf(error));
+    }
+    return known.get(key) as readonly T[];
+  };
+  const toPatch = (patch: Patch, filled: Filled): Patch => {
+    const tree = readPatch({ ...filled, origin: originIn(filled) });
+    diagnostics.push([...checkNumbers(tree, true)]);
+    checkPatchType(tree, patch.type, patch.at);
+    return { ...patch, patch: toJson(tree), at: { path: '', origin: tree.origin } };
+  };
+  const fillNode = (node: ClusterNode): ClusterNode => ({
+    ...node,
+    files: node.files.flatMap((file) => fillEntry(file, node, toFile)),
+    patches: node.patches.flatMap((patch) => fillEntry(patch, node, toPatch)),
+    staticPods: node.staticPods.flatMap((pod) =>
+      fillEntry(pod.source, node, toPods).map((source) => ({ ...pod, source })),
+    ),
+  });
+  return {
+    cluster: {
+      ...cluster,
+      controlPlaneNodes: cluster.controlPlaneNodes.map(fillNode),
+      workers: cluster.workers.map(fillNode),
+    },
+    names: [...compiled.values()].flatMap((template) => template?.names ?? []),
+    diagnostics: uniqueDiagnostics(diagnostics.flat()),
+  };
+}
+
+/** @returns `compiled`: undefined for an invalid template, and no entry for a file that is not a template for bootstrap */
+async function compileSources({ sourceTemplates }: Cluster) {
+  const { compileTemplate } = await import('./compile.ts');
+  const compiled = new Map<SourceTemplate, Fillable | undefined>();
+  const diagnostics: (readonly Diagnostic[])[] = [];
+  for (const { template, path } of sourceTemplates) {
+    const { file, text } = template;
+    const kind = kindOf(template, path);
+    let errors: readonly Diagnostic[] = [];
+    try {
+      const { names, run, warnings } = compileTemplate(file, text, kind);
+      compiled.set(template, { name: path ?? file, file, kind, names, run, builtin: false, isStrict: true });
+      diagnostics.push(warnings);
+    } catch (error) {
+      if (!(error instanceof BootstrapError)) throw error;
+      compiled.set(template, undefined);
+      errors = error.diagnostics;
+    }
+    if (!isFilled(template)) compiled.delete(template);
+    diagnostics.push(isFilled(template) ? errors : reportUnfilled(template, errors));
+  }
+  return { compiled, diagnostics };
+}
+
+function reportUnfilled({ file, text }: SourceTemplate, [first]: readonly Diagnostic[]): readonly Diagnostic[] {
+  if (!text.includes('{{')) return [];
+  const message = `is installed unchanged, because it has no {{yaml}}, {{flag}} or {{word}}${first ? `: ${first.message}` : ''}`;
+  return [
+    warningAt(
+      first?.at ?? templatePlace(file, 1, 1),
+      message,
+      'if it is not a template for bootstrap, remove .hbs from its name',
+    ),
+  ];
+}
+
+function toFile(file: NodeFile, filled: Filled, kind: TemplateKind): NodeFile {
+  const { diagnostics = [] } = kind === 'yaml' ? readKubernetesYaml({ ...filled, origin: originIn(filled) }) : {};
+  if (diagnostics.length)
+    throw new BootstrapError('cluster-file', `the template ${filled.file} is invalid`, { diagnostics });
+  const hasNewKey = !file.sensitive && filled.text.includes('PRIVATE KEY');
+  return {
+    ...file,
+    ...(hasNewKey && { sensitive: true, mode: file.mode & 0o700 }),
+    content: Buffer.from(filled.text),
+    placeOf: (path) => placeInResult(filled, path),
+  };
+}
+
+function toPods(source: StaticPodSource, filled: Filled): StaticPodSource {
+  return { ...source, from: { kind: 'file', file: filled.file, text: filled.text, origin: originIn(filled) } };
+}
