@@ -6,7 +6,7 @@ import { allNodes, type Cluster } from '../config/cluster.ts';
 import { isFor, reachableBy } from '../health/endpoints/report.ts';
 import type { DirectoryTrust } from '../health/generations.ts';
 import { formatHostPort, type HostPort, parseEndpoint } from '../kubernetes/addresses.ts';
-import type { NodeFiles } from '../node-files/node-files.ts';
+import { makeNodeFiles, type NodeFiles } from '../node-files/node-files.ts';
 import { isEncrypted } from '../pki/age/keys.ts';
 import type { Renewal } from '../pki/assess.ts';
 import { readBucketKeys } from '../pki/bucket-keys.ts';
@@ -38,6 +38,7 @@ import {
   wasRendered,
   writeDirectory,
 } from '../publish/directory.ts';
+import { narrowWorkers } from '../render/context.ts';
 import { serverIn } from '../render/kubeconfig.ts';
 import { API_SERVER_CERTIFICATE, type ServedNode } from '../render/layout.ts';
 import { clusterKubeconfigs, renderCluster } from '../render/render.ts';
@@ -150,7 +151,8 @@ export async function renderClusterDirectory(
   const known = options.endpoints ? undefined : knownEndpoints(space, cluster, onDisk, new Date());
   const endpoints = options.endpoints ?? known?.endpoints;
   const isNewCluster = !onDisk.read('ca.crt') && !options.importFrom && hasApi(cluster);
-  const inventory = pkiInventory(cluster, endpoints);
+  const narrowed = narrowWorkers(cluster, context);
+  const inventory = pkiInventory(narrowed, endpoints);
   if (options.renewBefore !== undefined && options.renewBefore >= inventory.certValidity) {
     const message = '--renew-before is not shorter than certificates are valid (spec.pki.certValidity)';
     const hint = 'every run would issue all of them again';
@@ -196,10 +198,13 @@ export async function renderClusterDirectory(
   });
   const renderResult = renderCluster(cluster, identities, context);
 
-  const chosen = options.nodes ?? new Set(allNodes(cluster).map((node) => node.name));
+  const chosen = options.nodes ?? new Set(allNodes(narrowed).map((node) => node.name));
   const sealed = isEncrypted(onDisk.directory);
   const placed = sealed ? renderResult.fileSets.map(withoutSecrets) : renderResult.fileSets;
-  const complete = planDirectory(root, placed, chosen, sealed ? secretPaths(renderResult.fileSets) : undefined);
+  // the files of workers that were not rendered must not be taken for those of removed nodes
+  const skipped = cluster.workers.filter(({ name }) => context.onlyWorkers?.includes(name) === false);
+  const all = [...placed, ...skipped.map(({ name }) => makeNodeFiles(name, [], []))];
+  const complete = planDirectory(root, all, chosen, sealed ? secretPaths(renderResult.fileSets) : undefined);
   const ofChosen = placed.filter((fileSet) => chosen.has(fileSet.node));
   const { fileSets: toWrite, nodes } = context.onlyCertificates
     ? planCertificates(root, ofChosen, complete)
@@ -212,7 +217,7 @@ export async function renderClusterDirectory(
     ...nodes.foreign.map((path) => space.show(join(root, path))),
     ...(owns ? [] : written.filter(isForeign).map(({ path }) => space.show(path))),
   ]);
-  const isComplete = !context.onlyCertificates && ofChosen.length === placed.length;
+  const isComplete = !context.onlyCertificates && ofChosen.length === all.length;
   const texts =
     isComplete && (!dryRun || options.comparesObjects) ? objectTexts({ cluster, context }, identities) : undefined;
   const recorded = texts && options.comparesObjects ? recordedObjects(root) : undefined;

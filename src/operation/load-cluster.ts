@@ -50,6 +50,8 @@ export interface ClusterOptions {
   readonly bundle?: string | undefined;
   /** Delete objects of addons that are no longer in any file of `addons/`. */
   readonly prune?: boolean | undefined;
+  /** The command needs the files of no other workers. */
+  readonly onlyWorkers?: readonly string[] | undefined;
   /** Do not download charts. */
   readonly frozen?: boolean | undefined;
   /** Repeat upgrades of charts that were rolled back. */
@@ -183,7 +185,7 @@ export async function loadUnchecked(
   };
   return {
     cluster: { ...cluster, packages },
-    context,
+    context: { ...context, onlyWorkers: options.onlyWorkers },
     diagnostics: [...unread(space), ...unusedFiles(space, cluster, omitted), ...diagnostics, ...warnings],
     omitted,
     broken,

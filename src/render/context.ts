@@ -15,11 +15,17 @@ export interface RenderContext {
   readonly sourceNames?: readonly string[];
   /** A profile has such a template that this cluster replaces or does not use. */
   readonly hasIdleSources?: boolean;
+  /** Other workers are neither checked nor rendered. */
+  readonly onlyWorkers?: readonly string[] | undefined;
   /** Errors in settings are warnings, because the command does not install any: a cluster that runs with them must stay manageable. */
   readonly keepsSettings?: boolean;
   /** All errors are warnings, because the command uses only the rendered certificates and keys. Other files may be wrong. */
   readonly onlyCertificates?: boolean;
 }
+
+/** The cluster without the workers that are not rendered. */
+export const narrowWorkers = (cluster: Cluster, { onlyWorkers }: Pick<RenderContext, 'onlyWorkers'>): Cluster =>
+  onlyWorkers ? { ...cluster, workers: cluster.workers.filter(({ name }) => onlyWorkers.includes(name)) } : cluster;
 
 /** The input for rendering and checking one node. */
 export interface NodeInput extends RenderContext {

@@ -17,7 +17,7 @@ import {
 import { checkPodUrl } from './check/pod-url.ts';
 import { checkKubeletRules, checkPodRules, knownFiles } from './check/rules.ts';
 import { containerdFiles } from './containerd.ts';
-import { inSettings, type NodeInput, type PlannedPod, type RenderContext } from './context.ts';
+import { inSettings, type NodeInput, narrowWorkers, type PlannedPod, type RenderContext } from './context.ts';
 import { type FlagUse, flagUses } from './flag-use.ts';
 import { type ProcessKubeconfig, processKubeconfigs } from './kubeconfig.ts';
 import { MANIFESTS } from './layout.ts';
@@ -199,7 +199,9 @@ const memory = new WeakMap<
 export function draftCluster(cluster: Cluster, context: RenderContext, signs: boolean): readonly NodeDraft[] {
   const known = memory.get(cluster);
   if (known && known.context === context && known.signs === signs) return known.plans;
-  const plans = allNodes(cluster).map((node) => draftNode({ ...context, cluster, node }, signs));
+  const plans = allNodes(narrowWorkers(cluster, context)).map((node) =>
+    draftNode({ ...context, cluster, node }, signs),
+  );
   memory.set(cluster, { context, signs, plans });
   return plans;
 }

@@ -35,12 +35,12 @@ import { keyProgress, type OpenedCluster, openCluster, withLock, workspace } fro
 
 const TO_STDOUT = '-';
 
-/** `user-data`: renders all files like `apply`, and writes user-data for the first boot of each machine. */
+/** `user-data`: renders the files like `apply`, and writes user-data for the first boot of each machine. */
 export async function userData(given: UserDataOptions): Promise<number> {
   const settings = settingsOf(given, given.merge === undefined ? undefined : readOwnFile(given.merge));
   const { workers: group } = given;
   const options = group === undefined ? given : withGroup(given, group);
-  const opened = await openCluster(options);
+  const opened = await openCluster({ ...options, onlyWorkers: options.node?.length ? options.node : undefined });
   const { io, space, loaded, cluster } = opened;
   const chosen = chosenNodes(cluster, options.node);
   if (settings.secrets.kind === 'fetch') checkUrl(settings.secrets.url, [...chosen]);

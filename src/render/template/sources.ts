@@ -17,7 +17,7 @@ function kindOf({ file }: SourceTemplate, path: string | undefined): TemplateKin
   return UNIT.test(path) ? 'systemd' : 'words';
 }
 
-export interface FilledSources {
+interface FilledSources {
   readonly cluster: Cluster;
   /** The names that the templates use. */
   readonly names: readonly string[];
