@@ -12,20 +12,24 @@ export const USR_CA_CERT_DIRS: readonly string[] = ['/usr/share/ca-certificates'
  */
 export function hostCACertDirs(spec: MapTree, contents: SpecContents): readonly string[] {
   const tree = at(spec, ['hostCACertDirs']);
-  if (tree?.origin.kind !== 'default') return asStrings(tree);
+  if (!keepsDefault(spec)) return asStrings(tree);
   const usesPackageManager = at(spec, ['packages']) && !at(spec, ['packages', 'kubelet']);
-  if (usesPackageManager && possibleLinks(spec, contents).length) return [...asStrings(tree), ...USR_CA_CERT_DIRS];
+  if (usesPackageManager && possibleLinks(spec, contents).length)
+    return [...new Set([...asStrings(tree), ...USR_CA_CERT_DIRS])];
   const { files, patches } = contents;
   const texts = [toJson(spec), ...patches.map(({ patch }) => patch)].map((value) => JSON.stringify(value));
   const named = USR_CA_CERT_DIRS.filter(
     (dir) => texts.some((text) => text.includes(dir)) || files.some(({ content }) => content.includes(dir)),
   );
-  return [...asStrings(tree), ...named];
+  return [...new Set([...asStrings(tree), ...named])];
 }
+
+/** Whether the field is not set, or appends to its default. */
+const keepsDefault = (spec: MapTree): boolean => at(spec, ['hostCACertDirs', 0])?.origin.kind === 'default';
 
 /** Warns about possible links whose targets are not mounted, unless the user has chosen the directories. */
 export function checkCertificateLinks(spec: MapTree, contents: SpecContents): readonly Diagnostic[] {
-  const links = at(spec, ['hostCACertDirs'])?.origin.kind === 'default' ? possibleLinks(spec, contents) : [];
+  const links = keepsDefault(spec) ? possibleLinks(spec, contents) : [];
   if (!links.length) return [];
   const mounted = hostCACertDirs(spec, contents);
   const missing = USR_CA_CERT_DIRS.filter((dir) => !mounted.includes(dir));

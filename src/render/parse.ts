@@ -21,11 +21,11 @@ export function fillAndParse(
  * Second step: parses the filled template. It must be one document with a map, without duplicate keys, aliases and tags.
  * @throws BootstrapError with the template if it is invalid
  */
-export function parseFilled(text: string, template: Template): JsonMap {
+export function parseFilled(text: string, template: Template, linesBefore = 0): JsonMap {
   const last = parsed.get(template);
   if (last?.text === text) return last.data;
-  const data = readBlockYaml(text) ?? parseWithLibrary(text, template);
-  if (!isMap(data)) throw invalid(template, 1, 1, 'is not a map');
+  const data = readBlockYaml(text) ?? parseWithLibrary(text, template, linesBefore);
+  if (!isMap(data)) throw invalid(template, linesBefore + 1, 1, 'is not a map');
   parsed.set(template, { text, data });
   return data;
 }
@@ -33,7 +33,7 @@ export function parseFilled(text: string, template: Template): JsonMap {
 /** The last document of each template: thousands of workers have the same. */
 const parsed = new WeakMap<Template, { readonly text: string; readonly data: JsonMap }>();
 
-function parseWithLibrary(text: string, template: Template): Json {
+function parseWithLibrary(text: string, template: Template, linesBefore: number): Json {
   const lineCounter = new LineCounter();
   const document = parseDocument(text, {
     version: '1.2',
@@ -47,7 +47,7 @@ function parseWithLibrary(text: string, template: Template): Json {
   });
   const reject = (offset: number | undefined, message: string): never => {
     const { line, col } = lineCounter.linePos(offset ?? 0);
-    throw invalid(template, line, col, message);
+    throw invalid(template, linesBefore + line, col, message);
   };
   const [problem] = [...document.errors, ...document.warnings];
   if (problem) reject(problem.pos[0], problem.message.split('\n')[0] ?? '');

@@ -1,6 +1,7 @@
 import { mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { beforeEach, expect, test } from 'vitest';
+import { withOrigin } from '../../src/render/template/origin.ts';
 import { bootstrapHere, emptyDir } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
@@ -39,7 +40,9 @@ test('the last profile provides a template, unless the cluster has its own', asy
   expect((await run('templates', 'list')).stdout).toMatch(
     /^manifests\/kube-scheduler.yaml.hbs +profile one +\S*common/m,
   );
-  expect((await run('templates', 'show', SCHEDULER, '--profile', 'one,two')).stdout).toBe(labelled('two'));
+  expect((await run('templates', 'show', SCHEDULER, '--profile', 'one,two')).stdout).toBe(
+    withOrigin('profile two', labelled('two')),
+  );
   write(`templates/${SCHEDULER}`, labelled('own'));
   expect(await run('render')).toMatchObject({ status: 0, stderr: '' });
   expect(manifest()).toContain('own: ours');
@@ -49,7 +52,7 @@ test('`templates show` can be redirected to the copy, also without a cluster fil
   rmSync(join(dir, 'cluster.yaml'));
   write(`templates/${SCHEDULER}`, '');
   const { stdout, stderr } = await run('templates', 'show', 'manifests/kube-scheduler.yaml');
-  expect(stdout).toBe(BUILTIN);
+  expect(stdout.split(/^\{\{! origin: built-in \w{12} \}\}\n/)).toEqual(['', BUILTIN]);
   expect(stderr).toMatch(/bindAddress, .*clusterName, nodeName/);
   expect(await run('templates', 'show', 'scheduler')).toMatchObject({ status: 64 });
 });

@@ -386,10 +386,10 @@ describe('custom templates', () => {
   });
 
   it.each([
-    ['x{{word dnsDomain}}\n', '{{word}} must be a separate word'],
+    ['x $A{{word dnsDomain}}\n', 'would become part of a variable'],
     ['{{yaml dnsDomain}}\n', '{{yaml}} does not quote its value; the helpers are word'],
     ['{{dnsDomain}}\n', '{{dnsDomain}} does not quote its value; write {{word dnsDomain}}'],
-  ])('can insert values into a Corefile only as separate, quoted words: %j', async (text, expected) => {
+  ])('can insert values into a Corefile only as plain words: %j', async (text, expected) => {
     expect((await diagnosticsOf(specOf(1), { 'cluster/Corefile': text })).join('\n')).toContain(expected);
   });
 });

@@ -62,7 +62,7 @@ describe('the documents of templates/policy', () => {
     const policy = (rules: string) => `apiVersion: audit.k8s.io/v1\nkind: Policy\nrules:\n${rules}`;
     expect(await faultsWith('audit', policy('- level: Metadata\n'))).toEqual([]);
     expect(await faultsWith('audit', policy('- level: Meta\n'))).toEqual([
-      'templates/policy/audit.yaml.hbs:1:1: --audit-policy-file: /etc/kubernetes/policy/audit.yaml: rules[0].level "Meta" is not allowed; write None, Metadata, Request or RequestResponse',
+      'templates/policy/audit.yaml.hbs:4:3: --audit-policy-file: /etc/kubernetes/policy/audit.yaml: rules[0].level "Meta" is not allowed; write None, Metadata, Request or RequestResponse',
     ]);
     expect(await faultsWith('audit', policy('- level: None\n  user: [a]\n'))).toEqual([
       'templates/policy/audit.yaml.hbs:1:1: --audit-policy-file: /etc/kubernetes/policy/audit.yaml: rules[0].user Policy of 1.36 has no field "user"; did you mean "users"?',

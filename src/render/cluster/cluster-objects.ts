@@ -154,7 +154,8 @@ function restartedWith(objects: readonly ClusterObject[], inputs: Json): readonl
 
 function checkUnique(objects: readonly ClusterObject[]): void {
   const names = objects.map(objectName);
-  const twice = names.find((name, i) => names.indexOf(name) !== i);
+  const lastIndex = new Map(names.map((name, i) => [name, i]));
+  const twice = names.find((name, i) => lastIndex.get(name) !== i);
   if (twice === undefined) return;
   throw new BootstrapError('cluster-file', `the templates contain ${twice} twice`, {
     hint: 'check your templates in cluster/, which `bootstrap templates list` shows',
@@ -175,8 +176,7 @@ function parseObjects(text: string, template: Template, change: Change = (data) 
   return [0, ...starts.map((i) => i + 1)].flatMap((start, n) => {
     const body = lines.slice(start, starts[n] ?? lines.length);
     if (body.every((line) => /^\s*(?:#.*)?$/.test(line))) return [];
-    // empty lines keep the line numbers of the complete text in messages
-    const data = parseFilled([...Array<string>(start).fill(''), ...body].join('\n'), template);
+    const data = parseFilled(body.join('\n'), template, start);
     return [identified(withTexts(change(data)), template, start + 1)];
   });
 }

@@ -4,13 +4,13 @@ import { problemAt, TAGS, type TemplateProblem } from './limits.ts';
 import type { TemplateKind } from './template.ts';
 
 /** Converts a name of Helm, Jinja or plain Handlebars. */
-export function translateName(name: string): string {
-  if (/^\$?\.$/.test(name)) return 'this';
+function translateName(name: string): string {
+  if (/^(?:\$?\.|\$\w+)$/.test(name)) return 'this';
   if (/^\$?\.?(?:Capabilities\.KubeVersion|Chart\.(?:App)?Version)/.test(name)) return 'kubernetesVersion';
   if (/^\$?\.?(?:Release|Chart)\.Name$/.test(name)) return 'clusterName';
   return name
     .replace(/^(?:\$|@root)\./, '../')
-    .replace(/^(?:this)?\.(?![./])/, '')
+    .replace(/^(?:this|\$\w+)?\.(?![./])/, '')
     .replace(/^((?:\.\.\/)*)(?:Values|spec\.values)\b/, '$1values');
 }
 
@@ -68,6 +68,7 @@ function suggestForHelm(line: string, tag: string, kind: TemplateKind, open: str
   if (words.includes(':=')) return `there are no variables, so write ${name} where you need it`;
   if (/^(?:Release|Chart|Files|Template|Capabilities)\b/.test(name))
     return `add it to spec.values, and write {{${EMITTERS[kind][0]} values.NAME}}`;
+  if (first === 'printf') return `join values and texts as in {{${EMITTERS[kind][0]} ${name} ":" values.OTHER}}`;
   if (first === 'flag') return `write {{flag ${second} ${name}}}`;
   const functions = words.filter((word) => /^[a-z]\w*$/.test(word) && word !== name);
   const isFormatting = functions.every((word) => /^(?:yaml|word|s?quote|toYaml|toJson|n?indent)$/.test(word));

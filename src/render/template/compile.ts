@@ -1,8 +1,7 @@
 import Handlebars from 'handlebars';
 import { BootstrapError, type Diagnostic, errorAt, errorText, warningAt } from '../../util/errors.ts';
 import { findSyntaxProblems } from './advice.ts';
-import { LINE_MARK } from './fill.ts';
-import { BLOCKS, type Context, EMITTERS, HELPERS } from './helpers.ts';
+import { BLOCKS, type Context, EMITTERS, HELPERS, lineMark } from './helpers.ts';
 import { findExcess, type TemplateProblem } from './limits.ts';
 import { lintTemplate, nameOf, walk } from './lint.ts';
 import { type FlagLine, type TemplateKind, templatePlace } from './template.ts';
@@ -68,7 +67,7 @@ interface Content extends hbs.AST.Node {
 function markLine(node: Content): void {
   // the line break after a block tag was removed
   const removed = node.original.split('\n').length - node.value.split('\n').length;
-  if (node.value) node.value = `${LINE_MARK}${node.loc.start.line + removed};${node.value}`;
+  if (node.value) node.value = lineMark(node.loc.start.line + removed) + node.value;
 }
 
 export const COMPILE_OPTIONS = (kind: TemplateKind): CompileOptions => ({

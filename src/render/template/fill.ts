@@ -11,14 +11,11 @@ import {
 } from '../../util/errors.ts';
 import { isMap, type Json } from '../../util/json.ts';
 import { didYouMean, listed } from '../../util/text.ts';
-import { type Context, checkSize, FillError, type FillState, SLOT } from './helpers.ts';
+import { type Context, checkSize, FillError, type FillState, LINE_MARKS, SLOT } from './helpers.ts';
 import { quoteForWords, quoteForYaml } from './quote.ts';
 import { quoteForSystemd } from './quote-systemd.ts';
 import { NODE_NAMES, placeOfValue, type Scope, sharedNames, valuesOf } from './scope.ts';
 import { type Filled, type Template, type TemplateKind, templatePlace } from './template.ts';
-
-/** Precedes the number of the template's line at which a text starts. Half of a surrogate pair cannot be in a text file. */
-export const LINE_MARK = '\udfff';
 
 /** A template that Handlebars has compiled. */
 export interface Fillable {
@@ -75,7 +72,7 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope): Fi
 }
 
 function readLineMarks(marked: string): Pick<Filled, 'text' | 'lines'> {
-  const [start = '', ...parts] = marked.split(/\udfff(\d+);/u);
+  const [start = '', ...parts] = marked.split(LINE_MARKS);
   const [texts, lines] = [[start], [1]];
   for (let i = 0; i < parts.length; i += 2) {
     let line = Number(parts[i]);

@@ -17,6 +17,10 @@ export const FLAG_NAME = /^[a-z0-9][a-z0-9-]*$/;
 /** Stands for a value until the text around it is known, which determines the quoting. Text files cannot contain it. */
 export const SLOT = '\0';
 
+/** Marks the line of the template at which a text starts. Half of a surrogate pair cannot be in a text file. */
+export const lineMark = (line: number): string => `\udfff${line};`;
+export const LINE_MARKS = /\udfff(\d+);/gu;
+
 /** An argument of a tag, with its name and place in the template; line and column count from 1. */
 export interface Argument {
   readonly value: unknown;
@@ -83,6 +87,7 @@ export interface Context {
 
 /** The last argument of each Handlebars helper. compile.ts puts the names of the other arguments into `hash.of`. */
 interface HelperOptions {
+  readonly name: string;
   readonly hash: { readonly of: string };
   readonly loc: { readonly start: { readonly line: number; readonly column: number } };
   fn(context: Context): string;
@@ -106,6 +111,8 @@ const helper = (run: (given: Arguments, context: Context, options: HelperOptions
     const options = values.pop() as HelperOptions;
     const { line, column } = options.loc.start;
     const given = options.hash.of.split('\n').map((of, i) => ({ value: values[i], of, line, column: column + 1 }));
+    if (options.name === 'flag' && given[0] && values[0] === undefined)
+      throw new FillError(given[0], `has no value; if it is the name of the flag, write {{flag "${given[0].of}" …}}`);
     for (const argument of given) {
       countStep(this.state, argument);
       if (argument.value === undefined) throw new FillError(argument, 'has no value', 'missing');
@@ -154,8 +161,7 @@ export const HELPERS = {
       const before = state.size;
       // always a new object: Handlebars skips a level of `../` if an item equals that of the outer loop
       const part = fn({ item, state });
-      // the marks of line numbers can be most of a short line
-      state.size = Math.max(state.size, before + part.length / 8);
+      state.size = Math.max(state.size, before + part.replace(LINE_MARKS, '').length);
       checkSize(state.size, list);
       text += part;
     }
@@ -163,14 +169,17 @@ export const HELPERS = {
   }),
 };
 
+/** The check of the cluster file warns about such a number. @throws FillError in a strict template */
+export function readNumber({ isStrict }: FillState, argument: Argument, { value }: SpelledNumber): number {
+  if (isStrict)
+    throw new FillError(argument, `would become ${value}; write the value in quotes, or as a plain decimal number`);
+  return value;
+}
+
 /** The text of a scalar, or the texts of a list. */
 export function textsOf(state: FillState, argument: Argument): readonly string[] {
   return [argument.value].flat(LIMITS.depth as 1).map((value) => {
-    if (value instanceof SpelledNumber) {
-      // the check of the cluster file warns about it
-      if (state.isStrict) throw new FillError(argument, `would become ${value.value}; write the value in quotes`);
-      return String(value.value);
-    }
+    if (value instanceof SpelledNumber) return String(readNumber(state, argument, value));
     if (typeof value === 'object') throw new FillError(argument, `is ${value === null ? 'null' : 'a map'}, not text`);
     return String(value);
   });

@@ -9,7 +9,7 @@ const TEXT =
   /^(?:Description|SyslogIdentifier|EnvironmentFile|PIDFile|What|Where|(?:Working|Root)Directory|(?:Condition|Assert)(?:Path|File|Directory)\w+)$/;
 /** Words that can be in quotes, with specifiers. */
 const WORDS =
-  /^(?:Documentation|(?:Requires|Wants)MountsFor|(?:ReadWrite|ReadOnly|Inaccessible|Exec|NoExec|Bind|BindReadOnly)Paths|(?:Runtime|State|Cache|Logs|Configuration)Directory|LogExtraFields)$/;
+  /^(?:Documentation|(?:Requires|Wants)MountsFor|(?:ReadWrite|ReadOnly|Inaccessible|Exec|NoExec|Bind|BindReadOnly)Paths|(?:Runtime|State|Cache|Logs|Configuration)Directory|LogExtraFields|UnsetEnvironment|TemporaryFileSystem)$/;
 const COMMA_LIST = /^(?:CPUAffinity|NUMAMask|Options|\w*Allowed(?:CPUs|MemoryNodes))$/;
 
 /** The place of a slot in a unit. */
@@ -90,14 +90,16 @@ function quoteSlot(state: FillState, slot: Slot): string {
   if (slot.isEscaped || open.test(word.replace(/%%|\$\$/g, ' ')))
     throw new FillError(argument, 'would become part of a specifier, a variable or an escape; put a space before it');
   if (COMMAND.test(key)) return quoteArgument(slot, joinItems(state, argument));
-  if (!texts.join('') && !word && !(key === 'Environment' && isWord))
-    throw new FillError(argument, `is empty, which would reset ${key}=; put the line inside {{#if ${argument.of}}}`);
-  const isOneVariable = key === 'Environment' && !(texts.length && texts.every((text) => text.includes('=')));
+  if (!texts.join('') && !word) {
+    const problem = `is empty, which ${key}= does not take as a value; put the line inside {{#if ${argument.of}}}`;
+    if (!isWord) throw new FillError(argument, problem);
+    discourage(state, argument, problem);
+    return '""';
+  }
+  const isOneVariable = key === 'Environment' && !texts.every((text) => text.includes('='));
   const isJoined = !isWord || isOneVariable || TEXT.test(key) || COMMA_LIST.test(key);
   const items = isJoined ? [joinItems(state, argument)] : texts;
-  return items
-    .map((text) => (key === 'Environment' ? quoteVariable(state, slot, text) : quoteValue(slot, text)))
-    .join(' ');
+  return items.map((text) => (key === 'Environment' ? quoteVariable(slot, text) : quoteValue(slot, text))).join(' ');
 }
 
 function quoteSetting(state: FillState, { argument, isWord }: Slot, text: string): string {
@@ -128,14 +130,11 @@ function quoteArgument(slot: Slot, text: string): string {
   return /^[-@+!]*:/.test(first ?? '') ? escaped : escaped.replaceAll('$', '$$$$');
 }
 
-function quoteVariable(state: FillState, slot: Slot, text: string): string {
-  const { argument, word, after, isWord } = slot;
+function quoteVariable(slot: Slot, text: string): string {
+  const { argument, word, after } = slot;
   const isName = after.startsWith('=') && !word.includes('=');
   if ((isName ? /^[A-Za-z_]\w*$/ : /^[A-Za-z_]\w*=/).test(word + text)) return escapeText(slot, text);
-  const problem = `does not set a variable; write Environment=NAME={{word ${argument.of}}}`;
-  if (text || !isWord) throw new FillError(argument, problem);
-  discourage(state, argument, problem);
-  return '""';
+  throw new FillError(argument, `does not set a variable; write Environment=NAME={{word ${argument.of}}}`);
 }
 
 function quoteValue({ argument, key = '', isWord, quote, after }: Slot, text: string): string {

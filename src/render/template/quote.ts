@@ -6,6 +6,7 @@ import {
   FillError,
   type FillState,
   joinItems,
+  readNumber,
   SLOT,
   SpelledNumber,
   textsOf,
@@ -20,7 +21,7 @@ export function quoteForYaml(state: FillState, text: string | undefined): Quote 
   let next = 0;
   return (argument, before, after) => {
     const place = places[next++];
-    const value = plainValue(argument.value);
+    const value = plainValue(argument.value, (number) => readNumber(state, argument, number));
     const isQuoted = typeof value === 'string' || typeof value === 'object';
     const problem = `is inside a longer text, where its quotes would be kept; write the whole text as {{yaml "text " ${argument.of}}}`;
     if (isQuoted && place === 'scalar') throw new FillError(argument, problem);
@@ -36,11 +37,11 @@ export function quoteForYaml(state: FillState, text: string | undefined): Quote 
   };
 }
 
-function plainValue(value: unknown): YamlValue {
-  if (value instanceof SpelledNumber) return value.value;
+function plainValue(value: unknown, read: (number: SpelledNumber) => number): YamlValue {
+  if (value instanceof SpelledNumber) return read(value);
   if (typeof value !== 'object' || value === null) return value as YamlValue;
-  if (Array.isArray(value)) return value.map(plainValue);
-  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, plainValue(item)]));
+  if (Array.isArray(value)) return value.map((item) => plainValue(item, read));
+  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, plainValue(item, read)]));
 }
 
 /** For each slot: whether it is a complete value, or a part of a block scalar or of another scalar with several lines. */
@@ -84,7 +85,8 @@ export function quoteForWords(state: FillState, name: string): Quote {
     if (/(?:\\|\$\{?\w*)$/.test(start))
       throw new FillError(argument, 'would become part of a variable or an escape; put a space before it');
     const isZone = name.endsWith('Corefile') && start === '' && /^[^\n]*\{ *\n/.test(after);
-    if (hasKeywords && !start.trim() && !isZone) checkFirstWord(state, argument, texts);
+    const isContinued = name.endsWith('.sh') && before.endsWith(`\\\n${start}`);
+    if (hasKeywords && !start.trim() && !isZone && !isContinued) checkFirstWord(state, argument, texts);
     return /(?:^|\s)$/.test(start) && /^(?:\s|$)/.test(after) ? texts.join(' ') : joinList(state, argument, start);
   };
 }

@@ -33,6 +33,9 @@ it.each([
   ["claims.a.startWith('b')", 'function "startWith" does not exist; did you mean "startsWith"?'],
   ["claims.groups.exists(g, g == 'a')", 'write dyn(…).exists(…)'],
   ["user.name != ''", 'field "name" does not exist; use username, uid, groups or extra'],
+  ['request.user.groups == []', 'has no field "groups"; use request.groups'],
+  ['request.resourceAttributes.verb.name == "a"', '"verb" is a string'],
+  ['request.groups.length > 0', '"groups" is a list'],
   ['request.resourceAttributes.fieldSelector.x == 1', 'field "x" does not exist'],
 ])('the expression %s is rejected: %s', (expression, problem) => {
   expect(check(expression)).toContain(problem);

@@ -67,21 +67,18 @@ describe('a template', () => {
     ['a: 1 {{! note }}\n', '1:6: a comment must stand alone on its lines'],
     ['{{#each list as |item|}}\n- 1\n{{/each}}\n', '1:1: "as |name|" is not supported'],
   ])('is rejected if it contains %j', (source, problem) => {
-    expect(problems(source)).toContain(problem);
+    expect(problems(source)).toContainEqual(expect.stringContaining(problem));
   });
 
   it('a Handlebars syntax error is reported with its line', () => {
-    expect(problems('a: 1\n{{#if x}}\nb: 2\n')[0]).toMatch(/^\d:\d+: Handlebars: /);
-    expect(problems('a: {{yaml x\n')[0]).toMatch(/^[12]:1: Handlebars: /);
+    expect(problems('a: 1\n{{#if x}}\nb: 2\n')[0]).toBe('2:1: {{#if}} is not closed; add a line with {{/if}}');
+    expect(problems('a: {{yaml x\n')[0]).toMatch(/^1:4: this tag is not closed/);
   });
 
-  it('a systemd unit template may insert only complete words', () => {
+  it('a systemd unit template may insert only words and flags', () => {
     expect(problems('ExecStart=/x \\\n    {{flag "a" b}} \\\n    {{word c}}\n', 'systemd')).toEqual([]);
-    expect(problems('ExecStart=/x --a={{word b}}\n', 'systemd')).toEqual([
-      '1:18: {{word}} must be a separate word, with nothing else in it',
-    ]);
     expect(problems('ExecStart=/x {{yaml b}}\n', 'systemd')).toEqual([
-      '1:14: {{yaml}} does not quote its value; the helpers are word, flag',
+      '1:14: {{yaml}} does not quote its value; the helpers are word, flag; write {{word b}}',
     ]);
   });
 

@@ -91,11 +91,11 @@ describe('a custom template', () => {
 
   it('has its fields, names, flags and YAML syntax checked like a built-in template', async () => {
     expect((await problemsOf(() => rendered(minimal('    imagePolicy: x\n')))).diagnostics).toEqual([
-      `${FILE}:1:1: kube-scheduler: spec.containers[0].imagePolicy: unknown field; the kubelet would silently ignore it`,
+      `${FILE}:13:5: kube-scheduler: spec.containers[0].imagePolicy: unknown field; the kubelet would silently ignore it`,
     ]);
     expect(
       (await problemsOf(() => rendered(minimal().replace('name: kube-scheduler, ', 'name: x, ')))).diagnostics,
-    ).toEqual([`${FILE}:1:1: kube-scheduler: metadata.name must stay "kube-scheduler"`]);
+    ).toEqual([`${FILE}:3:12: kube-scheduler: metadata.name must stay "kube-scheduler"`]);
     expect((await problemsOf(() => rendered(minimal('    - --leader-elekt=true\n')))).diagnostics).toEqual([
       `${FILE}:13:1: kube-scheduler 1.36 has no flag --leader-elekt; did you mean "leader-elect"?`,
     ]);
@@ -114,7 +114,7 @@ describe('a custom template', () => {
       ]),
     );
     expect(diagnostics).toEqual([
-      'templates/manifests/etdc.yaml.hbs:1:1: unknown template "manifests/etdc.yaml"; did you mean "manifests/etcd.yaml"?',
+      'templates/manifests/etdc.yaml.hbs:1:1: unknown template "manifests/etdc.yaml"; did you mean "manifests/etcd.yaml"? For a new static pod or file, add `source: manifests/etdc.yaml.hbs` to an entry of spec.staticPods or spec.files',
     ]);
   });
 });
