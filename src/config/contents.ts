@@ -30,7 +30,7 @@ export type GivenSources = ReadonlyMap<string, { readonly file: string; readonly
 export type FindTemplate = (source: string, path: string) => SourceTemplate | undefined;
 
 /** Matches the tags that only templates for bootstrap have. */
-export const OWN_TAG = /\{\{\s{0,9}(?:(?:yaml|word|flag) |#(?:if|unless|each) (?:values\.|isControlPlane))/;
+const OWN_TAG = /\{\{\s{0,9}(?:(?:yaml|word|flag) |#(?:if|unless|each) (?:values\.|isControlPlane))/;
 
 /** Which files the cluster file may refer to. */
 interface Sources {

@@ -65,7 +65,7 @@ describe('the documents of templates/policy', () => {
       'templates/policy/audit.yaml.hbs:4:3: --audit-policy-file: /etc/kubernetes/policy/audit.yaml: rules[0].level "Meta" is not allowed; write None, Metadata, Request or RequestResponse',
     ]);
     expect(await faultsWith('audit', policy('- level: None\n  user: [a]\n'))).toEqual([
-      'templates/policy/audit.yaml.hbs:1:1: --audit-policy-file: /etc/kubernetes/policy/audit.yaml: rules[0].user Policy of 1.36 has no field "user"; did you mean "users"?',
+      'templates/policy/audit.yaml.hbs:5:3: --audit-policy-file: /etc/kubernetes/policy/audit.yaml: rules[0].user Policy of 1.36 has no field "user"; did you mean "users"?',
     ]);
     const deaf =
       'apiVersion: apiserver.config.k8s.io/v1\nkind: AuthenticationConfiguration\nanonymous:\n  enabled: false\n';

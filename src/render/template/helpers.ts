@@ -63,7 +63,7 @@ export interface FillState {
   size: number;
 }
 
-export function warn(state: FillState, argument: Argument, problem: string): void {
+function warn(state: FillState, argument: Argument, problem: string): void {
   state.warnings.set(argument.line, [argument, problem]);
 }
 

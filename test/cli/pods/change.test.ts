@@ -380,7 +380,7 @@ describe('a change of static pods', () => {
     ]) {
       expect(refused(dir, only(...words), 65)).toBe(
         'error: spec.staticPods is set in the profile web (profiles/web.yaml:4:15), not in cluster.yaml\n' +
-          '  a list in the cluster file would replace it: edit the profile, then run `bootstrap apply`\n',
+          '  a list in the cluster file would replace it: edit the profile, then run `bootstrap apply`. To add other pods, first write `staticPods: {append: []}` in cluster.yaml\n',
       );
     }
     const own = site();

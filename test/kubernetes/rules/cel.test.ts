@@ -2,7 +2,7 @@ import { expect, it } from 'vitest';
 import { celProblem } from '../../../src/kubernetes/rules/cel.ts';
 
 const check = (expression: string) => {
-  const variable = (['user', 'request'] as const).find((name) => expression.includes(`${name}.`)) ?? 'claims';
+  const variable = (['request', 'user'] as const).find((name) => expression.includes(`${name}.`)) ?? 'claims';
   return celProblem(expression, variable, true) || undefined;
 };
 
