@@ -2,14 +2,7 @@ import { getFips } from 'node:crypto';
 import { once } from 'node:events';
 import { Agent, type ClientRequest, type IncomingMessage, request as requestHttp } from 'node:http';
 import { connect as connectRaw, isIP, type Socket } from 'node:net';
-import {
-  checkServerIdentity,
-  connect as connectTls,
-  createSecureContext,
-  type PeerCertificate,
-  type SecureContext,
-  TLSSocket,
-} from 'node:tls';
+import { connect as connectTls, createSecureContext, type SecureContext, TLSSocket } from 'node:tls';
 import type { Reach } from '../machines/transport.ts';
 import { type Certificate, readCertificate } from '../pki/certificate.ts';
 import { type CertificateFacts, factsOf } from '../pki/facts.ts';
@@ -21,6 +14,7 @@ import type { SecretPem } from '../util/secret.ts';
 import { sha256 } from '../util/sha256.ts';
 import { scaled } from '../util/timeouts.ts';
 import { failureOf, ProbeError } from './probe-error.ts';
+import { verifyServer } from './server-certificate.ts';
 
 interface HttpTarget {
   /** For messages: `the apiserver of cp1`. */
@@ -230,12 +224,13 @@ function tlsSettings(what: string, { server, client }: ClientTls, name = server?
   const id = sha256(JSON.stringify([server?.ca, client?.certificate, client?.key.reveal()]));
   return {
     secureContext: contexts(id, () => secureContext(what, server?.ca, client)),
-    rejectUnauthorized: server !== undefined,
+    // `connectTo` rejects the server
+    rejectUnauthorized: false,
+    expected: server,
     // RFC 6066 section 3: an IP address is not a server name
     servername: isIP(name) ? '' : name,
     // the host of the connection may be the local end of a forwarded port
-    checkServerIdentity: (_host: string, certificate: PeerCertificate) =>
-      checkServerIdentity(server?.identity ?? '', certificate),
+    checkServerIdentity: () => undefined,
   };
 }
 
@@ -250,7 +245,7 @@ function secureContext(what: string, ca: string | undefined, client: ClientTls['
     return createSecureContext({
       minVersion: 'TLSv1.2',
       ecdhCurve: CURVES,
-      ...(ca !== undefined && { ca }),
+      ...(ca !== undefined && { ca, allowPartialTrustChain: true }),
       ...(client && { cert: client.certificate, key: client.key.reveal() }),
     });
   } catch {
@@ -269,7 +264,13 @@ const tcpSockets = new WeakMap<Socket, Socket>();
 function connectTo(reach: Reach, tls: ReturnType<typeof tlsSettings> | undefined): Socket {
   const socket = connectRaw({ ...reach });
   if (!tls) return socket;
-  const secured = connectTls({ ...tls, socket });
+  const { expected, ...options } = tls;
+  const secured = connectTls({ ...options, socket });
+  // the first listener, so no request has been sent yet
+  secured.once('secureConnect', () => {
+    const error = expected && verifyServer(secured, expected);
+    if (error) secured.destroy(error);
+  });
   tcpSockets.set(secured, socket);
   socket.on('error', (error) => secured.destroy(error));
   return secured;

@@ -58,7 +58,7 @@ async function send<T>(bucket: Bucket, method: string, path: string, read: (body
     { accessKeyId, secretAccessKey: secretAccessKey.reveal(), ...(sessionToken && { sessionToken }) },
   );
   const exchange = async () => {
-    const options = { method, headers, ca, signal, timeout: scaled(IDLE_SECONDS) * 1000 };
+    const options = { method, headers, ca, allowPartialTrustChain: true, signal, timeout: scaled(IDLE_SECONDS) * 1000 };
     const sent = (url.protocol === 'https:' ? requestHttps : requestHttp)(url, options);
     // the code that waits for the response or its body gets the error
     sent.on('error', () => undefined).on('timeout', () => sent.destroy(new Error('no response')));

@@ -5,6 +5,7 @@ import { parseManifest } from '../kubernetes/manifest.ts';
 import type { NodeAgent } from '../machines/agent.ts';
 import { BUCKET_LOGIN } from '../pki/bucket-keys.ts';
 import { readCertificate } from '../pki/certificate.ts';
+import { CHAIN } from '../pki/chain.ts';
 import { encryptionFiles, readProviders } from '../pki/encryption.ts';
 import { type Endpoints, parseEndpoints } from '../pki/endpoints.ts';
 import { GENERATIONS, readGenerations } from '../pki/generation.ts';
@@ -45,7 +46,7 @@ const CURRENT = `${NODE_STATE}/current`;
 const RECORDS = `${NODE_STATE}/${GENERATIONS}`;
 const CA_FILES = Object.values(AUTHORITY_PATHS).flatMap((ca) => [`${ca}.crt`, `${ca}-bundle.crt`, `${ca}.key`]);
 const SHARED = [
-  ...[...CA_FILES, 'sa.key', 'sa.pub'].map((file) => `${PKI}/${file}`),
+  ...[...CA_FILES, CHAIN, 'sa.key', 'sa.pub'].map((file) => `${PKI}/${file}`),
   ...[RECORDS, ENDPOINTS_FILE, ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS, CONTAINERD_LOGINS, BUCKET_LOGIN_FILE],
 ];
 

@@ -17,7 +17,8 @@ import type { HostPort } from '../kubernetes/addresses.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
 import { PATHS } from '../kubernetes/objects.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
-import { certificatesIn } from '../pki/certificate.ts';
+import { certificatesIn, joinPem } from '../pki/certificate.ts';
+import { findIssuers } from '../pki/chain.ts';
 import { GENERATIONS, readGenerations } from '../pki/generation.ts';
 import { day } from '../pki/life.ts';
 import { availablePki } from '../pki/list.ts';
@@ -25,6 +26,7 @@ import type { Authority, Pki } from '../pki/pki.ts';
 import { READERS } from '../pki/reader.ts';
 import { openPkiStore, type PkiStore, withoutKeys } from '../pki/store.ts';
 import { manifestPath } from '../render/draft-node.ts';
+import { SERVER_TRUST_FILE } from '../render/pki-files.ts';
 import { renderCluster } from '../render/render.ts';
 import { INPUTS_DIGEST } from '../render/stamp.ts';
 import { BootstrapError, replaceHint } from '../util/errors.ts';
@@ -192,18 +194,18 @@ function unrelated(outdated: OutdatedDirectory, shown: string): BootstrapError {
 
 /**
  * If the directory has no certificates, as in git with unencrypted keys, uses the cluster CA from the kubeconfig. The flags of
- * kube-controller-manager show whether the CA's key is external.
+ * kube-controller-manager show whether the CA's key is external, and whether the kubeconfig also has its issuers.
  */
 function withAuthority(pki: Pki, ca: Pem, { pods }: ApiView): Pki {
   const own = pki.authorities.get('kubernetes');
   if (!own) return pki;
   const managers = [...pods].flatMap(([name, pod]) => (name.startsWith('kube-controller-manager-') ? [pod] : []));
   const signs = !managers.length || jsonText(managers).includes('--cluster-signing-key-file=');
-  const known: Authority = {
-    certificate: own.certificate || ca,
-    bundle: own.bundle || ca,
-    key: signs ? own.key : undefined,
-  };
+  const all = jsonText(managers).includes(SERVER_TRUST_FILE) ? certificatesIn(ca) : [];
+  const issuers = all.filter((each) => all.some((other) => findIssuers([other], [each]).length));
+  const bundle = issuers.length ? joinPem(all.filter((each) => !issuers.includes(each))) : ca;
+  const fromKubeconfig = { certificate: bundle, bundle, ...(issuers.length && { chain: joinPem(issuers) }) };
+  const known: Authority = { ...(own.certificate ? own : fromKubeconfig), key: signs ? own.key : undefined };
   return { ...pki, authorities: new Map([...pki.authorities, ['kubernetes', known]]) };
 }
 

@@ -1,10 +1,10 @@
 import type { KeyAlgorithm } from '../config/cluster.ts';
 import { type Diagnostic, error } from '../util/errors.ts';
 import type { SecretPem } from '../util/secret.ts';
-import type { Certificate } from './certificate.ts';
+import { type Certificate, isSelfIssued } from './certificate.ts';
 import { type CertificateRequirements, findMismatches, keyMismatch, type Mismatch } from './fit.ts';
 import { keyAlgorithm, privateKey } from './keys.ts';
-import { day, EXPIRED_CA_ADVICE, expiresWithCa, lifeState } from './life.ts';
+import { day, EXPIRED_CA_ADVICE, expiresWithCa, lifeState, RENEWED_CA_ADVICE } from './life.ts';
 import { unlessDamaged } from './pem-blocks.ts';
 import type { CertifiedAuthority } from './pki.ts';
 import type { PkiStore } from './store.ts';
@@ -55,7 +55,7 @@ export function lifeProblems(certificate: Certificate, file: string, now: Date, 
   const state = lifeState(certificate, now.getTime());
   if (state === 'expired') {
     const text = `${file}: the CA expired on ${day(certificate.notAfter)}`;
-    return [error(text, isOwn ? EXPIRED_CA_ADVICE : 'replace the file by a valid certificate for the same key')];
+    return [error(text, isOwn && isSelfIssued(certificate) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE)];
   }
   if (state !== 'not-yet-valid') return [];
   const from = new Date(certificate.notBefore).toISOString();
@@ -82,7 +82,7 @@ export function assessLeaf(
   };
   if (isDue && !issuer.key && renewal.named) return mustBeIssued('should be renewed');
   // a working certificate is better than none if it cannot be reissued here
-  const isKept = issuer.key ? !reasons.length && !isDue : !reasons.some((reason) => reason.harmful);
+  const isKept = issuer.key ? !reasons.length && !isDue : !reasons.some(preventsRendering);
   if (certificate && key && isKept) return { leaf, change: undefined, key, reasons, isDue };
   if (!issuer.key) return mustBeIssued(reasons.map(({ text }) => text).join('; ') || 'is missing');
   const isThere = certificate !== undefined || damage !== undefined;
@@ -90,6 +90,9 @@ export function assessLeaf(
   const change = !isThere ? 'created' : isDue ? 'renewed' : 'reissued';
   return { leaf, change, key: keepsKey ? key : undefined, reasons, isDue };
 }
+
+/** `certs import` rejects unsupported certificates. A cluster that already runs with one must stay manageable. */
+const preventsRendering = ({ kind, harmful }: Mismatch): boolean => harmful && kind !== 'unsupported';
 
 /**
  * Finds everything that is wrong with a leaf certificate and its key; empty if there is no certificate.

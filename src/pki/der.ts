@@ -8,10 +8,16 @@ export interface CertificateFields {
   /** In DER. Like all elements here, it includes tag and length. */
   readonly issuer: Buffer;
   readonly subject: Buffer;
+  readonly serial: Buffer;
+  readonly signatureAlgorithm: Buffer;
+  /** X.509 version 1, which has no extensions. */
+  readonly isVersion1: boolean;
   /** SubjectPublicKeyInfo. Exporting the key takes OpenSSL longer than parsing the certificate. */
   readonly publicKeyInfo: Buffer;
   /** The value of each extension, by its OID in DER without tag and length, in hex: `551d0e` is subjectKeyIdentifier. */
   readonly extensions: ReadonlyMap<string, Buffer>;
+  /** The OIDs of the extensions that are marked as critical. */
+  readonly criticalExtensions: readonly string[];
 }
 
 const VERSION = 0xa0;
@@ -22,14 +28,20 @@ export function certificateFields(certificate: Buffer): CertificateFields {
   const [tbs = certificate] = derElements(certificate);
   // TBSCertificate, RFC 5280 section 4.1: [0] version, serial, algorithm, issuer, validity, subject, key, …, [3] extensions
   const fields = derElements(tbs);
-  const [, , issuer, , subject, publicKeyInfo] = fields[0]?.[0] === VERSION ? fields.slice(1) : fields;
-  if (!issuer || !subject || !publicKeyInfo) throw new PemError('contains an invalid certificate');
+  const isVersion1 = fields[0]?.[0] !== VERSION;
+  const [serial, signatureAlgorithm, issuer, , subject, publicKeyInfo] = isVersion1 ? fields : fields.slice(1);
+  if (!serial || !signatureAlgorithm || !issuer || !subject || !publicKeyInfo)
+    throw new PemError('contains an invalid certificate');
   const [list] = fields.filter(([tag]) => tag === EXTENSIONS).flatMap(derElements);
-  const extensions = (list ? derElements(list) : []).map((extension): readonly [string, Buffer] => {
-    const [id = extension, ...value] = derElements(extension).map(derContent);
-    return [id.toString('hex'), value.at(-1) ?? id];
-  });
-  return { issuer, subject, publicKeyInfo, extensions: new Map(extensions) };
+  const extensions = new Map<string, Buffer>();
+  const criticalExtensions: string[] = [];
+  for (const extension of list ? derElements(list) : []) {
+    // the OID, an optional BOOLEAN `critical`, and the value
+    const [id = extension, ...rest] = derElements(extension).map(derContent);
+    extensions.set(id.toString('hex'), rest.at(-1) ?? id);
+    if (rest.length > 1 && rest[0]?.[0]) criticalExtensions.push(id.toString('hex'));
+  }
+  return { issuer, subject, serial, signatureAlgorithm, isVersion1, publicKeyInfo, extensions, criticalExtensions };
 }
 
 /** The content of a DER element. @throws PemError if it is truncated */

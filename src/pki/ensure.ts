@@ -1,12 +1,12 @@
 import type { KeyAlgorithm } from '../config/cluster.ts';
-import { type Diagnostic, warning } from '../util/errors.ts';
-import { type Pem, type SecretPem, SecretText } from '../util/secret.ts';
+import { type Diagnostic, error, warning } from '../util/errors.ts';
+import { type SecretPem, SecretText } from '../util/secret.ts';
 import { assessLeaf, type LeafVerdict, obstacles, type Renewal } from './assess.ts';
-import { readCertificate, shareAuthority } from './certificate.ts';
+import { isSelfIssued, joinPem, readCertificate, shareAuthority } from './certificate.ts';
 import type { PkiInventory } from './inventory.ts';
 import { keyAlgorithm, privateKey, publicPem } from './keys.ts';
-import { day, days, lifeState } from './life.ts';
-import { nameConstraintProblems } from './name-constraints.ts';
+import { day, days, lifeState, RENEWED_CA_ADVICE } from './life.ts';
+import { findExcludedName } from './name-constraints.ts';
 import { type AuthorityName, type CertifiedAuthority, makePki, type Pki, type PkiParts } from './pki.ts';
 import type { PkiFile, PkiStore } from './store.ts';
 import { failWith, type ParsedPki, readStoredPki, SERVICE_ACCOUNT } from './stored.ts';
@@ -103,12 +103,12 @@ type Authorities = ReadonlyMap<AuthorityName, CertifiedAuthority>;
 
 /** Generates missing CAs. An interrupted run can leave a CA key without its certificate. */
 async function makeAuthorities(stored: ParsedPki, inventory: PkiInventory, sources: Sources): Promise<Authorities> {
-  const made = [...stored.authorities.values()].map(async ({ entry, certificate, key, bundle }) => {
-    if (certificate) return [entry.name, { entry, certificate, key, bundle }] as const;
+  const made = [...stored.authorities.values()].map(async ({ entry, certificate, key, bundle, chain }) => {
+    if (certificate) return [entry.name, { entry, certificate, key, bundle, chain }] as const;
     const own = key ?? (await sources.generateKey(inventory.algorithm));
     const pem = await issueAuthority(entry, own, issuing(inventory.caValidity, sources));
     const issued = readCertificate(pem);
-    return [entry.name, { entry, certificate: issued, key: own, bundle: [issued, ...bundle] }] as const;
+    return [entry.name, { entry, certificate: issued, key: own, bundle: [issued, ...bundle], chain }] as const;
   });
   return new Map(await Promise.all(made));
 }
@@ -123,8 +123,8 @@ async function makeServiceAccount(
 }
 
 /** A CA as nodes get it. */
-function asAuthority({ certificate, key, bundle }: CertifiedAuthority) {
-  return { certificate: certificate.pem, key, bundle: bundle.map(({ pem }) => pem).join('') as Pem };
+function asAuthority({ certificate, key, bundle, chain }: CertifiedAuthority) {
+  return { certificate: certificate.pem, key, bundle: joinPem(bundle), ...(chain.length && { chain: joinPem(chain) }) };
 }
 
 /** Issues all missing certificates and adds the existing ones. */
@@ -217,13 +217,17 @@ function excludedNames(
   const issued = verdicts.filter(({ change }) => change).map(({ leaf }) => leaf.entry);
   return [...authorities.values()].flatMap(({ entry, certificate }) => {
     const own = issued.filter(({ authority }) => authority === entry.name);
-    return nameConstraintProblems(certificate, store.shown(`${entry.path}.crt`), own);
+    const problem = findExcludedName(certificate, own);
+    const hint = 'Kubernetes would reject the certificate: use another CA';
+    return problem === undefined ? [] : error(`${store.shown(`${entry.path}.crt`)}: ${problem}`, hint);
   });
 }
 
 function leafWarnings({ leaf, reasons }: LeafVerdict, store: PkiStore): readonly Diagnostic[] {
   const hint = 'the key of its CA is not here: create a signing request with `bootstrap certs csr`';
-  return reasons.map(({ text }) => warning(`${store.shown(`${leaf.entry.path}.crt`)}: ${text}`, hint));
+  // `certs import` has reported what the CA added to the subject, and a new request would not change it
+  const fixable = reasons.filter(({ kind }) => kind !== 'subject');
+  return fixable.map(({ text }) => warning(`${store.shown(`${leaf.entry.path}.crt`)}: ${text}`, hint));
 }
 
 /** The service account key is never replaced automatically. */
@@ -254,9 +258,10 @@ function authorityAdvice(
   const file = store.shown(`${entry.path}.crt`);
   if (lifeState(certificate, now.getTime()) === 'ending') {
     const end = `the CA expires on ${day(certificate.notAfter)}, in ${days(certificate.notAfter - now.getTime())}`;
-    const hint = key
-      ? `\`bootstrap certs rotate-ca ${entry.name} --apply\` replaces it`
-      : 'its key is not here: create a signing request with `bootstrap certs csr`';
+    const hint =
+      key && isSelfIssued(certificate)
+        ? `\`bootstrap certs rotate-ca ${entry.name} --apply\` replaces it`
+        : RENEWED_CA_ADVICE;
     out.push(warning(`${file}: ${end}; its certificates expire with it`, hint));
   }
   // an imported CA may use a different algorithm; warn only if the user changes the algorithm of the certificates

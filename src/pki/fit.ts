@@ -1,16 +1,17 @@
 import type { KeyAlgorithm } from '../config/cluster.ts';
 import { addressBytes } from '../kubernetes/addresses.ts';
 import type { SecretPem } from '../util/secret.ts';
-import { type Certificate, subjectText } from './certificate.ts';
+import { type Certificate, DNS_NAME, IP_ADDRESS, SUBJECT_ALT_NAME, subjectText } from './certificate.ts';
 import { derContent, derElements } from './der.ts';
-import type { DistinguishedName, ExtendedUsage, LeafEntry } from './inventory.ts';
+import type { DistinguishedName, LeafEntry } from './inventory.ts';
+import { judgeCertificate, type Objection } from './judge.ts';
 import { keyAlgorithm, matchesCertificate } from './keys.ts';
 import { day, days, expiresWithCa, lifeState, renewalWindow } from './life.ts';
 import { PemError } from './pem-blocks.ts';
 
 /** A difference between a certificate and the requirements of the cluster. */
 export interface Mismatch {
-  readonly kind: 'subject' | 'names' | 'issuer' | 'algorithm' | 'usage' | 'key' | 'life' | 'unreadable';
+  readonly kind: Objection['kind'] | 'subject' | 'names' | 'algorithm' | 'key' | 'life' | 'unreadable';
   /** A continuation of the certificate's name: `lacks the DNS name api.example.com`. */
   readonly text: string;
   /** The certificate does not work like this; otherwise it should only be reissued. */
@@ -27,30 +28,9 @@ export interface CertificateRequirements {
   readonly certValidity: number;
 }
 
-/** OIDs of extensions, usages and attributes in DER, as hex (RFC 5280 sections 4.2 and 4.1.2.4). */
-const SUBJECT_KEY_ID = '551d0e';
-const KEY_USAGE = '551d0f';
-export const SUBJECT_ALT_NAME = '551d11';
-const BASIC_CONSTRAINTS = '551d13';
-const AUTHORITY_KEY_ID = '551d23';
-const EXTENDED_KEY_USAGE = '551d25';
-const USAGES: Readonly<Record<ExtendedUsage, string>> = {
-  serverAuth: '2b06010505070301',
-  clientAuth: '2b06010505070302',
-};
+/** OIDs of attributes in DER, as hex (RFC 5280 section 4.1.2.4). */
 const COMMON_NAME = '550403';
 const ORGANIZATION = '55040a';
-
-/** BIT STRING digitalSignature, keyEncipherment. */
-const LEAF_KEY_USAGE = '030205a0';
-/** An empty SEQUENCE: `cA` is FALSE by default. */
-const NOT_A_CA = '3000';
-
-/** Tag of the key identifier in an authorityKeyIdentifier. */
-const KEY_IDENTIFIER = 0x80;
-/** GeneralName tags, context-specific. */
-const DNS_NAME = 0x82;
-const IP_ADDRESS = 0x87;
 
 /** Finds everything that is wrong with a certificate, except its key; empty if it matches. */
 export function findMismatches(
@@ -60,14 +40,16 @@ export function findMismatches(
   demands: CertificateRequirements,
 ): readonly Mismatch[] {
   try {
-    const foreign = issuerMismatch(leaf, issuer);
-    // with a wrong signature, nothing else in it can be trusted
-    if (foreign) return [foreign];
+    const objections = judgeCertificate(leaf, { issuer, usages: entry.usages }).map(({ kind, text }) =>
+      harmful(kind, text),
+    );
+    if (objections.some(({ kind }) => kind === 'issuer')) return objections;
     const found: (Mismatch | undefined)[] = [
-      subjectMismatch(leaf, entry.subject),
+      subjectMismatch(leaf, entry),
       ...nameMismatches(leaf, entry),
       algorithmMismatch(leaf, demands.algorithm),
-      ...usageMismatches(leaf, entry.usages),
+      ...objections,
+      ...extensionMismatches(leaf, issuer),
       lifeMismatch(leaf, issuer, demands),
     ];
     return found.filter((misfit) => misfit !== undefined);
@@ -87,19 +69,16 @@ export function keyMismatch(leaf: Certificate, key: SecretPem): Mismatch | undef
   }
 }
 
-function issuerMismatch(leaf: Certificate, issuer: Certificate): Mismatch | undefined {
-  // OpenSSL ignores case and string type of names, Go compares their bytes
-  if (!leaf.issuer.equals(issuer.subject) || namesAnotherKey(leaf, issuer)) {
-    return harmful('issuer', `was not issued by ${subjectText(issuer)}`);
-  }
-  return leaf.x509.verify(issuer.publicKey) ? undefined : harmful('issuer', 'was not signed with the key of its CA');
-}
-
-/** OpenSSL rejects a leaf whose authorityKeyIdentifier differs from the CA's identifier; Go ignores it. */
-function namesAnotherKey(leaf: Certificate, issuer: Certificate): boolean {
-  const [wanted, own] = [leaf.extensions.get(AUTHORITY_KEY_ID), issuer.extensions.get(SUBJECT_KEY_ID)];
-  const named = wanted && derElements(wanted).find((field) => field[0] === KEY_IDENTIFIER);
-  return own !== undefined && named !== undefined && !derContent(named).equals(derContent(own));
+/** What Kubernetes accepts, but is a risk or fails with other clients. */
+function extensionMismatches(leaf: Certificate, issuer: Certificate): readonly Mismatch[] {
+  if (leaf.x509.ca) return [harmless('usage', 'is a CA certificate')];
+  if (leaf.x509.checkIssued(issuer.x509)) return [];
+  return [
+    harmless(
+      'usage',
+      "has an authority key identifier that does not match its CA, so HAProxy and clients such as Python's reject it",
+    ),
+  ];
 }
 
 /** Whether a DER name consists of exactly these attributes. */
@@ -118,16 +97,34 @@ export function isNamed(name: Buffer, wanted: DistinguishedName): boolean {
   return JSON.stringify(actual) === JSON.stringify(expected);
 }
 
-function subjectMismatch(leaf: Certificate, wanted: DistinguishedName): Mismatch | undefined {
-  if (isNamed(leaf.subject, wanted)) return undefined;
-  const text = [wanted.organization && `O=${wanted.organization}`, `CN=${wanted.commonName}`]
-    .filter(Boolean)
-    .join(', ');
-  return harmful('subject', `has the subject ${subjectText(leaf)} instead of ${text}`);
+function attributeValues(name: Buffer, type: string): readonly string[] {
+  return derElements(name)
+    .flatMap(derElements)
+    .map((attribute) => derElements(attribute).map(derContent))
+    .flatMap(([id, value]) => (id?.toString('hex') === type ? String(value) : []));
+}
+
+/** Groups that can have rights in a new cluster. */
+const RESERVED_GROUP = /^(system|kubeadm|bootstrap):/;
+
+/** Kubernetes reads the user from the last CN and the groups from O. It ignores other attributes, and the subject of a server. */
+function subjectMismatch(leaf: Certificate, { subject: wanted, usages }: LeafEntry): Mismatch | undefined {
+  const groups = attributeValues(leaf.subject, ORGANIZATION);
+  const otherGroups = groups.filter((group) => group !== wanted.organization);
+  const isUser = attributeValues(leaf.subject, COMMON_NAME).at(-1) === wanted.commonName;
+  const hasIdentity = isUser && (wanted.organization === undefined || groups.includes(wanted.organization));
+  if (hasIdentity && !otherGroups.length) return undefined;
+  const expected = [wanted.organization && `O=${wanted.organization}`, `CN=${wanted.commonName}`].filter(Boolean);
+  const text = `has the subject ${subjectText(leaf)} instead of ${expected.join(', ')}`;
+  if (otherGroups.some((group) => RESERVED_GROUP.test(group))) return harmful('subject', text);
+  return !hasIdentity && usages.includes('clientAuth') ? harmful('subject', text) : harmless('subject', text);
 }
 
 function nameMismatches(leaf: Certificate, entry: LeafEntry): readonly Mismatch[] {
-  const { missing, extra } = compareNames(leaf.extensions.get(SUBJECT_ALT_NAME), entry);
+  const names = leaf.extensions.get(SUBJECT_ALT_NAME);
+  const { missing } = compareNames(names, entry);
+  // Vault adds the common name
+  const { extra } = compareNames(names, { ...entry, dnsNames: [...entry.dnsNames, entry.subject.commonName] });
   return [
     ...(missing.length ? [harmful('names', `lacks ${missing.join(', ')}`)] : []),
     ...(extra.length ? [harmless('names', `has unneeded names: ${extra.join(', ')}`)] : []),
@@ -164,20 +161,6 @@ function describeName(name: Buffer): string {
 function algorithmMismatch(leaf: Certificate, wanted: KeyAlgorithm): Mismatch | undefined {
   const actual = keyAlgorithm(leaf.publicKey);
   return actual === wanted ? undefined : harmless('algorithm', `has a key of type ${actual} instead of ${wanted}`);
-}
-
-function usageMismatches({ extensions }: Certificate, wanted: readonly ExtendedUsage[]): readonly Mismatch[] {
-  const found: Mismatch[] = [];
-  const hex = (oid: string) => extensions.get(oid)?.toString('hex');
-  if (hex(KEY_USAGE) !== LEAF_KEY_USAGE || hex(BASIC_CONSTRAINTS) !== NOT_A_CA) {
-    found.push(harmless('usage', 'has a key usage other than digital signature and key encipherment'));
-  }
-  const extended = extensions.get(EXTENDED_KEY_USAGE);
-  const actual = new Set((extended ? derElements(extended) : []).map((oid) => derContent(oid).toString('hex')));
-  const missing = wanted.filter((usage) => !actual.delete(USAGES[usage]));
-  if (missing.length) found.push(harmful('usage', `is not valid for ${missing.join(' and ')}`));
-  if (actual.size) found.push(harmless('usage', 'has unneeded extended key usages'));
-  return found;
 }
 
 function lifeMismatch(leaf: Certificate, issuer: Certificate, demands: CertificateRequirements): Mismatch | undefined {

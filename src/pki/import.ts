@@ -3,11 +3,13 @@ import { join } from 'node:path';
 import { BootstrapError, type Diagnostic, error } from '../util/errors.ts';
 import { Secret } from '../util/secret.ts';
 import { lifeProblems } from './assess.ts';
+import { certificatesIn, hasCertificate, isIssuedBy, joinPem } from './certificate.ts';
+import { CHAIN, findIssuers, warnAboutTrustedIssuers } from './chain.ts';
+import { checkGivenAuthority, describeIntermediate } from './given-authority.ts';
 import type { PkiInventory } from './inventory.ts';
-import { nameConstraintProblems } from './name-constraints.ts';
 import { canonicalPem, unlessDamaged } from './pem-blocks.ts';
 import { type PkiFile, type PkiStore, readStored } from './store.ts';
-import { failWith, readStoredPki, SERVICE_ACCOUNT } from './stored.ts';
+import { failWith, readStoredPki, SERVICE_ACCOUNT, type StoredAuthority } from './stored.ts';
 
 export interface ImportedPki {
   /** The written paths, relative to the cluster directory, with slashes; empty if everything was already imported. */
@@ -40,9 +42,9 @@ export function pkiDirectory(directory: string): PkiSource {
 }
 
 /**
- * Imports the CAs and the service account key pair of an existing cluster. If `ca.crt` contains several
- * certificates, the first one signs and all are trusted. From a running cluster, leaf certificates are imported too if `pki/` has
- * none yet. The caller must hold the lock on the cluster directory.
+ * Imports CAs and the service account key pair. All certificates in `ca.crt` are trusted, except that a new cluster does not trust the
+ * issuers of its CA. From a running cluster, leaf certificates are imported too if `pki/` has none yet. The caller must hold the lock on
+ * the cluster directory.
  *
  * @throws BootstrapError with all files that are invalid or differ from existing files under `pki/`
  */
@@ -68,21 +70,34 @@ export async function importPki(
 
   const certificates: PkiFile[] = [];
   const keys: PkiFile[] = [];
-  for (const { entry, certificate, key, bundle } of given.authorities.values()) {
+  // only a cluster that exists has tokens to keep valid
+  const isExistingCluster = given.serviceAccount.key !== undefined;
+  for (const authority of given.authorities.values()) {
+    const { entry, key } = authority;
+    const certificate = findUsedSigner(authority, source, store) ?? authority.certificate;
     const [certificateFile, keyFile] = [`${entry.path}.crt`, `${entry.path}.key`];
     if (!certificate) {
       if (key || entry.name === 'kubernetes' || source.leaves) diagnostic(certificateFile, 'is missing');
       else notFound(certificateFile, 'a new CA will be generated');
       continue;
     }
-    const shown = source.shown(certificateFile);
-    const leaves = inventory.leaves.filter(({ authority }) => authority === entry.name);
-    diagnostics.push(...lifeProblems(certificate, shown, now), ...nameConstraintProblems(certificate, shown, leaves));
-    if (!certificate.x509.checkIssued(certificate.x509))
-      notes.push(`${shown}: is an intermediate CA: it is trusted directly, without its issuer`);
+    const [file, bundleFile] = [source.shown(certificateFile), `${entry.path}-bundle.crt`];
+    const known = [...authority.bundle, ...authority.chain];
+    const issuers = findIssuers([certificate], known);
+    const ca = { name: entry.name, file, certificate, key, issuers };
+    // a cluster that runs with this CA must stay manageable; `certs check` reports what is wrong
+    diagnostics.push(
+      ...(source.leaves ? lifeProblems(certificate, file, now) : checkGivenAuthority(ca, inventory, now)),
+    );
+    const listed = certificatesIn(source.read(bundleFile) ?? store.read(bundleFile)?.text ?? '');
+    const bundle = authority.bundle.filter(
+      (each) => isExistingCluster || hasCertificate(listed, each) || !hasCertificate(issuers, each),
+    );
+    const chain = entry.name === 'kubernetes' ? findIssuers(bundle, known) : [];
+    if (!issuers.some((each) => hasCertificate(bundle, each))) notes.push(...describeIntermediate(ca));
     certificates.push({ path: certificateFile, content: certificate.pem });
-    if (bundle.length > 1)
-      certificates.push({ path: `${entry.path}-bundle.crt`, content: bundle.map(({ pem }) => pem).join('') });
+    if (bundle.length > 1) certificates.push({ path: bundleFile, content: joinPem(bundle) });
+    if (chain.length) certificates.push({ path: CHAIN, content: joinPem(chain) });
     if (key) keys.push({ path: keyFile, content: key });
     else notFound(keyFile, 'this CA cannot issue certificates here');
   }
@@ -109,7 +124,19 @@ export async function importPki(
   failWith(diagnostics, source.name);
   files.push(...(source.leaves ?? []).filter(({ path }) => !store.read(path)));
   if (files.length) await store.write(files);
+  notes.push(...warnAboutTrustedIssuers(store).map(({ message, hint }) => `${message}; ${hint}`));
   return { written: files.map(({ path }) => `pki/${path}`), notes };
+}
+
+/** Without its key, a CA in a chain is identified by an earlier import, or by the certificates of the running cluster. */
+function findUsedSigner({ entry, key, bundle }: StoredAuthority, source: PkiSource, store: PkiStore) {
+  if (key || bundle.length < 2) return undefined;
+  const own = certificatesIn(source.read(`${entry.path}.crt`) ?? '');
+  const imported = certificatesIn(store.read(`${entry.path}.crt`)?.text ?? '');
+  const leaves = (source.leaves ?? []).flatMap(({ content }) =>
+    typeof content === 'string' ? certificatesIn(content).slice(0, 1) : [],
+  );
+  return own.find((ca) => hasCertificate(imported, ca) || leaves.some((leaf) => isIssuedBy(leaf, ca)));
 }
 
 function isSame(there: string, { content }: PkiFile): boolean {

@@ -1,5 +1,4 @@
 import { addressText, contains, parseCidr } from '../kubernetes/addresses.ts';
-import { type Diagnostic, error } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
 import type { Certificate } from './certificate.ts';
 import { derContent, derElements } from './der.ts';
@@ -7,18 +6,19 @@ import type { LeafEntry } from './inventory.ts';
 
 /** The extension nameConstraints (2.5.29.30, RFC 5280 section 4.2.1.10), by its OID in DER without tag and length. */
 const NAME_CONSTRAINTS = '551d1e';
-const CRITICAL = Buffer.from(`0603${NAME_CONSTRAINTS}0101ff`, 'hex');
 
 /** Tags of subtrees and of GeneralNames. */
 const PERMITTED = 0xa0;
 const [EMAIL, DNS, URI, IP] = [0x81, 0x82, 0x86, 0x87];
+
+type Names = Pick<LeafEntry, 'dnsNames' | 'addresses'> & { readonly path?: string };
 
 /**
  * Why certificates with these names would not be valid if this CA issued them. Go also applies the constraints of a trusted CA to
  * all of its certificates.
  * @returns the constraint and the first name that it excludes; undefined if there is none
  */
-function nameConstraintProblem(authority: Certificate, leaves: readonly LeafEntry[]): string | undefined {
+export function findExcludedName(authority: Certificate, leaves: readonly Names[]): string | undefined {
   const extension = authority.extensions.get(NAME_CONSTRAINTS);
   if (!extension) return undefined;
   const trees = derElements(extension).map((list) => ({
@@ -27,7 +27,7 @@ function nameConstraintProblem(authority: Certificate, leaves: readonly LeafEntr
   }));
   const isUnknown = trees.some(({ names }) => names.some(([tag = 0]) => ![EMAIL, DNS, URI, IP].includes(tag)));
   // crypto/x509, parseNameConstraintsExtension
-  if (isUnknown && authority.x509.raw.includes(CRITICAL))
+  if (isUnknown && authority.criticalExtensions.includes(NAME_CONSTRAINTS))
     return 'has name constraints for subjects or other types of names, which Kubernetes does not support';
   for (const { path, dnsNames, addresses } of leaves) {
     for (const name of [...dnsNames, ...addresses]) {
@@ -37,22 +37,12 @@ function nameConstraintProblem(authority: Certificate, leaves: readonly LeafEntr
         const matching = same.filter((each) => (type === IP ? isInRange : isInDomain)(name, each));
         if (!same.length || isPermitted === matching.length > 0) continue;
         const what = isPermitted ? `permits only ${listed(same)}` : `excludes ${matching[0] || 'all names'}`;
-        return `has a name constraint that ${what}, but the certificate ${path}.crt needs the name ${name}`;
+        const use = path === undefined ? 'has' : `${path}.crt needs`;
+        return `has a name constraint that ${what}, but the certificate ${use} the name ${name}`;
       }
     }
   }
   return undefined;
-}
-
-/** The error for {@link nameConstraintProblem}. @param file the file of the CA certificate, for messages */
-export function nameConstraintProblems(
-  authority: Certificate,
-  file: string,
-  leaves: readonly LeafEntry[],
-): readonly Diagnostic[] {
-  const problem = nameConstraintProblem(authority, leaves);
-  if (problem === undefined) return [];
-  return [error(`${file}: ${problem}`, 'Kubernetes would reject the certificate: use another CA')];
 }
 
 function isInDomain(name: string, constraint: string): boolean {

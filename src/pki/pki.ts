@@ -14,6 +14,8 @@ export interface Authority {
   readonly key: SecretPem | undefined;
   /** All trusted certificates. The order is stable during a rotation, because a different order would restart processes. */
   readonly bundle: Pem;
+  /** Issuers of the cluster CA that are not trusted, if any are known (`CHAIN`). */
+  readonly chain?: Pem;
 }
 
 export interface KeyPair {
@@ -75,6 +77,8 @@ export interface CertifiedAuthority {
   readonly key: SecretPem | undefined;
   /** All trusted certificates, including this one. */
   readonly bundle: readonly Certificate[];
+  /** Their issuers, which are not trusted. */
+  readonly chain: readonly Certificate[];
 }
 
 /** The parts of a Pki, in the order of the inventory. */

@@ -1,5 +1,5 @@
+import { SUBJECT_ALT_NAME } from './certificate.ts';
 import { derContent, derElements } from './der.ts';
-import { SUBJECT_ALT_NAME } from './fit.ts';
 import { PemError, pemBlocks } from './pem-blocks.ts';
 
 /** OID of the attribute extensionRequest (RFC 2985 section 5.4.2) in DER, as hex. */

@@ -2,7 +2,8 @@ import type { KeyObject } from 'node:crypto';
 import { BootstrapError, type Diagnostic, error, warning } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
-import { type Certificate, readCertificate, readCertificates, uniqueCertificates } from './certificate.ts';
+import { type Certificate, isAuthority, readCertificate, readCertificates, uniqueCertificates } from './certificate.ts';
+import { CHAIN, findIssuers } from './chain.ts';
 import type { AuthorityEntry, LeafEntry, PkiInventory, TokenEntry } from './inventory.ts';
 import {
   keyAlgorithm,
@@ -27,12 +28,15 @@ export interface ParsedPki {
 }
 
 /** If both exist, key and certificate belong together. */
-interface StoredAuthority {
+export interface StoredAuthority {
   readonly entry: AuthorityEntry;
   readonly certificate: Certificate | undefined;
   readonly key: SecretPem | undefined;
   /** All trusted certificates, including its own. */
   readonly bundle: readonly Certificate[];
+  readonly hasBundleFile: boolean;
+  /** Their issuers, which are not trusted; only for the cluster CA. */
+  readonly chain: readonly Certificate[];
 }
 
 interface StoredServiceAccount {
@@ -64,7 +68,7 @@ export type PkiReading = Pick<PkiStore, 'directory' | 'shown' | 'read'>;
 
 /**
  * Reads all files of the inventory. Damaged leaf certificates are part of the result, because they can be reissued.
- * @param isImported `ca.crt` can contain several certificates: the first one signs, and all are trusted
+ * @param isImported `ca.crt` can contain several certificates; `bundle` then has all of them
  * @throws BootstrapError with all damaged or mismatched files of CAs, the service account key pair and tokens
  */
 export function readStoredPki(inventory: PkiInventory, store: PkiReading, isImported = false): ParsedPki {
@@ -75,6 +79,22 @@ export function readStoredPki(inventory: PkiInventory, store: PkiReading, isImpo
   const tokens = inventory.tokens.map((entry) => reader.token(entry));
   failWith(reader.diagnostics, store.directory);
   return { authorities, serviceAccount, leaves, tokens, warnings: reader.warnings };
+}
+
+/** Reads one CA that is being imported. @throws BootstrapError like `readStoredPki` */
+export function readGivenAuthority(entry: AuthorityEntry, source: PkiReading): StoredAuthority {
+  const reader = new PkiReader(source, 'pass the certificate and the key of a CA as PEM');
+  const authority = reader.authority(entry, true);
+  failWith(reader.diagnostics, source.directory);
+  return authority;
+}
+
+/** The certificate for the key. Without a key, the first one that has issued none of the others: a chain can be in any order. */
+function findSigner(all: readonly Certificate[], key: SecretPem | undefined): Certificate | undefined {
+  if (all.length < 2) return all[0];
+  const isSigner = (ca: Certificate) =>
+    key ? matchesCertificate(ca, key) : all.every((other) => !findIssuers([other], [ca]).length);
+  return all.find(isSigner) ?? all[0];
 }
 
 /** Throws an error for the problems, if any. `way` is a hint that applies to all of them. */
@@ -94,8 +114,10 @@ class PkiReader {
   readonly diagnostics: Diagnostic[] = [];
   readonly #open: { readonly file: string; readonly mode: number }[] = [];
   readonly #store: PkiReading;
+  readonly #defaultHint: string;
 
-  constructor(store: PkiReading) {
+  constructor(store: PkiReading, defaultHint = 'restore it from a backup; it is never overwritten') {
+    this.#defaultHint = defaultHint;
     this.#store = store;
   }
 
@@ -115,18 +137,20 @@ class PkiReader {
     const [certificateFile, keyFile] = [`${entry.path}.crt`, `${entry.path}.key`];
     const bundleFile = `${entry.path}-bundle.crt`;
     const own = this.#certificates(certificateFile);
-    const [certificate] = own;
     // with more than one, kube-controller-manager does not start: "expected 1 certificate, found 2"
     if (own.length > 1 && !isImported) {
       const hint = `keep only the signing one, and move all trusted ones to ${this.#store.shown(bundleFile)}`;
       this.#report(certificateFile, `contains ${own.length} certificates instead of one`, hint);
     }
     const key = this.#signingKey(keyFile);
+    const certificate = findSigner(own, key);
     const listed = this.#certificates(bundleFile);
     // another order would restart the processes that read it
     const bundle = listed.length && !isImported ? listed : uniqueCertificates([...listed, ...own]);
-    if (!certificate) return { entry, certificate, key, bundle };
-    if (!certificate.x509.ca) this.#report(certificateFile, 'is not a CA certificate');
+    const chain = entry.name === 'kubernetes' ? findIssuers(bundle, this.#certificates(CHAIN)) : [];
+    const authority = { entry, certificate, key, bundle, hasBundleFile: listed.length > 0, chain };
+    if (!certificate) return authority;
+    if (!isAuthority(certificate)) this.#report(certificateFile, 'is not a CA certificate');
     this.#checkStrength(certificateFile, certificate.publicKey);
     if (key && !matchesCertificate(certificate, key)) {
       this.#report(keyFile, `does not match ${this.#store.shown(certificateFile)}`, 'replace them by a matching pair');
@@ -135,7 +159,7 @@ class PkiReader {
       const hint = 'add it: otherwise certificates of this CA are not trusted';
       this.#report(bundleFile, `does not contain ${this.#store.shown(certificateFile)}`, hint);
     }
-    return { entry, certificate, key, bundle };
+    return authority;
   }
 
   serviceAccount(): StoredServiceAccount {
@@ -205,7 +229,7 @@ class PkiReader {
     return unlessDamaged(read, ({ message, hint }) => this.#report(file, message, hint));
   }
 
-  #report(file: string, message: string, hint = 'restore it from a backup; it is never overwritten'): void {
+  #report(file: string, message: string, hint = this.#defaultHint): void {
     this.diagnostics.push(error(`${this.#store.shown(file)}: ${message}`, hint));
   }
 }

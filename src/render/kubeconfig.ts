@@ -1,5 +1,6 @@
 import { type Cluster, type ClusterNode, hasKubeVip } from '../config/cluster.ts';
 import { formatHostPort, type HostPort, parseEndpoint } from '../kubernetes/addresses.ts';
+import { serverTrustOf } from '../pki/chain.ts';
 import { kubeVipUser } from '../pki/inventory.ts';
 import type { Authority, KeyPair, NodeLeaf, Pki } from '../pki/pki.ts';
 import type { JsonMap } from '../util/json.ts';
@@ -84,7 +85,7 @@ export function personKubeconfig(
   const data = fill(context, cluster, {
     ...names,
     user: entry,
-    authority: base64(authority.bundle),
+    authority: base64(serverTrustOf(authority)),
     certificate: base64(pair.certificate),
     key: base64(pair.key.reveal()),
     embedded: true,
@@ -114,7 +115,9 @@ export function oidcKubeconfig(cluster: Cluster, authority: Authority): string {
   const server = `https://${formatHostPort(apiPlace(cluster))}`;
   return emitYaml({
     apiVersion: 'v1',
-    clusters: [{ name: cluster.name, cluster: { 'certificate-authority-data': base64(authority.bundle), server } }],
+    clusters: [
+      { name: cluster.name, cluster: { 'certificate-authority-data': base64(serverTrustOf(authority)), server } },
+    ],
     contexts: logins.map(({ name }) => ({ name, context: { cluster: cluster.name, user: name } })),
     'current-context': logins[0]?.name ?? '',
     kind: 'Config',

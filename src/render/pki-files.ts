@@ -1,4 +1,5 @@
 import { type Cluster, type ClusterNode, hasKubeVip, runsHaproxy } from '../config/cluster.ts';
+import { CHAIN, serverTrustOf, withTrustAnchors } from '../pki/chain.ts';
 import { providersText } from '../pki/encryption.ts';
 import { endpointsText } from '../pki/endpoints.ts';
 import type { NodeLeaf } from '../pki/pki.ts';
@@ -17,6 +18,20 @@ import { type DraftFile, draftFile } from './node-files.ts';
 import { hasApi } from './view/common.ts';
 import { podUrl } from './view/kubelet.ts';
 
+/** The trusted cluster CAs and their issuers. It exists only for an intermediate CA. */
+export const SERVER_TRUST_FILE = `${PKI}/${CHAIN}`;
+
+/** Gives pods the issuers of the cluster CA in kube-root-ca.crt. As an extra flag, this also works with a copied template. */
+export function withChainForPods(cluster: Cluster): Cluster {
+  const flag = { name: 'root-ca-file', values: [SERVER_TRUST_FILE], at: cluster.spec };
+  const controlPlaneNodes = cluster.controlPlaneNodes.map((node) => {
+    const { extraArgs } = node.controllerManager;
+    if (extraArgs.some(({ name }) => name === flag.name)) return node;
+    return { ...node, controllerManager: { ...node.controllerManager, extraArgs: [...extraArgs, flag] } };
+  });
+  return { ...cluster, controlPlaneNodes };
+}
+
 /**
  * The certificates and keys of one node. The keys of the etcd CA and the front-proxy CA are never on a node. The key of the cluster CA is
  * on control-plane nodes, because the controller-manager signs with it. A worker only has those of its kubelet.
@@ -34,11 +49,17 @@ export function pkiFiles(cluster: Cluster, node: ClusterNode): readonly DraftFil
   const kubelet = [...pair('kubelet'), ...(node.kubelet.serverCertificates ? pair('kubelet-server') : [])];
   const others = [
     ...(podUrl(cluster, node) ? [bundle(POD_SERVER_BUNDLE)] : []),
-    ...(runsHaproxy(cluster, node) ? [bundle(`${HAPROXY_DIR}/ca-bundle.crt`)] : []),
+    ...(runsHaproxy(cluster, node)
+      ? [open(`${HAPROXY_DIR}/ca-bundle.crt`, (pki) => withTrustAnchors(authorityOf(pki, 'kubernetes').bundle))]
+      : []),
   ];
   if (node.role === 'worker') return hasApi(cluster) ? [bundle(`${PKI}/ca-bundle.crt`), ...kubelet, ...others] : others;
   return [
     ...authority(`${PKI}/ca`, 'kubernetes'),
+    open(SERVER_TRUST_FILE, (pki) => {
+      const ca = authorityOf(pki, 'kubernetes');
+      return ca.chain && serverTrustOf(ca);
+    }),
     secret(`${PKI}/ca.key`, (pki) => authorityOf(pki, 'kubernetes').key?.reveal()),
     ...authority(`${PKI}/front-proxy-ca`, 'front-proxy'),
     secret(`${PKI}/sa.key`, (pki) => pki.serviceAccount.key.reveal()),

@@ -9,6 +9,7 @@ import { draftCluster } from './draft-node.ts';
 import { type KnownInputs, nodeOutput } from './file-set.ts';
 import { authorityOf, personKubeconfig } from './kubeconfig.ts';
 import type { ServedNode } from './layout.ts';
+import { withChainForPods } from './pki-files.ts';
 import { hasApi } from './view/common.ts';
 
 export interface Rendered {
@@ -52,10 +53,11 @@ export function notChecked(cluster: Cluster, context: RenderContext): readonly D
  * @throws BootstrapError `cluster-file` with all errors of all nodes
  */
 export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext, known?: KnownInputs): Rendered {
-  const signs = pki.authorities.get('kubernetes')?.key !== undefined;
+  const ca = pki.authorities.get('kubernetes');
+  const signs = ca?.key !== undefined;
   // during a rotation, its phase determines the encryption, not the cluster file
   const present = pki.encryption ? encryptedBy(cluster, pki.encryption.settings) : cluster;
-  const plans = draftCluster(present, context, signs);
+  const plans = draftCluster(ca?.chain ? withChainForPods(present) : present, context, signs);
   const found = plans.flatMap((plan) => plan.diagnostics);
   const diagnostics = uniqueDiagnostics(context.onlyCertificates ? asWarnings(found) : found);
   if (diagnostics.some((diagnostic) => diagnostic.severity === 'error')) {

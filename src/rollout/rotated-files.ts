@@ -6,6 +6,7 @@ import { manifestPath } from '../render/draft-node.ts';
 import { keepingFirstFlags } from '../render/initial-cluster.ts';
 import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS, PKI, type PodComponent } from '../render/layout.ts';
 import { changeContainer } from '../render/overlay.ts';
+import { SERVER_TRUST_FILE } from '../render/pki-files.ts';
 import { restampPod } from '../render/stamp.ts';
 import { isWithin } from '../render/view/common.ts';
 import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt, withEntries } from '../util/json.ts';
@@ -23,11 +24,11 @@ interface OptionalFiles {
 }
 
 const OPTIONAL_FILES: Partial<Readonly<Record<Subject, OptionalFiles>>> = {
-  // the old or the new CA may be external
+  // the old or the new CA may be external, or an intermediate CA
   kubernetes: {
-    paths: [`${PKI}/ca.key`, `${PKI}/ca.crt`],
+    paths: [`${PKI}/ca.key`, `${PKI}/ca.crt`, SERVER_TRUST_FILE],
     pod: 'kube-controller-manager',
-    flags: /^--cluster-signing-(cert|key)-file=/,
+    flags: /^--(cluster-signing-(cert|key)|root-ca)-file=/,
   },
   encryption: {
     paths: [ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS],

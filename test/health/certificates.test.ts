@@ -49,6 +49,7 @@ async function apiserver() {
     state: 'ok',
     time: 'ok',
     problems: [],
+    rejections: [],
     facts: factsOf(newer, { issuer: 'kubernetes CA' }),
   };
   const places = [{ path: CRT, sensitive: false, effect: { kind: 'none' } as const }];

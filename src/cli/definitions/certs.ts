@@ -37,7 +37,14 @@ export const CERTS_ROTATE_CA_OPTIONS = {
     '90s; 5s for etcd; 5m if API servers verify kubelet certificates (spec.kubelet.serverCertificates, Kubernetes 1.36 or later)',
   ),
   '--from-nodes': 'restore a rotation in an older copy of the cluster directory, if the newest one is lost',
-  '--new-ca <name=file>': { text: 'new certificate of an external CA (repeatable)', list: collect },
+  '--new-ca <name=file>': {
+    text: 'certificate of your own new CA, with or without its chain (repeatable)',
+    list: collect,
+  },
+  '--new-ca-key <name=file>': {
+    text: 'its private key; without it, the new CA is external (repeatable)',
+    list: collect,
+  },
   '--lost-key': 'create the new CA although the key of the old one is not in the cluster directory',
 } as const satisfies OptionTable;
 
@@ -113,7 +120,7 @@ export function certsCommand(root: CliCommand): void {
   certs
     .forCluster(
       'import',
-      'import certificates that an external CA has signed, or the key of a CA',
+      'import certificates that an external CA has signed, a renewed CA certificate, or the key of a CA',
       CERTS_IMPORT_OPTIONS,
     )
     .argument('<file...>', 'PEM files, or directories with PEM files')

@@ -1,4 +1,5 @@
 import { hasCertificate } from '../../pki/certificate.ts';
+import { CHAIN } from '../../pki/chain.ts';
 import { daysLeft, lifeState, renewalWindow } from '../../pki/life.ts';
 import { PKI } from '../../render/layout.ts';
 import { groupByKey, isoTime, oneLine } from '../../util/text.ts';
@@ -33,7 +34,8 @@ export function certificateStatuses(
   };
   for (const { node, certificates, served } of nodes) {
     for (const seen of [...certificates].sort((a, b) => a.path.length - b.path.length)) {
-      add(node, seen, undefined, oneLine(certificateName(seen.path)));
+      // no component needs the issuers of the CA; `certs check` reports when they expire
+      if (!seen.path.endsWith(`/${CHAIN}`)) add(node, seen, undefined, oneLine(certificateName(seen.path)));
     }
     for (const { server, port, path = '', certificate } of served) {
       if (typeof certificate === 'string' || hasCertificate(certificates, certificate)) continue;

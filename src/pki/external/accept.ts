@@ -1,13 +1,24 @@
 import { type Diagnostic, error, warning } from '../../util/errors.ts';
 import { SecretPem } from '../../util/secret.ts';
 import { obstacles } from '../assess.ts';
-import { type Certificate, noCertificate, readCertificate, subjectText } from '../certificate.ts';
+import {
+  type Certificate,
+  hasCertificate,
+  hasSameKey,
+  isAuthority,
+  noCertificate,
+  readCertificate,
+  subjectText,
+} from '../certificate.ts';
 import { type CertificateRequirements, findMismatches } from '../fit.ts';
 import type { AuthorityEntry, LeafEntry, PkiInventory } from '../inventory.ts';
 import { matchesCertificate, privateKey, publicKeyInfoOf, publicKeyOf } from '../keys.ts';
+import { day } from '../life.ts';
 import { PemError, pemBlocks, unlessDamaged } from '../pem-blocks.ts';
-import type { PkiFile, PkiStore } from '../store.ts';
+import { rejectDuringRotation } from '../rotation/journal.ts';
+import { inMemory, type PkiFile, type PkiStore } from '../store.ts';
 import { failWith, type ParsedPki, readStoredPki, type StoredLeaf } from '../stored.ts';
+import { acceptRenewedAuthorities, type RenewedAuthority } from './renewed-authorities.ts';
 import { pendingKey } from './requests.ts';
 
 /** A file to import. */
@@ -28,6 +39,9 @@ export interface Accepted {
     readonly key: SecretPem;
     readonly isThere: boolean;
   }[];
+  readonly renewed: readonly RenewedAuthority[];
+  /** The files with the renewed CA certificates, in the order in which they must be written. */
+  readonly renewedFiles: readonly PkiFile[];
   /** Files that were ignored, and why. */
   readonly notes: readonly string[];
   readonly warnings: readonly Diagnostic[];
@@ -53,7 +67,7 @@ interface Report {
 
 /**
  * Determines what imported files are for. Certificates are matched by their public key to pending keys and keys in use; private keys
- * to their CA certificate. CA certificates in the files are compared with existing ones, but never imported.
+ * to their CA certificate. A CA certificate renews the CA with the same key, or completes its chain.
  * @throws BootstrapError with everything that cannot be used, and why
  */
 export function acceptGiven(
@@ -62,21 +76,24 @@ export function acceptGiven(
   files: readonly GivenFile[],
   now: Date,
 ): Accepted {
-  const stored = readStoredPki(inventory, store);
-  failWith(obstacles(stored, now, store), store.directory);
-  const report: Report = { diagnostics: [], warnings: [...stored.warnings], notes: [] };
+  const before = readStoredPki(inventory, store);
+  const report: Report = { diagnostics: [], warnings: [...before.warnings], notes: [] };
   const { certificates, keys } = readGiven(files, report);
+  const signed = certificates.filter(({ content }) => !isAuthority(content));
+  const cas = certificates.filter(({ content }) => isAuthority(content));
+  // a chain that accompanies signed certificates must not restart any component
+  const candidates = signed.length ? [] : cas.map(({ file, content }) => ({ file: file.name, certificate: content }));
+  const { renewed, files: renewedFiles, diagnostics } = acceptRenewedAuthorities(candidates, before, inventory, now);
+  failWith(diagnostics, 'the given files');
+  if (renewed.length) rejectDuringRotation(store, 'imported');
+  // the renewal can replace a CA that has expired
+  const stored = readStoredPki(inventory, inMemory(store, new Map(renewedFiles.map((file) => [file.path, file]))));
+  if (!renewed.length) failWith(obstacles(stored, now, store), store.directory);
   const authorities = keys.flatMap((key) => acceptKey(key, stored, store, report));
   const demands = { algorithm: inventory.algorithm, certValidity: inventory.certValidity, now };
-  const trusted = [...stored.authorities.values()].flatMap(({ bundle }) =>
-    bundle.map(({ fingerprint }) => fingerprint),
-  );
-  for (const { file, content } of certificates) {
-    if (!content.x509.ca || trusted.includes(content.fingerprint)) continue;
-    const name = `the CA certificate ${subjectText(content)}`;
-    report.notes.push(`${file.name}: ignored ${name}, which is not a CA of this cluster`);
-  }
-  const signed = certificates.filter(({ content }) => !content.x509.ca);
+  const unused = cas.flatMap((ca) => explainUnusedAuthority(ca, stored));
+  if (unused.length === certificates.length + keys.length) report.diagnostics.push(...unused);
+  else report.notes.push(...unused.map(({ message }) => message));
   const { leaves, strangers } = acceptLeaves(signed, stored, store, demands, report);
   for (const { file, content } of strangers) {
     const text = `${file.name}: ${subjectText(content)} matches no key of this cluster`;
@@ -84,8 +101,27 @@ export function acceptGiven(
     else report.notes.push(`${text}, ignored`);
   }
   failWith(report.diagnostics, 'the given files');
-  return { leaves, authorities, notes: report.notes, warnings: report.warnings };
+  return { leaves, authorities, renewed, renewedFiles, notes: report.notes, warnings: report.warnings };
 }
+
+/** Why a CA certificate is not imported; empty if the cluster directory has it. */
+function explainUnusedAuthority(
+  { file, content }: Given<Certificate>,
+  { authorities }: ParsedPki,
+): readonly Diagnostic[] {
+  const known = [...authorities.values()].flatMap(({ bundle, chain }) => [...bundle, ...chain]);
+  if (hasCertificate(known, content)) return [];
+  const ignored = `${file.name}: ignored the CA certificate ${subjectText(content)}`;
+  const current = known.find((each) => hasSameKey(each, content));
+  if (!current) return [error(`${ignored}, which is not a CA of this cluster`, `to replace a CA, run ${ROTATE}`)];
+  if (current.notAfter >= content.notAfter)
+    return [error(`${ignored}, because the current one is valid until ${day(current.notAfter)}`)];
+  return [error(`${ignored}; to renew a CA or an issuer of the cluster CA, import it without signed certificates`)];
+}
+
+const ROTATE = '`bootstrap certs rotate-ca NAME --new-ca NAME=FILE`';
+
+const OTHER_ISSUER = `the CA in pki/ must sign it directly. To let an intermediate CA sign, make it the CA: for a new cluster with \`bootstrap init --pki\` in an empty directory, otherwise with ${ROTATE}`;
 
 /** Only private keys of CAs can be imported. */
 function acceptKey(
@@ -128,9 +164,9 @@ function acceptLeaves(
       notes.push(`${file.name}: ignored, because ${better.file} is for the same key`);
       continue;
     }
-    for (const { text, harmful } of wrong) {
+    for (const { kind, text, harmful } of wrong) {
       const message = `${file.name}: the certificate for ${entry.path} ${text}`;
-      if (harmful) diagnostics.push(error(message));
+      if (harmful) diagnostics.push(error(message, kind === 'issuer' ? OTHER_ISSUER : undefined));
       else warnings.push(warning(message));
     }
     const isThere =
@@ -149,7 +185,11 @@ function acceptLeaves(
  * files before the first rename. To resume after a SIGKILL, call this again with the same files.
  * @returns the written paths, relative to the cluster directory
  */
-export async function takeIn({ leaves, authorities }: Accepted, store: PkiStore): Promise<readonly string[]> {
+export async function takeIn(
+  { leaves, authorities, renewedFiles }: Accepted,
+  store: PkiStore,
+): Promise<readonly string[]> {
+  for (const file of renewedFiles) await store.write([file]);
   const files: PkiFile[] = [
     ...authorities
       .filter(({ isThere }) => !isThere)
@@ -164,7 +204,7 @@ export async function takeIn({ leaves, authorities }: Accepted, store: PkiStore)
   if (files.length) await store.write(files);
   const done = leaves.filter((leaf) => leaf.pendingKey).map(({ entry }) => pendingKey(entry.path));
   if (done.length) await store.remove(done);
-  return files.map(({ path }) => `pki/${path}`);
+  return [...new Set([...renewedFiles, ...files].map(({ path }) => `pki/${path}`))];
 }
 
 /** A key that an imported certificate can be for. */
@@ -205,7 +245,7 @@ function readGiven(files: readonly GivenFile[], { diagnostics }: Report) {
     unlessDamaged(() => {
       const blocks = pemBlocks(file.text);
       for (const { label, pem } of blocks) {
-        if (label === 'CERTIFICATE') certificates.push({ file, content: readCertificate(pem) });
+        if (label === 'CERTIFICATE' || label === 'PKCS7') certificates.push({ file, content: readCertificate(pem) });
         else if (label.endsWith('PRIVATE KEY')) {
           const key = new SecretPem(pem);
           privateKey(key);

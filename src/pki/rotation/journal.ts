@@ -197,7 +197,7 @@ export function removesTrust(journal: Journal, phase: Phase): boolean {
 /** During a rotation, the files of a CA are not in their usual places. */
 export function rejectDuringRotation(store: PkiStore, what: 'exported' | 'imported'): void {
   if (!store.read(JOURNAL)) return;
-  throw new BootstrapError('refused', `a rotation is in progress: CA keys cannot be ${what} until it is complete`, {
+  throw new BootstrapError('refused', `a rotation is in progress: CAs cannot be ${what} until it is complete`, {
     hint: '`bootstrap certs rotate-ca --status` shows its progress',
   });
 }

@@ -1,6 +1,15 @@
 import { BootstrapError } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
-import { type Certificate, hasCertificate, readCertificates, uniqueCertificates } from '../certificate.ts';
+import {
+  type Certificate,
+  certificatesIn,
+  hasCertificate,
+  hasSameKey,
+  joinPem,
+  readCertificates,
+  uniqueCertificates,
+} from '../certificate.ts';
+import { CHAIN, findIssuers } from '../chain.ts';
 import { AUTHORITY_PATHS } from '../inventory.ts';
 import { publicKeys, publicPem, samePublicKey } from '../keys.ts';
 import { type PemError, pemBlocks, unlessDamaged } from '../pem-blocks.ts';
@@ -38,9 +47,15 @@ export function withRotation(store: PkiStore): PkiStore {
     const isTokenKey = subject === 'service-account';
     const path = isTokenKey ? 'sa' : AUTHORITY_PATHS[subject];
     // also in the phase `sign`, which replaces `issue` for the service account key
-    if (hasReached(phase, 'issue'))
-      for (const file of isTokenKey ? ['sa.key'] : [`${path}.crt`, `${path}.key`])
-        views.set(file, () => store.read(`${NEW}/${file}`));
+    if (hasReached(phase, 'issue')) {
+      views.set(`${path}.key`, () => readNewKey(store, path));
+      if (!isTokenKey) views.set(`${path}.crt`, () => store.read(`${NEW}/${path}.crt`));
+    }
+    if (phase !== 'prepare' && subject === 'kubernetes')
+      views.set(CHAIN, () => {
+        const text = untrustedIssuers(store, phase);
+        return text ? { text, mode: 0o644 } : undefined;
+      });
     if (phase !== 'prepare')
       views.set(isTokenKey ? 'sa.pub' : `${path}-bundle.crt`, () => ({
         text: isTokenKey ? acceptedKeys(store, phase) : trustedBundle(store, path, phase),
@@ -65,17 +80,42 @@ function storedCertificates(store: PkiStore, file: string): readonly Certificate
   return (text !== undefined && unlessDamaged(() => readCertificates(text), damaged)) || [];
 }
 
-/** The trusted certificates: the old ones and the new one, in the last phase without the old one. No duplicates, stable order. */
-export function trustedBundle(store: PkiStore, path: string, phase: Exclude<Phase, 'prepare'>): string {
+/** Whether the new CA has the key of the old one. Earlier versions started such rotations. */
+export function keepsKey(store: PkiStore, path: string): boolean {
+  const [old, fresh] = [`${path}.crt`, `${NEW}/${path}.crt`].map((file) => storedCertificates(store, file)[0]);
+  return old !== undefined && fresh !== undefined && hasSameKey(old, fresh);
+}
+
+/** The key of the new CA or for new tokens; undefined for an external CA. */
+export function readNewKey(store: PkiStore, path: string): StoredFile | undefined {
+  const key = store.read(`${NEW}/${path}.key`);
+  if (key || !keepsKey(store, path)) return key;
+  return store.read(`${path}.key`);
+}
+
+/** All certificates that can be issuers of the old or the new CA. */
+export function knownCertificates(store: PkiStore, path: string): readonly Certificate[] {
+  const files = [`${NEW}/${path}-chain.crt`, CHAIN, `${path}-bundle.crt`, `${path}.crt`];
+  return files.flatMap((file) => storedCertificates(store, file));
+}
+
+/**
+ * The trusted certificates: the old ones and the new one. The last phase removes the old CA, and also the issuers of both CAs: with these,
+ * a client of the old CA or of a sibling would only have to send its chain. No duplicates, stable order.
+ */
+export function trustedBundle(store: PkiStore, path: string, phase: Exclude<Phase, 'prepare'>): Pem {
   const read = (file: string) => storedCertificates(store, file);
   const [old, fresh] = [read(`${path}.crt`), read(`${NEW}/${path}.crt`)];
-  const isRemoved = (one: Certificate) =>
-    phase === 'distrust' && hasCertificate(old, one) && !hasCertificate(fresh, one);
   const all = uniqueCertificates([...read(`${path}-bundle.crt`), ...old, ...fresh]);
-  return all
-    .filter((one) => !isRemoved(one))
-    .map(({ pem }) => pem)
-    .join('');
+  if (phase !== 'distrust') return joinPem(all);
+  const removed = [...old, ...findIssuers([...old, ...fresh], knownCertificates(store, path))];
+  return joinPem(all.filter((one) => hasCertificate(fresh, one) || !removed.some((each) => hasSameKey(each, one))));
+}
+
+/** The content of `CHAIN` in a phase; '' if the trusted cluster CAs have no other issuers. */
+export function untrustedIssuers(store: PkiStore, phase: Exclude<Phase, 'prepare'>): Pem {
+  const path = AUTHORITY_PATHS.kubernetes;
+  return joinPem(findIssuers(certificatesIn(trustedBundle(store, path, phase)), knownCertificates(store, path)));
 }
 
 /** The public keys whose tokens are accepted, as PEM; in the last phase without the old key. */

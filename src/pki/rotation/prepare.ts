@@ -1,29 +1,26 @@
 import { randomBytes } from 'node:crypto';
 import { BootstrapError } from '../../util/errors.ts';
-import { type Pem, SecretPem } from '../../util/secret.ts';
-import { readCertificate, readCertificates } from '../certificate.ts';
+import { SecretPem } from '../../util/secret.ts';
+import { joinPem, readCertificate, readCertificates } from '../certificate.ts';
+import { CHAIN } from '../chain.ts';
 import { settle } from '../encryption.ts';
 import type { Sources } from '../ensure.ts';
+import type { GivenAuthority } from '../given-authority.ts';
 import { AUTHORITY_PATHS, type PkiInventory } from '../inventory.ts';
 import { matchesCertificate, privateKey } from '../keys.ts';
 import { unlessDamaged } from '../pem-blocks.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
 import { issueAuthority } from '../x509.ts';
 import { currentRecord, JOURNAL, type Journal } from './journal.ts';
-import { acceptedKeys, NEW, trustedBundle } from './overlay.ts';
+import { isPrepared } from './new-authority.ts';
+import { acceptedKeys, NEW, readNewKey, trustedBundle, untrustedIssuers } from './overlay.ts';
 import type { Subject } from './phases.ts';
-
-/** A new CA whose key is not in the cluster directory. */
-export interface GivenAuthority {
-  readonly subject: Subject;
-  readonly certificate: Pem;
-}
 
 /**
  * Writes the new keys, then the new CA certificates to `pki/rotation/new/`, where they are not used yet. Reuses files of an
  * interrupted run.
  * @param store without the overlay of a rotation
- * @param given new certificates for CAs whose key is not here
+ * @param given new CAs that are not generated
  * @param isKeyLost the keys of the old CAs are not needed
  * @throws BootstrapError if a CA key is not here and no new certificate is given
  */
@@ -43,12 +40,9 @@ export async function prepareNew(
   };
   for (const entry of entries) {
     const path = `${NEW}/${entry.path}`;
-    const other = given.find(({ subject }) => subject === entry.name);
+    const other = given.find(({ name }) => name === entry.name);
     if (other) {
-      if (store.read(`${path}.crt`)?.text !== other.certificate)
-        await write([{ path: `${path}.crt`, content: other.certificate }]);
-      // generated for a different certificate before this one was given
-      if (!hasKeyPair(store, path)) await store.remove([`${path}.key`]);
+      written.push(...(await prepareGiven(other, store)));
       continue;
     }
     if (!isKeyLost && !store.read(`${entry.path}.key`)) {
@@ -71,6 +65,24 @@ export async function prepareNew(
     await write([{ path: `${NEW}/sa.key`, content: await sources.generateKey(inventory.serviceAccountAlgorithm) }]);
   }
   return written;
+}
+
+/** Stores a CA of the user as the new one, instead of any that was prepared before. @returns the written paths */
+export async function prepareGiven(given: GivenAuthority, store: PkiStore): Promise<readonly string[]> {
+  const { name, certificate, key, issuers } = given;
+  const path = `${NEW}/${AUTHORITY_PATHS[name]}`;
+  const files: PkiFile[] = [];
+  if (issuers.length && store.read(`${path}-chain.crt`)?.text !== joinPem(issuers))
+    files.push({ path: `${path}-chain.crt`, content: joinPem(issuers) });
+  if (!isPrepared(given, store))
+    files.push(...(key ? [{ path: `${path}.key`, content: key }] : []), {
+      path: `${path}.crt`,
+      content: certificate.pem,
+    });
+  await store.write(files);
+  // generated for a different certificate before this one was given
+  if (!hasKeyPair(store, path)) await store.remove([`${path}.key`]);
+  return files.map((file) => file.path);
 }
 
 /** A key from an interrupted preparation. Not one from a rotation that was interrupted at its very end: that key is in use. */
@@ -119,17 +131,23 @@ async function replace(store: PkiStore, subject: Subject): Promise<void> {
     return;
   }
   const path = AUTHORITY_PATHS[subject];
-  const [key, certificate] = [store.read(`${NEW}/${path}.key`), store.read(`${NEW}/${path}.crt`)];
+  const [key, certificate] = [readNewKey(store, path), store.read(`${NEW}/${path}.crt`)];
   if (!certificate) return;
   const bundle = trustedBundle(store, path, 'distrust');
-  // the bundle first, because it identifies the old certificate among the trusted ones
+  if (subject === 'kubernetes') {
+    // before the bundle, which may have the only copy of the root
+    const chain = untrustedIssuers(store, 'distrust');
+    await (chain ? store.write([{ path: CHAIN, content: chain }]) : store.remove([CHAIN]));
+  }
+  // the bundle before the CA, because it identifies the old certificate among the trusted ones
   if (readCertificates(bundle).length > 1) await store.write([{ path: `${path}-bundle.crt`, content: bundle }]);
   else await store.remove([`${path}-bundle.crt`]);
+  // before the certificate, after which the old key would count as its key
+  if (!key) await store.remove([`${path}.key`]);
   await store.write([
     ...(key ? [secret(`${path}.key`, key.text)] : []),
     { path: `${path}.crt`, content: certificate.text },
   ]);
-  if (!key) await store.remove([`${path}.key`]);
 }
 
 function secret(path: string, text: string): PkiFile {

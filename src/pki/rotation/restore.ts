@@ -1,5 +1,6 @@
 import { SecretPem } from '../../util/secret.ts';
 import { readCertificates } from '../certificate.ts';
+import { findIssuers } from '../chain.ts';
 import { authoritiesIn, type Generation, type Trust, tokenKeysIn, withPresent } from '../generation.ts';
 import { AUTHORITY_PATHS } from '../inventory.ts';
 import { publicPem } from '../keys.ts';
@@ -7,7 +8,7 @@ import { pemBlocks } from '../pem-blocks.ts';
 import type { AuthorityName } from '../pki.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
 import { beginJournal, beginRollback, enterPhase, type Journal, markPlaced, markVerified } from './journal.ts';
-import { NEW, readJournal } from './overlay.ts';
+import { knownCertificates, NEW, readJournal } from './overlay.ts';
 import { hasReached, type Phase, phasesOf } from './phases.ts';
 
 /** The state of a rotation on the control-plane nodes. */
@@ -24,6 +25,8 @@ interface Pair {
   /** SHA-256 of the public keys, as in generations. */
   readonly old: string;
   readonly fresh: string;
+  /** The issuers that the last phase has removed from the nodes. */
+  readonly issuers: readonly string[];
   /** The new certificate or public key, if this copy does not have it. */
   readonly missing: PkiFile | undefined;
 }
@@ -77,15 +80,19 @@ function pairOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): Pai
   const fresh = known ?? all.find((pem) => !own.has(`${name} trusts ${digestOf(pem)}`));
   if (old === undefined || fresh === undefined) return undefined;
   const missing = known === undefined ? { path: `${NEW}/${path.replace(/key$/, 'pub')}`, content: fresh } : undefined;
-  return { name, old: digestOf(old), fresh: digestOf(fresh), missing };
+  const issuers = isKey
+    ? []
+    : findIssuers(readCertificates(old + fresh), knownCertificates(store, AUTHORITY_PATHS[name]));
+  const removed = issuers.filter(({ pem }) => !all.includes(pem)).map(({ pem }) => digestOf(pem));
+  return { name, old: digestOf(old), fresh: digestOf(fresh), issuers: removed, missing };
 }
 
 /** The state whose hash is the generation of a phase. */
 function stateIn(phase: Phase, own: Trust, pairs: readonly Pair[]): Trust {
   const isOfPair = (line: string) =>
     pairs.some(
-      ({ name, old, fresh }) =>
-        [`${name} trusts ${old}`, `${name} trusts ${fresh}`].includes(line) ||
+      ({ name, old, fresh, issuers }) =>
+        [old, fresh, ...issuers].some((key) => line === `${name} trusts ${key}`) ||
         (/^ (?:issues|signs) /.test(line.slice(name.length)) && line.startsWith(name)),
     );
   const others = [...own].filter((line) => !isOfPair(line));

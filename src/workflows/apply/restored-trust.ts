@@ -1,6 +1,8 @@
 import type { Workload } from '../../health/workload-rollout.ts';
 import { decodeBase64 } from '../../kubernetes/objects.ts';
 import { readyApi } from '../../operation/connections.ts';
+import { certificatesIn, shareAuthority } from '../../pki/certificate.ts';
+import { serverTrustOf } from '../../pki/chain.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { scaled } from '../../util/timeouts.ts';
@@ -22,17 +24,19 @@ export const repairRestoredTrust: Task = async (input) => {
     !(await objectDiff(input))?.changes.some(({ ref }) => ref?.kind === 'ConfigMap' && ref.name === 'cluster-info')
   )
     return undefined;
-  const { bundle, certificate } = authorityOf(rendered.identities, 'kubernetes');
+  const authority = authorityOf(rendered.identities, 'kubernetes');
   const published = /certificate-authority-data: "?([^\s"]+)/.exec(
     (await api.get(CLUSTER_INFO_PATH))?.data?.['kubeconfig'] ?? '',
   )?.[1];
-  if (!published || decodeBase64(published).includes(certificate.trim())) return undefined;
+  // an earlier certificate of a renewed CA works until it expires
+  const valid = certificatesIn(decodeBase64(published)).filter(({ notAfter }) => notAfter > Date.now());
+  if (!published || shareAuthority(valid, certificatesIn(authority.certificate))) return undefined;
   const workloads = (desiredObjects(input)?.objects ?? []).flatMap(({ kind, namespace = '', name }): Workload[] =>
     kind === 'Deployment' || kind === 'DaemonSet' ? [{ kind, namespace, name }] : [],
   );
   const run = async ({ run, signal }: TaskContext) => {
     const [ready, options] = [await readyApi(connections), { seconds: scaled(120), signal }];
-    await waitForRootCas(ready, bundle, options);
+    await waitForRootCas(ready, serverTrustOf(authority), options);
     await restartWorkloads(ready, workloads, { ...options, since: Date.now() });
     run.warn(
       'the restored objects are from before a CA rotation, so pods that have started since may trust only the old CA',

@@ -18,6 +18,7 @@ import type { Permit } from '../../machines/permit.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { serverTrustOf } from '../../pki/chain.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
@@ -57,7 +58,7 @@ export async function resetNetwork(
   const options = { seconds: WAIT_SECONDS, signal };
   const isFlannel = cluster.networking.plugin === 'flannel';
   // new pods must not get the CA of the snapshot
-  await waitForRootCas(api, authorityOf(rendered.identities, 'kubernetes').bundle, options);
+  await waitForRootCas(api, serverTrustOf(authorityOf(rendered.identities, 'kubernetes')), options);
   const objects = await registerNodes(run, api, connections, isFlannel, permit);
   if (isFlannel) await resetRanges(run, cluster, connections, objects, permit);
   // all at once: routes and rules stay while they restart, and a rolling update would stop at a node that is down

@@ -7,6 +7,7 @@ import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { encryptionSettingsOf } from '../../pki/encryption.ts';
 import { GENERATIONS, generationsText } from '../../pki/generation.ts';
+import { describeIntermediate } from '../../pki/given-authority.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import { generateKey } from '../../pki/keys.ts';
 import {
@@ -17,9 +18,10 @@ import {
   isRollback,
   type Journal,
 } from '../../pki/rotation/journal.ts';
+import { isPrepared, rejectSameTrust, warnAboutNewAuthority } from '../../pki/rotation/new-authority.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
 import { commandOf, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
-import { prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
+import { prepareGiven, prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
 import { restoreJournal } from '../../pki/rotation/restore.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { RotationRun } from './context.ts';
@@ -39,7 +41,26 @@ export async function beginRotation(
   rejectOtherRotation(journal, settings.subjects, rollback);
   rejectWithoutControlPlane(loaded.cluster);
   if (rollback) return rejectIrreversible(journal);
-  return journal && !isOutdated(journal, loaded.cluster) ? journal : prepareJournal(run);
+  if (journal && !isNotDeployed(journal)) return rejectOtherAuthority(run, journal);
+  for (const given of settings.given) rejectSameTrust(given, store);
+  const prepared = journal && !isOutdated(journal, loaded.cluster) ? journal : await prepareJournal(run);
+  // no node has the prepared CAs yet, so the user can still choose others
+  for (const given of settings.given) {
+    for (const path of await prepareGiven(given, store)) run.note(`created ${store.shown(path)}`);
+    for (const note of describeIntermediate(given)) run.note(note);
+  }
+  const rotated = pkiInventory(loaded.cluster).authorities.filter(({ name }) => settings.subjects.includes(name));
+  run.onEvent({ kind: 'diagnostics', diagnostics: rotated.flatMap((entry) => warnAboutNewAuthority(entry, store)) });
+  return prepared;
+}
+
+/** @throws BootstrapError `refused` if the user passes a new CA, but nodes may already trust a different one */
+function rejectOtherAuthority({ store, settings }: RotationRun, journal: Journal): Journal {
+  const other = settings.given.find((given) => !isPrepared(given, store));
+  if (!other) return journal;
+  const message = `${other.file}: the rotation has already begun with a different certificate or key for the CA ${other.name}`;
+  const hint = 'continue without --new-ca; or roll the rotation back, and start it again';
+  throw new BootstrapError('refused', message, { hint });
 }
 
 /** Whether the cluster file has changed before any file of this rotation was applied. */

@@ -1,9 +1,11 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { parseDuration } from '../../kubernetes/duration.ts';
 import { readyApi } from '../../operation/connections.ts';
+import { serverTrustOf } from '../../pki/chain.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import { isRollback, lastDeployed, placedAt } from '../../pki/rotation/journal.ts';
 import { argValue } from '../../render/flag-use.ts';
+import { authorityOf } from '../../render/kubeconfig.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { findMissingServingCertificates } from '../apply/kubelet-certificates.ts';
 import { caPair, type RotationContext, workersBehind } from './context.ts';
@@ -137,7 +139,8 @@ export async function awaitPublishedCas(
   const [clients, frontProxy] = [bundle('kubernetes'), bundle('front-proxy')];
   if (clients === undefined && frontProxy === undefined) return;
   const api = await readyApi(connections);
-  if (clients !== undefined) await awaitPhaseChecks(run, (options) => waitForRootCas(api, clients, options));
+  const forPods = serverTrustOf(authorityOf(rendered.identities, 'kubernetes'));
+  if (clients !== undefined) await awaitPhaseChecks(run, (options) => waitForRootCas(api, forPods, options));
   const wanted = { 'client-ca-file': clients, 'requestheader-client-ca-file': frontProxy };
   await awaitPhaseChecks(run, (options) => wait(api, wanted, options));
 }

@@ -4,12 +4,14 @@ import { watchObjects } from '../../clients/api-watch.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import { firstAnswer, leasePath } from '../../health/node-client.ts';
 import { type ApiStatus, PATHS } from '../../kubernetes/objects.ts';
-import { readCertificate } from '../../pki/certificate.ts';
+import { certificatesIn, joinPem, readCertificate } from '../../pki/certificate.ts';
+import { findIssuers } from '../../pki/chain.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
-import type { AuthorityName } from '../../pki/pki.ts';
-import { currentRecord } from '../../pki/rotation/journal.ts';
-import { sidesOf } from '../../pki/rotation/overlay.ts';
+import type { AuthorityName, KeyPair } from '../../pki/pki.ts';
+import { currentRecord, type Journal } from '../../pki/rotation/journal.ts';
+import { keepsKey, knownCertificates, sidesOf } from '../../pki/rotation/overlay.ts';
 import { CAS } from '../../pki/rotation/phases.ts';
+import type { PkiStore } from '../../pki/store.ts';
 import { issueClient } from '../../pki/x509.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
@@ -166,11 +168,7 @@ function leaseChecks({ nodeClients, pki, since = 0, signal }: ConnectivityInput,
 /** Waits until no server accepts a client certificate of a removed CA. */
 export async function awaitOldClientsRejected({ run, journal, rendered, connections }: RotationContext): Promise<void> {
   const input = { nodeClients: connections.nodeClients, pki: rendered.identities, signal: run.signal };
-  const removed = CAS.filter((name) => journal.subjects.includes(name)).flatMap((name): readonly OldAuthority[] => {
-    const path = sidesOf(journal, AUTHORITY_PATHS[name]).removed;
-    const [certificate, key] = [run.store.read(`${path}.crt`), run.store.read(`${path}.key`)];
-    return certificate ? [{ name, certificate: certificate.text as Pem, key: key && new SecretPem(key.text) }] : [];
-  });
+  const removed = readRotatedAuthorities(run.store, journal, 'removed');
   const text = ({ to, authority, seen }: OldClientCheck) =>
     `${to}: a client certificate of the old CA ${authority} ${seen}`;
   let results: readonly OldClientCheck[] = [];
@@ -184,10 +182,37 @@ export async function awaitOldClientsRejected({ run, journal, rendered, connecti
     run.note('all servers reject client certificates of the old CA');
 }
 
+/** The CAs that a rotation removes, or those that it keeps. @param store without the overlay of the rotation */
+export function readRotatedAuthorities(
+  store: PkiStore,
+  journal: Journal,
+  side: 'removed' | 'kept',
+): readonly OldAuthority[] {
+  return CAS.filter((name) => journal.subjects.includes(name)).flatMap((name) => {
+    const path = sidesOf(journal, AUTHORITY_PATHS[name])[side];
+    const [certificate, key] = [store.read(`${path}.crt`), store.read(`${path}.key`)];
+    if (!certificate || keepsKey(store, AUTHORITY_PATHS[name])) return [];
+    const issuers = joinPem(
+      findIssuers(certificatesIn(certificate.text), knownCertificates(store, AUTHORITY_PATHS[name])),
+    );
+    return { name, certificate: certificate.text as Pem, issuers, key: key && new SecretPem(key.text) };
+  });
+}
+
+/** A short-lived client certificate with its chain: a server that trusts only an issuer of the CA accepts it too. */
+export async function issueTestClient({ name, certificate, issuers }: OldAuthority, key: SecretPem): Promise<KeyPair> {
+  // the name that --requestheader-allowed-names accepts
+  const commonName = name === 'front-proxy' ? 'front-proxy-client' : TEST_USER;
+  const issuing = { serial: randomBytes(16), now: new Date(), validity: VALIDITY_MS };
+  const pair = await issueClient({ certificate, key }, { commonName }, issuing);
+  return { ...pair, certificate: `${pair.certificate}${readCertificate(certificate).pem}${issuers ?? ''}` as Pem };
+}
+
 /** A CA that must no longer be trusted. */
 export interface OldAuthority {
   readonly name: AuthorityName;
   readonly certificate: Pem;
+  readonly issuers?: Pem;
   /** Undefined if it is external: then nothing can be tested. */
   readonly key: SecretPem | undefined;
 }
@@ -220,19 +245,13 @@ export async function checkOldClients(
   return (await Promise.all(old.map((authority) => checkOldAuthority(input, authority)))).flat();
 }
 
-async function checkOldAuthority(
-  input: ConnectivityInput,
-  { name: authority, certificate, key }: OldAuthority,
-): Promise<readonly OldClientCheck[]> {
-  const now = new Date();
+async function checkOldAuthority(input: ConnectivityInput, old: OldAuthority): Promise<readonly OldClientCheck[]> {
+  const { name: authority, certificate, key } = old;
   const unchecked = (seen: string) => [{ authority, to: 'all servers', outcome: 'unchecked', seen } as const];
   if (!key) return unchecked('cannot be created, because the key of that CA is not in this cluster directory');
-  if (readCertificate(certificate).notAfter <= now.getTime())
+  if (readCertificate(certificate).notAfter <= Date.now())
     return unchecked('is rejected in any case, because that CA has expired');
-  // the name that --requestheader-allowed-names accepts
-  const commonName = authority === 'front-proxy' ? 'front-proxy-client' : TEST_USER;
-  const issuing = { serial: randomBytes(16), now, validity: VALIDITY_MS };
-  const pair = await issueClient({ certificate, key }, { commonName }, issuing);
+  const pair = await issueTestClient(old, key);
   const servers = serversOf(input).filter((server) => server.authority === authority);
   return Promise.all(
     servers.map(async ({ name: to, client, connect }): Promise<OldClientCheck> => {

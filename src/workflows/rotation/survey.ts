@@ -7,7 +7,14 @@ import { mapConcurrent } from '../../util/concurrency.ts';
 import { isoSeconds } from '../../util/text.ts';
 import { type ApiReader, listForRotation, type RotationFinding, sortFindings } from './findings.ts';
 import { listApiClients, podFindings } from './pod-findings.ts';
-import { type CaPair, certificatesOf, comesFrom, surveyAuthentication, surveyClusterCa } from './trust-findings.ts';
+import {
+  AUTHENTICATION,
+  type CaPair,
+  certificatesOf,
+  comesFrom,
+  surveyAuthentication,
+  surveyClusterCa,
+} from './trust-findings.ts';
 
 export interface SurveyInput extends ApiReader {
   /** The CAs that are rotated. The API does not use the etcd CA. */
@@ -189,7 +196,8 @@ function giveBoth(node: string): string {
     'sed -i "s|certificate-authority-data: .*|certificate-authority-data: $(base64 -w0 /etc/kubernetes/pki/ca.crt)|" /etc/kubernetes/kubelet.conf',
     'systemctl restart kubelet',
   ].join(' && ');
-  return `\`kubectl get configmap kube-root-ca.crt -n kube-public -o jsonpath='{.data.ca\\.crt}' | ssh root@${node} '${place}'\``;
+  // not kube-root-ca.crt, which can contain a root that the kubelet must not trust
+  return `\`kubectl get configmap ${AUTHENTICATION} -n kube-system -o jsonpath='{.data.client-ca-file}' | ssh root@${node} '${place}'\``;
 }
 
 export interface SigningTime {

@@ -1,6 +1,6 @@
 import type { CertificateRow } from '../../../health/certificates/inventory.ts';
 import type { CertificateFacts } from '../../../pki/facts.ts';
-import { day, days, EXPIRED_CA_ADVICE, expiresWithCa, lifeInWords } from '../../../pki/life.ts';
+import { day, days, EXPIRED_CA_ADVICE, expiresWithCa, lifeInWords, RENEWED_CA_ADVICE } from '../../../pki/life.ts';
 import { authorityLabel, type ListedState } from '../../../pki/list.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { count, groupByKey } from '../../../util/text.ts';
@@ -16,7 +16,7 @@ import {
   warnOfUnreachable,
 } from './overview.ts';
 
-/** `certs check`: lists expired and expiring certificates with the command that fixes them. Returns 2 if there are any. */
+/** `certs check`: lists expired, expiring and unusable certificates with the command that fixes them. Returns 2 if there are any. */
 export async function certsCheck(options: OverviewOptions): Promise<number> {
   const io = processIo(options);
   const found = await collectOverview(options, io);
@@ -48,6 +48,7 @@ function checkText(found: Overview, findings: readonly CertificateFinding[], { c
 function inWords({ state, facts, row, where }: CertificateFinding, now: number): string {
   const place = where ? ` (${where})` : '';
   if (!facts) return `${row?.problems.join('; ') || state}${place}`;
+  if (state === 'misfit') return row?.rejections.join('; ') ?? state;
   const on = `on ${day(facts.notAfter)}${place}`;
   switch (state) {
     case 'expired':
@@ -98,7 +99,7 @@ interface Fix {
   readonly advice?: string;
 }
 
-/** A certificate that has expired, expires soon, is not valid yet, or cannot be read. */
+/** A certificate that has expired, expires soon, is not valid yet, cannot be read, or is rejected by Kubernetes. */
 interface CertificateFinding extends Fix {
   readonly node: string | undefined;
   readonly name: string;
@@ -117,9 +118,10 @@ function findingsOf(found: Overview): readonly CertificateFinding[] {
 }
 
 function findingsInDirectory(row: CertificateRow, found: Overview): readonly CertificateFinding[] {
-  // a certificate that does not match the configuration is not an expiry problem, unless it cannot be read
-  if (row.time === 'ok') return [];
-  const { node, facts, time: state = row.state } = row;
+  // a certificate that does not match the configuration still works
+  if (row.time === 'ok' && !row.rejections.length) return [];
+  const { node, facts } = row;
+  const state = row.rejections.length ? row.state : (row.time ?? row.state);
   const name = row.kind === 'authority' ? authorityLabel(row) : row.name;
   return [{ node, name, row, state, facts, ...fixFor(row, found) }];
 }
@@ -131,22 +133,30 @@ function fixFor(row: CertificateRow, { rows, clusterFlags: more, expiresWithin }
   const issuer = rows.find(
     ({ kind, name, roles }) => kind === 'authority' && name === row.authority && roles.includes('issues'),
   );
+  const isOwnRoot = issuer?.hasKey && !issuer.isIntermediate;
   if (issuer?.time === 'expired' && (row.kind !== 'authority' || row === issuer))
-    return {
-      advice: issuer.hasKey ? EXPIRED_CA_ADVICE : `replace ${issuer.path} by a valid certificate for the same key`,
-    };
+    return { advice: isOwnRoot ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE };
+  const next = `--new-ca ${row.authority}=FILE${issuer?.hasKey ? ` --new-ca-key ${row.authority}=FILE` : ''}`;
+  const renew = {
+    advice: `${RENEWED_CA_ADVICE}; or replace the CA: \`bootstrap certs rotate-ca ${row.authority} ${next} --apply${more}\``,
+  };
   const csr = { command: `bootstrap certs csr${more}`, advice: 'its CA is external' };
   const rotate = { command: `bootstrap certs rotate-ca ${row.authority} --apply${more}` };
   if (row.kind === 'authority') {
     if (row.facts === undefined) return { advice: 'restore it from your backup of pki/' };
+    if (row.roles.includes('chain'))
+      return {
+        advice: `Kubernetes does not need this issuer, but clients such as Python's do: \`bootstrap certs import FILE${more}\` replaces it`,
+      };
     const counts = row.roles.some((role) => role !== 'trusted');
     if (!counts && row.age === undefined) {
       return { advice: `remove it from ${row.path} when no certificate of this CA is in use` };
     }
-    return counts && !row.hasKey ? csr : rotate;
+    return row === issuer && !isOwnRoot ? renew : rotate;
   }
+  if (row.rejections.length) return issuer?.hasKey ? { command: `bootstrap certs renew --apply${more}` } : csr;
   if (row.facts && issuer?.facts && expiresWithCa(row.facts, issuer.facts)) {
-    return issuer.hasKey ? { ...rotate, advice: 'it expires with its CA' } : csr;
+    return isOwnRoot ? { ...rotate, advice: 'it expires with its CA' } : renew;
   }
   if (issuer && !issuer.hasKey) return csr;
   if (!row.facts) return { command: `bootstrap render${more}` };

@@ -1,9 +1,11 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, join, relative, resolve } from 'node:path';
 import { inventoryOf } from '../../../operation/cluster-directory.ts';
+import { subjectText } from '../../../pki/certificate.ts';
 import { type Accepted, acceptGiven, type GivenFile, takeIn } from '../../../pki/external/accept.ts';
 import { stillMissing } from '../../../pki/external/requests.ts';
 import { type LeafEntry, leafName, leafNode, type PkiInventory } from '../../../pki/inventory.ts';
+import { day } from '../../../pki/life.ts';
 import { rejectDuringRotation } from '../../../pki/rotation/journal.ts';
 import { openPkiStore, readStored, SEALED } from '../../../pki/store.ts';
 import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
@@ -15,7 +17,7 @@ import { unlockCopies } from '../../unlock.ts';
 import { openForRenewal, withLock } from '../../workspace.ts';
 import { certificates, daySpan, leafLines } from './overview.ts';
 
-/** `certs import`: imports certificates that external CAs have signed, and exported CA keys. */
+/** `certs import`: imports certificates that external CAs have signed, renewed CA certificates, and exported CA keys. */
 export async function certsImport(
   options: OptionsOf<typeof CERTS_IMPORT_OPTIONS>,
   ...paths: readonly string[]
@@ -54,6 +56,12 @@ export async function certsImport(
       path: `pki/${entry.path}.key`,
       wasThere: isThere,
     })),
+    renewed: accepted.renewed.map(({ entry, role, file, certificate }) => ({
+      name: entry.name,
+      role,
+      file,
+      notAfter: new Date(certificate.notAfter).toISOString(),
+    })),
     written,
     missing: missing.map(({ path }) => `pki/${path}.crt`),
     notes: accepted.notes,
@@ -65,7 +73,11 @@ export async function certsImport(
     const lines = importedLines(accepted, dryRun ? 'would import' : 'imported', io);
     if (io.quiet) return lines[0] ?? '';
     if (dryRun) return lines.join('\n');
-    return [...lines, ...(missing.length ? missingLines(missing, io) : ['', 'Next', next])].join('\n');
+    return [
+      ...lines,
+      ...(missing.length ? missingLines(missing, io) : ['', 'Next', next]),
+      ...afterRenewalLines(accepted, io),
+    ].join('\n');
   });
   return 0;
 }
@@ -77,11 +89,15 @@ function givenFiles(path: string, { authorities }: PkiInventory): readonly Given
   if (!isDirectory(path)) return [given(path, true)];
   const root = resolve(path);
   const keys = new Set(authorities.map((entry) => `${entry.path}.key`));
-  const found = readdirSync(path, { recursive: true, withFileTypes: true })
+  const all = readdirSync(path, { recursive: true, withFileTypes: true })
     .filter((entry) => !entry.isDirectory() && !entry.name.startsWith('.'))
-    .map((entry) => withoutEnding(join(entry.parentPath, entry.name)))
+    .map((entry) => withoutEnding(join(entry.parentPath, entry.name)));
+  const found = all
     .filter((file) => CERTIFICATE_FILE.test(basename(file)) || keys.has(relative(root, resolve(file))))
     .sort();
+  // reading it fails with the command that converts it
+  const pkcs7 = all.find((file) => /\.p7[bc]$/.test(file));
+  if (!found.length && pkcs7) return [given(pkcs7, true)];
   if (!found.length) throw new BootstrapError('usage', `${path}: contains no certificates (*.crt, *.pem, *.cer)`);
   return found.map((file) => given(file, false));
 }
@@ -106,14 +122,26 @@ function isDirectory(path: string): boolean {
 function importedLines(accepted: Accepted, verb: string, { columns }: TextOptions): readonly string[] {
   const leaves = accepted.leaves.filter(({ isThere }) => !isThere);
   const back = accepted.authorities.filter(({ isThere }) => !isThere);
-  if (!leaves.length && !back.length) return ['nothing to import: all files have been imported already'];
+  if (!leaves.length && !back.length && !accepted.renewed.length)
+    return ['nothing to import: all files have been imported already'];
   const until = daySpan(leaves.map(({ certificate }) => certificate.notAfter));
   const entries = leaves.map(({ entry }) => entry);
   return [
     ...(leaves.length ? [`${verb} ${certificates(leaves.length)}, valid until ${until}`] : []),
     ...leafLines(entries, columns),
+    ...accepted.renewed.map(({ entry, role, certificate }) => {
+      const what = role === 'issuer' ? `the issuer ${subjectText(certificate)}` : 'a new certificate';
+      return `${verb} ${what} of the CA ${entry.name}, valid until ${day(certificate.notAfter)}`;
+    }),
     ...back.map(({ entry }) => `${verb} the key of the CA ${entry.name}: pki/${entry.path}.key`),
   ];
+}
+
+function afterRenewalLines({ renewed }: Accepted, io: Io): readonly string[] {
+  if (!renewed.some(({ entry, role }) => entry.name === 'kubernetes' && role === 'authority')) return [];
+  const text =
+    "Copies of the previous CA certificate stop working when it expires. Before that, replace users' kubeconfigs, restart pods that use the API, and update workers that the cluster file does not list.";
+  return ['', ...wrap(text, io)];
 }
 
 /** Certificates that rendering needs and that external CAs have not signed yet. */

@@ -5,6 +5,7 @@ import { type LiveView, liveView } from '../../../health/certificates/live.ts';
 import { inventoryOf, otherPkiHint } from '../../../operation/cluster-directory.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
+import { warnAboutTrustedIssuers } from '../../../pki/chain.ts';
 import { factsIn } from '../../../pki/facts.ts';
 import { type LeafEntry, leafName, leafNode, type PkiInventory, selectLeaves } from '../../../pki/inventory.ts';
 import { day, renewalWindow } from '../../../pki/life.ts';
@@ -51,6 +52,7 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
   const now = new Date();
   const listed = listPki(inventory, store, { now, within });
   rejectEmptyPki(listed, space, isReader);
+  reportDiagnostics(warnAboutTrustedIssuers(store), io);
   const certificates = listed.certificates
     .filter(({ node }) => node === undefined || chosen.has(node))
     .map((row) => (isReader ? row : withCopy(row, cluster, space.dir)));

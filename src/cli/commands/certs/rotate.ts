@@ -1,12 +1,8 @@
-import { readFileSync } from 'node:fs';
 import type { Cluster } from '../../../config/cluster.ts';
-import { lenientText } from '../../../config/read-file.ts';
 import { minorFacts } from '../../../kubernetes/facts.ts';
 import { reloadSeconds } from '../../../kubernetes/file-flags.ts';
 import { loadChecked } from '../../../operation/load-cluster.ts';
 import { outdatedUserData } from '../../../operation/outdated-user-data.ts';
-import { readCertificate } from '../../../pki/certificate.ts';
-import { PemError } from '../../../pki/pem-blocks.ts';
 import { beginRollback, canRollBack, currentRecord, isRollback, type Journal } from '../../../pki/rotation/journal.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
 import {
@@ -19,9 +15,8 @@ import {
   type Subject,
   subjectsText,
 } from '../../../pki/rotation/phases.ts';
-import type { GivenAuthority } from '../../../pki/rotation/prepare.ts';
 import { openPlainStore } from '../../../pki/store.ts';
-import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
+import { BootstrapError } from '../../../util/errors.ts';
 import type { JsonMap } from '../../../util/json.ts';
 import { didYouMean } from '../../../util/text.ts';
 import { beginRotation, restoreRotation } from '../../../workflows/rotation/begin.ts';
@@ -38,6 +33,7 @@ import { askYesOrNo, confirm, consentFor, rejectWithoutTerminal, rolloutTimes } 
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
+import { readNewCaOptions } from './new-ca.ts';
 
 export function rotateCa(options: RotationOptions, which?: string): Promise<number> {
   return runRotation(options, (cluster, journal) => {
@@ -173,7 +169,7 @@ function rotationSettings(cluster: Cluster, subjects: readonly Subject[], option
     acceptLosses: options.acceptLosses === true,
     force: options.force === true,
     restartWorkloads: options.restartWorkloads === true,
-    given: (options.newCa ?? []).map((text) => readGivenCa(text, subjects)),
+    given: readNewCaOptions(cluster, subjects, options),
     isKeyLost: options.lostKey === true,
     times: rolloutTimes(options),
   };
@@ -202,25 +198,6 @@ function chosenAuthorities(which: string, hasOwnEtcd: boolean): readonly Subject
   throw new BootstrapError('usage', why, {
     hint: didYouMean(other, [...there, 'all']) ?? `CAs: ${there.join(', ')}, or all`,
   });
-}
-
-/** `etcd=new-ca.crt` */
-function readGivenCa(text: string, subjects: readonly Subject[]): GivenAuthority {
-  const [, name, file] = /^([^=]*)=(.*)$/s.exec(text) ?? [];
-  const subject = subjects.find((each) => each === name && each !== 'service-account');
-  if (!subject || !file) {
-    const what = `--new-ca ${text}: must be NAME=FILE, with the name of a CA that is being rotated`;
-    throw new BootstrapError('usage', what, { hint: `for example --new-ca ${subjects[0]}=new-ca.crt` });
-  }
-  try {
-    const certificate = readCertificate(lenientText(readFileSync(file)));
-    if (certificate.x509.ca) return { subject, certificate: certificate.pem };
-    throw new BootstrapError('usage', `${file}: is not a CA certificate`);
-  } catch (error) {
-    if (error instanceof BootstrapError) throw error;
-    const why = error instanceof PemError ? error.message : `cannot be read: ${systemErrorReason(error)}`;
-    throw new BootstrapError('usage', `${file}: ${why}`);
-  }
 }
 
 /** The progress of a rotation and the next commands. */

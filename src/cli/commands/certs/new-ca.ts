@@ -1,0 +1,54 @@
+import { readFileSync } from 'node:fs';
+import type { Cluster } from '../../../config/cluster.ts';
+import { lenientText } from '../../../config/read-file.ts';
+import type { GivenAuthority } from '../../../pki/given-authority.ts';
+import { pkiInventory } from '../../../pki/inventory.ts';
+import { type NamedText, readNewAuthority } from '../../../pki/rotation/new-authority.ts';
+import type { Subject } from '../../../pki/rotation/phases.ts';
+import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
+
+type NewCaOptions = Partial<Readonly<Record<'newCa' | 'newCaKey', readonly string[] | undefined>>>;
+
+/** The CAs of `--new-ca` and `--new-ca-key`. @throws BootstrapError `usage` if one cannot be used */
+export function readNewCaOptions(
+  cluster: Cluster,
+  subjects: readonly Subject[],
+  { newCa = [], newCaKey = [] }: NewCaOptions,
+): readonly GivenAuthority[] {
+  const certificates = readFilesByCa('--new-ca', newCa, subjects);
+  const keys = readFilesByCa('--new-ca-key', newCaKey, subjects);
+  const lone = [...keys.keys()].find((name) => !certificates.has(name));
+  if (lone)
+    throw new BootstrapError('usage', `--new-ca-key ${lone}: also needs the certificate, --new-ca ${lone}=FILE`);
+  const inventory = pkiInventory(cluster);
+  try {
+    return inventory.authorities.flatMap((entry) => {
+      const file = certificates.get(entry.name);
+      return file ? readNewAuthority(entry, inventory, file, keys.get(entry.name)) : [];
+    });
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    const { message, hint, diagnostics } = error;
+    throw new BootstrapError('usage', message, { diagnostics, ...(hint && { hint }) });
+  }
+}
+
+/** @param values such as `etcd=new-ca.crt` */
+function readFilesByCa(option: string, values: readonly string[], subjects: readonly Subject[]) {
+  const files = new Map<Subject, NamedText>();
+  for (const value of values) {
+    const [, name, file] = /^([^=]*)=(.*)$/s.exec(value) ?? [];
+    const subject = subjects.find((each) => each === name);
+    if (!subject || !file) {
+      const what = `${option} ${value}: must be NAME=FILE, with the name of a CA that is being rotated`;
+      throw new BootstrapError('usage', what, { hint: `for example ${option} ${subjects[0]}=FILE` });
+    }
+    if (files.has(subject)) throw new BootstrapError('usage', `${option} ${subject}: is given twice`);
+    try {
+      files.set(subject, { name: file, text: lenientText(readFileSync(file)) });
+    } catch (error) {
+      throw new BootstrapError('usage', `${file}: cannot be read: ${systemErrorReason(error)}`);
+    }
+  }
+  return files;
+}

@@ -1,0 +1,31 @@
+import { checkServerIdentity, type TLSSocket } from 'node:tls';
+import { type Certificate, certificatesIn } from '../pki/certificate.ts';
+import { judgeCertificate } from '../pki/judge.ts';
+import { lifeState } from '../pki/life.ts';
+import { pemOf } from '../pki/pem-blocks.ts';
+
+/**
+ * Verifies the server of a connection as kubectl does. OpenSSL verifies it first, but rejects some certificates of company CAs that Go
+ * accepts, such as those with anyExtendedKeyUsage, or with name constraints for subjects.
+ * @returns why it is rejected, with the code that Node.js would report
+ */
+export function verifyServer(
+  socket: TLSSocket,
+  { ca, identity }: Readonly<Record<'ca' | 'identity', string>>,
+): Error | undefined {
+  const presented = socket.getPeerCertificate();
+  if (socket.authorized || isAcceptedByGo(presented.raw, ca)) return checkServerIdentity(identity, presented);
+  return Object.assign(new Error('the certificate is not trusted'), { code: String(socket.authorizationError) });
+}
+
+function isAcceptedByGo(der: Buffer | undefined, trusted: string): boolean {
+  const [leaf] = der ? certificatesIn(pemOf('CERTIFICATE', der)) : [];
+  if (!leaf || !isValidNow(leaf)) return false;
+  const usages = ['serverAuth'] as const;
+  const issues = [{ path: '', usages, dnsNames: [], addresses: [] }];
+  return certificatesIn(trusted)
+    .filter((issuer) => isValidNow(issuer) && !judgeCertificate(issuer, { issues }).length)
+    .some((issuer) => !judgeCertificate(leaf, { issuer, usages }).length);
+}
+
+const isValidNow = (certificate: Certificate): boolean => lifeState(certificate, Date.now(), 0) === 'ok';

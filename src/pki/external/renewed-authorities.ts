@@ -1,0 +1,94 @@
+import { type Diagnostic, error } from '../../util/errors.ts';
+import {
+  type Certificate,
+  hasCertificate,
+  hasSameKey,
+  joinPem,
+  subjectText,
+  uniqueCertificates,
+} from '../certificate.ts';
+import { CHAIN, findIssuers } from '../chain.ts';
+import { derContent } from '../der.ts';
+import { checkGivenAuthority } from '../given-authority.ts';
+import type { AuthorityEntry, PkiInventory } from '../inventory.ts';
+import type { PkiFile } from '../store.ts';
+import type { ParsedPki, StoredAuthority } from '../stored.ts';
+
+/** A CA certificate to import, with the name of its file. */
+export interface GivenCertificate {
+  readonly file: string;
+  readonly certificate: Certificate;
+}
+
+/** A longer certificate for the key of a CA, or a certificate of one of its issuers. */
+export interface RenewedAuthority extends GivenCertificate {
+  readonly entry: AuthorityEntry;
+  readonly role: 'authority' | 'issuer';
+}
+
+/**
+ * Selects the CA certificates that can be imported without a rotation, because they change no trusted key.
+ * @returns `files` must be written in their order
+ */
+export function acceptRenewedAuthorities(
+  given: readonly GivenCertificate[],
+  { authorities }: ParsedPki,
+  inventory: PkiInventory,
+  now: Date,
+) {
+  const longestFirst = given.toSorted((a, b) => b.certificate.notAfter - a.certificate.notAfter);
+  const renewed: RenewedAuthority[] = [];
+  const files: PkiFile[] = [];
+  const diagnostics: Diagnostic[] = [];
+  for (const authority of authorities.values()) {
+    const { entry, certificate: current, bundle, chain } = authority;
+    if (!current) continue;
+    const next = longestFirst.find(({ certificate }) => isLonger(certificate, current));
+    const own = next?.certificate ?? current;
+    if (next) {
+      diagnostics.push(...checkSameIdentity(next, current));
+      diagnostics.push(...checkGivenAuthority({ ...next, name: entry.name }, inventory, now));
+      renewed.push({ ...next, entry, role: 'authority' });
+      files.push(...replaceCertificate(authority, own));
+    }
+    if (entry.name !== 'kubernetes') continue;
+    const known = [...bundle, ...chain];
+    const all = [...known, ...given.map(({ certificate }) => certificate)];
+    const longest = all.filter((each) => !all.some((other) => isLonger(other, each)));
+    const issuers = findIssuers([own], longest);
+    const added = given.filter(
+      ({ certificate }) => hasCertificate(issuers, certificate) && !hasCertificate(known, certificate),
+    );
+    renewed.push(...added.map((each) => ({ ...each, entry, role: 'issuer' as const })));
+    if (added.length) files.push({ path: CHAIN, content: joinPem(issuers) });
+  }
+  return { renewed, files, diagnostics };
+}
+
+const isLonger = (next: Certificate, current: Certificate): boolean =>
+  hasSameKey(next, current) && next.notAfter > current.notAfter;
+
+/** The bundle must contain the CA certificate after each write. */
+function replaceCertificate({ entry, bundle, hasBundleFile }: StoredAuthority, next: Certificate): readonly PkiFile[] {
+  const own = { path: `${entry.path}.crt`, content: next.pem };
+  if (!hasBundleFile) return [own];
+  const bundleOf = (all: readonly Certificate[]) => ({
+    path: `${entry.path}-bundle.crt`,
+    content: joinPem(uniqueCertificates(all)),
+  });
+  return [bundleOf([...bundle, next]), own, bundleOf(bundle.map((each) => (hasSameKey(each, next) ? next : each)))];
+}
+
+const SUBJECT_KEY_ID = '551d0e';
+
+/** Existing certificates refer to their CA by its subject. OpenSSL also compares its key identifier. */
+function checkSameIdentity({ file, certificate }: GivenCertificate, current: Certificate): readonly Diagnostic[] {
+  if (!certificate.subject.equals(current.subject)) {
+    const text = `${file}: has the key of the CA ${subjectText(current)}, but another subject or another encoding of it, so existing certificates would be rejected`;
+    return [error(text, 'request it with the same subject: openssl x509 -x509toreq -in CA.crt -signkey CA.key')];
+  }
+  const [before, after] = [current, certificate].map(({ extensions }) => extensions.get(SUBJECT_KEY_ID));
+  if (!before || !after || before.equals(after)) return [];
+  const text = `${file}: has another key identifier than the CA ${subjectText(current)}, so HAProxy and clients such as Python's would reject existing certificates`;
+  return [error(text, `issue it with subjectKeyIdentifier=${derContent(before).toString('hex')}`)];
+}
