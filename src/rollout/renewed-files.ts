@@ -1,10 +1,20 @@
 import { isDeepStrictEqual } from 'node:util';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../health/managed-node.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
+import type { NodeFacts } from '../machines/node-facts.ts';
 import { revisionFiles } from '../machines/revisions.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
 import { keepingFirstFlags } from '../render/initial-cluster.ts';
-import { ENDPOINTS_FILE, ETCD_PART, ETCD_PKI, HAPROXY_DIR, PKI, PKI_PARTS, POD_SERVER_CA } from '../render/layout.ts';
+import {
+  ENDPOINTS_FILE,
+  ETCD_PART,
+  ETCD_PKI,
+  HAPROXY_DIR,
+  KUBELET_KUBECONFIG,
+  PKI,
+  PKI_PARTS,
+  POD_SERVER_CA,
+} from '../render/layout.ts';
 import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
 import { inputsDigest, stampPod, unstampedPod } from '../render/stamp.ts';
 import { isWithin } from '../render/view/common.ts';
@@ -39,11 +49,27 @@ export const userPaths = ({ node }: Pick<ManagedNode, 'node'>): ReadonlySet<stri
  * @throws BootstrapError `refused` if the machine is a different node
  */
 export async function currentFiles(node: ManagedNode): Promise<NodeFiles | undefined> {
+  const facts = await node.agent.facts(factsRequest(node));
+  const revision = facts.current === undefined ? undefined : await revisionFiles(node.agent, facts.current);
+  return revision && readFilesOf(node, facts, revision);
+}
+
+/**
+ * Like `currentFiles`, for a node without revisions, to which the user has copied its files.
+ * @returns undefined if it has none
+ */
+export async function deliveredFiles(node: ManagedNode): Promise<NodeFiles | undefined> {
+  const facts = await node.agent.facts(factsRequest(node));
+  if (facts.files.get(KUBELET_KUBECONFIG)?.type !== 'file') return undefined;
+  // a phase can add these, and then also changes the flags that refer to them
+  const files = node.fileSet.files.filter(({ path }) => !isOfPki(path) || facts.files.get(path)?.type === 'file');
+  return readFilesOf(node, facts, { ...node.fileSet, files });
+}
+
+/** @param revision the files to read; missing ones keep this content */
+async function readFilesOf(node: ManagedNode, facts: NodeFacts, revision: NodeFiles): Promise<NodeFiles> {
   const { agent, fileSet } = node;
-  const facts = await agent.facts(factsRequest(node));
-  const { current, files } = facts;
-  const revision = current === undefined ? undefined : await revisionFiles(agent, current);
-  if (!revision) return undefined;
+  const { files } = facts;
   // during a transaction the node has files of two revisions
   const isSettled = !unconfirmedIn(facts);
   const open = revision.files.filter(({ sensitive }) => !sensitive).map(({ path }) => path);

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { readCertificates } from '../../src/pki/certificate.ts';
+import { readCertificate, readCertificates } from '../../src/pki/certificate.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { generateKey, publicKeys, publicPem } from '../../src/pki/keys.ts';
 import type { Authority, Pki } from '../../src/pki/pki.ts';
@@ -183,11 +183,19 @@ test('files left by a completed rotation are not used for a new one', async () =
   for (const file of ['ca.key', 'ca.crt', 'sa.key']) expect(files[`rotation/new/${file}`]).not.toBe(files[file]);
 });
 
+const external = (name: 'kubernetes' | 'front-proxy', pem: string) => ({
+  name,
+  file: 'new.crt',
+  certificate: readCertificate(pem),
+  key: undefined,
+  issuers: [],
+});
+
 test('a CA that is given later replaces the key that was already generated', async () => {
   const { dir } = await founded(['kubernetes']);
   const { pki: other } = await ensure(inventory, temporaryDirectory());
   const { certificate } = authority(other, 'kubernetes');
-  await prepareNew(['kubernetes'], inventory, openPlainStore(dir), sources, [{ subject: 'kubernetes', certificate }]);
+  await prepareNew(['kubernetes'], inventory, openPlainStore(dir), sources, [external('kubernetes', certificate)]);
   expect(openPlainStore(dir).read('rotation/new/ca.key')).toBeUndefined();
 });
 
@@ -199,7 +207,7 @@ test('a CA without its key is replaced by the given certificate', async () => {
   expect(lacking).toContain('--new-ca front-proxy=FILE');
   const { pki: other } = await ensure(inventory, temporaryDirectory());
   const certificate = authority(other, 'front-proxy').certificate;
-  await prepareNew(['front-proxy'], inventory, openPlainStore(dir), sources, [{ subject: 'front-proxy', certificate }]);
+  await prepareNew(['front-proxy'], inventory, openPlainStore(dir), sources, [external('front-proxy', certificate)]);
   const trust = await inPhase(dir, ['front-proxy'], 'trust');
   expect(trusts(authority(trust, 'front-proxy').bundle)).toEqual([
     authority(before, 'front-proxy').certificate,

@@ -32,10 +32,18 @@ export const CERTS_RENEW_OPTIONS = {
   ...ROLLOUT,
 } as const satisfies OptionTable;
 
+const NEXT_PHASE = {
+  '--next-phase': {
+    text: 'without SSH: enter the next phase, write its files to nodes/, and print how to deliver them; --yes confirms that the previous phase was delivered',
+    conflicts: ['apply', 'status', 'fromNodes', 'gate'],
+  },
+} as const satisfies OptionTable;
+
 export const CERTS_ROTATE_CA_OPTIONS = {
   ...rotationOptions(
     '90s; 5s for etcd; 5m if API servers verify kubelet certificates (spec.kubelet.serverCertificates, Kubernetes 1.36 or later)',
   ),
+  ...NEXT_PHASE,
   '--from-nodes': 'restore a rotation in an older copy of the cluster directory, if the newest one is lost',
   '--new-ca <name=file>': {
     text: 'certificate of your own new CA, with or without its chain (repeatable)',
@@ -50,6 +58,7 @@ export const CERTS_ROTATE_CA_OPTIONS = {
 
 export const CERTS_ROTATE_SA_KEY_OPTIONS = {
   ...rotationOptions('0s'),
+  ...NEXT_PHASE,
   '--tokens-last <time>': { text: 'how long tokens of the old key must remain valid', default: '24h' },
 } as const satisfies OptionTable;
 
@@ -103,7 +112,11 @@ export function certsCommand(root: CliCommand): void {
     )
     .argument('[ca]', 'kubernetes, etcd, front-proxy, several such as etcd,front-proxy, or all')
     .runs(async () => (await import('../commands/certs/rotate.ts')).rotateCa)
-    .examples('bootstrap certs rotate-ca all --apply', 'bootstrap certs rotate-ca all --rollback --apply');
+    .examples(
+      'bootstrap certs rotate-ca all --apply',
+      'bootstrap certs rotate-ca all --rollback --apply',
+      'bootstrap certs rotate-ca all --next-phase',
+    );
   certs
     .forCluster(
       'rotate-sa-key',

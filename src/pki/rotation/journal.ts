@@ -2,12 +2,14 @@ import { BootstrapError } from '../../util/errors.ts';
 import { parseJson } from '../../util/json.ts';
 import type { ResourceEncryption } from '../encryption.ts';
 import type { PkiStore } from '../store.ts';
-import { type Phase, phasesOf, SUBJECTS, type Subject } from './phases.ts';
+import { type Phase, phasesOf, phaseText, SUBJECTS, type Subject } from './phases.ts';
 
 /** The progress of a phase, with times in ISO 8601. */
 interface PhaseRecord {
   readonly phase: Phase;
   readonly begun: string;
+  /** When its steps were printed for a user who delivers the files. That user then confirms `placed` and `proven`. */
+  readonly printed?: string;
   /** When all control-plane nodes had its files. */
   readonly placed?: string;
   /** When it was verified. */
@@ -48,6 +50,17 @@ export function nextPhase(journal: Journal): Phase | undefined {
   const phases = phasesOf(journal.subjects);
   const at = phases.indexOf(currentRecord(journal).phase);
   return phases[isRollback(journal) ? at - 1 : at + 1];
+}
+
+/** The phase from which the current one is entered. */
+export function previousPhase(journal: Journal): Phase | undefined {
+  return nextPhase({ ...journal, direction: isRollback(journal) ? 'forward' : 'back' });
+}
+
+/** Whether the current phase changes the CA or key that signs, rather than those that are trusted. */
+export function changesSigner(journal: Journal): boolean {
+  const { phase } = currentRecord(journal);
+  return isRollback(journal) ? phase === 'trust' : phase === 'issue' || phase === 'sign';
 }
 
 /** @param file its name for messages. @throws BootstrapError if it is not a valid journal */
@@ -133,9 +146,19 @@ export function markResumed(journal: Journal, now: Date): Journal {
   const next = nextPhase(journal);
   if (next && removesTrust(journal, next)) return enterPhase(journal, phase, now);
   const isWritten = journal.records.some((record) => record.phase === 'encrypt');
-  const before = nextPhase({ ...journal, direction: isRollback(journal) ? 'forward' : 'back' });
+  const before = previousPhase(journal);
   return removesTrust(journal, phase) && !isPlaced && isWritten && before ? enterPhase(journal, before, now) : journal;
 }
+
+export function markPrinted(journal: Journal, now: Date): Journal {
+  return updateRecord(journal, { printed: now.toISOString() });
+}
+
+/** Whether the user has delivered any phase without SSH, or is doing so. */
+export const isManual = ({ records }: Journal): boolean => records.some(({ printed }) => printed !== undefined);
+
+/** The option with which the user has continued the rotation so far. */
+export const resumeOption = (journal: Journal): string => (isManual(journal) ? '--next-phase' : '--apply');
 
 export function markPlaced(journal: Journal, now: Date): Journal {
   return updateRecord(journal, { placed: now.toISOString() });
@@ -200,4 +223,12 @@ export function rejectDuringRotation(store: PkiStore, what: 'exported' | 'import
   throw new BootstrapError('refused', `a rotation is in progress: CAs cannot be ${what} until it is complete`, {
     hint: '`bootstrap certs rotate-ca --status` shows its progress',
   });
+}
+
+/** The state after the current phase. */
+export function currentPhaseText(journal: Journal): string {
+  const { phase } = currentRecord(journal);
+  return isRollback(journal) && phase === 'prepare'
+    ? 'only the old one is trusted again'
+    : phaseText(phase, journal.subjects);
 }

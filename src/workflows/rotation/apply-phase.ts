@@ -86,7 +86,7 @@ export async function applyPhase(
   // they may be unreachable
   const ignored = new Set(connections.workers.map(({ name }) => name).filter((name) => !chosen.has(name)));
   const { unreached } = await beginChange(run, { space, rendered, connections }, { ignored }, async (change) => {
-    const phase = await withPhaseFiles(connections, chosen, settings.subjects);
+    const phase = await withPhaseFiles(connections, chosen, context.journal);
     return runTasks(run, request, change, await desiredState(context, phase), PHASE);
   });
   return unreached;
@@ -100,7 +100,7 @@ async function planPhase(context: RotationContext, nodes: readonly ClusterNode[]
   const { run, rendered, connections: all, journal } = context;
   const { space, loaded } = run;
   const chosen = new Set(nodes.map(({ name }) => name));
-  const connections = onlyFiles ? await withPhaseFiles(all, chosen, journal.subjects) : all;
+  const connections = onlyFiles ? await withPhaseFiles(all, chosen, journal) : all;
   const desired = await desiredState(context, connections);
   const generations = await compareWithNodeRecords(connections.controlPlane, rendered);
   const tasks = [onlyFiles ? updateControlPlaneFiles : updateControlPlane, updateWorkerNodes];

@@ -17,6 +17,7 @@ import {
   isNotDeployed,
   isRollback,
   type Journal,
+  resumeOption,
 } from '../../pki/rotation/journal.ts';
 import { isPrepared, rejectSameTrust, warnAboutNewAuthority } from '../../pki/rotation/new-authority.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
@@ -77,12 +78,12 @@ function rejectOtherRotation(journal: Journal | undefined, subjects: readonly Su
     journal.subjects.length === subjects.length && subjects.every((subject) => journal.subjects.includes(subject));
   if (!same) {
     const message = `a rotation of ${subjectsText(journal.subjects)} is in progress (phase ${currentRecord(journal).phase})`;
-    const hint = `finish it first: ${commandOf(journal.subjects)} --apply`;
+    const hint = `finish it first: ${commandOf(journal.subjects)} ${resumeOption(journal)}`;
     throw new BootstrapError('refused', message, { hint });
   }
   if (isRollback(journal) && !rollback)
     throw new BootstrapError('refused', `the rotation of ${subjectsText(subjects)} is being rolled back`, {
-      hint: `finish that first: ${commandOf(subjects)} --rollback --apply`,
+      hint: `finish that first: ${commandOf(subjects)} --rollback ${resumeOption(journal)}`,
     });
 }
 
@@ -110,7 +111,7 @@ function rejectIrreversible(journal: Journal | undefined): Journal {
   if (!journal) throw new BootstrapError('usage', 'no rotation is in progress: there is nothing to roll back');
   if (!canRollBack(journal)) {
     const message = 'control-plane nodes may no longer trust the old one: a rollback is impossible';
-    const hint = `continue: ${commandOf(journal.subjects)} --apply; to replace the new one, start another rotation afterwards`;
+    const hint = `continue: ${commandOf(journal.subjects)} ${resumeOption(journal)}; to replace the new one, start another rotation afterwards`;
     throw new BootstrapError('refused', message, { hint });
   }
   return journal;

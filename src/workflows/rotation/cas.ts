@@ -3,41 +3,70 @@ import { parseDuration } from '../../kubernetes/duration.ts';
 import { readyApi } from '../../operation/connections.ts';
 import { serverTrustOf } from '../../pki/chain.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
-import { isRollback, lastDeployed, placedAt } from '../../pki/rotation/journal.ts';
+import { changesSigner, isRollback, lastDeployed, placedAt } from '../../pki/rotation/journal.ts';
 import { argValue } from '../../render/flag-use.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { findMissingServingCertificates } from '../apply/kubelet-certificates.ts';
-import { caPair, type RotationContext, workersBehind } from './context.ts';
+import {
+  apiOf,
+  type ContextWithApi,
+  caPair,
+  type DirectContext,
+  type PhaseContext,
+  type RotationContext,
+  workersBehind,
+} from './context.ts';
 import { findingText, isBlocking, type RotationFinding, rejectBlocking, restartWorkloadsOrReject } from './findings.ts';
 import { bothTrustedSince, podsUpdatedAt } from './pod-cas.ts';
 import { kubeletFinding, nodeObject, type SurveyInput, surveyBeforeDistrust, surveyBeforeIssue } from './survey.ts';
+import { warnAboutUserKubeconfigs } from './user-kubeconfigs.ts';
 import { awaitPhaseChecks, waitUntil } from './wait.ts';
 import { forgetOldAuthentication, waitForAuthentication, waitForRootCas } from './wait-for-trust.ts';
 
 /** Ensures that all clients trust the new CA before servers use it. */
 export function checkBeforeIssue(context: RotationContext): Promise<void> {
+  warnAboutUserKubeconfigs(context.run);
   return checkClients(context, surveyBeforeIssue);
 }
 
 /** Also ensures that no client still has a certificate of the old CA. */
 export function checkBeforeDistrust(context: RotationContext): Promise<void> {
-  const { run, connections, journal } = context;
-  const { cluster } = run.loaded;
+  const { connections, journal } = context;
   return checkClients(context, async (input) => {
     const identities = await Promise.all(
       connections.controlPlane.map(async ({ name, agent }) => [name, await agent.kubeletIdentity()] as const),
     );
-    const findings = await surveyBeforeDistrust({
-      ...input,
-      signing: { since: placedAt(journal, 'issue'), duration: signingDuration(cluster) },
-      kubeletIdentities: new Map(identities),
-    });
-    if (!isRollback(journal)) return [...findings, ...(await servingFindings(context))];
-    // certificate lifetimes can only identify those of the CA that signed last
-    const ours = allNodes(cluster).map(({ name }) => nodeObject(name));
-    return findings.filter(({ kind, object }) => kind !== 'kubelet' || ours.includes(object));
+    const findings = await surveyCertificates(context, input, new Map(identities));
+    return isRollback(journal) ? findings : [...findings, ...(await servingFindings(context))];
   });
+}
+
+/** The checks before `issue` or `distrust` that need no SSH. The user has already waited for processes to reload their files. */
+export async function checkClientsDirectly(context: DirectContext): Promise<void> {
+  const survey: Survey = changesSigner(context.journal)
+    ? (input) => surveyCertificates(context, input, new Map())
+    : surveyBeforeIssue;
+  await restartWorkloadsOrReject(context, () => surveyUntilStable(context, survey), podsUpdatedAt(context.journal));
+}
+
+async function surveyCertificates(
+  { run, journal }: PhaseContext,
+  input: SurveyInput,
+  kubeletIdentities: ReadonlyMap<string, string>,
+) {
+  const { cluster } = run.loaded;
+  // a user who delivers the phase renews certificates before confirming it
+  const printed = journal.records.findLast(({ phase }) => phase === 'issue')?.printed;
+  const signing = {
+    since: printed ? Date.parse(printed) : placedAt(journal, 'issue'),
+    duration: signingDuration(cluster),
+  };
+  const findings = await surveyBeforeDistrust({ ...input, signing, kubeletIdentities });
+  if (!isRollback(journal)) return findings;
+  // certificate lifetimes can only identify those of the CA that signed last
+  const ours = allNodes(cluster).map(({ name }) => nodeObject(name));
+  return findings.filter(({ kind, object }) => kind !== 'kubelet' || ours.includes(object));
 }
 
 type Survey = (input: SurveyInput) => Promise<readonly RotationFinding[]>;
@@ -71,7 +100,7 @@ const TRANSIENT = new Set<RotationFinding['kind']>([
 const TRANSIENT_SECONDS = 90;
 
 /** Repeats a survey until only problems remain that waiting does not resolve, or the timeout is reached. */
-async function surveyUntilStable(context: RotationContext, survey: Survey) {
+async function surveyUntilStable(context: ContextWithApi, survey: Survey) {
   const { run } = context;
   let findings: readonly RotationFinding[] = [];
   const look = async () => {
@@ -87,12 +116,12 @@ async function surveyUntilStable(context: RotationContext, survey: Survey) {
   return findings;
 }
 
-async function surveyInput(context: RotationContext): Promise<SurveyInput> {
-  const { run, connections, journal } = context;
+async function surveyInput(context: ContextWithApi): Promise<SurveyInput> {
+  const { run, journal } = context;
   const { cluster } = run.loaded;
   const behind = workersBehind(cluster, journal);
   return {
-    api: await readyApi(connections),
+    api: await apiOf(context),
     kubernetes: caPair(context, 'kubernetes'),
     frontProxy: caPair(context, 'front-proxy'),
     // pods older than the rotation trust the old CA, which is kept
@@ -124,7 +153,7 @@ async function servingFindings(context: RotationContext): Promise<readonly Rotat
 /** Milliseconds: the default of --cluster-signing-duration of kube-controller-manager. */
 const YEAR_MS = 8760 * 3_600_000;
 
-function signingDuration({ controlPlaneNodes: nodes }: Cluster): number {
+export function signingDuration({ controlPlaneNodes: nodes }: Cluster): number {
   const given = nodes.map(({ controllerManager }) => argValue(controllerManager.extraArgs, 'cluster-signing-duration'));
   return Math.min(...given.map((text) => parseDuration(text ?? '') ?? YEAR_MS));
 }

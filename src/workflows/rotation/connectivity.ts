@@ -262,12 +262,13 @@ async function checkOldAuthority(input: ConnectivityInput, old: OldAuthority): P
         const seen = `cannot be tested, because a valid one is rejected too: ${problemIn(error)}`;
         return { authority, to, outcome: 'unknown', seen };
       }
-      return { authority, to, ...(await tryOldClient(() => connect(pair), input.signal)) };
+      return { authority, to, ...(await tryClient(() => connect(pair), input.signal)) };
     }),
   );
 }
 
-async function tryOldClient(
+/** How a server that has just accepted a valid client reacts to another one. */
+export async function tryClient(
   connect: () => Promise<string>,
   signal: AbortSignal,
 ): Promise<Pick<OldClientCheck, 'outcome' | 'seen'>> {

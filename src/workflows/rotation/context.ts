@@ -1,6 +1,7 @@
+import type { ApiClient } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import type { Connections } from '../../operation/connections.ts';
+import { type Connections, readyApi } from '../../operation/connections.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import type { GivenAuthority } from '../../pki/given-authority.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
@@ -38,14 +39,28 @@ export interface RotationRun extends Run, Pick<ApplyRequest, 'space' | 'loaded' 
 }
 
 /** What the steps of a phase use. */
-export interface RotationContext {
+export interface PhaseContext {
   readonly run: RotationRun;
   readonly journal: Journal;
   /** The files and certificates of the current phase. */
   readonly rendered: RenderedDirectory;
+}
+
+/** A phase with SSH. */
+export interface RotationContext extends PhaseContext {
   /** To all control-plane nodes, with these certificates. */
   readonly connections: Connections;
 }
+
+/** A phase without SSH, whose API responds. */
+export interface DirectContext extends PhaseContext {
+  readonly api: ApiClient;
+}
+
+export type ContextWithApi = RotationContext | DirectContext;
+
+export const apiOf = async (context: ContextWithApi): Promise<ApiClient> =>
+  'api' in context ? context.api : readyApi(context.connections);
 
 /** Workers that a rotation affects: they use only the cluster CA. */
 export const workersOf = ({ workers }: Cluster, { subjects }: Journal): readonly string[] =>
@@ -59,7 +74,7 @@ export function workersBehind(cluster: Cluster, journal: Journal): readonly stri
 }
 
 /** Undefined if this CA is not rotated. */
-export function caPair({ run, journal }: RotationContext, name: AuthorityName): CaPair | undefined {
+export function caPair({ run, journal }: PhaseContext, name: AuthorityName): CaPair | undefined {
   if (!journal.subjects.includes(name)) return undefined;
   const { removed, kept } = sidesOf(journal, `${AUTHORITY_PATHS[name]}.crt`);
   const read = (file: string) => (run.store.read(file)?.text ?? '') as Pem;

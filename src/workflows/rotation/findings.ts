@@ -1,12 +1,11 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { Workload } from '../../health/workload-rollout.ts';
 import type { ApiPath } from '../../kubernetes/objects.ts';
-import { readyApi } from '../../operation/connections.ts';
 import { nextPhase } from '../../pki/rotation/journal.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count } from '../../util/text.ts';
-import type { RotationContext } from './context.ts';
+import { apiOf, type ContextWithApi, type PhaseContext } from './context.ts';
 import { restartWorkloads, workloadLabel } from './restart-workloads.ts';
 import { waitUntil } from './wait.ts';
 
@@ -74,11 +73,11 @@ export function workloadsOf(findings: readonly RotationFinding[]): readonly Work
  * @returns blocking findings that the user has accepted
  */
 export async function restartWorkloadsOrReject(
-  context: RotationContext,
+  context: ContextWithApi,
   look: () => Promise<readonly RotationFinding[]>,
   since: number,
 ) {
-  const { run, connections } = context;
+  const { run } = context;
   const { settings, signal } = run;
   let findings = await look();
   if (since > Date.now() && findings.some(({ kind }) => kind === 'pods')) {
@@ -89,7 +88,7 @@ export async function restartWorkloadsOrReject(
   if (workloads.length && settings.restartWorkloads) {
     const names = workloads.map(({ namespace, name }) => `${namespace}/${name}`);
     run.note(`restarting ${count(workloads.length, 'workload')}: ${names.join(', ')}`);
-    const { unready } = await restartWorkloads(await readyApi(connections), workloads, {
+    const { unready } = await restartWorkloads(await apiOf(context), workloads, {
       seconds: settings.times.readySeconds,
       signal,
       since,
@@ -105,13 +104,16 @@ export async function restartWorkloadsOrReject(
   return findings.filter(isBlocking);
 }
 
-export function rejectBlocking({ run, journal }: RotationContext, findings: readonly RotationFinding[]): void {
+export function rejectBlocking({ run, journal }: PhaseContext, findings: readonly RotationFinding[]): void {
   const blocking = findings.filter(isBlocking);
   if (!blocking.length || run.settings.acceptLosses) return;
   const lines = blocking.flatMap((finding) => [`  ${findingText(finding)}`, `    ${finding.hint}`]);
   const restart = workloadsOf(blocking).length ? '; --restart-workloads restarts the pods' : '';
   const next = nextPhase(journal);
-  const message = [`phase ${next} was not started, because these would lose access:`, ...lines].join('\n');
+  const title = next
+    ? `phase ${next} was not started, because these would lose access:`
+    : 'the rotation was not finished, because these lack its last phase:';
+  const message = [title, ...lines].join('\n');
   const hint = `fix this and run the same command again${restart}; --accept-losses continues anyway`;
   throw new BootstrapError('refused', message, { hint });
 }

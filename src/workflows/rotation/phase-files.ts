@@ -4,9 +4,9 @@ import { type ManagedNode, readReachable } from '../../health/managed-node.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { type Connections, rejectUnreachable, withDesiredFiles } from '../../operation/connections.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
-import type { Journal } from '../../pki/rotation/journal.ts';
+import { isManual, type Journal } from '../../pki/rotation/journal.ts';
 import type { Subject } from '../../pki/rotation/phases.ts';
-import { currentFiles, userPaths } from '../../rollout/renewed-files.ts';
+import { currentFiles, deliveredFiles, userPaths } from '../../rollout/renewed-files.ts';
 import { differingTrust, rotatedFiles } from '../../rollout/rotated-files.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { jsonText } from '../../util/json.ts';
@@ -38,11 +38,11 @@ export function otherChanges(nodes: readonly string[]): BootstrapError {
   return new BootstrapError('refused', message, { hint: 'run `bootstrap apply`, then the same command again' });
 }
 
-/** @throws BootstrapError `refused` if nothing was ever applied to the node */
-async function filesOf(node: ManagedNode, subjects: readonly Subject[]): Promise<Record<'now' | 'next', NodeFiles>> {
-  const now = await currentFiles(node);
+/** @throws BootstrapError `refused` if nothing was ever applied or delivered to the node */
+async function filesOf(node: ManagedNode, journal: Journal): Promise<Record<'now' | 'next', NodeFiles>> {
+  const now = (await currentFiles(node)) ?? (isManual(journal) ? await deliveredFiles(node) : undefined);
   if (!now) throw otherChanges([node.name]);
-  return { now, next: rotatedFiles(now, node.fileSet, subjects, userPaths(node)) };
+  return { now, next: rotatedFiles(now, node.fileSet, journal.subjects, userPaths(node)) };
 }
 
 /**
@@ -53,11 +53,11 @@ async function filesOf(node: ManagedNode, subjects: readonly Subject[]): Promise
 export async function withPhaseFiles(
   connections: Connections,
   chosen: ReadonlySet<string>,
-  subjects: readonly Subject[],
+  journal: Journal,
 ): Promise<Connections> {
   const { controlPlane, workers } = connections;
   const nodes = [...controlPlane, ...workers].filter(({ name }) => chosen.has(name));
-  const { found, unreachable } = await readReachable(nodes, async (node) => (await filesOf(node, subjects)).next);
+  const { found, unreachable } = await readReachable(nodes, async (node) => (await filesOf(node, journal)).next);
   rejectUnreachable(controlPlane.flatMap(({ name }) => unreachable.get(name) ?? []));
   const reachable = {
     ...connections,
@@ -68,10 +68,10 @@ export async function withPhaseFiles(
 }
 
 /** @throws BootstrapError `refused` if control-plane nodes no longer have the CAs and keys of the current phase, for example after a rollback */
-export async function rejectOtherPhase({ controlPlane }: Connections, { subjects }: Journal): Promise<void> {
+export async function rejectOtherPhase({ controlPlane }: Connections, journal: Journal): Promise<void> {
   const differing = await Promise.all(
     controlPlane.map(async (node) => {
-      const { now, next } = await filesOf(node, subjects);
+      const { now, next } = await filesOf(node, journal);
       return differingTrust(now, next).length ? [node.name] : [];
     }),
   );

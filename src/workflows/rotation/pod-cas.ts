@@ -23,8 +23,10 @@ const trustRecord = ({ records }: Journal) =>
 
 /** Since when every namespace has both CAs, in milliseconds since 1970. */
 export function bothTrustedSince(journal: Journal): number {
-  const proven = trustRecord(journal)?.proven;
-  return proven === undefined ? 0 : Date.parse(proven);
+  const record = trustRecord(journal);
+  // a user who delivers the phase restarts clients before confirming it
+  const since = (record?.printed && record.podsUpdated) ?? record?.proven;
+  return since === undefined ? 0 : Date.parse(since);
 }
 
 /** From when on every container that starts reads both CAs, in milliseconds since 1970. */

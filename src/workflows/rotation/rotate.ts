@@ -3,6 +3,7 @@ import type { Run } from '../../operation/run.ts';
 import { rollBackEncryption, takeUp } from '../../pki/encryption.ts';
 import {
   beginRollback,
+  currentPhaseText,
   currentRecord,
   enterPhase,
   isNotDeployed,
@@ -15,7 +16,6 @@ import {
   nextAction,
   nextPhase,
 } from '../../pki/rotation/journal.ts';
-import { phaseText } from '../../pki/rotation/phases.ts';
 import { finishRotation, writeJournal } from '../../pki/rotation/prepare.ts';
 import {
   BootstrapError,
@@ -84,8 +84,7 @@ async function completePhase(context: RotationContext): Promise<Journal> {
   const { run, connections } = context;
   let { journal } = context;
   const { phase } = currentRecord(journal);
-  const isUndone = isRollback(journal) && phase === 'prepare';
-  const text = isUndone ? 'only the old one is trusted again' : phaseText(phase, journal.subjects);
+  const text = currentPhaseText(journal);
   if (nextAction(journal) === 'place') {
     run.onEvent({ kind: 'phase', phase, text, isVerified: false });
     await applyPhase(context, run.loaded.cluster.controlPlaneNodes);

@@ -6,9 +6,9 @@ import { commonNameOf, readCertificate } from '../../pki/certificate.ts';
 import type { AuthorityName, KeyPair, NodeLeaf, Pki } from '../../pki/pki.ts';
 import { parseJson, textAt } from '../../util/json.ts';
 
-export interface ConnectivityInput {
+export interface ConnectivityInput<Node = ControlPlaneNodeClient> {
   /** Of all control-plane nodes; each knows where its processes listen (`learn`). */
-  readonly nodeClients: ReadonlyMap<string, ControlPlaneNodeClient>;
+  readonly nodeClients: ReadonlyMap<string, Node>;
   /** Of the current phase: all certificates and trusted CAs, and the CA that has issued the serving certificates. */
   readonly pki: Pki;
   /** Milliseconds since 1970: Leases must have been renewed since then. */
@@ -17,6 +17,8 @@ export interface ConnectivityInput {
 }
 
 export type ControlPlaneNodeClient = Pick<NodeClient, 'node' | 'endpoints' | 'reach' | 'api' | 'health'>;
+
+export type ServerNode = Pick<NodeClient, 'node' | 'endpoints' | 'reach'>;
 
 /** Timeout in seconds for a single response. */
 export const ANSWER_SECONDS = 10;
@@ -28,11 +30,12 @@ export class ConnectivityError extends Error {}
 type Client = { readonly name: string; readonly pair: KeyPair; readonly user: string };
 
 /** A port of the control plane that authenticates clients by their certificates. */
-interface Server {
+export interface Server {
   readonly name: string;
   /** The CA that it trusts for this. */
   readonly authority: AuthorityName;
   readonly client: Client;
+  readonly isPeerPort?: true;
   /**
    * Opens a new connection with a client certificate; also verifies the certificate of the server.
    * @returns the authenticated user; '' for status 401
@@ -45,12 +48,12 @@ interface Server {
 export const TEST_USER = 'bootstrap:probe';
 
 /** Every kube-apiserver, for clients and for front proxies, and the client and peer port of every etcd member. */
-export function serversOf({ nodeClients, pki, signal }: ConnectivityInput): readonly Server[] {
+export function serversOf({ nodeClients, pki, signal }: ConnectivityInput<ServerNode>): readonly Server[] {
   const members = [...nodeClients.values()].filter((nodeClient) => nodeClient.endpoints().etcd?.scheme === 'https');
   const servers: Server[] = [];
   const add = (name: string, authority: AuthorityName, client: Client | undefined, connect: Server['connect']) =>
     client && servers.push({ name, authority, client, connect });
-  const clientOn = ({ node }: ControlPlaneNodeClient, leaf: NodeLeaf, name: string) => {
+  const clientOn = ({ node }: ServerNode, leaf: NodeLeaf, name: string) => {
     const pair = pki.nodes.get(node)?.get(leaf);
     return pair && { name: `${name} of ${node}`, pair, user: TEST_USER };
   };
@@ -69,16 +72,18 @@ export function serversOf({ nodeClients, pki, signal }: ConnectivityInput): read
     // from the node of another member, as etcd does; a single member connects to itself
     const from = members[(i + 1) % members.length] ?? member;
     const peer = clientOn(from, 'etcd/peer', 'etcd peer');
-    add(`etcd peer of ${member.node}`, 'etcd', peer, (pair) => connectPeer(from, member, pki, pair, signal));
+    const connect = (pair: KeyPair) => connectPeer(from, member, pki, pair, signal);
+    if (peer)
+      servers.push({ name: `etcd peer of ${member.node}`, authority: 'etcd', client: peer, connect, isPeerPort: true });
   }
   return servers;
 }
 
-export const withApiServer = (nodeClients: ConnectivityInput['nodeClients']): readonly ControlPlaneNodeClient[] =>
+export const withApiServer = <Node extends ServerNode>(nodeClients: ReadonlyMap<string, Node>): readonly Node[] =>
   [...nodeClients.values()].filter((nodeClient) => nodeClient.endpoints().apiServer !== undefined);
 
 async function whoAmI(
-  nodeClient: ControlPlaneNodeClient,
+  nodeClient: ServerNode,
   pki: Pki,
   { certificate, key }: KeyPair,
   signal: AbortSignal,
@@ -112,13 +117,13 @@ async function whoAmI(
 /** The CA that issues now: members must not present a certificate of any other CA, even if it is still trusted. */
 const issuingCa = (pki: Pki): string => pki.authorities.get('etcd')?.certificate ?? '';
 
-async function connectEtcd(member: ControlPlaneNodeClient, pki: Pki, pair: KeyPair, signal: AbortSignal) {
+async function connectEtcd(member: ServerNode, pki: Pki, pair: KeyPair, signal: AbortSignal) {
   const etcd = await openMember(member, issuingCa(pki), pair);
   await endpointStatus(etcd, { seconds: ANSWER_SECONDS, signal }).finally(() => etcd.close());
   return TEST_USER;
 }
 
-async function openMember(member: ControlPlaneNodeClient, ca: string, { certificate, key }: KeyPair) {
+async function openMember(member: ServerNode, ca: string, { certificate, key }: KeyPair) {
   const endpoint = member.endpoints().etcd;
   if (!endpoint) throw new ConnectivityError('no etcd member is running');
   const tls = { identity: endpoint.identity, ca, cert: certificate, key };
@@ -126,8 +131,8 @@ async function openMember(member: ControlPlaneNodeClient, ca: string, { certific
 }
 
 async function connectPeer(
-  from: ControlPlaneNodeClient,
-  to: ControlPlaneNodeClient,
+  from: ServerNode,
+  to: ServerNode,
   pki: Pki,
   { certificate, key }: KeyPair,
   signal: AbortSignal,
@@ -145,7 +150,7 @@ async function connectPeer(
 }
 
 /** The peer URL that this member advertises. */
-async function peerUrl(member: ControlPlaneNodeClient, pki: Pki, signal: AbortSignal) {
+async function peerUrl(member: ServerNode, pki: Pki, signal: AbortSignal) {
   const pair = pki.nodes.get(member.node)?.get('etcd/healthcheck-client');
   if (!pair) throw new ConnectivityError(`${member.node} has no client certificate for etcd`);
   const etcd = await openMember(member, pki.authorities.get('etcd')?.bundle ?? '', pair);

@@ -1,11 +1,11 @@
 import { createPublicKey } from 'node:crypto';
-import { readyApi } from '../../operation/connections.ts';
 import { privateKey, publicPem } from '../../pki/keys.ts';
 import { isRollback, type Journal, placedAt } from '../../pki/rotation/journal.ts';
 import { freshTokenKey, sidesOf } from '../../pki/rotation/overlay.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
 import type { RotationContext, RotationRun } from './context.ts';
+import { apiOf, type ContextWithApi, type PhaseContext } from './context.ts';
 import { restartWorkloadsOrReject } from './findings.ts';
 import { isTokenAccepted, mintToken, resignToken, surveyTokens } from './tokens.ts';
 
@@ -18,7 +18,7 @@ function unusedSince(journal: Journal): number | undefined {
 }
 
 /** Tokens of the old key may be in use in unknown places. */
-export function pauseForOldTokens({ run, journal }: RotationContext): string | undefined {
+export function pauseForOldTokens({ run, journal }: PhaseContext): string | undefined {
   const since = unusedSince(journal);
   const end = since === undefined ? 0 : since + run.settings.tokensLastMs;
   if (end <= Date.now()) return undefined;
@@ -33,13 +33,13 @@ export function signingKeyOf({ store }: RotationRun): Pem | undefined {
 }
 
 /** @throws BootstrapError `refused` with the Secrets and pods that have tokens of the old key */
-export async function checkOldTokens(context: RotationContext): Promise<void> {
-  const { run, connections, journal } = context;
+export async function checkOldTokens(context: ContextWithApi): Promise<void> {
+  const { run, journal } = context;
   const since = unusedSince(journal);
   if (since === undefined) return;
   const oldKey = isRollback(journal) ? freshTokenKey(run.store) : signingKeyOf(run);
   if (!oldKey) return;
-  const api = await readyApi(connections);
+  const api = await apiOf(context);
   const look = () => surveyTokens({ api, now: Date.now(), signal: run.signal }, oldKey, since);
   await restartWorkloadsOrReject(context, look, since);
 }

@@ -127,6 +127,13 @@ function lastIssued(requests: readonly CertificateSigningRequest[], pair: CaPair
   return [...new Map(issued.map((each) => [`${each.signer} ${each.user}`, each])).values()];
 }
 
+/** The last client certificate that the cluster has signed for each kubelet, by node. */
+export async function lastKubeletCertificates(reader: ApiReader, pair: CaPair): Promise<ReadonlyMap<string, Issued>> {
+  const issued = lastIssued(await listForRotation(reader, PATHS.csrs.all, 200), pair, Date.now());
+  const ofKubelets = issued.filter(({ signer }) => signer === KUBELET_SIGNER);
+  return new Map(ofKubelets.map((each) => [each.user.replace(/^system:node:/, ''), each]));
+}
+
 /** The nodes whose kubelet has received a client certificate from the new CA. */
 function renewedNodes(issued: readonly Issued[]): ReadonlySet<string> {
   const renewed = issued.filter(({ signer, isOld }) => signer === KUBELET_SIGNER && !isOld);
@@ -210,7 +217,11 @@ export interface SigningTime {
 /** How far kube-controller-manager backdates certificates (measured with 1.36.2: start and end, by 5 minutes). */
 const SIGNER_BACKDATING_MS = 5 * 60_000;
 /** Tolerated difference between the clocks of two machines. */
-const CLOCK_TOLERANCE_MS = 60_000;
+export const CLOCK_TOLERANCE_MS = 60_000;
+
+/** Whether a certificate that expires at `ends` was signed after the new CA began to sign. */
+export const isSignedSince = (ends: number, { since, duration }: SigningTime, now: number): boolean =>
+  ends >= since + duration - SIGNER_BACKDATING_MS - CLOCK_TOLERANCE_MS && ends <= now + duration + CLOCK_TOLERANCE_MS;
 
 /**
  * Nodes whose kubelet still has a client certificate of the old CA, judged by its expiry: certificates of the new CA are valid
@@ -219,18 +230,14 @@ const CLOCK_TOLERANCE_MS = 60_000;
  */
 function kubeletCertificateFindings(
   looks: readonly KubeletLook[],
-  { since, duration }: SigningTime,
+  signing: SigningTime,
   renewed: ReadonlySet<string>,
   now: number,
 ): readonly RotationFinding[] {
   return looks.flatMap(({ node, certificateEnds: ends, startedAt }) => {
     // unreachable kubelets are reported separately
     if (renewed.has(node) || startedAt === undefined) return [];
-    const isOfNew =
-      ends &&
-      ends >= since + duration - SIGNER_BACKDATING_MS - CLOCK_TOLERANCE_MS &&
-      ends <= now + duration + CLOCK_TOLERANCE_MS;
-    if (isOfNew) return [];
+    if (ends && isSignedSince(ends, signing, now)) return [];
     const message =
       ends === undefined
         ? 'its kubelet does not report when its client certificate expires, so it may be from the old CA'

@@ -110,10 +110,14 @@ function checkRootCa(namespace: string, configMap: ConfigMap | undefined, pair: 
   return checkPlace({ ...common, bundles: { 'ca.crt': configMap.data?.['ca.crt'] }, detail: '', hint }, pair);
 }
 
+export function bundlesInClusterInfo(configMap: ConfigMap | undefined): readonly string[] {
+  const clusters = listAt(readManifest(configMap?.data?.['kubeconfig'] ?? ''), 'clusters');
+  return clusters.map((each) => decodeBase64(textAt(each, 'cluster', 'certificate-authority-data')));
+}
+
 /** The CA for joining machines. */
 function clusterInfoPlace(configMap: ConfigMap | undefined): TrustPlace {
-  const clusters = listAt(readManifest(configMap?.data?.['kubeconfig'] ?? ''), 'clusters');
-  const bundles = clusters.map((each) => decodeBase64(textAt(each, 'cluster', 'certificate-authority-data')));
+  const bundles = bundlesInClusterInfo(configMap);
   return {
     kind: 'cluster-info',
     object: 'ConfigMap kube-public/cluster-info',

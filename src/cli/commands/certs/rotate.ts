@@ -2,38 +2,32 @@ import type { Cluster } from '../../../config/cluster.ts';
 import { minorFacts } from '../../../kubernetes/facts.ts';
 import { reloadSeconds } from '../../../kubernetes/file-flags.ts';
 import { loadChecked } from '../../../operation/load-cluster.ts';
-import { outdatedUserData } from '../../../operation/outdated-user-data.ts';
-import { beginRollback, canRollBack, currentRecord, isRollback, type Journal } from '../../../pki/rotation/journal.ts';
+import type { Run } from '../../../operation/run.ts';
+import { beginRollback, currentRecord, isNotDeployed, type Journal } from '../../../pki/rotation/journal.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
-import {
-  CAS,
-  commandOf,
-  kindOf,
-  type Phase,
-  phasesOf,
-  phaseText,
-  type Subject,
-  subjectsText,
-} from '../../../pki/rotation/phases.ts';
+import { CAS, commandOf, kindOf, type Phase, phasesOf, type Subject } from '../../../pki/rotation/phases.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { BootstrapError } from '../../../util/errors.ts';
-import type { JsonMap } from '../../../util/json.ts';
 import { didYouMean } from '../../../util/text.ts';
 import { beginRotation, restoreRotation } from '../../../workflows/rotation/begin.ts';
 import type { RotationRun, RotationSettings } from '../../../workflows/rotation/context.ts';
+import { rejectEncryptedKeys } from '../../../workflows/rotation/manual/next-phase.ts';
 import { decideOnRestarts } from '../../../workflows/rotation/restarts-ahead.ts';
-import { type Outcome, rollBackRotation, rotate } from '../../../workflows/rotation/rotate.ts';
+import { rollBackRotation, rotate } from '../../../workflows/rotation/rotate.ts';
+import { warnAboutUserKubeconfigs } from '../../../workflows/rotation/user-kubeconfigs.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_ROTATE_CA_OPTIONS, CERTS_ROTATE_SA_KEY_OPTIONS } from '../../definitions/certs.ts';
-import { processIo, type TextOptions } from '../../io.ts';
+import { processIo } from '../../io.ts';
 import { awaitNewMachines } from '../../new-machines.ts';
-import { parseTime, reportDiagnostics } from '../../output/format.ts';
+import { parseTime } from '../../output/format.ts';
 import { planText } from '../../output/plan-text.ts';
+import { outcomeData, outcomeText, rotationData, rotationText } from '../../output/rotation-text.ts';
 import { askYesOrNo, confirm, consentFor, rejectWithoutTerminal, rolloutTimes } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
 import { readNewCaOptions } from './new-ca.ts';
+import { runNextPhase, showDelivery, warnAboutUserData } from './next-phase.ts';
 
 export function rotateCa(options: RotationOptions, which?: string): Promise<number> {
   return runRotation(options, (cluster, journal) => {
@@ -63,10 +57,26 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
     io.result(rotationData(journal), () => (journal ? rotationText(journal, io) : 'no rotation is in progress'));
     return 0;
   };
-  if (options.status) return show(readJournal(store));
+  const shown = options.status ? readJournal(store) : undefined;
+  if (options.status && !(shown && currentRecord(shown).printed)) return show(shown);
+  if (options.nextPhase) rejectEncryptedKeys(store);
   const loaded = await loadChecked(space, options, undefined, 'keep');
   await unlock(io, space, loaded.cluster);
-  await awaitNewMachines({ io, cluster: loaded.cluster }, options);
+  const rotationOf = (run: Run, subjects: readonly Subject[]): RotationRun => ({
+    ...run,
+    space,
+    loaded,
+    store,
+    settings: rotationSettings(loaded.cluster, subjects, options),
+    show: (plan) => {
+      if (options.verbose) io.note(planText(plan, io));
+    },
+  });
+  if (shown)
+    return withRun(io, { command: commandOf(shown.subjects) }, (run) =>
+      showDelivery(rotationOf(run, shown.subjects), shown, io),
+    );
+  if (!options.nextPhase) await awaitNewMachines({ io, cluster: loaded.cluster }, options);
   const all = new Set(loaded.cluster.controlPlaneNodes.map(({ name }) => name));
   if (options.fromNodes) {
     const run = { command: 'bootstrap certs rotate-ca --from-nodes', locked: space };
@@ -82,55 +92,25 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
     return askYesOrNo('Restart them at that time?');
   };
   const subjectsOf = () => chosen(loaded.cluster, readJournal(store));
-  const saying = `stopping; run \`${commandOf(subjectsOf())}${io.clusterFlags} --apply\` to resume; press Ctrl-C again to exit immediately`;
+  const saying = `stopping; run \`${commandOf(subjectsOf())}${io.clusterFlags} ${options.nextPhase ? '--status' : '--apply'}\` to resume; press Ctrl-C again to exit immediately`;
   return withRun(io, { command: commandOf(subjectsOf()), locked: space, saying }, async (run) => {
-    const rotation: RotationRun = {
-      ...run,
-      space,
-      loaded,
-      store,
-      settings: rotationSettings(loaded.cluster, subjectsOf(), options),
-      show: (plan) => {
-        if (options.verbose) io.note(planText(plan, io));
-      },
-    };
+    const rotation = rotationOf(run, subjectsOf());
     const journal = await beginRotation(rotation, { rollback: options.rollback === true });
+    if (options.nextPhase) return runNextPhase(rotation, journal, io, options);
+    if (isNotDeployed(journal) && !options.rollback)
+      warnAboutUserKubeconfigs(
+        rotation,
+        '`--pause-before issue` and `--pause-before distrust` give users time for this',
+      );
     if (!options.apply) return show(journal);
     if (!options.quiet) io.note(rotationText(options.rollback ? beginRollback(journal, new Date()) : journal, io));
     const decided = options.rollback ? rotation : await decideOnRestarts(rotation, journal, askToRestart);
     await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
     const outcome = await (options.rollback ? rollBackRotation : rotate)(decided, journal);
-    // only the cluster CA is also on workers
-    const isAffected = (name: string) => all.has(name) || journal.subjects.includes('kubernetes');
-    if (!isRollback(outcome.journal)) reportDiagnostics(outdatedUserData(space, isAffected), io);
+    warnAboutUserData(rotation, outcome.journal, io);
     io.result(outcomeData(outcome), () => outcomeText(outcome, io));
     return 0;
   });
-}
-
-function outcomeText({ journal, pause }: Outcome, io: TextOptions): string {
-  if (pause !== undefined) return [pause, '', rotationText(journal, io)].join('\n');
-  const what = subjectsText(journal.subjects);
-  if (journal.encryption) return encryptionText(journal);
-  if (isRollback(journal)) return `The rotation of ${what} was rolled back. Only the old one is trusted.`;
-  const [is, old] = journal.subjects.length > 1 ? ['are', 'ones are'] : ['is', 'one is'];
-  return `${what[0]?.toUpperCase()}${what.slice(1)} ${is} replaced. The old ${old} no longer trusted.`;
-}
-
-function encryptionText(journal: Journal): string {
-  const present = journal.encryption?.[isRollback(journal) ? 'from' : 'to'];
-  const how = present
-    ? `All objects of ${present.resources.join(', ')} are stored with ${present.provider}.`
-    : 'Nothing is encrypted any longer.';
-  if (isRollback(journal))
-    return `The rotation was rolled back. ${how}\nRestore the previous spec.encryption in the cluster file, too.`;
-  return how;
-}
-
-function outcomeData(outcome: Outcome) {
-  return outcome.pause === undefined
-    ? { outcome: isRollback(outcome.journal) ? 'taken-back' : 'done', rotation: null }
-    : { outcome: 'paused', why: outcome.pause, ...rotationData(outcome.journal) };
 }
 
 type RotationOptions = Partial<
@@ -198,54 +178,4 @@ function chosenAuthorities(which: string, hasOwnEtcd: boolean): readonly Subject
   throw new BootstrapError('usage', why, {
     hint: didYouMean(other, [...there, 'all']) ?? `CAs: ${there.join(', ')}, or all`,
   });
-}
-
-/** The progress of a rotation and the next commands. */
-export function rotationText(journal: Journal, { color, clusterFlags = '' }: TextOptions): string {
-  const { subjects, records } = journal;
-  const now = currentRecord(journal);
-  const phases = phasesOf(subjects);
-  const at = phases.indexOf(now.phase);
-  const width = Math.max(...phases.map((phase) => phase.length));
-  const lines = phases.map((phase, i) => {
-    const isDone = i < at || (i === at && now.proven !== undefined);
-    const mark = isDone ? color.green('✓') : i === at ? color.yellow('▸') : ' ';
-    const record = records.findLast((each) => each.phase === phase);
-    const when = i <= at && record ? minuteText(record.proven ?? record.placed ?? record.begun) : '';
-    return `  ${mark} ${phase.padEnd(width)}  ${when.padEnd(16)}  ${i === at ? progressText(journal) : phaseText(phase, subjects)}`.trimEnd();
-  });
-  const command = `${commandOf(subjects)}${clusterFlags}`;
-  return [
-    `${isRollback(journal) ? 'Rollback of the rotation' : 'Rotation'} of ${subjectsText(subjects)}, started ${minuteText(records[0]?.begun ?? '')}`,
-    ...lines,
-    ...(isRollback(journal) ? [] : [`Resume:     ${command} --apply`]),
-    canRollBack(journal) ? `Roll back:  ${command} --rollback --apply` : 'The rotation can no longer be rolled back.',
-  ].join('\n');
-}
-
-function progressText(journal: Journal): string {
-  const { phase, placed, proven } = currentRecord(journal);
-  const text = phaseText(phase, journal.subjects);
-  if (proven !== undefined) return text;
-  return placed === undefined ? `in progress: ${text}` : `on all control-plane nodes, not verified yet: ${text}`;
-}
-
-/** `2026-11-23 18:30` (UTC). */
-function minuteText(moment: string): string {
-  return moment.slice(0, 16).replace('T', ' ');
-}
-
-function rotationData(journal: Journal | undefined): JsonMap {
-  if (!journal) return { rotation: null };
-  const { subjects, direction, records } = journal;
-  return {
-    rotation: {
-      subjects,
-      direction,
-      phase: currentRecord(journal).phase,
-      phases: phasesOf(subjects),
-      mayTurnBack: canRollBack(journal),
-      records: records.map((record) => ({ ...record })),
-    },
-  };
 }

@@ -4,7 +4,7 @@ import { openPlainStore } from '../../../pki/store.ts';
 import { encryptsItself, type ObjectsByProvider, storedIn } from '../../../workflows/encryption-status.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { table } from '../../output/format.ts';
-import { rotationText } from '../certs/rotate.ts';
+import { rotationText } from '../../output/rotation-text.ts';
 import { onEtcd } from '../etcd/connect.ts';
 
 export function encryptionStatus(options: CommonOptions): Promise<number> {

@@ -249,6 +249,12 @@ const adoptionSteps = (flags: string): readonly string[] => [
 
 const PACKAGES = `packages: {repository: "${PUBLIC_PACKAGES.repository}", containerd: {aptRepository: "${PUBLIC_PACKAGES.containerd.aptRepository}"}}`;
 
+const deliverySteps = (nodes: string, flags: string): readonly string[] => [
+  `  Or with your own tools: copy ${nodes}/NAME/ to / on each node, and run there`,
+  '    systemctl daemon-reload && systemctl enable kubelet && systemctl restart kubelet',
+  `    Then: bootstrap apply --objects${flags}`,
+];
+
 function nextSteps(space: Workspace, cluster: Cluster, flags: string): readonly string[] {
   const nodes = allNodes(cluster);
   const [controlPlaneNode] = cluster.controlPlaneNodes;
@@ -274,5 +280,6 @@ function nextSteps(space: Workspace, cluster: Cluster, flags: string): readonly 
     `    ${sudo}bootstrap plan${flags}        shows the changes of each file`,
     `    ${sudo}bootstrap apply${flags}       installs the files and waits until the cluster is healthy`,
     ...(isHere ? [] : [`  Or without SSH: bootstrap user-data${flags}   generates user-data for cloud machines`]),
+    ...(isHere || !controlPlaneNode ? [] : deliverySteps(path('nodes'), flags)),
   ];
 }

@@ -1,0 +1,62 @@
+import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
+import { pkiInventory } from '../../../pki/inventory.ts';
+import { availablePki } from '../../../pki/list.ts';
+import type { Authority, KeyPair, Pki } from '../../../pki/pki.ts';
+import { changesSigner, enterPhase, JOURNAL, previousPhase } from '../../../pki/rotation/journal.ts';
+import { withRotation } from '../../../pki/rotation/overlay.ts';
+import { inMemory } from '../../../pki/store.ts';
+import { renderCluster } from '../../../render/render.ts';
+import { fileAt } from '../../../rollout/renewed-files.ts';
+import { type Pem, SecretPem } from '../../../util/secret.ts';
+import type { PhaseContext } from '../context.ts';
+
+/** How the current phase changes the files of a node. */
+export interface PhaseChanges {
+  readonly fileSet: NodeFiles;
+  readonly changed: readonly NodeFile[];
+  readonly removed: readonly string[];
+}
+
+/** Compares the files of the current phase with those of the previous one. It needs only the journal, so it can be repeated at any time. */
+export function findPhaseChanges(context: PhaseContext): readonly PhaseChanges[] {
+  const { cluster, context: renderContext } = context.run.loaded;
+  const previous = renderCluster(cluster, previousIdentities(context), renderContext).fileSets;
+  return context.rendered.fileSets.map((fileSet, i) => {
+    const before = previous[i] ?? fileSet;
+    return {
+      fileSet,
+      changed: fileSet.files.filter(({ path, content }) => !fileAt(before, path)?.content.equals(content)),
+      removed: before.files.map(({ path }) => path).filter((path) => !fileAt(fileSet, path)),
+    };
+  });
+}
+
+/** The previous certificates are not kept. For the comparison, they only have to differ. */
+const REPLACED: KeyPair = { certificate: 'replaced' as Pem, key: new SecretPem('replaced') };
+
+function previousIdentities({ run, journal, rendered: { identities } }: PhaseContext): Pki {
+  const inventory = pkiInventory(run.loaded.cluster);
+  const content = JSON.stringify(enterPhase(journal, previousPhase(journal) ?? 'prepare', new Date()));
+  const before = availablePki(
+    inventory,
+    withRotation(inMemory(run.store, new Map([[JOURNAL, { path: JOURNAL, content }]]))),
+  );
+  const isSignerNew = changesSigner(journal);
+  if (journal.subjects.includes('service-account')) {
+    const { key, publicKeys } = before.serviceAccount;
+    return {
+      ...identities,
+      serviceAccount: { ...identities.serviceAccount, ...(isSignerNew ? { key } : { publicKeys }) },
+    };
+  }
+  const withSigner = (trust: Authority, { certificate, key }: Authority) => ({ ...trust, certificate, key });
+  const authorities = new Map(identities.authorities);
+  for (const [name, now] of identities.authorities) {
+    const old = journal.subjects.includes(name) && before.authorities.get(name);
+    if (old) authorities.set(name, isSignerNew ? withSigner(now, old) : withSigner(old, now));
+  }
+  const nodes = new Map([...identities.nodes].map(([name, pairs]) => [name, new Map(pairs)]));
+  for (const { use, authority } of isSignerNew ? inventory.leaves : [])
+    if (use.kind === 'node' && journal.subjects.includes(authority)) nodes.get(use.node)?.set(use.leaf, REPLACED);
+  return { ...identities, authorities, nodes };
+}

@@ -1,0 +1,178 @@
+import { askKubelet, type KubeletLook } from '../../../clients/kubelet-client.ts';
+import { allNodes } from '../../../config/cluster.ts';
+import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
+import { desiredPods } from '../../../health/pods/desired.ts';
+import { mirrorPods } from '../../../health/pods/mirror-pod.ts';
+import { isOfControlPlane } from '../../../health/through-api.ts';
+import { nameOf, readManifest } from '../../../kubernetes/manifest.ts';
+import { conditionOf, PATHS } from '../../../kubernetes/objects.ts';
+import type { NodeFiles } from '../../../node-files/node-files.ts';
+import { readCertificate } from '../../../pki/certificate.ts';
+import { serverTrustOf } from '../../../pki/chain.ts';
+import { publicKeyOf, publicKeys } from '../../../pki/keys.ts';
+import { changesSigner, currentRecord, isNotDeployed, removesTrust } from '../../../pki/rotation/journal.ts';
+import { authorityOf, keyPairOf } from '../../../render/kubeconfig.ts';
+import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../../render/stamp.ts';
+import { mapConcurrent } from '../../../util/concurrency.ts';
+import { pendingText } from '../../../util/failed-check.ts';
+import { listAt, textAt } from '../../../util/json.ts';
+import { isoSeconds, listed } from '../../../util/text.ts';
+import { CLUSTER_INFO_PATH } from '../../apply/api-objects.ts';
+import { signingDuration } from '../cas.ts';
+import { caPair, type DirectContext } from '../context.ts';
+import { listForRotation } from '../findings.ts';
+import { CLOCK_TOLERANCE_MS, isSignedSince, kubeletFinding, lastKubeletCertificates } from '../survey.ts';
+import { keyIdOf, mintToken, signedWith } from '../tokens.ts';
+import { bundlesInClusterInfo, ROOT_CA, trustsAll } from '../trust-findings.ts';
+import { waitForAuthentication, waitForRootCas } from '../wait-for-trust.ts';
+import type { Evidence } from './evidence.ts';
+
+/** Checks what the API shows of the current phase. @throws ProbeError if it stops responding */
+export async function checkThroughApi(context: DirectContext, evidence: Evidence): Promise<void> {
+  const { run, journal, rendered, api } = context;
+  const nodes = await listForRotation({ api, signal: run.signal }, PATHS.nodes.all, 100);
+  for (const fileSet of rendered.fileSets.slice(0, run.loaded.cluster.controlPlaneNodes.length)) {
+    const node = nodes.find((each) => nameOf(each) === fileSet.node.toLowerCase());
+    // its mirror pods would show their last state
+    if (!node || conditionOf(node, 'Ready')?.status === 'Unknown')
+      evidence.problems.push(`${fileSet.node}: its kubelet does not report to the API`);
+    else evidence.problems.push(...(await checkPods(context, fileSet)));
+  }
+  if (isNotDeployed(journal)) return;
+  if (journal.subjects.includes('service-account')) evidence.problems.push(...(await checkTokenKeys(context)));
+  else evidence.problems.push(...(await checkPublishedCas(context)));
+  await checkKubelets(context, new Set(nodes.map(nameOf)), evidence);
+}
+
+async function checkPods({ run, api }: DirectContext, fileSet: NodeFiles): Promise<readonly string[]> {
+  const files = fileSet.files.filter(isOfControlPlane);
+  const pods = desiredPods({ ...fileSet, files });
+  const names = pods.map(({ name }) => name);
+  const found = await mirrorPods(api, names, { node: fileSet.node, pods }, { signal: run.signal });
+  return pods.flatMap(({ name, component }, i) => {
+    const pod = found.get(name);
+    if (!pod) return `${name}: does not run`;
+    // `apply` keeps the flags with which a member has joined
+    const digest = component === 'etcd' ? INPUTS_DIGEST : MANIFEST_DIGEST;
+    if (pod.annotations[digest] !== textAt(readManifest(files[i]?.content ?? ''), 'metadata', 'annotations', digest))
+      return `${name}: does not run with the manifest in nodes/${fileSet.node}`;
+    return pod.ready ? [] : `${name}: is not ready`;
+  });
+}
+
+async function checkTokenKeys({ run: { signal }, rendered, api }: DirectContext): Promise<readonly string[]> {
+  const { key, publicKeys: accepted } = rendered.identities.serviceAccount;
+  const problems: string[] = [];
+  // not served if the issuer is not an HTTPS URL
+  const { body } = await api.request('GET', '/openid/v1/jwks', { signal });
+  const published = listAt(body, 'keys').map((each) => textAt(each, 'kid'));
+  if (published.length && publicKeys(accepted).some((each) => !published.includes(keyIdOf(each))))
+    problems.push(`${api.what}: does not have the sa.pub of this phase`);
+  if (signedWith(await mintToken(api, { signal })) !== keyIdOf(publicKeyOf(key)))
+    problems.push(`${api.what}: does not have the sa.key of this phase`);
+  return problems;
+}
+
+async function checkPublishedCas({
+  run: { signal },
+  journal,
+  rendered,
+  api,
+}: DirectContext): Promise<readonly string[]> {
+  const [cluster, frontProxy] = (['kubernetes', 'front-proxy'] as const).map((name) =>
+    journal.subjects.includes(name) ? authorityOf(rendered.identities, name) : undefined,
+  );
+  if (!cluster && !frontProxy) return [];
+  const once = { seconds: 0, signal };
+  const wanted = { 'client-ca-file': cluster?.bundle, 'requestheader-client-ca-file': frontProxy?.bundle };
+  const how = removesTrust(journal, currentRecord(journal).phase) ? 'exactly' : 'at-least';
+  const problems = (await waitForAuthentication(api, wanted, once, how)).map(pendingText);
+  if (!cluster) return problems;
+  problems.push(...(await waitForRootCas(api, serverTrustOf(cluster), once)).map(pendingText));
+  if (
+    bundlesInClusterInfo(await api.get(CLUSTER_INFO_PATH, { signal })).some(
+      (each) => !trustsAll(each, cluster.bundle, 'exactly'),
+    )
+  )
+    problems.push('cluster-info does not contain exactly the trusted CAs');
+  return problems;
+}
+
+/** Each phase restarts the kubelets, which read the cluster CA and their own certificate only at startup. */
+async function checkKubelets(
+  context: DirectContext,
+  registered: ReadonlySet<string>,
+  evidence: Evidence,
+): Promise<void> {
+  const { run, journal, api } = context;
+  const pair = caPair(context, 'kubernetes');
+  if (!pair) return;
+  const { signal } = run;
+  const all = allNodes(run.loaded.cluster).map(({ name }) => name);
+  const missing = all.filter((name) => !registered.has(name.toLowerCase()));
+  if (missing.length) evidence.unverified.push(`nodes that are not registered: ${listed(missing)}`);
+  const begun = Date.parse(currentRecord(journal).begun);
+  const issued = await lastKubeletCertificates({ api, signal }, pair);
+  const findProblem = async (node: string) => {
+    const look = await askKubelet(api, node.toLowerCase(), Date.now(), { signal });
+    if (look.startedAt === undefined)
+      return [
+        kubeletFinding(
+          node,
+          `its kubelet cannot be checked (${look.problem ?? 'it has no metrics'})`,
+          'start it, and repeat the steps for this node',
+        ),
+      ];
+    if (look.startedAt < begun - START_PRECISION_MS)
+      return [
+        kubeletFinding(
+          node,
+          `its kubelet has not restarted since ${isoSeconds(look.startedAt)}`,
+          'repeat the steps for this node',
+        ),
+      ];
+    if (!changesSigner(journal) || !hasOldCertificate(context, { ...look, node }, issued.get(look.node))) return [];
+    const hint = `on ${node}: copy its files, then \`rm ${KUBELET_OWN} && systemctl restart kubelet\``;
+    return [kubeletFinding(node, 'the client certificate of its kubelet was issued by the old CA', hint)];
+  };
+  evidence.findings.push(
+    ...(
+      await mapConcurrent(
+        all.filter((name) => !missing.includes(name)),
+        findProblem,
+      )
+    ).flat(),
+  );
+}
+
+/** Linux reports the time of the boot, and so the start of a process, in whole seconds. */
+const START_PRECISION_MS = 1000;
+
+/**
+ * A kubelet reports only when its certificate expires, so this compares that time with those of the known certificates.
+ * @param requested the last certificate that the cluster has signed for it, if the API still lists the request
+ */
+function hasOldCertificate(
+  { run, journal, rendered }: DirectContext,
+  { node, certificateEnds: ends }: KubeletLook,
+  requested: { readonly isOld: boolean; readonly notAfter: number } | undefined,
+): boolean {
+  // without certificate rotation, it uses the copied file
+  if (ends === undefined) return false;
+  const isInUse = ({ notAfter }: { readonly notAfter: number }) => Math.abs(notAfter - ends) < CLOCK_TOLERANCE_MS;
+  if (requested && isInUse(requested)) return requested.isOld;
+  const ca = authorityOf(rendered.identities, 'kubernetes');
+  if (isInUse(readCertificate(keyPairOf(rendered.identities, node, 'kubelet').certificate))) return false;
+  // no certificate outlasts its CA
+  if (isInUse(readCertificate(ca.certificate))) return false;
+  const signing = { since: Date.parse(currentRecord(journal).begun), duration: signingDuration(run.loaded.cluster) };
+  return !isSignedSince(ends, signing, Date.now());
+}
+
+/** When pods got both CAs, by the clock of the API server; undefined if that is unknown. */
+export async function readPodCasUpdate({ run, api }: DirectContext): Promise<Date | undefined> {
+  const configMap = await api.get(PATHS.configMaps.named('kube-system', ROOT_CA), { signal: run.signal });
+  const times = listAt(configMap, 'metadata', 'managedFields').flatMap((each) => textAt(each, 'time') || []);
+  const last = times.sort().at(-1);
+  return last === undefined ? undefined : new Date(last);
+}

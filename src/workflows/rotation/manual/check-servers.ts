@@ -1,0 +1,148 @@
+import { openHttp, servedCertificate } from '../../../clients/https-client.ts';
+import { failureIn, ignoreProbeError, ProbeError } from '../../../clients/probe-error.ts';
+import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
+import { apiAddresses } from '../../../health/find-api.ts';
+import { kubeletConfigIn, manifestsOf } from '../../../health/pods/desired.ts';
+import { type Endpoint, nodeEndpoints } from '../../../health/process.ts';
+import { formatHostPort } from '../../../kubernetes/addresses.ts';
+import type { NodeFiles } from '../../../node-files/node-files.ts';
+import type { KeyPair } from '../../../pki/pki.ts';
+import { currentRecord, isNotDeployed, removesTrust } from '../../../pki/rotation/journal.ts';
+import { authorityOf } from '../../../render/kubeconfig.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
+import { errorText } from '../../../util/errors.ts';
+import { below } from '../../../util/json.ts';
+import { listed } from '../../../util/text.ts';
+import { issueTestClient, type OldAuthority, readRotatedAuthorities, tryClient } from '../connectivity.ts';
+import type { PhaseContext } from '../context.ts';
+import { pollingNodes } from '../pod-server.ts';
+import { type Server, type ServerNode, serversOf, TEST_USER } from '../servers.ts';
+import { kubeletFinding } from '../survey.ts';
+import { comesFrom } from '../trust-findings.ts';
+import type { Evidence } from './evidence.ts';
+
+/**
+ * Checks that the API servers present a certificate of the CA that issues in this phase.
+ * @returns whether any address of the API responds
+ */
+export async function checkApiCertificates({ run, rendered }: PhaseContext, { problems }: Evidence): Promise<boolean> {
+  const { cluster } = run.loaded;
+  const { certificate, bundle } = authorityOf(rendered.identities, 'kubernetes');
+  const served = await mapConcurrent(apiAddresses(cluster), async ({ name, host, port }) => {
+    const leaf = await servedCertificate(name, { reach: { host, port }, signal: run.signal }).catch(ignoreProbeError);
+    return leaf ? [{ name, leaf }] : [];
+  });
+  for (const { name, leaf } of served.flat())
+    if (comesFrom(leaf, bundle) && !comesFrom(leaf, certificate))
+      problems.push(`the apiserver at ${name}: still has the certificate of the previous phase`);
+  return served.flat().length > 0;
+}
+
+/** Checks that `bootstrap serve` has a certificate that kubelets will trust in the next phase. */
+export async function checkServedPods({ run, journal, rendered }: PhaseContext, evidence: Evidence): Promise<void> {
+  const { cluster } = run.loaded;
+  if (!cluster.serve || !pollingNodes(cluster, journal.subjects).length) return;
+  const object = `bootstrap serve at ${formatHostPort(cluster.serve.endpoint)}`;
+  try {
+    const leaf = await servedCertificate(object, { reach: cluster.serve.endpoint, signal: run.signal });
+    if (comesFrom(leaf, authorityOf(rendered.identities, 'kubernetes').certificate)) return;
+    const message = 'does not have the certificate of this phase, so kubelets would get no static pods from it';
+    const hint = 'run `bootstrap render --publish`; if the server runs from a copy of serve/, update that copy';
+    evidence.findings.push({ kind: 'pod-server', severity: 'error', object, message, hint });
+  } catch (error) {
+    evidence.unverified.push(`${object}, which a restarted kubelet needs for its pods: ${failureIn(error).seen}`);
+  }
+}
+
+/** Connects directly to each API server, etcd member and kubelet, and checks which of the rotated CAs it trusts. */
+export async function checkTrustedCas(context: PhaseContext, evidence: Evidence): Promise<void> {
+  const { run, journal, rendered } = context;
+  if (isNotDeployed(journal)) return;
+  const isRemoval = removesTrust(journal, currentRecord(journal).phase);
+  const tested = readRotatedAuthorities(run.store, journal, isRemoval ? 'removed' : 'kept');
+  const nodes = allNodes(run.loaded.cluster).flatMap((node, i) => {
+    const fileSet = rendered.fileSets[i];
+    return fileSet ? { node, fileSet } : [];
+  });
+  const unreachable: string[] = [];
+  const checkNode = async ({ node, fileSet }: (typeof nodes)[number]) => {
+    const servers = serversOn(context, node, fileSet);
+    const results = tested.flatMap((ca) =>
+      servers
+        .filter(({ authority }) => authority === ca.name)
+        .map(async (server) => ({
+          node,
+          server,
+          ...(await checkServer(server, ca, isRemoval ? 'refused' : 'trusted', run.signal)),
+        })),
+    );
+    return Promise.all(results);
+  };
+  for (const { node, server, problem, isUnknown } of (await mapConcurrent(nodes, checkNode, MACHINES_AT_ONCE)).flat()) {
+    if (isUnknown) unreachable.push(server.name);
+    if (!problem) continue;
+    if (node.role === 'control-plane') evidence.problems.push(`${server.name}: ${problem}`);
+    else evidence.findings.push(kubeletFinding(node.name, `its kubelet ${problem}`, 'repeat the steps for this node'));
+  }
+  if (unreachable.length)
+    evidence.unverified.push(
+      `the CAs and certificates of these servers, which do not respond to this machine: ${listed([...new Set(unreachable)], 12)}`,
+    );
+  for (const { name } of tested.filter(({ key }) => !key))
+    evidence.unverified.push(
+      `that servers ${isRemoval ? 'reject the removed' : 'accept the new'} CA ${name}: its key is not here`,
+    );
+}
+
+async function checkServer(
+  { client, connect }: Server,
+  ca: OldAuthority,
+  expected: 'trusted' | 'refused',
+  signal: AbortSignal,
+): Promise<{ readonly problem?: string; readonly isUnknown?: true }> {
+  try {
+    if (!(await connect(client.pair))) return { problem: `rejects the certificate of ${client.name}` };
+  } catch (error) {
+    signal.throwIfAborted();
+    if (!(error instanceof ProbeError)) return { problem: errorText(error) };
+    return error.code === 'unreachable' ? { isUnknown: true } : { problem: error.seen };
+  }
+  if (!ca.key) return {};
+  const pair = await issueTestClient(ca, ca.key);
+  const { outcome } = await tryClient(() => connect(pair), signal);
+  if (outcome === expected) return {};
+  if (outcome === 'unknown') return { isUnknown: true };
+  return {
+    problem: expected === 'trusted' ? `does not trust both CAs ${ca.name}` : `still trusts the removed CA ${ca.name}`,
+  };
+}
+
+/** The servers of a node, at its own address. Peer ports accept only connections from other members. */
+function serversOn(
+  { run: { signal }, rendered }: PhaseContext,
+  node: ClusterNode,
+  fileSet: NodeFiles,
+): readonly Server[] {
+  const [host] = node.addresses;
+  const direct: ServerNode = {
+    node: node.name,
+    endpoints: () => nodeEndpoints(manifestsOf(fileSet)),
+    reach: async ({ port }: Endpoint) => ({ host, port }),
+  };
+  const pki = rendered.identities;
+  const nodeClients = new Map(node.role === 'control-plane' ? [[node.name, direct]] : []);
+  const name = `kubelet of ${node.name}`;
+  const port = Number(below(kubeletConfigIn(fileSet), 'port') ?? 10250);
+  const connect = async (client: KeyPair) => {
+    // most kubelets have self-signed certificates, and the request contains nothing secret
+    const http = openHttp({ what: name, reach: { host, port }, tls: { server: undefined, client } });
+    const request = { method: 'GET', path: '/healthz', milliseconds: 5000, signal };
+    const { status } = await http.request(request).finally(() => http.close());
+    return status === 401 ? '' : TEST_USER;
+  };
+  const client = { name: 'super-admin.conf', pair: pki.superAdmin, user: TEST_USER };
+  return [
+    ...serversOf({ nodeClients, pki, signal }).filter(({ isPeerPort }) => !isPeerPort),
+    { name, authority: 'kubernetes', client, connect },
+  ];
+}

@@ -1,0 +1,228 @@
+import { retryFor } from '../../../clients/api-retry.ts';
+import { findApi } from '../../../health/find-api.ts';
+import { inventoryOf, renderClusterDirectory, renderIfPossible } from '../../../operation/cluster-directory.ts';
+import { beginApiChange } from '../../../operation/open-cluster.ts';
+import { renewServedCertificate } from '../../../operation/served-pods.ts';
+import { isEncrypted } from '../../../pki/age/keys.ts';
+import { stillMissing } from '../../../pki/external/requests.ts';
+import {
+  changesSigner,
+  currentRecord,
+  enterPhase,
+  isNotDeployed,
+  isRollback,
+  type Journal,
+  markPlaced,
+  markPodsUpdated,
+  markPrinted,
+  markVerified,
+  markWorkersDone,
+  nextPhase,
+  removesTrust,
+} from '../../../pki/rotation/journal.ts';
+import { withRotation } from '../../../pki/rotation/overlay.ts';
+import { commandOf } from '../../../pki/rotation/phases.ts';
+import { finishRotation, writeJournal } from '../../../pki/rotation/prepare.ts';
+import type { PkiStore } from '../../../pki/store.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { count, listed } from '../../../util/text.ts';
+import { checkClientsDirectly } from '../cas.ts';
+import { type DirectContext, type PhaseContext, type RotationRun, workersBehind, workersOf } from '../context.ts';
+import { findingText, rejectBlocking } from '../findings.ts';
+import { settingsDigest } from '../phase-files.ts';
+import { recordRollback } from '../rotate.ts';
+import { checkOldTokens, pauseForOldTokens } from '../service-account.ts';
+import { checkThroughApi, readPodCasUpdate } from './check-api.ts';
+import { checkApiCertificates, checkServedPods, checkTrustedCas } from './check-servers.ts';
+import type { Evidence } from './evidence.ts';
+
+/** The result of one run without SSH. */
+export type ManualOutcome = { readonly journal: Journal; readonly unverified: readonly string[] } & (
+  | ({ readonly kind: 'deliver' } & PhaseContext)
+  | { readonly kind: 'paused'; readonly why: string }
+  | { readonly kind: 'finished' }
+);
+
+/** Asks the user whether the current phase was delivered. @throws if not */
+type Confirm = (journal: Journal, unverified: readonly string[]) => Promise<void>;
+
+/** @throws BootstrapError `refused` if `nodes/` would lack the keys */
+export function rejectEncryptedKeys({ directory }: PkiStore): void {
+  if (!isEncrypted(directory)) return;
+  throw new BootstrapError('refused', `the keys in ${directory} are encrypted, so nodes/ contains no keys to deliver`, {
+    hint: 'run `bootstrap pki decrypt` first, and `bootstrap pki encrypt` after the rotation; or use --apply',
+  });
+}
+
+/**
+ * Enters the next phase for a user who delivers the files, or ends the rotation after the last one. It never leaves a phase whose
+ * steps were not printed, so the same call resumes an interrupted run, also one with SSH.
+ * @throws BootstrapError `refused` if the cluster shows that the current phase was not delivered, or a client would lose access
+ */
+export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: Confirm): Promise<ManualOutcome> {
+  const { printed, proven } = currentRecord(from);
+  const isComplete = proven !== undefined && !workersBehind(run.loaded.cluster, from).length;
+  const next = nextPhase(from);
+  const isStopped = next !== undefined && !isRollback(from) && run.settings.pauseBefore === next;
+  if (!isComplete && (!printed || isStopped)) return renderPhase(run, from, []);
+  if (isStopped) return { kind: 'paused', journal: from, unverified: [], why: `paused before ${next}, as requested` };
+
+  const context = {
+    run,
+    journal: from,
+    rendered: await renderClusterDirectory(run.space, run.loaded, { dryRun: true }),
+  };
+  rejectOutdatedFiles(context);
+  const { journal, unverified } = await checkDelivery(context);
+  if (!isNotDeployed(from)) await confirm(from, unverified);
+  if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
+  const why = pauseBeforeNext({ ...context, journal });
+  if (why !== undefined) return { kind: 'paused', journal: await writeJournal(run.store, journal), unverified, why };
+  if (!next) {
+    await finishRotation(run.store, await writeJournal(run.store, journal));
+    return { kind: 'finished', journal, unverified };
+  }
+  const settings = settingsDigest(run.loaded.cluster, journal.subjects);
+  return renderPhase(
+    run,
+    await writeJournal(run.store, enterPhase({ ...journal, settings }, next, new Date())),
+    unverified,
+  );
+}
+
+/** Returns to the previous phase. That is safe however much of the current one was delivered, so the cluster need not be healthy. */
+export async function reverseOnePhase(run: RotationRun, from: Journal): Promise<ManualOutcome> {
+  if (isNotDeployed(from)) {
+    const journal = await recordRollback(run, from);
+    await finishRotation(run.store, journal);
+    return { kind: 'finished', journal, unverified: [] };
+  }
+  const rendered = await renderIfPossible(run, { dryRun: true });
+  if (rendered) {
+    const context = { run, journal: from, rendered };
+    if (currentRecord(from).printed) rejectOutdatedFiles(context);
+    const api = await connectToApi(context);
+    if (typeof api !== 'string') await beginApiChange(api, { ...run, rendered }).finally(() => api.close());
+  }
+  const settings = settingsDigest(run.loaded.cluster, from.subjects);
+  return renderPhase(run, await recordRollback(run, { ...from, settings }), []);
+}
+
+async function renderPhase(run: RotationRun, journal: Journal, unverified: readonly string[]): Promise<ManualOutcome> {
+  const { space, loaded, store } = run;
+  const missing = stillMissing(inventoryOf(space, loaded.cluster), withRotation(store), new Date());
+  if (missing.length) {
+    const why = `An external CA must sign ${count(missing.length, 'certificate')}: run \`bootstrap certs csr\`, import the results with \`bootstrap certs import\`, and run the same command again.`;
+    return { kind: 'paused', journal, unverified, why };
+  }
+  const rendered = await renderClusterDirectory(space, loaded, {});
+  const served = await renewServedCertificate({ space, loaded, rendered });
+  run.onEvent({ kind: 'diagnostics', diagnostics: [...rendered.warnings, ...served.warnings] });
+  return { kind: 'deliver', run, rendered, journal, unverified };
+}
+
+/** Records that the user has got the steps of the current phase. */
+export async function recordPrinted({ run, journal }: PhaseContext): Promise<void> {
+  if (!currentRecord(journal).printed) await writeJournal(run.store, markPrinted(journal, new Date()));
+}
+
+/** The steps list only the files of the phase, but its manifests would also contain other changes. */
+function rejectOutdatedFiles({ rendered: { nodes } }: PhaseContext): void {
+  if (!nodes.changes.length) return;
+  const message = `nodes/ is not up to date, and a rotation does not deliver other changes: ${listed(nodes.changes.map(({ path }) => path))}`;
+  throw new BootstrapError('refused', message, {
+    hint: 'run `bootstrap render`, deliver the files that the nodes lack, and run the same command again',
+  });
+}
+
+function pauseBeforeNext(context: PhaseContext): string | undefined {
+  const { journal } = context;
+  return journal.subjects.includes('service-account') && changesSigner(journal)
+    ? pauseForOldTokens(context)
+    : undefined;
+}
+
+/** @returns why no API server can be used, if so */
+function connectToApi({ run, rendered }: PhaseContext) {
+  return findApi(run.loaded.cluster, rendered.identities, retryFor(0, run.signal), () => {}).catch((error: unknown) => {
+    if (error instanceof BootstrapError && error.code === 'unreachable') return error.message;
+    throw error;
+  });
+}
+
+/** @returns the journal with the current phase completed, and what could not be checked */
+async function checkDelivery(context: PhaseContext) {
+  const { run, rendered } = context;
+  const evidence: Evidence = { problems: [], findings: [], unverified: [] };
+  const responds = await run.step('looking for an API', () => checkApiCertificates(context, evidence));
+  if (!responds) {
+    const what = isNotDeployed(context.journal)
+      ? 'that the cluster is healthy and has the files in nodes/'
+      : `any step of the phase ${currentRecord(context.journal).phase}`;
+    return {
+      journal: markDelivered(context, undefined),
+      unverified: [`${what}, because no API server responds to this machine`],
+    };
+  }
+  const api = await connectToApi(context);
+  if (typeof api === 'string') throw notDelivered(context, [...evidence.problems, api]);
+  try {
+    await beginApiChange(api, { ...run, rendered });
+    const journal = await run.step('checking the cluster', () => checkCluster({ ...context, api }, evidence));
+    return { journal, unverified: [...evidence.unverified, ...listInvisible(context)] };
+  } finally {
+    api.close();
+  }
+}
+
+async function checkCluster(context: DirectContext, evidence: Evidence): Promise<Journal> {
+  await checkThroughApi(context, evidence);
+  await checkTrustedCas(context, evidence);
+  await checkServedPods(context, evidence);
+  if (evidence.problems.length) throw notDelivered(context, evidence.problems);
+  rejectBlocking(context, evidence.findings);
+  for (const finding of evidence.findings) context.run.warn(findingText(finding), finding.hint);
+
+  const journal = markDelivered(context, await readPodCasUpdate(context));
+  const delivered = { ...context, journal };
+  const next = nextPhase(journal);
+  if (!next || isNotDeployed(journal) || pauseBeforeNext(delivered)) return journal;
+  if (!journal.subjects.includes('service-account')) await checkClientsDirectly(delivered);
+  else if (removesTrust(journal, next)) await checkOldTokens(delivered);
+  return journal;
+}
+
+/** @param podsUpdated when pods got both CAs, if that is known */
+function markDelivered({ run, journal }: PhaseContext, podsUpdated: Date | undefined): Journal {
+  if (isNotDeployed(journal)) return journal;
+  const { phase, begun, proven } = currentRecord(journal);
+  const withWorkers = markWorkersDone(journal, workersOf(run.loaded.cluster, journal));
+  if (proven !== undefined) return withWorkers;
+  const now = new Date();
+  const delivered = markVerified(markPlaced(withWorkers, now), now);
+  const isForPods = phase === 'trust' && journal.subjects.includes('kubernetes');
+  return isForPods ? markPodsUpdated(delivered, podsUpdated ?? new Date(begun)) : delivered;
+}
+
+/** What no connection shows. */
+function listInvisible({ journal }: PhaseContext): readonly string[] {
+  if (journal.subjects.includes('service-account'))
+    return ['the files on the nodes, and tokens outside of the cluster'];
+  if (isNotDeployed(journal)) return ['the files on the nodes'];
+  const certificates = changesSigner(journal) ? ', including the client and peer certificates of the components' : '';
+  return [`the files on the nodes${certificates}`, "clients outside of the cluster, such as users' kubeconfigs"];
+}
+
+function notDelivered({ journal }: PhaseContext, problems: readonly string[]): BootstrapError {
+  const reject = (title: string, hint: string) =>
+    new BootstrapError('refused', [title, ...problems].join('\n  '), { hint });
+  if (isNotDeployed(journal))
+    return reject(
+      'a rotation can only start in a healthy cluster that has the files in nodes/:',
+      'fix this, and run the same command again',
+    );
+  return reject(
+    `the phase ${currentRecord(journal).phase} is not complete:`,
+    `\`${commandOf(journal.subjects)} --status\` prints its steps. If you have just finished them, try again in a minute`,
+  );
+}

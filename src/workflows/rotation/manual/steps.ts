@@ -1,0 +1,211 @@
+import { join } from 'node:path';
+import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
+import { ETCD_MANIFEST } from '../../../health/managed-node.ts';
+import { type DesiredPod, desiredPods } from '../../../health/pods/desired.ts';
+import type { NodeFile } from '../../../node-files/node-files.ts';
+import { changesSigner, currentRecord, isRollback, removesTrust } from '../../../pki/rotation/journal.ts';
+import { clusterObjects } from '../../../render/cluster/cluster-objects.ts';
+import { manifestPath } from '../../../render/draft-node.ts';
+import { ROOT } from '../../../render/node-files.ts';
+import { MANIFEST_DIGEST } from '../../../render/stamp.ts';
+import { parsePodName } from '../../../render/static-pods/static-pod.ts';
+import { localEndpoint } from '../../../render/view/common.ts';
+import { shellQuoted } from '../../../util/posix-quote.ts';
+import { groupByKey, listed } from '../../../util/text.ts';
+import { isCoreDns } from '../../apply/api-objects.ts';
+import type { PhaseContext } from '../context.ts';
+import { pollingNodes } from '../pod-server.ts';
+import { AUTHENTICATION } from '../trust-findings.ts';
+import { describeUserKubeconfigs } from '../user-kubeconfigs.ts';
+import { findPhaseChanges, type PhaseChanges } from './changes.ts';
+
+/** One thing that the user does to deliver a phase. */
+export interface DeliveryStep {
+  /** `manual` has no command, because it depends on the user's environment. */
+  readonly action: 'copy' | 'remove' | 'restart' | 'wait' | 'run' | 'manual';
+  readonly text: string;
+  /** Where it is done; empty for the machine with the cluster directory. */
+  readonly nodes: readonly string[];
+  /** Paths on the node. Files are copied from the same paths below `nodes/NAME`. */
+  readonly files: readonly string[];
+  /** For a POSIX shell. */
+  readonly commands: readonly string[];
+}
+
+const step = (action: DeliveryStep['action'], text: string, parts: Partial<DeliveryStep> = {}): DeliveryStep => ({
+  ...{ action, text, nodes: [], files: [], commands: [] },
+  ...parts,
+});
+
+/** The steps that deliver the current phase, in their order. @param clusterFlags the options that select the cluster directory */
+export function listDeliverySteps(context: PhaseContext, clusterFlags: string): readonly DeliveryStep[] {
+  const { run, journal } = context;
+  const names = run.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+  const changes = findPhaseChanges(context);
+  const controlPlane = changes.filter(({ fileSet }) => names.includes(fileSet.node));
+  const workers = changes.filter((each) => each.changed.length && !controlPlane.includes(each));
+  const renewsKubelets = journal.subjects.includes('kubernetes') && changesSigner(journal);
+  const isFirstPhase = currentRecord(journal).phase === 'trust' && !isRollback(journal);
+
+  const steps: DeliveryStep[] = [];
+  if (isFirstPhase)
+    steps.push(step('manual', 'Back up etcd and pki/: the new keys exist only in this cluster directory'));
+  steps.push(...controlPlane.flatMap((each) => updateControlPlaneNode(context, each)));
+  steps.push(...updateWorkers(workers));
+  if (renewsKubelets) {
+    // a kubelet that asks too early gets another certificate of the previous CA
+    steps.push(...awaitReload(context, 'every controller-manager signs with the copied key'));
+    steps.push(...renewKubelets(names), ...renewKubelets(workers.map(({ fileSet }) => fileSet.node)));
+  }
+  steps.push(...updateObjects(context, clusterFlags));
+  if (!renewsKubelets) steps.push(...awaitReload(context, 'all processes have reloaded their files'));
+  if (isFirstPhase && journal.subjects.includes('kubernetes')) steps.push(...updateTrustOfClients(context));
+  if (renewsKubelets) steps.push(...replaceOtherCertificates(context));
+  return steps;
+}
+
+const kubectlOf = ({ run: { space } }: PhaseContext): string =>
+  `kubectl --kubeconfig ${shellQuoted(space.show(join(space.dir, 'super-admin.conf')))}`;
+
+const isManifest = ({ effect }: NodeFile): boolean => effect.kind === 'manifest';
+const pathsOf = (files: readonly NodeFile[]): readonly string[] => files.map(({ path }) => path);
+const isReadByKubelet = ({ effect }: NodeFile): boolean =>
+  effect.kind === 'kubelet' || (effect.kind === 'pods' && effect.kubelet === true);
+
+const API_SERVER_MANIFEST = manifestPath('kube-apiserver');
+
+function updateControlPlaneNode(
+  context: PhaseContext,
+  { fileSet, changed, removed }: PhaseChanges,
+): readonly DeliveryStep[] {
+  const nodes = [fileSet.node];
+  const manifests = changed.filter(isManifest);
+  const steps = [...copyCertificates(nodes, changed)];
+  if ([ETCD_MANIFEST, API_SERVER_MANIFEST].every((path) => pathsOf(manifests).includes(path)))
+    steps.push(...stopApiServer(context, fileSet.node));
+  if (manifests.length) {
+    const commands = desiredPods({ ...fileSet, files: manifests }).map((pod) => awaitPod(context, pod));
+    steps.push(
+      copyManifests(nodes, manifests),
+      step('wait', `Wait until the new pods of ${fileSet.node} are ready`, { commands }),
+    );
+  }
+  if (removed.length) steps.push(step('remove', 'Remove the files that are no longer used', { nodes, files: removed }));
+  // after the pods: a kubelet that has just started gives removed pods no time to shut down
+  if (changed.some(isReadByKubelet)) steps.push(restartKubelet(nodes));
+  return steps;
+}
+
+function updateWorkers(workers: readonly PhaseChanges[]): readonly DeliveryStep[] {
+  const groups = groupByKey(workers.map((each) => [pathsOf(each.changed).join(), each]));
+  return [...groups.values()].flatMap((group) => {
+    const nodes = group.map(({ fileSet }) => fileSet.node);
+    const changed = group[0]?.changed ?? [];
+    const steps = [...copyCertificates(nodes, changed)];
+    if (changed.some(isManifest)) steps.push(copyManifests(nodes, changed.filter(isManifest)));
+    if (changed.some(isReadByKubelet)) steps.push(restartKubelet(nodes));
+    return steps;
+  });
+}
+
+function copyCertificates(nodes: readonly string[], changed: readonly NodeFile[]): readonly DeliveryStep[] {
+  const files = changed.filter((file) => !isManifest(file));
+  const byOwner = groupByKey(files.filter(({ owner }) => owner !== ROOT).map(({ owner, path }) => [owner, path]));
+  const commands = [...byOwner].map(([owner, paths]) => `chown ${owner} ${paths.join(' ')}`);
+  return [
+    step('copy', 'Copy these files', { nodes, files: pathsOf(files) }),
+    ...(commands.length ? [step('run', 'Set their owner', { nodes, commands })] : []),
+  ];
+}
+
+const copyManifests = (nodes: readonly string[], manifests: readonly NodeFile[]): DeliveryStep =>
+  step('copy', 'Copy these manifests; the kubelet restarts their pods', { nodes, files: pathsOf(manifests) });
+
+const restartKubelet = (nodes: readonly string[]): DeliveryStep =>
+  step('restart', 'Restart the kubelet; its pods keep running', { nodes, commands: ['systemctl restart kubelet'] });
+
+/** An API server uses only the etcd member of its node, so it leaves service first. */
+function stopApiServer(context: PhaseContext, name: string): readonly DeliveryStep[] {
+  const node = context.run.loaded.cluster.controlPlaneNodes.find((each) => each.name === name);
+  if (!node) return [];
+  const probe = `${kubectlOf(context)} --server ${shellQuoted(`https://${localEndpoint(node)}`)} get --raw /livez/ping`;
+  return [
+    step('remove', 'Remove this manifest, so that the API server stops before etcd', {
+      nodes: [name],
+      files: [API_SERVER_MANIFEST],
+    }),
+    step('wait', `Wait until the API server of ${name} has stopped`, {
+      commands: [`while ${probe} >/dev/null 2>&1; do sleep 1; done`],
+    }),
+  ];
+}
+
+/** Not `kubectl wait`, which would accept the old pod, and fails while the API is down. */
+function awaitPod(context: PhaseContext, { name: podName, digest = '' }: DesiredPod): string {
+  const { namespace, name } = parsePodName(podName);
+  const read = `${kubectlOf(context)} get pod ${name} -n ${namespace} -o jsonpath='{..${MANIFEST_DIGEST}} {..ready}'`;
+  return `until ${read} | grep -qx '${digest.slice(0, 8)}\\w*\\( true\\)\\+'; do sleep 2; done`;
+}
+
+function awaitReload({ run }: PhaseContext, condition: string): readonly DeliveryStep[] {
+  const seconds = Math.ceil(run.settings.settleMs / 1000);
+  return seconds ? [step('wait', `Wait until ${condition}`, { commands: [`sleep ${seconds}`] })] : [];
+}
+
+function renewKubelets(nodes: readonly string[]): readonly DeliveryStep[] {
+  if (!nodes.length) return [];
+  const text = "Remove the kubelet's own certificate, so that it requests a new one";
+  return [step('remove', text, { nodes, files: [KUBELET_OWN] }), restartKubelet(nodes)];
+}
+
+function updateObjects(context: PhaseContext, clusterFlags: string): readonly DeliveryStep[] {
+  const { journal } = context;
+  const publishesCas = journal.subjects.includes('kubernetes') && !changesSigner(journal);
+  const text = `${publishesCas ? 'Update cluster-info, and record' : 'Record'} the phase in the API`;
+  const steps = [step('run', text, { commands: [`bootstrap apply --objects${clusterFlags}`] })];
+  const isForClients = journal.subjects.some((name) => name === 'kubernetes' || name === 'front-proxy');
+  if (isForClients && removesTrust(journal, currentRecord(journal).phase)) {
+    const commands = [`${kubectlOf(context)} delete configmap ${AUTHENTICATION} -n kube-system`];
+    steps.push(
+      step('run', 'Delete this ConfigMap; the API servers create it again without the removed CA', { commands }),
+    );
+  }
+  return steps;
+}
+
+function updateTrustOfClients(context: PhaseContext): readonly DeliveryStep[] {
+  const { run, rendered } = context;
+  const { objects } = clusterObjects(run.loaded.cluster, rendered.identities, run.loaded.context);
+  const workloads = objects
+    .filter(({ kind }) => kind === 'Deployment' || kind === 'DaemonSet')
+    // while kube-proxy restarts on a node, that node still sends DNS queries to the old CoreDNS pods
+    .sort((a, b) => Number(isCoreDns(a)) - Number(isCoreDns(b)));
+  const commands = workloads.flatMap(({ kind, namespace, name }) =>
+    ['restart', 'status'].map(
+      (verb) => `${kubectlOf(context)} rollout ${verb} ${kind.toLowerCase()}/${name} -n ${namespace}`,
+    ),
+  );
+  const { need, trust } = describeUserKubeconfigs(run);
+  return [
+    ...(commands.length ? [step('restart', `Restart ${listed(workloads.map(({ name }) => name))}`, { commands })] : []),
+    step(
+      'manual',
+      'Restart your own pods that use the API, and give both CAs to kubelets that the cluster file does not list. The next run lists what is left',
+    ),
+    step('manual', `Tell your users: ${need}. To do so, ${trust}`),
+  ];
+}
+
+function replaceOtherCertificates({ run, journal }: PhaseContext): readonly DeliveryStep[] {
+  const steps = [
+    step(
+      'manual',
+      'Replace copies of admin.conf, and the kubeconfigs of users with client certificates (`bootstrap kubeconfig NAME`). Let nodes that the cluster file does not list join again',
+    ),
+  ];
+  if (pollingNodes(run.loaded.cluster, journal.subjects).length)
+    steps.push(
+      step('manual', 'If `bootstrap serve` runs from a copy of serve/, update that copy: it has a new certificate'),
+    );
+  return steps;
+}

@@ -1,0 +1,25 @@
+import { join } from 'node:path';
+import { CHAIN } from '../../pki/chain.ts';
+import { untrustedIssuers } from '../../pki/rotation/overlay.ts';
+import { PKI } from '../../render/layout.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import type { RotationRun } from './context.ts';
+
+/** What the users of a cluster must do when its CA is rotated. No check can find their kubeconfigs. */
+export function describeUserKubeconfigs({ space, store, loaded: { cluster } }: RotationRun) {
+  const bundle = untrustedIssuers(store, 'trust') ? CHAIN : 'ca-bundle.crt';
+  const file = space.show(join(space.dir, 'nodes', cluster.controlPlaneNodes[0]?.name ?? '', PKI, bundle));
+  return {
+    need: "users' kubeconfigs and copies of admin.conf need both CAs: otherwise they stop working in the phase issue",
+    trust: `after the phase trust, give users ${file}. They run \`kubectl config set-cluster ${shellQuoted(cluster.name)} --embed-certs --certificate-authority ${bundle}\``,
+    certificates:
+      'client certificates of the old CA stop working in the phase distrust. From the phase issue on, `bootstrap kubeconfig NAME` creates new ones',
+  };
+}
+
+/** @param hints more advice */
+export function warnAboutUserKubeconfigs(run: RotationRun, ...hints: readonly string[]): void {
+  if (!run.settings.subjects.includes('kubernetes')) return;
+  const { need, trust, certificates } = describeUserKubeconfigs(run);
+  run.warn(need, [trust, certificates, ...hints].join('\n  '));
+}

@@ -1,0 +1,130 @@
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { parse } from 'yaml';
+import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
+import { bootstrap } from '../support/bootstrap.ts';
+import { edit, must, NAMES, newHosts, sshToRig, waitUntilHealthy } from '../support/cluster.ts';
+import { kubectl } from '../support/kube.ts';
+import { apiServerStatus, etcdEndpointStatus, keepCredentials, oldKubectl } from '../support/old-credentials.ts';
+import { CLUSTER, RIG_SCRIPTS } from '../support/places.ts';
+import { inHost } from '../support/rig.ts';
+import { expectNoClientErrors, journal } from '../support/rotation.ts';
+import { asUser } from '../support/shell.ts';
+import { withTestClients } from '../support/test-clients.ts';
+import { until } from '../support/until.ts';
+import { newHost } from '../support/worker.ts';
+
+const NODES = [...NAMES, 'w1'];
+const ROTATE_CAS = ['certs', 'rotate-ca', 'all', '--settle', '15s'];
+const ROTATE_KEY = ['certs', 'rotate-sa-key', '--tokens-last', '0s'];
+
+/** The commands of docs/deliver-files.md, through the console of the host. */
+function copy(node: string, files: readonly string[]) {
+  const pack = `tar -C nodes/${node} -c ${files.map((path) => `.${path}`).join(' ')}`;
+  return asUser(CLUSTER, `${pack} | ${RIG_SCRIPTS}/rig exec ${node} tar -C / -x --no-same-owner --no-overwrite-dir`);
+}
+
+async function follow(steps: readonly DeliveryStep[]) {
+  for (const { action, nodes, files, commands } of steps) {
+    for (const node of nodes) {
+      if (action === 'copy') await copy(node, files);
+      if (action === 'remove') await inHost(node, `rm -f ${files.join(' ')}`);
+      for (const command of commands) await inHost(node, command);
+    }
+    if (!nodes.length)
+      for (const command of commands) await asUser(CLUSTER, command.replace(/^bootstrap .*/, '$& --yes'));
+  }
+}
+
+const tryNext = (command: readonly string[]) => bootstrap(...command, '--next-phase', '--yes', '-o', 'json');
+
+/** Repeats the command, as its hint says, while restarted processes are not ready yet. */
+const next = (command: readonly string[]): Promise<{ outcome: string; steps: DeliveryStep[]; unverified: string[] }> =>
+  until('the next phase begins', async () => JSON.parse(must(await tryNext(command)).stdout), 120);
+
+async function expectRejection(command: readonly string[], reason: RegExp) {
+  const before = journal();
+  const isRejected = async () => {
+    const { status, stdout, stderr } = await tryNext(command);
+    return status === 0 || reason.test(`${stdout}${stderr}`.replace(/\s+/g, ' ')) ? status : undefined;
+  };
+  expect(await until(`the rejection ${reason}`, isRejected, 120)).toBe(76);
+  expect(journal()).toEqual(before);
+}
+
+const isForWorker = ({ nodes }: DeliveryStep) => nodes.includes('w1');
+
+describe('a cluster whose files the user delivers', { timeout: 40 * 60_000 }, () => {
+  test('is installed with tar and systemctl', async () => {
+    await newHosts();
+    await newHost('w1');
+    const { nodes } = parse(readFileSync(join(CLUSTER, 'cluster.yaml'), 'utf8')).spec;
+    edit({
+      'spec.ssh': undefined,
+      'spec.nodes': [...nodes, { name: 'w1', role: 'worker', addresses: ['10.99.0.101'] }],
+    });
+    must(await bootstrap('render'));
+    for (const node of NODES) {
+      await copy(node, ['/']);
+      await inHost(node, 'systemctl daemon-reload && systemctl enable kubelet && systemctl restart kubelet');
+    }
+    must(await bootstrap('apply', '--objects', '--yes'));
+    await kubectl('rollout', 'status', 'deployment/coredns', '-n', 'kube-system', '--timeout=5m');
+    expect((await bootstrap('plan')).status, 'bootstrap cannot log in').toBe(69);
+  });
+
+  test('rotates all CAs with the printed steps while a client writes, and notices skipped steps', async () => {
+    const old = await keepCredentials('without-ssh');
+    const seen = await withTestClients(async () => {
+      const trust = await next(ROTATE_CAS);
+      await expectRejection(ROTATE_CAS, /etcd of cp1: does not trust both CAs/);
+      await follow(trust.steps.filter((step) => !isForWorker(step)));
+      await expectRejection(ROTATE_CAS, /Node w1: its kubelet does not trust both CAs/);
+      await follow(trust.steps.filter(isForWorker));
+
+      const issue = await next(ROTATE_CAS);
+      expect(issue.unverified.join()).not.toContain('respond');
+      await expectRejection(ROTATE_CAS, /still has the certificate of the previous phase/);
+      await follow(issue.steps.filter((step) => !isForWorker(step) || step.action !== 'remove'));
+      await expectRejection(ROTATE_CAS, /Node w1: the client certificate of its kubelet was issued by the old CA/);
+      await follow(issue.steps.filter(isForWorker));
+
+      const distrust = await next(ROTATE_CAS);
+      await expectRejection(ROTATE_CAS, /apiserver of cp1: still trusts the removed CA kubernetes/);
+      await follow(distrust.steps);
+      expect(readFileSync(join(CLUSTER, 'pki/ca.key'), 'utf8')).toBe(old.authorities.get('ca.key'));
+      expect((await next(ROTATE_CAS)).outcome).toBe('done');
+    });
+    expect(readFileSync(join(CLUSTER, 'pki/ca.key'), 'utf8')).not.toBe(old.authorities.get('ca.key'));
+    for (const node of NAMES) {
+      expect(await apiServerStatus(node, old)).toBe('401');
+      expect((await etcdEndpointStatus(node, old)).status).not.toBe(0);
+    }
+    const trusted = `--certificate-authority=${CLUSTER}/pki/ca.crt`;
+    expect((await oldKubectl(old, trusted, 'get', '--raw', '/api/v1/secrets')).stderr).toContain('must be logged in');
+    await kubectl('wait', 'nodes', '--all', '--for=condition=Ready');
+    expectNoClientErrors('rotate-ca without SSH', seen);
+  });
+
+  test('begins to rotate the service-account key, and --apply takes over in the middle of a phase', async () => {
+    const token = (await kubectl('create', 'token', 'default')).trim();
+    const trust = await next(ROTATE_KEY);
+    await expectRejection(ROTATE_KEY, /does not have the sa.pub of this phase/);
+    await follow(trust.steps);
+    const { steps } = await next(ROTATE_KEY);
+    await follow(
+      steps.slice(
+        0,
+        steps.findIndex(({ nodes }) => nodes.includes('cp2')),
+      ),
+    );
+    edit({ 'spec.ssh': sshToRig() });
+    must(await bootstrap(...ROTATE_KEY, '--apply', '--yes', '--restart-workloads'));
+    expect(existsSync(join(CLUSTER, 'pki/rotation.json'))).toBe(false);
+    const request = `curl -sk -o /dev/null -w '%{http_code}' -H 'Authorization: Bearer ${token}' https://10.99.0.10:6443/api`;
+    expect(await asUser(CLUSTER, request)).toBe('401');
+    must(await bootstrap('apply', '--yes'));
+    await waitUntilHealthy();
+  });
+});
