@@ -11,9 +11,9 @@ export function describeUserKubeconfigs({ space, store, loaded: { cluster } }: R
   const file = space.show(join(space.dir, 'nodes', cluster.controlPlaneNodes[0]?.name ?? '', PKI, bundle));
   return {
     need: "users' kubeconfigs and copies of admin.conf need both CAs: otherwise they stop working in the phase issue",
-    trust: `after the phase trust, give users ${file}. They run \`kubectl config set-cluster ${shellQuoted(cluster.name)} --embed-certs --certificate-authority ${bundle}\``,
+    trust: `From the phase trust on, ${file} has both. Users add them with \`kubectl config set-cluster ${shellQuoted(cluster.name)} --embed-certs --certificate-authority ${bundle}\``,
     certificates:
-      'client certificates of the old CA stop working in the phase distrust. From the phase issue on, `bootstrap kubeconfig NAME` creates new ones',
+      'Client certificates of the old CA stop working in the phase distrust. From the phase issue on, `bootstrap kubeconfig NAME` creates new ones',
   };
 }
 

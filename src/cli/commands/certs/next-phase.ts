@@ -104,8 +104,9 @@ function describeDelivery(context: PhaseContext, io: Io) {
     '',
     ...steps.flatMap((step, i) => stepLines(step, i + 1, io)),
     '',
-    `${nextPhase(journal) ? 'Next phase: ' : 'Last step, which deletes the unused keys: '} ${next}`,
-    ...(canRollBack(journal) && !isRollback(journal) ? [`Roll back:   ${command} --rollback --next-phase`] : []),
+    ...(nextPhase(journal) ? [] : ['The next run deletes the keys that are no longer trusted.']),
+    `Continue:   ${next}`,
+    ...(canRollBack(journal) && !isRollback(journal) ? [`Roll back:  ${command} --rollback --next-phase`] : []),
   ];
   return { lines, data: { ...rotationData(journal), directory, steps: steps.map((step) => ({ ...step })), next } };
 }

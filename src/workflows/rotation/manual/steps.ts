@@ -1,15 +1,18 @@
 import { join } from 'node:path';
+import type { ClusterNode } from '../../../config/cluster.ts';
 import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
 import { ETCD_MANIFEST } from '../../../health/managed-node.ts';
+import { nameOnNode } from '../../../health/manifest.ts';
 import { type DesiredPod, desiredPods } from '../../../health/pods/desired.ts';
 import type { NodeFile } from '../../../node-files/node-files.ts';
+import { nodeNamed } from '../../../operation/nodes.ts';
 import { changesSigner, currentRecord, isRollback, removesTrust } from '../../../pki/rotation/journal.ts';
 import { clusterObjects } from '../../../render/cluster/cluster-objects.ts';
 import { manifestPath } from '../../../render/draft-node.ts';
 import { ROOT } from '../../../render/node-files.ts';
 import { MANIFEST_DIGEST } from '../../../render/stamp.ts';
 import { parsePodName } from '../../../render/static-pods/static-pod.ts';
-import { localEndpoint } from '../../../render/view/common.ts';
+import { localEndpoint, securePort } from '../../../render/view/common.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { groupByKey, listed } from '../../../util/text.ts';
 import { isCoreDns } from '../../apply/api-objects.ts';
@@ -81,10 +84,12 @@ function updateControlPlaneNode(
   const nodes = [fileSet.node];
   const manifests = changed.filter(isManifest);
   const steps = [...copyCertificates(nodes, changed)];
-  if ([ETCD_MANIFEST, API_SERVER_MANIFEST].every((path) => pathsOf(manifests).includes(path)))
-    steps.push(...stopApiServer(context, fileSet.node));
+  const node = nodeNamed(context.run.loaded.cluster, fileSet.node);
+  const stopsApiServer = [ETCD_MANIFEST, API_SERVER_MANIFEST].every((path) => pathsOf(manifests).includes(path));
+  if (stopsApiServer) steps.push(...stopApiServer(context, node));
   if (manifests.length) {
     const commands = desiredPods({ ...fileSet, files: manifests }).map((pod) => awaitPod(context, pod));
+    if (stopsApiServer) commands.push(awaitApiServer(context, node));
     steps.push(
       copyManifests(nodes, manifests),
       step('wait', `Wait until the new pods of ${fileSet.node} are ready`, { commands }),
@@ -125,9 +130,8 @@ const restartKubelet = (nodes: readonly string[]): DeliveryStep =>
   step('restart', 'Restart the kubelet; its pods keep running', { nodes, commands: ['systemctl restart kubelet'] });
 
 /** An API server uses only the etcd member of its node, so it leaves service first. */
-function stopApiServer(context: PhaseContext, name: string): readonly DeliveryStep[] {
-  const node = context.run.loaded.cluster.controlPlaneNodes.find((each) => each.name === name);
-  if (!node) return [];
+function stopApiServer(context: PhaseContext, node: ClusterNode): readonly DeliveryStep[] {
+  const { name } = node;
   const probe = `${kubectlOf(context)} --server ${shellQuoted(`https://${localEndpoint(node)}`)} get --raw /livez/ping`;
   return [
     step('remove', 'Remove this manifest, so that the API server stops before etcd', {
@@ -138,6 +142,12 @@ function stopApiServer(context: PhaseContext, name: string): readonly DeliverySt
       commands: [`while ${probe} >/dev/null 2>&1; do sleep 1; done`],
     }),
   ];
+}
+
+/** If the steps are repeated or rolled back, the stopped API server may have left a mirror pod that looks like the new one. */
+function awaitApiServer(context: PhaseContext, node: ClusterNode): string {
+  const pod = `https:${nameOnNode('kube-apiserver', node.name)}:${securePort(node)}`;
+  return `until ${kubectlOf(context)} get --raw /api/v1/namespaces/kube-system/pods/${pod}/proxy/readyz; do sleep 2; done`;
 }
 
 /** Not `kubectl wait`, which would accept the old pod, and fails while the API is down. */
@@ -192,7 +202,7 @@ function updateTrustOfClients(context: PhaseContext): readonly DeliveryStep[] {
       'manual',
       'Restart your own pods that use the API, and give both CAs to kubelets that the cluster file does not list. The next run lists what is left',
     ),
-    step('manual', `Tell your users: ${need}. To do so, ${trust}`),
+    step('manual', `Before you continue, ${need}. ${trust}`),
   ];
 }
 
