@@ -128,7 +128,7 @@ describe('commands', () => {
     [/check-snapshot/, ['etcd restore']],
     [/recover\.ts|backup\/directory|stored-directory/, ['recover']],
     [/rotation\/(?:prepare|restarts-ahead)/, ['certs rotate-ca']],
-    [/rotation\/findings/, ROTATIONS],
+    [/rotation\/(?:findings|manual)|certs\/(?:rotate|next-phase)/, ROTATIONS],
     // the second one names `bootstrap apply` before its options
     [/apply\/commit|changes\/network/, ['apply']],
     [/change-cluster-file|change-file/, FILE_CHANGES],

@@ -88,6 +88,7 @@ const CERTIFICATE_ERRORS: Readonly<Record<string, string>> = {
   CERT_SIGNATURE_FAILURE: 'its certificate was issued by a different CA with the same name',
   INVALID_CA: 'its certificate was issued by a certificate that is not a CA',
   INVALID_PURPOSE: 'its certificate is not valid for servers',
+  UNSPECIFIED: 'its certificate cannot be verified',
   CERT_REVOKED: 'its certificate is revoked',
 };
 

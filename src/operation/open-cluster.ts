@@ -16,7 +16,7 @@ import { makeNodeFiles, type NodeFiles } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import type { RenderContext } from '../render/context.ts';
 import { renderCluster } from '../render/render.ts';
-import type { BootstrapError } from '../util/errors.ts';
+import { BootstrapError } from '../util/errors.ts';
 import type {
   ClusterDirectory,
   RenderDirectoryOptions,
@@ -173,6 +173,31 @@ export async function withDirectApiChange<T>(
   try {
     const record = await beginApiChange(api, request);
     return await withObjectLock(run, [], (objectLock) => work(api, record, objectLock));
+  } finally {
+    api.close();
+  }
+}
+
+/**
+ * Like `withDirectApiChange`, for a command that changes the cluster directory, also if no API server is ready.
+ * @param work gets the API, or the reason why there is none
+ */
+export async function withOptionalApi<T>(
+  run: Run,
+  request: RenderedCluster,
+  work: (api: ApiClient | string) => Promise<T>,
+): Promise<T> {
+  const { loaded, rendered } = request;
+  const api = await findApi(loaded.cluster, rendered.identities, retryFor(0, run.signal), () => {}).catch(
+    (error: unknown) => {
+      if (error instanceof BootstrapError && error.code === 'unreachable') return error.message;
+      throw error;
+    },
+  );
+  if (typeof api === 'string') return work(api);
+  try {
+    await beginApiChange(api, request);
+    return await work(api);
   } finally {
     api.close();
   }

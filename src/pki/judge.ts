@@ -1,5 +1,5 @@
 import { listed } from '../util/text.ts';
-import { alternativeNames, type Certificate, isAuthority, issuerText, subjectText } from './certificate.ts';
+import { alternativeNames, type Certificate, isAuthority, isIssuedBy, issuerText, subjectText } from './certificate.ts';
 import { derContent, derElements } from './der.ts';
 import type { ExtendedUsage, LeafEntry } from './inventory.ts';
 import { findExcludedName } from './name-constraints.ts';
@@ -53,12 +53,9 @@ const asUnsupported = (text: string | undefined): readonly Objection[] => (text 
 const hexOf = (element: Buffer | undefined): string => (element ? derContent(element).toString('hex') : '');
 
 function checkIssuer(leaf: Certificate, issuer: Certificate): string | undefined {
-  // OpenSSL ignores case and string type of names, Go compares their bytes
-  if (!leaf.issuer.equals(issuer.subject)) {
-    const [actual, expected] = [issuerText(leaf), subjectText(issuer)];
-    return `was not issued by ${expected}${actual === expected ? '' : `, but by ${actual}`}`;
-  }
-  return leaf.x509.verify(issuer.publicKey) ? undefined : 'was not signed with the key of its CA';
+  if (isIssuedBy(leaf, issuer)) return undefined;
+  const [actual, expected] = [issuerText(leaf), subjectText(issuer)];
+  return `was not issued by ${expected}, but by ${actual === expected ? 'another CA with that name' : actual}`;
 }
 
 /**

@@ -217,7 +217,8 @@ describe('certs check', () => {
     const more = ` --dir ${elsewhere.slice(1)}`;
     expect(commands.get('front-proxy CA')).toBe(`bootstrap certs rotate-ca front-proxy --apply${more}`);
     expect(commands.get('etcd/server')).toBe(`bootstrap certs csr${more}`);
-    expect(commands.get('etcd CA')).toBe(`bootstrap certs csr${more}`);
+    // only its owner can renew it
+    expect(commands.get('etcd CA')).toBe(null);
     expect(commands.get('kubernetes CA')).toBe(`bootstrap certs rotate-ca kubernetes --apply${more}`);
     expect(commands.get('apiserver')).toBe(`bootstrap certs renew --expires-within 4000d --apply${more}`);
   });

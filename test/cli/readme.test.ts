@@ -1,10 +1,10 @@
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, test } from 'vitest';
 import { bootstrapHere, emptyDir } from '../support/cli.ts';
 import { blocksOf, ROOT, read } from '../support/manual.ts';
-import { needTool } from '../support/tools.ts';
+import { leftOut, needTool } from '../support/tools.ts';
 import { run as runIn, TIMEOUT_MS } from '../world/commands.ts';
 import { startWorld } from '../world/world.ts';
 
@@ -26,6 +26,16 @@ async function run(dir: string, command = ''): Promise<string> {
 const runShell = (cwd: string, line: string) =>
   execFileSync('bash', ['-c', line], { cwd, encoding: 'utf8', stdio: 'pipe' });
 
+/** A rotation looks for an API at the example addresses. */
+const WITHOUT_NETWORK = process.getuid?.() === 0 ? ['--net'] : ['--net', '--map-current-user'];
+
+function canRunOffline(): boolean {
+  if (!needTool('bash') || !needTool('unshare')) return false;
+  if (spawnSync('unshare', [...WITHOUT_NETWORK, 'true']).status === 0) return true;
+  leftOut("allow network namespaces to test the README's first commands");
+  return false;
+}
+
 const USER_DATA = 'user-data/cp3.yaml.gz';
 const CERTIFICATE = 'nodes/cp3/etc/kubernetes/pki/apiserver.crt';
 const MANIFEST = 'nodes/cp3/etc/kubernetes/manifests/kube-apiserver.yaml';
@@ -36,7 +46,7 @@ function listChanges(clone: string, line: string): readonly string[] {
   const readAll = () =>
     paths.map((path) => join(clone, 'demo', path)).map((path) => existsSync(path) && readFileSync(path, 'hex'));
   const before = readAll();
-  runShell(clone, line);
+  execFileSync('unshare', [...WITHOUT_NETWORK, 'bash', '-c', line], { cwd: clone, stdio: 'pipe' });
   const after = readAll();
   return paths.filter((_, i) => after[i] !== before[i]);
 }
@@ -49,10 +59,10 @@ function expectDemo(clone: string, init: string): void {
     .split(' ');
   expect(shown).toContain(`demo/${MANIFEST}`);
   expect(shown.filter((path) => !existsSync(join(clone, path)))).toEqual([]);
-  expect(WITHOUT_MACHINES.map((line) => listChanges(clone, line))).toEqual([[USER_DATA], [CERTIFICATE]]);
+  expect(WITHOUT_MACHINES.map((line) => listChanges(clone, line))).toEqual([[USER_DATA], [CERTIFICATE], [MANIFEST]]);
 }
 
-test.runIf(needTool('bash'))(
+test.runIf(canRunOffline())(
   'the commands without machines write the listed files, user-data and new certificates',
   { timeout: TIMEOUT_MS },
   () => {
@@ -62,7 +72,7 @@ test.runIf(needTool('bash'))(
   },
 );
 
-test.runIf(needTool('bash'))(
+test.runIf(canRunOffline())(
   'the commands without machines run as printed in a fresh clone, and leave it clean',
   { tags: ['slow'], timeout: 900_000 },
   () => {

@@ -130,7 +130,6 @@ describe.runIf(needTool('openssl'))('importing certificates from an external CA'
         found('b.crt', sign(authority(PEER), made.get(PEER) ?? '')),
       ]);
       expect(said).toContain(`a.crt: the certificate for ${APISERVER} lacks the DNS name kubernetes`);
-      expect(said).toContain(`a.crt: the certificate for ${APISERVER} is not valid for serverAuth`);
       expect(said).not.toContain('b.crt');
     });
 

@@ -82,8 +82,8 @@ describe('certificate mismatches', () => {
     );
   });
 
-  test('unneeded key usages are reported', () => {
-    expect(said(leaf, { usages: ['clientAuth'] })).toEqual(['has unneeded extended key usages']);
+  test('additional key usages are accepted', () => {
+    expect(said(leaf, { usages: ['clientAuth'] })).toEqual([]);
   });
 
   test('a missing key usage is reported', async () => {
@@ -112,7 +112,7 @@ describe('certificate mismatches', () => {
     for (const name of ['etcd-ca', 'ETCD-CA', 'other']) {
       const other = await newSigner(await generateKey('ECDSA-P256'), name);
       expect(findMismatches(leaf, entry, other.certificate, demands)).toMatchObject([
-        { kind: 'issuer', text: `was not issued by CN=${name}`, harmful: true },
+        { kind: 'issuer', text: expect.stringContaining(`was not issued by CN=${name}, but by`), harmful: true },
       ]);
     }
   });

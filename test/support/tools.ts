@@ -33,7 +33,7 @@ export const TOOLS = {
   ip: { install: 'iproute2', tests: 'simulated machines in a network' },
   keepalived: { install: 'keepalived', tests: 'virtual IP addresses' },
   'kube-apiserver': {
-    install: 'kubernetes-server=1.34.3',
+    install: 'kubernetes-server=1.34.3 kubernetes-client=1.34.3',
     from: 'conda-forge',
     tests: 'charts with the real API server',
   },

@@ -29,6 +29,8 @@ export interface Journal {
   readonly encryption?: { readonly from?: ResourceEncryption; readonly to?: ResourceEncryption };
   /** A digest of the cluster file at the start of the phase (workflows/rotation/phase-files.ts). */
   readonly settings?: string;
+  /** A run without SSH has connected to the API, so a silent API means that it is down. */
+  readonly hasSeenApi?: true;
   /** In chronological order; never empty. */
   readonly records: readonly PhaseRecord[];
 }

@@ -22,7 +22,7 @@ export interface RotationSettings {
   /** How long tokens signed with the old key must remain valid. */
   readonly tokensLastMs: number;
   readonly acceptLosses: boolean;
-  /** Use the new keys although they cannot be uploaded to the bucket. */
+  /** Use the new keys although they cannot be uploaded to the bucket; without SSH, although the API no longer responds. */
   readonly force?: boolean;
   readonly restartWorkloads: boolean;
   readonly given: readonly GivenAuthority[];

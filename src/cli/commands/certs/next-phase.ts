@@ -100,7 +100,7 @@ function describeDelivery(context: PhaseContext, io: Io) {
     : 'Stop if a step fails.';
   const lines = [
     ...wrap(`Phase ${currentRecord(journal).phase}: ${currentPhaseText(journal)}.`, io),
-    ...wrap(`Its files are in ${directory}/NODE/. Finish each step before the next one. ${order}`, io),
+    ...wrap(`Next, deliver its files from ${directory}/NODE/, one step at a time. ${order}`, io),
     '',
     ...steps.flatMap((step, i) => stepLines(step, i + 1, io)),
     '',

@@ -109,7 +109,7 @@ function withCopy(row: ListedCertificate, { controlPlaneNodes: nodes }: Cluster,
   const [held] = factsIn(embedded === undefined ? text : Buffer.from(embedded, 'base64'));
   if (held?.fingerprint === row.facts.fingerprint) return row;
   const what = `${file} ${held ? 'contains a different one' : 'does not contain it'}`;
-  const problem = `${what}: run \`bootstrap ${isServer ? 'apply` to update it' : 'render`'}`;
+  const problem = `${what}: run \`bootstrap ${isServer ? 'apply` to update it, or without SSH `bootstrap certs renew serve`' : 'render`'}`;
   return { ...row, problems: [...row.problems, problem] };
 }
 

@@ -9,6 +9,7 @@ import type { NodeFiles } from '../../../node-files/node-files.ts';
 import type { KeyPair } from '../../../pki/pki.ts';
 import { currentRecord, isNotDeployed, removesTrust } from '../../../pki/rotation/journal.ts';
 import { authorityOf } from '../../../render/kubeconfig.ts';
+import { bindAddress } from '../../../render/view/common.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { errorText } from '../../../util/errors.ts';
 import { below } from '../../../util/json.ts';
@@ -123,7 +124,8 @@ function serversOn(
   node: ClusterNode,
   fileSet: NodeFiles,
 ): readonly Server[] {
-  const [host] = node.addresses;
+  const bound = node.role === 'control-plane' ? bindAddress(node.apiServer.extraArgs, null) : undefined;
+  const host = bound ?? node.addresses[0];
   const direct: ServerNode = {
     node: node.name,
     endpoints: () => nodeEndpoints(manifestsOf(fileSet)),

@@ -1,7 +1,5 @@
-import { retryFor } from '../../../clients/api-retry.ts';
-import { findApi } from '../../../health/find-api.ts';
 import { inventoryOf, renderClusterDirectory, renderIfPossible } from '../../../operation/cluster-directory.ts';
-import { beginApiChange } from '../../../operation/open-cluster.ts';
+import { withOptionalApi } from '../../../operation/open-cluster.ts';
 import { renewServedCertificate } from '../../../operation/served-pods.ts';
 import { isEncrypted } from '../../../pki/age/keys.ts';
 import { stillMissing } from '../../../pki/external/requests.ts';
@@ -101,8 +99,8 @@ export async function reverseOnePhase(run: RotationRun, from: Journal): Promise<
   if (rendered) {
     const context = { run, journal: from, rendered };
     if (currentRecord(from).printed) rejectOutdatedFiles(context);
-    const api = await connectToApi(context);
-    if (typeof api !== 'string') await beginApiChange(api, { ...run, rendered }).finally(() => api.close());
+    // rejects an outdated directory
+    await withOptionalApi(run, { ...run, rendered }, async () => {});
   }
   const settings = settingsDigest(run.loaded.cluster, from.subjects);
   return renderPhase(run, await recordRollback(run, { ...from, settings }), []);
@@ -142,20 +140,16 @@ function pauseBeforeNext(context: PhaseContext): string | undefined {
     : undefined;
 }
 
-/** @returns why no API server can be used, if so */
-function connectToApi({ run, rendered }: PhaseContext) {
-  return findApi(run.loaded.cluster, rendered.identities, retryFor(0, run.signal), () => {}).catch((error: unknown) => {
-    if (error instanceof BootstrapError && error.code === 'unreachable') return error.message;
-    throw error;
-  });
-}
-
 /** @returns the journal with the current phase completed, and what could not be checked */
 async function checkDelivery(context: PhaseContext) {
   const { run, rendered } = context;
   const evidence: Evidence = { problems: [], findings: [], unverified: [] };
   const responds = await run.step('looking for an API', () => checkApiCertificates(context, evidence));
   if (!responds) {
+    if (context.journal.hasSeenApi && !run.settings.force)
+      throw new BootstrapError('refused', 'no API server responds, although one did earlier in this rotation', {
+        hint: 'wait until the cluster is healthy again. If it is, and only this machine cannot connect to it, add --force',
+      });
     const what = isNotDeployed(context.journal)
       ? 'that the cluster is healthy and has the files in nodes/'
       : `any step of the phase ${currentRecord(context.journal).phase}`;
@@ -164,15 +158,14 @@ async function checkDelivery(context: PhaseContext) {
       unverified: [`${what}, because no API server responds to this machine`],
     };
   }
-  const api = await connectToApi(context);
-  if (typeof api === 'string') throw notDelivered(context, [...evidence.problems, api]);
-  try {
-    await beginApiChange(api, { ...run, rendered });
+  return withOptionalApi(run, { ...run, rendered }, async (api) => {
+    if (typeof api === 'string') throw notDelivered(context, [...evidence.problems, api]);
     const journal = await run.step('checking the cluster', () => checkCluster({ ...context, api }, evidence));
-    return { journal, unverified: [...evidence.unverified, ...listInvisible(context)] };
-  } finally {
-    api.close();
-  }
+    return {
+      journal: { ...journal, hasSeenApi: true } as const,
+      unverified: [...evidence.unverified, ...listInvisible(context)],
+    };
+  });
 }
 
 async function checkCluster(context: DirectContext, evidence: Evidence): Promise<Journal> {

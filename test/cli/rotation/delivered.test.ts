@@ -1,0 +1,51 @@
+import { copyFileSync, cpSync, renameSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { expect, test } from 'vitest';
+import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
+import { bootstrapProcess, emptyDir } from '../../support/cli.ts';
+import { done, HAS_TOOLS } from '../../support/rollout-faults.ts';
+import { now, rotate } from '../../support/rotation.ts';
+import { eventually, startWorld } from '../../world/world.ts';
+
+// @module-tag slow: 30 s
+const COMMAND = ['rotate-ca', 'etcd,front-proxy'];
+
+test.runIf(HAS_TOOLS)(
+  'the next phase begins only after the delivery, and --apply can roll it back',
+  { timeout: 600_000 },
+  async () => {
+    const world = await startWorld({ nodes: 1 });
+    expect(bootstrapProcess(world.dir, 'init', '--apply', '--yes')).toMatchObject({ status: 0 });
+    const node = world.node('cp1');
+    const trusted = () => node.read('/etc/kubernetes/pki/etcd/ca-bundle.crt');
+    const [before, outdated] = [trusted(), emptyDir()];
+    for (const name of ['cluster.yaml', 'pki', 'nodes'])
+      cpSync(join(world.dir, name), join(outdated, name), { recursive: true });
+    const next = (dir = world.dir) =>
+      bootstrapProcess(dir, 'certs', ...COMMAND, '--next-phase', '--yes', '--trust-cluster-file');
+    const deliver = () => {
+      const { steps } = JSON.parse(bootstrapProcess(world.dir, 'certs', 'rotate-ca', '--status', '-o', 'json').stdout);
+      for (const path of steps.flatMap(({ action, files }: DeliveryStep) => (action === 'copy' ? files : []))) {
+        const hidden = join(node.root, dirname(path), '.new');
+        copyFileSync(join(world.dir, 'nodes/cp1', path), hidden);
+        renameSync(hidden, join(node.root, path));
+      }
+    };
+
+    expect(next()).toMatchObject({ status: 0 });
+    expect(next()).toMatchObject({
+      status: 76,
+      stderr: expect.stringContaining('etcd of cp1: does not trust both CAs'),
+    });
+    deliver();
+    await eventually('the phase issue begins', () => next().status === 0);
+    expect(next()).toMatchObject({ status: 76, stderr: expect.stringContaining('etcd of cp1: its certificate') });
+    expect(now(world)?.phase).toBe('issue');
+    deliver();
+
+    await done(rotate(world, [...COMMAND, '--rollback']));
+    expect(trusted()).toBe(before);
+    expect(bootstrapProcess(world.dir, 'status')).toMatchObject({ status: 0 });
+    expect(next(outdated)).toMatchObject({ status: 76, stderr: expect.stringContaining('out of date') });
+  },
+);

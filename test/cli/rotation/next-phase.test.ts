@@ -1,0 +1,99 @@
+import { existsSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, test } from 'vitest';
+import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
+import { offlineCluster } from '../../support/offline-cluster.ts';
+import { contents } from '../../support/pki-tools.ts';
+
+const ALL = ['certs', 'rotate-ca', 'all'];
+const NEXT = ['--next-phase', '--yes'];
+
+async function deliveredCluster(spec = {}) {
+  const cluster = await offlineCluster(spec);
+  cluster.run(0, 'init');
+  const rendered = () => {
+    const { '.rendered.json': _, ...files } = contents(join(cluster.dir, 'nodes'));
+    return files;
+  };
+  const machines: Record<string, string> = rendered();
+  /** Enters a phase, and follows its steps on a copy of the nodes' files. */
+  const advance = (...command: string[]) => {
+    const result = cluster.json(...command, ...NEXT);
+    const files = rendered();
+    for (const { action, nodes, files: paths } of result.steps as DeliveryStep[])
+      for (const path of nodes.flatMap((node) => paths.map((each) => node + each))) {
+        if (action === 'remove') delete machines[path];
+        else {
+          expect(machines[path], `${path} needs no copy`).not.toBe(files[path]);
+          machines[path] = files[path] ?? 'missing';
+        }
+      }
+    expect(machines).toEqual(files);
+    return result;
+  };
+  return { ...cluster, advance, machines };
+}
+
+const summaryOf = ({ steps }: { steps: DeliveryStep[] }) =>
+  steps.filter(({ action }) => action !== 'manual').map(({ action, nodes }) => `${action} ${nodes}`.trim());
+
+test('each run enters one phase, and only the run after the last phase deletes the old keys', async () => {
+  const { advance, read, dir, machines } = await deliveredCluster();
+  const oldKey = read('pki/ca.key');
+  const trust = advance(...ALL);
+  expect(summaryOf(trust).join(', ')).toBe(
+    'copy cp1, remove cp1, wait, copy cp1, wait, restart cp1, copy w1, restart w1, run, wait, restart',
+  );
+  expect(JSON.stringify(trust.steps)).toMatch(/cluster-info.*need both CAs.*kubectl config set-cluster/);
+  const issue = advance(...ALL);
+  expect(summaryOf(issue).join(', ')).toBe(
+    'copy cp1, copy w1, wait, remove cp1, restart cp1, remove w1, restart w1, run',
+  );
+  expect(issue.unverified).toEqual([expect.stringContaining('no API server responds')]);
+  expect(advance(...ALL).rotation.phase).toBe('distrust');
+  expect(read('pki/ca.key')).toBe(oldKey);
+  expect(advance(...ALL).outcome).toBe('done');
+  expect(Object.values(contents(dir))).not.toContain(oldKey);
+  expect(machines['w1/etc/kubernetes/pki/ca-bundle.crt']).toBe(read('pki/ca.crt'));
+});
+
+test('a rollback returns through the phases, and sets the owners of a hardened cluster', {
+  tags: ['slow'],
+}, async () => {
+  const { advance, read, run, machines, dir } = await deliveredCluster({ profiles: ['hardened'] });
+  const before = { ...machines };
+  expect(JSON.stringify(advance(...ALL).steps)).toMatch(/chown \d+:\d+ \S+ca-bundle.crt/);
+  advance(...ALL);
+  expect(summaryOf(advance(...ALL, '--rollback'))).toContain('remove w1');
+  expect(run(76, ...ALL, ...NEXT)).toContain('--rollback --next-phase');
+  advance(...ALL, '--rollback');
+  expect(advance(...ALL, '--rollback').outcome).toBe('taken-back');
+  for (const path of Object.keys(before).filter((each) => /manifests|ca(-bundle)?\.(crt|key)/.test(each)))
+    expect(read(`nodes/${path}`)).toBe(before[path]);
+  expect(existsSync(join(dir, 'pki/rotation'))).toBe(false);
+});
+
+test('the old service-account key stays trusted for --tokens-last', { tags: ['slow'] }, async () => {
+  const { advance, read } = await deliveredCluster();
+  const old = read('pki/sa.pub');
+  const outcomes = [1, 2, 3].map(() => advance('certs', 'rotate-sa-key').outcome);
+  expect(outcomes).toEqual(['deliver', 'deliver', 'paused']);
+  expect(read('nodes/cp1/etc/kubernetes/pki/sa.pub')).toContain(old);
+  advance('certs', 'rotate-sa-key', '--tokens-last', '0s');
+  expect(read('nodes/cp1/etc/kubernetes/pki/sa.pub')).not.toContain(old);
+});
+
+test('a phase is not left without a confirmation, its printed steps, or with other changes', {
+  tags: ['slow'],
+}, async () => {
+  const { json, run, read, dir } = await deliveredCluster();
+  const { steps } = json(...ALL, '--next-phase');
+  expect(run(64, ...ALL, '--next-phase')).toContain('confirm that the phase trust was delivered');
+  expect(run(76, ...ALL, ...NEXT, '--set', 'spec.scheduler.extraArgs.v=4')).toContain('kube-scheduler.yaml');
+  expect(json(...ALL, ...NEXT, '--pause-before', 'issue').steps).toEqual(steps);
+  expect(json('certs', 'rotate-ca', '--status').steps).toEqual(steps);
+  // as if the first run had been killed before its output
+  writeFileSync(join(dir, 'pki/rotation.json'), read('pki/rotation.json').replace(/,\s*"printed": ".*"/, ''));
+  expect(json(...ALL, ...NEXT).steps).toEqual(steps);
+  run(64, ...ALL, ...NEXT, '--apply');
+});
