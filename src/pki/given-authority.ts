@@ -40,6 +40,6 @@ export function describeIntermediate({ name, file, certificate, issuers }: Given
   const missing = issuerText(issuers.at(-1) ?? certificate);
   return [
     trust,
-    `${file}: lacks the certificate of ${missing}. kubectl works without it, but clients such as Python's cannot verify the API server; \`bootstrap certs import FILE\` adds it`,
+    `${file}: lacks the certificate of ${missing}. kubectl works without it, but clients such as Python's cannot verify the API server. Add it with \`bootstrap certs import FILE\` when no rotation is in progress`,
   ];
 }

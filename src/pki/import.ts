@@ -3,10 +3,19 @@ import { join } from 'node:path';
 import { BootstrapError, type Diagnostic, error } from '../util/errors.ts';
 import { Secret } from '../util/secret.ts';
 import { lifeProblems } from './assess.ts';
-import { certificatesIn, hasCertificate, isIssuedBy, joinPem } from './certificate.ts';
-import { CHAIN, findIssuers, warnAboutTrustedIssuers } from './chain.ts';
+import {
+  certificatesIn,
+  hasCertificate,
+  isIssuedBy,
+  isSelfIssued,
+  issuerText,
+  joinPem,
+  subjectText,
+} from './certificate.ts';
+import { CHAIN, findIssuers } from './chain.ts';
 import { checkGivenAuthority, describeIntermediate } from './given-authority.ts';
 import type { PkiInventory } from './inventory.ts';
+import { warnAboutOtherTrust } from './other-trust.ts';
 import { canonicalPem, unlessDamaged } from './pem-blocks.ts';
 import { type PkiFile, type PkiStore, readStored } from './store.ts';
 import { failWith, readStoredPki, SERVICE_ACCOUNT, type StoredAuthority } from './stored.ts';
@@ -93,6 +102,15 @@ export async function importPki(
     const bundle = authority.bundle.filter(
       (each) => isExistingCluster || hasCertificate(listed, each) || !hasCertificate(issuers, each),
     );
+    const top = issuers.at(-1) ?? certificate;
+    const unrelated = bundle.find((each) => !hasCertificate([certificate, ...listed], each));
+    // it may be the root, above a missing issuer
+    if (unrelated && !isSelfIssued(top) && !isExistingCluster) {
+      const text = `${file}: contains ${subjectText(unrelated)}, but not ${issuerText(top)}, the issuer of ${subjectText(top)}`;
+      diagnostics.push(
+        error(text, `complete the chain. To trust other CAs too, list them in ${source.shown(bundleFile)}`),
+      );
+    }
     const chain = entry.name === 'kubernetes' ? findIssuers(bundle, known) : [];
     if (!issuers.some((each) => hasCertificate(bundle, each))) notes.push(...describeIntermediate(ca));
     certificates.push({ path: certificateFile, content: certificate.pem });
@@ -124,7 +142,7 @@ export async function importPki(
   failWith(diagnostics, source.name);
   files.push(...(source.leaves ?? []).filter(({ path }) => !store.read(path)));
   if (files.length) await store.write(files);
-  notes.push(...warnAboutTrustedIssuers(store).map(({ message, hint }) => `${message}; ${hint}`));
+  notes.push(...warnAboutOtherTrust(store).map(({ message, hint }) => `${message}; ${hint}`));
   return { written: files.map(({ path }) => `pki/${path}`), notes };
 }
 

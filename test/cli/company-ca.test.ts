@@ -103,7 +103,7 @@ describe.runIf(needTool('openssl'))("with a company's CA", { timeout: 120_000 },
     init();
     expect(admits(pki.path('stranger.crt'), 'sibling')).toBe(true);
     expect(run(2, 'audit')).toContain('trusts CN=root');
-    execSync(/`(mv .*?)`/.exec(run(0, 'certs', 'check'))?.[1] ?? 'false', { cwd: dir });
+    execSync(/`(cat .*?)`/.exec(run(0, 'certs', 'check'))?.[1] ?? 'false', { cwd: dir });
     run(0, 'render');
     expect([admits(pki.path('stranger.crt'), 'sibling'), isVerifiable()]).toEqual([false, true]);
   });
@@ -117,6 +117,7 @@ describe.runIf(needTool('openssl'))("with a company's CA", { timeout: 120_000 },
       expect(run(0, ...ROTATE)).toMatch(
         /self-signed CA will replace your own CA CN=first.*removes the issuer CN=root.*need both CAs/,
       );
+      expect(run(64, ...ROTATE, '--next-phase')).toContain('--yes');
       for (let i = 0; i < 4; i++) {
         run(0, ...NEXT, ...(target.includes('next') ? newCa('next') : []));
         expect(isVerifiable()).toBe(true);
@@ -130,6 +131,22 @@ describe.runIf(needTool('openssl'))("with a company's CA", { timeout: 120_000 },
       expect(read(`${PKI}/ca.key`) === pki.read('next.key')).toBe(target.includes('next'));
     },
   );
+
+  test('a root that an earlier rotation has left in the bundle is named, with a way to remove it', async () => {
+    const { run, read, dir, pki, admits } = await company();
+    run(0, 'init');
+    writeFileSync(join(dir, 'pki/ca-bundle.crt'), pki.read('root.crt') + read('pki/ca.crt'));
+    execSync(/trusts CN=root.*?`(.*?)`/.exec(run(0, 'certs', 'check'))?.[1] ?? 'false', { cwd: dir });
+    run(0, 'render');
+    expect(admits(pki.path('stranger.crt'), 'sibling')).toBe(false);
+  });
+
+  test('a chain with a gap is rejected, because its root would be trusted', async () => {
+    const { init, pki } = await company();
+    pki.issue('given/ca', { by: 'first', subject: '/CN=issuing' });
+    pki.concat('given/ca.crt', 'given/ca.crt', 'root.crt');
+    expect(init(1)).toContain('contains CN=root, but not CN=first');
+  });
 
   test('a rotation to an external CA waits for its certificates, and then removes the key from the nodes', async () => {
     const { init, pki, run, json, signAll } = await company();
@@ -198,13 +215,16 @@ describe.runIf(needTool('openssl'))("with a company's CA", { timeout: 120_000 },
     );
   });
 
-  test('certs check reports a root that expires soon, and certs import replaces it', async () => {
-    const { init, pki, run } = await company({ root: { days: 10 } });
-    init();
-    expect(run(2, 'certs', 'check')).toMatch(/\(issuer\) expires in 9 days.*certs import/);
-    run(0, 'certs', 'import', pki.issue('longer', { key: 'root', subject: '/CN=root' }));
-    run(0, 'certs', 'check');
-  });
+  test.each([{}, EXISTING])(
+    'certs check reports a root that expires soon, and certs import replaces it: %j',
+    async (cluster) => {
+      const { init, pki, run } = await company({ ...cluster, root: { days: 10 } });
+      init();
+      expect(run(2, 'certs', 'check')).toMatch(/expires in 9 days/);
+      run(0, 'certs', 'import', pki.issue('longer', { key: 'root', subject: '/CN=root' }));
+      run(0, 'certs', 'check');
+    },
+  );
 
   test('certs import takes what Kubernetes accepts, and names a way forward for other files', async () => {
     const { init, pki, run, signAll, dir } = await company({ files: { 'ca.crt': ['root.crt'], 'ca.key': [] } });

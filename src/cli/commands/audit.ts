@@ -3,8 +3,8 @@ import { CIS_BENCHMARK, CIS_CHECKS } from '../../kubernetes/cis-checks.ts';
 import type { Component } from '../../kubernetes/component.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { chosenNodes, nodeNamed } from '../../operation/nodes.ts';
-import { warnAboutTrustedIssuers } from '../../pki/chain.ts';
-import { openPkiStore } from '../../pki/store.ts';
+import { warnAboutOtherTrust } from '../../pki/other-trust.ts';
+import { openPlainStore } from '../../pki/store.ts';
 import { remedyFor } from '../../render/audit.ts';
 import { explainFlag } from '../../render/explain.ts';
 import { KUBELET_DROP_IN } from '../../render/layout.ts';
@@ -34,7 +34,7 @@ export async function audit(options: AuditOptions): Promise<number> {
     : auditRendered(request));
   const findings = all.filter(({ check }) => !skipped.has(check.id));
   io.progress('');
-  reportDiagnostics(warnAboutTrustedIssuers(openPkiStore(space.dir)), io);
+  reportDiagnostics(warnAboutOtherTrust(openPlainStore(space.dir)), io);
   const lines = findings.flatMap((finding) => linesOf(opened, finding));
   io.result({ benchmark: CIS_BENCHMARK, checks: lines.map(lineData) }, () => {
     if (options.output === 'junit') return junitText(lines);

@@ -116,7 +116,7 @@ function explainUnusedAuthority(
   if (!current) return [error(`${ignored}, which is not a CA of this cluster`, `to replace a CA, run ${ROTATE}`)];
   if (current.notAfter >= content.notAfter)
     return [error(`${ignored}, because the current one is valid until ${day(current.notAfter)}`)];
-  return [error(`${ignored}; to renew a CA or an issuer of the cluster CA, import it without signed certificates`)];
+  return [error(`${ignored}; to renew that CA, import it without signed certificates`)];
 }
 
 const ROTATE = '`bootstrap certs rotate-ca NAME --new-ca NAME=FILE`';

@@ -49,10 +49,18 @@ export function acceptRenewedAuthorities(
       diagnostics.push(...checkSameIdentity(next, current));
       diagnostics.push(...checkGivenAuthority({ ...next, name: entry.name }, inventory, now));
       renewed.push({ ...next, entry, role: 'authority' });
-      files.push(...replaceCertificate(authority, own));
     }
+    const renewedBundle = bundle.map((each) => {
+      if (hasSameKey(each, current)) return next ? own : each;
+      const longer = longestFirst.find(({ certificate }) => isLonger(certificate, each));
+      if (!longer) return each;
+      diagnostics.push(...checkSameIdentity(longer, each));
+      renewed.push({ ...longer, entry, role: 'issuer' });
+      return longer.certificate;
+    });
+    if (renewed.some((each) => each.entry === entry)) files.push(...replaceCertificates(authority, own, renewedBundle));
     if (entry.name !== 'kubernetes') continue;
-    const known = [...bundle, ...chain];
+    const known = [...renewedBundle, ...chain];
     const all = [...known, ...given.map(({ certificate }) => certificate)];
     const longest = all.filter((each) => !all.some((other) => isLonger(other, each)));
     const issuers = findIssuers([own], longest);
@@ -69,14 +77,18 @@ const isLonger = (next: Certificate, current: Certificate): boolean =>
   hasSameKey(next, current) && next.notAfter > current.notAfter;
 
 /** The bundle must contain the CA certificate after each write. */
-function replaceCertificate({ entry, bundle, hasBundleFile }: StoredAuthority, next: Certificate): readonly PkiFile[] {
+function replaceCertificates(
+  { entry, bundle, hasBundleFile }: StoredAuthority,
+  next: Certificate,
+  nextBundle: readonly Certificate[],
+): readonly PkiFile[] {
   const own = { path: `${entry.path}.crt`, content: next.pem };
   if (!hasBundleFile) return [own];
   const bundleOf = (all: readonly Certificate[]) => ({
     path: `${entry.path}-bundle.crt`,
     content: joinPem(uniqueCertificates(all)),
   });
-  return [bundleOf([...bundle, next]), own, bundleOf(bundle.map((each) => (hasSameKey(each, next) ? next : each)))];
+  return [bundleOf([...bundle, next]), own, bundleOf(nextBundle)];
 }
 
 const SUBJECT_KEY_ID = '551d0e';

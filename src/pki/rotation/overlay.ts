@@ -15,7 +15,7 @@ import { publicKeys, publicPem, samePublicKey } from '../keys.ts';
 import { type PemError, pemBlocks, unlessDamaged } from '../pem-blocks.ts';
 import type { PkiStore, StoredFile } from '../store.ts';
 import { currentRecord, isRollback, JOURNAL, type Journal, parseJournal } from './journal.ts';
-import { hasReached, type Phase } from './phases.ts';
+import { CAS, hasReached, type Phase } from './phases.ts';
 
 /** The directory of the new keys and CA certificates during a rotation, relative to `pki/`. */
 export const NEW = 'rotation/new';
@@ -110,6 +110,15 @@ export function trustedBundle(store: PkiStore, path: string, phase: Exclude<Phas
   if (phase !== 'distrust') return joinPem(all);
   const removed = [...old, ...findIssuers([...old, ...fresh], knownCertificates(store, path))];
   return joinPem(all.filter((one) => hasCertificate(fresh, one) || !removed.some((each) => hasSameKey(each, one))));
+}
+
+/** Whether the last phase removes more than the old CAs. */
+export function removesIssuers(store: PkiStore, { subjects }: Journal): boolean {
+  return CAS.filter((name) => subjects.includes(name)).some((name) => {
+    const countIn = (phase: 'issue' | 'distrust') =>
+      certificatesIn(trustedBundle(store, AUTHORITY_PATHS[name], phase)).length;
+    return countIn('issue') - countIn('distrust') > 1;
+  });
 }
 
 /** The content of `CHAIN` in a phase; '' if the trusted cluster CAs have no other issuers. */

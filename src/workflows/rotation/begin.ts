@@ -5,10 +5,11 @@ import { type OutdatedDirectory, trustBundlesOn } from '../../health/generations
 import { otherPkiHint, rosterOf } from '../../operation/cluster-directory.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { findIssuers } from '../../pki/chain.ts';
 import { encryptionSettingsOf } from '../../pki/encryption.ts';
 import { GENERATIONS, generationsText } from '../../pki/generation.ts';
 import { describeIntermediate } from '../../pki/given-authority.ts';
-import { pkiInventory } from '../../pki/inventory.ts';
+import { AUTHORITY_PATHS, pkiInventory } from '../../pki/inventory.ts';
 import { generateKey } from '../../pki/keys.ts';
 import {
   beginJournal,
@@ -20,11 +21,11 @@ import {
   resumeOption,
 } from '../../pki/rotation/journal.ts';
 import { isPrepared, rejectSameTrust, warnAboutNewAuthority } from '../../pki/rotation/new-authority.ts';
-import { readJournal } from '../../pki/rotation/overlay.ts';
+import { knownCertificates, readJournal } from '../../pki/rotation/overlay.ts';
 import { commandOf, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
 import { prepareGiven, prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
 import { restoreJournal } from '../../pki/rotation/restore.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import type { RotationRun } from './context.ts';
 import { prepareEncryption } from './encryption.ts';
 import { settingsDigest } from './phase-files.ts';
@@ -48,11 +49,16 @@ export async function beginRotation(
   // no node has the prepared CAs yet, so the user can still choose others
   for (const given of settings.given) {
     for (const path of await prepareGiven(given, store)) run.note(`created ${store.shown(path)}`);
-    for (const note of describeIntermediate(given)) run.note(note);
+    const issuers = findIssuers([given.certificate], knownCertificates(store, AUTHORITY_PATHS[given.name]));
+    for (const note of describeIntermediate({ ...given, issuers })) run.note(note);
   }
-  const rotated = pkiInventory(loaded.cluster).authorities.filter(({ name }) => settings.subjects.includes(name));
-  run.onEvent({ kind: 'diagnostics', diagnostics: rotated.flatMap((entry) => warnAboutNewAuthority(entry, store)) });
+  run.onEvent({ kind: 'diagnostics', diagnostics: warnAboutNewAuthorities(run) });
   return prepared;
+}
+
+export function warnAboutNewAuthorities({ loaded, store, settings }: RotationRun): readonly Diagnostic[] {
+  const rotated = pkiInventory(loaded.cluster).authorities.filter(({ name }) => settings.subjects.includes(name));
+  return rotated.flatMap((entry) => warnAboutNewAuthority(entry, store));
 }
 
 /** @throws BootstrapError `refused` if the user passes a new CA, but nodes may already trust a different one */

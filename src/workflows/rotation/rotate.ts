@@ -16,6 +16,7 @@ import {
   nextAction,
   nextPhase,
 } from '../../pki/rotation/journal.ts';
+import { removesIssuers } from '../../pki/rotation/overlay.ts';
 import { finishRotation, writeJournal } from '../../pki/rotation/prepare.ts';
 import {
   BootstrapError,
@@ -48,11 +49,14 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
   const { loaded, store } = run;
   const onRendered = warnOnce(run.onEvent);
   let journal = markResumed(from, new Date());
+  // earlier versions completed this phase without removing the root
+  const repeatsDistrust = currentRecord(from).phase === 'distrust' && removesIssuers(store, from);
+  if (repeatsDistrust) journal = enterPhase(journal, 'distrust', new Date());
   if (currentRecord(journal).phase !== currentRecord(from).phase) await writeJournal(store, journal);
   // an interrupted run may have skipped workers in the last phase
   const hasWorkersLeft = workersBehind(loaded.cluster, journal).length > 0;
   // otherwise the control-plane nodes are still being updated
-  const wasPlaced = !isNotDeployed(from) && currentRecord(from).placed !== undefined;
+  const wasPlaced = !repeatsDistrust && !isNotDeployed(from) && currentRecord(from).placed !== undefined;
   for (let isFirst = true; nextAction(journal) !== 'end' || (isFirst && hasWorkersLeft); isFirst = false) {
     // check all machines before the first one is changed
     const workers = (isNotDeployed(journal) ? workersOf : workersBehind)(loaded.cluster, journal);

@@ -38,6 +38,10 @@ test.runIf(HAS_TOOLS)(
       stderr: expect.stringContaining('etcd of cp1: does not trust both CAs'),
     });
     deliver();
+    await eventually('only the record is missing', () =>
+      /not complete:\s+the phase is not recorded in the API\s+`/.test(next().stderr),
+    );
+    expect(bootstrapProcess(world.dir, 'apply', '--objects', '--yes')).toMatchObject({ status: 0 });
     await eventually('the phase issue begins', () => next().status === 0);
     expect(next()).toMatchObject({ status: 76, stderr: expect.stringContaining('etcd of cp1: its certificate') });
     expect(now(world)?.phase).toBe('issue');

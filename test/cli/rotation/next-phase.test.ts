@@ -24,7 +24,9 @@ async function deliveredCluster(spec = {}) {
       for (const path of nodes.flatMap((node) => paths.map((each) => node + each))) {
         if (action === 'remove') delete machines[path];
         else {
-          expect(machines[path], `${path} needs no copy`).not.toBe(files[path]);
+          // the last phase lists the certificates again
+          if (!/distrust|prepare/.test(result.rotation.phase))
+            expect(machines[path], `${path} needs no copy`).not.toBe(files[path]);
           machines[path] = files[path] ?? 'missing';
         }
       }
@@ -50,7 +52,9 @@ test('each run enters one phase, and only the run after the last phase deletes t
     'copy cp1, copy w1, wait, remove cp1, restart cp1, remove w1, restart w1, run',
   );
   expect(issue.unverified).toEqual([expect.stringContaining('no API server responds')]);
+  machines['cp1/etc/kubernetes/pki/front-proxy-client.crt'] = 'left out';
   expect(advance(...ALL).rotation.phase).toBe('distrust');
+  expect(advance(...ALL, '--pause-before', 'issue').rotation.phase).toBe('distrust');
   expect(read('pki/ca.key')).toBe(oldKey);
   expect(advance(...ALL).outcome).toBe('done');
   expect(Object.values(contents(dir))).not.toContain(oldKey);

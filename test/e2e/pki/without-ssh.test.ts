@@ -32,8 +32,7 @@ async function follow(steps: readonly DeliveryStep[]) {
       if (action === 'remove') await inHost(node, `rm -f ${files.join(' ')}`);
       for (const command of commands) await inHost(node, command);
     }
-    if (!nodes.length)
-      for (const command of commands) await asUser(CLUSTER, command.replace(/^bootstrap .*/, '$& --yes'));
+    if (!nodes.length) for (const command of commands) await asUser(CLUSTER, command);
   }
 }
 

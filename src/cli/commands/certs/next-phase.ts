@@ -5,12 +5,14 @@ import {
   canRollBack,
   currentPhaseText,
   currentRecord,
+  isNotDeployed,
   isRollback,
   type Journal,
   nextPhase,
 } from '../../../pki/rotation/journal.ts';
 import { commandOf } from '../../../pki/rotation/phases.ts';
 import { BootstrapError } from '../../../util/errors.ts';
+import { warnAboutNewAuthorities } from '../../../workflows/rotation/begin.ts';
 import type { PhaseContext, RotationRun } from '../../../workflows/rotation/context.ts';
 import { advanceOnePhase, recordPrinted, reverseOnePhase } from '../../../workflows/rotation/manual/next-phase.ts';
 import { type DeliveryStep, listDeliverySteps } from '../../../workflows/rotation/manual/steps.ts';
@@ -43,10 +45,14 @@ export async function runNextPhase(
     const deletion = nextPhase(journal) ? '' : ' The keys that are no longer trusted will be deleted.';
     await confirm(io, `Have you finished all steps of the phase ${phase}?${deletion}`, { yes });
   };
+  // the phase trust fixes the choice of the new CAs
+  if (isNotDeployed(from) && !rollback && warnAboutNewAuthorities(run).length)
+    await confirm(io, 'Continue despite these warnings?', { yes });
   const outcome = await (rollback && !isRollback(from)
     ? reverseOnePhase(run, from)
     : advanceOnePhase(run, from, confirmDelivery));
   const { journal, unverified } = outcome;
+  if (outcome.kind !== 'paused') warnAboutUserData(run, journal, io);
   if (outcome.kind === 'deliver') {
     const delivery = describeDelivery(outcome, io);
     io.result({ outcome: 'deliver', ...delivery.data, unverified }, () => [
@@ -57,7 +63,6 @@ export async function runNextPhase(
     return 0;
   }
   const result = { journal, pause: outcome.kind === 'paused' ? outcome.why : undefined };
-  if (outcome.kind === 'finished') warnAboutUserData(run, journal, io);
   io.result({ ...outcomeData(result), steps: [], unverified }, () => [
     ...unverifiedLines(unverified, io),
     outcome.kind === 'finished' ? finishedText(journal) : outcomeText(result, io),
@@ -91,7 +96,7 @@ export async function showDelivery(run: RotationRun, journal: Journal, io: Io): 
 function describeDelivery(context: PhaseContext, io: Io) {
   const { journal } = context;
   const { space } = context.run;
-  const steps = listDeliverySteps(context, io.clusterFlags);
+  const steps = listDeliverySteps(context, `${io.clusterFlags}${io.interactive && !io.isData ? '' : ' --yes'}`);
   const directory = space.show(join(space.dir, 'nodes'));
   const command = `${commandOf(journal.subjects)}${io.clusterFlags}`;
   const next = `${command}${isRollback(journal) ? ' --rollback' : ''} --next-phase`;

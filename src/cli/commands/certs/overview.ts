@@ -5,12 +5,12 @@ import { type LiveView, liveView } from '../../../health/certificates/live.ts';
 import { inventoryOf, otherPkiHint } from '../../../operation/cluster-directory.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
-import { warnAboutTrustedIssuers } from '../../../pki/chain.ts';
 import { factsIn } from '../../../pki/facts.ts';
 import { type LeafEntry, leafName, leafNode, type PkiInventory, selectLeaves } from '../../../pki/inventory.ts';
 import { day, renewalWindow } from '../../../pki/life.ts';
 import { availablePki, type ListedCertificate, type ListedPki, listPki } from '../../../pki/list.ts';
-import { openPkiStore, readStored, withoutKeys } from '../../../pki/store.ts';
+import { warnAboutOtherTrust } from '../../../pki/other-trust.ts';
+import { openPkiStore, openPlainStore, readStored, withoutKeys } from '../../../pki/store.ts';
 import { CERTIFICATE } from '../../../publish/serve/published.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count, groupByKey, textsByName } from '../../../util/text.ts';
@@ -52,7 +52,7 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
   const now = new Date();
   const listed = listPki(inventory, store, { now, within });
   rejectEmptyPki(listed, space, isReader);
-  reportDiagnostics(warnAboutTrustedIssuers(store), io);
+  reportDiagnostics(warnAboutOtherTrust(openPlainStore(space.dir)), io);
   const certificates = listed.certificates
     .filter(({ node }) => node === undefined || chosen.has(node))
     .map((row) => (isReader ? row : withCopy(row, cluster, space.dir)));

@@ -250,7 +250,7 @@ const adoptionSteps = (flags: string): readonly string[] => [
 const PACKAGES = `packages: {repository: "${PUBLIC_PACKAGES.repository}", containerd: {aptRepository: "${PUBLIC_PACKAGES.containerd.aptRepository}"}}`;
 
 const deliverySteps = (nodes: string, flags: string): readonly string[] => [
-  `  Or with your own tools: copy ${nodes}/NAME/ to / on each node, and run there`,
+  `  Or with your own tools: copy the files of ${nodes}/NAME/ to each node, owned by root, and run there`,
   '    systemctl daemon-reload && systemctl enable kubelet && systemctl restart kubelet',
   `    Then: bootstrap apply --objects${flags}`,
 ];

@@ -2,7 +2,14 @@ import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
 import { pkiInventory } from '../../../pki/inventory.ts';
 import { availablePki } from '../../../pki/list.ts';
 import type { Authority, KeyPair, Pki } from '../../../pki/pki.ts';
-import { changesSigner, enterPhase, JOURNAL, previousPhase } from '../../../pki/rotation/journal.ts';
+import {
+  changesSigner,
+  currentRecord,
+  enterPhase,
+  JOURNAL,
+  previousPhase,
+  removesTrust,
+} from '../../../pki/rotation/journal.ts';
 import { withRotation } from '../../../pki/rotation/overlay.ts';
 import { inMemory } from '../../../pki/store.ts';
 import { renderCluster } from '../../../render/render.ts';
@@ -56,7 +63,9 @@ function previousIdentities({ run, journal, rendered: { identities } }: PhaseCon
     if (old) authorities.set(name, isSignerNew ? withSigner(now, old) : withSigner(old, now));
   }
   const nodes = new Map([...identities.nodes].map(([name, pairs]) => [name, new Map(pairs)]));
-  for (const { use, authority } of isSignerNew ? inventory.leaves : [])
+  // also before a CA is removed: no check shows whether a client certificate was left out
+  const listsLeaves = isSignerNew || removesTrust(journal, currentRecord(journal).phase);
+  for (const { use, authority } of listsLeaves ? inventory.leaves : [])
     if (use.kind === 'node' && journal.subjects.includes(authority)) nodes.get(use.node)?.set(use.leaf, REPLACED);
   return { ...identities, authorities, nodes };
 }

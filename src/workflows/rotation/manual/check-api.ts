@@ -1,6 +1,7 @@
 import { askKubelet, type KubeletLook } from '../../../clients/kubelet-client.ts';
 import { allNodes } from '../../../config/cluster.ts';
 import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
+import { isUpToDate, readApiRecord } from '../../../health/generations.ts';
 import { desiredPods } from '../../../health/pods/desired.ts';
 import { mirrorPods } from '../../../health/pods/mirror-pod.ts';
 import { isOfControlPlane } from '../../../health/through-api.ts';
@@ -39,6 +40,9 @@ export async function checkThroughApi(context: DirectContext, evidence: Evidence
     else evidence.problems.push(...(await checkPods(context, fileSet)));
   }
   if (isNotDeployed(journal)) return;
+  // some phases leave no other trace in the API
+  if (!isUpToDate(rendered.trust, await readApiRecord(api)))
+    evidence.problems.push('the phase is not recorded in the API');
   if (journal.subjects.includes('service-account')) evidence.problems.push(...(await checkTokenKeys(context)));
   else evidence.problems.push(...(await checkPublishedCas(context)));
   await checkKubelets(context, new Set(nodes.map(nameOf)), evidence);

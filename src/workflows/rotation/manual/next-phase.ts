@@ -19,7 +19,7 @@ import {
   removesTrust,
 } from '../../../pki/rotation/journal.ts';
 import { withRotation } from '../../../pki/rotation/overlay.ts';
-import { commandOf } from '../../../pki/rotation/phases.ts';
+import { commandOf, hasReached } from '../../../pki/rotation/phases.ts';
 import { finishRotation, writeJournal } from '../../../pki/rotation/prepare.ts';
 import type { PkiStore } from '../../../pki/store.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -61,9 +61,16 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
   const { printed, proven } = currentRecord(from);
   const isComplete = proven !== undefined && !workersBehind(run.loaded.cluster, from).length;
   const next = nextPhase(from);
-  const isStopped = next !== undefined && !isRollback(from) && run.settings.pauseBefore === next;
+  const { pauseBefore } = run.settings;
+  const isStopped = pauseBefore !== undefined && !isRollback(from) && (!next || hasReached(next, pauseBefore));
   if (!isComplete && (!printed || isStopped)) return renderPhase(run, from, []);
-  if (isStopped) return { kind: 'paused', journal: from, unverified: [], why: `paused before ${next}, as requested` };
+  if (isStopped)
+    return {
+      kind: 'paused',
+      journal: from,
+      unverified: [],
+      why: `paused before ${next ?? 'the last step'}, as requested`,
+    };
 
   const context = {
     run,
@@ -198,12 +205,21 @@ function markDelivered({ run, journal }: PhaseContext, podsUpdated: Date | undef
 }
 
 /** What no connection shows. */
-function listInvisible({ journal }: PhaseContext): readonly string[] {
+function listInvisible({ run, journal }: PhaseContext): readonly string[] {
   if (journal.subjects.includes('service-account'))
     return ['the files on the nodes, and tokens outside of the cluster'];
   if (isNotDeployed(journal)) return ['the files on the nodes'];
   const certificates = changesSigner(journal) ? ', including the client and peer certificates of the components' : '';
-  return [`the files on the nodes${certificates}`, "clients outside of the cluster, such as users' kubeconfigs"];
+  const hasServingCertificates =
+    run.loaded.cluster.checksKubelets && journal.subjects.includes('kubernetes') && changesSigner(journal);
+  const kubelets = hasServingCertificates
+    ? ['the serving certificates of kubelets that the cluster file does not list']
+    : [];
+  return [
+    `the files on the nodes${certificates}`,
+    ...kubelets,
+    "clients outside of the cluster, such as users' kubeconfigs",
+  ];
 }
 
 function notDelivered({ journal }: PhaseContext, problems: readonly string[]): BootstrapError {

@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import type { ClusterNode } from '../../../config/cluster.ts';
+import { type ClusterNode, s3Of } from '../../../config/cluster.ts';
 import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
 import { ETCD_MANIFEST } from '../../../health/managed-node.ts';
 import { nameOnNode } from '../../../health/manifest.ts';
@@ -40,8 +40,8 @@ const step = (action: DeliveryStep['action'], text: string, parts: Partial<Deliv
   ...parts,
 });
 
-/** The steps that deliver the current phase, in their order. @param clusterFlags the options that select the cluster directory */
-export function listDeliverySteps(context: PhaseContext, clusterFlags: string): readonly DeliveryStep[] {
+/** The steps that deliver the current phase, in their order. @param applyOptions more options for `bootstrap apply --objects` */
+export function listDeliverySteps(context: PhaseContext, applyOptions: string): readonly DeliveryStep[] {
   const { run, journal } = context;
   const names = run.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
   const changes = findPhaseChanges(context);
@@ -53,6 +53,10 @@ export function listDeliverySteps(context: PhaseContext, clusterFlags: string): 
   const steps: DeliveryStep[] = [];
   if (isFirstPhase)
     steps.push(step('manual', 'Back up etcd and pki/: the new keys exist only in this cluster directory'));
+  if (s3Of(run.loaded.cluster))
+    steps.push(
+      step('manual', 'Store a copy of pki/ with your backups: without SSH, the copy in the bucket is not updated'),
+    );
   steps.push(...controlPlane.flatMap((each) => updateControlPlaneNode(context, each)));
   steps.push(...updateWorkers(workers));
   if (renewsKubelets) {
@@ -60,7 +64,7 @@ export function listDeliverySteps(context: PhaseContext, clusterFlags: string): 
     steps.push(...awaitReload(context, 'every controller-manager signs with the copied key'));
     steps.push(...renewKubelets(names), ...renewKubelets(workers.map(({ fileSet }) => fileSet.node)));
   }
-  steps.push(...updateObjects(context, clusterFlags));
+  steps.push(...updateObjects(context, applyOptions));
   if (!renewsKubelets) steps.push(...awaitReload(context, 'all processes have reloaded their files'));
   if (isFirstPhase && journal.subjects.includes('kubernetes')) steps.push(...updateTrustOfClients(context));
   if (renewsKubelets) steps.push(...replaceOtherCertificates(context));
@@ -168,11 +172,11 @@ function renewKubelets(nodes: readonly string[]): readonly DeliveryStep[] {
   return [step('remove', text, { nodes, files: [KUBELET_OWN] }), restartKubelet(nodes)];
 }
 
-function updateObjects(context: PhaseContext, clusterFlags: string): readonly DeliveryStep[] {
+function updateObjects(context: PhaseContext, applyOptions: string): readonly DeliveryStep[] {
   const { journal } = context;
   const publishesCas = journal.subjects.includes('kubernetes') && !changesSigner(journal);
   const text = `${publishesCas ? 'Update cluster-info, and record' : 'Record'} the phase in the API`;
-  const steps = [step('run', text, { commands: [`bootstrap apply --objects${clusterFlags}`] })];
+  const steps = [step('run', text, { commands: [`bootstrap apply --objects${applyOptions}`] })];
   const isForClients = journal.subjects.some((name) => name === 'kubernetes' || name === 'front-proxy');
   if (isForClients && removesTrust(journal, currentRecord(journal).phase)) {
     const commands = [`${kubectlOf(context)} delete configmap ${AUTHENTICATION} -n kube-system`];
