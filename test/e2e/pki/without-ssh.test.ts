@@ -75,6 +75,11 @@ describe('a cluster whose files the user delivers', { timeout: 40 * 60_000 }, ()
 
   test('rotates all CAs with the printed steps while a client writes, and notices skipped steps', async () => {
     const old = await keepCredentials('without-ssh');
+    // like a kubelet that has run long enough to renew its certificate
+    await inHost(
+      'w1',
+      'cd /var/lib/kubelet/pki && cat /etc/kubernetes/pki/kubelet/client.* >own.pem && ln -s own.pem kubelet-client-current.pem',
+    );
     const seen = await withTestClients(async () => {
       const trust = await next(ROTATE_CAS);
       await expectRejection(ROTATE_CAS, /etcd of cp1: does not trust both CAs/);

@@ -167,11 +167,15 @@ function hasOldCertificate(
   if (requested && isInUse(requested)) return requested.isOld;
   const ca = authorityOf(rendered.identities, 'kubernetes');
   if (isInUse(readCertificate(keyPairOf(rendered.identities, node, 'kubelet').certificate))) return false;
+  const since = Date.parse(currentRecord(journal).begun);
+  if (Date.now() - since < REQUEST_RETENTION_MS) return true;
   // no certificate outlasts its CA
   if (isInUse(readCertificate(ca.certificate))) return false;
-  const signing = { since: Date.parse(currentRecord(journal).begun), duration: signingDuration(run.loaded.cluster) };
-  return !isSignedSince(ends, signing, Date.now());
+  return !isSignedSince(ends, { since, duration: signingDuration(run.loaded.cluster) }, Date.now());
 }
+
+/** How long the API lists an approved request (pkg/controller/certificates/cleaner). */
+const REQUEST_RETENTION_MS = 3_600_000;
 
 /** When pods got both CAs, by the clock of the API server; undefined if that is unknown. */
 export async function readPodCasUpdate({ run, api }: DirectContext): Promise<Date | undefined> {

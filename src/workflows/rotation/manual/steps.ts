@@ -60,7 +60,7 @@ export function listDeliverySteps(context: PhaseContext, applyOptions: string): 
   steps.push(...controlPlane.flatMap((each) => updateControlPlaneNode(context, each)));
   steps.push(...updateWorkers(workers));
   if (renewsKubelets) {
-    // a kubelet that asks too early gets another certificate of the previous CA
+    // until then, a kubelet that renews its certificate can get another one of the previous CA
     steps.push(...awaitReload(context, 'every controller-manager signs with the copied key'));
     steps.push(...renewKubelets(names), ...renewKubelets(workers.map(({ fileSet }) => fileSet.node)));
   }
@@ -168,7 +168,7 @@ function awaitReload({ run }: PhaseContext, condition: string): readonly Deliver
 
 function renewKubelets(nodes: readonly string[]): readonly DeliveryStep[] {
   if (!nodes.length) return [];
-  const text = "Remove the kubelet's own certificate, so that it requests a new one";
+  const text = "Remove the kubelet's own certificate if it exists, so that it uses the copied one";
   return [step('remove', text, { nodes, files: [KUBELET_OWN] }), restartKubelet(nodes)];
 }
 
