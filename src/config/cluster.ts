@@ -368,8 +368,8 @@ export interface SourceTemplate {
   /** For messages. */
   readonly file: string;
   readonly text: string;
-  /** It is in a `templates/` folder. Other files can be templates for another program. */
-  readonly isInFolder: boolean;
+  /** False if it may be a template for another program. */
+  readonly isFilled: boolean;
 }
 
 /** A patch for this node: a JSON merge patch (RFC 7386) or a JSON patch (RFC 6902). */
@@ -377,6 +377,8 @@ export interface Patch {
   readonly target: PatchTarget;
   readonly type: 'merge' | 'json';
   readonly patch: Json;
+  /** For a filled template: the place in the template that a part of the patch comes from. */
+  readonly placeOf?: (path: readonly Segment[]) => Located;
   readonly template?: SourceTemplate | undefined;
   readonly at: Located;
 }

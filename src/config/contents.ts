@@ -27,10 +27,17 @@ export type GivenSources = ReadonlyMap<string, { readonly file: string; readonly
  * Finds a `source` in the template folders, by its absolute path or its name there.
  * @throws BootstrapError if it cannot be read, or exists nowhere
  */
-export type FindTemplate = (source: string, path: string) => SourceTemplate | undefined;
+export type FindTemplate = (source: Tree, path: string) => SourceTemplate | undefined;
 
-/** Matches the tags that only templates for bootstrap have. */
-const OWN_TAG = /\{\{\s{0,9}(?:(?:yaml|word|flag) |#(?:if|unless|each) (?:values\.|isControlPlane))/;
+const OWN_HELPER = /\{\{\s{0,9}(?:(?:yaml|word|flag) |#(?:if|unless) isControlPlane)/;
+const OWN_NAME =
+  /\{\{[^{}]{0,200}\b(?:values\.|node(?:Name|Address)|isControlPlane|clusterName|imageRepository|(?:kubernetes|emulated)Version)/;
+
+/** Templates for other programs can have one of these helpers or names too. */
+const hasOwnTags = (text: string): boolean => OWN_HELPER.test(text) && OWN_NAME.test(text);
+
+/** YAML cannot have a line that starts with a tag. */
+const isYamlTemplate = (text: string): boolean => hasOwnTags(text) || /^\{\{[#!]/m.test(text);
 
 /** Which files the cluster file may refer to. */
 interface Sources {
@@ -72,14 +79,14 @@ export function readContents(
     }
   };
   const placeOf = (name: Tree) => referencedPath(name, { base, dir, trusted });
-  const readTemplate = (name: Tree, source: string | undefined): SourceTemplate | undefined => {
+  const readTemplate = (name: Tree, source: string | undefined, isOwn = isYamlTemplate): SourceTemplate | undefined => {
     if (!source?.endsWith('.hbs')) return undefined;
     const path = placeOf(name);
-    const found = findTemplate?.(source, path);
+    const found = findTemplate?.(name, path);
     if (found) return found;
     const lenient = lenientText(readBytes(path, source, MAX_FILE_BYTES));
-    const text = OWN_TAG.test(lenient) ? readTextFile(path, source) : lenient;
-    return { file: source, text, isInFolder: false };
+    const isFilled = isOwn(lenient);
+    return { file: source, text: isFilled ? readTextFile(path, source) : lenient, isFilled };
   };
   /** Reads the entries of a list. Each has either its content or, as `source`, the name of a file with it. */
   const readEntries = <T>(
@@ -102,7 +109,7 @@ export function readContents(
     const target = asText(at(patch, ['target'])) as PatchTarget;
     const nodes = nodesOf(patch) ?? (target === 'kubeletconfiguration' ? undefined : controlPlane);
     const template = readTemplate(content, source);
-    if (isFilled(template))
+    if (template?.isFilled)
       return { target, type, patch: type === 'json' ? [] : {}, template, nodes, at: content } as const;
     const tree =
       source === undefined ? content : readPatch({ file: source, text: readTextFile(placeOf(content), source) });
@@ -114,12 +121,12 @@ export function readContents(
     readEntries(at(owner, ['files']), 'content', (file, content, source) => {
       const path = asText(at(file, ['path'])) ?? '';
       // a file that keeps the extension is a template for a program on the node
-      const template = path.endsWith('.hbs') ? undefined : readTemplate(content, source);
+      const template = path.endsWith('.hbs') ? undefined : readTemplate(content, source, hasOwnTags);
       const read =
-        source === undefined || isFilled(template)
+        source === undefined || template?.isFilled
           ? Buffer.from(template?.text ?? asText(content) ?? '')
           : readBytes(placeOf(content), source, MAX_FILE_BYTES);
-      if (!template && !path.endsWith('.hbs') && OWN_TAG.test(read.toString()))
+      if (!template && !path.endsWith('.hbs') && hasOwnTags(read.toString()))
         diagnostics.push(
           warningAt(
             content,
@@ -236,10 +243,6 @@ function nodesOf(tree: Tree): readonly string[] | undefined {
   const nodes = at(tree, ['nodes']);
   return nodes && asStrings(nodes);
 }
-
-/** Whether a source is a template for bootstrap, and not for another program. */
-export const isFilled = (template: SourceTemplate | undefined): boolean =>
-  template !== undefined && (template.isInFolder || OWN_TAG.test(template.text));
 
 /** @throws BootstrapError if the patch does not have the form of its type */
 export function checkPatchType(patch: Tree, type: Patch['type'], place: Located): void {

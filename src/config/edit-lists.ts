@@ -66,7 +66,7 @@ export function withEntry<L extends List>(list: L, file: ClusterFileText, entry:
 }
 
 /** The path of a list, with `append` or `replace` if the file has it. */
-function pathOfList(list: List, { text }: ClusterFileText): readonly string[] {
+function pathOfList(list: string, { text }: ClusterFileText): readonly string[] {
   const forms = LIST_FORMS.filter((form) => text.includes(form) && below(meaning(text), 'spec', list, form));
   return ['spec', list, ...forms];
 }
@@ -85,10 +85,17 @@ export function withFields(list: List, file: ClusterFileText, index: number, fie
   return edited(file, edits);
 }
 
+/** Adds to `spec.extraImages`. @param current including those of profiles, which a plain list must repeat */
+export function withImages(file: ClusterFileText, current: readonly string[], added: readonly string[]): string {
+  if (!added.length) return file.text;
+  const path = pathOfList('extraImages', file);
+  const kept = path.length > 2 ? listAt(meaning(file.text), ...path) : current;
+  return edited(file, [[path, [...kept, ...added]]]);
+}
+
 /** Fields of the spec that commands change; undefined changes nothing. */
 export interface SpecFields {
   readonly imageRepository?: string | undefined;
-  readonly extraImages?: readonly string[] | undefined;
   /** Entries to set; the others are kept. */
   readonly registryMirrors?: Readonly<Record<string, string>>;
   readonly kubernetesVersion?: string | undefined;

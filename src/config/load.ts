@@ -184,7 +184,7 @@ function readClusterFile({ file, shown, text, sets = [] }: LoadOptions): Tree {
     wrongFileKind(documents, shown) ??
     (second && errorAt(second, 'a second document starts here; a cluster file contains only one'));
   if (mistaken) throw clusterFileError(shown, [mistaken]);
-  return sets.reduce((tree, option) => withListForms(applySet(tree, option)), withListForms(document));
+  return sets.reduce(applySet, withListForms(document));
 }
 
 function chosenProfiles(

@@ -1,7 +1,8 @@
-import { parseDocument } from 'yaml';
+import { type Document, isMap, isSeq, parseDocument } from 'yaml';
 import { BootstrapError, type Origin } from '../util/errors.ts';
 import { nearest } from '../util/text.ts';
 import { NUMBERS_AS_WRITTEN } from '../util/yaml-document.ts';
+import { withListForms } from './layers.ts';
 import { withoutLogin } from './masked.ts';
 import { HIDDEN, readYaml } from './read-yaml.ts';
 import { definition, fieldPaths } from './schema.ts';
@@ -91,6 +92,8 @@ function suggestSet(option: string, first: string): string {
   return option.replace(first, () => nearest(first, ['spec', 'metadata']) ?? path ?? first);
 }
 
+const isListForm = (segment: Segment | undefined): boolean => LIST_FORMS.some((form) => form === segment);
+
 /**
  * Applies a `--set path=value` option to a document.
  * @throws BootstrapError `usage`
@@ -106,16 +109,32 @@ export function applySet(document: Tree, option: string): Tree {
   const origin: Origin = { kind: 'option', text };
   const read = yaml ? readYaml({ file: text, text: raw, origin: () => origin }) : undefined;
   if (read?.diagnostics[0]) throw new BootstrapError('usage', `${text}: invalid value: ${read.diagnostics[0].message}`);
+  checkAppendIndex(segments, text, (path) => at(document, path)?.kind === 'list');
   checkIndexes(document, segments, text);
   const path = segments.reduce<string>(childPath, '');
   const value = read?.documents[0];
   const tree = value ? copyToPath(value, path) : fromJson(yaml ? null : raw, path, origin);
   const changed = setAt(document, segments, tree);
   // `append` also keeps the entries of the cluster file
-  const place = LIST_FORMS.some((form) => form === segments.at(-1)) ? segments.slice(0, -1) : segments;
+  const place = isListForm(segments.at(-1)) ? segments.slice(0, -1) : segments;
   const [old, now] = [at(document, place), at(changed, place)];
   const list = old && now && readListForm(now) && (readListForm(old) ?? old);
-  return list?.kind === 'list' ? setAt(changed, place, mergeTrees(list, now) ?? list) : changed;
+  const merged = list?.kind === 'list' && mergeTrees(list, now);
+  return withListForms(merged ? setAt(changed, place, copyToPath(merged, list.path)) : changed);
+}
+
+/** @param isOtherList whether the document has a list at this path that is not written with `append` */
+function checkAppendIndex(
+  segments: readonly Segment[],
+  text: string,
+  isOtherList: (path: readonly Segment[]) => boolean,
+): void {
+  const index = segments.slice(0, -1).indexOf('append');
+  if (index < 0 || !isOtherList(segments.slice(0, index))) return;
+  const list = segments.slice(0, index).reduce<string>(childPath, '');
+  throw new BootstrapError('usage', `${text}: ${list} is already a list without "append"`, {
+    hint: `to add entries, use --set '${list}.append=[…]'`,
+  });
 }
 
 /** Items can be appended to a list, but must not leave gaps. */
@@ -131,7 +150,36 @@ function checkIndexes(document: Tree, segments: readonly Segment[], text: string
 export function withSets(content: string, sets: readonly string[]): string {
   if (!sets.length) return content;
   const doc = parseDocument(content, NUMBERS_AS_WRITTEN);
-  for (const { segments, raw, yaml } of sets.map(parseSet))
-    doc.setIn(segments, yaml ? parseDocument(raw).contents : raw);
+  for (const option of sets) writeSet(doc, option);
   return doc.toString({ lineWidth: 0, flowCollectionPadding: false });
+}
+
+/** Like {@link applySet}, but keeps comments and the spelling of values. */
+function writeSet(doc: Document, option: string): void {
+  const { segments: given, raw, yaml } = parseSet(option);
+  const pathOfItems = (path: readonly Segment[]) => [
+    ...path,
+    ...LIST_FORMS.filter((form) => isSeq(doc.getIn([...path, form]))),
+  ];
+  const segments = given.reduce<readonly Segment[]>(
+    (path, step) => [...(typeof step === 'number' ? pathOfItems(path) : path), step],
+    [],
+  );
+  const isList = (path: readonly Segment[]) => isSeq(doc.getIn(pathOfItems(path)));
+  checkAppendIndex(segments, `--set ${shownSet(option)}`, (path) => isList(path) && !doc.hasIn([...path, 'append']));
+  const value = yaml ? parseDocument(raw).contents : raw;
+  const [place, added] =
+    segments.at(-1) === 'append'
+      ? [segments.slice(0, -1), value]
+      : [segments, isMap(value) && value.items.length === 1 && value.get('append')];
+  const list = doc.getIn(pathOfItems(place));
+  if (isSeq(list) && isSeq(added)) {
+    list.items.push(...added.items);
+    return;
+  }
+  // a list in a different form is replaced
+  const end = segments.findIndex(isListForm);
+  if (end > 0 && isList(segments.slice(0, end)) && !doc.hasIn(segments.slice(0, end + 1)))
+    doc.deleteIn(segments.slice(0, end));
+  doc.setIn(segments, value);
 }

@@ -348,5 +348,5 @@ async function loadTemplates(space: Workspace, cluster: Cluster) {
       skip(error, true);
     }
   }
-  return { templates, broken, ...checkSourceFiles(sources, cluster, isSource) };
+  return { templates, broken, ...checkSourceFiles(space, sources, cluster, isSource) };
 }

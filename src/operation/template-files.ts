@@ -3,6 +3,8 @@ import { basename, dirname, join, relative, resolve, sep } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
 import { commonDir, type FindTemplate, pathBelow, TRUST_HINT, whyNotRead } from '../config/contents.ts';
 import { readTextFile } from '../config/read-file.ts';
+import { asText, type Tree } from '../config/tree.ts';
+import { checkUnrecordedCopy } from '../render/template/omissions.ts';
 import { checkOrigin, digestOf, type Version } from '../render/template/origin.ts';
 import { TEMPLATE_NAMES } from '../render/template/template.ts';
 import { BootstrapError, type Diagnostic, warningAt } from '../util/errors.ts';
@@ -73,11 +75,13 @@ const nameOfSource = (source: string): string => source.replace(/^(?:\.\/)?(?:te
 /** Looks up sources in the template folders. A file with the path of the source takes precedence. */
 export function templateFinder(space: Workspace, profiles: Cluster['layers']): FindTemplate {
   let files: readonly TemplateFile[] | undefined;
-  return (source, path) => {
+  return (field, path) => {
+    const source = asText(field) ?? '';
     files ??= templateFolders(space, profiles).flatMap((folder) => templateFiles(space, folder));
     const exists = existsSync(path);
     const found = files.findLast((each) => (exists ? each.path === path : each.name === nameOfSource(source)));
-    if (found) return { file: found.file, text: found.read(), isInFolder: true };
+    if (found && !exists) rejectSharedName(field, found.name, files, profiles);
+    if (found) return { file: found.file, text: found.read(), isFilled: true };
     if (exists) return undefined;
     throw new BootstrapError('cluster-file', `template ${JSON.stringify(source)} does not exist`, {
       hint:
@@ -87,6 +91,25 @@ export function templateFinder(space: Workspace, profiles: Cluster['layers']): F
         ) ?? `create templates/${nameOfSource(source)}.hbs in the cluster directory, or below profiles/NAME/`,
     });
   };
+}
+
+/** A profile can replace the template of an earlier one. If it has its own entry for it, the equal names are more likely an accident. */
+function rejectSharedName(
+  { origin }: Tree,
+  name: string,
+  files: readonly TemplateFile[],
+  profiles: Cluster['layers'],
+): void {
+  if (origin.kind !== 'profile') return;
+  const owners = profiles.filter(
+    (profile) =>
+      files.some((file) => file.name === name && file.source === `profile ${profile.name}`) &&
+      [...referencesIn(profile.spec)].some(([, text]) => nameOfSource(text) === name),
+  );
+  const last = owners.at(-1)?.name;
+  if (last === origin.profile || !owners.some((owner) => owner.name === origin.profile)) return;
+  const message = `the profiles "${origin.profile}" and "${last}" each use their own template ${name}.hbs`;
+  throw new BootstrapError('cluster-file', message, { hint: 'rename one of the templates, and its "source"' });
 }
 
 /** Returns a test for the templates that the cluster or one of its profiles has as a `source`, also in a list that was replaced. */
@@ -107,6 +130,7 @@ export function sourceMatcher({ clusterFile }: Workspace, { spec, layers }: Clus
  * @param files in the order of {@link templateFolders}
  */
 export function checkSourceFiles(
+  { clusterFile, show }: Workspace,
   files: readonly TemplateFile[],
   cluster: Cluster,
   isSource: (file: TemplateFile) => boolean,
@@ -117,11 +141,16 @@ export function checkSourceFiles(
     const { name, file, source } = each;
     const hint = `add \`source: ${name}.hbs\` to an entry of spec.staticPods, spec.files or spec.patches`;
     if (!isSource(each)) return source === 'common' ? [] : warningAt(undefined, `${file} is not used`, hint);
+    const other = resolve(dirname(clusterFile), `${name}.hbs`);
+    if (!filled.has(file) && existsSync(other)) {
+      const message = `${file} is not used, because ${show(other)} takes precedence`;
+      return warningAt(undefined, message, `rename that file, or move it to templates/${name}.hbs`);
+    }
     try {
       const text = each.read();
       const version = { name, file, source, text, digest: digestOf(text), replaces: versions.get(name) };
       versions.set(name, version);
-      return filled.has(file) ? checkOrigin(version) : [];
+      return filled.has(file) ? [...checkOrigin(version), ...checkUnrecordedCopy(version)] : [];
     } catch (error) {
       // the entry reports this, if the cluster needs the file
       if (error instanceof BootstrapError) return [];

@@ -1,7 +1,8 @@
 import fastJsonPatch from 'fast-json-patch';
 import type { Patch, PatchTarget } from '../config/cluster.ts';
-import { type Diagnostic, errorAt } from '../util/errors.ts';
-import { below, isList, isMap, type Json, type JsonMap, mapOf, sameJson } from '../util/json.ts';
+import type { Segment } from '../config/tree.ts';
+import { type Diagnostic, errorAt, type Located } from '../util/errors.ts';
+import { below, isList, isMap, type Json, type JsonMap, mapOf, sameJson, textAt } from '../util/json.ts';
 
 interface Patched {
   readonly data: JsonMap;
@@ -28,10 +29,33 @@ export function applyPatches(data: JsonMap, target: PatchTarget, patches: readon
       applied.push(patch);
     } catch (error) {
       if (!(error instanceof JsonPatchError)) throw error;
-      diagnostics.push(errorAt(patch.at, `operation ${error.operation} on ${target}: ${error.message}`));
+      diagnostics.push(
+        errorAt(
+          patch.placeOf?.([error.operation - 1]) ?? patch.at,
+          `operation ${error.operation} on ${target}: ${error.message}`,
+        ),
+      );
     }
   }
   return { data: patched, applied, diagnostics };
+}
+
+/** A problem that may belong to one field of a patched document. */
+export interface FieldDiagnostic extends Diagnostic {
+  readonly field?: readonly Segment[];
+}
+
+/** The place in a patch template that sets this field of its target; otherwise the place of the patch. */
+export function placeInPatch({ patch, placeOf, at }: Patch, field: readonly Segment[] | undefined): Located {
+  if (!placeOf || !field) return at;
+  if (!isList(patch)) return placeOf(field);
+  const paths = patch.flatMap((operation, index) => {
+    const steps = textAt(operation, 'path').split('/').slice(1).map(fastJsonPatch.unescapePathComponent);
+    const matches = steps.every((step, i) => step === '-' || step === String(field[i]));
+    return matches ? [[index, 'value', ...field.slice(steps.length)]] : [];
+  });
+  const path = paths.findLast((each) => below(patch, ...each) !== undefined) ?? paths.at(-1);
+  return path ? placeOf(path) : at;
 }
 
 export class JsonPatchError extends Error {

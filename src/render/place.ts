@@ -7,6 +7,7 @@ import type { NodeInput } from './context.ts';
 import type { PlannedKubelet } from './draft-node.ts';
 import type { FlagUse } from './flag-use.ts';
 import { BLOCK_OF, type PodComponent } from './layout.ts';
+import { placeInPatch } from './patch.ts';
 import { placeOfValue } from './template/scope.ts';
 import { templatePlace } from './template/template.ts';
 import { locateSources, locateUnset } from './view/common.ts';
@@ -79,7 +80,11 @@ export function placedAtField(
   }
   const patch = patchOfField(node, kubelet, path);
   if (!patch) return { ...finding, at: locate(node.blocks, ['kubelet', 'config', ...path]) };
-  return { ...finding, message: `${path.reduce<string>(childPath, '')}: ${finding.message}`, at: patch.at };
+  return {
+    ...finding,
+    message: `${path.reduce<string>(childPath, '')}: ${finding.message}`,
+    at: placeInPatch(patch, path),
+  };
 }
 
 /** The path of a component's setting in the cluster file, for hints: `spec.apiServer.extraVolumes`. */

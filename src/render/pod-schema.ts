@@ -5,6 +5,7 @@ import { type Diagnostic, errorAt } from '../util/errors.ts';
 import { below, listAt } from '../util/json.ts';
 import type { NodeInput, PlannedPod } from './context.ts';
 import { BLOCK_OF, type PodComponent } from './layout.ts';
+import type { FieldDiagnostic } from './patch.ts';
 import { checkPod } from './static-pods/check-pod.ts';
 import { readPodTrees } from './static-pods/read-pods.ts';
 import { placeOfField } from './template/fill.ts';
@@ -12,9 +13,11 @@ import { templateOf } from './template/template.ts';
 import { flagSources } from './view/control-plane.ts';
 
 /** Checks that a pod is a valid static pod with its own name, in the network of its node. */
-export function checkSchema(input: NodeInput, { component, data }: PlannedPod): readonly Diagnostic[] {
-  const problem = (path: string, message: string, hint?: string) =>
-    errorAt(settingOf(input, component, path), `${component}: ${path}${message}`, hint);
+export function checkSchema(input: NodeInput, { component, data }: PlannedPod): readonly FieldDiagnostic[] {
+  const problem = (path: string, message: string, hint?: string) => ({
+    ...errorAt(settingOf(input, component, path), `${component}: ${path}${message}`, hint),
+    field: parsePath(path),
+  });
   if (data['kind'] !== 'Pod') return [problem('kind', ' must be "Pod"')];
   const containers = listAt(data, 'spec', 'containers');
   const index = Math.max(

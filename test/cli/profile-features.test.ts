@@ -2,6 +2,11 @@ import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { beforeEach, describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
+import { workspace } from '../../src/cli/workspace.ts';
+import { withImages } from '../../src/config/edit-lists.ts';
+import { withSets } from '../../src/config/set-option.ts';
+import { load, loadChecked } from '../../src/operation/load-cluster.ts';
+import { checkGroupTemplates, groupEntry } from '../../src/publish/user-data/worker-group.ts';
 import { bootstrapHere, emptyDir } from '../support/cli.ts';
 import { writeRecipes } from '../support/recipes.ts';
 import { file } from '../support/spec.ts';
@@ -79,6 +84,101 @@ describe('a source that ends in .hbs', () => {
     ]);
   });
 
+  test.each(['{{#each values.rows}}{{name}}{{/each}}', '{{flag country}}'])('is copied with %s', async (text) => {
+    write('a.hbs', text);
+    writeCluster('files: [{path: /a, source: a.hbs}]');
+    await run('init');
+    expect(read('nodes/cp1/a')).toBe(text);
+  });
+
+  test.each([
+    ['/a.json', '{"a": {{yaml values.l}}, "b": "-{{yaml values.l}}"}', '{"a": ["a \\"b"], "b": "-a \\"b"}'],
+    ['/a.yaml', '--- {a: 1}', '--- {a: 1}'],
+    [
+      '/etc/systemd/system.conf.d/a.conf',
+      'DefaultEnvironment=A={{word values.l}}',
+      'DefaultEnvironment=A=a\\x20\\x22b',
+    ],
+  ])('has the format of %s', async (path, text, expected) => {
+    write('templates/a.hbs', text);
+    writeCluster(`values: {l: ['a "b']}\nfiles: [{path: ${path}, source: a.hbs}]`);
+    await run('init');
+    expect(read(`nodes/cp1${path}`)).toBe(expected);
+  });
+
+  test.each([
+    ['/a.json', '{\n"a": {{yaml nodeName}} 1}', 'a.hbs:2:1: the result is not valid JSON'],
+    ['/a.conf', 'a: {{yaml nodeName}}', 'end its name with .yaml.hbs'],
+    ['/a', '', 'a.hbs:1:1: is empty'],
+  ])('for %s is rejected with %j', async (path, text, expected) => {
+    write('templates/a.hbs', text);
+    writeCluster(`files: [{path: ${path}, source: a.hbs}]`);
+    expect(await run('init')).toMatchObject({ status: 65, stderr: expect.stringContaining(expected) });
+  });
+
+  test.each([
+    ['a.hbs', 'is not used, because a.hbs takes precedence'],
+    ['templates/a.hbs', 'lacks 1 line of profiles/team/templates/a.hbs'],
+    ['profiles/other/templates/a.hbs', '"team" and "other" each use their own template'],
+  ])('is not silently replaced by %s', async (path, expected) => {
+    writeProfile('files: {append: [{path: /one, source: a.hbs}]}');
+    write('profiles/other.yaml', read('profiles/team.yaml').replace('/one', '/two'));
+    write('profiles/team/templates/a.hbs', 'a\nb\n');
+    write(path, 'a\n');
+    expect((await run('config', 'validate', '--profile', 'team,other')).stderr).toContain(expected);
+  });
+
+  test.each([
+    [
+      'json',
+      '- op: add\n  path: /spec/containers/-\n  value:\n    name: a\n    image: a:1\n    imagePullPolcy: Never',
+      /hbs:6:5: .*Polcy/,
+    ],
+    ['merge', 'spec:\n  hostPDI: true', /hbs:2:3: .*hostPDI/],
+    ['merge', 'spec:\n  containers: [{name: kube-scheduler}]', /replaces the entire list/],
+    ['json', '- op: add\n  path: /spec/containers/0/image\n  value: a.io/kube-scheduler:v1.20.1', /hbs:3:1: the image/],
+  ])('is checked as a %s patch: %j', async (type, text, expected) => {
+    write('templates/a.hbs', text);
+    writeCluster(`patches: [{target: kube-scheduler, type: ${type}, source: a.hbs}]`);
+    expect(await problems()).toMatch(expected);
+  });
+
+  test('can have a different pod on each node, which `pods` changes separately', async () => {
+    write(
+      'p.hbs',
+      `{{#unless isControlPlane}}\n${pod('a').replace(' {name: a}', '\n  name: {{yaml "a-" nodeName}}')}{{/unless}}\n`,
+    );
+    write('b.yaml', pod('b'));
+    writeProfile('staticPods: [{source: b.yaml}]');
+    writeCluster('staticPods: {append: [{source: p.hbs}]}', `${[CP1, worker(1), worker(2)]}`);
+    await run('init');
+    const pods = async (args: string) => (await run('pods', ...args.split(' '), '--no-apply')).stderr;
+    expect(await pods('remove a-w1 --node cp1')).toContain('does not run on cp1');
+    expect(await pods('stop b')).toContain('is set in the profile team');
+    expect(await pods('add p.hbs')).toContain('does not fill templates');
+    await pods('stop a-w2');
+    await pods('remove a-w1');
+    expect((await shownSpec()).staticPods[1]).toEqual({ source: 'p.hbs', nodes: ['cp1', 'w2'], stopped: ['w2'] });
+    await pods('remove a-w2');
+    expect((await shownSpec()).staticPods).toHaveLength(1);
+  });
+
+  test('gets a warning if a group of workers needs an address, also with nodes in a profile', async () => {
+    write('a.hbs', '{{word nodeAddress}}');
+    write(
+      'templates/kubelet/20-bootstrap.conf.hbs',
+      (await run('templates', 'show', 'kubelet/20-bootstrap.conf')).stdout,
+    );
+    writeProfile(`nodes: [${CP1}]\nnodeGroups: {pool: {files: [{path: /a, source: a.hbs}]}}`);
+    write('cluster.yaml', file(`profiles: [team]\nnodes: {append: [${worker(1)}]}`));
+    const space = workspace({ dir });
+    const { cluster, context } = await loadChecked(space, { set: [groupEntry(load(space, {}).cluster, 'pool')] });
+    expect(cluster.workers.map(({ name }) => name)).toEqual(['w1', 'pool']);
+    expect(checkGroupTemplates(cluster, context, 'pool')).toMatchObject([
+      { message: 'nodeAddress is "192.0.2.1" on all machines of the group' },
+    ]);
+  });
+
   test('is checked as a pod, at the lines of the template', async () => {
     write(
       'templates/pods/a.yaml.hbs',
@@ -116,6 +216,41 @@ describe('a list', () => {
       expect(await problems()).toBe('');
       expect((await shownSpec('--set', 'spec.extraImages.append=[d:1]')).extraImages).toEqual([...images, 'd:1']);
     }
+  });
+
+  test.each([
+    ['controllerManager: {extraArgs: {controllers: {append: [-ttl]}}}', 65, 'no earlier list'],
+    ['nodeGroups: {a: {kubelet: {config: {clusterDNS: {append: [192.0.2.1]}}}}}', 65, 'no earlier list'],
+    ['values: {list: {append: [b]}}', 0, 'is used as a map'],
+    ['files: [{path: /a, content: a, nodes: [cp1]}]', 0, 'drops entries of profile "team": "/a"'],
+    ['files: {append: [{path: /a, content: a}]}', 65, 'used by spec.files[0] of profile "team"'],
+  ])('is reported in %s', async (spec, status, expected) => {
+    writeProfile('files: [{path: /a, content: a, nodes: [cp1]}, {path: /a, content: b, nodes: [w1]}]');
+    writeCluster(spec, `${[CP1, worker(1)]}`);
+    expect(await run('config', 'validate')).toMatchObject({ status, stderr: expect.stringContaining(expected) });
+  });
+
+  test('is shown complete on a node, so that the output can be saved', async () => {
+    const group = (item: string) => `nodeGroups: {g: {values: {l: {append: [${item}]}}}}`;
+    writeProfile(`apiServer: {certSANs: [a]}\nvalues: {l: [a]}\n${group('b')}`);
+    writeCluster(
+      group('c'),
+      `${[CP1.replace('}', ', apiServer: {certSANs: {append: [b]}}}'), worker(1, 'group: g, values: {l: {append: [d]}}')]}`,
+    );
+    write('cluster.yaml', (await run('config', 'show')).stdout);
+    expect((await shownSpec()).nodes).toMatchObject([
+      { apiServer: { certSANs: ['a', 'b'] } },
+      { values: { l: [...'abcd'] } },
+    ]);
+  });
+
+  test('keeps its entries if --set or `images collect` adds one', async () => {
+    writeCluster('extraImages: [a:1]');
+    expect(await run('render', '--set', 'spec.extraImages.append[0]=b:1')).toMatchObject({ status: 64 });
+    const sets = ['.append[0]=x', '={append: [b]}', '.append=[c]', '[0]=a'].map((set) => `spec.extraImages${set}`);
+    expect(() => withSets(read('cluster.yaml'), sets)).toThrow('is already a list');
+    const text = withImages({ shown: '', text: withSets(file('profiles: [team]'), sets) }, ['of-profile'], ['d']);
+    expect(parse(text).spec.extraImages).toEqual({ append: [...'abcd'] });
   });
 
   test('can append to defaults, to values and on a node, and keeps secrets hidden', async () => {

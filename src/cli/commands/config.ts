@@ -1,5 +1,6 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { editorSchemaText } from '../../config/editor-schema.ts';
+import { withCompleteLists } from '../../config/layers.ts';
 import { maskSecrets } from '../../config/masked.ts';
 import { toJson } from '../../config/tree.ts';
 import { load, loadChecked, withAddonWarnings } from '../../operation/load-cluster.ts';
@@ -53,7 +54,7 @@ export function showConfig(options: CommonOptions): number {
     apiVersion: 'bootstrap/v1alpha1',
     kind: 'Cluster',
     metadata: { name: cluster.name },
-    spec: toJson(maskSecrets(cluster.spec)),
+    spec: toJson(withCompleteLists(maskSecrets(cluster.spec))),
   };
   io.result(data, () => '');
   return 0;

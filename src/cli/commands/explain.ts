@@ -1,5 +1,6 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { changeClass, type FieldChange, fieldChange, insteadLines } from '../../config/field-changes.ts';
+import { withCompleteLists } from '../../config/layers.ts';
 import { maskSecrets } from '../../config/masked.ts';
 import { CLUSTER_SCHEMA, type SchemaNode, schemaAt } from '../../config/schema.ts';
 import { parsePath } from '../../config/set-option.ts';
@@ -74,7 +75,7 @@ async function explainField(space: Workspace, options: CommonOptions, path: stri
 }
 
 async function explainValue(space: Workspace, cluster: Cluster, path: string, below: readonly Segment[]) {
-  const tree = at(maskSecrets(cluster.spec), below);
+  const tree = at(withCompleteLists(maskSecrets(cluster.spec)), below);
   const { description = '' } = schemaOf(['spec', ...below]) ?? {};
   const described = description ? [`  ${description}`] : [];
   if (!tree) {

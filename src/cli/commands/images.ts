@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs';
-import { withSpec } from '../../config/edit-lists.ts';
+import { withImages, withSpec } from '../../config/edit-lists.ts';
 import { FORMATS } from '../../config/formats.ts';
 import { isImageReference } from '../../kubernetes/image-references.ts';
 import { fullImageName, imagesIn } from '../../kubernetes/manifest.ts';
@@ -71,7 +71,7 @@ export async function collectImages(options: OptionsOf<typeof IMAGES_COLLECT_OPT
   return changeFile({ ...options, apply: false }, 'images collect', ({ current }) => ({
     said: images.length ? `${count(images.length, 'image')} added to spec.extraImages` : 'no image is missing',
     data: { images },
-    text: withSpec(current, { extraImages: images.length ? [...cluster.extraImages, ...images] : undefined }),
+    text: withImages(current, cluster.extraImages, images),
     nodes: undefined,
     next: 'bootstrap images list',
   }));

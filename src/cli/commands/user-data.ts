@@ -18,7 +18,7 @@ import { type Own, readOwn } from '../../publish/user-data/merge.ts';
 import { type CloudProvider, type Handed, KEPT_ON_THE_MACHINE, PROVIDERS } from '../../publish/user-data/providers.ts';
 import { checkUrl } from '../../publish/user-data/seal.ts';
 import { type UserData, type UserDataSettings, userDataOf } from '../../publish/user-data/user-data.ts';
-import { groupEntry, secretPaths, withToken } from '../../publish/user-data/worker-group.ts';
+import { checkGroupTemplates, groupEntry, secretPaths, withToken } from '../../publish/user-data/worker-group.ts';
 import { PKI } from '../../render/layout.ts';
 import { type CreatedToken, extendToken } from '../../rollout/token.ts';
 import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
@@ -93,7 +93,9 @@ export async function userData(given: UserDataOptions): Promise<number> {
     ...rendered.warnings,
     ...unsupportedSettings(cluster, settings.format, settings.provider),
     ...tooLargeFor(made, settings),
-    ...(group ? [] : warnIfUnpublished({ space, loaded, rendered }, chosen)),
+    ...(group
+      ? checkGroupTemplates(cluster, loaded.context, group)
+      : warnIfUnpublished({ space, loaded, rendered }, chosen)),
     ...unsetLabels(cluster, group),
     ...(isPiped ? [] : olderFiles(written, out, space)),
     ...(settings.own?.warnings ?? []),

@@ -9,7 +9,7 @@ import {
 import { parseDuration } from '../../kubernetes/duration.ts';
 import { checkKubeProxyConfig } from '../../kubernetes/kube-proxy-fields.ts';
 import { packageVersionProblem, parseVersion, releaseOf } from '../../kubernetes/version.ts';
-import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { type Diagnostic, describeOrigin, errorAt, warningAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { checkAccess } from '../access.ts';
 import { controlPlaneTrees, isWorker } from '../cluster.ts';
@@ -251,6 +251,13 @@ function* checkNodeLists(spec: MapTree): Generator<Diagnostic> {
   }
 }
 
+function reportUsedPath(place: Tree, { path, origin }: Tree): Diagnostic {
+  const message = `${asText(place) ?? ''} is already used by ${path}`;
+  if (origin.kind !== 'profile') return errorAt(place, message);
+  const hint = 'use a different path, or write `files: {replace: […]}` with all files that you need';
+  return errorAt(place, `${message} of profile "${origin.profile}" (${describeOrigin(origin)})`, hint);
+}
+
 /** Reports paths that are used twice on the same node, and directories that contain other files than CA certificates. */
 function* checkFiles(spec: MapTree): Generator<Diagnostic> {
   const names = nodeNames(spec);
@@ -260,7 +267,7 @@ function* checkFiles(spec: MapTree): Generator<Diagnostic> {
     const list = at(file, ['nodes']);
     const keys = (list ? asStrings(list) : names).map((node) => `${node}:${path}`);
     const earlier = keys.map((key) => seen.get(key)).find(Boolean);
-    if (earlier) yield errorAt(at(file, ['path']) ?? file, `${path} is already used by ${earlier.path}`);
+    if (earlier) yield reportUsedPath(at(file, ['path']) ?? file, earlier);
     for (const key of keys) if (!seen.has(key)) seen.set(key, file);
   }
   for (const tree of asList(at(spec, ['hostCACertDirs']))) {

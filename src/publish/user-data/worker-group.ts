@@ -3,6 +3,7 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { asBoolean, asText, at, entriesOf } from '../../config/tree.ts';
 import { isWildcard } from '../../kubernetes/addresses.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../node-files/node-files.ts';
+import type { RenderContext } from '../../render/context.ts';
 import {
   KUBELET_CLIENT_CERTIFICATE,
   KUBELET_CLIENT_KEY,
@@ -11,7 +12,8 @@ import {
   KUBERNETES,
   PKI,
 } from '../../render/layout.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { templatePlace } from '../../render/template/template.ts';
+import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { didYouMean } from '../../util/text.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
@@ -57,7 +59,38 @@ export function groupEntry(cluster: Cluster, group: string): string {
       extraArgs: { 'hostname-override': null, 'node-ip': nodeIp ?? null, 'bootstrap-kubeconfig': BOOTSTRAP_KUBECONFIG },
     },
   };
-  return `spec.nodes[${nodes.length}]=${JSON.stringify(entry)}`;
+  return `spec.nodes.append=${JSON.stringify([entry])}`;
+}
+
+/** A tag with a node's name or address, except in the flags that {@link groupEntry} removes. */
+const NODE_TAG =
+  /(?<!\\)\{\{\s*(?:yaml|word|flag(?! "(?:hostname-override|node-ip)"))[^{}]*[ /](nodeName|nodeAddress)\b/;
+
+/** Warns about templates of the user that need the name or address of a machine, which a group does not have. */
+export function checkGroupTemplates(
+  cluster: Cluster,
+  { templates }: RenderContext,
+  group: string,
+): readonly Diagnostic[] {
+  const node = cluster.workers.find(({ name }) => name === group);
+  if (!node) return [];
+  const entries = [...node.files, ...node.patches, ...node.staticPods.map(({ source }) => source)];
+  const used = [
+    ...entries.flatMap(({ template }) => (template?.isFilled ? template : [])),
+    ...[...templates.values()].filter(({ builtin, name }) => !builtin && /^(?:kubelet|containerd)\//.test(name)),
+  ];
+  return used.flatMap(({ file, text = '' }) =>
+    text.split('\n').flatMap((line, i) => {
+      const name = NODE_TAG.exec(line)?.[1];
+      if (!name) return [];
+      const message = `${name} is "${name === 'nodeName' ? group : node.addresses[0]}" on all machines of the group`;
+      return warningAt(
+        templatePlace(file, i + 1, 1),
+        message,
+        'look it up on the machine, or use --node for each worker',
+      );
+    }),
+  );
 }
 
 /** The trusted CAs: on nodes in the cluster file, and on those that have joined with kubeadm. */

@@ -72,7 +72,10 @@ export function explainListPatches(
 ): readonly Diagnostic[] {
   if (!diagnostics.some(({ severity }) => severity === 'error')) return diagnostics;
   const causes = new Map<Patch['at'] | undefined, Diagnostic>();
-  const failed = new Set(diagnostics.filter(({ severity }) => severity === 'error').map(({ at }) => at));
+  // errors in a template have their own lines
+  const templates = new Map(node.patches.map(({ template, at }) => [template?.file, at]));
+  const causeOf = ({ at }: Diagnostic) => (at?.origin.kind === 'file' && templates.get(at.origin.place.file)) || at;
+  const failed = new Set(diagnostics.filter(({ severity }) => severity === 'error').map(causeOf));
   for (const { at, type, target, patch } of node.patches) {
     const pod = pods.find(({ component }) => component === target)?.unpatched;
     if (!pod || type === 'json' || !failed.has(at)) continue;
@@ -84,7 +87,7 @@ export function explainListPatches(
     const hint = `write it with \`type: json\` and \`patch: [${operations(pod, patch, '').join(', ')}]\``;
     causes.set(at, errorAt(at, message, hint));
   }
-  return [...diagnostics.filter(({ at }) => !causes.has(at)), ...causes.values()];
+  return [...diagnostics.filter((each) => !causes.has(causeOf(each))), ...causes.values()];
 }
 
 /** Whether a list omits an existing item, or the image or command of one. */

@@ -6,6 +6,7 @@ import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { below, isMap } from '../../util/json.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { BLOCK_OF, ETCD_PART, ETCD_PKI, KUBERNETES, PKI, PKI_PARTS, type PodComponent } from '../layout.ts';
+import { type FieldDiagnostic, placeInPatch } from '../patch.ts';
 import { pkiFiles } from '../pki-files.ts';
 import { placeOfFlag, settingPath } from '../place.ts';
 import { isWithin, normalPath } from '../view/common.ts';
@@ -95,7 +96,7 @@ export function checkSources(input: NodeInput, pod: PlannedPod): readonly Diagno
  * @param check returns the errors after the first `count` patches
  */
 export function blamePatches(
-  diagnostics: readonly Diagnostic[],
+  diagnostics: readonly FieldDiagnostic[],
   applied: readonly Patch[],
   check: (count: number) => readonly Diagnostic[],
 ): readonly Diagnostic[] {
@@ -116,7 +117,7 @@ export function blamePatches(
       else without = middle;
     }
     const patch = applied[without];
-    return patch ? { ...diagnostic, at: patch.at } : diagnostic;
+    return patch ? { ...diagnostic, at: placeInPatch(patch, diagnostic.field) } : diagnostic;
   });
 }
 

@@ -15,7 +15,7 @@ function translateName(name: string): string {
 }
 
 const wordsOf = (tag: string): readonly string[] =>
-  tag.replace(/^\{+[-~&#]?|[-~]?\}+$/g, '').match(/"[^"]*"|[^\s()|]+|\|/g) ?? [];
+  tag.replace(/^\{+[-~&#]?|[-~]?\}+$/g, '').match(/"(?:\\"|[^"])*"|'[^']*'|[^\s()|]+|\|/g) ?? [];
 
 /** The name that a tag most likely refers to. */
 function nameIn(tag: string): string {
@@ -23,14 +23,47 @@ function nameIn(tag: string): string {
   return translateName(names.find((word) => word.includes('.')) ?? names.at(-1) ?? 'values.NAME');
 }
 
+/** The arguments with which `yaml` or `word` inserts what this tag means. */
+function argumentsOf(tag: string): readonly string[] {
+  const [helper = '', ...words] = wordsOf(tag);
+  if (!/^(?:yaml|word|flag)$/.test(helper) || !words.length || words.includes('|')) return [nameIn(tag)];
+  const [first = '', ...rest] = words.map(translateName);
+  if (helper !== 'flag') return [first, ...rest];
+  return [first.startsWith('"') ? first.replace(/^"-*(.*)"$/, '"--$1="') : `"--" ${first} "="`, ...rest];
+}
+
+/** An item of `[a, b]` or `{a: b}`, with its tags and quoted texts. */
+const FLOW_ITEM = /(?:\{\{[^{}]*\}\}|"(?:\{\{[^{}]*\}\}|[^"{])*"|'[^']*'|[^,[\]{}])+/g;
+
+export const OUTSIDE_OF_BLOCK =
+  'the text below | or > cannot contain values, so pass the value in an environment variable, or move the text to its own template in spec.files';
+
+/** The numbers of the lines in block scalars, except for those that look like YAML, where a value can be inserted. */
+export function findTextLines(lines: readonly string[]): ReadonlySet<number> {
+  const found = new Set<number>();
+  let parent = Number.POSITIVE_INFINITY;
+  for (const [i, line] of lines.entries()) {
+    if (/^\s*(?:$|\{\{(?:[#/!]|else))/.test(line)) continue;
+    if (line.search(/\S/) <= parent)
+      parent = /[:-] [|>][-+\d]{0,2}(?: +#.*| *)$/.test(line) ? line.search(/[^ -]|- [|>]/) : Number.POSITIVE_INFINITY;
+    else if (line.includes('{{') && !/^ *(?:-|\S+:) /.test(line)) found.add(i + 1);
+  }
+  return found;
+}
+
 /** The right form for a tag that inserts a value. In YAML, it includes the text around the tag. */
 export function suggestInsertion(line: string, tag: string, kind: TemplateKind): string {
-  const alone = `write {{${EMITTERS[kind][0]} ${nameIn(tag)}}}`;
+  const alone = `write {{${EMITTERS[kind][0]} ${argumentsOf(tag).join(' ')}}}`;
+  if (kind === 'words' && wordsOf(tag)[0] === 'yaml')
+    return `if this is the source of a YAML or JSON file, end its name with .yaml.hbs or .json.hbs; otherwise ${alone}`;
   if (kind !== 'yaml') return alone;
   const [, start = '', rest = ''] = /^ *((?:- +)*(?:(?:[\w./-]+|"[^"{]*"|\{\{[^{}]*\}\}): +)?)(.*)$/.exec(line) ?? [];
   if (!rest.includes(tag)) return alone;
   if (rest.startsWith('#')) return 'remove it from the comment, or write the comment as {{!-- … --}}';
-  if (/^(?:\[|\{(?!\{))/.test(rest)) return `put each item on its own line, and ${alone} there`;
+  if (/^(?:\[|\{(?!\{))/.test(rest)) {
+    const item = rest.match(FLOW_ITEM)?.find((each) => each.includes(tag));
+    return `put each item on its own line, and ${item ? suggestInsertion(item.trim(), tag, kind) : alone} there`;
+  }
   const value = rest
     .replace(/ #[^}]*$/, '')
     .trim()
@@ -40,8 +73,7 @@ export function suggestInsertion(line: string, tag: string, kind: TemplateKind):
     .slice(prefix.length)
     .split(/(\{\{[^{}]*\}\}|\{\{\{[^{}]*\}\}\})/)
     .flatMap((part, i, all) => {
-      const [, name] = /^\{\{\s*flag "-*([^"]*)"/.exec(part) ?? [];
-      if (i % 2) return [...(name ? [`"--${name}="`] : []), nameIn(part)];
+      if (i % 2) return argumentsOf(part);
       return part || (i > 0 && i < all.length - 1) ? `"${part.replaceAll('"', '\\"')}"` : [];
     });
   const form = flag ? `- {{flag "${flag}" ${parts.join(' ')}}}` : `{{yaml ${parts.join(' ')}}}`;

@@ -12,7 +12,7 @@ import {
 import { isMap, type Json } from '../../util/json.ts';
 import { didYouMean, listed } from '../../util/text.ts';
 import { type Context, checkSize, FillError, type FillState, LINE_MARKS, SLOT } from './helpers.ts';
-import { quoteForWords, quoteForYaml } from './quote.ts';
+import { quoteForJson, quoteForWords, quoteForYaml } from './quote.ts';
 import { quoteForSystemd } from './quote-systemd.ts';
 import { NODE_NAMES, placeOfValue, type Scope, sharedNames, valuesOf } from './scope.ts';
 import { type Filled, type Template, type TemplateKind, templatePlace } from './template.ts';
@@ -90,6 +90,7 @@ function insertValues({ kind, name, builtin }: Fillable, text: string, state: Fi
   if (!state.insertions.length) return text;
   const quote = {
     yaml: () => quoteForYaml(state, builtin ? undefined : text),
+    json: () => quoteForJson(state),
     systemd: () => quoteForSystemd(state),
     words: () => quoteForWords(state, name),
   }[kind]();

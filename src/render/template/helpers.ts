@@ -5,6 +5,7 @@ import type { TemplateKind } from './template.ts';
 /** Helpers that insert a value; lint.ts checks their positions. */
 export const EMITTERS: Readonly<Record<TemplateKind, readonly string[]>> = {
   yaml: ['yaml', 'flag'],
+  json: ['yaml'],
   systemd: ['word', 'flag'],
   words: ['word'],
 };

@@ -3,6 +3,8 @@ import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import { type Filled, templatePlace } from './template.ts';
 
 const IMAGE = /(?:^ *(?:- )?|[{,] *)"?image"?: +["']?([^\s"',}]+)/;
+/** In a JSON patch, the key is `value`. */
+const PATCHED_IMAGE = /(?:^ *(?:- )?|[{,] *)"?value"?: +["']?((?:[\w.:-]+\/)*kube-[a-z0-9-]+:v?\d+\.[^\s"',}]+)/;
 const COMPONENT = /^(?:kube-(?:apiserver|controller-manager|scheduler|proxy))(?:-[a-z0-9]+)?$/;
 
 function splitImage(image: string) {
@@ -20,7 +22,7 @@ export function checkImages(
   view: object = {},
 ): readonly Diagnostic[] {
   const used = text.split('\n').flatMap((line, i) => {
-    const image = IMAGE.exec(line)?.[1];
+    const image = (IMAGE.exec(line) ?? PATCHED_IMAGE.exec(line))?.[1];
     return image ? { image, ...splitImage(image), line: lines[i] ?? 1 } : [];
   });
   const desired = Object.entries(view).flatMap(([key, image]) =>
@@ -35,6 +37,6 @@ export function checkImages(
     const release = (each: string) => each.replace(/^v|[-+_].*/g, '');
     if (!wanted || release(tag) === release(wanted.tag)) return [];
     const message = `the image ${image} does not have the cluster's version, ${wanted.tag}`;
-    return warningAt(templatePlace(file, line, 1), message, `write image: ${wanted.form}, which follows upgrades`);
+    return warningAt(templatePlace(file, line, 1), message, `write ${wanted.form}, which follows upgrades`);
   });
 }

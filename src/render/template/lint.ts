@@ -1,4 +1,4 @@
-import { suggestInsertion, suggestName } from './advice.ts';
+import { findTextLines, OUTSIDE_OF_BLOCK, suggestInsertion, suggestName } from './advice.ts';
 import { BLOCKS, EMITTERS, FLAG_NAME } from './helpers.ts';
 import type { TemplateProblem } from './limits.ts';
 import type { TemplateKind } from './template.ts';
@@ -21,11 +21,12 @@ const PATH = /^(?:this|(?:\.\.\/)*(?:\.\.|[A-Za-z][\w-]*|values(?:\.[A-Za-z][\w-
  */
 export function lintTemplate(ast: hbs.AST.Program, source: string, kind: TemplateKind): Problems {
   const lines = source.split('\n');
+  const textLines = findTextLines(kind === 'yaml' ? lines : []);
   const nodes: Node[] = [];
   walk(ast, (node) => nodes.push(node));
   const comments = nodes.filter((node) => node.type === 'CommentStatement');
   const problems = [
-    ...nodes.flatMap((node) => lintNode(node, kind, lines)),
+    ...nodes.flatMap((node) => lintNode(node, kind, lines, textLines)),
     ...lintBlockLines(lines, comments),
     ...comments.flatMap((node) => lintComment(node, lines)),
   ];
@@ -46,13 +47,13 @@ function at({ loc }: Node, message: string, hint?: string): TemplateProblem {
   return { line: loc.start.line, column: loc.start.column + 1, message: hint ? `${message}; ${hint}` : message };
 }
 
-function lintNode(node: Node, kind: TemplateKind, lines: readonly string[]): Problems {
+function lintNode(node: Node, kind: TemplateKind, lines: readonly string[], textLines: ReadonlySet<number>): Problems {
   switch (node.type) {
     case 'ContentStatement':
     case 'CommentStatement':
       return [];
     case 'MustacheStatement':
-      return lintEmitter(node as hbs.AST.MustacheStatement, kind, lines);
+      return lintEmitter(node as hbs.AST.MustacheStatement, kind, lines, textLines);
     case 'BlockStatement':
       return lintBlock(node as hbs.AST.BlockStatement);
     default:
@@ -64,11 +65,19 @@ export function nameOf(path: Node): string {
   return 'original' in path ? String(path.original) : path.type;
 }
 
-function lintEmitter(node: hbs.AST.MustacheStatement, kind: TemplateKind, lines: readonly string[]): Problems {
+function lintEmitter(
+  node: hbs.AST.MustacheStatement,
+  kind: TemplateKind,
+  lines: readonly string[],
+  textLines: ReadonlySet<number>,
+): Problems {
   const name = nameOf(node.path);
   const emitters = EMITTERS[kind];
   const line = lines[node.loc.start.line - 1] ?? '';
-  const advice = () => suggestInsertion(line, line.slice(node.loc.start.column, node.loc.end.column), kind);
+  const advice = () =>
+    textLines.has(node.loc.start.line)
+      ? OUTSIDE_OF_BLOCK
+      : suggestInsertion(line, line.slice(node.loc.start.column, node.loc.end.column), kind);
   if (!node.escaped) return [at(node, `triple braces and "&" are not supported; ${advice()}`)];
   if (node.strip.open || node.strip.close) return [at(node, '"~" is not supported: it joins lines')];
   if (!emitters.includes(name)) {

@@ -1,6 +1,6 @@
 import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts';
-import { listed } from '../../util/text.ts';
-import { originComment, readOrigin, showBuiltin } from './origin.ts';
+import { count, listed } from '../../util/text.ts';
+import { originComment, readOrigin, showBuiltin, type Version } from './origin.ts';
 import type { Scope } from './scope.ts';
 import { type Template, templatePlace } from './template.ts';
 
@@ -32,6 +32,19 @@ export function checkOmissions(
     ...(omissions.size ? [warningFor(template, omissions)] : []),
     ...(isUnrecorded ? [reportUnrecorded(template, original, changed)] : []),
   ];
+}
+
+/** Warns if the template of a file, pod or patch records no origin, and lacks lines of the template that it replaces. */
+export function checkUnrecordedCopy({ file, text = '', replaces: original }: Version): readonly Diagnostic[] {
+  if (!original || readOrigin(text)) return [];
+  const own = new Set(linesOf(text));
+  const all = linesOf(original.text ?? '').filter((line) => !line.startsWith('{{!'));
+  const missing = all.filter((line) => !own.has(line)).length;
+  if (!missing || missing === all.length) return [];
+  // the lines are not quoted, because the file can be sensitive
+  const message = `may be a copy of an earlier version: it records no origin, and lacks ${count(missing, 'line')} of ${original.file}`;
+  const hint = `when the copy is up to date, add the line ${originComment(original.source, original.digest)}`;
+  return [warningAt(templatePlace(file, 1, 1), message, hint)];
 }
 
 /** Without a recorded origin, a change by the user looks the same as a later change of the original. */

@@ -10,6 +10,10 @@ const TEXT =
 /** Words that can be in quotes, with specifiers. */
 const WORDS =
   /^(?:Documentation|(?:Requires|Wants)MountsFor|(?:ReadWrite|ReadOnly|Inaccessible|Exec|NoExec|Bind|BindReadOnly)Paths|(?:Runtime|State|Cache|Logs|Configuration)Directory|LogExtraFields|UnsetEnvironment|TemporaryFileSystem)$/;
+const ENVIRONMENT = /^(?:Default|Manager)?Environment$/;
+/** Names of units, in which `\x2d` is kept. */
+const UNITS =
+  /^(?:After|Before|Wants|Requires|Requisite|BindsTo|PartOf|Upholds|Conflicts|On(?:Failure|Success)|Propagates\w+To|\w+PropagatedFrom|JoinsNamespaceOf|Unit|Slice|Service)$/;
 const COMMA_LIST = /^(?:CPUAffinity|NUMAMask|Options|\w*Allowed(?:CPUs|MemoryNodes))$/;
 
 /** The place of a slot in a unit. */
@@ -96,10 +100,10 @@ function quoteSlot(state: FillState, slot: Slot): string {
     discourage(state, argument, problem);
     return '""';
   }
-  const isOneVariable = key === 'Environment' && !texts.every((text) => text.includes('='));
+  const isOneVariable = ENVIRONMENT.test(key) && !texts.every((text) => text.includes('='));
   const isJoined = !isWord || isOneVariable || TEXT.test(key) || COMMA_LIST.test(key);
   const items = isJoined ? [joinItems(state, argument)] : texts;
-  return items.map((text) => (key === 'Environment' ? quoteVariable(slot, text) : quoteValue(slot, text))).join(' ');
+  return items.map((text) => (ENVIRONMENT.test(key) ? quoteVariable(slot, text) : quoteValue(slot, text))).join(' ');
 }
 
 function quoteSetting(state: FillState, { argument, isWord }: Slot, text: string): string {
@@ -131,14 +135,14 @@ function quoteArgument(slot: Slot, text: string): string {
 }
 
 function quoteVariable(slot: Slot, text: string): string {
-  const { argument, word, after } = slot;
+  const { argument, key, word, after } = slot;
   const isName = after.startsWith('=') && !word.includes('=');
   if ((isName ? /^[A-Za-z_]\w*$/ : /^[A-Za-z_]\w*=/).test(word + text)) return escapeText(slot, text);
-  throw new FillError(argument, `does not set a variable; write Environment=NAME={{word ${argument.of}}}`);
+  throw new FillError(argument, `does not set a variable; write ${key}=NAME={{word ${argument.of}}}`);
 }
 
 function quoteValue({ argument, key = '', isWord, quote, after }: Slot, text: string): string {
-  if (PLAIN.test(text)) return text;
+  if (PLAIN.test(UNITS.test(key) ? text.replace(/\\(?=x[\da-f]{2})/g, '') : text)) return text;
   const isLiteral = !/[\p{Cc}\\]|^[\s#;]|\s$/u.test(text);
   const escaped = text.replaceAll('%', '%%');
   if (TEXT.test(key) && isLiteral) return escaped;

@@ -1,5 +1,6 @@
 import { Lexer } from 'yaml';
 import { flowValue, type YamlValue } from '../../util/yaml-emit.ts';
+import { OUTSIDE_OF_BLOCK } from './advice.ts';
 import {
   type Argument,
   discourage,
@@ -27,13 +28,25 @@ export function quoteForYaml(state: FillState, text: string | undefined): Quote 
     if (isQuoted && place === 'scalar') throw new FillError(argument, problem);
     // a block can contain YAML, in which the quotes after a key or dash are right
     if (isQuoted && place === 'block' && !/[:-] $/.test(before) && !after.startsWith(':'))
-      discourage(state, argument, problem);
+      discourage(state, argument, `is inside a longer text, where its quotes would be kept; ${OUTSIDE_OF_BLOCK}`);
     try {
       return flowValue(value);
     } catch (error) {
       if (!(error instanceof RangeError)) throw error;
       throw new FillError(argument, 'contains a number that is not finite');
     }
+  };
+}
+
+/** Inserts a complete JSON value, or escaped text inside a string. */
+export function quoteForJson(state: FillState): Quote {
+  const quoteValue = quoteForYaml(state, undefined);
+  let isInString = false;
+  return (argument, before, after) => {
+    const bare = before.replace(/\\(?:u\w{4}|[^u])/g, '');
+    if (bare.includes('\\')) throw new FillError(argument, 'would become part of an escape; put a space before it');
+    if (bare.split('"').length % 2 === 0) isInString = !isInString;
+    return isInString ? flowValue(joinItems(state, argument)).slice(1, -1) : quoteValue(argument, before, after);
   };
 }
 

@@ -1,18 +1,26 @@
 import type { Cluster, ClusterNode, NodeFile, Patch, SourceTemplate, StaticPodSource } from '../../config/cluster.ts';
-import { checkPatchType, isFilled, readPatch } from '../../config/contents.ts';
+import { checkPatchType, readPatch } from '../../config/contents.ts';
 import { checkNumbers } from '../../config/numbers.ts';
 import { readKubernetesYaml } from '../../config/read-yaml.ts';
 import { toJson } from '../../config/tree.ts';
-import { BootstrapError, type Diagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
+import {
+  BootstrapError,
+  type Diagnostic,
+  diagnosticsOf,
+  placedError,
+  uniqueDiagnostics,
+  warningAt,
+} from '../../util/errors.ts';
 import { type Fillable, fillTemplate, originIn, placeInResult } from './fill.ts';
 import { checkImages } from './images.ts';
 import { NODE_NAMES } from './scope.ts';
 import { type Filled, type TemplateKind, templatePlace } from './template.ts';
 
-const UNIT = /\/systemd\/.*(?:service|socket|timer|mount|path|slice|scope|swap|target)(?:\.d\/[^/]+\.conf)?$/;
+const UNIT = /\/systemd\/.*\.(?:service|socket|timer|(?:auto)?mount|path|slice|scope|swap|target|conf)$/;
 
 /** @param path of a file on the node; undefined for pods and patches */
 function kindOf({ file }: SourceTemplate, path: string | undefined): TemplateKind {
+  if (path !== undefined && (/\.(?:json|conflist)$/.test(path) || file.endsWith('.json.hbs'))) return 'json';
   if (path === undefined || /\.ya?ml$/.test(path) || /\.ya?ml\.hbs$/.test(file)) return 'yaml';
   return UNIT.test(path) ? 'systemd' : 'words';
 }
@@ -49,7 +57,7 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
     try {
       const filled = fillTemplate(template, {}, { cluster, node });
       diagnostics.push(filled.warnings, template.kind === 'yaml' ? checkImages(filled, cluster) : []);
-      const content = template.kind === 'yaml' ? /^ *(?!---)[^\s#]/m : /\S/;
+      const content = template.kind === 'yaml' ? /^(?:---[ \t]|(?!---))[ \t]*[^\s#]/m : /\S/;
       if (content.test(filled.text)) known.set(key, [convert(entry, filled, template.kind)]);
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
@@ -61,7 +69,12 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
     const tree = readPatch({ ...filled, origin: originIn(filled) });
     diagnostics.push([...checkNumbers(tree, true)]);
     checkPatchType(tree, patch.type, patch.at);
-    return { ...patch, patch: toJson(tree), at: { path: '', origin: tree.origin } };
+    return {
+      ...patch,
+      patch: toJson(tree),
+      at: { path: '', origin: tree.origin },
+      placeOf: (path) => placeInResult(filled, path),
+    };
   };
   const fillNode = (node: ClusterNode): ClusterNode => ({
     ...node,
@@ -92,6 +105,13 @@ async function compileSources({ sourceTemplates }: Cluster) {
     const kind = kindOf(template, path);
     let errors: readonly Diagnostic[] = [];
     try {
+      // `templates show NAME > FILE` leaves an empty file if it fails
+      if (!text)
+        throw placedError(
+          templatePlace(file, 1, 1),
+          'is empty',
+          'remove it; to install nothing, write {{! nothing }} in it',
+        );
       const { names, run, warnings } = compileTemplate(file, text, kind);
       compiled.set(template, { name: path ?? file, file, kind, names, run, builtin: false, isStrict: true });
       diagnostics.push(warnings);
@@ -100,25 +120,41 @@ async function compileSources({ sourceTemplates }: Cluster) {
       compiled.set(template, undefined);
       errors = error.diagnostics;
     }
-    if (!isFilled(template)) compiled.delete(template);
-    diagnostics.push(isFilled(template) ? errors : reportUnfilled(template, errors));
+    if (!template.isFilled) compiled.delete(template);
+    diagnostics.push(template.isFilled ? errors : reportUnfilled(template, errors));
   }
   return { compiled, diagnostics };
 }
 
 function reportUnfilled({ file, text }: SourceTemplate, [first]: readonly Diagnostic[]): readonly Diagnostic[] {
   if (!text.includes('{{')) return [];
-  const message = `is installed unchanged, because it has no {{yaml}}, {{flag}} or {{word}}${first ? `: ${first.message}` : ''}`;
+  const message = `is installed unchanged, because it inserts no variable of bootstrap with {{yaml}}, {{flag}} or {{word}}${first ? `: ${first.message}` : ''}`;
   return [
     warningAt(
       first?.at ?? templatePlace(file, 1, 1),
       message,
-      'if it is not a template for bootstrap, remove .hbs from its name',
+      'to fill it, move it to templates/; otherwise remove .hbs from its name',
     ),
   ];
 }
 
+function checkJson({ file, text, lines }: Filled): void {
+  try {
+    JSON.parse(text);
+  } catch (error) {
+    // the parser's message can quote secrets
+    const offset = Number(/at position (\d+)/.exec(String(error))?.[1] ?? 0);
+    const place = templatePlace(file, lines[text.slice(0, offset).split('\n').length - 1] ?? 1, 1);
+    throw placedError(
+      place,
+      'the result is not valid JSON',
+      'check its commas and quotes; {{yaml values.NAME}} inserts a complete list or map',
+    );
+  }
+}
+
 function toFile(file: NodeFile, filled: Filled, kind: TemplateKind): NodeFile {
+  if (kind === 'json') checkJson(filled);
   const { diagnostics = [] } = kind === 'yaml' ? readKubernetesYaml({ ...filled, origin: originIn(filled) }) : {};
   if (diagnostics.length)
     throw new BootstrapError('cluster-file', `the template ${filled.file} is invalid`, { diagnostics });

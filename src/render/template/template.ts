@@ -40,7 +40,7 @@ export const TEMPLATE_NAMES = [
 export type TemplateName = (typeof TEMPLATE_NAMES)[number];
 
 /** The format of the result, which determines how values are quoted. */
-export type TemplateKind = 'yaml' | 'systemd' | 'words';
+export type TemplateKind = 'yaml' | 'json' | 'systemd' | 'words';
 
 export function templateKindOf(name: string): TemplateKind {
   if (name.endsWith('.yaml')) return 'yaml';

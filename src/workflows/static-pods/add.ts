@@ -1,5 +1,5 @@
 import { existsSync, readFileSync } from 'node:fs';
-import { dirname, join, relative, sep } from 'node:path';
+import { basename, dirname, join, relative, sep } from 'node:path';
 import { allNodes } from '../../config/cluster.ts';
 import { GENERATED_DIRS, pathBelow } from '../../config/contents.ts';
 import { type NewEntry, withEntry, withFields } from '../../config/edit-lists.ts';
@@ -129,10 +129,12 @@ function rejectDifferentCopy(
   throw notAddedError(manifest, [errorAt(locate(pod.tree, ['metadata', 'name']), message, hint)]);
 }
 
-function notAddedError({ shown }: Manifest, diagnostics: readonly Diagnostic[], cause?: unknown): BootstrapError {
+function notAddedError({ shown, text }: Manifest, diagnostics: readonly Diagnostic[], cause?: unknown): BootstrapError {
   const errors = diagnostics.filter(({ severity }) => severity === 'error');
   const message = `${shown} is not added: ${count(errors.length, 'error')}`;
-  return new BootstrapError('cluster-file', message, { diagnostics, cause });
+  const isTemplate = shown.endsWith('.hbs') && text.includes('{{');
+  const hint = `this command does not fill templates: move the file to templates/pods/, and add \`source: pods/${basename(shown)}\` to spec.staticPods`;
+  return new BootstrapError('cluster-file', message, { diagnostics, cause, ...(isTemplate && { hint }) });
 }
 
 /**

@@ -1,5 +1,5 @@
 import { dirname, resolve } from 'node:path';
-import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { allNodes, type Cluster, type StaticPodSource } from '../../config/cluster.ts';
 import { itemsInFile } from '../../config/edit-lists.ts';
 import { asBoolean, asStrings, asText, at } from '../../config/tree.ts';
 import { withoutNodeSuffix } from '../../health/manifest.ts';
@@ -8,7 +8,7 @@ import type { Workspace } from '../../operation/load-cluster.ts';
 import { podsOfSource } from '../../render/static-pods/plan-static-pods.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
 import { BootstrapError, describeOrigin, type Located } from '../../util/errors.ts';
-import { listed, nearest } from '../../util/text.ts';
+import { groupByKey, listed, nearest } from '../../util/text.ts';
 
 /** The directory for copies of manifests, relative to the cluster directory. */
 export const COPIES = 'static-pods';
@@ -31,20 +31,34 @@ export interface Entry {
   readonly stopped: readonly string[];
   readonly writtenStopped: boolean | readonly string[] | undefined;
   readonly pods: readonly string[];
+  /** A template can have different pods on each node. Nodes without any are left out. */
+  readonly podsByNode: ReadonlyMap<string, readonly string[]>;
 }
+
+export interface FoundEntry extends Entry {
+  /** The nodes to change. All nodes of the entry, if the others get no pod from it. */
+  readonly selected: readonly string[];
+}
+
+const podNamesOf = (source: StaticPodSource) =>
+  podsOfSource(source).map(({ namespace, name }) => podNameOf(namespace, name));
 
 /** The entries of a valid cluster file. @throws BootstrapError if they are not defined in the cluster file itself */
 export function podEntriesOf({ clusterFile, show }: Workspace, cluster: Cluster): readonly Entry[] {
   const items = itemsInFile('staticPods', cluster.spec, show(clusterFile));
   const names = allNodes(cluster).map(({ name }) => name);
-  const sources = allNodes(cluster).flatMap(({ staticPods }) => staticPods.map(({ source }) => source));
+  const sources = groupByKey(
+    allNodes(cluster).flatMap(({ name, staticPods }) =>
+      staticPods.map(({ source }) => [source.at, { name, source }] as const),
+    ),
+  );
   return items.map((tree, index) => {
     const [nodes, stopped] = [at(tree, ['nodes']), at(tree, ['stopped'])];
     const written = nodes && asStrings(nodes);
     const writtenStopped = stopped?.kind === 'list' ? asStrings(stopped) : stopped && asBoolean(stopped);
     const mine = names.filter((name) => written?.includes(name) ?? true);
     const source = asText(at(tree, ['source']));
-    const read = sources.find((each) => each.at === tree);
+    const podsByNode = new Map(sources.get(tree)?.map((each) => [each.name, podNamesOf(each.source)]));
     return {
       index,
       at: tree,
@@ -58,7 +72,8 @@ export function podEntriesOf({ clusterFile, show }: Workspace, cluster: Cluster)
         typeof writtenStopped === 'object' ? writtenStopped.includes(name) : writtenStopped === true,
       ),
       writtenStopped,
-      pods: read ? podsOfSource(read).map(({ namespace, name }) => podNameOf(namespace, name)) : [],
+      pods: [...new Set([...podsByNode.values()].flat())],
+      podsByNode,
     };
   });
 }
@@ -73,33 +88,50 @@ export const placeOf = ({ at: { origin } }: Entry): string => describeOrigin(ori
  * @throws BootstrapError `usage` with what to do
  */
 export function findEntries(
-  entries: readonly Entry[],
+  { cluster, entries }: { readonly cluster: Cluster; readonly entries: readonly Entry[] },
   name: string,
   verb: 'remove' | 'stop' | 'start',
   nodes: readonly string[],
-): { readonly podName: string; readonly entries: readonly Entry[]; readonly pods: readonly string[] } {
+): { readonly podName: string; readonly entries: readonly FoundEntry[]; readonly pods: readonly string[] } {
   const bySource = entries.filter(({ source }) => source === name);
-  const podName = bySource.length ? name : ownPod(entries, name);
+  const podName = bySource.length ? name : ownPod(cluster, entries, name);
   const all = bySource.length ? bySource : entries.filter(({ pods }) => pods.includes(podName));
-  const found = nodes.length ? all.filter((entry) => entry.nodes.some((node) => nodes.includes(node))) : all;
-  const missing = nodes.filter((node) => !found.some((entry) => entry.nodes.includes(node)));
+  const nodesWithPod = ({ podsByNode }: Entry) =>
+    [...podsByNode].flatMap(([node, pods]) => (bySource.length || pods.includes(podName) ? node : []));
+  const on = [...new Set(all.flatMap(nodesWithPod))];
+  const missing = nodes.filter((node) => !on.includes(node));
   if (missing.length) {
-    const on = [...new Set(all.flatMap((entry) => entry.nodes))];
-    const hint = `according to the cluster file, it runs on ${on.join(', ')}`;
+    const hint = `according to the cluster file, it runs on ${on.join(', ') || 'no node'}`;
     throw new BootstrapError('usage', `${podName} does not run on ${missing.join(', ')}`, { hint });
   }
+  const found = all.flatMap((entry) => {
+    const meant = nodesWithPod(entry).filter((node) => !nodes.length || nodes.includes(node));
+    if (nodes.length && !meant.length) return [];
+    const pods = [...new Set(meant.flatMap((node) => entry.podsByNode.get(node) ?? []))];
+    return { ...entry, pods, selected: meant.length === entry.podsByNode.size ? entry.nodes : meant };
+  });
   const shared = bySource.length ? undefined : found.find(({ pods }) => pods.length > 1);
   if (shared) throw sharedEntryError(shared, podName, verb);
   return { podName, entries: found, pods: [...new Set(found.flatMap(({ pods }) => pods))] };
 }
 
-function ownPod(entries: readonly Entry[], name: string): string {
+function rejectPodOfProfile(cluster: Cluster, name: string): void {
+  for (const source of new Set(allNodes(cluster).flatMap(({ staticPods }) => staticPods.map((pod) => pod.source)))) {
+    const { origin } = source.at;
+    if (origin.kind !== 'profile' || !findPod(name, podNamesOf(source), [])) continue;
+    const message = `${name} is set in the profile ${origin.profile} (${describeOrigin(origin)}), not in the cluster file`;
+    throw new BootstrapError('cluster-file', message, { hint: 'edit the profile, then run `bootstrap apply`' });
+  }
+}
+
+function ownPod(cluster: Cluster, entries: readonly Entry[], name: string): string {
   const pods = entries.flatMap((entry) => entry.pods);
   const withoutNodeName = name.replace(/^kube-system\//, '');
   if (!pods.includes(withoutNodeName) && COMPONENTS.some((component) => component === withoutNodeName))
     throw new BootstrapError('usage', `${withoutNodeName} is part of the control plane, not a static pod of yours`, {
       hint: '`bootstrap pods list` shows your own',
     });
+  if (!findPod(name, pods, [])) rejectPodOfProfile(cluster, name);
   // a node name suffix is not removed here: a user who enters one does not mean all nodes
   return podOfName(name, pods, []);
 }

@@ -5,7 +5,7 @@ import { nodeOptions } from '../../operation/nodes.ts';
 import { parsePodName } from '../../render/static-pods/static-pod.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { Change, ChangeInput } from '../change-cluster-file.ts';
-import { affectedNodes, COPIES, type Entry, findEntries } from './entries.ts';
+import { affectedNodes, COPIES, type Entry, type FoundEntry, findEntries } from './entries.ts';
 
 /** Removes a pod's entries, or only these nodes from them. */
 export function removePod(
@@ -13,8 +13,8 @@ export function removePod(
   name: string,
   nodes: readonly string[] = [],
 ): Change {
-  const { podName, entries, pods } = findEntries(all, name, 'remove', nodes);
-  const left = (entry: Entry) => (nodes.length ? entry.nodes.filter((node) => !nodes.includes(node)) : []);
+  const { podName, entries, pods } = findEntries({ cluster, entries: all }, name, 'remove', nodes);
+  const left = (entry: FoundEntry) => entry.nodes.filter((node) => !entry.selected.includes(node));
   const gone = entries.filter((entry) => !left(entry).length);
   // in descending order, so that the other indexes stay valid
   const descending = entries.toSorted((a, b) => b.index - a.index);
@@ -30,7 +30,7 @@ export function removePod(
     text,
     said: `${podName} is removed${nodes.length ? ` from ${nodes.join(', ')}` : ''}`,
     data: { pods, nodes: nodes.length ? nodes : null },
-    nodes: affectedNodes(cluster, nodes.length ? nodes : entries.flatMap((entry) => entry.nodes)),
+    nodes: affectedNodes(cluster, nodes.length ? nodes : entries.flatMap((entry) => entry.selected)),
     ...(paths.length && {
       copies: {
         paths,
@@ -75,10 +75,9 @@ export function setStopped(
   name: string,
   nodes: readonly string[] = [],
 ): Change {
-  const { podName, entries, pods } = findEntries(all, name, verb, nodes);
-  const meant = (entry: Entry) => (nodes.length ? entry.nodes.filter((node) => nodes.includes(node)) : entry.nodes);
+  const { podName, entries, pods } = findEntries({ cluster, entries: all }, name, verb, nodes);
   const text = entries.reduce((now, entry) => {
-    const stopped = stoppedAfter(entry, verb, meant(entry));
+    const stopped = stoppedAfter(entry, verb, entry.selected);
     if (stopped.length === entry.stopped.length) return now;
     const value = stoppedField(stopped, entry.nodes);
     return withFields('staticPods', { ...current, text: now }, entry.index, { stopped: value });
@@ -89,7 +88,7 @@ export function setStopped(
     text,
     said: `${podName} ${text === current.text ? again : done}${where}`,
     data: { pods, stopped: verb === 'stop', nodes: nodes.length ? nodes : null },
-    nodes: affectedNodes(cluster, entries.flatMap(meant)),
+    nodes: affectedNodes(cluster, nodes.length ? nodes : entries.flatMap((entry) => entry.selected)),
     undo: `bootstrap pods ${opposite} ${shellQuoted(podName)}${nodeOptions(nodes)}`,
   };
 }
