@@ -1,4 +1,4 @@
-import type { PlanFacts } from '../machines/node-facts.ts';
+import type { NodeFacts, PlanFacts } from '../machines/node-facts.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import { MANIFESTS } from '../render/layout.ts';
 import { sha256 } from '../util/sha256.ts';
@@ -23,6 +23,19 @@ export function driftOf({ index, files, transaction, shutOut }: PlanFacts): read
   if (!shutOut) return drifted;
   const { path, owner, wanted } = shutOut;
   return [...drifted, { path, what: 'owner', detail: `belongs to ${owner}, but etcd runs as ${wanted}` }];
+}
+
+/** Like `driftOf`, without desired files that a rollback has kept. They work, and `apply` would not restore them. */
+export function findUnwantedDrift(
+  desired: NodeFiles,
+  facts: PlanFacts & Pick<NodeFacts, 'reverted'>,
+): readonly Drift[] {
+  const isKept = ({ path, what }: Drift) => {
+    if (what !== 'changed' || !(facts.reverted || /(\.crt|\.key|\/admin\.conf)$/.test(path))) return false;
+    const file = desired.files.find((each) => each.path === path);
+    return file !== undefined && facts.files.get(path)?.sha256 === (file.sha256 ?? sha256(file.content));
+  };
+  return driftOf(facts).filter((drift) => !isKept(drift));
 }
 
 /**

@@ -20,6 +20,8 @@ export interface ManagedNode {
   readonly node: ClusterNode;
   readonly fileSet: NodeFiles;
   readonly digest: string;
+  /** In a rollback: the files of `fileSet` that are installed already, and differ from those of the stored revision. */
+  readonly keptPaths?: readonly string[];
   readonly agent: NodeAgent;
   /** Undefined without spec.packages and spec.bundle: then bootstrap installs no kubelet or container runtime. */
   readonly packages?: MachinePackages | undefined;

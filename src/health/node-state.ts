@@ -16,7 +16,7 @@ import { KUBELET_OWN } from './certificates/inventory.ts';
 import { type ServedCertificate, servedToClients } from './certificates/served.ts';
 import type { Health } from './component-health.ts';
 import { type Containers, isBalancer, NO_CONTAINERS, readContainers } from './containers.ts';
-import { type Drift, driftOf, unmanagedManifests } from './drift.ts';
+import { type Drift, findUnwantedDrift, unmanagedManifests } from './drift.ts';
 import { factsRequest, type ManagedNode } from './managed-node.ts';
 import { type ManifestPod, manifestPod, nameOnNode } from './manifest.ts';
 import { COMPONENTS_WITH_HEALTH, leasePath, type NodeClient } from './node-client.ts';
@@ -172,7 +172,7 @@ export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): P
     runtime,
     served,
     certificates: certificatesSeen(new Map([...used, [KUBELET_OWN, Buffer.from(kubeletIdentity)]])),
-    drift: driftOf(facts),
+    drift: findUnwantedDrift(fileSet, facts),
     strays: unmanagedManifests(fileSet, facts),
     ...processes?.state,
     ...(processes && runtime && (await explainUnhealthyPods(node, processes, manifests, runtime))),

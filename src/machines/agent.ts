@@ -4,6 +4,7 @@ import type { Generation } from '../pki/generation.ts';
 import type { TarFile } from '../util/tar.ts';
 import type { DirectoryCopy, FailedRepair, NodeFacts, RollbackCode } from './node-facts.ts';
 import type { Guarded } from './permit.ts';
+import type { RollbackGuards, RollbackResult } from './rollback-guards.ts';
 import type { ContainerEnd, NodeImages, PullResult, RuntimePods } from './runtime-pods.ts';
 
 /** Operations on a node. Each one runs `templates/node/node.sh` there. Throws BootstrapError. */
@@ -133,7 +134,7 @@ interface Disruptions {
   /** Installs the files of a revision. Repeat the call to resume after an interruption. */
   activate(revision: number, options: ActivateOptions): Promise<Record<'placed' | 'removed', readonly string[]>>;
   /** Rolls back an activated revision that was not committed; does nothing if there is none. @param code default `not-ready` */
-  rollBack(why: string, code?: RollbackCode): Promise<void>;
+  rollBack(why: string, code?: RollbackCode, guards?: RollbackGuards): Promise<RollbackResult>;
   /**
    * Deletes the client certificate that the kubelet obtained itself and restarts it, so that it uses the installed one. Pods keep
    * running. Repeat the call to resume after an interruption.
@@ -276,6 +277,9 @@ interface ActivateOptions {
   readonly isLearner?: boolean | undefined;
   /** Files that are removed while the kubelet is stopped for its restart, also in a rollback. */
   readonly staleFiles?: readonly string[];
+  readonly guards?: RollbackGuards;
+  /** Files that are not replaced by those of the revision. */
+  readonly keptPaths?: readonly string[] | undefined;
   /** Installs only the files of containerd, and restarts it. */
   readonly onlyRuntime?: boolean;
   /** The node rolls back automatically if the revision is not committed within this time; 0 = never. */

@@ -11,6 +11,7 @@ import type { CompleteAgent, InstalledFiles, TriedSnapshot } from './agent.ts';
 import { parseContainerLogs } from './container-logs.ts';
 import { type LockFacts, parseFacts, readLock } from './node-facts.ts';
 import { PART_BYTES, readNodeScript, recordsIn, scriptCommand, scriptError, sendInParts } from './node-script.ts';
+import { formatGuards } from './rollback-guards.ts';
 import { MEBIBYTE } from './run-program.ts';
 import { parseEnds, parseImages, parsePull, parseRuntimePods } from './runtime-pods.ts';
 import type { CommandResult, Transport } from './transport.ts';
@@ -197,16 +198,23 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       ]);
       return ask('stage', parseRevisionNumber, [token, digest, by], tar);
     },
-    async activate(revision, { kubelet, later, isLearner, onlyRuntime, confirmSeconds, staleFiles = [] }) {
+    async activate(
+      revision,
+      { kubelet, later, isLearner, onlyRuntime, confirmSeconds, staleFiles = [], guards, keptPaths = [] },
+    ) {
       const action = `${kubelet}${later ? '-later' : ''}`;
       const args = [token, String(revision), String(Math.ceil(confirmSeconds)), action];
       const scope = onlyRuntime ? ['runtime'] : isLearner ? ['learner'] : [];
-      const answer = await call('activate', [...args, ...scope, ...staleFiles]);
+      const kept = keptPaths.map((path) => `keep:${path}`);
+      const answer = await call('activate', [...args, ...scope, ...staleFiles, ...formatGuards(guards), ...kept]);
       const records = recordsIn(answer);
       return { placed: records('placed').flat(), removed: records('removed').flat() };
     },
     commit: (revision, how) => change('commit', String(revision), ...(how ? [how] : [])),
-    rollBack: (why, code = 'not-ready') => change('revert', code, why),
+    async rollBack(why, code = 'not-ready', guards = {}) {
+      const records = recordsIn(await call('revert', [token, code, why, ...formatGuards(guards)]));
+      return { rejection: records('rejection')[0]?.[0], kept: records('kept').flat() };
+    },
     async noteRollback(revision, why) {
       await call('note-rollback', [String(revision), why]);
     },

@@ -169,7 +169,7 @@ function withInputs(manifest: NodeFile, digest: string): NodeFile {
   return pod ? { ...manifest, content: Buffer.from(emitYaml(stampPod(unstampedPod(pod), digest))) } : manifest;
 }
 
-const withoutDigests = (pod: JsonMap): JsonMap => unstampedPod(stampPod(pod, ''));
+export const withoutDigests = (pod: JsonMap): JsonMap => unstampedPod(stampPod(pod, ''));
 
 /** Whether `apply` would change nothing on a node with these files. */
 export function hasSameFiles(found: NodeFiles, desired: NodeFiles): boolean {

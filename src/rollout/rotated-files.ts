@@ -66,7 +66,7 @@ export function differingTrust(a: NodeFiles, b: NodeFiles): readonly string[] {
   return [...paths].filter((path) => digestIn(a, path) !== digestIn(b, path));
 }
 
-const isTrust = (path: string): boolean =>
+export const isTrust = (path: string): boolean =>
   path === ENCRYPTION_PROVIDERS || (isOfPki(path) && /[/-](ca|ca-bundle|sa)\.\w+$/.test(path));
 
 function withOptional(fileSet: NodeFiles, desired: NodeFiles, optional: OptionalFiles): NodeFiles {

@@ -4,9 +4,10 @@ import { desiredPods, manifestsOf } from '../health/pods/desired.ts';
 import { hasOwnLog } from '../health/pods/problems.ts';
 import { judgePod } from '../health/pods/verdict.ts';
 import { shutdownDelay, shutdownDelayText } from '../health/process.ts';
-import type { NodeFacts, RollbackCode } from '../machines/node-facts.ts';
+import type { NodeFacts } from '../machines/node-facts.ts';
 import type { Permit } from '../machines/permit.ts';
 import { transactionJournal } from '../machines/revisions.ts';
+import type { RollbackGuards } from '../machines/rollback-guards.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
 import {
   anyTimedOut,
@@ -24,6 +25,8 @@ import type { OnEvent } from './events.ts';
 import { startingPods } from './plan/has-changes.ts';
 import { observedDigest } from './plan/plan-document.ts';
 import type { NodePlan } from './plan/types.ts';
+import { guardRenewals } from './renewals.ts';
+import { isOfPki } from './renewed-files.ts';
 import { changesRuntime, checkRuntime } from './runtime.ts';
 import type { PlannedNode } from './survey.ts';
 
@@ -50,6 +53,8 @@ export interface RevisionStep {
   readonly wasActive: boolean;
   /** Its etcd member is not promoted yet, so the API server must wait. */
   readonly isLearner?: boolean;
+  /** Judges the rollback of this step. Left out for workers, which store no data of the cluster. */
+  readonly findGuards?: () => Promise<RollbackGuards>;
 }
 
 /** What the readiness checks must know about a step, in addition to the file set. */
@@ -95,8 +100,6 @@ export interface NodeChecks {
 export interface WorkChecks {
   /** Undefined if there is nothing to check. The check has its own timeouts, after which it fails. */
   checkOf(node: string): (() => Promise<CheckResult<FailedCheck>>) | undefined;
-  /** Why a node that fails this check keeps its revision. */
-  readonly irreversible: string | undefined;
 }
 
 export interface Drains {
@@ -174,7 +177,10 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Per
       const hint = step.plan.recorded
         ? `its settings have not changed: \`bootstrap status\` shows what is wrong with ${node.name}`
         : 'correct cluster.yaml and run `bootstrap apply` again';
-      return { kind: 'failed', error: new BootstrapError('failed', message, { hint, timedOut }) };
+      return {
+        kind: 'failed',
+        error: new BootstrapError('failed', message, { hint: rollback.hint ?? hint, timedOut }),
+      };
     },
   };
 }
@@ -199,10 +205,10 @@ const isOfWork = (pending: readonly Pending[]): boolean =>
   pending.some((each) => typeof each !== 'string' && each.code === 'not-working');
 
 /** The processes of such a node serve, so the cluster may depend on them by now. @returns why it keeps its revision */
-async function whyKept({ work }: StepContext, checks: NodeChecks): Promise<string | undefined> {
+async function whyKept(checks: NodeChecks): Promise<string | undefined> {
   try {
-    if (!work?.irreversible) await checks.awaitSafe?.();
-    return work?.irreversible;
+    await checks.awaitSafe?.();
+    return undefined;
   } catch (error) {
     if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
     return error.message;
@@ -292,10 +298,13 @@ export function runtimeActions(
   const { node, plan, revision, permit } = step;
   const action: Action = {
     before: () => checks.begin({ stops: [], changed: [], heartbeat: false }),
-    run: () =>
-      permit
-        .use(node.agent)
-        .activate(revision, { kubelet: plan.kubelet, onlyRuntime: true, confirmSeconds, ...staleIn(plan) }),
+    run: async () =>
+      permit.use(node.agent).activate(revision, {
+        kubelet: plan.kubelet,
+        onlyRuntime: true,
+        confirmSeconds,
+        ...(await journalOptions(step)),
+      }),
     isRepeatable: true,
     isReady: () => checkRuntime(onEvent, step),
     onReady: async () => onEvent({ kind: 'runtime', node: node.name }),
@@ -305,7 +314,11 @@ export function runtimeActions(
   return [action];
 }
 
-const staleIn = ({ staleState }: NodePlan) => staleState && { staleFiles: staleState.files };
+/** What the node records with the first activation of a revision. */
+async function journalOptions({ node, plan, findGuards }: RevisionStep) {
+  const guards = { ...guardRenewals(plan.changes), ...(await findGuards?.()) };
+  return { guards, keptPaths: node.keptPaths, ...(plan.staleState && { staleFiles: plan.staleState.files }) };
+}
 
 /** Activates the revision, but does not commit it. The script on the node stops the API server before etcd. */
 export function activation(
@@ -333,7 +346,7 @@ export function activation(
         later,
         isLearner,
         confirmSeconds,
-        ...staleIn(plan),
+        ...(await journalOptions(step)),
       });
       if (plan.givesUpIdentity) await permit.use(agent).renewKubelet();
       await afterActivation?.(name, permit);
@@ -360,7 +373,7 @@ async function rollBackNode(
   checks: NodeChecks,
   step: PermittedStep,
   pending: readonly Pending[],
-): Promise<{ readonly lines: readonly string[]; readonly timedOut?: boolean }> {
+): Promise<{ readonly lines: readonly string[]; readonly timedOut?: boolean; readonly hint?: string }> {
   const { onEvent, signal, confirmSeconds } = context;
   const { node, plan, hasBefore, wasActive } = step;
   const { name } = node;
@@ -374,13 +387,23 @@ async function rollBackNode(
       ],
     };
   try {
-    const kept = isOfWork(pending) ? await whyKept(context, checks) : undefined;
+    const kept = isOfWork(pending) ? await whyKept(checks) : undefined;
     // otherwise its timer would roll it back
     if (kept !== undefined) await withRetries(name, () => node.agent.commit(step.revision, 'unproven'));
     const why = kept ?? (await checks.mustKeep?.(pending));
     if (why !== undefined) return { lines: [...words, `${name} was not rolled back: ${why}`] };
     onEvent({ kind: 'rolling-back', node: name, why: pending.map(pendingText) });
-    await rollBackStep(node, step.permit, isOfWork(pending) ? 'not-working' : 'not-ready', pendingLine(pending));
+    const code = isOfWork(pending) ? 'not-working' : 'not-ready';
+    // again, because the cluster may have changed since the activation
+    const guards = await step.findGuards?.();
+    const result = await withRetries(name, () =>
+      step.permit.use(node.agent).rollBack(pendingLine(pending), code, guards),
+    );
+    if (result.rejection !== undefined) {
+      await keepStep(context, step, pending);
+      return { lines: [...words, `${name} was not rolled back: ${result.rejection}`], hint: FIX_FORWARD };
+    }
+    words.push(...describeKeptFiles(name, result.kept));
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     const later = `it automatically rolls back within ${confirmSeconds} s, unless you run \`bootstrap apply\` before`;
@@ -398,6 +421,18 @@ async function rollBackNode(
     lines: [...words, healthy ? `${name} was rolled back, and is healthy` : unhealthyAfterRollback(name, signal)],
   };
 }
+
+/** The advice if a rollback would do harm. */
+export const FIX_FORWARD =
+  'keep that part of the change in cluster.yaml, correct the other settings, and run `bootstrap apply`';
+
+/** Lines about the files that the rollback of a node does not restore. */
+export const describeKeptFiles = (node: string, paths: readonly string[] = []): readonly string[] => [
+  ...(paths.some(isOfPki) ? [`${node} keeps its renewed certificates`] : []),
+  ...paths
+    .filter((path) => !isOfPki(path))
+    .map((path) => `${node} keeps the new ${path}, because data may be encrypted with its keys: do not remove them`),
+];
 
 /** The message for a node that is not healthy after its rollback (`isHealthyAfterRollback`). */
 export function unhealthyAfterRollback(node: string, signal: AbortSignal): string {
@@ -449,20 +484,21 @@ export async function keepStep(
   });
 }
 
-/** Rolls back the unconfirmed revision of a node. Retries if the node is unreachable. */
-const rollBackStep = ({ name, agent }: ManagedNode, permit: Permit, code: RollbackCode, why: string): Promise<void> =>
-  withRetries(name, () => permit.use(agent).rollBack(why, code));
-
 /** Rolls back an unconfirmed revision that is no longer desired. Earlier releases recognize this reason by its words. */
-export const rollBackUnwanted = (node: ManagedNode, permit: Permit): Promise<void> =>
-  rollBackStep(node, permit, 'not-desired', 'a different revision is desired');
+export const rollBackUnwanted = ({ name, agent, keptPaths }: ManagedNode, permit: Permit, guards?: RollbackGuards) =>
+  withRetries(name, () =>
+    permit
+      .use(agent)
+      .rollBack('a different revision is desired', 'not-desired', { ...guards, certificates: keptPaths }),
+  );
 
 /** Retries an idempotent operation until it succeeds. @throws BootstrapError the last error */
-async function withRetries(node: string, act: () => Promise<void>): Promise<void> {
+async function withRetries<T>(node: string, act: () => Promise<T>): Promise<T> {
+  let done: { readonly result: T } | undefined;
   let last: BootstrapError | undefined;
   const look = async (): Promise<CheckResult> => {
     try {
-      await act();
+      done = { result: await act() };
       return { kind: 'good' };
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
@@ -473,8 +509,9 @@ async function withRetries(node: string, act: () => Promise<void>): Promise<void
   };
   // cannot be interrupted, because it leaves the node in a consistent state
   const { signal } = new AbortController();
-  const pending = await waitFor(look, { seconds: COMMIT_RETRY_SECONDS, signal });
-  if (pending.length && last) throw last;
+  await waitFor(look, { seconds: COMMIT_RETRY_SECONDS, signal });
+  if (!done) throw last;
+  return done.result;
 }
 
 /** The last log lines of the components listed in `pending`, except for those without any logs. */

@@ -10,6 +10,7 @@ import { fileTexts } from '../health/process.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { revisionFiles } from '../machines/revisions.ts';
 import { COMPONENT_MANIFESTS, KUBELET_UNIT } from '../render/layout.ts';
+import { loadOwnKeys } from './changes/own-keys.ts';
 import { RUNNING_PATHS, type Running, runningBy } from './changes/running.ts';
 import type { ClusterView, Observer } from './control-plane/observer.ts';
 import { type Expired, expiredOn, NONE_EXPIRED } from './plan/expired.ts';
@@ -101,7 +102,7 @@ export async function surveyNode(node: ManagedNode): Promise<SurveyedNode> {
   });
   const { facts } = contact;
   const expired = expiredOn({ fileSet, facts, contents, kubeletIdentity });
-  return { facts, expired, running: runningBy(contents), contents };
+  return { facts, expired, running: await loadOwnKeys(runningBy(contents), { agent: node.agent }), contents };
 }
 
 /** Assumptions about an unreachable node: it may have etcd data. */

@@ -1,3 +1,4 @@
+import { loadUnifiedDiff } from '../config/unified-diff.ts';
 import {
   type DirectoryTrust,
   generationText,
@@ -8,8 +9,14 @@ import {
 import { factsRequest, type ManagedNode } from '../health/managed-node.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { revisionFiles } from '../machines/revisions.ts';
+import type { NodeFile } from '../node-files/node-files.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
 import { storedUnencrypted } from '../pki/encryption.ts';
+import { findKeyFile, findKeyFileToKeep, loadOwnKeys } from '../rollout/changes/own-keys.ts';
+import { runningWith } from '../rollout/changes/running.ts';
+import type { RolloutRequest } from '../rollout/control-plane/plan.ts';
+import { findRenewedPaths, isOnlyRenewal } from '../rollout/renewals.ts';
+import { planNodeChanges, type SurveyedNode, surveyNode } from '../rollout/survey.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
 import { drainForNewPolicies } from './apply/drains.ts';
@@ -20,7 +27,7 @@ import type { NodesTask, Task, TaskList } from './apply/task.ts';
 import { newestRevision, type RollbackTarget } from './rollback-targets.ts';
 
 /**
- * A node whose desired files are those of a revision that is stored on it.
+ * A node whose desired files are those of a revision that is stored on it, with the certificates that were only renewed since.
  * @param to the number of that revision, or a function that chooses it
  * @throws BootstrapError `refused` if it does not exist, or would undo a rotation or the encryption
  */
@@ -39,21 +46,59 @@ export async function earlierNode<T extends ManagedNode>(
     throw removedTrustError(node.name, revision, trust);
   const plain = storedUnencrypted(revisionProviders(files, revision), identities.encryption?.providers ?? new Map());
   if (plain.length) throw notEncrypted(node.name, revision, plain);
-  return { node: { ...node, fileSet, digest: kept.digest }, target: { revision, newest: newestRevision(facts) } };
+  const earlier = await keepRenewedCertificates({ ...node, fileSet, digest: kept.digest }, revision);
+  return { node: earlier, target: { revision, newest: newestRevision(facts) } };
+}
+
+async function keepRenewedCertificates<T extends ManagedNode>(node: T, revision: number): Promise<T> {
+  const seen = await surveyNode(node);
+  const { changes, currentRevision, unfinished } = planNodeChanges(node, seen, Date.now(), await loadUnifiedDiff());
+  const renewed = findRenewedPaths(changes, 'before');
+  const isResumed = revision === (unfinished?.revision ?? currentRevision);
+  // the user wants to undo the renewal itself
+  if (isOnlyRenewal(changes, renewed) && !isResumed) return node;
+  // a certificate may have been installed without its key
+  return unfinished?.state === 'placing' && !isResumed ? node : keepFiles(node, seen, renewed);
+}
+
+/** Makes the rollback of a node from `earlierNode` keep the user's EncryptionConfiguration, if that encrypts with a new key. */
+export async function keepNewKeys<T extends ManagedNode>(node: T): Promise<T> {
+  const earlier = runningWith(node.fileSet);
+  if (!findKeyFile(earlier)) return node;
+  const seen = await surveyNode(node);
+  const path = findKeyFileToKeep(
+    seen.running,
+    await loadOwnKeys(earlier, { ...node, revisions: seen.facts.revisions }),
+  );
+  return path ? keepFiles(node, seen, [path]) : node;
+}
+
+function keepFiles<T extends ManagedNode>(node: T, { facts, contents }: SurveyedNode, paths: readonly string[]): T {
+  const files = node.fileSet.files.map((file): NodeFile => {
+    const installed = facts.files.get(file.path);
+    if (!installed || !paths.includes(file.path)) return file;
+    const { mode, owner, sha256 } = installed;
+    return { ...file, mode, owner, sha256, content: contents.get(file.path) ?? Buffer.alloc(0) };
+  });
+  return { ...node, fileSet: { ...node.fileSet, files }, keptPaths: [...(node.keptPaths ?? []), ...paths] };
 }
 
 /**
  * What a rollback does, in this order. It may be urgent, so obstacles such as a wrong clock do not prevent it.
  * @param before tasks that run just before the first node
  */
-export function rollbackTasks(revisionOf: (node: string) => number, ...before: TaskList): TaskList {
+export function rollbackTasks(
+  revisionOf: (node: string) => number,
+  before: TaskList,
+  rollback: RolloutRequest['rollback'] = {},
+): TaskList {
   const deliver = async ({ name }: ManagedNode) => revisionOf(name);
   const tasks = [
     rejectExpiredCertificates,
     rejectMovedRuntime,
     prePullPodImages,
     ...before,
-    controlPlaneTask({ ...ONLY_FILES, deliver }),
+    controlPlaneTask({ ...ONLY_FILES, deliver, rollback }),
     workersTask({ deliver }),
     drainForNewPolicies,
   ];

@@ -64,12 +64,10 @@ export async function storedIn(
 
 /**
  * Returns a function that checks whether etcd still stores objects that a provider has encrypted. Each resource is read once.
- * @param retired used if etcd cannot be queried: providers that no longer encrypt anything
  */
 export function stillStored(
   { nodeClients }: Pick<Connections, 'nodeClients'>,
   cluster: Cluster,
-  retired: ReadonlySet<Provider>,
 ): ClusterChange['isStored'] {
   const looked = new Map<string, Promise<readonly Provider[] | undefined>>();
   const look = async (resource: string): Promise<readonly Provider[] | undefined> => {
@@ -84,7 +82,7 @@ export function stillStored(
   };
   return async (resource, provider) => {
     const providers = await getOrCreate(looked, resource, () => look(resource));
-    return providers?.some((stored) => isStoredBy(stored, provider)) ?? !retired.has(provider);
+    return providers?.some((stored) => isStoredBy(stored, provider));
   };
 }
 

@@ -5,6 +5,7 @@ import type { ConnectedCluster } from '../operation/open-cluster.ts';
 import { NO_LOCKS, withChange } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import type { Plan } from '../rollout/plan/types.ts';
+import { describeKeptFiles } from '../rollout/step.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { mapInOrderOf } from '../util/order.ts';
 import { withSlowHint } from '../util/timeouts.ts';
@@ -37,7 +38,7 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
     const rememberTargets: Task = () => ({
       run: () => (request.to === undefined ? saveTargets(space, targets) : forgetTargets(space)),
     });
-    const tasks = [...rollbackTasks((node) => targets.get(node)?.revision ?? 0, rememberTargets), verifyRepaired];
+    const tasks = [...rollbackTasks((node) => targets.get(node)?.revision ?? 0, [rememberTargets]), verifyRepaired];
     const revisions = new Map([...targets].map(([node, { revision }]) => [node, revision]));
     const show: ApplyRequest['show'] = (plan, unreached) => request.show(plan, unreached, revisions);
     if (dryRun) {
@@ -67,6 +68,7 @@ async function findTargets(run: Run, request: RollbackRequest, { rendered, conne
     const choose = (facts: NodeFacts) => (resumed?.newest === newestRevision(facts) ? resumed.revision : before(facts));
     const found = await earlierNode(node, rendered, request.to ?? choose);
     targets.set(node.name, found.target);
+    for (const line of describeKeptFiles(node.name, found.node.keptPaths)) run.note(line);
     return found.node;
   }
 

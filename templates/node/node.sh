@@ -14,6 +14,8 @@
 #     sysctls            the previous values of kernel parameters
 #     meta               to, from, digest, action, seconds until the rollback
 #     changes            the changes in their order; undo/K is the file that change K replaced
+#     guards             what a rollback must respect; missing if there is nothing, or if an earlier release began the transaction
+#     api-starts, api-U  the starts of the API server before this revision; U is used or unused: whether it has served since
 #     deadline           boot ID and uptime of the automatic rollback
 #   generations        one line for each change of the cluster's CAs (src/pki/generation.ts)
 #   lock               lease of the computer that runs `bootstrap`; measured in uptime, so changes of the clock do not extend it
@@ -222,6 +224,7 @@ trap 'exit 143' HUP INT TERM
 . "${0%/*}/parts/place.sh"
 . "${0%/*}/parts/timers.sh"
 . "${0%/*}/parts/runtime.sh"
+. "${0%/*}/parts/guards.sh"
 . "${0%/*}/parts/rollback.sh"
 . "${0%/*}/parts/activate.sh"
 . "${0%/*}/parts/boot.sh"

@@ -117,7 +117,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     activate: (revision, { confirmSeconds }) =>
       act(node, `activate ${revision} ${confirmSeconds}`, { placed: ['/x'], removed: [] }),
     commit: (revision, how) => act(node, `commit ${revision}${how ? ` ${how}` : ''}`, undefined),
-    rollBack: () => act(node, 'revert', undefined),
+    rollBack: () => act(node, 'revert', { kept: [] }),
     claim: () => act(node, 'claim', undefined),
     forget: (revisions) => act(node, `forget ${revisions.join(' ')}`, undefined),
     kubelet: () => act(node, 'kubelet', 'active'),

@@ -195,6 +195,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
       rollBack: () =>
         act('revert', () => {
           transaction = undefined;
+          return { kept: [] };
         }),
       claim: () => act('claim', () => undefined),
       forget: () => act('forget', () => undefined),

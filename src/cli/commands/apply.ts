@@ -2,9 +2,8 @@ import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
 import { planChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
-import { type ApplyClusterRequest, applyCluster, withoutTakingBack } from '../../workflows/apply/apply.ts';
-import { rejectRolledBack } from '../../workflows/apply/rolled-back.ts';
-import type { TasksFor } from '../../workflows/apply/task.ts';
+import { type ApplyClusterRequest, applyCluster } from '../../workflows/apply/apply.ts';
+import { requireRetry } from '../../workflows/apply/rolled-back.ts';
 import { applyKeepingEmulation } from '../../workflows/upgrade.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, hasSshOptions } from '../new-machines.ts';
@@ -34,8 +33,7 @@ export async function apply(options: ApplyOptions, planFile?: string): Promise<n
   }
   const opened = await openCluster(options);
   await awaitNewMachines(opened, options);
-  const own = options.retry && options.force ? withoutTakingBack(tasksFor(options)) : tasksFor(options);
-  const tasks: TasksFor = (cluster) => [...(options.retry ? [] : [rejectRolledBack]), ...own(cluster)];
+  const tasks = requireRetry(tasksFor(options), options);
   if (planFile !== undefined) return applySavedPlan(opened, { ...options, tasks }, planFile);
   return applyOpened(opened, { ...options, tasks }, (run, request) => applyKeepingEmulation(run, request, options));
 }
@@ -63,6 +61,7 @@ export async function applyOpened(
   const request: ApplyClusterRequest = {
     ...rolloutRequest(opened, options),
     ...{ frozen, dropEndpoint, force, retry, renewal },
+    skipWorkChecks: options.skipWorkChecks || (retry && force),
     tasks: tasksFor(options),
     onKey: keyProgress(io),
     showRendered: (rendered) => {

@@ -95,6 +95,13 @@ export const etcdMembership: Rule = ({ etcd, workers }) =>
       what: `${name} is a control-plane node with an etcd member (ID ${BigInt(id).toString(16)})`,
     }));
 
+/** Revisions contain the addresses of the control-plane nodes, for etcd and for load balancers. */
+export const earlierMembers: Rule = ({ rollback }) => {
+  if (!rollback?.hasNewMembers) return [];
+  const what = 'the members of etcd have changed since the previous revisions';
+  return [{ field: 'spec.nodes', what, way: 'keep the nodes, and make your other changes with `bootstrap apply`' }];
+};
+
 /** Where a kube-apiserver stores its data, and whether it can decrypt it. */
 type Store = NonNullable<ReturnType<typeof storeOf>>;
 
@@ -240,7 +247,7 @@ export const encryption: AskingRule = async ({ encryption: wanted, running, reti
           found.push(`${other} could not read ${resource} that ${node} writes (${writer})`);
         const lost: string[] = [];
         for (const provider of now.filter((each) => !then.includes(each))) {
-          if (await isStored(resource, provider)) lost.push(provider);
+          if ((await isStored(resource, provider)) ?? !retired.has(provider)) lost.push(provider);
           // nothing is encrypted with this provider yet, but it may be before the new files are installed
           else if (provider === last && !retired.has(provider))
             found.push(`${node} could not read ${resource} that ${other} writes (${provider})`);

@@ -1,9 +1,11 @@
 import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, readObject, requestWithRetry, retryFor } from '../../clients/api-retry.ts';
 import type { Cluster } from '../../config/cluster.ts';
+import { unlessRejected } from '../../health/addons.ts';
 import { PROXY_CONFIG } from '../../health/endpoints/clients.ts';
 import { isFor } from '../../health/endpoints/report.ts';
 import { contains, formatHostPort, type HostPort, nthAddress, parseCidr } from '../../kubernetes/addresses.ts';
+import { lastFlag } from '../../kubernetes/command-line.ts';
 import { nameOf, readManifest } from '../../kubernetes/manifest.ts';
 import type { ApiPath, ConfigMap, Node } from '../../kubernetes/objects.ts';
 import { PATHS } from '../../kubernetes/objects.ts';
@@ -12,7 +14,14 @@ import { serverIn } from '../../render/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
 import { below, type Json, type JsonMap, parseJson } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
-import { type AskingRule, isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
+import {
+  type AskingRule,
+  type ClusterChange,
+  isTaken,
+  type ProcessChange,
+  type Rejection,
+  type Rule,
+} from './rejection.ts';
 import { apiServerFlag, runsApiServer } from './releases.ts';
 import type { HeldPlace, Running } from './running.ts';
 
@@ -21,13 +30,11 @@ type Networking = Cluster['networking'];
 /** Services, nodes and pods keep the IP ranges and DNS domain they were created with. The API reports them. */
 export const networks: AskingRule = async (change) => {
   const { networking, api, running } = change;
-  if (!networking) return [];
+  if (!networking) return change.rollback ? rejectEarlierSubnets(change) : [];
   const client = await api();
   if (!client) {
     // a cluster that is down starts with its old addresses
-    const addresses = [...running.values()].map((each) =>
-      apiAddress(apiServerFlag(each, 'service-cluster-ip-range')?.split(',') ?? []),
-    );
+    const addresses = [...running.values()].map((each) => apiAddress(readSubnets(each).serviceSubnets));
     if (addresses.includes(apiAddress(networking.serviceSubnets))) return [];
     return serviceRejections(addresses.find(Boolean), networking);
   }
@@ -36,7 +43,40 @@ export const networks: AskingRule = async (change) => {
   return rejections.filter(({ field }) => !isDomainTaken || field !== 'spec.networking.dnsDomain');
 };
 
-/** The same check for commands that only apply API objects. @throws as `readObject` if the API does not respond */
+/** The subnets of a revision are in the flags of its components. */
+async function rejectEarlierSubnets({ controlPlane, api }: ClusterChange): Promise<readonly Rejection[]> {
+  const found = controlPlane.map(async ({ now, wanted, hasServed }) => {
+    const [from, to] = [readSubnets(now), readSubnets(wanted)];
+    const services = to.serviceSubnets.length ? serviceRejections(apiAddress(from.serviceSubnets), to) : [];
+    const shrinks = from.podSubnets.some((range, i) => !isWithin(range, to.podSubnets[i] ?? ''));
+    if (!shrinks || !to.podSubnets.length) return services;
+    // the rollback may be what repairs the API
+    const nodes =
+      (await api()
+        .then((client) => client?.list(PATHS.nodes.all))
+        .catch(unlessRejected)) ?? [];
+    // the node's timer cannot check later which ranges these Nodes have got
+    const waiting = hasServed ? nodes.filter(({ spec }) => !spec?.podCIDRs?.length).map(nameOf) : [];
+    const what = `${listed(waiting, 2)} may have got a pod range outside of ${to.podSubnets.join()}`;
+    const isExhausted = waiting.length > 0 && waiting.length < nodes.length;
+    return [
+      ...services,
+      ...podRejections(nodes, to),
+      ...(isExhausted ? [{ field: 'spec.networking.podSubnet', what } as const] : []),
+    ];
+  });
+  return (await Promise.all(found)).find((rejections) => rejections.length) ?? [];
+}
+
+type Subnets = Pick<Networking, 'serviceSubnets' | 'podSubnets'>;
+
+const readSubnets = (running: Running): Subnets => ({
+  serviceSubnets: apiServerFlag(running, 'service-cluster-ip-range')?.split(',') ?? [],
+  podSubnets:
+    lastFlag(running.processes.get('kube-controller-manager')?.flags ?? [], 'cluster-cidr')?.value?.split(',') ?? [],
+});
+
+/** The check of `networks` for commands that only apply API objects. @throws as `readObject` if the API does not respond */
 export async function networkRejections(
   api: Pick<ApiClient, 'what' | 'request' | 'list'>,
   networking: Networking,
@@ -132,7 +172,7 @@ function apiAddress([range = '']: readonly string[]): string | undefined {
   return 'error' in cidr ? undefined : nthAddress(cidr, 1);
 }
 
-function serviceRejections(address: string | undefined, { serviceSubnets }: Networking): readonly Rejection[] {
+function serviceRejections(address: string | undefined, { serviceSubnets }: Subnets): readonly Rejection[] {
   const wanted = apiAddress(serviceSubnets);
   if (address === undefined || address === wanted) return [];
   const what = `the Service \`kubernetes\` has the address ${address}; with ${serviceSubnets.join()} it would need ${wanted}`;
@@ -143,7 +183,7 @@ function serviceRejections(address: string | undefined, { serviceSubnets }: Netw
  * The n-th pod range of a node must be within the n-th range of the cluster (pkg/controller/nodeipam/ipam/range_allocator.go,
  * occupyCIDRs).
  */
-function podRejections(nodes: readonly Node[], { podSubnets }: Networking): readonly Rejection[] {
+function podRejections(nodes: readonly Node[], { podSubnets }: Subnets): readonly Rejection[] {
   const outside = nodes.flatMap((node) => {
     const range = node.spec?.podCIDRs?.find((each, i) => !isWithin(each, podSubnets[i] ?? ''));
     return range === undefined ? [] : [`${nameOf(node)} has ${range}`];

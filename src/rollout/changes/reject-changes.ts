@@ -1,46 +1,82 @@
 import { FIELD_CHANGES, insteadLines } from '../../config/field-changes.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { dataDirectory, encryption, etcdMembership, storedData } from './etcd.ts';
+import { dataDirectory, earlierMembers, encryption, etcdMembership, storedData } from './etcd.ts';
 import { apiPort, endpoints, heldAddress, networks, ownBalancers } from './network.ts';
 import { containerRuntime, nodeName, serviceTokens } from './node.ts';
+import { ownKeys } from './own-keys.ts';
 import { etcdQuota } from './quota.ts';
-import type { AskingRule, ClusterChange, ProcessChange, Rejection, Rule } from './rejection.ts';
+import {
+  type AskingRule,
+  type ClusterChange,
+  type ControlPlaneNodeChange,
+  leavesUnusedRevision,
+  type ProcessChange,
+  type Rejection,
+  type Rule,
+} from './rejection.ts';
 import { noEtcdAlarms, readableObjects } from './upgrade.ts';
 import { versions } from './versions.ts';
 
-/** Harmful changes of a running cluster that the API shows, except for `versions`. */
-const PROCESS_RULES: readonly (Rule<ProcessChange> | AskingRule<ProcessChange>)[] = [
-  nodeName,
-  dataDirectory,
-  storedData,
-  serviceTokens,
-  apiPort,
-  heldAddress,
-  containerRuntime,
-  endpoints,
+/** Applies a rule only to some of the nodes that change. */
+const forNodes =
+  (isProtected: (node: ControlPlaneNodeChange) => boolean) =>
+  <Change extends ProcessChange>(rule: Rule<Change> | AskingRule<Change>) =>
+  (change: Change) =>
+    rule({ ...change, controlPlane: change.controlPlane.filter(isProtected) });
+
+/** For settings that clients and other nodes rely on only after the revision was confirmed. */
+const onceConfirmed = forNodes(({ isRollback }) => !isRollback);
+
+/** For settings that stored data and tokens depend on as soon as the API server has served. */
+const onceServed = forNodes((node) => !leavesUnusedRevision(node));
+
+/** Harmful changes of a running cluster that the API shows. */
+const PROCESS_RULES = [
+  versions,
+  onceConfirmed(nodeName),
+  onceConfirmed(dataDirectory),
+  onceServed(storedData),
+  onceServed(serviceTokens),
+  onceConfirmed(apiPort),
+  onceConfirmed(heldAddress),
+  onceConfirmed(containerRuntime),
+  onceConfirmed<ProcessChange>(endpoints),
 ];
 
 /** Rules that need more than the API shows. */
-const RULES = [etcdMembership, encryption, ownBalancers, networks, noEtcdAlarms, etcdQuota, readableObjects];
+const RULES = [
+  etcdMembership,
+  earlierMembers,
+  encryption,
+  ownKeys,
+  onceConfirmed(ownBalancers),
+  onceServed(networks),
+  onceConfirmed(noEtcdAlarms),
+  onceServed(etcdQuota),
+  onceConfirmed(readableObjects),
+];
 
-/** Finds all changes that would harm a running cluster. */
+/** Finds all changes that would harm a running cluster. Rollbacks pass the same rules. */
 export async function rejectionsOf(change: ClusterChange): Promise<readonly Rejection[]> {
-  const found = [processRejections(change), ...RULES.map((rule) => rule(confirmed(change)))];
-  return (await Promise.all(found)).flat();
+  return (await Promise.all([...PROCESS_RULES, ...RULES].map((rule) => rule(change)))).flat();
 }
 
 /** Finds the harmful changes that the API shows. */
 export async function processRejections(change: ProcessChange): Promise<readonly Rejection[]> {
-  // a node may return to the version of its last confirmed revision
-  const found = [versions(change), ...PROCESS_RULES.map((rule) => rule(confirmed(change)))];
-  return (await Promise.all(found)).flat();
+  return (await Promise.all(PROCESS_RULES.map((rule) => rule(change)))).flat();
 }
 
-/** Revisions that were never confirmed are not protected. */
-const confirmed = <Change extends ProcessChange>(change: Change): Change => ({
-  ...change,
-  controlPlane: change.controlPlane.filter(({ isRollback }) => !isRollback),
-});
+/** The error of `rejectAll`. */
+export class RejectedChange extends BootstrapError {
+  /** Indented lines with each consequence, and what to do instead. */
+  readonly reasons: readonly string[];
+
+  constructor(reasons: readonly string[]) {
+    const message = ['these changes would break the running cluster, so nothing was changed:', ...reasons].join('\n');
+    super('refused', message, { hint: '`bootstrap explain FIELD` describes the effect of a change' });
+    this.reasons = reasons;
+  }
+}
 
 /** @throws BootstrapError `refused` with each change, its consequence and what to do instead */
 export function rejectAll(rejections: readonly Rejection[]): void {
@@ -55,7 +91,5 @@ export function rejectAll(rejections: readonly Rejection[]): void {
       ...[...ways].map((text) => `    ${text}`),
     ];
   });
-  const message = ['these changes would break the running cluster, so nothing was changed:', ...fields].join('\n');
-  const hint = '`bootstrap explain FIELD` describes the effect of a change';
-  throw new BootstrapError('refused', message, { hint });
+  throw new RejectedChange(fields);
 }

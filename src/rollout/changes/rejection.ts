@@ -14,6 +14,8 @@ export interface ControlPlaneNodeChange {
   readonly etcdData: readonly string[];
   /** The node returns to its current revision, because the files it runs now were never confirmed. */
   readonly isRollback: boolean;
+  /** Its kube-apiserver has served with these unconfirmed files, so it may have stored data and issued tokens. */
+  readonly hasServed?: boolean;
 }
 
 /** How the processes of a running control plane would change: the part of a change that is also visible in the API. */
@@ -48,8 +50,10 @@ export interface ClusterChange extends ProcessChange {
   readonly encryption: ReadonlyMap<string, ProviderLists>;
   /** Providers that no longer encrypt anything. */
   readonly retired: ReadonlySet<Provider>;
-  /** Whether etcd still stores objects of this resource that were encrypted by this provider. */
-  readonly isStored: (resource: string, provider: Provider) => Promise<boolean>;
+  /** Whether etcd still stores objects of this resource that were encrypted by this provider; undefined if that is unknown. */
+  readonly isStored: (resource: string, provider: Provider) => Promise<boolean | undefined>;
+  /** Set if the desired files are those of earlier revisions. */
+  readonly rollback?: { readonly hasNewMembers?: boolean };
 }
 
 /** A change that would break a running cluster, or that this version does not support yet. */
@@ -77,3 +81,7 @@ export type AskingRule<Change = ClusterChange> = (change: Change) => Promise<rea
  */
 export const isTaken = ({ running }: Pick<ProcessChange, 'running'>, is: (running: Running) => boolean): boolean =>
   [...running.values()].some(is);
+
+/** Whether the node returns from an unconfirmed revision with which nothing was stored. */
+export const leavesUnusedRevision = ({ isRollback, hasServed }: ControlPlaneNodeChange): boolean =>
+  isRollback && !hasServed;

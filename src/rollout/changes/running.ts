@@ -22,11 +22,15 @@ import type { RolloutRequest } from '../control-plane/plan.ts';
 import { unconfirmedIn } from '../plan/has-changes.ts';
 import { isFirstBootUnfinished } from '../plan/order.ts';
 import type { Survey } from '../survey.ts';
+import { loadOwnKeys, type OwnKeys } from './own-keys.ts';
 import type { ClusterChange, ControlPlaneNodeChange } from './rejection.ts';
 import { changesApiServerMinor } from './versions.ts';
 
 /** What a control-plane node runs, or should run, according to its manifests and kubelet configuration. */
-export type Running = ReturnType<typeof runningBy>;
+export type Running = ReturnType<typeof runningBy> & {
+  /** Added by `loadOwnKeys`; undefined if the API server has no such file, or if it cannot be read. */
+  readonly ownKeys?: OwnKeys | undefined;
+};
 
 export interface HeldPlace extends HostPort {
   readonly by: 'kube-vip' | 'keepalived';
@@ -108,16 +112,21 @@ export async function clusterChange(
   observer: Pick<Observer, 'kubelets'>,
 ): Promise<ClusterChange> {
   const { controlPlane, nodes, chosen, api } = request;
-  const changes = controlPlane.flatMap(({ name: node, fileSet, digest }): readonly ControlPlaneNodeChange[] => {
-    const [now, found] = [running.get(node), seen.get(node)?.facts];
-    if (!now || !found || !chosen.has(node)) return [];
-    const { current, revisions, etcdData } = found;
-    // a new machine has nothing to lose
-    if (!now.processes.size && !etcdData.length) return [];
-    const isCurrent = revisions.some((each) => each.number === current && each.digest === digest);
-    const isRollback = isCurrent && unconfirmedIn(found) !== undefined;
-    return [{ node, now, wanted: runningWith(fileSet), isRollback, etcdData }];
-  });
+  const compared = controlPlane.map(
+    async ({ name: node, fileSet, digest, agent }): Promise<readonly ControlPlaneNodeChange[]> => {
+      const [now, found] = [running.get(node), seen.get(node)?.facts];
+      if (!now || !found || !chosen.has(node)) return [];
+      const { current, revisions, etcdData } = found;
+      // a new machine has nothing to lose
+      if (!now.processes.size && !etcdData.length) return [];
+      const isCurrent = revisions.some((each) => each.number === current && each.digest === digest);
+      const isRollback = isCurrent && unconfirmedIn(found) !== undefined;
+      const hasServed = found.transaction?.state === 'placed' && view.readyApis.has(node);
+      const wanted = await loadOwnKeys(runningWith(fileSet), { agent, fileSet, revisions });
+      return [{ node, now, wanted, isRollback, hasServed, etcdData }];
+    },
+  );
+  const changes = (await Promise.all(compared)).flat();
   const isNew = isFirstBootUnfinished(situation);
   // includes new machines: their kube-apiservers write too
   const writers = isNew ? [] : controlPlane.filter(({ name }) => chosen.has(name));

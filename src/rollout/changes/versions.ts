@@ -10,7 +10,7 @@ import {
 import type { PodComponent } from '../../render/layout.ts';
 import { listed } from '../../util/text.ts';
 import { etcdVersions } from './etcd.ts';
-import type { ProcessChange, Rejection, Rule } from './rejection.ts';
+import { leavesUnusedRevision, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import {
   API_SERVER,
   behaviourOf,
@@ -104,11 +104,12 @@ function wayUp(from: Release, to: Release): string {
 
 /**
  * An older kube-apiserver may not understand everything that a newer one has stored. A downgrade is allowed while the cluster
- * still contains a kube-apiserver of the older minor version, or if the newer revision was never confirmed.
+ * still contains a kube-apiserver of the older minor version, or if the newer one has never served.
  */
 function back(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
   const down = steps.filter(({ minors }) => minors < 0);
-  const returns = (to: Release) => down.some((step) => step.isRollback && minorsBetween(step.to, to) >= 0);
+  const unused = minorSteps({ ...change, controlPlane: change.controlPlane.filter(leavesUnusedRevision) }, API_SERVER);
+  const returns = (to: Release) => unused.some((step) => step.minors < 0 && minorsBetween(step.to, to) >= 0);
   const stranded = down.filter(
     ({ to }) => !nodesNotAbove(change, API_SERVER, to).length && !returns(to) && !hasBehavedAs(change, to),
   );
@@ -127,12 +128,13 @@ function hasBehavedAs({ running, unseen }: ProcessChange, { minor }: Release): b
 
 /** Emulation cannot be turned on again: without it, kube-apiserver may have stored objects that the older version does not understand. */
 function relapse({ controlPlane, running }: ProcessChange): readonly Rejection[] {
-  const nodes = controlPlane.filter(({ now, wanted, isRollback }) => {
+  const nodes = controlPlane.filter((node) => {
+    const { now, wanted } = node;
     const then = behaviourOf(wanted);
     const isLower = then < (releaseIn(wanted, API_SERVER)?.minor ?? 0) && then < behaviourOf(now);
     // while the cluster contains a kube-apiserver of the older version, everything stored must be readable for it anyway
     const isMixed = [...running.values()].some((each) => (releaseIn(each, API_SERVER)?.minor ?? then + 1) <= then);
-    return runsApiServer(now) && isLower && !isRollback && !isMixed;
+    return runsApiServer(now) && isLower && !leavesUnusedRevision(node) && !isMixed;
   });
   if (!nodes.length) return [];
   const what = `${listed(nodes.map(({ node }) => node))}: ${API_SERVER} no longer emulates its previous minor version, and may have stored data that this version does not understand`;

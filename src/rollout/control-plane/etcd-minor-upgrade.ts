@@ -1,10 +1,10 @@
 import { minorsBetween, type Release, releaseOf } from '../../kubernetes/version.ts';
 import { mayStart } from '../changes/etcd.ts';
 import { releaseIn } from '../changes/releases.ts';
-import { type Running, runningWith } from '../changes/running.ts';
-import { isInProgress } from '../step.ts';
-import { currentRevisionFiles, type PlannedNode, type Survey } from '../survey.ts';
+import type { Running } from '../changes/running.ts';
+import type { PlannedNode, Survey } from '../survey.ts';
 import type { ClusterView } from './observer.ts';
+import { readRollbackTarget } from './rollback-guards.ts';
 
 /** A step that upgrades etcd to a newer minor version. */
 export interface EtcdMinorUpgrade {
@@ -26,7 +26,7 @@ export async function etcdMinorUpgrades(
 ): Promise<ReadonlyMap<string, EtcdMinorUpgrade>> {
   const minorUpgrades = await Promise.all(
     nodes.map(async (planned, i) => {
-      const [from, to] = [await rollbackTarget(planned), wanted(planned)].map((each) => releaseIn(each, 'etcd'));
+      const [from, to] = [await readRollbackTarget(planned), wanted(planned)].map((each) => releaseIn(each, 'etcd'));
       if (!from || !to || minorsBetween(from, to) < 1) return [];
       const done = new Set(nodes.slice(0, i + 1).map(({ node }) => node.name));
       const isLast = ![...running].some(([other, its]) => {
@@ -37,12 +37,6 @@ export async function etcdMinorUpgrades(
     }),
   );
   return new Map(minorUpgrades.flat());
-}
-
-/** A revision that was never confirmed is rolled back to the current revision. */
-async function rollbackTarget(planned: PlannedNode): Promise<Running> {
-  const fileSet = isInProgress(planned.plan) ? await currentRevisionFiles(planned) : undefined;
-  return fileSet ? runningWith(fileSet) : planned.running;
 }
 
 /** Whether the previous version of a node's member could still start in the current etcd cluster. */

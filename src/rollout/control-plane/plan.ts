@@ -18,7 +18,7 @@ import type { Observer } from './observer.ts';
 /** The input of a plan, except for what is read from the nodes. */
 export interface RolloutRequest
   extends Surveyed,
-    Pick<ClusterChange, 'workers' | 'served' | 'networking' | 'retired' | 'isStored' | 'endpointAnswers'> {
+    Pick<ClusterChange, 'workers' | 'served' | 'networking' | 'retired' | 'isStored' | 'endpointAnswers' | 'rollback'> {
   readonly cluster: string;
   /** Nodes that are updated. */
   readonly chosen: ReadonlySet<string>;
@@ -44,6 +44,8 @@ export interface RolloutRequest
 export interface Planned {
   readonly plan: Plan;
   readonly survey: Survey;
+  /** What the rules have judged. */
+  readonly change: ClusterChange;
   /** The request's control-plane nodes, with the startup flags of their etcd members. */
   readonly controlPlane: readonly ManagedNode[];
   /** The chosen nodes, in the order of the plan. */
@@ -105,6 +107,7 @@ export async function planAll(request: RolloutRequest, observer: Observer): Prom
   return {
     plan,
     survey: found,
+    change,
     controlPlane,
     nodes,
     members,

@@ -32,6 +32,7 @@ import { moveMember, removeEtcdMember } from './change-members.ts';
 import { canDowngradeEtcd, type EtcdMinorUpgrade, etcdMinorUpgrades } from './etcd-minor-upgrade.ts';
 import type { ApplyContext, Observer } from './observer.ts';
 import { type Planned, planAll, type RolloutRequest } from './plan.ts';
+import { findRollbackGuards } from './rollback-guards.ts';
 import { type ControlPlaneStep, controlPlaneChecks, rollingSteps } from './steps.ts';
 import { resolutionOf, type UnwantedRevision } from './unwanted-revision.ts';
 
@@ -69,13 +70,13 @@ async function clearNoSpace({ observer, onEvent }: ApplyContext, { cluster }: Ro
 async function stageRevisions(
   context: ApplyContext,
   request: RolloutRequest,
-  { plan, survey, nodes, members }: Planned,
+  { plan, survey, nodes, members, change }: Planned,
 ): Promise<readonly ControlPlaneStep[]> {
   const wanted = nodes.filter((each) => nodeChanges(each.plan));
   if (!wanted.length) return [];
   const minorUpgrades = await etcdMinorUpgrades(survey, wanted, ({ node }) => runningWith(node.fileSet));
   const steps = await Promise.all(
-    wanted.map(async (planned): Promise<ControlPlaneStep> => {
+    wanted.map(async (planned, i): Promise<ControlPlaneStep> => {
       const { name } = planned.node;
       const staged = await stageStep(context, planned, request.deliver);
       const hasBefore =
@@ -85,7 +86,8 @@ async function stageRevisions(
       const joining = members.joining.find(({ node }) => node === name);
       const isStuck = survey.stuck.has(name) && planned.plan.recorded;
       const raisesQuota = relievesAlarm(survey.view.etcd, planned.running, runningWith(planned.node.fileSet));
-      return { ...staged, hasBefore, minorUpgrade: minorUpgrades.get(name), joining, isStuck, raisesQuota };
+      const findGuards = () => findRollbackGuards(change, planned, wanted.slice(0, i + 1));
+      return { ...staged, hasBefore, findGuards, minorUpgrade: minorUpgrades.get(name), joining, isStuck, raisesQuota };
     }),
   );
   context.onEvent({ kind: 'order', nodes: steps.map(({ node }) => node.name), allAtOnce: plan.mode !== 'rolling' });
@@ -159,7 +161,11 @@ async function checkRolledBack(
  * @returns undefined if there were none; otherwise the nodes that were rolled back, and whether they are healthy again (undefined
  *   if not checked)
  */
-async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { plan, survey, nodes }: Planned) {
+async function rollBackOthers(
+  context: ApplyContext,
+  request: RolloutRequest,
+  { plan, survey, nodes, change }: Planned,
+) {
   const { observer, signal, onEvent } = context;
   const others = nodes.flatMap((each) => {
     const transaction = unconfirmedIn(each.facts);
@@ -186,14 +192,18 @@ async function rollBackOthers(context: ApplyContext, request: RolloutRequest, { 
     };
     if (resolution !== 'roll-back') await disruptNode(context, { node: name, isMade: true, begin: only(keep) });
     if (isSettled) continue;
-    const rollBack = (permit: Permit) => {
+    const rollBack = async (permit: Permit) => {
       onEvent({ kind: 'rolling-back', node: name, why: [why] });
-      return rollBackUnwanted(node, permit);
+      const { rejection } = await rollBackUnwanted(node, permit, await findRollbackGuards(change, other, []));
+      if (rejection === undefined) return;
+      await keepStep(context, { ...other, permit }, [why, rejection]);
+      isSettled = true;
     };
     // an earlier run may have left several unconfirmed: that must not prevent their rollback
     const controlPlane = { context, nodes: request.nodes, controlPlane: [], keepsMembers: true, stopsEtcd: false };
     if (isRolling) await disruptNode(context, { node: name, controlPlane, begin: only(rollBack) });
     else await rollBack(withoutGates(exceptionOf(plan.mode)));
+    if (isSettled) continue;
     await observer.refresh(node);
     // the old pods, not only the old files, must be back before another node is changed
     const checks = controlPlaneChecks(observer, node, false);

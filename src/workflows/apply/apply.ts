@@ -163,9 +163,6 @@ export function frozenTasks(allowsOlder: boolean): TasksFor {
   );
 }
 
-/** For a change that breaks something on purpose, such as a controller that another program replaces. */
-export const withoutTakingBack = (tasks: TasksFor): TasksFor => replaceTasks(tasks, [checkWorkOfNodes]);
-
 /** With an outdated cluster directory, `plan` shows the differences of the nodes and of these tasks. */
 export const DIFFERENCES: TaskList = [
   applyApiObjects,

@@ -72,10 +72,3 @@ export async function changedAddons(input: TaskInput, plan: Plan): Promise<reado
   const others = (plan.objects ?? []).filter((each) => !own.has(each) && !each.isApproval && each.ref?.kind !== 'Node');
   return others.map(({ object }) => object);
 }
-
-/** Why no node may return to its previous revision; undefined if the plan shows no reason. */
-export function irreversibleStep({ controlPlane, loaded }: TaskInput, plan: Plan): string | undefined {
-  if (plan.members.length) return 'the members of etcd have changed';
-  const isFinal = plan.emulationEnd || (controlPlane?.isMinorUpgrade && !loaded.cluster.upgradedFrom);
-  return isFinal ? 'a finished upgrade cannot be undone' : undefined;
-}

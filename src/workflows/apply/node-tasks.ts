@@ -113,7 +113,7 @@ async function rolloutRequestOf(input: ClusterInput): Promise<RolloutRequest> {
     workers: cluster.workers.map(({ name }) => name),
     served: [...controlPlane, ...workers].map(({ name }) => name).filter((name) => chosen.has(name)),
     retired,
-    isStored: stillStored({ nodeClients }, cluster, retired),
+    isStored: stillStored({ nodeClients }, cluster),
     endpointAnswers: () => reachesEndpoint([...nodeClients.values()], cluster.endpoint),
     api: async ({ readyApis: [node] }) => (node === undefined ? undefined : nodeClients.get(node)?.api()),
     networking: cluster.networking,

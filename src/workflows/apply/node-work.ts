@@ -26,7 +26,6 @@ import {
   changedNodes,
   changesKubelet,
   concernsNetwork,
-  irreversibleStep,
   reconfigured,
   restartedOn,
   stateOf,
@@ -47,6 +46,7 @@ const restarts = (node: ChangingNode, ...processes: readonly string[]): boolean 
 
 /** Records what is broken just before the first change, and checks on each node that nothing else breaks. */
 export const checkWorkOfNodes: Task = async (input) => {
+  if (input.skipWorkChecks) return undefined;
   const { api, controlPlane } = input;
   const nodes = reconfigured(input);
   const isRunning = api && (!controlPlane || controlPlane.plan.mode === 'rolling');
@@ -127,7 +127,7 @@ function workChecks(input: TaskInput, context: TaskContext): WorkChecks {
     if (!own || !before || !restartedOn(own).length) return undefined;
     return nodeCheck(input, context, { own, earlier: changedNodes(input, context) }, before);
   };
-  return { checkOf, irreversible: irreversibleStep(input, context.plan) };
+  return { checkOf };
 }
 
 function nodeCheck(input: TaskInput, { plan }: TaskContext, position: Position, before: readonly Problem[]) {

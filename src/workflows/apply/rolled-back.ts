@@ -1,9 +1,13 @@
 import { unlessRejected } from '../../health/addons.ts';
 import type { Reverted, RollbackCode } from '../../machines/node-facts.ts';
+import { revisionFiles } from '../../machines/revisions.ts';
+import { hasSameSettings } from '../../rollout/renewals.ts';
+import { isRenewal, userPaths } from '../../rollout/renewed-files.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { revertedRuntimes } from './package-changes.ts';
-import type { Task } from './task.ts';
+import type { ChangingNode, PlanRequest, Task, TaskInput, TasksFor } from './task.ts';
 import { revertedBefore } from './workload-changes.ts';
 
 /** The reasons for a rollback that are not the fault of the revision, with the words that earlier releases record for them. */
@@ -23,8 +27,8 @@ export const wasInterrupted = ({ code, why }: Pick<Reverted, 'code' | 'why'>): b
   code ? INTERRUPTIONS.has(code) : isInterruptionInOldRecord(why);
 
 /** A pipeline that retries would otherwise break the same node again each time. */
-export const rejectRolledBack: Task = async (input) => {
-  const { changing, surveyed } = input;
+const rejectRolledBack: Task = async (input) => {
+  const repeated = await mapConcurrent(input.changing, (each) => describeRepeatedChange(input, each), MACHINES_AT_ONCE);
   const workloads = (await revertedBefore(input).catch(unlessRejected)) ?? [];
   const runtimes = await revertedRuntimes(input);
   const hint = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
@@ -35,13 +39,23 @@ export const rejectRolledBack: Task = async (input) => {
       throw new BootstrapError('refused', `the same change of containerd was rolled back on ${listed(runtimes)}`, {
         hint,
       });
-    for (const { node } of changing) {
-      const { reverted, revisions = [] } = surveyed.get(node.name)?.facts ?? {};
-      const isSame = revisions.some(({ number, digest }) => number === reverted?.revision && digest === node.digest);
-      if (!reverted || !isSame || wasInterrupted(reverted)) continue;
-      const message = `${node.name} has rolled back the same change at ${reverted.at}: ${reverted.why}`;
-      throw new BootstrapError('refused', message, { hint });
-    }
+    const message = repeated.find(Boolean);
+    if (message) throw new BootstrapError('refused', message, { hint });
   };
   return { check };
 };
+
+/** Undefined unless the node would get the settings that it has rolled back last, even with renewed certificates. */
+async function describeRepeatedChange({ surveyed }: TaskInput, { node, plan }: ChangingNode) {
+  const { reverted, revisions = [] } = surveyed.get(node.name)?.facts ?? {};
+  if (!reverted || wasInterrupted(reverted)) return undefined;
+  const message = `${node.name} has rolled back the same change at ${reverted.at}: ${reverted.why}`;
+  if (revisions.some(({ number, digest }) => number === reverted.revision && digest === node.digest)) return message;
+  if (plan.recorded || plan.changes.every(isRenewal)) return undefined;
+  const failed = await revisionFiles(node.agent, reverted.revision);
+  return failed && hasSameSettings(failed, node.fileSet, userPaths(node)) ? message : undefined;
+}
+
+/** Makes a command reject a change that was rolled back before, unless the user has passed `--retry`. */
+export const requireRetry = (tasks: TasksFor, { retry }: Pick<PlanRequest, 'retry'>): TasksFor =>
+  retry ? tasks : (cluster) => [rejectRolledBack, ...tasks(cluster)];

@@ -4,15 +4,18 @@ import { type Problem, withSubject } from '../../health/causes/diagnose.ts';
 import { silentNodes } from '../../health/work/work.ts';
 import { readyApi, refreshAll } from '../../operation/connections.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
+import { RejectedChange } from '../../rollout/changes/reject-changes.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
+import { findRenewedPaths, isOnlyRenewal } from '../../rollout/renewals.ts';
+import { describeKeptFiles, FIX_FORWARD } from '../../rollout/step.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { below, withEntries } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { earlierNode, rollbackTasks } from '../earlier-revisions.ts';
+import { earlierNode, keepNewKeys, rollbackTasks } from '../earlier-revisions.ts';
 import { changingApi, deliverObjects, desiredObjects } from './api-objects.ts';
-import { changedAddons, changedNodes, irreversibleStep, reconfigured, stateOf } from './change-state.ts';
+import { changedAddons, changedNodes, reconfigured, stateOf } from './change-state.ts';
 import { observeNow } from './problems.ts';
 import { isOfNetwork } from './regressions.ts';
 import { REPAIR_SECONDS } from './repairs/run.ts';
@@ -43,8 +46,8 @@ export async function afterRegression(
   const advice = broken[0]?.hint ?? '';
   const other = broken.every(isOfNetwork) ? await otherExplanation(input, context) : undefined;
   if (other) return failure([`it was not rolled back, because ${other}`], `\`bootstrap status\` shows more; ${advice}`);
-  const { lines, isComplete } = await takeBack(input, context, broken.map(withSubject)[0] ?? '');
-  if (!isComplete) return failure(lines, advice);
+  const { lines, isComplete, isRejected } = await takeBack(input, context, broken.map(withSubject)[0] ?? '');
+  if (!isComplete) return failure(lines, isRejected ? FIX_FORWARD : advice);
   const keys = new Set(broken.map(({ key }) => key));
   const look = async () => {
     const { problems } = await observeNow(await withInstalledFiles(input), broken.some(isOfNetwork));
@@ -86,14 +89,19 @@ async function otherExplanation(input: TaskInput, { plan }: TaskContext): Promis
 
 /** For a node whose check has found a problem beyond itself. @returns the error of the command */
 export async function afterFailedNode(input: TaskInput, context: TaskContext, why: string, error: BootstrapError) {
-  const { lines } = await takeBack(input, context, why);
-  return new BootstrapError('failed', [error.message, ...lines].join('\n'), { hint: CORRECT, cause: error });
+  const { lines, isRejected } = await takeBack(input, context, why);
+  return new BootstrapError('failed', [error.message, ...lines].join('\n'), {
+    hint: isRejected ? FIX_FORWARD : CORRECT,
+    cause: error,
+  });
 }
 
 interface TakenBack {
   /** What has happened, or why it has not. */
   readonly lines: readonly string[];
   readonly isComplete: boolean;
+  /** The rollback would do harm, so nothing was rolled back. */
+  readonly isRejected?: boolean;
 }
 
 /**
@@ -103,30 +111,34 @@ interface TakenBack {
  */
 async function takeBack(input: TaskInput, context: TaskContext, why: string): Promise<TakenBack> {
   stateOf(input).isSettled = true;
-  const irreversible = irreversibleStep(input, context.plan);
-  if (irreversible) return { lines: [`the change was not rolled back: ${irreversible}`], isComplete: false };
   const workloads = () => revertWorkloads(input, context, [...workloadChanges(input).values()]);
-  // before the API servers, than which kube-proxy must not be newer
-  const first = await workloads();
-  const isDone = workloadChanges(input).size === 0;
-  const nodes = await rollBackNodes(input, context, changedNodes(input, context), why);
+  let first: readonly string[] | undefined;
+  // after the guards, and before the API servers, because kube-proxy must not be newer than these
+  const revertFirst: Task = () => ({
+    run: async () => {
+      const lines = await workloads();
+      if (!workloadChanges(input).size) first = lines;
+    },
+  });
+  const nodes = await rollBackNodes(input, context, why, revertFirst);
+  if (nodes.isRejected) return nodes;
   if (nodes.isComplete) await restoreSettings(input, context).catch(unlessRejected);
   // the API may work again
-  const lines = [...(isDone ? first : await workloads()), ...nodes.lines];
+  const lines = [...(first ?? (await workloads())), ...nodes.lines];
   return { lines, isComplete: nodes.isComplete && !workloadChanges(input).size };
 }
 
-async function rollBackNodes(
-  input: TaskInput,
-  { run, signal, runMore }: TaskContext,
-  changed: readonly ChangingNode[],
-  why: string,
-): Promise<TakenBack> {
+async function rollBackNodes(input: TaskInput, context: TaskContext, why: string, before: Task): Promise<TakenBack> {
+  const { run, signal, runMore } = context;
+  const changed = changedNodes(input, context).filter(
+    ({ plan: { changes } }) => !isOnlyRenewal(changes, findRenewedPaths(changes, 'after')),
+  );
   if (!changed.length) return { lines: [], isComplete: true };
   const { connections, rendered, endpoints } = input;
   const names = changed.map(({ node }) => node.name);
   const targets = new Map(changed.map(({ node, plan }) => [node.name, plan.currentRevision]));
   const committed = new Map<string, number | undefined>();
+  const lines: string[] = [];
   try {
     const earlier = async <Node extends ChangingNode['node']>(node: Node): Promise<Node> => {
       if (!targets.has(node.name)) return node;
@@ -134,7 +146,7 @@ async function rollBackNodes(
         committed.set(node.name, current);
         return targets.get(node.name);
       });
-      return found.node;
+      return keepNewKeys(found.node);
     };
     const controlPlane = await Promise.all(connections.controlPlane.map(earlier));
     const workers = await Promise.all(connections.workers.map(earlier));
@@ -144,16 +156,28 @@ async function rollBackNodes(
     const noteRollbacks: Task = () => ({
       run: () => mapConcurrent(changed, ({ node }) => node.agent.noteRollback(committed.get(node.name) ?? 0, why)),
     });
-    const tasks = rollbackTasks((node) => targets.get(node) ?? 0, noteRollbacks);
+    const tasks = rollbackTasks((node) => targets.get(node) ?? 0, [noteRollbacks, before], {
+      hasNewMembers: context.plan.members.length > 0,
+    });
     await runMore(desired, tasks, { chosen: new Set(names), command: 'rollback' });
+    lines.push(...[...controlPlane, ...workers].flatMap(({ name, keptPaths }) => describeKeptFiles(name, keptPaths)));
   } catch (error) {
+    if (error instanceof RejectedChange)
+      return {
+        lines: ['the change was not rolled back, because that would do harm:', ...error.reasons],
+        isComplete: false,
+        isRejected: true,
+      };
     if (!(error instanceof BootstrapError)) throw error;
     const what = `${listed(names, 5)} could not all be rolled back: ${errorText(error)}`;
     const hint = 'restore the previous cluster.yaml, and run `bootstrap apply`';
     if (signal.aborted) throw new BootstrapError('failed', `${why}\n${what}`, { hint });
     return { lines: [what, `to undo the change, ${hint}`], isComplete: false };
   }
-  return { lines: [`${listed(names, 5)} ${names.length > 1 ? 'were' : 'was'} rolled back`], isComplete: true };
+  return {
+    lines: [...lines, `${listed(names, 5)} ${names.length > 1 ? 'were' : 'was'} rolled back`],
+    isComplete: true,
+  };
 }
 
 /** The `SETTINGS_OBJECTS` that the plan changes, with their current data. */

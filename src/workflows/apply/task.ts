@@ -93,6 +93,8 @@ export interface PlanRequest {
   /** Also evicts pods that lose data or have no controller, adds machines that fail the preflight checks, and upgrades
    * with an unsupported containerd. */
   readonly force?: boolean | undefined;
+  /** For a false alarm, or a change that breaks something on purpose. The health checks of each node still apply. */
+  readonly skipWorkChecks?: boolean | undefined;
   /** Repeats repairs that did not help before. */
   readonly retry?: boolean | undefined;
 }

@@ -1,12 +1,13 @@
-# Uses: etcd-data transaction revisions compare kubelet apiserver place timers runtime rollback
+# Uses: etcd-data transaction revisions compare kubelet apiserver place timers runtime guards rollback
 
 # TOKEN N CONFIRM_SECONDS none|restart|reload|start[-later] [learner|runtime] [FILE…]: with `-later`, the kubelet is not restarted yet. A restarted kubelet
 # does not wait for old pods to terminate before it starts the pods of changed manifests, so both would run at the same time. If a revision
 # changes both, the pods are replaced first. With `learner`, the API server stays hidden until a call without it.
 # With `runtime`, only the files of containerd are installed. The FILEs are state of the kubelet that its new settings invalidate.
+# GUARDs for its rollback may follow, and `keep:PATH` for each file that is not replaced.
 do_activate() {
   [ $# -ge 4 ] || usage
-  case ${5:-} in '' | runtime | /*) ;; learner) is_learner=yes ;; *) usage ;; esac
+  case ${5:-} in '' | runtime | /* | *:*) ;; learner) is_learner=yes ;; *) usage ;; esac
   stale=
   for file; do case $file in /*_manager_state) stale=$stale$file$nl ;; esac done
   is_number "$2" && is_number "$3" || usage
@@ -27,6 +28,7 @@ do_activate() {
     ?*) [ "$tx_to" = "$2" ] ||
       refuse "revision $tx_to on this node was neither confirmed nor rolled back yet" ;;
   esac
+  read_guards "$@"
   read_index "$revision"
   verify_revision "$revision" || fail "revision $2 on this node is incomplete: $bad; nothing was changed"
   if [ -z "$tx_state" ]; then
@@ -35,6 +37,7 @@ do_activate() {
   else
     resume_activation "$3" "$action" || fail "$(describe_error 'the journal cannot be written' "$state")"
   fi
+  save_guards || abort_activation 'the journal cannot be written'
   [ -z "$stale" ] || put "$tx/stale" "$stale" || abort_activation 'the journal cannot be written'
   [ "$tx_state" = placed ] || install_runtime || abort_activation 'containerd does not start with its new settings'
   [ "${5:-}" != runtime ] || return 0
@@ -99,6 +102,7 @@ abort_activation() {
     discard_transaction || fail "$text; nothing was changed, but the prepared files could not be removed: $said"
     fail "$text; nothing was changed"
   fi
+  judge_rollback || fail "$text"
   tx_state=placing
   roll_back not-installed "$text" || fail "$text; and it could not be rolled back: $said"
   fail "$text; revision $tx_to was rolled back"

@@ -64,6 +64,7 @@ find_changes() {
       f)
         paths=$paths$path$nl
         if [ -n "$have" ]; then
+          case $guards in *"${nl}keep:$path$nl"*) continue ;; esac
           case $nl$unlike in *"$nl$target$nl"*) have= ;; esac
           case $path:$changes in
             # reinstalling the manifest corrects the owner of the data

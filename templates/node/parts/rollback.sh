@@ -1,14 +1,20 @@
-# Uses: transaction kubelet place timers runtime
+# Uses: transaction kubelet place timers runtime guards
 
 # Seconds until a restarted kubelet has found the running pods. It does not report that.
 TAKEOVER=15
 [ -z "$root" ] || TAKEOVER=0
 
-# TOKEN CODE REASON
+# TOKEN CODE REASON [GUARD…]
 do_revert() {
-  [ $# = 3 ] || usage
+  [ $# -ge 3 ] || usage
   begin_change "$1"
-  roll_back_uncommitted "$2" "$3"
+  shift
+  kept_files='' rejection=''
+  roll_back_uncommitted "$@"
+  [ -z "$rejection" ] || printf 'rejection\t%s\n' "$rejection"
+  lines
+  for path in $kept_files; do printf 'kept\t%s\n' "$path"; done
+  words
 }
 
 # N REASON: records why this confirmed revision is about to be left.
@@ -20,13 +26,21 @@ do_note_rollback() {
 # N CODE REASON. Earlier releases read only the first line, and take all of its rest as the reason.
 note_rollback() { put "$state/reverted" "$1$tab$(utc)$tab$(one_line "$3")$nl$2"; }
 
-# CODE REASON: rolls back or deletes the open transaction, if there is one.
+# CODE REASON [GUARD…]: rolls back or deletes the open transaction, if there is one. Sets $kept_files and $rejection.
 roll_back_uncommitted() {
   case $tx_state in
-    '') ;;
-    preparing) discard_or_fail ;;
-    *) roll_back "$1" "$2" || fail "$(describe_error "revision $tx_to cannot be rolled back" "$state")" ;;
+    '') return 0 ;;
+    preparing) discard_or_fail && return 0 ;;
   esac
+  reason_code=$1 reason=$2
+  shift 2
+  if [ "$reason_code" = reset ]; then guards=$nl; else read_guards "$@"; fi
+  if ! judge_rollback; then
+    keep_revision "$reason_code" || fail "$(describe_error "revision $tx_to must be kept, but cannot be completed" "$state")"
+    say "revision $tx_to is not rolled back: $rejection. Correct the cluster file, and run \`bootstrap apply\`"
+    return 0
+  fi
+  roll_back "$reason_code" "$reason" || fail "$(describe_error "revision $tx_to cannot be rolled back" "$state")"
 }
 
 # CODE REASON: restores the state before the revision, in the same order as the installation, manifests last. If this is interrupted, the
@@ -76,7 +90,7 @@ roll_back() {
   tx_state=
 }
 
-# Restores changed and removed files, manifests last.
+# Restores changed and removed files except those in $kept_files, manifests last.
 restore_all() {
   k=0 run=
   set --
@@ -95,6 +109,7 @@ restore_all() {
       run=$new_dir
     fi
     [ -d "$new_dir" ] || try mkdir -- "$new_dir" || return 1 # an earlier release has started this transaction
+    case $kept_files in *"$nl$path$nl"*) continue ;; esac
     is_unchanged "$k" "$path" && continue
     copy_saved "$k" "$new_file" || return 1
     set -- "$@" "$new_file"

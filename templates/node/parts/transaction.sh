@@ -103,8 +103,7 @@ finish_commit() {
   write "$state/.current.new" "$tx_to$nl" && write "$state/.last-known-good.new" "$tx_to$nl" && try replace_numbers || return 1
   remove_hidden || return 1
   stop_rollback_timer
-  # a rollback keeps the reason why it has left a revision
-  { [ "$tx_to" -lt "$tx_from" ] && was_reverted "$tx_from"; } || try rm -f -- "$state/reverted" || return 1
+  keeps_last_rollback || try rm -f -- "$state/reverted" || return 1
   # earlier releases leave `unproven` in revisions that they commit
   try rm -f -- "$state/held-back" "$state/revisions/$tx_from/unproven" "$state/revisions/$tx_to/unproven" || return 1
   # after the next change, `rollback` must not return to a revision that this rollback has left
@@ -118,16 +117,22 @@ finish_commit() {
   current=$tx_to tx_state=
 }
 
+# A rollback keeps the reason why it has left a revision. A renewal corrects no setting, so it keeps the record too.
+keeps_last_rollback() {
+  [ "$tx_to" -lt "$tx_from" ] && was_reverted "$tx_from" && return 0
+  [ -f "$state/reverted" ] && ! was_reverted "$tx_to" && grep -qs '^isRenewal:' -- "$tx/guards"
+}
+
 replace_numbers() {
   sync -- "$state/.current.new" "$state/.last-known-good.new" && mv -fT -- "$state/.current.new" "$state/current" &&
     rename "$state/.last-known-good.new" "$state/last-known-good"
 }
 
-# CURRENT: deletes old revisions, except this one. Older ones that were never committed are deleted first.
+# CURRENT: deletes old revisions, except this one and the last one that was rolled back. Older ones that were never committed are deleted first.
 prune() {
   for revision in "$state"/revisions/[0-9]*; do
     revision=${revision##*/}
-    is_number "$revision" && [ "$revision" != "$1" ] || continue
+    is_number "$revision" && [ "$revision" != "$1" ] && ! was_reverted "$revision" || continue
     if [ -e "$state/revisions/$revision/unproven" ] && [ "$revision" -lt "$1" ]; then
       discard "$state/revisions/$revision"
       continue

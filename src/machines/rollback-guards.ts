@@ -1,0 +1,27 @@
+/** What the rollback of an unconfirmed revision must respect. The names are stored on nodes (templates/node/parts/guards.sh). */
+export interface RollbackGuards {
+  /** Files that were only renewed, and are kept. */
+  readonly certificates?: readonly string[] | undefined;
+  /** The EncryptionConfiguration, which is kept if the API server has served. */
+  readonly keyFile?: string | undefined;
+  /** Why there must be no rollback if the API server has served. */
+  readonly rejections?: readonly string[];
+  /** Counts as served, even if no new API server starts. */
+  readonly isInUse?: boolean;
+  /** The prefixes of values that are encrypted with the new keys. If `etcdDataDir` contains one, the API server has served. */
+  readonly prefixes?: readonly string[];
+  readonly etcdDataDir?: string;
+  /** The revision changes only certificates, so its commit keeps the record of the last rollback. */
+  readonly isRenewal?: boolean;
+}
+
+export interface RollbackResult {
+  /** Why the node has kept its revision, which is still unconfirmed. */
+  readonly rejection?: string | undefined;
+  /** Files that were not restored. */
+  readonly kept: readonly string[];
+}
+
+/** The arguments `NAME:VALUE` for the script on the node. */
+export const formatGuards = (guards: RollbackGuards = {}): readonly string[] =>
+  Object.entries(guards).flatMap(([name, values]) => [values || []].flat().map((value) => `${name}:${value}`));

@@ -1,0 +1,145 @@
+import { readManifest } from '../../kubernetes/manifest.ts';
+import type { NodeAgent } from '../../machines/agent.ts';
+import type { NodeFacts } from '../../machines/node-facts.ts';
+import { REVISIONS } from '../../machines/revisions.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import { IDENTITY, type Provider } from '../../pki/encryption.ts';
+import { onHost } from '../../render/check/mounts.ts';
+import { below, type Json, listAt, textAt } from '../../util/json.ts';
+import { sha256 } from '../../util/sha256.ts';
+import { groupByKey, listed } from '../../util/text.ts';
+import { ownEncryption } from './etcd.ts';
+import type { AskingRule, ClusterChange, ControlPlaneNodeChange, Rejection } from './rejection.ts';
+import { runsApiServer } from './releases.ts';
+import type { Running } from './running.ts';
+
+interface OwnKey {
+  /** `aescbc:key1`, `kms:vault` or `identity`. */
+  readonly provider: Provider;
+  /** Distinguishes keys with the same name. Never shown. */
+  readonly digest?: string;
+}
+
+/** The keys of the user's own EncryptionConfiguration, by resource or wildcard. The first key encrypts. */
+export type OwnKeys = ReadonlyMap<string, readonly OwnKey[]>;
+
+const UNENCRYPTED: readonly OwnKey[] = [{ provider: IDENTITY }];
+
+/** The path of the user's own EncryptionConfiguration on the host. */
+export function findKeyFile(running: Running): string | undefined {
+  const path = ownEncryption(running);
+  return path && onHost(running.processes.get('kube-apiserver')?.mounts ?? [], path);
+}
+
+/** Undefined if the file configures no resource. An API server does not start with such a file. */
+function parseOwnKeys(content: Buffer): OwnKeys | undefined {
+  const entries = listAt(readManifest(content), 'resources').flatMap((section) => {
+    const keys = listAt(section, 'providers').flatMap(parseProvider);
+    return listAt(section, 'resources').flatMap((resource) => keys.map((key) => [String(resource), key] as const));
+  });
+  return entries.length ? groupByKey(entries) : undefined;
+}
+
+function parseProvider(provider: Json): readonly OwnKey[] {
+  if (below(provider, 'identity')) return UNENCRYPTED;
+  if (below(provider, 'kms')) return [{ provider: `kms:${textAt(provider, 'kms', 'name')}` }];
+  return ['aescbc', 'aesgcm', 'secretbox'].flatMap((kind) =>
+    listAt(provider, kind, 'keys').map((key) => ({
+      provider: `${kind}:${textAt(key, 'name')}`,
+      digest: sha256(Buffer.from(textAt(key, 'secret'), 'base64')),
+    })),
+  );
+}
+
+interface KeySource {
+  readonly agent: Pick<NodeAgent, 'read'>;
+  /** If it is left out or lacks the file, the installed file is read. */
+  readonly fileSet?: NodeFiles;
+  /** Searched for a file of which the file set has only the SHA-256. */
+  readonly revisions?: NodeFacts['revisions'];
+}
+
+/** Adds `ownKeys` to a configuration. @throws BootstrapError if the node cannot be read */
+export async function loadOwnKeys(running: Running, { agent, fileSet, revisions = [] }: KeySource): Promise<Running> {
+  const path = findKeyFile(running);
+  if (path === undefined) return running;
+  const file = fileSet?.files.find((each) => each.path === path);
+  if (file && !file.sha256) return { ...running, ownKeys: parseOwnKeys(file.content) };
+  const copies = file ? revisions.map(({ number }) => `${REVISIONS}/${number}/files${path}`) : [];
+  const found = await agent.read([path, ...copies]);
+  const content = file ? [...found.values()].find((each) => sha256(each) === file.sha256) : found.get(path);
+  return { ...running, ownKeys: content && parseOwnKeys(content) };
+}
+
+/** The most specific entry applies (k8s.io/apiserver, encryptionconfig: transformerFromOverrides). */
+const findKeys = (keys: OwnKeys, resource: string) =>
+  keys.get(resource) ?? keys.get(`*.${resource.split('.').slice(1).join('.')}`) ?? keys.get('*.*');
+
+interface LostKey {
+  readonly resource: string;
+  readonly provider: Provider;
+  /** The API server encrypts with it now. */
+  readonly isWriter: boolean;
+  /** A different key gets its name. etcd does not show which of them has encrypted a value. */
+  readonly isReplaced: boolean;
+}
+
+/** The keys that an API server has now, and would not have afterwards. Empty if one of the files is unknown. */
+export function findLostKeys(now: Running, wanted: Running): readonly LostKey[] {
+  const [before, after] = [now, wanted].map((each): OwnKeys | undefined =>
+    ownEncryption(each) ? each.ownKeys : new Map(),
+  );
+  if (!before || !after || !runsApiServer(now)) return [];
+  // etcd cannot be searched for a wildcard
+  const resources = new Set(['secrets', 'configmaps', ...before.keys(), ...after.keys()]);
+  return [...resources].flatMap((resource) =>
+    (findKeys(before, resource) ?? UNENCRYPTED).flatMap(({ provider, digest }, i) => {
+      const named = (findKeys(after, resource) ?? UNENCRYPTED).filter((key) => key.provider === provider);
+      if (named.some((key) => key.digest === digest)) return [];
+      // a resource without objects may be encrypted in one step
+      const isWriter = i === 0 && findKeys(before, resource) !== undefined;
+      return [{ resource, provider, isWriter, isReplaced: named.length > 0 }];
+    }),
+  );
+}
+
+/** No API server may lose a key of the user's own file that data may have been written with. */
+export const ownKeys: AskingRule = async (change) => {
+  const rejections: Rejection[] = [];
+  for (const node of change.controlPlane) {
+    const needed: (readonly [Provider, string])[] = [];
+    for (const key of findLostKeys(node.now, node.wanted))
+      if (await isKeyNeeded(change, node, key)) needed.push([key.provider, key.resource]);
+    for (const [provider, resources] of groupByKey(needed))
+      rejections.push({
+        field: 'spec.apiServer.extraArgs.encryption-provider-config',
+        what: `${node.node} could not read ${listed(resources)} that may be stored with ${provider}`,
+        way: `keep ${provider} in ${findKeyFile(node.now) ?? findKeyFile(node.wanted)}, and make your other changes with \`bootstrap apply\`. To retire a key, put another one first, apply, and rewrite these resources`,
+      });
+  }
+  return rejections;
+};
+
+async function isKeyNeeded(
+  { running, readyApis, isStored, rollback }: ClusterChange,
+  { node, wanted, isRollback }: ControlPlaneNodeChange,
+  { resource, provider, isWriter, isReplaced }: LostKey,
+): Promise<boolean> {
+  const writesWithIt = (other: Running) =>
+    findLostKeys(other, wanted).some((key) => key.isWriter && key.resource === resource && key.provider === provider);
+  if ([...running].some(([name, other]) => readyApis.has(name) && writesWithIt(other))) return true;
+  // an API server with a mistyped key is not ready, and its correction must be possible. The node guards an unconfirmed revision itself
+  if (isReplaced && !readyApis.has(node) && (isRollback || !rollback)) return false;
+  return (await isStored(resource, provider)) ?? (!isRollback && (isWriter || rollback !== undefined));
+}
+
+/**
+ * The EncryptionConfiguration that a rollback keeps, because it encrypts with a new key. Undefined if there is no such key, or if the
+ * previous manifest could not use the file: it has another path, or may lack the socket of a KMS plugin.
+ */
+export function findKeyFileToKeep(installed: Running, previous: Running): string | undefined {
+  const lost = findLostKeys(installed, previous);
+  if (!lost.some(({ isWriter }) => isWriter) || lost.some(({ provider }) => provider.startsWith('kms:')))
+    return undefined;
+  return findKeyFile(installed) === findKeyFile(previous) ? findKeyFile(installed) : undefined;
+}

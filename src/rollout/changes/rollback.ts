@@ -1,0 +1,58 @@
+import { parseGoBool } from '../../kubernetes/go-values.ts';
+import type { RollbackGuards } from '../../machines/rollback-guards.ts';
+import { IDENTITY } from '../../pki/encryption.ts';
+import { findKeyFile, findKeyFileToKeep, findLostKeys } from './own-keys.ts';
+import { rejectionsOf } from './reject-changes.ts';
+import type { ClusterChange } from './rejection.ts';
+import { apiServerFlag, runsApiServer } from './releases.ts';
+import type { Running } from './running.ts';
+
+/** The return of one control-plane node from an unconfirmed revision. */
+interface NodeRollback {
+  readonly node: string;
+  readonly previous: Running;
+  /** What the nodes run at that time, if that differs from the time of the plan. */
+  readonly updated: ReadonlyMap<string, Running>;
+}
+
+/**
+ * Judges a rollback with the rules for all changes. It assumes that the new API server has served; the node checks that when the
+ * rollback is due.
+ * @param planned the change that installs the revision
+ */
+export async function judgeRollback(
+  planned: ClusterChange,
+  { node, previous, updated }: NodeRollback,
+): Promise<RollbackGuards> {
+  const running = new Map([...planned.running, ...updated]);
+  const now = running.get(node);
+  if (!now || !runsApiServer(previous)) return {};
+  const keyFile = findKeyFileToKeep(now, previous);
+  const wanted = keyFile ? { ...previous, ownKeys: now.ownKeys } : previous;
+  const rejections = await rejectionsOf({
+    ...planned,
+    controlPlane: [{ node, now, wanted, etcdData: [], isRollback: true, hasServed: true }],
+    running,
+    readyApis: new Set([...planned.readyApis, node]),
+    encryption: new Map([[node, wanted.encryption]]),
+    // the kubelets, the API objects and the stored data have worked with the previous revision
+    kubelets: undefined,
+    networking: undefined,
+    isStored: async () => false,
+    rollback: {},
+  });
+  if (!keyFile && !rejections.length) return {};
+  const writers = findLostKeys(now, previous).filter(({ isWriter }) => isWriter);
+  const providers = new Set(writers.map(({ provider }) => provider).filter((each) => each !== IDENTITY));
+  return {
+    keyFile,
+    rejections: rejections.map(({ what }) => what),
+    isInUse: writers.length > 0 && findKeyFile(now) === findKeyFile(previous) && reloadsKeys(previous),
+    prefixes: [...providers].flatMap((each) =>
+      ['v1', 'v2'].map((version) => `k8s:enc:${each.replace(':', `:${version}:`)}:`),
+    ),
+  };
+}
+
+const reloadsKeys = (running: Running): boolean =>
+  parseGoBool(apiServerFlag(running, 'encryption-provider-config-automatic-reload') ?? 'false') !== false;

@@ -1,0 +1,29 @@
+import type { RollbackGuards } from '../../machines/rollback-guards.ts';
+import { loadOwnKeys } from '../changes/own-keys.ts';
+import type { ClusterChange } from '../changes/rejection.ts';
+import { judgeRollback } from '../changes/rollback.ts';
+import { type Running, runningWith } from '../changes/running.ts';
+import { isInProgress } from '../step.ts';
+import { currentRevisionFiles, type PlannedNode } from '../survey.ts';
+
+/** What a node runs after the rollback of its step. A revision that was never confirmed is rolled back to the current revision. */
+export async function readRollbackTarget(planned: PlannedNode): Promise<Running> {
+  const fileSet = isInProgress(planned.plan) ? await currentRevisionFiles(planned) : undefined;
+  if (!fileSet) return planned.running;
+  return loadOwnKeys(runningWith(fileSet), { agent: planned.node.agent, fileSet, revisions: planned.facts.revisions });
+}
+
+/** The guards for the rollback of a node. @param done the nodes that have their desired files at that time */
+export async function findRollbackGuards(
+  change: ClusterChange,
+  planned: PlannedNode,
+  done: readonly PlannedNode[],
+): Promise<RollbackGuards> {
+  const { name, node } = planned.node;
+  // a new machine or a new cluster has nothing to lose
+  if (!change.controlPlane.some((each) => each.node === name)) return {};
+  const changed = change.controlPlane.filter((each) => done.some(({ plan }) => plan.node === each.node));
+  const updated = new Map(changed.map((each) => [each.node, each.wanted]));
+  const guards = await judgeRollback(change, { node: name, previous: await readRollbackTarget(planned), updated });
+  return guards.prefixes?.length ? { ...guards, etcdDataDir: node.etcd.dataDir } : guards;
+}

@@ -1,0 +1,65 @@
+import { isDeepStrictEqual } from 'node:util';
+import { readManifest } from '../kubernetes/manifest.ts';
+import type { RollbackGuards } from '../machines/rollback-guards.ts';
+import type { NodeFile, NodeFiles } from '../node-files/node-files.ts';
+import { type CertificateFacts, factsIn } from '../pki/facts.ts';
+import { ENDPOINTS_FILE, KUBELET_KUBECONFIG } from '../render/layout.ts';
+import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
+import { stateOf } from './plan/file-changes.ts';
+import type { FileChange } from './plan/types.ts';
+import { isOfPki, isRenewal, withoutDigests } from './renewed-files.ts';
+import { isTrust } from './rotated-files.ts';
+
+/** What a renewal does not change. */
+const identify = (chain: readonly CertificateFacts[]) =>
+  chain.map(({ subject, sans, issuer, algorithm }) => ({ subject, sans, issuer, algorithm }));
+
+/**
+ * The certificates that differ only by a renewal, with their keys and admin.conf. Empty if a CA changes too.
+ * @param newer the side of the changes that must be valid for longer
+ */
+export function findRenewedPaths(changes: readonly FileChange[], newer: 'before' | 'after'): readonly string[] {
+  const rewritten = changes.filter((change) => change.kind === 'change' && change.rewritten);
+  if (rewritten.some(({ path }) => isTrust(path))) return [];
+  const renewed = rewritten.flatMap(({ path, certificates }) => {
+    if (!certificates || !isOfPki(path)) return [];
+    const [[fresh], [old]] = [certificates[newer], certificates[newer === 'after' ? 'before' : 'after']];
+    if (!fresh || !old || fresh.notAfter < old.notAfter) return [];
+    if (!isDeepStrictEqual(identify(certificates.before), identify(certificates.after))) return [];
+    const pair = rewritten.filter((each) => [path, path.replace(/\.crt$/, '.key')].includes(each.path));
+    // the process of the other revision may run as a different user
+    return pair.every(({ before, after }) => before?.owner === after?.owner && before?.mode === after?.mode)
+      ? pair
+      : [];
+  });
+  const movesApi = rewritten.some(({ path }) => path === ENDPOINTS_FILE || path === KUBELET_KUBECONFIG);
+  const admin = renewed.length && !movesApi ? rewritten.filter(({ path }) => path === ADMIN_KUBECONFIG) : [];
+  return [...renewed, ...admin].map(({ path }) => path);
+}
+
+/** Whether the changes consist of these renewed files, and of the restarts that they need. */
+export const isOnlyRenewal = (changes: readonly FileChange[], renewed: readonly string[]): boolean =>
+  renewed.length > 0 &&
+  changes.every((change) => renewed.includes(change.path) || (change.effect.kind === 'manifest' && isRenewal(change)));
+
+/** A rollback keeps renewed certificates, unless nothing else has changed: then they may be the cause of the failure. */
+export function guardRenewals(changes: readonly FileChange[]): RollbackGuards {
+  const renewed = findRenewedPaths(changes, 'after');
+  return {
+    certificates: isOnlyRenewal(changes, renewed) ? [] : renewed,
+    isRenewal: changes.length > 0 && changes.every(isRenewal),
+  };
+}
+
+/** Whether two file sets differ at most by renewals. @param own files of the user, which are compared exactly */
+export function hasSameSettings(a: NodeFiles, b: NodeFiles, own: ReadonlySet<string>): boolean {
+  const settingsOf = (file: NodeFile) => {
+    const { path, content, effect } = file;
+    const pod = effect.kind === 'manifest' && readManifest(content);
+    if (pod) return withoutDigests(pod);
+    if (!isOfPki(path) || isTrust(path) || own.has(path)) return stateOf(file);
+    return path.endsWith('.crt') ? identify(factsIn(content)) : undefined;
+  };
+  const [first, second] = [a, b].map(({ files }) => new Map(files.map((file) => [file.path, settingsOf(file)])));
+  return isDeepStrictEqual(first, second);
+}
