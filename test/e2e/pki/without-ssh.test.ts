@@ -1,14 +1,15 @@
-import { existsSync, readFileSync } from 'node:fs';
+import { existsSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
+import { companyPki } from '../../support/company-ca.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { edit, must, NAMES, newHosts, sshToRig, waitUntilHealthy } from '../support/cluster.ts';
 import { kubectl } from '../support/kube.ts';
 import { apiServerStatus, etcdEndpointStatus, keepCredentials, oldKubectl } from '../support/old-credentials.ts';
-import { CLUSTER, RIG_SCRIPTS } from '../support/places.ts';
-import { inHost } from '../support/rig.ts';
+import { CLUSTER, HOME, RIG_SCRIPTS } from '../support/places.ts';
+import { inHost, rig } from '../support/rig.ts';
 import { expectNoClientErrors, journal } from '../support/rotation.ts';
 import { asUser } from '../support/shell.ts';
 import { withTestClients } from '../support/test-clients.ts';
@@ -23,6 +24,15 @@ const ROTATE_KEY = ['certs', 'rotate-sa-key', '--tokens-last', '0s'];
 function copy(node: string, files: readonly string[]) {
   const pack = `tar -C nodes/${node} -c ${files.map((path) => `.${path}`).join(' ')}`;
   return asUser(CLUSTER, `${pack} | ${RIG_SCRIPTS}/rig exec ${node} tar -C / -x --no-same-owner --no-overwrite-dir`);
+}
+
+async function install(nodes: readonly string[]) {
+  for (const node of nodes) {
+    await copy(node, ['/']);
+    await inHost(node, 'systemctl daemon-reload && systemctl enable kubelet && systemctl restart kubelet');
+  }
+  must(await bootstrap('apply', '--objects', '--yes'));
+  await kubectl('rollout', 'status', 'deployment/coredns', '-n', 'kube-system', '--timeout=5m');
 }
 
 async function follow(steps: readonly DeliveryStep[]) {
@@ -64,12 +74,7 @@ describe('a cluster whose files the user delivers', { timeout: 40 * 60_000 }, ()
       'spec.nodes': [...nodes, { name: 'w1', role: 'worker', addresses: ['10.99.0.101'] }],
     });
     must(await bootstrap('render'));
-    for (const node of NODES) {
-      await copy(node, ['/']);
-      await inHost(node, 'systemctl daemon-reload && systemctl enable kubelet && systemctl restart kubelet');
-    }
-    must(await bootstrap('apply', '--objects', '--yes'));
-    await kubectl('rollout', 'status', 'deployment/coredns', '-n', 'kube-system', '--timeout=5m');
+    await install(NODES);
     expect((await bootstrap('plan')).status, 'bootstrap cannot log in').toBe(69);
   });
 
@@ -129,6 +134,45 @@ describe('a cluster whose files the user delivers', { timeout: 40 * 60_000 }, ()
     const request = `curl -sk -o /dev/null -w '%{http_code}' -H 'Authorization: Bearer ${token}' https://10.99.0.10:6443/api`;
     expect(await asUser(CLUSTER, request)).toBe('401');
     must(await bootstrap('apply', '--yes'));
+    await waitUntilHealthy();
+  });
+});
+
+describe("a single node with a company's CA whose files the user delivers", { timeout: 40 * 60_000 }, () => {
+  const company = companyPki(join(HOME, 'delivered-company'));
+  const statusOfSibling = () =>
+    asUser(
+      CLUSTER,
+      `curl -sk -o /dev/null -w '%{http_code}' --cert ${company.path('sibling.pem')} https://10.99.0.11:6443/api`,
+    );
+
+  test('rolls a rotation back, first with the printed steps and then with --apply', async () => {
+    company.issue('root');
+    for (const name of ['ca', 'sibling']) company.issue(name, { by: 'root' });
+    company.issue('client', { by: 'sibling', extensions: ['extendedKeyUsage=clientAuth'] });
+    company.concat('sibling.pem', 'client.crt', 'sibling.crt', 'client.key');
+    company.concat('ca-bundle.crt', 'ca.crt', 'root.crt');
+    await newHosts();
+    await rig('kill', 'cp2', 'cp3');
+    for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf'])
+      rmSync(join(CLUSTER, name), { recursive: true });
+    edit({ 'spec.profiles': ['single'], 'spec.nodes': [{ name: 'cp1', addresses: ['10.99.0.11'] }] });
+    must(await bootstrap('init', '--pki', company.path('')));
+    await install(['cp1']);
+    for (const command of [ROTATE_CAS, ROTATE_CAS, [...ROTATE_CAS, '--rollback']])
+      await follow((await next(command)).steps);
+    await next([...ROTATE_CAS, '--rollback']);
+    must(await bootstrap(...ROTATE_CAS, '--rollback', '--apply', '--yes'));
+    expect(await inHost('cp1', 'cat /etc/kubernetes/pki/ca-bundle.crt')).toBe(company.read('ca-bundle.crt'));
+    await waitUntilHealthy();
+  });
+
+  test('stops trusting the root with the commands that certs check prints', async () => {
+    expect(await statusOfSibling()).toBe('200');
+    const advice = (await bootstrap('certs', 'check')).stderr.replace(/\s+/g, ' ');
+    for (const [, command = ''] of advice.matchAll(/`(.*?)`/g))
+      await asUser(CLUSTER, `export KUBECONFIG=admin.conf; ${command.replace(/ apply$/, '$& --yes')}`);
+    expect(await statusOfSibling()).toBe('401');
     await waitUntilHealthy();
   });
 });
