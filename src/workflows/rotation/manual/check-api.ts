@@ -10,20 +10,22 @@ import { conditionOf, PATHS } from '../../../kubernetes/objects.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import { readCertificate } from '../../../pki/certificate.ts';
 import { serverTrustOf } from '../../../pki/chain.ts';
-import { publicKeyOf, publicKeys } from '../../../pki/keys.ts';
+import { privateKey, publicKeyOf } from '../../../pki/keys.ts';
 import { changesSigner, currentRecord, isNotDeployed, removesTrust } from '../../../pki/rotation/journal.ts';
+import { sidesOf } from '../../../pki/rotation/overlay.ts';
 import { authorityOf, keyPairOf } from '../../../render/kubeconfig.ts';
 import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../../render/stamp.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { pendingText } from '../../../util/failed-check.ts';
 import { listAt, textAt } from '../../../util/json.ts';
+import { SecretPem } from '../../../util/secret.ts';
 import { isoSeconds, listed } from '../../../util/text.ts';
 import { CLUSTER_INFO_PATH } from '../../apply/api-objects.ts';
 import { signingDuration } from '../cas.ts';
 import { caPair, type DirectContext } from '../context.ts';
 import { listForRotation } from '../findings.ts';
 import { CLOCK_TOLERANCE_MS, isSignedSince, kubeletFinding, lastKubeletCertificates } from '../survey.ts';
-import { keyIdOf, mintToken, signedWith } from '../tokens.ts';
+import { isTokenAccepted, keyIdOf, mintToken, resignToken, signedWith } from '../tokens.ts';
 import { bundlesInClusterInfo, ROOT_CA, trustsAll } from '../trust-findings.ts';
 import { waitForAuthentication, waitForRootCas } from '../wait-for-trust.ts';
 import type { Evidence } from './evidence.ts';
@@ -64,17 +66,21 @@ async function checkPods({ run, api }: DirectContext, fileSet: NodeFiles): Promi
   });
 }
 
-async function checkTokenKeys({ run: { signal }, rendered, api }: DirectContext): Promise<readonly string[]> {
-  const { key, publicKeys: accepted } = rendered.identities.serviceAccount;
-  const problems: string[] = [];
-  // not served if the issuer is not an HTTPS URL
-  const { body } = await api.request('GET', '/openid/v1/jwks', { signal });
-  const published = listAt(body, 'keys').map((each) => textAt(each, 'kid'));
-  if (published.length && publicKeys(accepted).some((each) => !published.includes(keyIdOf(each))))
-    problems.push(`${api.what}: does not have the sa.pub of this phase`);
-  if (signedWith(await mintToken(api, { signal })) !== keyIdOf(publicKeyOf(key)))
-    problems.push(`${api.what}: does not have the sa.key of this phase`);
-  return problems;
+async function checkTokenKeys({
+  run: { signal, store },
+  journal,
+  rendered,
+  api,
+}: DirectContext): Promise<readonly string[]> {
+  const token = await mintToken(api, { signal });
+  if (signedWith(token) !== keyIdOf(publicKeyOf(rendered.identities.serviceAccount.key)))
+    return [`${api.what}: does not have the sa.key of this phase`];
+  const isRemoval = removesTrust(journal, currentRecord(journal).phase);
+  const stored = store.read(sidesOf(journal, 'sa.key')[isRemoval ? 'removed' : 'kept']);
+  if (!stored) return [];
+  const key = new SecretPem(stored.text);
+  const isAccepted = await isTokenAccepted(api, resignToken(token, privateKey(key), publicKeyOf(key)), { signal });
+  return isAccepted === isRemoval ? [`${api.what}: does not have the sa.pub of this phase`] : [];
 }
 
 async function checkPublishedCas({
