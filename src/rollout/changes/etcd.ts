@@ -7,7 +7,14 @@ import { IDENTITY, type ProviderLists } from '../../pki/encryption.ts';
 import { onHost } from '../../render/check/mounts.ts';
 import { ENCRYPTION_CONFIG, MANIFESTS } from '../../render/layout.ts';
 import type { NodePlan } from '../plan/types.ts';
-import { type AskingRule, isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
+import {
+  type AskingRule,
+  type ClusterChange,
+  isTaken,
+  type ProcessChange,
+  type Rejection,
+  type Rule,
+} from './rejection.ts';
 import {
   apiServerFlag,
   behaviourOf,
@@ -106,7 +113,7 @@ export const earlierMembers: Rule = ({ rollback }) => {
 type Store = NonNullable<ReturnType<typeof storeOf>>;
 
 /** A kube-apiserver with a different etcd or prefix finds an empty cluster and reports that it is healthy. */
-export const storedData: Rule<ProcessChange> = (change) =>
+export const storedData: Rule<ProcessChange & Pick<ClusterChange, 'rollback'>> = (change) =>
   change.controlPlane.flatMap(({ node, now, wanted }): readonly Rejection[] => {
     const [from, to] = [storeOf(now), storeOf(wanted)];
     if (!from || !to) return [];
@@ -123,13 +130,18 @@ export const storedData: Rule<ProcessChange> = (change) =>
         field: 'spec.apiServer.extraArgs.etcd-prefix',
         what: `${node}: the data of the API is stored below ${from.prefix}, not below ${to.prefix}`,
       });
-    if (from.isEncrypted && isNew(({ isEncrypted }) => isEncrypted === to.isEncrypted))
+    // the rule `ownKeys` checks whether stored data needs such a file
+    const isRemovable = change.rollback && onlyDecrypts(now);
+    if (from.isEncrypted && !isRemovable && isNew(({ isEncrypted }) => isEncrypted === to.isEncrypted))
       rejections.push({
         field: 'spec.apiServer.extraArgs.encryption-provider-config',
         what: `${node}: encrypted data could not be read without it`,
       });
     return rejections;
   });
+
+const onlyDecrypts = ({ ownKeys }: Running): boolean =>
+  ownKeys !== undefined && [...ownKeys.values()].every(([first]) => first?.provider === IDENTITY);
 
 /**
  * Whether the stored data will be read or written differently: by another minor version of etcd or kube-apiserver, with another

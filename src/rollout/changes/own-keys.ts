@@ -130,7 +130,9 @@ async function isKeyNeeded(
   if ([...running].some(([name, other]) => readyApis.has(name) && writesWithIt(other))) return true;
   // an API server with a mistyped key is not ready, and its correction must be possible. The node guards an unconfirmed revision itself
   if (isReplaced && !readyApis.has(node) && (isRollback || !rollback)) return false;
-  return (await isStored(resource, provider)) ?? (!isRollback && (isWriter || rollback !== undefined));
+  // a key that only decrypts may have encrypted in a revision between the two
+  const mayHaveEncrypted = isWriter || (rollback !== undefined && !rollback.isSameRun);
+  return (await isStored(resource, provider)) ?? (!isRollback && mayHaveEncrypted);
 }
 
 /**

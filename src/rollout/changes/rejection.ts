@@ -53,7 +53,11 @@ export interface ClusterChange extends ProcessChange {
   /** Whether etcd still stores objects of this resource that were encrypted by this provider; undefined if that is unknown. */
   readonly isStored: (resource: string, provider: Provider) => Promise<boolean | undefined>;
   /** Set if the desired files are those of earlier revisions. */
-  readonly rollback?: { readonly hasNewMembers?: boolean };
+  readonly rollback?: {
+    readonly hasNewMembers?: boolean;
+    /** It undoes only the changes of the running command. */
+    readonly isSameRun?: boolean;
+  };
 }
 
 /** A change that would break a running cluster, or that this version does not support yet. */

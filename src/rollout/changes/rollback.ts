@@ -43,16 +43,25 @@ export async function judgeRollback(
   });
   if (!keyFile && !rejections.length) return {};
   const writers = findLostKeys(now, previous).filter(({ isWriter }) => isWriter);
-  const providers = new Set(writers.map(({ provider }) => provider).filter((each) => each !== IDENTITY));
+  // values with the name of a previous key do not show that the new file was used
+  const known = [...(previous.ownKeys?.values() ?? [])].flat().map(({ provider }) => provider);
+  const added = writers.map(({ provider }) => provider).filter((each) => each !== IDENTITY && !known.includes(each));
+  // an API server also serves if it cannot connect to its KMS plugin
+  const addsPlugin = added.some((each) => each.startsWith('kms:'));
+  const isOnlyKeys = rejections.every(({ field }) => field === 'spec.apiServer.extraArgs.encryption-provider-config');
   return {
     keyFile,
     rejections: rejections.map(({ what }) => what),
     isInUse: writers.length > 0 && findKeyFile(now) === findKeyFile(previous) && reloadsKeys(previous),
-    prefixes: [...providers].flatMap((each) =>
+    etcdDecides: addsPlugin && isOnlyKeys && added.length === writers.length && storesLocally(now),
+    prefixes: [...new Set(added)].flatMap((each) =>
       ['v1', 'v2'].map((version) => `k8s:enc:${each.replace(':', `:${version}:`)}:`),
     ),
   };
 }
+
+const storesLocally = (running: Running): boolean =>
+  running.processes.has('etcd') && !apiServerFlag(running, 'etcd-servers-overrides');
 
 const reloadsKeys = (running: Running): boolean =>
   parseGoBool(apiServerFlag(running, 'encryption-provider-config-automatic-reload') ?? 'false') !== false;

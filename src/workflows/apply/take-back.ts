@@ -157,6 +157,7 @@ async function rollBackNodes(input: TaskInput, context: TaskContext, why: string
       run: () => mapConcurrent(changed, ({ node }) => node.agent.noteRollback(committed.get(node.name) ?? 0, why)),
     });
     const tasks = rollbackTasks((node) => targets.get(node) ?? 0, [noteRollbacks, before], {
+      isSameRun: true,
       hasNewMembers: context.plan.members.length > 0,
     });
     await runMore(desired, tasks, { chosen: new Set(names), command: 'rollback' });

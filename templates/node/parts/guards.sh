@@ -37,8 +37,16 @@ print_api_starts() {
 
 # Whether an API server may have served with the new files.
 has_api_served() {
-  case $guards in *"${nl}isInUse:"*) return 0 ;; esac
   case $changes$nl in *"$tab${API_SERVER#"$root"}$nl"*) ;; *) return 0 ;; esac
+  prefixes=$(print_guards prefixes) etcd_dir=$(print_guards etcdDataDir | head -n 1)
+  [ -d "$root$etcd_dir/member" ] || prefixes=
+  # the kubelet deletes the logs of a container that has crashed twice since
+  if [ -n "$prefixes" ]; then
+    grep -rqsF -e "$prefixes" -- "$root$etcd_dir/member"
+    [ $? = 1 ] || return 0
+    case $guards in *"${nl}etcdDecides:"*) ! can_stop_api || return 1 ;; esac
+  fi
+  case $guards in *"${nl}isInUse:"*) return 0 ;; esac
   earlier_starts=$nl$(cat -- "$tx/api-starts" 2>/dev/null)$nl
   starts=$(print_api_starts)
   lines
@@ -46,12 +54,10 @@ has_api_served() {
     case $earlier_starts in *"$nl$api_start$nl"*) ;; *) words && return 0 ;; esac
   done
   words
-  # the kubelet deletes the logs of a container that has crashed twice since
-  prefixes=$(print_guards prefixes) etcd_dir=$(print_guards etcdDataDir | head -n 1)
-  [ -n "$prefixes" ] && [ -d "$root$etcd_dir/member" ] || return 1
-  grep -rqsF -e "$prefixes" -- "$root$etcd_dir/member"
-  [ $? != 1 ]
+  return 1
 }
+
+can_stop_api() { [ -z "$at_boot" ] && [ -e "$tx/state-placed" ] && is_kubelet_active && ! is_kubelet_waiting_for_api; }
 
 # Like has_api_served, but the answer is final: an API server that is still starting is stopped first, and a repeated rollback gets the
 # same answer.

@@ -12,6 +12,7 @@ const PAIR = ['/etc/kubernetes/pki/a.crt', '/etc/kubernetes/pki/a.key'] as const
 const ALL = [...PAIR, KEY_FILE, API_SERVER];
 const KEYS = { keyFile: KEY_FILE, prefixes: ['k8s:enc:aescbc:v1:b:'], etcdDataDir: '/var/lib/etcd' };
 const UNSAFE = { rejections: ['data would be lost'] };
+const KMS = { ...KEYS, ...UNSAFE, etcdDecides: true, keyFile: undefined };
 
 const revision = (text: string) =>
   nodeFiles([...[...PAIR, KEY_FILE].map((path) => file(path, text)), manifest('kube-apiserver', text)]);
@@ -22,6 +23,11 @@ const serve = log('b/0.log', 'Serving securely on [::]:6443');
 const crash = log('b/0.log', 'Error: unknown flag');
 const store = (key: string) => (box: Box) =>
   box.write('/var/lib/etcd/member/wal/0.wal', `\0k8s:enc:aescbc:v1:${key}:\0`);
+const inTurn =
+  (...events: readonly ((box: Box) => void)[]) =>
+  (box: Box) => {
+    for (const happen of events) happen(box);
+  };
 
 /** A node whose previous API server has served, with an unconfirmed revision whose time is over. */
 async function installRevision(guards: RollbackGuards) {
@@ -44,6 +50,9 @@ test.each<readonly [string, RollbackGuards, (box: Box) => void, readonly string[
   ['the keys if only etcd shows their use', KEYS, store('b'), [KEY_FILE]],
   ['keys that the previous API server may have reloaded', { ...KEYS, isInUse: true }, crash, [KEY_FILE]],
   ['no keys that were never used', KEYS, store('a'), []],
+  ['no KMS plugin with which nothing was stored', KMS, inTurn(serve, store('a')), []],
+  ['a KMS plugin that has stored data', KMS, store('b'), ALL],
+  ['a KMS plugin if etcd is external', KMS, serve, ALL],
   ['everything if the rollback is rejected', UNSAFE, serve, ALL],
   ['nothing if the API server never started', UNSAFE, crash, []],
 ])('the timer keeps %s', async (_, guards, happen, kept) => {

@@ -41,6 +41,7 @@ const pods = (podSubnet: string) => ({ networking: { podSubnet } });
 const MISTYPED = ownEncryptionSpec([aescbc('a', 'typo')]);
 const WILDCARD = ownEncryptionSpec([aescbc('a')], { resources: ['*.*'] });
 const STRICT = ownEncryptionSpec([aescbc('a')], { last: [] });
+const DECRYPTS = ownEncryptionSpec([{ identity: {} }, aescbc('a')], { last: [] });
 const KMS = { kms: { apiVersion: 'v2', name: 'vault', endpoint: 'unix:///etc/kubernetes/pki/kms.sock' } };
 const ISSUERS = ['https://new.example.com', 'https://kubernetes.default.svc.cluster.local'];
 const EMULATED = { kubernetesVersion: 'v1.36.2', upgrade: { from: 'v1.35.3' } };
@@ -65,7 +66,10 @@ test.each<[string, object, object, object?]>([
     keys('b', 'a'),
     { ...KEEPS_KEYS, prefixes: expect.arrayContaining(['k8s:enc:aescbc:v1:b:']) },
   ],
-  ['more encrypted resources keeps the file', keys('a'), WILDCARD, KEEPS_KEYS],
+  ['more resources keeps the file, but not for earlier data', keys('a'), WILDCARD, { ...KEEPS_KEYS, prefixes: [] }],
+  ['a first file that only decrypts is unrestricted', {}, DECRYPTS],
+  ['a first KMS plugin depends on etcd', {}, ownEncryptionSpec([KMS]), { etcdDecides: true }],
+  ['a KMS plugin with an upgrade does not', EMULATED, ownEncryptionSpec([KMS]), { etcdDecides: false }],
   ['a reloaded key keeps the file in any case', reloaded('a'), reloaded('b', 'a'), { ...KEEPS_KEYS, isInUse: true }],
   ['the first key is rejected', {}, keys('a'), rejected('aescbc:a')],
   ['a KMS plugin is rejected', keys('a'), ownEncryptionSpec([KMS, aescbc('a')]), rejected('kms:vault')],
@@ -88,6 +92,7 @@ const UNUSED = { isStored: async () => false };
 const UNKNOWN = { isStored: async () => undefined };
 const DOWN = { readyApis: new Set<string>() };
 const ROLLBACK = { rollback: {}, networking: undefined };
+const SAME_RUN = { ...ROLLBACK, rollback: { isSameRun: true } };
 
 test.each<readonly [string, boolean, object, object, Partial<ClusterChange>]>([
   ['removing the key that encrypts', true, keys('b', 'a'), keys('a'), UNUSED],
@@ -97,6 +102,9 @@ test.each<readonly [string, boolean, object, object, Partial<ClusterChange>]>([
   ['removing an unused key', false, keys('b', 'a'), keys('b'), UNUSED],
   ['removing an old key with an external etcd', false, keys('b', 'a'), keys('b'), UNKNOWN],
   ['removing it by a rollback', true, keys('b', 'a'), keys('b'), { ...UNKNOWN, ...ROLLBACK }],
+  ['undoing the run that added it to decrypt', false, keys('b', 'a'), keys('b'), { ...UNKNOWN, ...SAME_RUN }],
+  ['undoing the run that added it to encrypt', true, keys('a', 'b'), keys('b'), { ...UNKNOWN, ...SAME_RUN, ...DOWN }],
+  ['a rollback that removes a file which decrypts data', true, DECRYPTS, {}, ROLLBACK],
   ['another secret for the same name', true, keys('a'), MISTYPED, {}],
   ['correcting a mistyped secret', false, MISTYPED, keys('a'), DOWN],
   ['encrypting without `identity` for existing Secrets', true, {}, STRICT, {}],
