@@ -60,6 +60,7 @@ const resultTask =
       results.problems = end?.problems ?? before;
       for (const cause of causesIn(results.problems)) context.run.warn(withSubject(cause), cause.hint);
       await endRepairs(input, context, results.problems);
+      rejectFailedRevisions(input, results.problems);
     };
     // it would fail there, and blame the change
     const lost = before.filter(({ cause }) => cause === 'runtime-lost');
@@ -164,6 +165,19 @@ function isUnrepaired({ machines, connections }: TaskInput, nodes: readonly Node
   if (severity === 'error') return code === 'work' || cause === 'unreachable' || component !== undefined;
   const health = Object.entries(nodes.find((each) => each.node === node)?.health ?? {});
   return cause === 'starting' && health.some(([name, { ok }]) => name === component && !ok);
+}
+
+/** A pipeline that retries must not succeed only because the failed revision could not be rolled back. */
+function rejectFailedRevisions({ surveyed, chosen, changing }: TaskInput, problems: readonly Problem[]): void {
+  const failing = causesIn(problems).filter(({ node = '', component, severity }) => {
+    if (severity !== 'error' || !component || !chosen.has(node)) return false;
+    if (changing.some((each) => each.node.name === node)) return false;
+    const facts = surveyed.get(node)?.facts;
+    return facts?.revisions.some(({ number, takenBack }) => number === facts.current && takenBack);
+  });
+  if (!failing.length) return;
+  const message = ['a change that could not be rolled back still fails:', ...failing.map(withSubject)].join('\n  ');
+  throw new BootstrapError('failed', message, { hint: 'correct cluster.yaml and run `bootstrap apply` again' });
 }
 
 function stillUnhealthy(hasChanged: boolean, problems: readonly Problem[]): BootstrapError {
