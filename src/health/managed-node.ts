@@ -22,6 +22,8 @@ export interface ManagedNode {
   readonly digest: string;
   /** In a rollback: the files of `fileSet` that are installed already, and differ from those of the stored revision. */
   readonly keptPaths?: readonly string[];
+  /** The user may have copied the desired files, but not restarted the kubelet. */
+  readonly mayHaveUnreadFiles?: boolean;
   readonly agent: NodeAgent;
   /** Undefined without spec.packages and spec.bundle: then bootstrap installs no kubelet or container runtime. */
   readonly packages?: MachinePackages | undefined;

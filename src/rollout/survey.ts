@@ -123,7 +123,7 @@ export interface PlannedNode<N extends ManagedNode = ManagedNode> extends Survey
 
 /** Compares the current state of a node with the desired one, with the contents for the diffs. */
 export function planNodeChanges(
-  { fileSet }: ManagedNode,
+  { fileSet, mayHaveUnreadFiles }: ManagedNode,
   seen: SurveyedNode,
   now: number,
   diff: UnifiedDiff,
@@ -131,6 +131,8 @@ export function planNodeChanges(
   const shown = new Set(pathsToRead(fileSet, seen.facts));
   const contents = new Map([...seen.contents].filter(([path]) => shown.has(path)));
   const plan = planNode({ ...seen, fileSet, contents, now, diff });
+  if (mayHaveUnreadFiles && !plan.recorded && plan.kubelet === 'none')
+    return { ...plan, kubelet: 'restart', kubeletWhy: ['it may not have read the files that you copied'] };
   return withStaleState(plan, fileSet, { ...seen, config: seen.running.kubelet });
 }
 

@@ -4,7 +4,7 @@ import { type ManagedNode, readReachable } from '../../health/managed-node.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { type Connections, rejectUnreachable, withDesiredFiles } from '../../operation/connections.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
-import { isManual, type Journal } from '../../pki/rotation/journal.ts';
+import { currentRecord, isManual, type Journal } from '../../pki/rotation/journal.ts';
 import type { Subject } from '../../pki/rotation/phases.ts';
 import { currentFiles, deliveredFiles, userPaths } from '../../rollout/renewed-files.ts';
 import { differingTrust, rotatedFiles } from '../../rollout/rotated-files.ts';
@@ -59,9 +59,12 @@ export async function withPhaseFiles(
   const nodes = [...controlPlane, ...workers].filter(({ name }) => chosen.has(name));
   const { found, unreachable } = await readReachable(nodes, async (node) => (await filesOf(node, journal)).next);
   rejectUnreachable(controlPlane.flatMap(({ name }) => unreachable.get(name) ?? []));
+  const mayHaveUnreadFiles = currentRecord(journal).printed !== undefined && journal.subjects.includes('kubernetes');
+  const marked = <Node extends ManagedNode>(node: Node): Node => ({ ...node, mayHaveUnreadFiles });
   const reachable = {
     ...connections,
-    workers: workers.filter(({ name }) => !unreachable.has(name)),
+    controlPlane: controlPlane.map(marked),
+    workers: workers.filter(({ name }) => !unreachable.has(name)).map(marked),
     unreachable: mapInOrderOf(connections.names, [...connections.unreachable, ...unreachable]),
   };
   return withDesiredFiles(reachable, found);

@@ -7,7 +7,7 @@ import { done, HAS_TOOLS } from '../../support/rollout-faults.ts';
 import { now, rotate } from '../../support/rotation.ts';
 import { eventually, startWorld } from '../../world/world.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 45 s
 const COMMAND = ['rotate-ca', 'etcd,front-proxy'];
 
 test.runIf(HAS_TOOLS)(
@@ -51,5 +51,17 @@ test.runIf(HAS_TOOLS)(
     expect(trusted()).toBe(before);
     expect(bootstrapProcess(world.dir, 'status')).toMatchObject({ status: 0 });
     expect(next(outdated)).toMatchObject({ status: 76, stderr: expect.stringContaining('out of date') });
+
+    // the user copies the cluster CA, but leaves the restart of the kubelet to --apply
+    const clusterCa = ['rotate-ca', 'kubernetes', '--pause-before', 'issue'];
+    await eventually(
+      'the rotation begins',
+      () => bootstrapProcess(world.dir, 'certs', ...clusterCa, '--next-phase').status === 0,
+    );
+    deliver();
+    const restarts = () => node.systemctl().filter((call) => /restart.* kubelet/.test(call)).length;
+    const earlier = restarts();
+    await done(rotate(world, clusterCa));
+    expect(restarts()).toBe(earlier + 1);
   },
 );

@@ -1,6 +1,9 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
+import { isIssuedBy, readCertificate, readCertificates } from '../../../src/pki/certificate.ts';
+import { CERTIFICATE } from '../../../src/publish/serve/published.ts';
+import { POD_SERVER_BUNDLE } from '../../../src/render/layout.ts';
 import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
 import { offlineCluster } from '../../support/offline-cluster.ts';
 import { contents } from '../../support/pki-tools.ts';
@@ -100,4 +103,31 @@ test('a phase is not left without a confirmation, its printed steps, or with oth
   writeFileSync(join(dir, 'pki/rotation.json'), read('pki/rotation.json').replace(/,\s*"printed": ".*"/, ''));
   expect(json(...ALL, ...NEXT).steps).toEqual(steps);
   run(64, ...ALL, ...NEXT, '--apply');
+});
+
+test('kubelets trust the certificate in serve/ before and after the delivery of each phase', {
+  tags: ['slow'],
+}, async () => {
+  const manifest = {
+    apiVersion: 'v1',
+    kind: 'Pod',
+    metadata: { name: 'web' },
+    spec: { containers: [{ name: 'web', image: 'nginx' }] },
+  };
+  const { advance, run, read, machines } = await deliveredCluster({
+    serve: { endpoint: 'pods.example.com:8443' },
+    staticPods: [{ manifest, via: 'http', nodes: ['w1'] }],
+  });
+  run(0, 'render', '--publish');
+  const trusted = () => readCertificates(machines[`w1${POD_SERVER_BUNDLE}`] ?? '');
+  for (const phase of ['trust', 'issue', 'distrust']) {
+    const before = trusted();
+    advance(...ALL);
+    const served = readCertificate(read(`serve/${CERTIFICATE}`));
+    for (const cas of [before, trusted()])
+      expect(
+        cas.some((ca) => isIssuedBy(served, ca)),
+        phase,
+      ).toBe(true);
+  }
 });
