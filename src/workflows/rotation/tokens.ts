@@ -69,6 +69,8 @@ function podTokenFindings(
   const until = (pod: Pod) => signingSince + longestUse(pod) * 1000;
   const using = pods.filter((pod) => {
     if (/^(Succeeded|Failed)$/.test(pod.status?.phase ?? '')) return false;
+    // after a rolling restart, the old pods may still be terminating
+    if (pod.metadata?.deletionTimestamp) return false;
     if (Date.parse(pod.metadata?.creationTimestamp ?? '') >= signingSince) return false;
     return until(pod) > Math.max(now, signingSince);
   });
