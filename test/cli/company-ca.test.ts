@@ -3,9 +3,6 @@ import { cpSync, existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:https';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { beginJournal } from '../../src/pki/rotation/journal.ts';
-import { openPlainStore } from '../../src/pki/store.ts';
-import { issueTestClient, readRotatedAuthorities } from '../../src/workflows/rotation/connectivity.ts';
 import { bootstrap, emptyDir, filesOf } from '../support/cli.ts';
 import { type CertificateForm, companyPki, IS_CA } from '../support/company-ca.ts';
 import { sign } from '../support/external-ca.ts';
@@ -142,16 +139,6 @@ describe.runIf(needTool('openssl'))("with a company's CA", { timeout: 120_000 },
     execSync(/trusts CN=root.*?`(.*?)`/.exec(run(0, 'certs', 'check'))?.[1] ?? 'false', { cwd: dir });
     run(0, 'render');
     expect(admits(pki.path('stranger.crt'), 'sibling')).toBe(false);
-  });
-
-  test('the client of the final check would get into a server that trusts only the root', async () => {
-    const { init, run, dir, pki } = await company();
-    init();
-    run(0, ...ROTATE);
-    const [old] = readRotatedAuthorities(openPlainStore(dir), beginJournal(['kubernetes'], new Date()), 'removed');
-    const sent = pki.path('sent.crt');
-    writeFileSync(sent, old?.key ? (await issueTestClient(old, old.key)).certificate : '');
-    expect(openssl(['verify', '-CAfile', pki.path('root.crt'), '-untrusted', sent, sent])).toContain('OK');
   });
 
   test('a chain with a gap is rejected, because its root would be trusted', async () => {

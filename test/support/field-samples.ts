@@ -301,6 +301,7 @@ export const SAMPLES: Readonly<Record<Site, Block>> = {
     'spec.cloudProvider': 'external',
     'spec.nodes[0].providerID': 'hcloud://4711',
     'spec.values': { logLevel: 4 },
+    'spec.nodes[0].values': { logLevel: 5 },
     'spec.extraImages': ['quay.io/calico/node:v3.30.0'],
     'spec.registryMirrors': { 'docker.io': 'mirror.example.com/docker.io' },
   },

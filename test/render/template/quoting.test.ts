@@ -11,7 +11,7 @@ import { templateKindOf } from '../../../src/render/template/template.ts';
 import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { clusterOf, specOf } from '../../support/render-fixtures.ts';
-import { needTool } from '../../support/tools.ts';
+import { needTool, withSbin } from '../../support/tools.ts';
 
 const CLUSTER = clusterOf(specOf(1));
 const [UNIT, YAML, HAPROXY] = ['kubelet/a.conf', 'a.yaml', 'haproxy.cfg'];
@@ -118,7 +118,7 @@ const readArgument = (shown: string): string =>
     : shown
   ).replace(/\$(\$?)/g, '$1');
 
-test.each([
+test.runIf(needTool('systemd-analyze')).each([
   [`Environment=A=${X}`, 'Environment: A='],
   [`Environment="A=${X}"`, 'Environment: A='],
   ['Environment={{word "A=" values.x}}', 'Environment: A='],
@@ -128,7 +128,6 @@ test.each([
   [`ExecStartPre=/bin/echo ${X}`, ''],
   [`ExecStartPre=/bin/echo --a=${X}`, '--a='],
 ])('systemd reads each value unchanged that %j accepts', (line, prefix) => {
-  needTool('systemd-analyze');
   const [dir, samples] = [emptyDir(), sampleAccepted(UNIT, line)];
   const paths = samples.map(({ text }, i) => {
     writeFileSync(
@@ -151,8 +150,7 @@ test.each([
   }
 });
 
-test('HAProxy accepts a file with all accepted values', () => {
-  needTool('haproxy');
+test.runIf(needTool('haproxy'))('HAProxy accepts a file with all accepted values', () => {
   // these keywords reject a second argument
   const sections = sampleAccepted(HAPROXY, `  monitor-uri /${X}\n  http-request set-header A ${X}`).map(
     ({ value, text }, i) => {
@@ -162,5 +160,8 @@ test('HAProxy accepts a file with all accepted values', () => {
   );
   const path = join(emptyDir(), HAPROXY);
   writeFileSync(path, `defaults\n  mode http\n  timeout client 1s\n${sections.join('')}`);
-  expect(spawnSync('haproxy', ['-c', '-f', path], { encoding: 'utf8' })).toMatchObject({ status: 0, stderr: '' });
+  expect(spawnSync('haproxy', ['-c', '-f', path], { encoding: 'utf8', env: withSbin() })).toMatchObject({
+    status: 0,
+    stderr: '',
+  });
 });
