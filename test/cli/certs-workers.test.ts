@@ -86,7 +86,7 @@ describe('certs list', () => {
     expect(rowOf(dir, 'serve', null)?.problems).toEqual([]);
     put('pki/admin.crt');
     expect(rowOf(dir, 'serve', null)?.problems).toEqual([
-      'serve/tls/server.crt contains a different one: run `bootstrap apply` to update it',
+      'serve/tls/server.crt contains a different one: run `bootstrap apply` to update it, or without SSH `bootstrap certs renew serve`',
     ]);
   });
 });

@@ -45,6 +45,8 @@ const context: RenderContext = await contextFor(cluster);
 /** The cluster with a string from `next` in every place that holds one; what decides about whole blocks stays. */
 function withStrings(next: () => string): Cluster {
   const at = { path: '', origin: { kind: 'default', rule: '' } } as const;
+  // the schema allows no such characters in these fields, and the template of the kubelet's unit rejects them
+  const forUnit = () => next().replace(/[\0\p{Noncharacter_Code_Point}]/gu, '?');
   const arg = (name: string): ExtraArg => ({ name, values: [next(), next()], at });
   const settings = (): ComponentSettings => ({
     extraArgs: [arg('v'), arg('new-flag')],
@@ -57,10 +59,10 @@ function withStrings(next: () => string): Cluster {
   });
   const node = (original: ClusterNode): ClusterNode => ({
     ...original,
-    name: `n${next()}`,
-    hostname: `h${next()}`,
-    addresses: [next()],
-    labels: { a: next(), 'b.example.com/c': next() },
+    name: `n${forUnit()}`,
+    hostname: `h${forUnit()}`,
+    addresses: [forUnit()],
+    labels: { a: forUnit(), 'b.example.com/c': forUnit() },
     apiServer: { ...settings(), bindPort: 6443, certSANs: [] },
     controllerManager: settings(),
     scheduler: settings(),

@@ -115,6 +115,7 @@ describe('tokens of the old key', () => {
       pod('day', SINCE - 1, 7 * 86_400),
       pod('younger', SINCE + 1, 3607),
       pod('none', SINCE - 1, undefined),
+      { ...pod('', SINCE - 1, 3607), metadata: { name: 'terminating', deletionTimestamp: '2026-01-01T00:00:00Z' } },
     ];
     const at = async (minutes: number) =>
       (await survey(SINCE + minutes * 60_000, { pods })).map(({ workload }) => workload?.name);
