@@ -94,7 +94,7 @@ function* checkAppends(base: Tree | undefined, over: Tree): Generator<Diagnostic
   if (base?.kind === 'list') return;
   const isValue = isTemplateValue(over.path);
   if (isValue && readListForm(over))
-    yield warningAt(over, 'is used as a map, because there is no earlier list', 'if you mean a list, write only […]');
+    yield warningAt(over, 'is used as a map, because no earlier list exists', 'if you mean a list, write only […]');
   for (const [key, value] of entriesOf(over)) yield* checkAppends(child(base, key), value);
   if (over.kind !== 'list' || over.form !== 'append') return;
   const message = 'has no earlier list to append to';

@@ -136,7 +136,7 @@ async function isKeyNeeded(
 }
 
 /**
- * The EncryptionConfiguration that a rollback keeps, because it encrypts with a new key. Undefined if there is no such key, or if the
+ * The EncryptionConfiguration that a rollback keeps, because it encrypts with a new key. Undefined if no key is new, or if the
  * previous manifest could not use the file: it has another path, or may lack the socket of a KMS plugin.
  */
 export function findKeyFileToKeep(installed: Running, previous: Running): string | undefined {

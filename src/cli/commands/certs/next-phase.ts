@@ -36,7 +36,7 @@ export async function runNextPhase(
     if (!io.interactive)
       throw new BootstrapError(
         'usage',
-        `you must confirm that the phase ${phase} was delivered, but there is no terminal`,
+        `you must confirm that the phase ${phase} was delivered, but stdin or stderr is not a terminal`,
         {
           hint: `\`${commandOf(journal.subjects)} --status\` prints its steps. When all are done, add --yes`,
         },
