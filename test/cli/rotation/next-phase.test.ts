@@ -131,3 +131,13 @@ test('kubelets trust the certificate in serve/ before and after the delivery of 
       ).toBe(true);
   }
 });
+
+test('a phase is not left while an API that responded earlier is down, except with --force', async () => {
+  const { json, run, read, dir } = await deliveredCluster();
+  json(...ALL, ...NEXT);
+  const journal = JSON.stringify({ ...JSON.parse(read('pki/rotation.json')), hasSeenApi: true });
+  writeFileSync(join(dir, 'pki/rotation.json'), journal);
+  expect(run(76, ...ALL, ...NEXT)).toContain('add --force');
+  expect(read('pki/rotation.json')).toBe(journal);
+  expect(json(...ALL, ...NEXT, '--force').rotation.phase).toBe('issue');
+});
