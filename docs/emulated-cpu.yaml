@@ -1,4 +1,4 @@
-# For one node in QEMU without hardware virtualization: see laptop.md. Not for production: a component that hangs is not restarted.
+# For one node in QEMU without hardware virtualization: see guides/laptop.md. Not for production: a component that hangs is not restarted.
 apiVersion: bootstrap/v1alpha1
 kind: Profile
 description: one control-plane node on an emulated CPU

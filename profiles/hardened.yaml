@@ -1,5 +1,5 @@
 # Overlay with the settings of the CIS benchmark that work on a running cluster. `bootstrap audit` lists the remaining findings.
-# Read docs/hardening.md before you use it on an existing cluster.
+# Read docs/guides/hardening.md before you use it on an existing cluster.
 apiVersion: bootstrap/v1alpha1
 kind: Profile
 description: overlay, recommendations of the CIS benchmark

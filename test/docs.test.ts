@@ -241,8 +241,9 @@ describe('links', () => {
   });
 
   test('of the index lead to every page', () => {
-    const listed = ['docs/README.md', ...linksOf('docs/README.md').map(({ target }) => target)];
-    expect(below('docs', '.md').filter((page) => !listed.includes(page))).toEqual([]);
+    const listed = linksOf('docs/README.md').map(({ target }) => target);
+    const pages = [...below('docs/guides', '.md'), ...below('docs/reference', '.md')];
+    expect(pages.filter((page) => !listed.includes(page))).toEqual([]);
   });
 
   test('in messages and comments lead to existing pages', () => {

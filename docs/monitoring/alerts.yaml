@@ -1,5 +1,5 @@
 # Alerts for Prometheus: add this file to `rule_files`. The metrics bootstrap_status_… come from `bootstrap status -o prometheus`
-# (docs/status.md), all others from scrape.yaml or service-monitors.yaml.
+# (docs/reference/status.md), all others from scrape.yaml or service-monitors.yaml.
 groups:
 - name: bootstrap
   rules:

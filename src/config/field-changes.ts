@@ -269,7 +269,7 @@ export const FIELD_CHANGES = {
   },
   'spec.apiServer.extraArgs.admission-control-config-file': {
     restarts: ['kube-apiserver'],
-    note: 'pods that violate new PodSecurity settings keep running, but cannot be re-created. docs/hardening.md shows how to find these pods',
+    note: 'pods that violate new PodSecurity settings keep running, but cannot be re-created. docs/guides/hardening.md shows how to find these pods',
   },
   'spec.apiServer.extraArgs.encryption-provider-config': {
     restarts: ['kube-apiserver'],

@@ -201,7 +201,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   // containerd's directory for a registry with a port
   'file-path': (text) => checkPath(text, text.replace(/(?<=^\/etc\/containerd\/certs\.d\/[^/:]+):(?=\d+\/)/, '')),
   quantity: fitting((text) => isQuantity(text) && !text.startsWith('-'), 'a quantity such as 250m or 512Mi'),
-  // the API server also accepts wildcards, but then it is unclear which resources are encrypted (docs/encryption.md)
+  // the API server also accepts wildcards, but then it is unclear which resources are encrypted (docs/guides/encryption.md)
   resource: fitting(
     (text) => CORE.has(text) || /^[a-z][a-z0-9]*\.[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/.test(text),
     'a resource such as secrets or, with its group, ingresses.networking.k8s.io',

@@ -107,7 +107,7 @@ function schemaProblem(error: SchemaError, tree: Tree, schema: SchemaNode): Diag
       const isPlugin = where.path === 'spec.networking.plugin';
       const hint =
         didYouMean(value?.kind === 'scalar' ? value.source : '', allowed) ??
-        (isPlugin ? 'for Calico and others, set none and install them as charts (docs/addons.md)' : undefined);
+        (isPlugin ? 'for Calico and others, set none and install them as charts (docs/guides/addons.md)' : undefined);
       return errorAt(where, `${show(value)} is not one of ${allowed.map((each) => each || '""').join(', ')}`, hint);
     }
     case 'const':

@@ -65,7 +65,7 @@ export function day(moment: number): string {
   return new Date(moment).toISOString().slice(0, 10);
 }
 
-/** The procedure for an expired CA, which cannot be rotated: no component trusts it (docs/disaster-recovery.md#expired-ca). */
+/** The procedure for an expired CA, which cannot be rotated: no component trusts it (docs/guides/disaster-recovery.md#expired-ca). */
 export const EXPIRED_CA_ADVICE =
   'delete the certificate of the expired CA in pki/, and its -bundle.crt if there is one, but keep its key. `bootstrap apply` then issues a new certificate for that key, and restarts the control plane';
 

@@ -57,7 +57,7 @@ export function kubeletPort({ kubelet: { config } }: ClusterNode): number {
   return typeof port === 'number' ? port : PORTS.kubelet;
 }
 
-/** What a node's firewall must let in (docs/network.md), in the syntax of firewall-cmd: `port=6443/tcp`, `protocol=vrrp`. */
+/** What a node's firewall must let in (docs/guides/network.md), in the syntax of firewall-cmd: `port=6443/tcp`, `protocol=vrrp`. */
 export function inboundTraffic(cluster: Cluster, node: ClusterNode): readonly string[] {
   const { networking, monitoring, loadBalancer } = cluster;
   const { isControlPlane, hasMember, apiServer, etcd, kubelet, controllers } = portsOf(cluster, node);

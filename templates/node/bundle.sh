@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Installs from an offline bundle (docs/offline.md). Part of packages.sh. The files of the bundle that a node needs are copied to $bundle,
+# Installs from an offline bundle (docs/guides/offline.md). Part of packages.sh. The files of the bundle that a node needs are copied to $bundle,
 # with the same paths.
 
 bundle=$state/bundle

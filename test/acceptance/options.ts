@@ -6,7 +6,7 @@ import { DEFAULT_VERSION, newestPatch, parseVersion } from '../../src/kubernetes
 
 export const USAGE = `Usage: npm run acceptance -- [options] USER@HOST USER@HOST USER@HOST [-- ARGUMENTS OF INIT]
 
-Creates a cluster on three machines with the installed bootstrap, tests it, and removes it (docs/acceptance.md).
+Creates a cluster on three machines with the installed bootstrap, tests it, and removes it (docs/guides/acceptance.md).
 
   --endpoint ADDRESS  an unused address in their subnet, for kube-vip (default: a load balancer on each node)
   --to VERSION        Kubernetes version after the upgrade (default: ${DEFAULT_VERSION})

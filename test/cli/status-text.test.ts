@@ -239,7 +239,7 @@ test('an upgrade and a rotation that are not finished are shown in the first lin
 
 test('the roles of nodes are documented', () => {
   const documented = /nodes\[\] +name, role \((.*?)\)/.exec(
-    readFileSync(new URL('../../docs/status.md', import.meta.url), 'utf8'),
+    readFileSync(new URL('../../docs/reference/status.md', import.meta.url), 'utf8'),
   );
   const observed = wellCluster({ nodes: [nodeOf('cp1'), nodeOf('w1', { isWorker: true })] });
   const data = statusData(status(observed)) as { readonly nodes: readonly { readonly role: string }[] };

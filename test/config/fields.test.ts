@@ -5,7 +5,7 @@ import { FIELD_CHANGES } from '../../src/config/field-changes.ts';
 import { fieldReference } from '../support/field-reference.ts';
 import { ROOT, read } from '../support/manual.ts';
 
-const PAGE = 'docs/fields.md';
+const PAGE = 'docs/reference/fields.md';
 
 test('the reference of fields is current; `UPDATE_GOLDEN=1 npm run vitest -- config/fields` regenerates it', () => {
   if (process.env['UPDATE_GOLDEN']) writeFileSync(join(ROOT, PAGE), fieldReference());

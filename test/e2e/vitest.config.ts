@@ -18,7 +18,7 @@ export default defineConfig({
     setupFiles: ['test/e2e/support/keep-evidence.ts'],
     // contains `bootstrap`, as if it were installed, so that its messages suggest commands that users can run
     env: { PATH: `${fileURLToPath(new URL('../support/bin', import.meta.url))}:${process.env['PATH']}` },
-    tags: [{ name: 'speed', description: 'measures the table in docs/figures.md' }],
+    tags: [{ name: 'speed', description: 'measures the table in docs/reference/figures.md' }],
     fileParallelism: false,
     sequence: { sequencer: ByName },
     testTimeout: 15 * 60_000,

@@ -131,7 +131,7 @@ describe('the manual', () => {
         [...names.matchAll(/`([^`]+)`/g)].map(([, name = '']) => [name, last] as const),
       ),
     );
-  const steps = rowsOf('docs/troubleshooting.md');
+  const steps = rowsOf('docs/reference/troubleshooting.md');
 
   test('lists exactly the causes that `status` can find', () =>
     expect([...steps.keys()].sort()).toEqual(Object.keys(CAUSES).sort()));
@@ -146,8 +146,10 @@ describe('the manual', () => {
   test('explains all codes', () => {
     const codes = Object.values(CAUSES).flatMap(({ code }) => (typeof code === 'string' ? [code] : []));
     const [, listed = ''] =
-      /^These codes have the name of their cause(.*?)^The other/ms.exec(read('docs/status.md')) ?? [];
+      /^These codes have the name of their cause(.*?)^The other/ms.exec(read('docs/reference/status.md')) ?? [];
     const isNamedAfterCause = (code: string) => steps.has(code) && listed.includes(`\`${code}\``);
-    expect(codes.filter((code) => !rowsOf('docs/status.md').has(code) && !isNamedAfterCause(code))).toEqual([]);
+    expect(codes.filter((code) => !rowsOf('docs/reference/status.md').has(code) && !isNamedAfterCause(code))).toEqual(
+      [],
+    );
   });
 });

@@ -7,7 +7,7 @@ import { EXAMPLES } from '../support/examples.ts';
 import { realApi } from '../support/real-api.ts';
 
 /**
- * Runs only with CHARTS, a directory with the archives of docs/what-next.md, cilium-1.19.4.tgz, traefik-39.0.9.tgz,
+ * Runs only with CHARTS, a directory with the archives of docs/guides/common-addons.md, cilium-1.19.4.tgz, traefik-39.0.9.tgz,
  * kube-prometheus-stack-88.5.3.tgz, and the two channels of Gateway API 1.5.1 as gateway-api.yaml and gateway-api-experimental.yaml.
  */
 const published = (name: string) => join(process.env['CHARTS'] ?? '', name);

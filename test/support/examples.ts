@@ -5,9 +5,9 @@ import { parse, parseAllDocuments, parseDocument } from 'yaml';
 import { bootstrapHere, emptyDir } from './cli.ts';
 import { blocksOf, read } from './manual.ts';
 
-const PAGE = read('docs/what-next.md');
+const PAGE = read('docs/guides/common-addons.md');
 
-/** The examples of docs/what-next.md by heading: fields of the spec, and files by their paths. */
+/** The examples of docs/guides/common-addons.md by heading: fields of the spec, and files by their paths. */
 export const EXAMPLES = new Map(
   PAGE.split(/^## /m)
     .slice(1)
@@ -77,7 +77,7 @@ function clusterFile(text: string, page?: string): string {
   add(['apiVersion'], 'bootstrap/v1alpha1');
   add(['kind'], 'Cluster');
   add(['spec', 'nodes'], NODES);
-  if (page === 'docs/hardening.md') add(['spec', 'profiles'], ['ha', 'hardened']);
+  if (page === 'docs/guides/hardening.md') add(['spec', 'profiles'], ['ha', 'hardened']);
   if (document.getIn(['spec', 'loadBalancer', 'type']) !== 'local') add(['spec', 'controlPlaneEndpoint'], '10.0.0.10');
   return String(document);
 }

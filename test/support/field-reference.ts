@@ -13,7 +13,7 @@ const HEAD = `# Fields of the cluster file
 
 <!-- Generated from cluster.schema.json, defaults.ts and field-changes.ts in src/config. Do not edit: see CONTRIBUTING.md. -->
 
-The page [Cluster file](cluster-file.md) explains how defaults, profiles and your own values are merged. To see the value that a field has in
+The page [Cluster file](../guides/cluster-file.md) explains how defaults, profiles and your own values are merged. To see the value that a field has in
 your cluster, run \`bootstrap explain spec.FIELD\`.
 
 The tables omit the \`spec.\` prefix of field names. If the Default column shows "required", you must set that field whenever you set its
@@ -21,7 +21,7 @@ parent. The "cluster directory" is the directory that contains the cluster file.
 
 Each "Effect of a change" list describes what happens when you apply a change to a running cluster. If a nested field is not listed, see its
 parent field. For a per-node field such as \`spec.nodes[].kubelet\`, see the cluster-wide field, \`spec.kubelet\`.
-Components restart [one node at a time](apply.md#how-it-is-carried-out).
+Components restart [one node at a time](../guides/apply.md#how-it-is-carried-out).
 `;
 
 const SPEC = definition('spec').properties ?? {};
@@ -35,7 +35,7 @@ const DEFAULTS = withDefaults(
   }) as MapTree,
 );
 
-/** The text of docs/fields.md. */
+/** The text of docs/reference/fields.md. */
 export function fieldReference(): string {
   const { spec: _, ...others } = (CLUSTER_SCHEMA as Field).properties ?? {};
   const sections = [

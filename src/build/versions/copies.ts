@@ -14,7 +14,7 @@ export function copiesOf(versions: DefaultVersions): readonly Copy[] {
   const [current, previous] = [kubernetes[minor], kubernetes[minors[minors.indexOf(minor) - 1] ?? '']];
   const etcdTag = new Map(Object.entries(etcd)).get(current?.etcd ?? '');
   const etcdVersion = etcdTag?.replace(/-.*/, '');
-  const docs = (...pages: readonly string[]) => pages.map((page) => `docs/${page}.md`);
+  const docs = (...pages: readonly string[]) => pages.map((page) => `docs/guides/${page}.md`);
   const runtimes = Object.entries(containerd).map(
     ([minor, firsts]) => `  | ${minor} | ${oneOf(firsts.split(' '))} |\n`,
   );
@@ -27,8 +27,8 @@ export function copiesOf(versions: DefaultVersions): readonly Copy[] {
     [['README.md'], /(?<=It supports Kubernetes )1\.\d+ to 1\.\d+/g, `${minors[0]} to ${minors.at(-1)}`],
     [['README.md'], /(?<=kube-apiserver:)v[\d.]+/g, current?.newest],
     [docs('kubeadm'), /(?<=for example )[\d.]+ with Kubernetes 1\.\d+/g, `${etcdVersion} with Kubernetes ${minor}`],
-    [docs('production', 'what-next'), /(?<=cilium:[\s{]+version: )[\d.]+/g, cilium],
-    [docs('releases'), /(?<=`bootstrap`, Helm )[\d.]+/g, helm],
+    [docs('production', 'common-addons'), /(?<=cilium:[\s{]+version: )[\d.]+/g, cilium],
+    [docs('install'), /(?<=`bootstrap`, Helm )[\d.]+/g, helm],
     [['templates/node/parts/etcd-programs.sh'], /(?<=^TAG_WITH_ETCDUTL=).*/gm, etcd['3.6']],
   ];
 }

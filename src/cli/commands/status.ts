@@ -37,7 +37,7 @@ export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise
   return found.problems.length ? EXIT_STATUS.difference : 0;
 }
 
-/** The status for `-o json` and `-o yaml`. Keys are stable (docs/status.md); unknown values are null. */
+/** The status for `-o json` and `-o yaml`. Keys are stable (docs/reference/status.md); unknown values are null. */
 export function statusData(status: Status): Data {
   const { cluster, applied, nodes, etcd, endpoints, looks, certificates, podNetwork, unchecked, problems } = status;
   return {

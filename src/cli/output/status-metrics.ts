@@ -3,7 +3,7 @@ import type { NodeStatus, Status } from '../../health/status/status.ts';
 import { exposition, mergedSamples, type Sample, wholeSeconds } from '../../util/exposition.ts';
 
 /**
- * The status for `-o prometheus` (docs/status.md). Unknown values are left out.
+ * The status for `-o prometheus` (docs/reference/status.md). Unknown values are left out.
  * @param now milliseconds since the epoch
  */
 export function metricsText(

@@ -105,7 +105,11 @@ function* checkLoadBalancer(spec: MapTree): Generator<Diagnostic> {
     yield errorAt(bgp, 'has no effect: only kube-vip supports BGP', 'add `type: kube-vip`');
   const services = at(spec, ['loadBalancer', 'services']);
   if (asBoolean(services) && kind !== 'kube-vip')
-    yield errorAt(services, 'needs `type: kube-vip`', 'with other types, install MetalLB as a chart (docs/addons.md)');
+    yield errorAt(
+      services,
+      'needs `type: kube-vip`',
+      'with other types, install MetalLB as a chart (docs/guides/addons.md)',
+    );
   if (kind !== 'kube-vip' && kind !== 'haproxy-keepalived') return;
   const holder = kind === 'kube-vip' ? kind : 'keepalived';
   const tree = at(spec, ['controlPlaneEndpoint']);

@@ -13,7 +13,7 @@ const { 'nothing-applied': nothingApplied, outdated } = FILE_CAUSES;
 const { 'etcd-damaged': damaged, 'etcd-data-missing': dataMissing, 'etcd-removed': removed } = ETCD_CAUSES;
 
 /**
- * Everything that `status` can find, with its repair; docs/troubleshooting.md lists the same. If several findings explain a problem, the
+ * Everything that `status` can find, with its repair; docs/reference/troubleshooting.md lists the same. If several findings explain a problem, the
  * first one in this order is its cause. A key keeps the place where it appears first.
  */
 export const CAUSES = {

@@ -157,7 +157,7 @@ export function unavailableImages(
   const images = missing.filter((image) => !bundle?.has(image, architecture) && unreachable.has(registryOf(image)));
   if (!images.length) return [];
   const what = `it cannot connect to ${listed([...new Set(images.map(registryOf))])}, and lacks ${images.join(', ')}`;
-  const hint = `copy the images for ${architecture} with a bundle, or to your own registry: docs/offline.md`;
+  const hint = `copy the images for ${architecture} with a bundle, or to your own registry: docs/guides/offline.md`;
   return [{ node, severity: 'error', what, hint, fix: undefined }];
 }
 
@@ -476,7 +476,7 @@ function checkFirewalls(context: CheckContext): void {
   const { cluster, node, all, warn } = context;
   const { podSubnets } = cluster.networking;
   const subnets = podSubnets.length ? podSubnets : ['POD_SUBNET'];
-  const ports = 'allow the ports in docs/network.md';
+  const ports = 'allow the ports in docs/guides/network.md';
   for (const [name, trusted = ''] of all('firewall')) {
     if (name === 'ufw') {
       const rules = subnets.flatMap((subnet) => [

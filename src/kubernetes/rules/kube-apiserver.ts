@@ -161,7 +161,7 @@ export const API_SERVER_RULES: FlagRules = {
         .map(
           // without the flags, all users of this issuer would be locked out
           (other) =>
-            `--${flag} and --${other} cannot be combined; keep the flags with authentication-config: null, or first move the issuer to \`jwt:\` in that file: docs/hardening.md`,
+            `--${flag} and --${other} cannot be combined; keep the flags with authentication-config: null, or first move the issuer to \`jwt:\` in that file: docs/guides/hardening.md`,
         ),
     [OIDC]: (_, settings, flag) =>
       settings.has(flag) &&
@@ -271,7 +271,7 @@ export const API_SERVER_RULES: FlagRules = {
       (plugin, settings) =>
         ['EventRateLimit', 'ImagePolicyWebhook'].includes(plugin) &&
         !settings.text('admission-control-config-file') &&
-        'needs a configuration from --admission-control-config-file; remove it, or set the flag: docs/hardening.md',
+        'needs a configuration from --admission-control-config-file; remove it, or set the flag: docs/guides/hardening.md',
     ),
   },
   [CONTROL_PLANE]: {

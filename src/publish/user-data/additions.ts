@@ -144,7 +144,7 @@ export function unsupportedSettings(cluster: Cluster, format: Format, name: Prov
       ? [
           warning(
             `spec.loadBalancer.type ${loadBalancer.type} moves an address between nodes, which ${title} ${virtualIp}`,
-            'use the type external with a load balancer of the cloud, or the type local (docs/load-balancer.md)',
+            'use the type external with a load balancer of the cloud, or the type local (docs/guides/load-balancer.md)',
           ),
         ]
       : []),

@@ -37,7 +37,7 @@ const START_SECONDS = 300;
 
 /**
  * Bytes in use from which the API server of a node leaves service while its member is defragmented. With less, its requests wait for about
- * a second (docs/figures.md), which disturbs clients less than a restart.
+ * a second (docs/reference/figures.md), which disturbs clients less than a restart.
  */
 const LARGE_DATABASE_BYTES = 64 * 2 ** 20;
 

@@ -135,7 +135,7 @@ name_user() {
     UNKNOWN) ! find_tool systemd-sysusers || try "$tool" "$declared" || : ;; # the name is optional
     *) # if that was so before, rejecting the other changes would not help
       case $changes in *"$tab${declared#"$from"}$nl"*) ;; *) return 0 ;; esac
-      said="user $uid is $name here, who could read its data; docs/hardening.md says how it gets another number"
+      said="user $uid is $name here, who could read its data; docs/guides/hardening.md says how it gets another number"
       return 1 ;;
   esac
 }

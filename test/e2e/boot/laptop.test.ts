@@ -35,10 +35,12 @@ beforeAll(async () => {
 });
 afterAll(() => asUser(DIR, '[ ! -f qemu.pid ] || kill $(cat qemu.pid)'));
 
-test('the commands of docs/laptop.md turn a machine in QEMU into a cluster', { timeout: 60 * 60_000 }, async () => {
+test('the commands of docs/guides/laptop.md turn a machine in QEMU into a cluster', {
+  timeout: 60 * 60_000,
+}, async () => {
   const began = performance.now();
   let printed = '';
-  for (const command of commandsIn('docs/laptop.md', 'A cluster in QEMU')) {
+  for (const command of commandsIn('docs/guides/laptop.md', 'A cluster in QEMU')) {
     const line = command.replace(/^bootstrap init .*/, `$& ${SETTINGS}`).replace(/-machine accel=\S+/, BOOT);
     printed = await asUser(DIR, `BOOTSTRAP_TIMEOUT_FACTOR=10 ${line}`);
   }

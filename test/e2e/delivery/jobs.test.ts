@@ -158,7 +158,7 @@ describe('a management cluster', { timeout: 30 * 60_000 }, () => {
   });
 
   test('gets the Secret for Argo CD with the commands in the docs', async () => {
-    const docs = readFileSync(join(ROOT, 'docs/deploy/README.md'), 'utf8');
+    const docs = readFileSync(join(ROOT, 'docs/guides/deploy.md'), 'utf8');
     const [, commands = ''] = /## Argo CD.*?```sh\n(.*?)```/s.exec(docs) ?? [];
     await kubectl('create', 'namespace', 'argocd');
     await inClone(commands);

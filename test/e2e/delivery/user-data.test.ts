@@ -72,11 +72,12 @@ describe('new machines become control-plane nodes automatically', { timeout: 15 
   });
 });
 
-describe('the example of docs/user-data.md', { timeout: 15 * 60_000 }, () => {
+describe('the example of docs/guides/user-data.md', { timeout: 15 * 60_000 }, () => {
   test('turns Debian images with containerd and no kubelet into a control plane, using spec.packages', async () => {
     await newHosts();
     edit({ 'spec.packages': { repository: 'https://pkgs.k8s.io/core:/stable:' } });
-    const [example] = /^#cloud-config\n.*?(?=^```)/ms.exec(readFileSync(join(ROOT, 'docs/user-data.md'), 'utf8')) ?? [];
+    const [example] =
+      /^#cloud-config\n.*?(?=^```)/ms.exec(readFileSync(join(ROOT, 'docs/guides/user-data.md'), 'utf8')) ?? [];
     const file = join(HOME, 'example.yaml');
     writeFileSync(file, example ?? '');
     must(await bootstrap('user-data', '--provider', 'nocloud', '--out', OUT, '--merge', file));

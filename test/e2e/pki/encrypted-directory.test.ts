@@ -44,7 +44,7 @@ function unexpectedSecrets(): readonly string[] {
   const hosts = NAMES.flatMap((host) => [
     ...keys.onHost(host).filter((path) => !EXPECTED_DIRS.test(path)),
     ...keys.onHost(host, DIRECTORY_ONLY),
-    // the kubelet logs the header that it sends to `serve` (see docs/static-pods.md)
+    // the kubelet logs the header that it sends to `serve` (see docs/guides/static-pods.md)
     ...keys.inJournal(host).flatMap((name) => (name.includes('static-pod-url') ? [] : [`journal of ${host}: ${name}`])),
   ]);
   return [...keys.onDisk().map((name) => `administrator's disk: ${name}`), ...keys.inProcesses, ...hosts];

@@ -20,7 +20,7 @@ const NODES = [...NAMES, 'w1'];
 const ROTATE_CAS = ['certs', 'rotate-ca', 'all', '--settle', '15s'];
 const ROTATE_KEY = ['certs', 'rotate-sa-key', '--tokens-last', '0s'];
 
-/** The commands of docs/deliver-files.md, through the console of the host. */
+/** The commands of docs/guides/deliver-files.md, through the console of the host. */
 function copy(node: string, files: readonly string[]) {
   const pack = `tar -C nodes/${node} -c ${files.map((path) => `.${path}`).join(' ')}`;
   return asUser(CLUSTER, `${pack} | ${RIG_SCRIPTS}/rig exec ${node} tar -C / -x --no-same-owner --no-overwrite-dir`);

@@ -57,7 +57,7 @@ describe('a hardened control-plane node', { timeout: 30 * 60_000 }, () => {
       ),
     );
     const ours = JSON.parse((await bootstrap('audit', '--live', '--node', 'cp1', '-o', 'json')).stdout) as AuditResult;
-    // kube-bench does not read the AuthenticationConfiguration, and warns about any --hostname-override (docs/hardening.md)
+    // kube-bench does not read the AuthenticationConfiguration, and warns about any --hostname-override (docs/guides/hardening.md)
     const others = ['1.2.1', '4.2.7'];
     const differing = ours.checks.filter(
       ({ id, verdict }) => !isManual(verdict) && !others.includes(id) && theirs.get(id) !== verdict.toUpperCase(),

@@ -23,7 +23,7 @@ export function figure(scenario: string, what: string, value: number | string, u
 export const busySeconds = (): number =>
   cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys + times.irq, 0) / cpus().length / 1000;
 
-/** The speed table of docs/figures.md: each figure and its reference, which is kubeadm or the same work by hand. */
+/** The speed table of docs/reference/figures.md: each figure and its reference, which is kubeadm or the same work by hand. */
 const REFERENCES = {
   'a new cluster, until 12 of 12 pods are Ready': '`kubeadm init` and two `join`, until then',
   'the first `apply`, until DNS works': 'kubeadm, until DNS works',

@@ -70,7 +70,7 @@ describe.runIf(needTool('cloud-init'))('cloud-init', () => {
   });
 
   it('merges the example from the documentation, whose commands run before the first-boot script', () => {
-    const docs = readFileSync(new URL('../../../docs/user-data.md', import.meta.url), 'utf8');
+    const docs = readFileSync(new URL('../../../docs/guides/user-data.md', import.meta.url), 'utf8');
     const { runcmd } = config(/^#cloud-config\n(.*?)^```$/ms.exec(docs)?.[1] ?? '') ?? {};
     expect(runcmd).toEqual(['set -e', 'mkdir -p /srv/volumes']);
   });
