@@ -1,6 +1,7 @@
 import { createReadStream } from 'node:fs';
 import type { FallbackRepositories, PackageOrigin } from '../config/cluster.ts';
 import type { BundledFile } from '../offline/bundle.ts';
+import { BootstrapError } from '../util/errors.ts';
 import { PART_BYTES, type Records, runScript, type ScriptOptions, sendInParts } from './node-script.ts';
 import { STOPPING_SECONDS } from './open-agent.ts';
 import type { Guarded } from './permit.ts';
@@ -41,8 +42,9 @@ interface PackageChanges {
   /**
    * Installs the prepared version, and reverts to the previous one if it does not keep running. Cannot be interrupted.
    * @param args for `prepareMachine`, which runs afterwards if the program was not installed before
+   * @returns for an upgrade, which has no `args`: the error, if the new version runs, but cannot be held
    */
-  install(program: Program, args?: readonly string[]): Promise<Records>;
+  install(program: Program, args?: readonly string[]): Promise<string | undefined>;
   /** Reverts to the previous version. */
   back(program: Program): Promise<Records>;
   /** Prepares the machine for pods, now and after each boot (templates/node/machine.sh). */
@@ -127,7 +129,11 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
       await call('prepare-file', [program, version, sha256, kind === 'url' ? place : '']);
       return undefined;
     },
-    install: (program, args = []) => call('install', [program, ...args]),
+    async install(program, args) {
+      const holdError = (await call('install', [program, ...(args ?? [])])).get('unheld')?.flat().join('\n');
+      if (holdError && args) throw new BootstrapError('failed', holdError, { node: transport.node });
+      return holdError;
+    },
     installUploadPrograms: (fromBundle) => call('upload-programs', [fromBundle ? 'bundle' : '']),
     back: (program) => call('back', [program]),
     prepareMachine: (args) => call('ready', args),

@@ -75,7 +75,10 @@ do_install() {
   [ "$program" = kubelet ] || { rm -f -- "$state/containerd.package"; own_pause; }
   case $kind in repository) ;; *) rm -f -- "$what" "$what.deb" "$what.rpm" ;; esac
   rm -f -- "$state/$program.next"
-  [ -z "$unheld" ] || fail "$unheld"
+  [ -n "$unheld" ] || return 0
+  [ -n "$before" ] || fail "$unheld"
+  # the new version runs below pods, so the caller must check the node before it fails
+  printf '%s\n' "$unheld" | sed 's/^/unheld\t/'
 }
 
 # apt clears the hold of a package that it changes, also if it fails. After a failure, the previous package of containerd may still be
@@ -181,6 +184,8 @@ read_enabled() { enabled=$(systemctl is-enabled "$1.service" 2>/dev/null); }
 start() {
   try systemctl daemon-reload && { [ "${enabled:-}" = disabled ] || try systemctl enable "$1.service"; } &&
     try systemctl restart "$1.service" || return 1
+  # systemd 252 and 255 would count the crashes of the previous version
+  systemctl reset-failed "$1.service" 2>/dev/null
   [ "$1" != kubelet ] || begin_apiserver
   good=0 left=$PATIENCE
   while [ "$left" -gt 0 ]; do

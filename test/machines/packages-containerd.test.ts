@@ -67,6 +67,15 @@ describe.skipIf(!needTool('apt-get') || !needTool('curl'))('containerd from apt'
     await expect(install(from())).rejects.toThrow(/not held: E: broken.*apt-mark hold containerd`/s);
   });
 
+  test('after an upgrade, a failed hold is returned, so that the node is still checked', async () => {
+    box.publish(...['2.2.1', '2.3.4'].map((each) => box.dockerContainerd(each)));
+    await install(from(), '2.2');
+    program(join(box.dir, 'bin/apt-mark'), `echo 'E: broken'; exit 100`);
+    await packages.prepare('containerd', '2.3', from());
+    expect(await packages.install('containerd')).toMatch(/not held: E: broken.*apt-mark hold containerd.io`/s);
+    expect((await packages.installed()).versions.containerd).toBe('2.3.4');
+  });
+
   test('the package is held after a new version did not keep running', async () => {
     box.publish(...['2.2.1', '2.3.4'].map((each) => box.dockerContainerd(each)));
     await install(from(), '2.2');

@@ -116,6 +116,7 @@ function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
   };
   let installing: ProgramChange | undefined;
   let began = 0;
+  const holdErrors: string[] = [];
   const installs = change.programs.map((each): Action => {
     const { program, from, to } = each;
     return {
@@ -123,7 +124,8 @@ function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
       run: async () => {
         [installing, began] = [each, performance.now()];
         run.waiting(`${name}: installing ${program} ${to}`);
-        if (packages) await permit.use(packages).install(program);
+        const holdError = packages && (await permit.use(packages).install(program));
+        if (holdError) holdErrors.push(holdError);
       },
       onReady: async () => {
         const now = await versionOf(each);
@@ -138,13 +140,17 @@ function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
     const what = `${name} does not become healthy with ${installing.program} ${await versionOf(installing)}: ${message}`;
     const logs = await lastLogLines(node, pending);
     const rollback = await rollBackProgram(run, upgrade, installing);
-    const text = [what, logs, rollback.text].filter(Boolean).join('\n');
+    const text = [what, logs, rollback.text, ...holdErrors].filter(Boolean).join('\n');
     return new BootstrapError('failed', text, { timedOut: timedOut || rollback.timedOut });
   };
   return {
     // without a program, an earlier run was interrupted before the node was healthy
     actions: [...(change.drains ? [draining] : []), ...(installs.length ? installs : [programAction(upgrade)])],
-    commit: () => uncordon().then(() => ({ kind: 'done' })),
+    commit: async () => {
+      await uncordon();
+      if (holdErrors.length) throw new BootstrapError('failed', holdErrors.join('\n'), { node: name });
+      return { kind: 'done' };
+    },
     recover: async (cause) => {
       const error = cause instanceof NotReady ? await notHealthy(cause).catch((other: unknown) => other) : cause;
       // the next run completes the checks

@@ -8,11 +8,18 @@ set_rank() {
 tell_kubelet() {
   case $1 in
     none) ;;
-    restart) systemd restart kubelet.service ;;
-    reload) systemd daemon-reload && systemd restart kubelet.service ;;
+    restart) restart_kubelet ;;
+    reload) systemd daemon-reload && restart_kubelet ;;
     # a running kubelet has to restart, too
-    start) { was_disabled || systemd --no-reload enable kubelet.service; } && systemd daemon-reload && systemd restart kubelet.service ;;
+    start) { was_disabled || systemd --no-reload enable kubelet.service; } && systemd daemon-reload && restart_kubelet ;;
   esac
+}
+
+# systemd 252 and 255 keep NRestarts if the unit is restarted between two crashes, so a repaired kubelet would seem to keep exiting.
+restart_kubelet() {
+  systemd restart kubelet.service || return 1
+  systemd show -p NRestarts kubelet.service
+  case $said in *NRestarts=[1-9]*) systemd reset-failed kubelet.service || : ;; esac
 }
 
 # Before the first revision, a disabled kubelet is normal.

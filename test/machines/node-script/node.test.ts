@@ -287,6 +287,17 @@ const onNodeWith = (shell: string) => () => {
     expect(box.systemctl()).toEqual([]);
   });
 
+  test('a restart of the kubelet clears the count of its earlier crashes', async () => {
+    const { box, agent } = await withOne();
+    const counter = join(box.dir, 'restarts');
+    writeFileSync(counter, 'NRestarts=7\n');
+    const cases = `show) cat ${counter} ;; reset-failed) echo NRestarts=0 >${counter} ;;`;
+    writeFileSync(join(box.dir, 'bin/systemctl'), `#!/bin/sh\ncase $1 in ${cases} esac`);
+    await agent.lock(WHO);
+    await agent.endRestore();
+    expect(readFileSync(counter, 'utf8')).toBe('NRestarts=0\n');
+  });
+
   test('a different revision changes files that differ and removes missing ones', async () => {
     const { box, agent } = await withOne();
     await agent.lock(WHO);
