@@ -173,7 +173,7 @@ describe('the comparison with upstream', () => {
     expect(snapshot(root)).toEqual(before);
     expect(await run(['--update'])).toMatchObject({ status: 0, output: expect.stringContaining('UPDATE_GOLDEN=1') });
     expect(text('docs/guides/first-cluster.md')).toContain('kubernetesVersion: v1.36.10\n');
-    expect(text('docs/guides/kubeadm.md')).toContain('for example 3.6.10 with');
+    expect(text('docs/reference/kubeadm.md')).toContain('for example 3.6.10 with');
     expect(text('templates/node/parts/etcd-programs.sh')).toContain('\nTAG_WITH_ETCDUTL=3.6.10-0\n');
     expect(await run()).toMatchObject({ status: 0, rows: [] });
   });

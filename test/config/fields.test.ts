@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { FIELD_CHANGES } from '../../src/config/field-changes.ts';
+import { FIELD_CHANGES, type FieldChange } from '../../src/config/field-changes.ts';
 import { fieldReference } from '../support/field-reference.ts';
 import { ROOT, read } from '../support/manual.ts';
 
@@ -17,7 +17,9 @@ test('the reference has the type and default of fields, and the effect of every 
   expect(text).toContain('| `networking.serviceSubnet` | string | `10.96.0.0/12` |');
   expect(text).toContain('| `access.oidc[].issuer` | string | required |');
   expect(text).toContain('| `nodeGroups.NAME.kernelModules` | list of strings |');
-  expect(
-    Object.keys(FIELD_CHANGES).filter((field) => !text.includes(`\n- \`${field.replace(/\[\]$/, '')}\`: `)),
-  ).toEqual([]);
+  expect(text).toContain('| `scheduler.extraEnvs` | list of maps | | Like [`apiServer.extraEnvs`](#specapiserver). |');
+  const withEffect = Object.entries<FieldChange>(FIELD_CHANGES).filter(
+    ([, { restarts, note, refused }]) => restarts.length || note || refused,
+  );
+  expect(withEffect.filter(([field]) => !text.includes(`\n- \`${field.replace(/\[\]$/, '')}\`: `))).toEqual([]);
 });

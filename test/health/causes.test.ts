@@ -125,13 +125,12 @@ describe('`status`', () => {
 });
 
 describe('the manual', () => {
-  const rowsOf = (page: string) =>
-    new Map(
-      [...read(page).matchAll(/^\| (`[^|]*) \|[^|]*\|(.*)\|$/gm)].flatMap(([, names = '', last = '']) =>
-        [...names.matchAll(/`([^`]+)`/g)].map(([, name = '']) => [name, last] as const),
-      ),
-    );
-  const steps = rowsOf('docs/reference/troubleshooting.md');
+  const rows = [
+    ...read('docs/reference/troubleshooting.md').matchAll(/^\| (`[^|]*) \|([^|]*)\|[^|]*\|(.*)\|$/gm),
+  ].flatMap(([, names = '', codes = '', step = '']) =>
+    [...names.matchAll(/`([^`]+)`/g)].map(([, name = '']) => ({ name, codes, step })),
+  );
+  const steps = new Map(rows.map(({ name, step }) => [name, step]));
 
   test('lists exactly the causes that `status` can find', () =>
     expect([...steps.keys()].sort()).toEqual(Object.keys(CAUSES).sort()));
@@ -143,13 +142,11 @@ describe('the manual', () => {
     expect(wrong.map(([name]) => name)).toEqual([]);
   });
 
-  test('explains all codes', () => {
-    const codes = Object.values(CAUSES).flatMap(({ code }) => (typeof code === 'string' ? [code] : []));
-    const [, listed = ''] =
-      /^These codes have the name of their cause(.*?)^The other/ms.exec(read('docs/reference/status.md')) ?? [];
-    const isNamedAfterCause = (code: string) => steps.has(code) && listed.includes(`\`${code}\``);
-    expect(codes.filter((code) => !rowsOf('docs/reference/status.md').has(code) && !isNamedAfterCause(code))).toEqual(
-      [],
+  test('has the code of each cause', () => {
+    const wrong = Object.entries(CAUSES).filter(
+      ([name, { code }]) =>
+        !rows.find((row) => row.name === name)?.codes.includes(typeof code === 'string' ? `\`${code}\`` : 'varies'),
     );
+    expect(wrong.map(([name]) => name)).toEqual([]);
   });
 });

@@ -1,6 +1,6 @@
 import { stringify } from 'yaml';
 import { withDefaults } from '../../src/config/defaults.ts';
-import { FIELD_CHANGES, type FieldChange, insteadLines } from '../../src/config/field-changes.ts';
+import { FIELD_CHANGES, type FieldChange } from '../../src/config/field-changes.ts';
 import { CLUSTER_SCHEMA, definition, resolveReference, type SchemaNode } from '../../src/config/schema.ts';
 import { at, fromJson, type MapTree, toJson } from '../../src/config/tree.ts';
 
@@ -13,19 +13,24 @@ const HEAD = `# Fields of the cluster file
 
 <!-- Generated from cluster.schema.json, defaults.ts and field-changes.ts in src/config. Do not edit: see CONTRIBUTING.md. -->
 
-The page [Cluster file](../guides/cluster-file.md) explains how defaults, profiles and your own values are merged. To see the value that a field has in
-your cluster, run \`bootstrap explain spec.FIELD\`.
+The tables omit the prefix \`spec.\`. A "required" field must be set whenever its parent is. Paths of local files are relative to the
+[cluster file](../guides/cluster-file.md).
 
-The tables omit the \`spec.\` prefix of field names. If the Default column shows "required", you must set that field whenever you set its
-parent. The "cluster directory" is the directory that contains the cluster file.
+The list below each table describes what a change does to a running cluster. Nothing restarts unless the list says so. A field without an entry
+behaves like its parent, or like the cluster-wide field that it overrides.
 
-Each "Effect of a change" list describes what happens when you apply a change to a running cluster. If a nested field is not listed, see its
-parent field. For a per-node field such as \`spec.nodes[].kubelet\`, see the cluster-wide field, \`spec.kubelet\`.
-Components restart [one node at a time](../guides/apply.md#how-it-is-carried-out).
+\`bootstrap explain spec.FIELD\` shows a field's value in your cluster. If a change is rejected, it also shows why, and what to do instead.
 `;
 
 const SPEC = definition('spec').properties ?? {};
 const DEFAULT_SENTENCE = /Default: (.*?)\.(?: |$)/;
+const RELATIVE_SENTENCE = / (?:The|A) path is relative to the cluster file\./;
+
+/** Sections that repeat fields of other sections, and so are described last. */
+const NESTING = ['nodes', 'nodeGroups', 'networking'];
+
+/** The first path with each schema. */
+type Described = Map<string, string>;
 
 /** With the optional blocks whose fields have defaults. */
 const DEFAULTS = withDefaults(
@@ -38,49 +43,59 @@ const DEFAULTS = withDefaults(
 /** The text of docs/reference/fields.md. */
 export function fieldReference(): string {
   const { spec: _, ...others } = (CLUSTER_SCHEMA as Field).properties ?? {};
-  const sections = [
-    ...Object.entries(others).map(([name, field]) => section(name, rows(name, field, name !== 'metadata'))),
-    ...Object.entries(SPEC).map(([name, field]) => section(`spec.${name}`, rows(name, field, false))),
-  ];
-  return [HEAD, ...sections].join('\n');
+  const described: Described = new Map();
+  const top = Object.entries(others).flatMap(([name, field]) => rows(name, field, name !== 'metadata', described));
+  const tables = Object.entries(SPEC)
+    .sort(([a], [b]) => Number(NESTING.includes(a)) - Number(NESTING.includes(b)))
+    .map(([name, field]) => [name, rows(name, field, false, described)] as const);
+  const tableOf = new Map(tables);
+  const sections = Object.keys(SPEC).map((name) => section(`spec.${name}`, tableOf.get(name) ?? []));
+  return [HEAD, section('metadata', top), ...sections].join('\n');
 }
 
 function section(path: string, table: readonly string[]): string {
   const changes = Object.entries(FIELD_CHANGES).filter(([field]) =>
     `${field.replace('[]', '')}.`.startsWith(`${path}.`),
   );
-  return [
-    `## ${path}\n`,
-    '| Field | Type | Default | Description |\n|---|---|---|---|',
-    ...table,
-    '\nEffect of a change:\n',
-    ...changes.map(([field, change]) => `- \`${field.replace(/\[\]$/, '')}\`: ${effect(change)}`),
-    '',
-  ].join('\n');
+  const effects = changes.some(([, change]) => effect(change))
+    ? changes.map(
+        ([field, change]) => `- \`${field.replace(/\[\]$/, '')}\`: ${effect(change) || 'Nothing restarts.'}\n`,
+      )
+    : [];
+  const head = `## ${path}\n\n| Field | Type | Default | Description |\n|---|---|---|---|`;
+  return [head, ...table, '', ...(effects.length ? [effects.join('')] : [])].join('\n');
 }
 
-/** A row for the field, and for each field below it. */
-function rows(path: string, schema: SchemaNode, isRequired: boolean): readonly string[] {
+/** A row for the field, and for each field below it. A field that repeats another one only refers to it. */
+function rows(path: string, schema: SchemaNode, isRequired: boolean, described: Described): readonly string[] {
   const field: Field = resolveReference(schema);
+  const row = (description: string) => {
+    const cells = [`\`${path}\``, typeOf(field), isRequired ? 'required' : defaultOf(path, field), description];
+    return `|${cells.map((cell) => ` ${cell}`.trimEnd().replace(/[|*]/g, '\\$&')).join(' |')} |`;
+  };
   const [, name = ''] = /^(?:nodes\[\]|nodeGroups\.NAME)\.(\w+)$/.exec(path) ?? [];
-  const isOverride = field.properties !== undefined && name in SPEC;
-  const owner = path.startsWith('nodes[]') ? 'this node' : 'the nodes of this group';
-  const description = isOverride
-    ? `[${schema.description ?? `Overrides spec.${name} for ${owner}.`}](#spec${name.toLowerCase()})`
-    : (field.description ?? '').replace(DEFAULT_SENTENCE, '').trim();
-  const cells = [`\`${path}\``, typeOf(field), isRequired ? 'required' : defaultOf(path, field), description];
-  const row = `|${cells.map((cell) => ` ${cell}`.trimEnd().replace(/[|*]/g, '\\$&')).join(' |')} |`;
-  return isOverride ? [row] : [row, ...rowsBelow(path, field)];
+  if (field.properties !== undefined && name in SPEC) {
+    const owner = path.startsWith('nodes[]') ? 'this node' : 'the nodes of this group';
+    return [row(`[${schema.description ?? `Overrides spec.${name} for ${owner}.`}](#spec${name.toLowerCase()})`)];
+  }
+  const first = described.get(JSON.stringify(field));
+  if (first) return [row(`Like [\`${first}\`](#spec${first.replace(/\W.*/, '').toLowerCase()}).`)];
+  described.set(JSON.stringify(field), path);
+  const description = (field.description ?? '').replace(DEFAULT_SENTENCE, '').replace(RELATIVE_SENTENCE, '');
+  return [row(description.trim()), ...rowsBelow(path, field, described)];
 }
 
 function rowsBelow(
   path: string,
   { items, additionalProperties, properties = {}, required = [] }: Field,
+  described: Described,
 ): readonly string[] {
-  if (items) return rowsBelow(`${path}[]`, resolveReference(items));
+  if (items) return rowsBelow(`${path}[]`, resolveReference(items), described);
   if (typeof additionalProperties === 'object')
-    return rowsBelow(`${path}.NAME`, resolveReference(additionalProperties));
-  return Object.entries(properties).flatMap(([name, field]) => rows(`${path}.${name}`, field, required.includes(name)));
+    return rowsBelow(`${path}.NAME`, resolveReference(additionalProperties), described);
+  return Object.entries(properties).flatMap(([name, field]) =>
+    rows(`${path}.${name}`, field, required.includes(name), described),
+  );
 }
 
 function typeOf(field: Field): string {
@@ -103,28 +118,21 @@ function defaultOf(path: string, { description = '' }: Field): string {
   return words ? `\`${value}\` (${words})` : `\`${value}\``;
 }
 
-/** The usual effect comes first. A rejection follows as a nested list: the condition, the reason and the alternative. */
+/** Empty if a change has no effect on a running cluster. */
 function effect(change: FieldChange): string {
   const { refused } = change;
   if (!refused) return allowedEffect(change);
-  const steps = insteadLines(refused.instead.map(sentence));
-  return [
-    ...(refused.when === undefined
-      ? ['`bootstrap apply` **rejects** every change to this field.']
-      : [allowedEffect(change), `The change is **rejected** if ${refused.when}.`]),
-    `Reason: ${sentence(refused.why)}`,
-    `What to do:${steps.length > 1 ? '\n    ' : ' '}${steps.join('\n    ')}`,
-  ].join('\n  - ');
+  if (refused.when === undefined) return `\`apply\` **rejects** every change. ${sentence(refused.why)}`;
+  return `${allowedEffect(change)} A change is **rejected** if ${refused.when}.`.trim();
 }
 
 function allowedEffect({ restarts, only, note }: FieldChange): string {
-  // `restarts` does not list network plugins, so the note reports their restart
-  if (!restarts.length && note?.startsWith('a change restarts ')) return sentence(note);
+  if (!restarts.length) return note ? sentence(note.replace(/^however, /i, '')) : '';
   const names = restarts.map((name) => (name === 'kubelet' || name === 'load balancer' ? `the ${name}` : name));
   const list = [names.slice(0, -1).join(', '), ...names.slice(-1)].filter(Boolean).join(' and ');
   const restarted = only?.startsWith('the components ')
-    ? `A change restarts only ${only}. The components that can restart are ${list}.`
-    : `A change restarts ${list || 'no components'}${only ? `${names.length > 1 ? ', but' : ''} only ${only}` : ''}.`;
+    ? `A change restarts only ${only}.`
+    : `A change restarts ${list}${only ? `${names.length > 1 ? ', but' : ''} only ${only}` : ''}.`;
   return note ? `${restarted} ${sentence(note)}` : restarted;
 }
 

@@ -57,7 +57,7 @@ export async function compare(ours: DefaultVersions, upstream: Upstream, now: nu
     return { ...each, newest, endOfLife };
   });
   const newestKnown = Object.values(kubernetes).at(-1)?.newest ?? '';
-  askForMinor('kubernetes', newestKnown, servers, 'add the minor version (CONTRIBUTING.md)');
+  askForMinor('kubernetes', newestKnown, servers, 'add the minor version (docs/maintaining.md)');
   const defaultEnd = kubernetes[ours.default]?.endOfLife ?? '';
   if (isNearOrPast(defaultEnd, now))
     ask('default', ours.default, minorOf(newestKnown), `${ours.default} gets no fixes after ${defaultEnd}`);

@@ -26,7 +26,11 @@ export function copiesOf(versions: DefaultVersions): readonly Copy[] {
     [docs('registries', 'offline'), /(?<=spec\.kubernetesVersion=)v[\d.]+/g, Object.values(kubernetes).at(-1)?.newest],
     [['README.md'], /(?<=It supports Kubernetes )1\.\d+ to 1\.\d+/g, `${minors[0]} to ${minors.at(-1)}`],
     [['README.md'], /(?<=kube-apiserver:)v[\d.]+/g, current?.newest],
-    [docs('kubeadm'), /(?<=for example )[\d.]+ with Kubernetes 1\.\d+/g, `${etcdVersion} with Kubernetes ${minor}`],
+    [
+      ['docs/reference/kubeadm.md'],
+      /(?<=for example )[\d.]+ with Kubernetes 1\.\d+/g,
+      `${etcdVersion} with Kubernetes ${minor}`,
+    ],
     [docs('production', 'common-addons'), /(?<=cilium:[\s{]+version: )[\d.]+/g, cilium],
     [docs('install'), /(?<=`bootstrap`, Helm )[\d.]+/g, helm],
     [['templates/node/parts/etcd-programs.sh'], /(?<=^TAG_WITH_ETCDUTL=).*/gm, etcd['3.6']],

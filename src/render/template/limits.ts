@@ -1,4 +1,4 @@
-/** Limits of one template. The built-in ones need less than a twentieth of each; docs/guides/profiles.md lists them. */
+/** Limits of one template. The built-in ones need less than a twentieth of each; docs/reference/templates.md lists them. */
 export const LIMITS = {
   tags: 4000,
   /** Names and texts in all tags. */

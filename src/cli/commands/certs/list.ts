@@ -36,7 +36,7 @@ export async function certsList(options: OverviewOptions): Promise<number> {
   return warnOfUnreachable(found, io) ? 0 : EXIT_STATUS.unreachable;
 }
 
-/** `certs list` for `-o json` and `-o yaml`. Keys are stable (docs/guides/certs.md); unknown values are null. */
+/** `certs list` for `-o json` and `-o yaml`. Keys are stable; unknown values are null. */
 function listData({ cluster, rows, keys, now, live }: Overview): Data {
   return {
     cluster: cluster.name,
