@@ -70,14 +70,13 @@ const NODES = [
 ];
 
 /** Completes a part of a cluster file. */
-function clusterFile(text: string, page?: string): string {
+function clusterFile(text: string): string {
   const document = parseDocument(text);
   const add = (path: readonly string[], value: unknown) => document.hasIn(path) || document.setIn(path, value);
   if (document.has('kind')) return text;
   add(['apiVersion'], 'bootstrap/v1alpha1');
   add(['kind'], 'Cluster');
   add(['spec', 'nodes'], NODES);
-  if (page === 'docs/guides/hardening.md') add(['spec', 'profiles'], ['ha', 'hardened']);
   if (document.getIn(['spec', 'loadBalancer', 'type']) !== 'local') add(['spec', 'controlPlaneEndpoint'], '10.0.0.10');
   return String(document);
 }
@@ -93,13 +92,13 @@ const templatesOf = (profile: string, page?: string): Files =>
 /** The cluster directory that uses an example; empty for YAML of other programs, undefined if its kind is unknown. */
 function directoryFor({ text, file, page }: Example): Files | undefined {
   const first = parseAllDocuments(text)[0]?.toJS() ?? {};
-  const withSpec = (spec: string) => ({ 'cluster.yaml': clusterFile(`spec: ${spec}`, page) });
+  const withSpec = (spec: string) => ({ 'cluster.yaml': clusterFile(`spec: ${spec}`) });
   if (text.startsWith('#cloud-config\n') || first[0]?.alert) return {};
   if (first.kind === 'Profile') {
     const name = basename(file ?? 'example', '.yaml');
     return { ...withSpec(`{profiles: [${name}]}`), [`profiles/${name}.yaml`]: text, ...templatesOf(name, page) };
   }
-  if (first.kind === 'Cluster' || (first.spec && !first.kind)) return { 'cluster.yaml': clusterFile(text, page) };
+  if (first.kind === 'Cluster' || (first.spec && !first.kind)) return { 'cluster.yaml': clusterFile(text) };
   // an indented example continues the `spec` of the previous one
   if (/^ {2}\w/.test(text)) return withSpec(`\n${text}`);
   if (first.kind === 'Pod' && !file?.startsWith('addons/'))
