@@ -9,12 +9,18 @@ class ByName extends BaseSequencer {
   }
 }
 
+const excludeUnlessNamed = (name: RegExp, files: string) => (process.argv.some((arg) => name.test(arg)) ? [] : [files]);
+
 export default defineConfig({
   test: {
     root: fileURLToPath(new URL('../..', import.meta.url)),
     include: ['test/e2e/**/*.test.ts'],
-    // each can take an hour, so they run only when they are named
-    exclude: process.argv.some((arg) => /virtual|laptop/.test(arg)) ? [] : ['**/{virtual-machine,laptop}.test.ts'],
+    exclude: [
+      // each can take an hour
+      ...excludeUnlessNamed(/virtual|laptop/, '**/{virtual-machine,laptop}.test.ts'),
+      // it only measures
+      ...excludeUnlessNamed(/speed/, '**/rollout-speed.test.ts'),
+    ],
     setupFiles: ['test/e2e/support/keep-evidence.ts'],
     // contains `bootstrap`, as if it were installed, so that its messages suggest commands that users can run
     env: { PATH: `${fileURLToPath(new URL('../support/bin', import.meta.url))}:${process.env['PATH']}` },

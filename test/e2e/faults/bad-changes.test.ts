@@ -1,15 +1,18 @@
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
-import { afterAll, beforeEach, describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
-import { edit, must, NAMES } from '../support/cluster.ts';
+import { edit } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
 import { kubectl } from '../support/kube.ts';
-import { CLUSTER, KEEP, ROOT } from '../support/places.ts';
-import { flannelCluster, probeCluster } from '../support/probe.ts';
-import { inHost, rig } from '../support/rig.ts';
-
-const FILE = join(CLUSTER, 'cluster.yaml');
+import { inHost } from '../support/rig.ts';
+import {
+  ALL_NODES,
+  APPLY,
+  discardCluster,
+  probeAllNodes,
+  replaceInTemplate,
+  revertChange,
+  useRolloutCluster,
+} from '../support/rollout-cluster.ts';
 
 interface BadChange {
   readonly title: string;
@@ -22,16 +25,15 @@ interface BadChange {
   readonly evidence: RegExp;
   /** It is found before a second node has changed. */
   readonly isFoundEarly?: boolean;
+  /** The number of nodes that a kubelet setting must reach. */
+  readonly restartedKubelets?: number;
 }
 
 const flags = (component: string, extraArgs: object) => () => edit({ [`spec.${component}.extraArgs`]: extraArgs });
 const kubelet = (config: object) => () => edit({ 'spec.kubelet.config': { failCgroupV1: false, ...config } });
 
-function replaceInTemplate(name: string, text: string, replacement: string): void {
-  const path = join(CLUSTER, 'templates', name);
-  mkdirSync(dirname(path), { recursive: true });
-  writeFileSync(path, readFileSync(join(ROOT, 'templates', name), 'utf8').replace(text, replacement));
-}
+const readKubeletInstances = () =>
+  Promise.all(ALL_NODES.map((node) => inHost(node, 'systemctl show -P InvocationID kubelet')));
 
 /** Settings that pass validation, and break a cluster if they are installed without further steps. */
 const CHANGES: readonly BadChange[] = [
@@ -52,6 +54,12 @@ const CHANGES: readonly BadChange[] = [
     change: kubelet({ clusterDNS: ['10.32.0.99'] }),
     evidence: /cluster DNS does not work at 10\.32\.0\.99/,
     isFoundEarly: true,
+  },
+  {
+    title: 'the kubelet gets a podPidsLimit with which no pod starts',
+    change: kubelet({ podPidsLimit: 2 }),
+    evidence: /sandbox|not start/i,
+    restartedKubelets: 1,
   },
   {
     title: 'the controller manager has its Lease in a namespace that does not exist',
@@ -91,6 +99,11 @@ const CHANGES: readonly BadChange[] = [
     isFoundEarly: true,
   },
   {
+    title: 'the API server connects to kubelets at an ExternalIP that they lack',
+    change: flags('apiServer', { 'kubelet-preferred-address-types': 'ExternalIP' }),
+    evidence: /no preferred addresses/,
+  },
+  {
     title: 'the quota of etcd is below the size of its database',
     change: flags('etcd.local', { 'quota-backend-bytes': 200_000 }),
     exits: 76,
@@ -113,49 +126,45 @@ const CHANGES: readonly BadChange[] = [
   {
     title: 'flannel moves to a port that the firewall blocks',
     change: async () => {
-      await Promise.all(NAMES.map((node) => inHost(node, 'iptables -I INPUT -p udp --dport 4789 -j DROP')));
+      await Promise.all(ALL_NODES.map((node) => inHost(node, 'iptables -I INPUT -p udp --dport 4789 -j DROP')));
       edit({ 'spec.networking.vxlanPort': 4789 });
     },
-    later: () => kubectl('rollout', 'status', '--namespace', 'kube-flannel', 'daemonset/kube-flannel-ds'),
+    later: () =>
+      kubectl('rollout', 'status', '--namespace', 'kube-flannel', 'daemonset/kube-flannel-ds', '--timeout=120s'),
     evidence: /packets between nodes are lost/,
   },
 ];
 
-describe('a valid setting that breaks a cluster', { timeout: 15 * 60_000 }, () => {
-  let isUsable = false;
+describe('a valid setting that breaks a cluster', () => {
+  let tried = 0;
   let passed = 0;
-  beforeEach(async () => {
-    if (!isUsable) await flannelCluster();
-    isUsable = false;
-  });
-  afterAll(async () => {
-    figure('bad changes', 'the probe passes afterwards', `${passed} of ${CHANGES.length}`);
-    if (!KEEP) await rig('down');
-  });
+  useRolloutCluster();
+  afterAll(() => figure('bad changes', 'the probe passes afterwards', `${passed} of ${tried}`));
 
   test.each(CHANGES.map((each) => [each.title, each] as const))(
     'leaves it working if %s',
-    async (_, { title, change, later, exits = 1, evidence, isFoundEarly }) => {
-      const before = readFileSync(FILE);
+    async (_, { title, change, later, exits = 1, evidence, isFoundEarly, restartedKubelets }) => {
+      tried++;
+      const kubelets = await readKubeletInstances();
       await change();
-      const applied = await bootstrap('apply', '--yes');
+      // a reused cluster may have rolled this change back before
+      const applied = await bootstrap(...APPLY, '--retry');
+      const restarted = (await readKubeletInstances()).filter((instance) => !kubelets.includes(instance));
       await later?.();
-      const error = await probeCluster();
+      const error = await probeAllNodes();
       figure(
         'bad changes',
         title,
         `exit status ${applied.status} after ${Math.round(applied.seconds)} s; probe: ${error || 'passed'}`,
       );
+      if (error) discardCluster();
       expect(error, applied.stderr).toBe('');
       passed++;
       expect.soft(applied.status, applied.stderr).toBe(exits);
       expect.soft(applied.stdout + applied.stderr).toMatch(evidence);
       if (isFoundEarly) expect.soft(applied.stderr).not.toMatch(/revision \d+ is healthy/);
-      writeFileSync(FILE, before);
-      rmSync(join(CLUSTER, 'templates'), { recursive: true, force: true });
-      must(await bootstrap('apply', '--yes'));
-      isUsable = (await bootstrap('status')).status === 0;
-      expect(isUsable).toBe(true);
+      if (restartedKubelets) expect.soft(restarted, applied.stderr).toHaveLength(restartedKubelets);
+      await revertChange();
     },
   );
 });
