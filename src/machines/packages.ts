@@ -20,6 +20,8 @@ export interface MachinePackages extends Guarded<PackageChanges> {
    * @throws BootstrapError `refused` if it is not available
    */
   prepare(program: Program, version: string, origin: PackageOrigin): Promise<string | undefined>;
+  /** Updates the holds of dnf, see `hasOldHolds`. */
+  hold(): Promise<Records>;
   /** Installs age and curl. @param fromBundle from the packages that were copied */
   installUploadPrograms(fromBundle: boolean): Promise<Records>;
   /**
@@ -64,12 +66,15 @@ export interface InstalledPrograms {
   readonly revertedContainerd?: string;
   /** As in the names of package directories in offline bundles: `debian-13-x86_64`. */
   readonly platform: string;
+  /** An earlier release has set up dnf, which does not hold containerd. */
+  readonly hasOldHolds?: boolean;
   /** It has age and curl. */
   readonly canUpload?: boolean;
 }
 
 const TIMEOUT_SECONDS = {
   look: 60,
+  hold: 60,
   take: 600,
   copied: 60,
   clear: 60,
@@ -103,6 +108,7 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
         stale: new Set(PROGRAMS.filter((program) => of(program)[1] === 'stale')),
         ...(containerdPackage && { containerdPackage }),
         platform: records.get('platform')?.[0]?.[0] ?? '',
+        ...(records.has('old-holds') && { hasOldHolds: true }),
         ...(records.has('can-upload') && { canUpload: true }),
       };
     },
@@ -135,6 +141,7 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
       return holdError;
     },
     installUploadPrograms: (fromBundle) => call('upload-programs', [fromBundle ? 'bundle' : '']),
+    hold: () => call('hold', []),
     back: (program) => call('back', [program]),
     prepareMachine: (args) => call('ready', args),
     async copy(files, onSent) {

@@ -150,7 +150,10 @@ add_repo_file() {
   url=$1 file=$root/etc/yum.repos.d/${1##*/}
   [ -n "$1" ] && [ -z "$unusable" ] && [ ! -e "$file" ] && mkdir -p -- "${file%/*}" || return 1
   ! grep -qsx ID=fedora "$root/etc/os-release" || url=$(printf '%s' "$url" | sed 's,/linux/rhel/,/linux/fedora/,')
-  download "$url" "$file.new" && try mv -f -- "$file.new" "$file" && dnf_run makecache && return
+  # Amazon Linux 2023 skips unavailable repositories by default
+  # shellcheck disable=SC2046 # words
+  download "$url" "$file.new" && try mv -f -- "$file.new" "$file" &&
+    dnf_run $(sed -n 's/^\[\([A-Za-z0-9_.:-]*\)].*/--setopt=\1.skip_if_unavailable=0/p' "$file") makecache && return
   unusable="the repository $url cannot be used: $(why)"
   # a repository that dnf cannot read makes each of its commands fail
   rm -f -- "$file" "$file.new"

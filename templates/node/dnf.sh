@@ -10,14 +10,14 @@ baseurl=$repository/rpm/
 enabled=1
 gpgcheck=1
 gpgkey=file://$root$DNF_KEY
-exclude=kubelet kubeadm kubectl cri-tools kubernetes-cni
+exclude=kubelet kubeadm kubectl
 EOF
 }
 
-# COMMAND PACKAGE…. The packages are held by `exclude` in the repository's file, which hides them from every other `dnf upgrade`.
+# COMMAND PACKAGE…. The packages are held by `exclude` in the repository's file and in dnf.conf, which hides them from every other `dnf upgrade`.
 # dnf5 (Fedora 41) has no --disableexcludes.
 dnf_run() {
-  try dnf -y $sources --setopt=keepcache=1 --setopt=disable_excludes=kubernetes "$@" && return
+  try dnf -y $sources --setopt=keepcache=1 --setopt=disable_excludes=main,kubernetes "$@" && return
   case $said in *GPG* | *OpenPGP* | *ignature*) ;; *) return 1 ;; esac
   if [ -z "$renewed" ]; then
     renewed=yes
@@ -27,6 +27,27 @@ dnf_run() {
   fi
   ! reports_expired_key || ! own_dnf_source || [ "${program:-}" != kubelet ] || refuse_expired_key "${base%/rpm/}"
   return 1
+}
+
+# Docker's package restarts containerd when it is updated. It can come from any repository, and the plugin versionlock is optional.
+dnf_hold() {
+  conf=$root/etc/dnf/dnf.conf
+  if find_program containerd && held=$(rpm -qf --qf '%{NAME}' "$tool" 2>/dev/null); then
+    grep -qs '^\[main]' "$conf" || printf '\n[main]\n' >>"$conf"
+    # dnf ignores all but the last line with the same option
+    try sed -i --follow-symlinks -E "/^exclude(pkgs)? *=/{/[=, ]$held([, ]|\$)/!s/= */=$held /}" "$conf" || return 1
+    sed -n '/^\[main]/,/^\[/p' "$conf" | grep -qE '^exclude(pkgs)? *=' ||
+      try sed -i --follow-symlinks "/^\[main]/a excludepkgs=$held" "$conf" || return 1
+  fi
+  ! has_old_excludes || try sed -i 's/ cri-tools kubernetes-cni$//' "$root/etc/yum.repos.d/kubernetes.repo" || return 1
+  try mkdir -p -- "$state" && try touch -- "$state/containerd.held"
+}
+
+has_old_excludes() { own_dnf_source && grep -q '^exclude=.* cri-tools kubernetes-cni$' "$root/etc/yum.repos.d/kubernetes.repo"; }
+
+# Whether an earlier release has installed the packages. A hold that the user removes later stays removed.
+has_old_holds() {
+  ! has_apt && has_dnf && [ ! -f "$state/containerd.held" ] && { [ -f "$state/containerd.tried" ] || has_old_excludes; }
 }
 
 # Whether `dnf_source` has written the repository's file. Sets $base to its URL.

@@ -85,6 +85,7 @@ do_install() {
 # installed. Sets $unheld to the error.
 hold_packages() {
   unheld='' names=''
+  has_apt || ! has_dnf || [ "$program" = kubelet ] || dnf_hold || unheld="containerd is not held: $said"
   [ "$kind" = repository ] && has_apt || return 0
   previous=
   [ "$program" = kubelet ] || previous=$(grep -svxF "${what%%=*}" "$state/containerd.package")

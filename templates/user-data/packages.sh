@@ -85,12 +85,12 @@ if command -v apt-get >/dev/null && [ -d "$root/etc/apt" ]; then
   add "$kubelet=$kubelet_version-*" ${spec:+"$spec"}
   retry apt-mark hold "$kubelet" ${spec:+"$name"}
 else
-  add() { dnf -y --setopt=disable_excludes=kubernetes install "$@"; }
+  add() { dnf -y --setopt=disable_excludes=main,kubernetes install "$@"; }
   key=$root/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes
   if [ "$repository" ]; then
     save_key "$key" rpm/repodata/repomd.xml.key
     printf '%s\n' '[kubernetes]' name=Kubernetes "baseurl=$repository/v1.$minor/rpm/" enabled=1 gpgcheck=1 "gpgkey=file://$key" \
-      'exclude=kubelet kubeadm kubectl cri-tools kubernetes-cni' >"$root/etc/yum.repos.d/kubernetes.repo"
+      'exclude=kubelet kubeadm kubectl' >"$root/etc/yum.repos.d/kubernetes.repo"
   fi
   add "$kubelet-$kubelet_version"
   # only a missing package is a reason to take another version
@@ -98,10 +98,15 @@ else
   add_repository() {
     url=$runtime_repo each=$root/etc/yum.repos.d/${runtime_repo##*/}
     ! grep -qsx ID=fedora "$root/etc/os-release" || url=$(echo "$url" | sed s,/linux/rhel/,/linux/fedora/,)
-    get "$each" && list=$each && dnf -y makecache
+    get "$each" && list=$each && dnf -y '--setopt=docker*.skip_if_unavailable=0' makecache
   }
   mark=-
   pick_runtime "$runtime_repo"
+  each=$root/etc/dnf/dnf.conf
+  [ ! "$spec" ] || {
+    grep -q ^exclude "$each" || echo exclude= >>"$each"
+    sed -i "/^exclude/s/=/=$name /" "$each"
+  }
 fi
 add cri-tools 2>/dev/null || :
 [ ! "$runtime" ] || systemd enable --now containerd.service

@@ -63,6 +63,7 @@ import {
 } from './node-tasks.ts';
 import { checkWorkOfNodes } from './node-work.ts';
 import { deleteUntrustedRevisions } from './old-revisions.ts';
+import { updatePackageHolds } from './package-holds.ts';
 import { installNewPackages, upgradeInstalledPackages } from './packages.ts';
 import { type PlannedTasks, planDigest, planTasks } from './plan.ts';
 import { awaitFirstPods } from './pod-network.ts';
@@ -116,6 +117,7 @@ export const APPLY: TasksFor = (cluster) => [
   uploadDirectoryBeforeChange,
   recordGeneration,
   addFirewalldRules,
+  updatePackageHolds,
   keepCordons,
   restartFailing,
   checkWorkOfNodes,

@@ -19,12 +19,14 @@ export const packageChanges = shared(async ({ connections, machines, signal, loa
   const lacking = new Map<string, string>();
   const runtimes = new Map<string, string>();
   const reverted = new Set<string>();
+  const unheld = new Set<string>();
   const api = await anyApi(connections);
   const cordoned = api ? await nodesToUncordon(api, signal) : new Set<string>();
   const all = await mapConcurrent(machines, async (machine): Promise<readonly PackageChange[]> => {
     const { name: node, packages: installer } = machine;
     const installed = await installer?.installed();
     if (!installed) return [];
+    if (installed.hasOldHolds) unheld.add(node);
     const { platform } = installed;
     const files = bundle?.platforms.has(platform) ? bundle.below(`packages/${platform}`) : [];
     if (!files.length && settings.kubelet.kind === 'bundle') {
@@ -45,7 +47,7 @@ export const packageChanges = shared(async ({ connections, machines, signal, loa
     return [{ node, machine, programs, drains: settings.drain && programs.some(isOtherMinor), isCordoned, files }];
   });
   const obstacles = machines.flatMap(({ name }) => lacking.get(name) ?? []);
-  return { changes: all.flat(), settings, obstacles, runtimes, reverted, api };
+  return { changes: all.flat(), settings, obstacles, runtimes, reverted, unheld, api };
 });
 
 /** The nodes that have rolled back the change of containerd that is planned for them. */

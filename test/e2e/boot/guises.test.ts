@@ -75,6 +75,7 @@ const MACHINES: readonly Machine[] = [
     guises: ['firewalld', 'dnf'],
     needs: { errors: [/kubelet.*spec\.packages/s, /firewalld is active/], fix: installFromRepository },
     afterwards: async () => {
+      await expectHeldByDnf();
       await rig('kill', ...HOSTS);
       await rig('start', ...HOSTS);
       for (const host of HOSTS) await until('firewalld runs', () => inHost(host, 'firewall-cmd --state'));
@@ -178,6 +179,28 @@ async function serviceResponds(host: string): Promise<true | undefined> {
     'mount --bind /tmp/resolv.conf "$(readlink -f /etc/resolv.conf)" && curl -sf -m 5 http://web.default.svc.cluster.local';
   const script = `pid=$(pgrep -xo nginx) && cp "/proc/$pid/root/etc/resolv.conf" /tmp && nsenter -t "$pid" -n unshare -m sh -c '${ask}'`;
   return (await inHost(host, script)).includes('Welcome to nginx') || undefined;
+}
+
+async function expectHeldByDnf(): Promise<void> {
+  const updates = (options = '') =>
+    inHost('cp2', `dnf -q --repofrompath=later,/srv/rpm/later ${options} check-update || :`);
+  expect(await updates('--disableexcludes=all')).toContain('containerd.io');
+  expect(await updates()).toBe('');
+  // as earlier releases have left it, with an exclude of the user
+  const repository = '/etc/yum.repos.d/kubernetes.repo';
+  await inHost(
+    'cp2',
+    `sed -i 's/^excludepkgs=.*/exclude=kernel*/' /etc/dnf/dnf.conf; sed -i '/^exclude=/s/$/ cri-tools kubernetes-cni/' ${repository}`,
+  );
+  await inHost('cp2', 'rm /var/lib/bootstrap/packages/containerd.held');
+  expect(await updates()).toContain('containerd.io');
+  const processes = await inHost('cp2', 'pidof containerd kubelet');
+  must(await bootstrap('apply', '--yes'));
+  expect([await updates(), await inHost('cp2', 'pidof containerd kubelet')]).toEqual(['', processes]);
+  expect(await inHost('cp2', `grep -h ^exclude /etc/dnf/dnf.conf ${repository}`)).toBe(
+    'exclude=containerd.io kernel*\nexclude=kubelet kubeadm kubectl\n',
+  );
+  must(await bootstrap('plan'));
 }
 
 async function moveFlexVolumes(): Promise<void> {
