@@ -169,7 +169,7 @@ end_kubelet() {
     *) fail "the kubelet cannot be stopped: $said" ;;
   esac
   # shellcheck disable=SC2086
-  find_crictl && stop_containers && try crictl pods -q && { [ -z "$said" ] || try crictl rmp -f $said; }
+  find_crictl && stop_containers && ids=$(crictl pods -q 2>/dev/null) && { [ -z "$ids" ] || try crictl rmp -f $ids; }
   pod_cgroups ''
   lines
   for group in $groups; do
@@ -181,8 +181,9 @@ end_kubelet() {
 
 # Stops them in parallel, which crictl does not. If the whole cluster ends, etcd and CoreDNS would only wait for their clients.
 stop_containers() {
-  try crictl ps -q || return 1
-  running=$said waiting='' stopping=''
+  # without /etc/crictl.yaml, crictl prints a warning
+  running=$(crictl ps -q 2>/dev/null) || return 1
+  waiting='' stopping=''
   [ "$how" = in-order ] || waiting=$(crictl ps -q --name '^(etcd|coredns)$' --label io.kubernetes.pod.namespace=kube-system 2>/dev/null)
   for id in $running; do
     case $waiting in *"$id"*) grace=$short_grace ;; *) grace=30 ;; esac
