@@ -1,4 +1,4 @@
-import { type ChildProcessWithoutNullStreams, spawnSync } from 'node:child_process';
+import { type ChildProcess, type ChildProcessWithoutNullStreams, spawnSync } from 'node:child_process';
 import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
@@ -10,7 +10,7 @@ interface ProgramOptions {
   readonly env?: NodeJS.ProcessEnv;
   /** For the user's own programs: pass on the age identity, because they may run kubectl with an encrypted directory. */
   readonly opensKeys?: boolean;
-  /** Terminates the program immediately; its output so far is returned. */
+  /** Terminates the program, and kills it if that does not help; its output so far is returned. */
   readonly signal?: AbortSignal;
   /** The program is terminated if an output is longer; 1 MiB. */
   readonly maxBytes?: number;
@@ -97,7 +97,21 @@ export async function runProgram(words: readonly string[], options: ProgramOptio
   const { child, ended } = await start(words, { ...options, signal }, input ? 'pipe' : 'ignore');
   const output = collectOutput(child, maxBytes, () => full.abort());
   child.stdin?.end(input);
-  return { status: (await ended).exitCode, ...output() };
+  const kill = () => killLater(child);
+  if (signal.aborted) kill();
+  signal.addEventListener('abort', kill);
+  const { exitCode } = await ended;
+  signal.removeEventListener('abort', kill);
+  return { status: exitCode, ...output() };
+}
+
+/** Milliseconds between SIGTERM and SIGKILL. Helm needs some of them to record its release as failed. */
+const GRACE_MS = 10_000;
+
+/** zx sends only SIGTERM, which a program can ignore. */
+function killLater(child: ChildProcess): void {
+  const timer = setTimeout(() => signalGroup(child.pid, 'SIGKILL'), GRACE_MS).unref();
+  child.once('close', () => clearTimeout(timer));
 }
 
 /** Starts a local program that keeps running. @throws Error if it could not be started */
@@ -116,7 +130,10 @@ const OPEN_INPUT_MS = 3000;
  */
 export async function runLogin(words: readonly string[], loggedIn: RegExp, signal: AbortSignal) {
   const child = await startProgram(words);
-  const terminate = () => terminateGroup(child.pid);
+  const terminate = () => {
+    signalGroup(child.pid, 'SIGTERM');
+    killLater(child);
+  };
   const output = collectOutput(child, MEBIBYTE, terminate);
   const timer = setTimeout(() => child.stdin.end(), OPEN_INPUT_MS);
   if (signal.aborted) terminate();
@@ -152,11 +169,13 @@ function collectOutput(child: Record<'stdout' | 'stderr', Readable | null>, maxB
   return () => ({ stdout: Buffer.concat(stdout), stderr: Buffer.concat(stderr) });
 }
 
-export const terminateProgramsNow = (): void => groups.forEach(terminateGroup);
+export function terminateProgramsNow(): void {
+  for (const pid of groups) signalGroup(pid, 'SIGTERM');
+}
 
-function terminateGroup(pid: number | undefined): void {
+function signalGroup(pid: number | undefined, signal: NodeJS.Signals): void {
   try {
-    if (pid !== undefined) process.kill(-pid, 'SIGTERM');
+    if (pid !== undefined) process.kill(-pid, signal);
   } catch {
     // it has already exited
   }

@@ -1,8 +1,11 @@
 import { once } from 'node:events';
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
 import { MEBIBYTE, runProgram, startProgram, terminateProgramsNow } from '../../src/machines/run-program.ts';
+import { emptyDir } from '../support/cli.ts';
 
 test('the output of a running program is not kept after it was read', async () => {
   setFlagsFromString('--expose-gc');
@@ -34,4 +37,15 @@ test('a program that keeps running is terminated when bootstrap exits at once', 
   const child = await startProgram(['sleep', '60']);
   terminateProgramsNow();
   expect(await once(child, 'close')).toEqual([null, 'SIGTERM']);
+});
+
+test('a program that ignores SIGTERM is killed after an abort', async () => {
+  const [started, abort] = [join(emptyDir(), 'started'), new AbortController()];
+  const ended = runProgram(['sh', '-c', 'trap "" TERM; : >"$0"; sleep 600', started], { signal: abort.signal });
+  await expect.poll(() => existsSync(started), { timeout: 20_000 }).toBe(true);
+  vi.useFakeTimers({ toFake: ['setTimeout'] });
+  onTestFinished(() => void vi.useRealTimers());
+  abort.abort();
+  vi.runAllTimers();
+  expect(await ended).toMatchObject({ status: null });
 });
