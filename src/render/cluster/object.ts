@@ -42,7 +42,7 @@ export interface NodeMarks {
   /** Set by an earlier cluster file, in addition to those that are recorded on the Node. */
   readonly previous?: Marks;
   /** The taints that its kubelet has registered with. They count as set if the Node has no record. */
-  readonly registered?: readonly Taint[];
+  readonly registered?: readonly Taint[] | 'unknown';
 }
 
 export interface Marks {

@@ -30,32 +30,54 @@ const isSameKind = (a: AnyTaint, b: AnyTaint): boolean => a.key === b.key && a.e
 
 const labelText = ([key, value]: readonly [string, string]): string => `${key}=${value}`;
 
-const recordOf = ({ labels, taints }: Marks): string =>
-  JSON.stringify({ labels: Object.entries(labels).map(labelText).sort(), taints: taints.map(taintText).sort() });
+/** @param unknown see `missingTaints` */
+const recordOf = ({ labels, taints }: Marks, unknown: readonly AnyTaint[] = []): string =>
+  JSON.stringify({
+    labels: Object.entries(labels).map(labelText).sort(),
+    taints: taints.map(taintText).sort(),
+    ...(unknown.length > 0 && { unknown: unknown.map(taintText).sort() }),
+  });
 
 const NO_MARKS = recordOf({ labels: {}, taints: [] });
 
-export const hasRecord = (node: Node): boolean => node.metadata?.annotations?.[RECORD] !== undefined;
+/** Whether its record shows for all taints if they were set. */
+export function hasRecord(node: Node): boolean {
+  const recorded = node.metadata?.annotations?.[RECORD];
+  return recorded !== undefined && !listAt(parseJson(recorded), 'unknown').length;
+}
 
 const isSetUp = (node: Node): boolean => Object.hasOwn(node.metadata?.labels ?? {}, CONTROL_PLANE_LABEL);
 
 /**
  * The taints of the cluster file that a Node lacks.
  * @returns `removed`: they were set once, and a person or a controller has removed them, as Cilium does when its agent runs. `evicting`:
- *   the new ones that evict pods
+ *   the new ones that evict pods. `unknown`: they would evict pods, and only the machine shows whether it has registered with them
  */
 export function missingTaints(node: Node, { once, always, registered = [] }: NodeMarks) {
   const has = node.spec?.taints ?? [];
   const recorded = node.metadata?.annotations?.[RECORD];
-  const set = recorded === undefined ? registered.map(taintText) : listAt(parseJson(recorded), 'taints');
+  const record = parseJson(recorded ?? '');
+  const isUnrecorded = (taint: AnyTaint) =>
+    recorded === undefined || listAt(record, 'unknown').includes(taintText(taint));
+  const set = [
+    ...listAt(record, 'taints'),
+    ...(registered === 'unknown' ? [] : registered.filter(isUnrecorded).map(taintText)),
+  ];
   const missing = always.taints.filter((taint) => !has.map(taintText).includes(taintText(taint)));
   // one whose value was changed is still there, and gets its value back
-  const removed = missing.filter(
-    (taint) => set.includes(taintText(taint)) && !has.some((each) => isSameKind(each, taint)),
+  const absent = missing.filter((taint) => !has.some((each) => isSameKind(each, taint)));
+  const removed = absent.filter((taint) => set.includes(taintText(taint)));
+  const unknown = absent.filter(
+    (taint) => registered === 'unknown' && taint.effect === 'NoExecute' && isUnrecorded(taint),
   );
-  const added = missing.filter((taint) => !removed.includes(taint));
+  const added = missing.filter((taint) => !removed.includes(taint) && !unknown.includes(taint));
   const hasJustJoined = CONTROL_PLANE_LABEL in once.labels && !isSetUp(node);
-  return { removed, added, evicting: hasJustJoined ? [] : added.filter(({ effect }) => effect === 'NoExecute') };
+  return {
+    removed,
+    unknown,
+    added,
+    evicting: hasJustJoined ? [] : added.filter(({ effect }) => effect === 'NoExecute'),
+  };
 }
 
 /**
@@ -66,11 +88,11 @@ export function missingTaints(node: Node, { once, always, registered = [] }: Nod
  */
 export function compareMarks(node: Node, marks: NodeMarks, mayEvict = true) {
   const { node: name, once, always, previous } = marks;
-  const { removed: dropped, evicting } = missingTaints(node, marks);
-  const later = mayEvict ? [] : evicting;
+  const { removed: dropped, unknown, evicting } = missingTaints(node, marks);
+  const later = mayEvict ? unknown : [...unknown, ...evicting];
   const [hasLabels, hasTaints] = [node.metadata?.labels ?? {}, node.spec?.taints ?? []];
   const recorded = node.metadata?.annotations?.[RECORD];
-  const text = recordOf({ ...always, taints: always.taints.filter((taint) => !later.includes(taint)) });
+  const text = recordOf({ ...always, taints: always.taints.filter((taint) => !later.includes(taint)) }, unknown);
   const record = text === NO_MARKS && !later.length ? undefined : text;
   const earlier = [recorded, previous && recordOf(previous)].map((text) => parseJson(text ?? ''));
   const wasSet = (list: keyof Marks, text: string) => earlier.some((each) => listAt(each, list).includes(text));

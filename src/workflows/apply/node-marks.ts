@@ -36,7 +36,11 @@ export const desiredMarks = shared(async (input: ApiInput) => {
     const registers = nodes ? !nodes.has(own.node) : worker?.plan.currentRevision === undefined;
     const registered =
       worker && (registers && isStarting ? node.taints : await registeredTaints(worker, nodes?.get(own.node)));
-    const marks: NodeMarks = { ...own, ...(worker && registered && { previous: removedMarks(worker), registered }) };
+    const marks: NodeMarks = {
+      ...own,
+      registered: registered ?? 'unknown',
+      ...(worker && { previous: removedMarks(worker) }),
+    };
     return { marks, isStarting, changes: worker !== undefined && nodeChanges(worker.plan) };
   });
   return { ofWorkers, ofControlPlane, nodes };
@@ -44,13 +48,23 @@ export const desiredMarks = shared(async (input: ApiInput) => {
 
 /** `w1, w2: the taint a:NoExecute was removed …` */
 function removedNotes(all: readonly NodeMarks[], nodes: ReadonlyMap<string, Node> | undefined): readonly string[] {
-  const removed = all.flatMap((marks) => {
-    const node = nodes?.get(marks.node);
-    return node ? missingTaints(node, marks).removed.map((taint) => [taintText(taint), marks.node] as const) : [];
-  });
-  return [...groupByKey(removed)].map(
-    ([taint, names]) => `the taint ${taint} was removed from ${listed(names)}, and is not added again`,
-  );
+  const nodesByTaint = (kind: 'removed' | 'unknown') => [
+    ...groupByKey(
+      all.flatMap((marks) => {
+        const node = nodes?.get(marks.node);
+        return node ? missingTaints(node, marks)[kind].map((taint) => [taintText(taint), marks.node] as const) : [];
+      }),
+    ),
+  ];
+  return [
+    ...nodesByTaint('removed').map(
+      ([taint, names]) => `the taint ${taint} was removed from ${listed(names)}, and is not added again`,
+    ),
+    ...nodesByTaint('unknown').map(
+      ([taint, names]) =>
+        `the taint ${taint} is not added to ${listed(names)}, where it may have been removed on purpose. \`kubectl taint node ${names.join(' ')} ${taint}\` adds it`,
+    ),
+  ];
 }
 
 /**
