@@ -17,7 +17,7 @@ jobs:
         run: test "$GITHUB_REF_NAME" = "v$(node -p 'require("./package.json").version')"
       - run: npm ci && npm test
       - run: sudo apt-get update && sudo apt-get install -y mmdebstrap debian-archive-keyring
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           micromamba-version: 2.9.0-0
           init-shell: none
@@ -69,7 +69,12 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
-      - run: npm publish --provenance --access public ./*.tgz
+      # npm trusts a workflow only for a package that exists, so a maintainer publishes the first version (CONTRIBUTING.md)
+      - run: |
+          name=$(tar -xzOf ./*.tgz package/package.json | jq -r .name)
+          if npm view "$name" version 2>&1 | grep -q E404; then
+            echo "::warning::$name is not on npm yet: publish the .tgz of this release manually"
+          else
+            npm publish --provenance --access public ./*.tgz
+          fi
         working-directory: release
-        env:
-          NODE_AUTH_TOKEN: ${{ secrets.NPM_TOKEN }}    # only for the first version; then npm trusts this workflow

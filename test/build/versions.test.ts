@@ -66,6 +66,7 @@ const [SCHEDULE, HELM] = [
   'get.helm.sh/helm4-latest-version',
 ];
 const CONTAINERD = `${GITHUB}/containerd/containerd/main/RELEASES.md`;
+const KEY = 'pkgs.k8s.io/core:/stable:/v1.36/deb/Release.key';
 const KUBEADM = 'constants.go';
 
 /** Tags by repository and texts by address, in upstream's formats and with the versions of `OURS`. */
@@ -135,7 +136,8 @@ async function given(changes: Readonly<Record<string, string | undefined>> = {},
   writeFileSync(join(root, VERSIONS_FILE), JSON.stringify(ours));
   await runVersions(['--docs'], root, NOW);
   const option = `--server=http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  const open = (url?: URL) => ({ ...openUpstream(url), tags: async (name: string) => lists[name]?.split(' ') ?? [] });
+  const withoutGpg = (url?: URL) => ({ ...openUpstream(url), ...(!lists[KEY] && { keyEnd: async () => 'never' }) });
+  const open = (url?: URL) => ({ ...withoutGpg(url), tags: async (name: string) => lists[name]?.split(' ') ?? [] });
   return {
     root,
     text: (file: string) => readFileSync(join(root, file), 'utf8'),
@@ -144,7 +146,7 @@ async function given(changes: Readonly<Record<string, string | undefined>> = {},
       const rows = output.split('\n').map((line) => line.split(/ {2,}/).join(' | '));
       return { status, output, rows: rows.filter((row) => / \| (?:behind|updated|decide)/.test(row)) };
     },
-    withSkopeo: () => runVersions([option], root, NOW),
+    withSkopeo: () => runVersions([option], root, NOW, withoutGpg),
   };
 }
 
@@ -152,6 +154,24 @@ describe('the comparison with upstream', () => {
   test('ignores release candidates, variants of images and planned patches', async () => {
     expect(await (await given()).run()).toMatchObject({ status: 0, rows: [] });
   });
+
+  test.runIf(needTool('gpg'))(
+    'reports when the key of the packages expires, and exits with 2 if that is near',
+    async () => {
+      const script = `gpg -q --batch --passphrase '' --faked-system-time 20260101T000000 --quick-gen-key a@example.com ed25519 sign 20261229T120000
+      gpg --armor --export; gpgconf --kill gpg-agent`;
+      const { stdout } = spawnSync('sh', ['-c', script], {
+        env: { ...process.env, GNUPGHOME: emptyDir() },
+        encoding: 'utf8',
+      });
+      const { run } = await given({ [KEY]: stdout });
+      const output = expect.stringContaining('pkgs.k8s.io expires: 2026-12-29');
+      expect([await run([], Date.parse('2026-02-01')), await run()]).toMatchObject([
+        { status: 0, output },
+        { status: 2, output },
+      ]);
+    },
+  );
 
   test('reports newer patches and other dates, and --update writes them to all files', async () => {
     const { root, run, text } = await given({

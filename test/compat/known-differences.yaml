@@ -11,6 +11,19 @@
 #   values/RELEASE                 the values of a chart in a new cluster
 #   update, update/values/RELEASE  the exit status and the values after `apply` in the cluster of the earlier release
 
+# 0.4.0
+
+- changelog: the defaults are now kube-vip 1.2.4 and flannel 0.28.10
+  releases: [cb1ff91, bd70f61, c781eeff, 564c1ee7, 9c30d526]
+  differences:
+    - '*: api/daemonsets/kube-flannel/* *.image: "*:v0.28.9" → "*:v0.28.10"'
+    - '*: nodes/*/kube-vip.yaml *.image: "*:v1.2.3" → "*:v1.2.4"'
+
+- changelog: user-data has new scripts for dnf and the kubelet
+  releases: [9c30d526]
+  differences:
+    - "*: user-data/*/{packages,node}.sh bytes: * → *"
+
 # 0.3.0
 
 - changelog: the scripts in user-data have changed

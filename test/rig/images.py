@@ -95,6 +95,9 @@ BIN = "/usr/local/bin"
 with open(os.path.join(os.path.dirname(os.path.realpath(__file__)), "../../src/kubernetes/versions.json")) as defaults:
     VERSIONS = json.load(defaults)
 TAGS = {name: (each["tag"],) for name, each in VERSIONS["images"].items()}
+# for scenarios that start with an earlier release
+TAGS["flannel"] += ("v0.28.9",)
+TAGS["kube-vip"] += ("v1.2.3",)
 # also the default of containerd 1, and the one in mkrootfs.sh
 PAUSE = tuple(dict.fromkeys(["3.8", *(each["pause"] for each in VERSIONS["kubernetes"].values()), "3.10.2"]))
 

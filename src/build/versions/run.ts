@@ -3,13 +3,14 @@ import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { table } from '../../cli/output/format.ts';
 import type { DefaultVersions } from '../../kubernetes/default-versions.ts';
+import { isNearOrPast } from '../../kubernetes/end-of-life.ts';
 import { compare, type Row } from './compare.ts';
 import { outdatedFiles, VERSIONS_FILE } from './copies.ts';
 import { openUpstream, type Upstream } from './upstream.ts';
 
 const USAGE = `Usage: npm run versions -- [OPTION]
 
-Compares ${VERSIONS_FILE} with upstream; needs skopeo. Exits with 2 if something is behind.
+Compares ${VERSIONS_FILE} with upstream; needs skopeo and gpg. Exits with 2 if something is behind.
 
   --update      write newer patches and dates to that file, and to the docs
   --docs        only write the versions of that file to the docs, without network
@@ -45,7 +46,13 @@ export async function runVersions(
   const ours: DefaultVersions = JSON.parse(readFileSync(join(root, VERSIONS_FILE), 'utf8'));
   if (values.matrix) return { status: 0, output: JSON.stringify(matrixOf(ours)) };
   if (values.docs) return { status: 0, output: write(root, ours) };
-  const { rows, updated } = await compare(ours, open(values.server ? new URL(values.server) : undefined), now);
+  const upstream = open(values.server ? new URL(values.server) : undefined);
+  const { rows, updated } = await compare(ours, upstream, now);
+  // nodes fall back to the key of the newest minor version
+  const keyEnd = await upstream.keyEnd(
+    `pkgs.k8s.io/core:/stable:/v${Object.keys(ours.kubernetes).at(-1)}/deb/Release.key`,
+  );
+  const isKeyEnding = isNearOrPast(keyEnd, now);
   const stateOf = ({ ours, theirs, decision }: Row) =>
     decision ? `decide: ${decision}` : ours === theirs ? 'current' : values.update ? 'updated' : 'behind';
   const isBehind = !values.update && rows.some((row) => stateOf(row) === 'behind');
@@ -55,12 +62,13 @@ export async function runVersions(
       ['NAME', 'OURS', 'UPSTREAM', 'STATE'],
       rows.map((row) => [row.name, row.ours, row.theirs, stateOf(row)]),
     ),
+    `The signing key of pkgs.k8s.io expires: ${keyEnd}.${isKeyEnding ? ' Unless upstream extends it, nodes cannot install the kubelet after that day.' : ''}`,
     isBehind && 'Run `npm run versions -- --update` to update what is behind.',
     decision &&
       `To accept a version, change ${VERSIONS_FILE} and run \`npm run versions -- --docs\`.\nTo keep ours, add it to "declined" in that file, such as "${decision.name} ${decision.theirs}".`,
     values.update && write(root, updated),
   ];
-  return { status: isBehind || decision ? 2 : 0, output: paragraphs.filter(Boolean).join('\n\n') };
+  return { status: isBehind || decision || isKeyEnding ? 2 : 0, output: paragraphs.filter(Boolean).join('\n\n') };
 }
 
 /** An upgrade to each minor version from the previous one; for the oldest, from its previous patch. */

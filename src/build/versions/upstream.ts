@@ -1,4 +1,7 @@
-import { execFile } from 'node:child_process';
+import { execFile, spawnSync } from 'node:child_process';
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { parse } from 'yaml';
 import { type Json, listAt, textAt } from '../../util/json.ts';
@@ -9,6 +12,8 @@ export interface Upstream {
   text(address: string): Promise<string>;
   /** @param repository such as `registry.k8s.io/etcd` */
   tags(repository: string): Promise<readonly string[]>;
+  /** The day on which the OpenPGP key at this address expires, or `never`. */
+  keyEnd(address: string): Promise<string>;
 }
 
 const TIMEOUT_MS = 120_000;
@@ -24,6 +29,9 @@ export function openUpstream(server?: URL): Upstream {
       if (!response.ok) throw new Error(`cannot read ${url}: HTTP status ${response.status}`);
       return response.text();
     },
+    async keyEnd(address) {
+      return readKeyEnd(address, await this.text(address));
+    },
     async tags(repository) {
       const name = server ? `${server.host}/${repository}` : repository;
       const args = ['list-tags', '--no-creds', `--tls-verify=${server?.protocol !== 'http:'}`, `docker://${name}`];
@@ -36,6 +44,20 @@ export function openUpstream(server?: URL): Upstream {
       return listAt(JSON.parse(stdout), 'Tags').map(String);
     },
   };
+}
+
+function readKeyEnd(address: string, input: string): string {
+  const home = mkdtempSync(join(tmpdir(), 'bootstrap-gpg-'));
+  const { stdout, error } = spawnSync('gpg', ['--homedir', home, '--show-keys', '--with-colons'], {
+    input,
+    encoding: 'utf8',
+  });
+  rmSync(home, { recursive: true, force: true });
+  if (error) throw new Error(`cannot read the key in ${address}: install gpg`);
+  const ends = [...stdout.matchAll(/^pub:(?:[^:]*:){5}(\d*):/gm)].map(([, seconds]) => Number(seconds) || Infinity);
+  if (!ends.length) throw changed(address, 'a key');
+  const last = Math.max(...ends);
+  return last === Infinity ? 'never' : new Date(last * 1000).toISOString().slice(0, 10);
 }
 
 const GITHUB = 'raw.githubusercontent.com';

@@ -724,7 +724,7 @@ spec:
           value: "10.0.0.10"
         - name: KUBERNETES_SERVICE_PORT
           value: "6443"
-        image: ghcr.io/flannel-io/flannel:v0.28.9
+        image: ghcr.io/flannel-io/flannel:v0.28.10
         imagePullPolicy: IfNotPresent
         livenessProbe:
           httpGet:
@@ -778,7 +778,7 @@ spec:
         - /etc/cni/net.d/10-flannel.conflist
         command:
         - /opt/bin/install-conf
-        image: ghcr.io/flannel-io/flannel:v0.28.9
+        image: ghcr.io/flannel-io/flannel:v0.28.10
         imagePullPolicy: IfNotPresent
         name: install-cni
         volumeMounts:
