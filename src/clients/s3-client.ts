@@ -69,7 +69,7 @@ async function send<T>(bucket: Bucket, method: string, path: string, read: (body
     const why = oneLine(`HTTP ${status} ${field(xml, 'Code')}: ${field(xml, 'Message')}`);
     const hint = 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key with this permission';
     const message = `${method} ${url.origin}${url.pathname}: ${why}`;
-    throw new BootstrapError('failed', message, status === 403 ? { hint } : {});
+    throw status === 403 ? new BucketDenied('failed', message, { hint }) : new BootstrapError('failed', message);
   };
   return logAction(`${method} ${url.href}`, exchange, () => 'done').catch((cause: unknown) => {
     signal.throwIfAborted();
@@ -79,6 +79,9 @@ async function send<T>(bucket: Bucket, method: string, path: string, read: (body
     throw new BootstrapError('unreachable', `${bucket.url}: ${errorText(cause)}`, { cause, hint });
   });
 }
+
+/** There is no key with the permission for a request. */
+export class BucketDenied extends BootstrapError {}
 
 const field = (xml: string, name: string): string =>
   new RegExp(`<${name}>([^<]*)<`).exec(xml)?.[1]?.replaceAll('&amp;', '&') ?? '';

@@ -87,7 +87,8 @@ export function stillStored(
 }
 
 /** The key prefix of all objects in etcd. */
-const rootOf = ({ common }: Cluster): string => argValue(common.apiServer.extraArgs, 'etcd-prefix') ?? '/registry';
+export const rootOf = ({ common }: Cluster): string =>
+  argValue(common.apiServer.extraArgs, 'etcd-prefix') ?? '/registry';
 
 /** Whether the kube-apiservers use the user's own EncryptionConfiguration, whose keys bootstrap does not have. */
 export const encryptsItself = ({ fileSets }: Pick<RenderedDirectory, 'fileSets'>): boolean =>
@@ -179,7 +180,7 @@ export async function rejectUnread(
   throw new BootstrapError('refused', message, { hint });
 }
 
-async function servingEtcd(nodeClients: Connections['nodeClients']): Promise<HttpClient> {
+export async function servingEtcd(nodeClients: Connections['nodeClients']): Promise<HttpClient> {
   for (const client of nodeClients.values()) if ((await client.etcd('answers')).serves) return client.etcdClient();
   throw new BootstrapError('unreachable', 'no etcd member serves requests', { hint: '`bootstrap status` shows more' });
 }

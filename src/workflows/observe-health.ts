@@ -15,7 +15,13 @@ import { isReached, readNodeState, readNodeStates } from '../health/node-state.t
 import { lastMessage } from '../health/pods/problems.ts';
 import { questionsFor } from '../health/preflight/probes.ts';
 import { holderOf, isEndpointDown } from '../health/status/endpoint.ts';
-import { type ClusterObservation, observeDamage, observeEtcd, observeNode } from '../health/status/observe.ts';
+import {
+  type ClusterObservation,
+  moveFindings,
+  observeDamage,
+  observeEtcd,
+  observeNode,
+} from '../health/status/observe.ts';
 import { checkClusterWork } from '../health/work/work.ts';
 import { conditionOf, isServing, nodeNameOf } from '../kubernetes/objects.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
@@ -82,8 +88,9 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
   const hasSymptoms =
     isEndpointFailing || Boolean(podNetwork?.findings.length) || work.some(({ severity }) => severity === 'error');
   const members = cluster.controlPlaneNodes.map(({ name }) => name);
-  const [data, changed = [], balancerError] = await Promise.all([
+  const [data, moved, changed = [], balancerError] = await Promise.all([
     quick ? undefined : observeDamage(connections, members, etcd, nodes),
+    quick ? [] : moveFindings(controlPlane, members, etcd, nodes),
     api && hasSymptoms && !quick ? changedObjects(objects, api, signal) : undefined,
     isEndpointFailing && !quick ? errorOfBalancer(cluster, connections) : undefined,
   ]);
@@ -98,7 +105,7 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     kubeconfig: space.show(join(space.dir, 'admin.conf')),
     ...{ cluster, nodes, etcd, ...(data && { data }), podNetwork, flannel, balancerError },
     ...(looks && { looks }),
-    findings: [...(writes?.findings ?? []), ...work, ...ofApi.flat(), ...changed],
+    findings: [...moved, ...(writes?.findings ?? []), ...work, ...ofApi.flat(), ...changed],
     notes: writes?.denials.map((text) => ({ topic: 'admission', text })) ?? [],
     unchecked: unread.length ? [`disks, ports and settings of ${listed(unread)}: the script has failed there`] : [],
   };

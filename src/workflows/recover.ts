@@ -1,8 +1,10 @@
+import type { Move } from '../health/etcd-data/addresses.ts';
 import type { Damage } from '../health/etcd-data/damage.ts';
 import { DATABASE } from '../health/etcd-data/members.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
 import { refreshAll } from '../operation/connections.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
-import { withChange, withCluster } from '../operation/open-cluster.ts';
+import { type ConnectedCluster, withChange, withCluster } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import { type ResourceEncryption, readAlso } from '../pki/encryption.ts';
 import { GENERATIONS, generationsText } from '../pki/generation.ts';
@@ -17,6 +19,7 @@ import { rejectSkippedCharts } from './apply/addons.ts';
 import { APPLY, type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
 import { createCoreDns, updateCoreDns } from './apply/coredns.ts';
 import { startEarlyObjects } from './apply/early-objects.ts';
+import { resolveEndpoints } from './apply/endpoints.ts';
 import { controlPlaneTask, recordGeneration, updateControlPlane } from './apply/node-tasks.ts';
 import { installMissingPackages, installNewPackages, upgradeInstalledPackages } from './apply/packages.ts';
 import { awaitFirstPods } from './apply/pod-network.ts';
@@ -29,8 +32,11 @@ import { checkForEarlierCluster, instanceTask, planBucketTest, recordInstance, t
 import { recordsOn } from './backup/upload-directory.ts';
 import { providersOn, unreadable } from './encryption-status.ts';
 import { readMembers } from './etcd/candidates.ts';
+import { rejectHarmfulChanges, rejectMissingAddresses, rejectOldQuorum } from './etcd/check-move.ts';
 import { type CheckedSnapshot, readSnapshotFile } from './etcd/check-snapshot.ts';
 import { type EtcdDataState, holdersIn, isAlive, rejectIfImproved, stateOf } from './etcd/data-state.ts';
+import { warnOfLostNodes } from './etcd/lost-nodes.ts';
+import { awaitsMovedFiles } from './etcd/move-files.ts';
 import { judgeData, observeMembers, startLateMembers } from './etcd/observe-data.ts';
 import { discardDamaged, discardMembers, type RebuildRequest } from './etcd/rebuild-members.ts';
 import { type RestorePoint, restore, restorePointOf, statusesOf } from './etcd/restore.ts';
@@ -42,8 +48,8 @@ import { preflightTask, runPreflightChecks } from './preflight.ts';
 export interface RecoverRequest extends ApplyClusterRequest, Pick<RebuildRequest, 'confirmDiscard'> {
   /** The snapshot to restore, as in `etcd snapshots`, or the database of a member; undefined for the newest data. */
   readonly from: string | undefined;
-  /** Called with the state of the data. */
-  readonly tell: (state: EtcdDataState) => void;
+  /** Called with the state of the data, and with the members that have new addresses. */
+  readonly tell: (state: EtcdDataState, move: Move | undefined) => void;
   /** Asks the user before etcd is started on nodes that have its data, but not its manifest. @throws if the answer is no */
   readonly confirmStart: (nodes: readonly string[]) => Promise<void>;
   /** Asks the user before a restore is finished whose data is already in place. @throws if the answer is no */
@@ -56,6 +62,8 @@ export interface RecoverRequest extends ApplyClusterRequest, Pick<RebuildRequest
 interface Found {
   readonly observed: Awaited<ReturnType<typeof observeMembers>>;
   readonly state: EtcdDataState;
+  /** The restore also gives the nodes new addresses. */
+  readonly isMove: boolean;
   readonly instance: Instance | undefined;
   /** Of the members that respond. */
   readonly clusterIds: readonly string[];
@@ -64,7 +72,7 @@ interface Found {
 type Kept = ReadonlyMap<string, string>;
 
 /**
- * Recovers a cluster whose etcd has lost its quorum or has damaged data: from the other members if they have a quorum, else from the
+ * Recovers a cluster whose etcd has lost its quorum, or has damaged data or new addresses: from the other members if they have a quorum, else from the
  * newest intact database or snapshot. If it is interrupted, the same call resumes it. The caller must hold the lock of the cluster
  * directory.
  * @throws BootstrapError `refused` if unreachable machines may have the missing data, or if the given snapshot would not be restored;
@@ -86,7 +94,7 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<Applied>
   const isResumed = state.kind === 'none' && from !== undefined && isMarkedRestored(space, from, found.clusterIds);
   if (isResumed) run.note(`an earlier run has restored ${from}; this one finishes the recovery`);
   else if (from !== undefined && state.kind === 'none') throw await restoresNothing(run, request, found, from, []);
-  request.tell(state);
+  request.tell(state, found.observed.move);
   const finishOnce = async () => {
     const applied = await finish().catch(async (error: unknown) => {
       // only an interrupted run is resumed
@@ -104,8 +112,9 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<Applied>
     const kept = state.canRebuild || state.damaged.size ? await discardDamaged(run, request) : new Map();
     return { ...(await finishOnce()), kept };
   }
-  const checked = await confirmedData(run, request, found, state);
-  const { kept, first } = await restoreChosen(run, request, state, checked);
+  const { checked, lostNodes } = await confirmedData(run, request, found, state);
+  const { kept, first } = await restoreChosen(run, request, { ...found, state }, checked);
+  warnOfLostNodes(run, loaded.cluster, lostNodes);
   if (from !== undefined) await markRestored(space, from, await runningClusterId(run, request));
   // the objects in the snapshot can name other addresses and CAs
   const applied = await finishOnce();
@@ -113,7 +122,8 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<Applied>
 }
 
 function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Promise<Found> {
-  return withChange(run, { space, loaded }, async ({ connections }) => {
+  return withChange(run, { space, loaded }, async (opened) => {
+    const { connections } = opened;
     await refreshAll(connections);
     await startLateMembers(run, connections, confirmStart);
     return run.step('checking the etcd data', async () => {
@@ -121,8 +131,33 @@ function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Pro
       const state = await stateOf(observed, () => judgeData(connections, observed));
       const instance = instanceIn([...observed.found.nodes.values()].map(({ facts }) => facts));
       const statuses = observed.members.length ? await statusesOf(connections) : [];
-      return { observed, state, instance, clusterIds: statuses.map(({ clusterId }) => clusterId) };
+      const isMove = state.kind !== 'none' && (await checkMove(run, opened, observed));
+      return { observed, state, isMove, instance, clusterIds: statuses.map(({ clusterId }) => clusterId) };
     });
+  });
+}
+
+/** @returns whether a restore would move the cluster. @throws BootstrapError `refused` if it must not */
+async function checkMove(run: Run, opened: ConnectedCluster, { move, found }: Found['observed']): Promise<boolean> {
+  const begun = opened.connections.controlPlane.map((node) =>
+    awaitsMovedFiles(node, found.nodes.get(node.name)?.facts),
+  );
+  if (!(await Promise.all(begun)).includes(true) && !move) return false;
+  if (move) await rejectOldQuorum(opened, move);
+  await rejectMissingAddresses(opened);
+  await rejectHarmfulChanges({ ...opened, ...(await withEndpoints(run, opened)) }, found);
+  return true;
+}
+
+const withEndpoints = (run: Run, opened: ConnectedCluster) =>
+  resolveEndpoints(run, { ...opened, chosen: new Set(opened.connections.names) });
+
+/** Stores the certificates for the new addresses in the cluster directory. */
+function renderMovedFiles(run: Run, { space, loaded, onKey }: RecoverRequest): Promise<readonly NodeFiles[]> {
+  return withChange(run, { space, loaded, rendering: { onKey } }, async (opened) => {
+    const { rendered } = await withEndpoints(run, opened);
+    rendered.markApplied?.();
+    return rendered.fileSets;
   });
 }
 
@@ -181,17 +216,25 @@ const isInPlace = (state: Lost, { snapshot }: CheckedSnapshot): boolean =>
  * The data that the cluster continues with, after the user has confirmed it. Of all files that were copied to the cluster directory to find
  * it, only that one stays.
  */
-async function confirmedData(run: Run, request: RecoverRequest, found: Found, state: Lost): Promise<CheckedSnapshot> {
+async function confirmedData(
+  run: Run,
+  request: RecoverRequest,
+  found: Found,
+  state: Lost,
+): Promise<Pick<Selected, 'checked' | 'lostNodes'>> {
   const { space, loaded } = request;
   const fetched = new Set<string>();
   try {
-    const { checked, source, others } = await withChange(run, { space, loaded }, (opened) =>
+    const { checked, source, others, lostNodes } = await withChange(run, { space, loaded }, (opened) =>
       selectData(run, request, found, state, { opened, fetched }),
     );
     run.note(`restoring ${source}`);
     const isServed = state.kind !== 'unfinished' && isAlive(found.observed);
     if (isInPlace(state, checked)) await request.confirmFinish();
-    else await request.confirmLoss({ ...restorePointOf(space.dir, checked), isServed }, others);
+    else await request.confirmLoss({ ...restorePointOf(space.dir, checked), isServed, lostNodes }, others);
+    const { move } = found.observed;
+    // the old machines may have been started while the prompt waited
+    if (move) await withCluster(run, { space, loaded }, (opened) => rejectOldQuorum(opened, move));
     const latest =
       state.kind === 'unfinished'
         ? checked
@@ -201,7 +244,7 @@ async function confirmedData(run: Run, request: RecoverRequest, found: Found, st
             return isServed && source.endsWith(DATABASE) ? fetchChecked(run, opened, source, fetched) : checked;
           });
     fetched.delete(latest.file);
-    return latest;
+    return { checked: latest, lostNodes };
   } finally {
     await removeFiles([...fetched]);
   }
@@ -222,7 +265,7 @@ async function selectData(
     const replacesQuorum = isAlive(observed) && state.restore.state !== 'awaited';
     if (replacesQuorum && checked.snapshot.sha256 !== state.restore.sha256)
       throw await restoresNothing(run, request, found, source, []);
-    return { checked, source, others: [] };
+    return { checked, source, others: [], lostNodes: [] };
   }
   await refreshAll(opened.connections);
   const holders = holdersIn(observed);
@@ -257,24 +300,28 @@ async function unfinishedSnapshot(
 async function restoreChosen(
   run: Run,
   request: RecoverRequest,
-  state: Lost,
+  { state, isMove, observed }: Found & { readonly state: Lost },
   checked: CheckedSnapshot,
 ): Promise<{ kept: Kept; first?: Applied }> {
   const { space, loaded } = request;
   const { file, snapshot, unread, newer } = checked;
   const restored = { space, loaded, file, snapshot, acceptsUnknown: false, confirm: async () => {} };
+  const movedFiles = isMove ? await renderMovedFiles(run, request) : undefined;
   if (state.kind === 'unfinished' && state.restore.state !== 'awaited') {
-    const isAnew = !state.isResumable || snapshot.sha256 !== state.restore.sha256;
+    // the prepared data may be for the old addresses
+    const isOutdated = observed.move !== undefined && !state.isPlaced;
+    const isAnew = !state.isResumable || isOutdated || snapshot.sha256 !== state.restore.sha256;
     // restoring only some of the members would create a second cluster
     const names = [...state.begun.keys(), ...(isAnew ? state.holders : [])];
     const nodes = new Set(names.filter((name) => isAnew || !state.damaged.has(name)));
-    const kept = nodes.size ? await restore(run, { ...restored, nodes, isAnew }) : [];
+    const kept = nodes.size ? await restore(run, { ...restored, nodes, isAnew, movedFiles }) : [];
     return { kept: new Map([...kept, ...(state.damaged.size && !isAnew ? await discardDamaged(run, request) : [])]) };
   }
   const outdated = state.kind === 'quorum' ? state.holders.map((name) => [name, OUTDATED] as const) : [];
   const replaced = new Map([...outdated, ...(state.kind === 'unfinished' ? [] : state.damaged)]);
-  const kept = replaced.size ? await discardUnlessRestorable(run, request, checked, replaced) : new Map();
-  if (!kept) return { kept: await restore(run, { ...restored, nodes: new Set(replaced.keys()), isAnew: true }) };
+  const kept = replaced.size ? await discardUnlessRestorable(run, request, checked, { replaced, isMove }) : new Map();
+  if (!kept)
+    return { kept: await restore(run, { ...restored, nodes: new Set(replaced.keys()), isAnew: true, movedFiles }) };
   // workers may have these too
   if (newer) await openPkiStore(space.dir).write([{ path: GENERATIONS, content: generationsText(newer) }]);
   const first = await createEmptyCluster(run, request, snapshot.sha256, unread);
@@ -298,13 +345,14 @@ function discardUnlessRestorable(
   run: Run,
   { space, loaded }: RecoverRequest,
   checked: CheckedSnapshot,
-  replaced: ReadonlyMap<string, Damage>,
+  { replaced, isMove }: Pick<Found, 'isMove'> & { readonly replaced: ReadonlyMap<string, Damage> },
 ): Promise<Kept | undefined> {
   return withChange(run, { space, loaded, needed: new Set(replaced.keys()) }, async ({ rendered, connections }) => {
     const nodes = connections.controlPlane.filter(({ name }) => replaced.has(name));
     const unread = await unreadable(loaded.cluster, rendered, checked.snapshot, await providersOn(nodes));
     const facts = [...(await recordsOn(nodes)).values()];
-    if (!unread.length && !facts.some((each) => each.current === undefined || unconfirmedIn(each))) return undefined;
+    if (!unread.length && !facts.some((each) => each.current === undefined || (!isMove && unconfirmedIn(each))))
+      return undefined;
     run.warn(
       'the nodes need other files first, so a new etcd cluster is created; pods may restart until the snapshot is restored to it',
     );

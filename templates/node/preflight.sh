@@ -333,8 +333,17 @@ recheck() { # SOCKET NAME PEERS DATA IP
   say end
 }
 
+# containerd keeps running without the plugins that have failed. CRI is among the last, and repeats the error of the plugin that it needs.
+runtime_error() {
+  case $socket in *containerd*) ;; *) return 0 ;; esac
+  find_program systemctl && invocation=$("$tool" show -p InvocationID containerd.service) && find_program journalctl || return 0
+  say runtime-error "$(timeout 3 "$tool" -q -o cat -n 1 -g 'failed to load plugin.*(grpc|cri)\.v1|^panic: |^containerd: ' \
+    "_SYSTEMD_INVOCATION_ID=${invocation#*=}" | head -n 1 | tr '\t' ' ')"
+}
+
 diagnose() { # SOCKET
   socket=$1
+  runtime_error &
   of_runtime &
   # LISTEN 0 4096 127.0.0.1:10259 0.0.0.0:* users:(("kube-scheduler",pid=812,fd=3))
   ! find_program ss || "$tool" -Hltnp | while read -r _ _ _ place _ users; do

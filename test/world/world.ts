@@ -1,5 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { createServer, type Server } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -43,6 +44,8 @@ export interface World {
   endLoadBalancer(): void;
   node(name: string): WorldNode;
   ports(name: string): NodePorts;
+  /** Restarts machines with a new peer URL for the next cluster file. As after a change of its address, etcd cannot listen at the old one. */
+  move(names: readonly string[]): Promise<void>;
   /** Writes cluster.yaml, with `spec` merged into its spec; `nodes` there is a map by name. @returns its path */
   clusterFile(spec?: JsonMap): string;
   /**
@@ -104,11 +107,13 @@ export async function startWorld({
   const names = Array.from({ length: count }, (_, i) => `cp${i + 1}`);
   const roots = new Map(names.map((name) => [name, join(base, 'nodes', name)]));
   const processes = () => [...roots.values()].flatMap(processesOf);
+  const oldAddresses: Server[] = [];
   let stopped = false;
 
   async function stop(): Promise<void> {
     if (stopped) return;
     stopped = true;
+    for (const server of oldAddresses) server.close();
     for (const child of others) child.kill('SIGKILL');
     await Promise.all([...nodes.values()].map((node) => node.kill()));
     await Promise.all([...nodes.values()].map((node) => node.sshd.stop()));
@@ -156,6 +161,18 @@ export async function startWorld({
     endLoadBalancer: () => void balancer.kill('SIGKILL'),
     node: (name) => known(nodes, name),
     ports: (name) => known(portsOf, name),
+    async move(moved) {
+      // the ports of machines without a control plane are free too
+      const free = (await freePorts(ports.length + moved.length)).filter((port) => !ports.includes(port));
+      await Promise.all(moved.map((name) => known(nodes, name).kill()));
+      for (const [i, name] of moved.entries()) {
+        const [old, etcdPeer = 0] = [known(portsOf, name), free[i]];
+        oldAddresses.push(createServer((socket) => socket.destroy()).listen(old.etcdPeer, '127.0.0.1'));
+        ports.push(etcdPeer);
+        portsOf.set(name, { ...old, etcdPeer });
+      }
+      await Promise.all(moved.map((name) => known(nodes, name).start()));
+    },
     clusterFile(spec = {}) {
       const path = join(dir, 'cluster.yaml');
       const entries = names.map((name, i) => ({

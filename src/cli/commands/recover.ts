@@ -1,4 +1,5 @@
 import { existsSync } from 'node:fs';
+import { type Move, moveText } from '../../health/etcd-data/addresses.ts';
 import { type DamagedMembers, damageText } from '../../health/etcd-data/damage.ts';
 import { renderInMemory } from '../../operation/cluster-directory.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
@@ -58,7 +59,7 @@ export async function recover(options: RecoverOptions): Promise<number> {
     recoverNow(run, {
       ...request,
       from,
-      tell: (state) => io.note(stateLines(state).join('\n')),
+      tell: (state, move) => io.note((move ? moveLines(state, move) : stateLines(state)).join('\n')),
       confirmStart: (late) =>
         ask(
           `The etcd manifest is missing on ${listed(late)}, but the data exists. The manifest will be restored, which starts etcd.`,
@@ -128,6 +129,19 @@ export const discardText = (damaged: DamagedMembers, waiting: readonly string[])
       ? [`etcd starts again on ${listed(waiting)}, whose data is right. Until then, the API may be unavailable.`]
       : []),
   ].join('\n');
+
+function moveLines(state: EtcdDataState, move: Move): readonly string[] {
+  const what = `${moveText(move).replace(/^t/, 'T')}.`;
+  if (state.kind === 'none') return [what, ...stateLines(state)];
+  const isOnlyMoved =
+    state.kind === 'quorum' && !state.damaged.size && ![...state.lost, ...state.disputed, ...state.elsewhere].length;
+  return [
+    what,
+    ...(isOnlyMoved ? [] : stateLines(state)),
+    'No quorum responds at the old addresses. If these machines are clones, the originals must stay off.',
+    'etcd is restored at the new addresses, and its previous data is kept. The control-plane nodes get all changes of the cluster file at the same time.',
+  ];
+}
 
 function stateLines(state: EtcdDataState): readonly string[] {
   switch (state.kind) {

@@ -6,7 +6,7 @@ export const RECOVER_OPTIONS = {
   '--from <file>':
     'the snapshot or database to restore if etcd cannot continue: a file, NODE:PATH or s3://BUCKET/PREFIX, which also restores a lost cluster directory (default: the newest intact data)',
   '--dry-run': 'with --from: only check that the backup can be restored; needs no machine',
-  '--address <name=address>': { text: "the address of a node's new machine (repeatable)", list: collect },
+  '--address <name=address>': { text: 'the new address of a node (repeatable)', list: collect },
   ...APPLYING,
 } as const satisfies OptionTable;
 
@@ -14,7 +14,7 @@ export function recoverCommand(root: CliCommand): void {
   root
     .forCluster(
       'recover',
-      'recover a cluster whose etcd has no quorum, or lost or damaged data; needs SSH, not the API',
+      'recover a cluster whose etcd has no quorum, lost or damaged data, or new addresses; needs only SSH',
       RECOVER_OPTIONS,
     )
     .runs(async () => (await import('../commands/recover.ts')).recover)

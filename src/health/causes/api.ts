@@ -142,14 +142,21 @@ export const API_CAUSES = {
     follows: ['writes', 'quorum', 'kube-vip', 'keepalived', 'haproxy', 'kube-apiserver'],
     isOfSettings: true,
   }),
-  'virtual-ip-twice': cause<{ readonly address: string; readonly nodes: readonly string[] }>({
+  'virtual-ip-twice': cause<{
+    readonly holder: 'kube-vip' | 'keepalived';
+    readonly address: string;
+    readonly nodes: readonly string[];
+  }>({
     code: 'endpoint',
     what: ({ address, nodes }) => `${listed(nodes)} have the virtual IP ${address} at the same time`,
-    repair: ({ address }) =>
-      `check that these nodes can connect to each other; with keepalived, allow VRRP. If the address was left behind, remove it there with \`ip address del ${address} dev DEVICE\``,
+    repair: ({ address, holder }, { kubectl }) => {
+      const remove = `\`ip address flush to ${address}\``;
+      return holder === 'kube-vip'
+        ? `\`${kubectl} get lease -n kube-system plndr-cp-lock\` shows the node that should have it; run ${remove} on the others`
+        : `check that these nodes can connect to each other, and allow VRRP. If the address was left behind, remove it there with ${remove}`;
+    },
     breaks: ['endpoint'],
     follows: ['kube-vip', 'keepalived', 'kube-apiserver'],
-    isOnlyCause: true,
   }),
   'endpoint-down': cause<EndpointFailure & { readonly ready: readonly string[]; readonly holder: string | undefined }>({
     code: 'endpoint',

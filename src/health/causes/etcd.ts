@@ -1,6 +1,7 @@
 import { bytesInWords, listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
-import { cause } from './cause.ts';
+import { type Move, moveText } from '../etcd-data/addresses.ts';
+import { CLUSTER_PARTS, cause, WHOLE_NODE } from './cause.ts';
 
 interface Database {
   readonly bytes: number;
@@ -15,8 +16,23 @@ const needsQuota = ({ bytesInUse, quota }: Database): boolean => bytesInUse > WI
 
 const RAISE_QUOTA = 'raise quota-backend-bytes in spec.etcd.local.extraArgs and run `bootstrap apply`';
 
+const NEED_ADDRESS = WHOLE_NODE.filter((part) => part !== 'runtime' && part !== 'kubelet');
+
 /** Causes in the data and the members of etcd. */
 export const ETCD_CAUSES = {
+  'cluster-moved': cause<Pick<Move, 'members'>>({
+    code: 'etcd-quorum',
+    what: moveText,
+    repair: () => '`bootstrap recover` moves the cluster to the new addresses, with its data',
+    breaks: [...NEED_ADDRESS, ...CLUSTER_PARTS, 'files'],
+  }),
+  'node-moved': cause<Pick<Move, 'members'>>({
+    code: 'etcd-member',
+    what: moveText,
+    repair: () => '`bootstrap apply` gives the member its new address',
+    action: 'plan',
+    breaks: [...NEED_ADDRESS, 'files'],
+  }),
   'etcd-damaged': cause<{ readonly detail: string; readonly source: 'members' | 'members-for-several' | 'best-copy' }>({
     code: 'etcd-damaged',
     what: ({ detail }) => detail,
@@ -56,6 +72,15 @@ export const ETCD_CAUSES = {
     },
     action: ({ others }) => (others.length ? 'plan' : undefined),
     breaks: ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kube-vip', 'node'],
+  }),
+  'etcd-data-left': cause<{ readonly path: string }>({
+    code: 'nothing-applied',
+    what: ({ path }) => `it has no revision, but etcd data in ${path}`,
+    repair: () =>
+      '`bootstrap recover` continues with the newest intact data of this cluster. For a new cluster, move that data away, and run `bootstrap apply`',
+    breaks: ['files'],
+    follows: ['quorum'],
+    isOnlyCause: true,
   }),
   'etcd-removed': cause({
     code: 'component',

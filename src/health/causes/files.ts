@@ -11,6 +11,7 @@ export const FILE_CAUSES = {
     repair: ({ areWorkers }) =>
       `\`bootstrap apply\` ${areWorkers ? 'installs what the cluster file specifies' : 'creates the control plane'}`,
     action: 'plan',
+    follows: ['files'],
   }),
   outdated: cause<{ readonly lines: readonly string[]; readonly hint: string }>({
     code: 'outdated',
@@ -24,7 +25,7 @@ export const FILE_CAUSES = {
         ? `a new etcd cluster was created here, but the snapshot has not been restored (since ${time})`
         : `an etcd restore was interrupted here (${time})`,
     repair: () => '`bootstrap recover` resumes it',
-    breaks: WHOLE_NODE,
+    breaks: [...WHOLE_NODE, 'files'],
   }),
   'restore-cancelled': cause<{ readonly time: string; readonly copy: string }>({
     code: 'unfinished',
@@ -58,6 +59,7 @@ export const FILE_CAUSES = {
       `\`bootstrap apply --node ${node}\` completes it, \`bootstrap rollback --node ${node}\` undoes it`,
     action: 'plan',
     breaks: ({ state }) => (state === 'preparing' ? [] : WHOLE_NODE.filter((part) => part !== 'runtime')),
+    follows: ['files'],
   }),
   drift: cause<{
     readonly revision: number | undefined;
@@ -95,6 +97,7 @@ export const FILE_CAUSES = {
     what: () => 'the cluster file has changes that are not applied',
     repair: () => '`bootstrap plan` shows them, `bootstrap apply` applies them',
     action: 'plan',
+    follows: ['files'],
   }),
   'pods-differ': cause({
     code: 'not-applied',

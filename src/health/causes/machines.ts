@@ -68,7 +68,7 @@ export const MACHINE_CAUSES = {
     what: ({ address, others }) =>
       `it no longer has its address ${address}${others.length ? `, but ${listed(others)}` : ''}`,
     repair: ({ address }, { node }) =>
-      `give ${node} the address ${address} again, as a static address or a DHCP reservation: certificates and etcd depend on it`,
+      `give ${node} the address ${address} again, as a static address or a DHCP reservation: certificates and etcd depend on it. To keep a new address, set it in the cluster file`,
     breaks: [...WHOLE_NODE, 'endpoint'],
     // behind NAT, a machine does not have the address that others use
     isOnlyCause: true,
@@ -129,9 +129,15 @@ export const MACHINE_CAUSES = {
     breaks: WHOLE_NODE,
     follows: ['runtime'],
   }),
-  'runtime-fails': cause<{ readonly unit: string; readonly why: string; readonly state?: 'masked' | 'disabled' }>({
+  'runtime-fails': cause<{
+    readonly unit: string;
+    readonly why: string;
+    readonly state?: 'masked' | 'disabled';
+    readonly logged?: string;
+  }>({
     code: 'runtime',
-    what: ({ why }) => `its container runtime does not respond, so no pod can start there: ${why}`,
+    what: ({ why, logged }) =>
+      `its container runtime does not respond, so no pod can start there: ${why}${logged ? `. Its log has: ${logged}` : ''}`,
     repair: ({ unit, state }, { node }) =>
       state
         ? `unless that is intended, run \`${state === 'masked' ? `systemctl unmask ${unit} && ` : ''}systemctl enable --now ${unit}\` on ${node}`

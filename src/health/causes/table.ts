@@ -18,6 +18,7 @@ const { 'etcd-damaged': damaged, 'etcd-data-missing': dataMissing, 'etcd-removed
  */
 export const CAUSES = {
   ...{ 'nothing-applied': nothingApplied, outdated },
+  ...{ 'cluster-moved': ETCD_CAUSES['cluster-moved'], 'node-moved': ETCD_CAUSES['node-moved'] },
   ...CERTIFICATE_CAUSES,
   ...MACHINE_CAUSES,
   // `apply` cannot repair their nodes before them

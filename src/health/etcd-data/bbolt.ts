@@ -144,7 +144,20 @@ export type ReadPart = (offset: number, bytes: number) => Promise<Buffer>;
 const MAX_DEPTH = 16;
 
 /** The last entry of a bucket, from a few pages; undefined if it has none. @throws DamagedDatabase */
-export async function lastEntry<T>(readPart: ReadPart, bucket: string, readEntry: ReadEntry<T>) {
+export const lastEntry = async <T>(readPart: ReadPart, bucket: string, readEntry: ReadEntry<T>) =>
+  (await readEntries(readPart, bucket, readEntry, (children) => children.slice(-1))).at(-1);
+
+/** The entries of a small bucket, from a few pages. @throws DamagedDatabase */
+export const allEntries = <T>(readPart: ReadPart, bucket: string, readEntry: ReadEntry<T>) =>
+  readEntries(readPart, bucket, readEntry, (children) => children);
+
+/** @param follow selects the children of a branch that are read */
+async function readEntries<T>(
+  readPart: ReadPart,
+  bucket: string,
+  readEntry: ReadEntry<T>,
+  follow: (children: readonly number[]) => readonly number[],
+): Promise<readonly T[]> {
   const { pageSize, root } = metaIn(await readPart(0, HEAD_BYTES));
   const pageAt = async (number: number, depth: number): Promise<Page<T>> => {
     const offset = number * pageSize;
@@ -160,11 +173,12 @@ export async function lastEntry<T>(readPart: ReadPart, bucket: string, readEntry
     for (const child of children) found ??= await findBucket(child, depth + 1);
     return found;
   };
-  const lastBelow = async (at: number | Page<T>, depth: number): Promise<T | undefined> => {
+  const entriesBelow = async (at: number | Page<T>, depth: number): Promise<readonly T[]> => {
     const { children, entries } = typeof at === 'number' ? await pageAt(at, depth) : at;
-    const child = children.at(-1);
-    return child === undefined ? entries.at(-1) : lastBelow(child, depth + 1);
+    const all = [...entries];
+    for (const child of follow(children)) all.push(...(await entriesBelow(child, depth + 1)));
+    return all;
   };
   const found = await findBucket(root, 0);
-  return found === undefined ? undefined : lastBelow(found, 0);
+  return found === undefined ? [] : entriesBelow(found, 0);
 }

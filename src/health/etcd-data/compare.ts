@@ -7,14 +7,21 @@ export interface IntactData {
   readonly revision: number;
   /** Of the last write, see `SnapshotContents`. */
   readonly time: number | undefined;
+  /** The names of its Nodes. */
+  readonly nodes?: readonly string[] | undefined;
   /** Its hash at the revision of each copy, unless it does not have that revision yet, or has compacted it. */
   readonly hashes: ReadonlyMap<number, number>;
 }
 
-/** `damaged`: it can never be used. `unreadable`: it may be intact, and of any revision up to `atMost`. */
+/** `damaged`: it can never be used. `unreadable`: it may be intact, and of any revision up to `atMost`. `isDenied`: no key can read its bucket. */
 type UnusableData =
   | { readonly kind: 'damaged'; readonly why: string }
-  | { readonly kind: 'unreadable'; readonly why: string; readonly atMost?: number | undefined };
+  | {
+      readonly kind: 'unreadable';
+      readonly why: string;
+      readonly atMost?: number | undefined;
+      readonly isDenied?: boolean;
+    };
 
 /** The database of a member, or a snapshot. */
 export interface Copy<Data = IntactData | UnusableData> {
@@ -25,18 +32,19 @@ export interface Copy<Data = IntactData | UnusableData> {
   readonly data: Data;
 }
 
-type History = Pick<SnapshotContents, 'revision' | 'oldestRevision' | 'time' | 'hash'>;
+type History = Pick<SnapshotContents, 'revision' | 'oldestRevision' | 'time' | 'hash'> & Pick<IntactData, 'nodes'>;
 
 /** The result of reading a copy. */
 export type ReadData = ({ readonly kind: 'intact' } & History) | UnusableData;
 
 /** Leaves out the objects, which need much memory. */
-export const readDataOf = ({ revision, oldestRevision, time, hash }: History): ReadData => ({
+export const readDataOf = ({ revision, oldestRevision, time, hash, nodes }: History): ReadData => ({
   kind: 'intact',
   revision,
   oldestRevision,
   time,
   hash,
+  nodes,
 });
 
 /** Computes the hashes that make these copies comparable. */
@@ -51,7 +59,7 @@ export function withHashes<T extends Copy<ReadData>>(copies: readonly T[]): read
     if (data.kind !== 'intact') return { ...copy, data };
     const own = points.filter(({ having }) => having.includes(data));
     const hashes = new Map(own.map(({ from, to }) => [to, data.hash(from, to)]));
-    return { ...copy, data: { kind: 'intact', revision: data.revision, time: data.time, hashes } };
+    return { ...copy, data: { kind: 'intact', revision: data.revision, time: data.time, nodes: data.nodes, hashes } };
   });
 }
 

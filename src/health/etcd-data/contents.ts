@@ -13,6 +13,8 @@ export interface SnapshotContents {
   readonly time: number | undefined;
   /** Key → the prefix that names the encryption of its value; '' if it is not encrypted. */
   readonly values: ReadonlyMap<string, string>;
+  /** The names of the Nodes. */
+  readonly nodes: readonly string[];
   /** The complete ConfigMap `kube-system/bootstrap`, in the storage format of the API, which is binary; '' if it is missing. */
   readonly identity: string;
   /** A checksum of the state at revision `from` and of the writes up to `to`. Like etcd's, it is the same on all intact members. */
@@ -65,9 +67,17 @@ export async function readContents(produce: Parameters<typeof readBuckets>[0]): 
     oldestRevision,
     time: writes.findLast(({ time }) => time)?.time,
     values,
+    nodes: nodesIn([...values.keys()]),
     identity: last.find(([key]) => key.endsWith(IDENTITY))?.[1] ?? '',
     hash: hasherOf(writes),
   };
+}
+
+/** Nodes are stored as `PREFIX/minions/NAME`. A namespace can have that name too, but its objects are deeper than that. */
+export function nodesIn(keys: readonly string[]): readonly string[] {
+  const paths = keys.filter((key) => key.includes('/minions/')).map((key) => key.split('/'));
+  const depth = paths.reduce((least, { length }) => Math.min(least, length), Infinity);
+  return paths.flatMap((path) => (path.length === depth ? path.slice(-1) : []));
 }
 
 /** Keeps only numbers. */

@@ -103,7 +103,7 @@ function virtualIp({ cluster, nodes, members, looks, balancerError = '' }: Clust
   const isMissing = !holders.length && known.length === members.length && isEndpointDown(looks);
   const findings = [
     ...(isMissing ? [finding('error', 'no-virtual-ip', { address, holder, why: balancerError })] : []),
-    ...(holders.length > 1 ? [finding('warning', 'virtual-ip-twice', { address, nodes: holders })] : []),
+    ...(holders.length > 1 ? [finding('warning', 'virtual-ip-twice', { address, holder, nodes: holders })] : []),
   ];
   return { holders, findings };
 }

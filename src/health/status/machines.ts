@@ -62,9 +62,11 @@ function runtimeFindings(seen: ReachedNode): readonly Finding[] {
   if (service?.active === 'active' && why !== undefined && (runtime?.timedOut || IS_TIMEOUT.test(why)))
     return [finding('error', 'runtime-hangs', { unit: service.unit, why })];
   const unit = service?.unit ?? (/\bcrio\b/.test(why ?? '') ? 'crio' : 'containerd');
+  const logged = oneLine((machine.get('runtime-error')?.[0]?.[0] ?? '').replace(/^time=\S+ level=\S+ msg=/, ''), 400);
   return [
     finding('error', 'runtime-fails', {
       unit,
+      ...(logged && { logged }),
       why: why ?? `${unit}.service is ${service?.active}${service?.off ? ` and ${service.off}` : ''}`,
       ...(service?.off && { state: service.off }),
     }),

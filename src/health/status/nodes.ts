@@ -50,8 +50,10 @@ function ownFindings(
     return [...processes, ...(revision.wanted === false ? [finding('warning', 'pods-differ', undefined)] : [])];
   const isNew = revision.current === undefined && revision.unfinished === undefined;
   const lostData = dataFindings(status, seen, observed);
+  const [path] = isNew && !seen.isWorker ? seen.contact.facts.etcdData : [];
   return [
     ...lostData,
+    ...(path === undefined ? [] : [finding('warning', 'etcd-data-left', { path: oneLine(path) })]),
     // its missing components are not reported separately
     ...(isNew ? (lostData.length ? [] : [neverApplied(status)]) : [...processes, ...objectFindings(seen, wanted)]),
     ...revisionFindings(status),

@@ -1,15 +1,16 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { formerRevisions } from '../../machines/node-facts.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../../render/layout.ts';
-import type { Finding } from '../causes/table.ts';
+import { type Finding, finding } from '../causes/table.ts';
 import { BALANCER_PODS } from '../containers.ts';
 import type { EndpointProbe } from '../endpoints/reach.ts';
 import type { EndpointReport } from '../endpoints/report.ts';
+import { needsRestore, observeMove } from '../etcd-data/addresses.ts';
 import { findDamage, type MemberAccess, reportOf } from '../etcd-data/members.ts';
 import { type DataVerdict, NO_DAMAGE } from '../etcd-data/verdict.ts';
 import { etcdReports } from '../etcd-report.ts';
 import { type OutdatedDirectory, revisionTrustPaths } from '../generations.ts';
-import type { ManagedNode } from '../managed-node.ts';
+import { factsRequest, type ManagedNode } from '../managed-node.ts';
 import type { PodNetwork } from '../network/findings.ts';
 import type { NodeClient } from '../node-client.ts';
 import { isReached, type NodeParts, type NodeState, readNodeState } from '../node-state.ts';
@@ -113,5 +114,30 @@ export async function observeDamage(
     access,
     names.filter((name) => !empty.includes(name)),
     new Map(reports.flat()),
+  );
+}
+
+/** Members whose addresses have changed. Nodes that cannot be read are reported separately. @param names all control-plane nodes */
+export async function moveFindings(
+  controlPlane: readonly ManagedNode[],
+  names: readonly string[],
+  etcd: EtcdObservation,
+  nodes: readonly NodeState[],
+): Promise<readonly Finding[]> {
+  if (etcd.kind !== 'seen' && etcd.kind !== 'silent') return [];
+  const members = etcd.kind === 'seen' ? etcd.view.members : [];
+  if (members.length && members.every(({ healthy }) => healthy)) return [];
+  // also of nodes that are not selected, because they count for the quorum
+  const factsOf = (node: ManagedNode) =>
+    nodes.filter(isReached).find((each) => each.node === node.name)?.contact.facts ??
+    node.agent.facts(factsRequest(node)).catch(() => undefined);
+  const facts = new Map(await Promise.all(controlPlane.map(async (node) => [node.name, await factsOf(node)] as const)));
+  const move = await observeMove(controlPlane, (name) => facts.get(name), members, names.length).catch(() => undefined);
+  if (!move) return [];
+  const usable = names.filter((name) => facts.get(name)?.etcdData.length !== 0);
+  if (needsRestore(move, usable))
+    return [finding('error', 'cluster-moved', { members: move.members }, { component: 'etcd' })];
+  return move.members.map((each) =>
+    finding('error', 'node-moved', { members: [each] }, { node: each.node, component: 'etcd' }),
   );
 }

@@ -232,7 +232,11 @@ export const endpoints = ({ controlPlane }: Pick<ProcessChange, 'controlPlane'>)
  * on it at its own port. With kube-vip, kube-apiserver does, because it listens on all addresses of its machine; that works with
  * either load balancer.
  */
-export const heldAddress: Rule<ProcessChange> = ({ controlPlane, unseen }) => {
+export const heldAddress: Rule<ProcessChange> = ({ controlPlane, unseen, readyApis }) => {
+  const addressOf = (running: Running) => apiServerFlag(running, 'advertise-address');
+  const hasMoved = controlPlane.every(({ now, wanted }) => addressOf(now) !== addressOf(wanted));
+  // the virtual IP has stayed in the old network
+  if (hasMoved && !readyApis.size && !unseen.length) return [];
   const field = 'spec.loadBalancer';
   const isKept = (now: HeldPlace, next: HeldPlace | undefined) =>
     next !== undefined && (sameEndpoint(now, next) || (now.by === 'kube-vip' && now.host === next.host));

@@ -107,7 +107,7 @@ export function runningWith({ files }: NodeFiles): Running {
 
 /** Compares the running cluster with the desired one. A cluster that has never started has no restrictions. */
 export async function clusterChange(
-  request: RolloutRequest,
+  request: Pick<RolloutRequest, 'nodes' | 'chosen' | (keyof RolloutRequest & keyof ClusterChange)>,
   { running, nodes: seen, situation, view }: Survey,
   observer: Pick<Observer, 'kubelets'>,
 ): Promise<ClusterChange> {

@@ -16,8 +16,8 @@ const NOT_UP = [
   'nothing was rolled back, so that you can find the cause; fix it and run `bootstrap apply` again',
 ] as const;
 const NOT_HEALTHY = [
-  'the new certificates are installed, but the control plane is not healthy',
-  'nothing was rolled back, because the old certificates have expired; `bootstrap status` shows the problem, `bootstrap apply` resumes',
+  'the new files are installed, but the control plane is not healthy',
+  'nothing was rolled back; `bootstrap status` shows the problem, `bootstrap apply` resumes',
 ] as const;
 
 /**

@@ -1,6 +1,7 @@
 import type { UnifiedDiff } from '../../config/unified-diff.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { rejectMovedCluster } from '../changes/addresses.ts';
 import { rewritesData } from '../changes/etcd.ts';
 import { rejectAll, rejectionsOf } from '../changes/reject-changes.ts';
 import type { ClusterChange } from '../changes/rejection.ts';
@@ -63,6 +64,7 @@ export interface Planned {
 export async function planAll(request: RolloutRequest, observer: Observer): Promise<Planned> {
   const { chosen, cluster, diff, now, isOutdated = false, keepsMembers = false } = request;
   const found = await survey(request, observer);
+  if (!isOutdated) await rejectMovedCluster(request, found);
   const { situation } = found;
   const areFixed = isOutdated || keepsMembers || !request.hasOwnEtcd || hasOnlyBegun(situation.nodes);
   const members = areFixed ? NO_MEMBER_CHANGES : memberChanges(request, found);

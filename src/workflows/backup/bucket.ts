@@ -1,6 +1,6 @@
 import { statSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import { type Bucket, deleteS3Object, listObjects, readS3Object } from '../../clients/s3-client.ts';
+import { type Bucket, BucketDenied, deleteS3Object, listObjects, readS3Object } from '../../clients/s3-client.ts';
 import { bucketUrl, type S3Settings, s3Of } from '../../config/cluster.ts';
 import { FORMATS } from '../../config/formats.ts';
 import { readTextFile } from '../../config/read-file.ts';
@@ -89,7 +89,7 @@ function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | u
   const [id, secret, caFile] = [env('ACCESS_KEY_ID'), env('SECRET_ACCESS_KEY'), env('CA_BUNDLE')];
   const [accessKeyId, key] = id && secret ? [id, secret] : (own?.reveal().split(/:(.*)/s) ?? []);
   if (!accessKeyId || !key)
-    throw new BootstrapError('usage', `there is no key for the bucket ${name}`, {
+    throw new BucketDenied('usage', `there is no key for the bucket ${name}`, {
       hint: 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_ENDPOINT_URL unless it is at AWS',
     });
   const settings = s3?.bucket === name ? s3 : undefined;

@@ -1,5 +1,6 @@
 import { open } from 'node:fs/promises';
 import { basename, resolve } from 'node:path';
+import { BucketDenied } from '../../clients/s3-client.ts';
 import { type ReadData, readDataOf, withHashes } from '../../health/etcd-data/compare.ts';
 import { lastRevision } from '../../health/etcd-data/contents.ts';
 import { databaseOf, readMember } from '../../health/etcd-data/members.ts';
@@ -115,10 +116,14 @@ export async function withSnapshots(
     floor = accepted.find(({ member }) => member === undefined)?.data.revision ?? 0;
   }
   const places = failures.map(
-    ({ message, hint }): ReadCandidate => ({
+    (error): ReadCandidate => ({
       source: '',
       instance: own ?? '',
-      data: { kind: 'unreadable', why: hint ? `${message} (${hint})` : message },
+      data: {
+        kind: 'unreadable',
+        why: error.hint ? `${error.message} (${error.hint})` : error.message,
+        isDenied: error instanceof BucketDenied,
+      },
     }),
   );
   return withHashes<ReadCandidate>([...members, ...found.values(), ...places]);
@@ -183,6 +188,11 @@ async function readSnapshot(
     if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
     const why = error.message.replace(`${file}: `, '').replace(`${source}: `, '');
     if (error instanceof UnusableSnapshot || error instanceof DamagedAgeFile) return { kind: 'damaged', why };
-    return { kind: 'unreadable', why: error.hint ? `${why} (${oneLine(error.hint, 300)})` : why, atMost };
+    return {
+      kind: 'unreadable',
+      why: error.hint ? `${why} (${oneLine(error.hint, 300)})` : why,
+      atMost,
+      isDenied: error instanceof BucketDenied,
+    };
   }
 }

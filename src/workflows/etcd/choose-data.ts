@@ -44,11 +44,14 @@ export function chooseData(candidates: readonly Candidate[], own: Instance | und
   const mayBeNewer = ({ data }: Candidate) =>
     data.kind === 'unreadable' && (data.atMost ?? Infinity) > (best?.data.revision ?? 0);
   const unread = ours.filter(mayBeNewer);
-  if (unread.length) return { kind: 'unreadable', unread, best };
+  // a key that can only write is the recommended one, so it must not prevent a recovery
+  if (unread.some((each) => !best || !isDenied(each))) return { kind: 'unreadable', unread, best };
   if (!best) return { kind: 'nothing' };
   const rivals = others.filter((other) => contradicts(other, best));
   return rivals.length ? { kind: 'disputed', options: [best, ...rivals] } : { kind: 'chosen', best };
 }
+
+export const isDenied = ({ data }: Candidate): boolean => data.kind === 'unreadable' && data.isDenied === true;
 
 /** The clusters whose snapshots count. While a member may have data, that is only its own, unless its machine was reinstalled. */
 export function clustersOf<Data extends { readonly kind: string }>(

@@ -1,3 +1,4 @@
+import { type Move, needsRestore } from '../../health/etcd-data/addresses.ts';
 import type { DamagedMembers } from '../../health/etcd-data/damage.ts';
 import { canRebuild, type DataVerdict, haveQuorumWithout } from '../../health/etcd-data/verdict.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
@@ -17,6 +18,7 @@ export interface ObservedEtcd {
   /** Empty if no member returns the list. */
   readonly members: readonly EtcdMemberView[];
   readonly leader: string | undefined;
+  readonly move?: Move | undefined;
   /** Milliseconds since 1970. */
   readonly now: number;
 }
@@ -24,7 +26,7 @@ export interface ObservedEtcd {
 export type EtcdDataState =
   /** There is a quorum, or enough members have undamaged data to form one. `canRebuild`: the damaged ones can be replaced now. */
   | { readonly kind: 'none'; readonly damaged: DamagedMembers; readonly canRebuild: boolean }
-  /** Too few members have undamaged data for a quorum, or it is unknown which ones do. */
+  /** Too few members have undamaged data and their previous address for a quorum, or it is unknown which ones do. */
   | {
       readonly kind: 'quorum';
       readonly damaged: DamagedMembers;
@@ -140,13 +142,14 @@ export function findUnfinishedRestore(
  * @throws BootstrapError `refused` if a restore would create a second cluster, or might lose the data of an unreachable member
  */
 export function etcdDataState(observed: ObservedEtcd, verdict: DataVerdict): EtcdDataState {
-  const { nodes, members, leader, peerUrls } = observed;
+  const { nodes, members, leader, peerUrls, move } = observed;
   const { damaged, disputed } = verdict;
   const holders = holdersIn(observed);
   const sound = holders.filter((name) => !damaged.has(name));
   const voters = members.length ? members.filter(({ voter }) => voter).length : nodes.length;
   const hasQuorum = damaged.size ? haveQuorumWithout(damaged, members) : leader !== undefined;
-  if (!disputed.length && (hasQuorum || sound.length >= quorumOf(voters)))
+  const isMoved = move !== undefined && needsRestore(move, [...sound, ...unreachableIn(observed)]);
+  if (!disputed.length && !isMoved && (hasQuorum || sound.length >= quorumOf(voters)))
     return { kind: 'none', damaged, canRebuild: hasQuorum || canRebuild(verdict, members, nodes.length) };
   rejectIfUnreachable(observed);
   const elsewhere = members.filter(

@@ -6,6 +6,7 @@ import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/mana
 import { begunRestore, type NodeFacts } from '../../machines/node-facts.ts';
 import { type Connections, refreshAll } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
+import { surveyMove } from '../../rollout/changes/addresses.ts';
 import { desiredMembers } from '../../rollout/control-plane/members.ts';
 import { type Survey, survey } from '../../rollout/survey.ts';
 import { pause } from '../../util/concurrency.ts';
@@ -24,7 +25,8 @@ export async function observeMembers(
   const { members, leader } = found.view.etcd;
   const facts = new Map([...found.nodes].map(([name, node]) => [name, node.facts]));
   const peerUrls = controlPlane.flatMap((node) => desiredMembers(node).map((member) => member.peerUrls));
-  return { nodes, facts, peerUrls, members, leader, now: Date.now(), found };
+  const move = await surveyMove({ controlPlane, nodes }, found);
+  return { nodes, facts, peerUrls, members, leader, move, now: Date.now(), found };
 }
 
 /** Milliseconds in which a member that has just been started fails because of its data. */

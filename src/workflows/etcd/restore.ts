@@ -9,15 +9,18 @@ import { etcdDataDir, etcdSetting, processOf, shutdownDelay } from '../../health
 import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
 import type { NodeAgent, RestoreOptions, SnapshotFile } from '../../machines/agent.ts';
 import { begunRestore } from '../../machines/node-facts.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
+import { type Connections, readyApi, refreshAll, withDesiredFiles } from '../../operation/connections.ts';
 import { type ConnectedCluster, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { COMPONENT_MANIFESTS, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
+import { rejectMovedCluster } from '../../rollout/changes/addresses.ts';
 import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { removeOtherSubjects } from '../../rollout/objects/apply-objects.ts';
+import { survey } from '../../rollout/survey.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../../util/failed-check.ts';
 import { isoSeconds, listed } from '../../util/text.ts';
@@ -28,6 +31,8 @@ import { keepReading, providersOn, rejectUnread, undecryptableWith, unreadable }
 import { type CheckedSnapshot, noteOf, objectsIn, readSnapshotFile, rejectOtherCluster } from './check-snapshot.ts';
 import { revisionAfterRestore } from './choose-data.ts';
 import { findUnfinishedRestore } from './data-state.ts';
+import { findLostNodes, readCurrentNodes, warnOfLostNodes } from './lost-nodes.ts';
+import { commitMovedFiles, installMovedFiles, settleRevision } from './move-files.ts';
 import { RESETTING, resetNetwork, scheduleNetworkReset, VERIFYING, verifyNetwork } from './restored-network.ts';
 import { originOf, sentTo, takenAt, timeInName, trySnapshot } from './snapshot.ts';
 
@@ -39,6 +44,8 @@ export interface RestoreRequest extends ClusterDirectory {
   readonly nodes?: ReadonlySet<string>;
   /** Ignore an unfinished restore of an earlier run. */
   readonly isAnew?: boolean;
+  /** For a move: the files with the new addresses. The members get these addresses, and the nodes these files. */
+  readonly movedFiles?: readonly NodeFiles[] | undefined;
   /** Accept a snapshot without any information about its cluster. */
   readonly acceptsUnknown: boolean;
   /** Shows what would be lost and asks the user. @throws if the answer is no */
@@ -55,6 +62,8 @@ export interface RestorePoint {
   readonly living: number | undefined;
   /** Damaged or disputed members still have a quorum. */
   readonly isServed?: boolean;
+  /** The Nodes that only newer data has. */
+  readonly lostNodes?: readonly string[];
 }
 
 /** While no etcd member runs. */
@@ -76,7 +85,13 @@ export function restorePointOf(
 /** `etcd restore`: like `restore`, and then resets the network of all nodes, which `recover` leaves to its `apply`. */
 export async function restoreCluster(run: Run, request: RestoreRequest): Promise<ReadonlyMap<string, string>> {
   const { space, loaded } = request;
-  const kept = await restore(run, request);
+  let lostNodes: readonly string[] = [];
+  const confirm = (point: RestorePoint) => {
+    lostNodes = point.lostNodes ?? [];
+    return request.confirm(point);
+  };
+  const kept = await restore(run, { ...request, confirm });
+  warnOfLostNodes(run, loaded.cluster, lostNodes);
   const machines = new Set(allNodes(loaded.cluster).map(({ name }) => name));
   await withChange(run, { space, loaded, needed: new Set(), machines }, async (opened) => {
     const { unreachable } = opened.connections;
@@ -100,14 +115,18 @@ export async function restoreCluster(run: Run, request: RestoreRequest): Promise
  *   nothing was stopped
  */
 export async function restore(run: Run, request: RestoreRequest): Promise<ReadonlyMap<string, string>> {
-  const { space, loaded, file } = request;
+  const { space, loaded, file, movedFiles } = request;
   const { cluster } = loaded;
   const needed = request.nodes ?? new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const snapshot =
     request.snapshot ?? (await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file))));
   return withChange(run, { space, loaded, needed, machines: needed }, async (opened, { record }) => {
-    const { connections } = opened;
+    const connections = withDesiredFiles(opened.connections, movedFiles ?? []);
     const nodes = connections.controlPlane;
+    if (!request.nodes) {
+      const all = { controlPlane: nodes, nodes: [...needed], hasOwnEtcd: true };
+      await rejectMovedCluster(all, await survey(all, connections.observer));
+    }
     // even if an earlier run has removed the manifests
     await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.fileSet))));
     const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
@@ -117,7 +136,8 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
     if (from) run.note(`resuming the restore of ${from.time}`);
     else {
       const canCancel = begun.every((restore) => !begunRestore({ restore }));
-      await prepare(run, request, opened, { snapshot, living, canCancel });
+      if (movedFiles) await allEnded(nodes.map((node) => settleRevision(node, withoutGates('restore'))));
+      await prepare(run, request, { ...opened, connections }, { snapshot, living, canCancel });
     }
     // a resumed restore may have started its members already
     const replaced = new Set(from ? [] : before.map(({ clusterId }) => clusterId));
@@ -126,7 +146,11 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
     const isRunning = from && !lacksQuorum && begun.every((each) => !each || each.state === 'placed');
     const change = async () => {
       if (!isRunning) await run.step('stopping the control plane', () => stopAll(run, nodes));
-      const kept = await replaceData(run, connections, replaced, origin?.instance);
+      const kept = await replaceData(run, connections, {
+        replaced,
+        instance: origin?.instance,
+        isMove: movedFiles !== undefined,
+      });
       await removeRestoredAccess(run, loaded, opened);
       return kept;
     };
@@ -154,12 +178,18 @@ async function removeRestoredAccess(
   }
 }
 
-/** @param replaced the IDs of the etcd clusters that must no longer run. @param instance of the snapshot, if it is known */
+interface Replacing {
+  /** The IDs of the etcd clusters that must no longer run. */
+  readonly replaced: ReadonlySet<string>;
+  /** Of the snapshot, if it is known. */
+  readonly instance: string | undefined;
+  readonly isMove: boolean;
+}
+
 async function replaceData(
   run: Run,
   connections: Connections,
-  replaced: ReadonlySet<string>,
-  instance: string | undefined,
+  { replaced, instance, isMove }: Replacing,
 ): Promise<ReadonlyMap<string, string>> {
   const agents = connections.controlPlane.map(({ agent }) => agent);
   const install = async (agent: NodeAgent) => {
@@ -167,11 +197,18 @@ async function replaceData(
     return place === undefined ? [] : [[agent.node, place] as const];
   };
   const kept = new Map((await run.step('installing the restored data', () => Promise.all(agents.map(install)))).flat());
+  if (isMove) {
+    await run.step('installing the files for the new addresses', () =>
+      allEnded(connections.controlPlane.map((node) => installMovedFiles(node, withoutGates('restore')))),
+    );
+    for (const node of connections.controlPlane) connections.observer.learn(node, manifestsOf(node.fileSet));
+  }
   // the initial members need each other
   await start(run, connections, ['etcd']);
   await checkMembers(connections, replaced);
   await start(run, connections, ['kube-apiserver']);
   await start(run, connections, ['kube-controller-manager', 'kube-scheduler']);
+  if (isMove) await allEnded(connections.controlPlane.map(commitMovedFiles));
   const own = await instanceOn(connections.controlPlane);
   // its own snapshots so far are those of an empty cluster
   if (own !== undefined && beganEmpty(own) && instance !== undefined && instance !== own) {
@@ -208,14 +245,19 @@ interface Preparing extends Pick<RestorePoint, 'living'> {
 /** Does everything that is possible while the cluster still runs: verifies the snapshot and copies it to each node. */
 async function prepare(
   run: Run,
-  { space, loaded, file, nodes, acceptsUnknown, confirm }: RestoreRequest,
-  { rendered, connections: { controlPlane, observer } }: ConnectedCluster,
+  { space, loaded, file, nodes, movedFiles, acceptsUnknown, confirm }: RestoreRequest,
+  opened: ConnectedCluster,
   { snapshot, living, canCancel }: Preparing,
 ): Promise<void> {
+  const { rendered } = opened;
+  const { controlPlane, observer } = opened.connections;
   const [first] = controlPlane;
   if (!first) return;
   const members = await Promise.all(
-    controlPlane.map(async (node) => ({ agent: node.agent, own: await memberOn(node) })),
+    controlPlane.map(async (node) => ({
+      agent: node.agent,
+      own: memberIn(node.name, movedFiles ? desiredManifest(node) : await installedManifest(node)),
+    })),
   );
   const restored = members.map(({ own }) => own);
   // `recover` has already selected the nodes
@@ -232,7 +274,8 @@ async function prepare(
   );
   const store = openPkiStore(space.dir);
   await rejectUnread(store, 'the snapshot', undecryptableWith(unread, present), present);
-  await confirm({ ...restorePointOf(space.dir, { file, snapshot, contents }), ...tried, living });
+  const lostNodes = nodes ? [] : findLostNodes(contents, await readCurrentNodes(opened));
+  await confirm({ ...restorePointOf(space.dir, { file, snapshot, contents }), ...tried, living, lostNodes });
   // kube-apiservers have its key now, but would lose it with the next `apply`
   const leaving = await keepReading(store, unread, present);
   if (leaving.length)
@@ -286,10 +329,16 @@ export function rejectOthers(
 /** The name of the manifest while etcd is stopped (templates/node/node.sh: set_hidden). */
 const HIDDEN = `${MANIFESTS}/.etcd.yaml.bootstrap-new`;
 
-/** The member according to the node's manifest. @throws BootstrapError if that is missing or incomplete */
-async function memberOn({ name, agent }: ManagedNode): Promise<OwnMember> {
+async function installedManifest({ agent }: ManagedNode): Promise<string | undefined> {
   const found = await agent.read([ETCD_MANIFEST, HIDDEN]);
-  const text = (found.get(ETCD_MANIFEST) ?? found.get(HIDDEN))?.toString();
+  return (found.get(ETCD_MANIFEST) ?? found.get(HIDDEN))?.toString();
+}
+
+const desiredManifest = ({ fileSet }: ManagedNode) =>
+  manifestsOf(fileSet).find(({ path }) => path === ETCD_MANIFEST)?.text;
+
+/** The member according to the manifest of a node. @throws BootstrapError if that is missing or incomplete */
+function memberIn(name: string, text: string | undefined): OwnMember {
   if (text === undefined)
     throw new BootstrapError('refused', `${ETCD_MANIFEST} is missing`, {
       node: name,

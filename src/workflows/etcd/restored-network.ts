@@ -4,7 +4,7 @@ import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
 import { annotateRecord, recordAnnotation } from '../../health/generations.ts';
-import type { ManagedNode } from '../../health/managed-node.ts';
+import { factsRequest, type ManagedNode, readReachable } from '../../health/managed-node.ts';
 import { observePodNetwork } from '../../health/network/findings.ts';
 import { DNS_PODS, deletePods, FLANNEL_PODS, PROXY_PODS, startingNetworkPods } from '../../health/network/pods.ts';
 import { withoutPodNetwork } from '../../health/network/probe.ts';
@@ -148,9 +148,27 @@ async function onNode(run: Run, { controlPlane }: Connections, node: ManagedNode
   }
 }
 
-/** @throws BootstrapError `failed` if pods cannot use the restored cluster, although all its machines are reachable */
+/** Machines without a revision have never been nodes. */
+async function rejectUnregistered(api: ApiClient, { controlPlane, workers, signal }: Connections): Promise<void> {
+  const objects = await api.list(PATHS.nodes.all, { signal });
+  const missing = [...controlPlane, ...workers].filter(
+    (node) => registersNode(node.fileSet) && !objectOf(objects, node),
+  );
+  const { found } = await readReachable(missing, async (node) => {
+    const { current, kubelet } = await node.agent.facts(factsRequest(node));
+    return current === undefined ? [] : [`${node.name} (its kubelet is ${kubelet.active})`];
+  });
+  const names = found.flat().join(', ');
+  if (!names) return;
+  throw new BootstrapError('failed', `etcd is restored, but these nodes have not registered: ${names}`, {
+    hint: 'do not restore it again; `bootstrap status` shows what they need',
+  });
+}
+
+/** @throws BootstrapError `failed` if a node has not registered, or if pods cannot use the restored cluster, although all its machines are reachable */
 export async function verifyNetwork(run: Run, { loaded: { cluster }, connections }: NetworkInput): Promise<void> {
   const api = await readyApi(connections);
+  await rejectUnregistered(api, connections);
   if (await lacksNetwork(api, cluster)) return;
   const { signal } = run;
   let problems: readonly Problem[] = [];

@@ -6,11 +6,13 @@ import type { Run } from '../../operation/run.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count, listed, timeInWords } from '../../util/text.ts';
+import { isS3Url } from '../backup/bucket.ts';
 import { fetchSnapshot } from '../backup/fetch-snapshot.ts';
 import { choiceLines, type Instance } from '../backup/instances.ts';
 import { NOT_READ, type ReadCandidate, withSnapshots } from './candidates.ts';
 import { type CheckedSnapshot, checkSnapshot, noteOf } from './check-snapshot.ts';
-import { type Candidate, type Choice, chooseData, membersNewerThan, newestFirst } from './choose-data.ts';
+import { type Candidate, type Choice, chooseData, isDenied, membersNewerThan, newestFirst } from './choose-data.ts';
+import { findLostNodes, intactIn } from './lost-nodes.ts';
 import { originOf, snapshotsIn } from './snapshot.ts';
 
 /** The data that `recover` restores, as a snapshot that has passed the checks. */
@@ -20,6 +22,8 @@ export interface Selected {
   readonly source: string;
   /** A line for each of the other candidates. */
   readonly others: readonly string[];
+  /** The Nodes that only newer candidates have. */
+  readonly lostNodes: readonly string[];
 }
 
 export interface Selecting {
@@ -47,6 +51,7 @@ export async function selectNewest(run: Run, selecting: Selecting): Promise<Sele
   const { best } = choice;
   for (const { source, member, data } of candidates)
     if (member === undefined && data.kind === 'damaged') run.warn(`${source} is skipped: ${data.why}`);
+  warnOfBucket(run, best, candidates);
   const checked = await fetchChecked(run, opened, best.source, fetched).catch((error: unknown) => {
     const next = newestFirst(candidates).find((each) => each !== best);
     if (run.signal.aborted || !(error instanceof BootstrapError) || !next) throw error;
@@ -59,7 +64,19 @@ export async function selectNewest(run: Run, selecting: Selecting): Promise<Sele
     throw new BootstrapError('refused', `${best.source} has changed since it was read`, {
       hint: 'run this command again',
     });
-  return { checked, source: best.source, others: otherLines(candidates, best.source) };
+  const lostNodes = findLostNodes(checked.contents, intactIn(candidates));
+  return { checked, source: best.source, others: otherLines(candidates, best.source), lostNodes };
+}
+
+function warnOfBucket(run: Run, best: Candidate, candidates: readonly Candidate[]): void {
+  const denied = candidates.find(isDenied);
+  if (denied) run.warn('the bucket cannot be read, and may have newer data', candidateLine(denied));
+  const member = newestFirst(candidates).find((each) => each.member !== undefined);
+  if (!member || !isS3Url(best.source)) return;
+  run.warn(
+    `a snapshot from the bucket is preferred to the intact data of ${member.member}, because it has a higher revision`,
+    `snapshots are not signed, so anyone who can write to the bucket can forge one. To use the member's data: ${optionLine(member)}`,
+  );
 }
 
 /**
@@ -82,7 +99,10 @@ export async function selectNamed(
   const isMember = members.some((each) => each.source === source);
   const [named, ...others] = withHashes([own, ...members]);
   const newer = !isMember && named && isIntact(named) ? membersNewerThan(named, others, sound) : [];
-  return newer.length ? { newer } : { checked, source, others: otherLines(others, source) };
+  if (newer.length) return { newer };
+  // without an intact member, only later snapshots show which Nodes have joined since
+  const known = others.some(isIntact) ? others : await withSnapshots(run, opened, members, instance, fetched);
+  return { checked, source, others: otherLines(others, source), lostNodes: findLostNodes(contents, intactIn(known)) };
 }
 
 /** `revision 122, last written 3 hours ago`, or why it cannot be used. */

@@ -5,6 +5,7 @@ import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
 import { run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { mapAt } from '../../world/json.ts';
+import { eventually } from '../../world/world.ts';
 
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   'changes of API objects over SSH',
@@ -65,6 +66,10 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         type: 'application/merge-patch+json',
         body: { metadata: { annotations: null } },
       });
+      // the API alone does not show that
+      const { stdout, stderr: notes } = ok('apply', '--objects', '--yes', ...settings);
+      expect(stdout + notes).toContain('agent-not-ready:NoExecute is not added to w1');
+      expect(await read(NODE)).toMatchObject({ spec: { taints: [] } });
       ok('apply', '--yes', ...settings);
       expect(await read(NODE)).toMatchObject({ spec: { taints: [startup] } });
       await api.request(NODE, {
@@ -91,6 +96,20 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(ok('etcd', 'restore', 'saved.db', '--yes', ...admins('ann')).stderr).toContain('removed User bob');
       const binding = await read('/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/bootstrap:admins');
       expect(binding).toMatchObject({ subjects: [{ name: 'ann' }] });
+    });
+
+    test('a restore names the Nodes that it loses, and fails if a listed one does not register', async () => {
+      const [listed, joined] = [await given().host('w2'), await given().join('scaled')];
+      const exists = async (name: string) => (await given().api('cp1').request(`/api/v1/nodes/${name}`)).status === 200;
+      given().clusterFile();
+      ok('apply', '--yes', '--node', 'w2');
+      await eventually('it has joined', () => exists('scaled'));
+      await listed.ssh('systemctl stop kubelet');
+      const { stderr } = run(given().dir, ['etcd', 'restore', 'saved.db', '--yes'], { status: 1 });
+      expect(stderr).toMatch(/are lost: scaled, w2\..*not in the cluster file: scaled\n.*have not registered: w2/s);
+      expect(await exists('scaled')).toBe(false);
+      await joined.ssh(/run `(.*?)` on their machines/.exec(stderr)?.[1] ?? 'false');
+      await eventually('it is back', () => exists('scaled'));
     });
   },
 );

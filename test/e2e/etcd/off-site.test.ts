@@ -1,10 +1,11 @@
 import { copyFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { BUCKET } from '../../support/s3-server.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { backUp, DIR, FOLDER, s3, shelveAge, startBucket } from '../support/bucket.ts';
 import { edit, must, newHosts, reinstallHosts, waitUntilHealthy } from '../support/cluster.ts';
+import { damage } from '../support/damage.ts';
 import { figure } from '../support/figures.ts';
 import { kubectl, kubeJson } from '../support/kube.ts';
 import { needNetworkImages } from '../support/network-images.ts';
@@ -138,6 +139,17 @@ describe('a cluster with a bucket for backups', { timeout: 20 * 60_000 }, () => 
     expect(await leftovers('cp1')).toContain('bootstrap-open');
     await until('nothing is left', async () => (await leftovers('cp1')) === '' || undefined, 90);
     expect(await inHost('cp1', `ls ${file}`)).toContain(file);
+  });
+
+  test('is recovered from its last member with a key that can only write', async () => {
+    await kubectl('create', 'configmap', 'only-in-member');
+    await damage(['cp2', 'cp3']);
+    const key = process.env['AWS_ACCESS_KEY_ID'];
+    vi.stubEnv('AWS_ACCESS_KEY_ID', '');
+    const recovered = await bootstrap('recover', '--yes');
+    vi.stubEnv('AWS_ACCESS_KEY_ID', key);
+    expect(must(recovered).stderr).toMatch(/the bucket cannot be read, and may have newer data.*403/s);
+    expect(await until('the API responds', () => kubectl('get', 'configmaps'))).toContain('only-in-member');
   });
 
   test('is recovered on new machines from the bucket alone, from a snapshot before a CA rotation', async () => {

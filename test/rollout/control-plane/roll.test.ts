@@ -414,8 +414,8 @@ describe('control-plane nodes with expired certificates', () => {
     const steps = ['cp1', 'cp2', 'cp3'].map((name) => stepOf(name));
     const said = textOf(await outcome(startAllAtOnce(context, steps, 'renewal')));
     expect(said).toBe(
-      'failed: the new certificates are installed, but the control plane is not healthy\ncp3: kube-apiserver: no answer\n' +
-        'nothing was rolled back, because the old certificates have expired; `bootstrap status` shows the problem, `bootstrap apply` resumes',
+      'failed: the new files are installed, but the control plane is not healthy\ncp3: kube-apiserver: no answer\n' +
+        'nothing was rolled back; `bootstrap status` shows the problem, `bootstrap apply` resumes',
     );
     expect(
       changes()

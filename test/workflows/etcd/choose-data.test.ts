@@ -24,11 +24,23 @@ function chosen(candidates: readonly ReadCandidate[], { own }: { own?: string } 
   return choice.kind === 'clusters' ? `clusters ${sources(choice.clusters.map(([newest]) => newest))}` : choice.kind;
 }
 
+const DENIED: ReadData = { kind: 'unreadable', why: 'HTTP 403', isDenied: true };
 const wrong = (revision: number, id = 1) => dataAt(revision, { corrupt: [5, id] });
 
 describe('the choice of data', () => {
   test.each<[string, readonly ReadCandidate[], string]>([
     ['is the newest member', members(dataAt(10), dataAt(30), dataAt(20)), 'cp2:db'],
+    ['is a member if no key can read the bucket', [...members(dataAt(10)), snapshot('s3', DENIED)], 'cp1:db'],
+    [
+      'needs that key if nothing else is intact',
+      [...members(DAMAGED), snapshot('s3', DENIED)],
+      'unreadable s3, else undefined',
+    ],
+    [
+      'still stops at other unreadable data',
+      [...members(dataAt(10), UNREADABLE), snapshot('s3', DENIED)],
+      'unreadable cp2:db s3, else cp1:db',
+    ],
     ['is the first of equal ones', [...members(dataAt(10)), snapshot('a', dataAt(10))], 'cp1:db'],
     ['is the majority, even if it is older', members(dataAt(10), dataAt(20), wrong(30)), 'cp2:db'],
     [

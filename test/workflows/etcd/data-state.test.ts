@@ -365,3 +365,22 @@ test('a restore is resumed if it is active on any node, or prepared everywhere w
   for (const other of [{ ...placed, sha256: 'y' }, { ...ready, state: 'prepared' } as const])
     expect(findUnfinishedRestore([placed, other], 'x')).toBeUndefined();
 });
+
+test.each<[string, readonly string[], readonly string[], unknown]>([
+  [
+    'all are restored',
+    ['moved', 'moved', 'moved'],
+    [],
+    like({ kind: 'quorum', holders: ['cp1', 'cp2', 'cp3'], lost: [] }),
+  ],
+  ['a majority is restored', ['responds', 'moved', 'moved'], [], like({ kind: 'quorum', elsewhere: [] })],
+  ['one is left to the quorum', ['serves', 'serves', 'moved'], [], like({ kind: 'none' })],
+  ['one is not restored while another one is unreachable', ['', 'away', 'moved'], [], like({ kind: 'none' })],
+  ['one is restored if another one is damaged', ['', '', 'moved'], ['cp1'], like({ kind: 'quorum' })],
+  ['an unreachable member may have newer data', ['away', 'moved', 'moved'], [], refusal(/cp1 cannot be reached/)],
+  ['clones of a running cluster are rejected', ['serves', 'moved', 'moved'], [], refusal(/second cluster/)],
+])('members with new addresses: %s', (_, nodes, damaged, expected) => {
+  const members = nodes.flatMap((text, i) => (text === 'moved' ? { node: `cp${i + 1}`, from: 'a', to: 'b' } : []));
+  const move = { members, voters: 3, clientUrls: [] };
+  expect(outcome(() => etcdDataState({ ...observed(...nodes), move }, verdict(damaged)))).toEqual(expected);
+});

@@ -33,7 +33,7 @@ export const membersOf = ({ world, spare }: TestCluster) => world.names.filter((
 const specOf = ({ dir }: World) => mapAt(parse(readFileSync(join(dir, 'cluster.yaml'), 'utf8')), 'spec');
 
 /** Keeps what `upgrade` has written. */
-function writeClusterFile({ world, spare, flags }: TestCluster): void {
+export function writeClusterFile({ world, spare, flags }: TestCluster): void {
   const { kubernetesVersion = null, upgrade } = specOf(world);
   world.clusterFile({ ...flags, kubernetesVersion, ...(upgrade && { upgrade }), nodes: { [spare]: null } });
 }

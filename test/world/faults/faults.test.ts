@@ -22,7 +22,14 @@ const FIXED: readonly Step[] = [
     call: 2,
     node: 1,
   },
-  { command: 'upgrade', variant: 0, fault: 'outdated directory', call: 0, node: 0 },
+  {
+    loss: { kind: 'new addresses', call: 15, node: 0 },
+    command: 'upgrade',
+    variant: 0,
+    fault: 'outdated directory',
+    call: 0,
+    node: 0,
+  },
   // this one is `upgrade --undo`
   { command: 'upgrade', variant: 0, fault: 'killed', call: 5, node: 0 },
   { command: 'restore', variant: 1, fault: 'damaged member', call: 3, node: 2 },

@@ -7,7 +7,8 @@ import { awaitCrash, awaitWritten, changeText, damage, dataOf, raiseCorrupt, rei
 import type { WorldNode } from '../node.ts';
 import { etcdFlags } from '../programs.ts';
 import { eventually } from '../world.ts';
-import { membersOf, type TestCluster } from './commands.ts';
+import { followAdvice } from './advice.ts';
+import { membersOf, type TestCluster, writeClusterFile } from './commands.ts';
 import { kill, untilChange } from './inject.ts';
 import type { Ledger } from './observers.ts';
 import type { Loss } from './sequence.ts';
@@ -106,6 +107,19 @@ const LOSSES: Readonly<Record<Loss['kind'], (scene: Scene, loss: Loss) => Promis
     await (call % 2 ? damage([victim]) : Promise.all(others.map((node) => reinstall(node))));
   },
 
+  /** All machines, or two of them, boot with new addresses. `apply` must change nothing. */
+  async 'new addresses'(scene, { call }) {
+    const { cluster, victim, others } = scene;
+    const all = [victim, ...others];
+    await written(scene, all);
+    await cluster.world.move((call % 2 ? all : others).map(({ name }) => name));
+    writeClusterFile(cluster);
+    const files = all.map((node) => node.manifests());
+    const { status, stderr } = await running(cluster.world.dir, 'apply', '--yes').ended;
+    expect([status, stderr]).toEqual([76, expect.stringContaining('`bootstrap recover` moves')]);
+    expect(all.map((node) => node.manifests())).toEqual(files);
+  },
+
   /** All machines get a new system, and one keeps its outdated etcd disk. Only a snapshot has the last write. */
   async 'reinstalled machines'(scene) {
     const { victim, others } = scene;
@@ -130,10 +144,9 @@ export async function recoverFrom(loss: Loss, cluster: TestCluster, writes: Ledg
   // `status` gives no advice until the locks of a killed restore have expired
   if (!loss.kind.endsWith(' restore')) {
     const status = async () => (await running(world.dir, 'status', '-o', 'json').ended).stdout;
-    // new machines look like a cluster that was never created
-    if (loss.kind !== 'reinstalled machines')
-      await expect.poll(status, { timeout: 60_000 }).toContain(`\`bootstrap ${advice.join(' ')}\``);
+    await expect.poll(status, { timeout: 60_000 }).toContain(`\`bootstrap ${advice.join(' ')}\``);
     await kill(await untilChange(world.dir, [...advice, '--yes'], loss.call));
   }
-  await done(running(world.dir, 'recover', '--yes'));
+  // a cluster that works can still have records of the killed command
+  if ((await followAdvice(world.dir)).at(-1) !== 'recover') await done(running(world.dir, 'recover', '--yes'));
 }

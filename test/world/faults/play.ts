@@ -5,6 +5,7 @@ import { done } from '../../support/rollout-faults.ts';
 import { filesWith } from '../../support/rotation.ts';
 import { running } from '../../support/running.ts';
 import { startWorld } from '../world.ts';
+import { followAdvice } from './advice.ts';
 import { membersOf, PREPARE, type TestCluster } from './commands.ts';
 import { outdatedCopy, rebuildDamaged, runWithFault } from './inject.ts';
 import { recoverFrom } from './losses.ts';
@@ -54,12 +55,17 @@ async function playStep(cluster: TestCluster, writes: Ledger, step: Step): Promi
   const before = membersOf(cluster);
   const { args, verify } = await PREPARE[step.command](cluster, step.variant);
   const work = async (watch: MemberWatch) => {
-    if (!(await runWithFault(cluster, args, step, watch))) await runAgain(world.dir, args);
+    if (await runWithFault(cluster, args, step, watch)) return;
+    // some users repeat the command at once, others ask `status` first
+    const advised = step.call % 2 ? [] : await followAdvice(world.dir);
+    // after these commands, another rollback would undo them
+    await runAgain(world.dir, advised.length && step.command === 'rollback' ? ['apply', '--yes'] : args);
   };
   // a restore stops all members, and discards the writes since its snapshot
   if (step.command === 'restore') await watched(cluster, undefined, [], work);
   else await watched(cluster, writes, before, work);
   await verify();
+  if (step.call % 2) await followAdvice(world.dir);
   for (const name of membersOf(cluster)) {
     const directory = join(world.node(name).root, 'etc/kubernetes');
     expect(

@@ -25,6 +25,7 @@ const LOSSES = [
   'cancelled restore',
   'unfinished restore',
   'reinstalled machines',
+  'new addresses',
 ] as const;
 
 /** Something that happens to the etcd data. The repair is killed after `call` changes. */

@@ -47,7 +47,7 @@ export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS
 
 /** @param others a line for each other candidate */
 export function restoreSummary(
-  { time, revision, keys, living, isServed }: RestorePoint,
+  { time, revision, keys, living, isServed, lostNodes = [] }: RestorePoint,
   nodes: readonly string[],
   others: readonly string[] = [],
 ): string {
@@ -61,6 +61,12 @@ export function restoreSummary(
     living === undefined
       ? 'Later changes are lost, if there were any.'
       : `Later changes are lost; the current revision is ${living}.`,
+    ...(lostNodes.length
+      ? [
+          `These Nodes have joined later, and are lost: ${lostNodes.join(', ')}.`,
+          'Those in the cluster file register again. On the others, run `systemctl restart kubelet` afterwards.',
+        ]
+      : []),
     ...(isServed
       ? [
           'etcd may still accept writes. The database of a member is copied again after you confirm, but writes from then until etcd stops are lost.',

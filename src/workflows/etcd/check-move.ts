@@ -1,0 +1,123 @@
+import { endpointStatus, openEtcd } from '../../clients/etcd-client.ts';
+import { readyz } from '../../health/component-health.ts';
+import { apiAt } from '../../health/endpoints/reach.ts';
+import type { Move } from '../../health/etcd-data/addresses.ts';
+import { credentials } from '../../health/find-api.ts';
+import type { ManagedNode } from '../../health/managed-node.ts';
+import { questionsFor } from '../../health/preflight/probes.ts';
+import { etcdSetting } from '../../health/process.ts';
+import { addressesOf } from '../../health/status/flannel.ts';
+import { formatHostPort, type HostPort, parseEtcdUrl, sameAddress } from '../../kubernetes/addresses.ts';
+import type { Reach } from '../../machines/transport.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import { securePort } from '../../render/view/common.ts';
+import { rejectAll, rejectionsOf } from '../../rollout/changes/reject-changes.ts';
+import type { ClusterChange, Rejection } from '../../rollout/changes/rejection.ts';
+import { minorSteps } from '../../rollout/changes/releases.ts';
+import { clusterChange, runningWith } from '../../rollout/changes/running.ts';
+import type { Survey } from '../../rollout/survey.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import { stillStored } from '../encryption-status.ts';
+
+/** Timeout in seconds for each old address. */
+const PROBE_SECONDS = 5;
+
+/**
+ * Clones may be in a network of their own, so this connects from the nodes and from here. Firewalls often allow only the API.
+ * @throws BootstrapError `refused` if an etcd member of this cluster has a leader at an old address, or an API server is ready there
+ */
+export async function rejectOldQuorum({ cluster, rendered, connections }: ConnectedCluster, move: Move): Promise<void> {
+  const [{ identities }, { controlPlane, signal }] = [rendered, connections];
+  const options = { seconds: PROBE_SECONDS, signal };
+  const pair = identities.nodes.get(controlPlane[0]?.name ?? '')?.get('etcd/healthcheck-client');
+  const client = credentials(identities, 'etcd', pair);
+  const hasLeader = async (reach: Reach, { host, scheme }: { host: string; scheme: string }) => {
+    const tls = scheme === 'https' && client ? { ...client, identity: host } : undefined;
+    const etcd = openEtcd({ what: `etcd at ${host}`, reach, tls });
+    return (await endpointStatus(etcd, options).finally(() => etcd.close())).leaderId !== '0';
+  };
+  const isReady = async (reach: Reach, place: HostPort) => {
+    const api = await apiAt(place, async () => reach, identities);
+    return (await readyz(api, options).finally(() => api.close())).ok;
+  };
+  const probe = <Place extends HostPort>(place: Place, check: (reach: Reach, place: Place) => Promise<boolean>) =>
+    [undefined, ...controlPlane].map(async (node) => {
+      try {
+        const reach = node ? await connections.forwardFrom(node.name, place) : { host: place.host, port: place.port };
+        return (await check(reach, place)) ? [formatHostPort(place)] : [];
+      } catch (error) {
+        if (signal.aborted || !(error instanceof BootstrapError)) throw error;
+        return [];
+      }
+    });
+  const apiPorts = [...new Set(cluster.controlPlaneNodes.map(securePort))];
+  const probes = move.clientUrls.flatMap((url) => {
+    const { scheme = '', host = '', port } = parseEtcdUrl(url) ?? {};
+    if (port === undefined) return [];
+    return [...probe({ scheme, host, port }, hasLeader), ...apiPorts.flatMap((port) => probe({ host, port }, isReady))];
+  });
+  const places = [...new Set((await Promise.all(probes)).flat())];
+  if (!places.length) return;
+  const message = `the cluster still has a quorum at its old addresses (${listed(places)}), so nothing was changed`;
+  throw new BootstrapError('refused', message, {
+    hint: 'if the new machines are clones, a move would create a second cluster. Shut the old machines down, and run this command again; or set the previous addresses in the cluster file again',
+  });
+}
+
+/** @throws BootstrapError `refused` if etcd could not listen at the new address of a node */
+export async function rejectMissingAddresses({ cluster, connections }: ConnectedCluster): Promise<void> {
+  const check = async ({ name, node, fileSet, recheck }: ManagedNode) => {
+    const etcd = runningWith(fileSet).processes.get('etcd');
+    const hosts = ((etcd && etcdSetting(etcd, 'listen-peer-urls')) ?? '')
+      .split(',')
+      .map((url) => parseEtcdUrl(url)?.host);
+    const needed = node.addresses.find((address) => hosts.some((host) => host && sameAddress(host, address)));
+    if (needed === undefined) return;
+    const own = addressesOf(await recheck('recheck', questionsFor(cluster, node, []))).map(({ address }) => address);
+    if (!own.length || own.some((address) => sameAddress(address, needed))) return;
+    throw new BootstrapError('refused', `it does not have the address ${needed}, but ${listed(own)}`, {
+      node: name,
+      hint: 'correct its addresses in the cluster file, or give the machine that address',
+    });
+  };
+  await Promise.all(connections.controlPlane.map(check));
+}
+
+/** A move installs all changes of the cluster file. @throws BootstrapError `refused` for those that `apply` rejects, and for an upgrade */
+export async function rejectHarmfulChanges(
+  { cluster, rendered, connections }: ConnectedCluster,
+  found: Survey,
+): Promise<void> {
+  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
+  const request: Parameters<typeof clusterChange>[0] = {
+    controlPlane: connections.controlPlane,
+    nodes,
+    chosen: new Set(nodes),
+    workers: cluster.workers.map(({ name }) => name),
+    served: connections.names,
+    networking: cluster.networking,
+    retired: rendered.identities.encryption?.retired ?? new Set(),
+    isStored: stillStored(connections, cluster),
+    endpointAnswers: async () => false,
+    api: async () => undefined,
+  };
+  const change = await clusterChange(request, found, connections.observer);
+  // no client can use the old virtual IP
+  const rejections = (await rejectionsOf(change)).filter(({ field }) => field !== 'spec.loadBalancer');
+  rejectAll([...rejections, ...newUpgrades(change)]);
+}
+
+const VERSION_FIELDS = [
+  ['kube-apiserver', 'spec.kubernetesVersion'],
+  ['etcd', 'spec.etcd.local.imageTag'],
+] as const;
+
+/** The checks before an upgrade need the API. One that has begun can continue. */
+const newUpgrades = (change: ClusterChange): readonly Rejection[] =>
+  VERSION_FIELDS.flatMap(([component, field]) => {
+    const steps = minorSteps(change, component).length;
+    const what = `${component} would get another minor version during the move`;
+    const way = 'keep the previous version until `bootstrap recover` has finished';
+    return steps && steps === change.controlPlane.length ? [{ field, what, way }] : [];
+  });

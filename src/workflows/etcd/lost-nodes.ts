@@ -1,0 +1,45 @@
+import { keysBelow } from '../../clients/etcd-client.ts';
+import { type Cluster, nodeNames } from '../../config/cluster.ts';
+import type { Copy, IntactData } from '../../health/etcd-data/compare.ts';
+import { nodesIn } from '../../health/etcd-data/contents.ts';
+import { readMember } from '../../health/etcd-data/members.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { oneLine } from '../../util/text.ts';
+import { rootOf, servingEtcd } from '../encryption-status.ts';
+
+type NodesAt = Pick<IntactData, 'revision' | 'nodes'>;
+
+/** The Nodes that the newest of the other copies has, but the restored one lacks. Those of older copies were deleted on purpose. Pure. */
+export function findLostNodes(restored: NodesAt, others: readonly NodesAt[]): readonly string[] {
+  const [newest] = [restored, ...others].sort((a, b) => b.revision - a.revision);
+  const kept = new Set(restored.nodes);
+  return (newest?.nodes ?? []).filter((name) => !kept.has(name)).map((name) => oneLine(name, 253));
+}
+
+export const intactIn = (
+  copies: readonly Copy<({ kind: 'intact' } & NodesAt) | { kind: 'damaged' | 'unreadable' }>[],
+) => copies.flatMap(({ data }): readonly NodesAt[] => (data.kind === 'intact' ? [data] : []));
+
+/** The Nodes in etcd; without a quorum, those in the databases of its members. */
+export async function readCurrentNodes({ cluster, connections }: ConnectedCluster): Promise<readonly NodesAt[]> {
+  try {
+    const keys = await keysBelow(await servingEtcd(connections.nodeClients), `${rootOf(cluster)}/minions/`);
+    return [{ revision: Infinity, nodes: nodesIn(keys) }];
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    return intactIn(await Promise.all(connections.controlPlane.map((node) => readMember(connections, node))));
+  }
+}
+
+/** Those in the cluster file are registered again by `resetNetwork`. */
+export function warnOfLostNodes(run: Run, cluster: Cluster, lost: readonly string[]): void {
+  const listed = new Set(nodeNames(cluster).map((name) => name.toLowerCase()));
+  const others = lost.filter((name) => !listed.has(name));
+  if (!others.length) return;
+  run.warn(
+    `the restore has lost Nodes that are not in the cluster file: ${others.join(', ')}`,
+    'run `systemctl restart kubelet` on their machines, or replace these: a kubelet registers only at startup',
+  );
+}
