@@ -94,7 +94,7 @@ export const APPLYING = {
   ...BUNDLE,
   '--force': 'evict pods that have no controller or use an emptyDir; ignore failed checks of machines',
   '--retry': 'repeat a rolled-back change or a failed repair; with --force, implies --skip-work-checks',
-  '--skip-work-checks': 'keep a change even if it breaks something; the health checks of each node still apply',
+  '--skip-work-checks': 'skip the smoke test; the health checks of each node still apply',
   ...ROLLOUT,
 } as const;
 

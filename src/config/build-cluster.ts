@@ -260,6 +260,7 @@ function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecConte
   return {
     name,
     role: isWorker(node) ? 'worker' : 'control-plane',
+    group: asText(at(node, ['group'])),
     index,
     hostname: asText(at(node, ['hostname'])),
     providerID: asText(at(node, ['providerID'])),

@@ -254,6 +254,8 @@ export interface NodeSettings {
 export interface ClusterNode extends NodeSettings {
   readonly name: string;
   readonly role: 'control-plane' | 'worker';
+  /** Its entry in `spec.nodeGroups`. */
+  readonly group?: string | undefined;
   /** Index in `spec.nodes`. */
   readonly index: number;
   /** The machine's own host name, if it differs from the node name. */

@@ -26,7 +26,7 @@ interface Write {
 const metadata = { generateName: 'bootstrap-status-' };
 
 /** It meets the Pod Security Standard `restricted`, which is checked before webhooks are called. */
-const POD = {
+export const TEST_POD = {
   apiVersion: 'v1',
   kind: 'Pod',
   metadata,
@@ -46,7 +46,7 @@ const writesOn = (node: string): readonly Write[] => [
   { resource: 'leases', path: leasePath('kube-controller-manager', 'kube-system') },
   { resource: 'leases', path: leasePath(node) },
   { resource: 'nodes', path: PATHS.nodes.named(node.toLowerCase()) },
-  { resource: 'pods', path: PATHS.pods.in('default'), object: POD },
+  { resource: 'pods', path: PATHS.pods.in('default'), object: TEST_POD },
   { resource: 'configmaps', path: GENERATIONS_PATH },
   {
     resource: 'configmaps',
@@ -56,7 +56,7 @@ const writesOn = (node: string): readonly Write[] => [
 ];
 
 /** A webhook may take 30 s to fail, and only its error names it. */
-const WRITE_SECONDS = 35;
+export const WRITE_SECONDS = 35;
 
 /**
  * Whether the API accepts writes. They are server-side dry runs, which pass through admission, but store nothing. A webhook that fails is
@@ -164,6 +164,14 @@ async function withoutServer(
     },
   ).catch(ignoreProbeError);
   return found?.flat() ?? [];
+}
+
+/** The names of the webhooks whose Service has no ready pod. */
+export async function findWebhooksWithoutServer(api: ReadingApi, signal: AbortSignal): Promise<readonly string[]> {
+  const found = await mapConcurrent(await listWebhooks(api, signal), async (webhook) =>
+    (await withoutServer(api, [webhook], signal)).map(() => webhook.name),
+  );
+  return found.flat();
 }
 
 /** APIs that other servers provide, such as the metrics API, and that the API server cannot reach. */

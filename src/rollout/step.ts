@@ -53,6 +53,8 @@ export interface RevisionStep {
   readonly wasActive: boolean;
   /** Its etcd member is not promoted yet, so the API server must wait. */
   readonly isLearner?: boolean;
+  /** The components that already fail with a revision that could not be rolled back. A renewal does not wait for them. */
+  readonly failing?: readonly string[];
   /** Judges the rollback of this step. Left out for workers, which store no data of the cluster. */
   readonly findGuards?: () => Promise<RollbackGuards>;
 }
@@ -97,9 +99,12 @@ export interface NodeChecks {
 }
 
 /** Whether a node that is ready has broken something that worked before. */
-export interface WorkChecks {
-  /** Undefined if there is nothing to check. The check has its own timeouts, after which it fails. */
-  checkOf(node: string): (() => Promise<CheckResult<FailedCheck>>) | undefined;
+export interface NodeTests {
+  /** It must pass before other nodes of its kind change. */
+  isCanary(node: string): boolean;
+  /** Has its own timeouts. @returns what calls for a rollback */
+  test(node: string): Promise<readonly FailedCheck[]>;
+  onRolledBack(): void;
 }
 
 export interface Drains {
@@ -121,7 +126,7 @@ export interface StepContext {
   readonly gate?: string | undefined;
   /** Called when the files of a revision are installed, before the node is checked; again if that is repeated. */
   readonly afterActivation?: (node: string, permit: Permit) => Promise<void>;
-  readonly work?: WorkChecks | undefined;
+  readonly tests?: NodeTests | undefined;
   /** Left out without an API. */
   readonly drains?: Drains | undefined;
 }
@@ -145,7 +150,7 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Per
     actions: [
       ...runtimeActions(context, checks, step),
       ...scopesOf(step).map((scope) => activation(context, checks, step, scope)),
-      ...workActions(context, checks, step),
+      ...(context.tests && step.hasBefore ? [testAction(context.tests, node)] : []),
     ],
     commit: async () => {
       const what = checks.unchecked?.() ?? [];
@@ -185,20 +190,15 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Per
   };
 }
 
-/** `WorkChecks` decides sooner, unless a leader's Lease lasts for minutes. */
-const WORK_SECONDS = scaled(420);
+/** Seconds for which a test is repeated while its node cannot be read. */
+const TEST_SECONDS = scaled(420);
 
-function workActions({ work }: StepContext, checks: NodeChecks, { node, hasBefore }: RevisionStep): readonly Action[] {
-  const check = hasBefore ? work?.checkOf(node.name) : undefined;
-  if (!check) return [];
-  let hasWaited = false;
-  const isReady = async () => {
-    const seen = await check();
-    if (seen.kind === 'good') return hasWaited ? checks.isReady() : seen;
-    hasWaited = true;
-    return seen;
+export function testAction(tests: NodeTests, node: ManagedNode): Action {
+  const isReady = async (): Promise<CheckResult<FailedCheck>> => {
+    const pending = await tests.test(node.name);
+    return pending.length ? { kind: 'failed', pending } : { kind: 'good' };
   };
-  return [{ isReady, seconds: WORK_SECONDS, monitor: (signal) => node.monitor(UNREACHABLE_SECONDS, signal) }];
+  return { isReady, seconds: TEST_SECONDS, monitor: (signal) => node.monitor(UNREACHABLE_SECONDS, signal) };
 }
 
 const isOfWork = (pending: readonly Pending[]): boolean =>
@@ -410,6 +410,7 @@ async function rollBackNode(
     const what = `${name} could not be rolled back: ${errorTextOn(name, error)}`;
     return { lines: [...words, what, ...(confirmSeconds ? [later] : [])], timedOut: error.timedOut };
   }
+  context.tests?.onRolledBack();
   const healthy = await isHealthyAfterRollback(checks, signal);
   onEvent({ kind: 'rolled-back', node: name, healthy });
   // reverting does not restart a kubelet that another tool had set up (node.sh)
@@ -456,11 +457,11 @@ export async function isHealthyAfterRollback(
 /** Commits a revision that is ready, even if the user has interrupted the run. @param began `performance.now()` */
 export async function commitStep(
   { onEvent, confirmSeconds }: Pick<StepContext, 'onEvent' | 'confirmSeconds'>,
-  { node: { name, agent }, revision }: Pick<RevisionStep, 'node' | 'revision'>,
+  { node: { name, agent }, revision, failing }: Pick<RevisionStep, 'node' | 'revision' | 'failing'>,
   began: number,
 ): Promise<void> {
   try {
-    await withRetries(name, () => agent.commit(revision));
+    await withRetries(name, () => (failing?.length ? agent.commit(revision, 'unproven') : agent.commit(revision)));
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     const message = `revision ${revision} works on ${name}, but could not be confirmed there: ${errorTextOn(name, error)}`;

@@ -9,6 +9,8 @@ export type StepOutcome =
 
 export interface NodeStep {
   readonly node: string;
+  /** It is taken alone, before the steps that run in parallel. */
+  readonly isCanary?: boolean | undefined;
   /** @throws BootstrapError if no revision was activated */
   take(): Promise<StepOutcome>;
 }
@@ -28,12 +30,13 @@ export async function runOrSkip<T>(node: string, skip: SkipNode | undefined, wor
 }
 
 /**
- * Updates nodes one at a time, or the first one alone and then `atOnce` in parallel. After a failure, running steps are finished
+ * Updates nodes one at a time, or the first one and the canaries alone and then `atOnce` in parallel. After a failure, running steps are finished
  * and no new ones are started.
  * @throws BootstrapError with the reason for each failed node, and the nodes that were not changed
  */
 export async function takeSteps(steps: readonly NodeStep[], signal: AbortSignal, atOnce = 1): Promise<void> {
-  const left = [...steps];
+  const alone = steps.filter(({ isCanary }, i) => isCanary || i === 0);
+  const left = [...new Set([...alone, ...steps])];
   const ends = new Map<string, StepOutcome>();
   const broken: unknown[] = [];
   const isStopped = () => signal.aborted || broken.length > 0 || [...ends.values()].some(({ kind }) => kind !== 'done');
@@ -50,7 +53,7 @@ export async function takeSteps(steps: readonly NodeStep[], signal: AbortSignal,
     }
     return true;
   };
-  await takeNext();
+  for (const _ of alone) await takeNext();
   await Promise.all(
     Array.from({ length: atOnce }, async () => {
       while (await takeNext());

@@ -93,13 +93,13 @@ export function rollbackTasks(
   rollback: RolloutRequest['rollback'] = {},
 ): TaskList {
   const deliver = async ({ name }: ManagedNode) => revisionOf(name);
+  const nodes = [controlPlaneTask({ ...ONLY_FILES, deliver, rollback }), workersTask({ deliver })];
   const tasks = [
     rejectExpiredCertificates,
     rejectMovedRuntime,
     prePullPodImages,
     ...before,
-    controlPlaneTask({ ...ONLY_FILES, deliver, rollback }),
-    workersTask({ deliver }),
+    ...(rollback.order ? nodes.toReversed() : nodes),
     drainForNewPolicies,
   ];
   return tasks.map(despiteObstacles);

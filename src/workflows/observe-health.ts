@@ -7,11 +7,14 @@ import { allNodes, type Cluster } from '../config/cluster.ts';
 import { unlessRejected } from '../health/addons.ts';
 import { checkAggregatedApis, checkWrites } from '../health/api-checks.ts';
 import type { Part } from '../health/causes/cause.ts';
+import type { Problem } from '../health/causes/diagnose.ts';
 import { type Finding, finding } from '../health/causes/table.ts';
 import { type EndpointProbe, probeEndpoint } from '../health/endpoints/reach.ts';
+import type { ManagedNode } from '../health/managed-node.ts';
 import { observePodNetwork, type PodNetwork } from '../health/network/findings.ts';
 import { FLANNEL_PODS } from '../health/network/pods.ts';
 import { isReached, readNodeState, readNodeStates } from '../health/node-state.ts';
+import { manifestsOf } from '../health/pods/desired.ts';
 import { lastMessage } from '../health/pods/problems.ts';
 import { questionsFor } from '../health/preflight/probes.ts';
 import { holderOf, isEndpointDown } from '../health/status/endpoint.ts';
@@ -22,16 +25,17 @@ import {
   observeEtcd,
   observeNode,
 } from '../health/status/observe.ts';
+import { statusOf } from '../health/status/status-of.ts';
 import { checkClusterWork } from '../health/work/work.ts';
 import { conditionOf, isServing, nodeNameOf } from '../kubernetes/objects.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
-import type { Connections } from '../operation/connections.ts';
+import { type Connections, readyApi } from '../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../operation/load-cluster.ts';
 import { type ClusterObject, objectName, objectPath } from '../render/cluster/object.ts';
 import { apiEndpoint } from '../render/view/common.ts';
 import { diffObject } from '../rollout/objects/diff-objects.ts';
-import { mapConcurrent } from '../util/concurrency.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { listAt, textAt } from '../util/json.ts';
 import { groupByKey, listed, oneLine } from '../util/text.ts';
 import { objectsOf } from './apply/api-objects.ts';
@@ -109,6 +113,31 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     notes: writes?.denials.map((text) => ({ topic: 'admission', text })) ?? [],
     unchecked: unread.length ? [`disks, ports and settings of ${listed(unread)}: the script has failed there`] : [],
   };
+}
+
+/** The problems of the connected nodes with the files that they have now, whether these are the desired ones or not. */
+export async function observeInstalledCluster(
+  input: Pick<HealthInput, 'space' | 'loaded' | 'rendered' | 'connections'>,
+  depth: 'quick' | 'thorough',
+): Promise<readonly Problem[]> {
+  const { connections } = input;
+  const readInstalled = async <Node extends ManagedNode>(node: Node): Promise<Node> => {
+    const { fileSet } = (await connections.observer.asFound(node).catch(unlessRejected)) ?? node;
+    connections.nodeClients.get(node.name)?.learn(manifestsOf(fileSet));
+    return { ...node, fileSet };
+  };
+  const [controlPlane, workers] = await Promise.all([
+    mapConcurrent(connections.controlPlane, readInstalled),
+    mapConcurrent(connections.workers, readInstalled, MACHINES_AT_ONCE),
+  ]);
+  const observed = await observeHealth({
+    ...input,
+    connections: { ...connections, controlPlane, workers },
+    chosen: new Set([...controlPlane, ...workers].map(({ name }) => name)),
+    api: await readyApi(connections, 0).catch(unlessRejected),
+    quick: depth === 'quick' ? { facts: () => undefined } : undefined,
+  });
+  return statusOf(observed, [], Date.now()).problems;
 }
 
 export const endpointOf = (cluster: Cluster): string | undefined =>

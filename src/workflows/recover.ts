@@ -23,9 +23,10 @@ import { resolveEndpoints } from './apply/endpoints.ts';
 import { controlPlaneTask, recordGeneration, updateControlPlane } from './apply/node-tasks.ts';
 import { installMissingPackages, installNewPackages, upgradeInstalledPackages } from './apply/packages.ts';
 import { awaitFirstPods } from './apply/pod-network.ts';
-import { verifyResult, withVerifiedRepair } from './apply/result.ts';
 import type { Applied } from './apply/run-tasks.ts';
 import { always, replaceTasks, type Task, type TasksFor } from './apply/task.ts';
+import { verifyResult, withVerifiedRepair } from './apply/verify/result.ts';
+import { testAfterChange } from './apply/verify/tests.ts';
 import { isS3Url, listBackups, noSnapshotAt, snapshotsAt } from './backup/bucket.ts';
 import { choiceLines, type Instance, instanceIn } from './backup/instances.ts';
 import { checkForEarlierCluster, instanceTask, planBucketTest, recordInstance, testBucket } from './backup/tasks.ts';
@@ -383,6 +384,7 @@ function emptyClusterTasks(sha256: string): TasksFor {
     [createCoreDns],
     [updateCoreDns],
     [awaitFirstPods],
+    [testAfterChange],
     [verifyResult],
     [rejectSkippedCharts],
   );

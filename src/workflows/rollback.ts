@@ -10,9 +10,10 @@ import { BootstrapError } from '../util/errors.ts';
 import { mapInOrderOf } from '../util/order.ts';
 import { withSlowHint } from '../util/timeouts.ts';
 import { planTasks } from './apply/plan.ts';
-import { verifyRepaired } from './apply/result.ts';
 import { type Applied, type ApplyRequest, runTasks } from './apply/run-tasks.ts';
 import type { Task } from './apply/task.ts';
+import { verifyRepaired } from './apply/verify/result.ts';
+import { testAfterChange } from './apply/verify/tests.ts';
 import { earlierNode, rollbackTasks } from './earlier-revisions.ts';
 import { forgetTargets, newestRevision, type RollbackTarget, readTargets, saveTargets } from './rollback-targets.ts';
 
@@ -38,7 +39,11 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
     const rememberTargets: Task = () => ({
       run: () => (request.to === undefined ? saveTargets(space, targets) : forgetTargets(space)),
     });
-    const tasks = [...rollbackTasks((node) => targets.get(node)?.revision ?? 0, [rememberTargets]), verifyRepaired];
+    const tasks = [
+      ...rollbackTasks((node) => targets.get(node)?.revision ?? 0, [rememberTargets]),
+      testAfterChange,
+      verifyRepaired,
+    ];
     const revisions = new Map([...targets].map(([node, { revision }]) => [node, revision]));
     const show: ApplyRequest['show'] = (plan, unreached) => request.show(plan, unreached, revisions);
     if (dryRun) {

@@ -5,7 +5,7 @@ import { loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, describeDiagnostic, EXIT_STATUS } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
 import { APPLY } from '../../workflows/apply/apply.ts';
-import { requireRetry } from '../../workflows/apply/rolled-back.ts';
+import { requireRetry } from '../../workflows/apply/verify/rolled-back.ts';
 import { applyChange, checkChange } from '../../workflows/change-cluster-file.ts';
 import { listNodes } from '../../workflows/nodes/list-nodes.ts';
 import { readHistory } from '../../workflows/read-history.ts';

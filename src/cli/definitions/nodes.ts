@@ -1,3 +1,4 @@
+import { APPLYING } from '../shared-options.ts';
 import type { CliCommand } from '../command-parts.ts';
 import type { OptionTable } from '../option-table.ts';
 import { DRAIN, FILE_CHANGE, MAINTENANCE, NEVER_ASKS, NEW_MACHINES } from '../shared-options.ts';
@@ -35,12 +36,14 @@ export const NODES_UNCORDON_OPTIONS = {
 
 export const NODES_REBOOT_OPTIONS = {
   ...MAINTENANCE,
+  '--skip-work-checks': APPLYING['--skip-work-checks'],
   '--if-needed': 'only machines whose updates need a reboot',
   '--dry-run': 'list the machines, restart nothing; exits with 2 if there are any',
 } as const satisfies OptionTable;
 
 export const NODES_UPDATE_OPTIONS = {
   ...MAINTENANCE,
+  '--skip-work-checks': APPLYING['--skip-work-checks'],
   '--max-unavailable <number>': 'how many workers to update at the same time, such as 5 or 20% (default: 10%)',
   '--dry-run': 'list the updates, install nothing; exits with 2 if there are any',
 } as const satisfies OptionTable;

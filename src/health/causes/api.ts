@@ -140,7 +140,6 @@ export const API_CAUSES = {
       `\`crictl logs $(crictl ps -aq --name ${holder} | head -1)\` on a control-plane node shows why`,
     breaks: ['endpoint'],
     follows: ['writes', 'quorum', 'kube-vip', 'keepalived', 'haproxy', 'kube-apiserver'],
-    isOfSettings: true,
   }),
   'virtual-ip-twice': cause<{
     readonly holder: 'kube-vip' | 'keepalived';

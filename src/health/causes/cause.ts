@@ -13,6 +13,7 @@ export type ProblemCode =
   | 'port'
   | 'node'
   | 'work'
+  | 'smoke-test'
   | 'admission'
   | 'aggregated-api'
   | 'api-object'
@@ -186,7 +187,7 @@ interface Traits<Evidence> {
   readonly isOnlyCause?: ByEvidence<Evidence, boolean>;
   /** After the manual repair, crashed containers still wait for the kubelet's back-off. */
   readonly leavesBackOff?: boolean;
-  /** New settings can cause it: if it follows a change, that is rolled back. Other causes are in the machine, or were made by users. */
+  /** One of our own components fails, and new settings can be why: if it follows a change, that is rolled back. */
   readonly isOfSettings?: ByEvidence<Evidence, boolean>;
   /** It is no side effect of a restart, so a rollout does not wait for it to disappear. */
   readonly isCertain?: ByEvidence<Evidence, boolean>;

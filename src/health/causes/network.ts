@@ -52,7 +52,7 @@ const selector = (app: string): string => `--selector k8s-app=${app}`;
 const RELEASE_ADDRESSES = 'ids=$(crictl pods -q) && grep -LF "$ids" /var/lib/cni/networks/*/[0-9f]* | xargs -r rm';
 
 /** The fix for an error message of containerd, CoreDNS or kube-proxy. */
-function fixFor(why: string, node: string): string | undefined {
+export function fixFor(why: string, node: string): string | undefined {
   if (/failed to find plugin/.test(why))
     return `containerd on ${node} does not look for CNI plugins in /opt/cni/bin, where pod networks install them: add it to \`bin_dirs\` (\`bin_dir\` before containerd 2.1) in its config.toml, then \`systemctl restart containerd\``;
   if (/no IP addresses available in range/.test(why))
@@ -164,7 +164,6 @@ export const NETWORK_CAUSES = {
     breaks: USERS,
     follows: [...OF_NODE, 'pod-network'],
     isTransient,
-    isOfSettings: true,
   }),
   'no-sandbox': cause<PodError>({
     code: 'pod-network',
@@ -175,7 +174,6 @@ export const NETWORK_CAUSES = {
     breaks: ['workloads'],
     follows: [...OF_NODE, 'pod-network'],
     isTransient,
-    isOfSettings: true,
   }),
   'kube-proxy': cause<PodError & { readonly noApi: NoApi | undefined }>({
     code: 'service-network',
@@ -185,7 +183,6 @@ export const NETWORK_CAUSES = {
     breaks: ['services'],
     follows: ({ why }) => [...OF_NODE, 'services', ...(why ? [] : (['api-service'] as const))],
     isTransient,
-    isOfSettings: true,
   }),
   'proxy-replacement': cause<NoApi>({
     code: 'service-network',
@@ -201,7 +198,6 @@ export const NETWORK_CAUSES = {
     repair: forwardingHint,
     breaks: ['services'],
     follows: ['services', 'pod-network', 'api-service'],
-    isOfSettings: true,
   }),
   'cloud-provider': cause<{ readonly nodes: readonly string[] }>({
     code: 'cloud-provider',
@@ -238,7 +234,6 @@ export const NETWORK_CAUSES = {
     },
     breaks: ['dns'],
     follows: ['pod-network'],
-    isOfSettings: true,
   }),
   'large-packets-lost': cause<{
     readonly pairs: readonly (readonly [from: string, to: string])[];
@@ -256,7 +251,6 @@ export const NETWORK_CAUSES = {
       `the MTU of the pod network is too large for the network between the nodes${common && `, probably at ${common}`}: compare the MTUs in \`ip link\` there${isFlannel ? '. flannel needs 50 bytes more than its pods, and reads the MTU when its pod starts' : ''}`,
     follows: ['pod-network'],
     identity: () => 'large',
-    isOfSettings: true,
   }),
   'coredns-absent': cause({
     code: 'cluster-dns',
@@ -264,7 +258,6 @@ export const NETWORK_CAUSES = {
     repair: () => '`kubectl --namespace kube-system describe deployment coredns` shows why',
     follows: ['dns', 'workloads'],
     isTransient: true,
-    isOfSettings: true,
   }),
   'coredns-fails': cause<PodError & { readonly on: string; readonly unready: number; readonly all: number }>({
     code: 'cluster-dns',
@@ -274,7 +267,6 @@ export const NETWORK_CAUSES = {
     repair: (all, place) => podHint(all, { ...place, node: all.on }, 'kube-system', selector('kube-dns')),
     follows: ['dns', 'workloads', 'writes'],
     isTransient,
-    isOfSettings: true,
   }),
   'dns-fails': cause<Subnets & { readonly address: string; readonly error: string; readonly isOnlyPods: boolean }>({
     code: 'cluster-dns',
@@ -282,6 +274,5 @@ export const NETWORK_CAUSES = {
     repair: (all, place) =>
       all.isOnlyPods ? forwardingHint(all) : podHint({}, place, 'kube-system', selector('kube-dns')),
     follows: ['dns', 'services', 'pod-network', 'workloads'],
-    isOfSettings: true,
   }),
 };

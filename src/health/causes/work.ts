@@ -124,7 +124,6 @@ export const WORK_CAUSES = {
     breaks: ['workloads'],
     follows: ['controllers', 'rights', 'quorum', 'writes'],
     identity: ({ controller }) => controller,
-    isOfSettings: true,
   }),
   'pods-unscheduled': cause<{ readonly pods: readonly string[] }>({
     code: 'work',
@@ -132,12 +131,10 @@ export const WORK_CAUSES = {
     repair: (_, place) => `${logOf(place, 'the node of its leader')} shows its errors`,
     breaks: ['workloads'],
     follows: ['scheduling', 'rights', 'quorum', 'writes'],
-    isOfSettings: true,
   }),
-  'kubelet-silent': cause<{ readonly ageMs: number | undefined; readonly error: string }>({
+  'kubelet-silent': cause<{ readonly ageMs: number; readonly error: string }>({
     code: 'node',
-    what: ({ ageMs, error }) =>
-      `its kubelet has not renewed its Lease ${ageMs === undefined ? 'since its API server started' : `for ${timeInWords(ageMs)}`}${quoted(error)}`,
+    what: ({ ageMs, error }) => `its kubelet has not renewed its Lease for ${timeInWords(ageMs)}${quoted(error)}`,
     repair: (_, { node }) => `\`journalctl -u kubelet\` on ${node} shows why it cannot write to the API`,
     breaks: ['workloads'],
     follows: ['runtime', 'kubelet', 'node', 'etcd', 'kube-apiserver', 'writes', 'endpoint', 'rights'],
@@ -157,7 +154,6 @@ export const WORK_CAUSES = {
       ...(why.includes('serviceaccount') ? BROKEN_BY[workload].slice(0, 1) : []),
     ],
     identity: ({ workload }) => workload,
-    isOfSettings: true,
   }),
   'pods-excluded': cause<OfWorkload & { readonly nodes: readonly string[]; readonly field: string }>({
     code: workloadCode,
@@ -166,6 +162,19 @@ export const WORK_CAUSES = {
     repair: ({ namespace, object, field }, { kubectl }) =>
       `restore the ${field} with \`${kubectl} --namespace ${namespace} edit ${object}\`, or delete the DaemonSet and run \`bootstrap apply\``,
     breaks: ({ workload }) => BROKEN_BY[workload],
+  }),
+  'rollout-stalled': cause<OfWorkload & { readonly blocking: readonly string[]; readonly pods: readonly string[] }>({
+    code: workloadCode,
+    what: ({ workload, blocking, pods }) =>
+      `the rollout of ${workload} waits for ${listed(blocking, 5)}, which ${blocking.length > 1 ? 'are' : 'is'} not ready, so it has not reached ${count(pods.length, 'running node')}`,
+    repair: ({ namespace, pods }, { kubectl }) =>
+      `start that machine, or delete its Node if it is gone. Or replace the old pods one at a time, beginning with \`${kubectl} --namespace ${namespace} delete pod ${pods[0]}\``,
+    identity: () => 'rollout',
+  }),
+  'test-failed': cause<{ readonly failures: readonly string[] }>({
+    code: 'smoke-test',
+    what: ({ failures }) => `the last test after a change has failed: ${failures.slice(0, 3).join('; ')}`,
+    repair: () => 'correct cluster.yaml, or fix the cause elsewhere; then `bootstrap apply` repeats the test',
   }),
   'pod-fails': cause<OfWorkload & PodError & { readonly pod: string }>({
     code: workloadCode,

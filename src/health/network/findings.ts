@@ -1,7 +1,7 @@
 import { type Cluster, nodeNames } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { Node, Pod } from '../../kubernetes/objects.ts';
-import { isFinished, isReady, isTerminating, nodeNameOf, PATHS, uidOf } from '../../kubernetes/objects.ts';
+import { conditionOf, isFinished, isReady, isTerminating, nodeNameOf, PATHS, uidOf } from '../../kubernetes/objects.ts';
 import { runtimeWords } from '../../machines/runtime-pods.ts';
 import { PORTS } from '../../render/layout.ts';
 import { apiServiceAddress } from '../../render/view/kubelet.ts';
@@ -42,6 +42,15 @@ export async function observePodNetwork(
   request: Omit<NetworkInput, 'dnsPods' | 'objects'>,
   nodes: readonly ManagedNode[],
 ): Promise<PodNetwork> {
+  const input = await readNetworkInput(request);
+  const { objects } = input;
+  const checks = await checkNetwork(input, nodes);
+  const findings = await networkFindings(input, checks.nodes);
+  return { ...checks, findings, objects, schedulable: hasSchedulableNode(objects) };
+}
+
+/** Adds the Nodes and the pods of cluster DNS. @throws ProbeError */
+export async function readNetworkInput(request: Omit<NetworkInput, 'dnsPods' | 'objects'>): Promise<NetworkInput> {
   const { api, signal } = request;
   const [registered, found] = await Promise.all([
     api.list(PATHS.nodes.all, { query: { limit: 100 }, signal }),
@@ -50,10 +59,7 @@ export async function observePodNetwork(
   const objects = inOrderOf(nodeNames(request.cluster), registered, nameOf);
   // evicted pods stay in the list
   const dnsPods = found.filter((pod) => !isTerminating(pod) && !isFinished(pod));
-  const input = { ...request, objects, dnsPods };
-  const checks = await checkNetwork(input, nodes);
-  const findings = await networkFindings(input, checks.nodes);
-  return { ...checks, findings, objects, schedulable: hasSchedulableNode(objects) };
+  return { ...request, objects, dnsPods };
 }
 
 /**
@@ -202,6 +208,8 @@ async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<Readon
       const { namespace = '', name = '' } = event.involvedObject ?? {};
       const pod = await api.get(PATHS.pods.named(namespace, name), { signal }).catch(() => undefined);
       if (!pod || uidOf(pod) !== uid || pod.status?.phase !== 'Pending' || hasOwnSandbox(pod)) return [];
+      // a later attempt has succeeded
+      if (pod.status.podIP || conditionOf(pod, 'PodReadyToStartContainers')?.status === 'True') return [];
       return [[nodeNameOf(pod), runtimeWords(event.message ?? '')]];
     }),
   );

@@ -167,7 +167,7 @@ const withoutRoute = (error: string): string =>
 const NO_POD = 'no pod could be used for the check';
 
 /** What its kubelet is configured to write into the pods' resolv.conf; '' if that is the node's own. */
-function dnsAddressOf({ fileSet }: Pick<ManagedNode, 'fileSet'>): string {
+export function dnsAddressOf({ fileSet }: Pick<ManagedNode, 'fileSet'>): string {
   return textAt(kubeletConfigIn(fileSet), 'clusterDNS', 0);
 }
 

@@ -134,6 +134,8 @@ function recentChange({ contact }: NodeState): ProblemPlace['change'] {
     .filter(({ number, takenBack }) => number === current || (number < (current ?? 0) && !takenBack))
     .slice(-2);
   const ageMs = clock - Date.parse(last?.at ?? '');
+  // the rollback of such a revision was rejected
+  if (last?.takenBack) return undefined;
   return last && before?.digest !== last.digest && ageMs < RECENT_MS
     ? { revision: last.number, ageMs: Math.max(0, ageMs) }
     : undefined;

@@ -1,5 +1,4 @@
 import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
-import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { fullName } from '../../kubernetes/manifest.ts';
 import type { ApiObject, ApiPath, List, Pod } from '../../kubernetes/objects.ts';
 import { conditionOf, isTerminating, PATHS, uidOf } from '../../kubernetes/objects.ts';
@@ -38,12 +37,14 @@ function sinceChange({ metadata }: ApiObject, now: number): number {
   return now - Math.max(...[metadata?.creationTimestamp ?? '', ...changes].map(Date.parse));
 }
 
-/** The scheduler sets the condition PodScheduled with each decision. It does not try pods that wait for a gate or for their claims. */
+/** The scheduler sets the condition PodScheduled with each decision. It does not for pods that wait for a gate, a device or a volume. */
 export const awaitsDecision = (pod: Pod, now: number): boolean =>
   !conditionOf(pod, 'PodScheduled') &&
   !isTerminating(pod) &&
   !pod.spec?.schedulingGates?.length &&
   !pod.spec?.resourceClaims?.length &&
+  !pod.spec?.volumes?.some((volume) => volume.persistentVolumeClaim || volume.ephemeral) &&
+  !pod.status?.nominatedNodeName &&
   sinceChange(pod, now) > PATIENCE_MS;
 
 /** Whether pods of the default scheduler wait, while it decides nothing. @throws ProbeError */
@@ -120,22 +121,9 @@ export function queuesIn(metrics: readonly string[]): ReadonlyMap<string, Queue>
  * Only the leader has queues. It puts all existing objects into them when it starts.
  * @returns undefined if no controller manager shows its metrics, or one that does not may lead
  */
-export async function leaderQueues(candidates: readonly Candidate[]): Promise<ReadonlyMap<string, Queue> | undefined> {
+async function leaderQueues(candidates: readonly Candidate[]): Promise<ReadonlyMap<string, Queue> | undefined> {
   const managers = candidates.filter(({ component }) => component === 'kube-controller-manager');
   const all = await Promise.all(managers.map(({ client }) => client.controllerMetrics(QUEUE_METRIC)));
   const queues = queuesIn(all.flatMap((lines) => lines ?? []));
   return queues.size || (all.some(Boolean) && !all.includes(undefined)) ? queues : undefined;
-}
-
-/** The controllers that do not run, or have not taken anything from their queue although objects of their kind exist. */
-export async function idleControllers(input: ProgressInput, queues: ReadonlyMap<string, Queue> | undefined) {
-  const found = CONTROLLERS.map(async ({ name }) => {
-    const queue = queues?.get(name);
-    if (!queues || queue?.done) return [];
-    // the Service `kubernetes` always exists
-    const [, , path] = KINDS.find(([controller]) => controller === name) ?? [];
-    const page = queue && path && (await firstPage<JsonMap>(input, path as string).catch(ignoreProbeError));
-    return page && !page.items?.length ? [] : [name];
-  });
-  return (await Promise.all(found)).flat();
 }

@@ -31,7 +31,7 @@ export function silenceOf(lease: Lease | undefined, clock: number): number | und
 }
 
 /** Milliseconds in which a kubelet renews its Lease twice, by default. */
-export const TWO_RENEWALS_MS = 20_000;
+const TWO_RENEWALS_MS = 20_000;
 
 export const isRenewed = (lease: Lease | undefined, clock: number): boolean =>
   clock - Date.parse(lease?.spec?.renewTime ?? '') <= TWO_RENEWALS_MS;

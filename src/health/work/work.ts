@@ -1,29 +1,18 @@
 import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
-import { nameOf } from '../../kubernetes/manifest.ts';
-import { type Lease, PATHS } from '../../kubernetes/objects.ts';
+import { PATHS } from '../../kubernetes/objects.ts';
 import { listAt, textAt } from '../../util/json.ts';
-import { listed } from '../../util/text.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import { factsRequest, type ManagedNode } from '../managed-node.ts';
-import { nameOnNode } from '../manifest.ts';
 import { leasePath, type NodeClient } from '../node-client.ts';
-import { mirrorPods } from '../pods/mirror-pod.ts';
-import { fatalMessage, KUBELET_LINES, lastError } from '../pods/problems.ts';
-import { type Candidate, candidatesOn, disabledWork, type Elected, electionOf } from './candidates.ts';
-import { checkGenerations, checkScheduling, idleControllers, leaderQueues } from './controllers.ts';
-import {
-  exitText,
-  hasJustExited,
-  isRenewed,
-  keepsExiting,
-  reportFindings,
-  silenceOf,
-  TWO_RENEWALS_MS,
-} from './kubelet.ts';
-import { checkLeaders, electionError, readLease } from './leaders.ts';
+import { KUBELET_LINES, lastError } from '../pods/problems.ts';
+import { checkTestRecord } from '../smoke-test/record.ts';
+import { type Candidate, candidatesOn, disabledWork, electionOf } from './candidates.ts';
+import { checkGenerations, checkScheduling } from './controllers.ts';
+import { exitText, hasJustExited, isRenewed, keepsExiting, reportFindings, silenceOf } from './kubelet.ts';
+import { checkLeaders, electionError } from './leaders.ts';
 import { authorizerOf, checkAdminRights, checkDefaultBindings, checkRights } from './rights.ts';
-import { checkAdmission, checkWorkloads, type WorkloadInput } from './workloads.ts';
+import { checkWorkloads, type WorkloadInput } from './workloads.ts';
 
 /**
  * Whether the components do their work, according to what they leave behind: Leases, conditions, generations, events and logs. `status`,
@@ -63,6 +52,7 @@ export async function checkClusterWork(input: WorkInput): Promise<readonly Findi
     checkScheduling(input),
     checkGenerations(input, candidates),
     checkWorkloads(input),
+    checkTestRecord(api),
   ]);
   return [...found, ...candidates.flatMap(disabledWork)];
 }
@@ -78,26 +68,19 @@ async function checkServedVersions({ api, signal }: WorkInput): Promise<readonly
   return served.length && versions.length ? [finding('error', 'api-not-served', { versions })] : [];
 }
 
-/** For an API server with new settings: whether it admits the pods of the cluster itself. */
-export const checkPodAdmission = (input: WorkInput) => findingsOf([checkAdmission(input)]);
-
 /**
  * Whether a kubelet is still the same process, reports through the API, and has a Node that is ready.
- * @param isApiNew its API server has restarted: the kubelet must have renewed its Lease since then
  * @throws BootstrapError if the node cannot be read
  */
 export async function checkKubeletWork(
   { api, signal }: Pick<WorkInput, 'api' | 'signal'>,
   node: ManagedNode,
-  isApiNew = false,
 ): Promise<readonly Finding[]> {
   const { name, agent } = node;
-  const server = nameOnNode('kube-apiserver', name);
-  const [{ kubeletProcess: process, clock }, object, lease, mirrors] = await Promise.all([
+  const [{ kubeletProcess: process, clock }, object, lease] = await Promise.all([
     agent.facts(factsRequest(node)),
     api.get(PATHS.nodes.named(name.toLowerCase()), { signal }).catch(ignoreProbeError),
     api.get(leasePath(name), { signal }).catch(ignoreProbeError),
-    isApiNew ? mirrorPods(api, [server], { node: name, pods: [] }, { signal }).catch(ignoreProbeError) : undefined,
   ]);
   const readLog = () => agent.logs('kubelet', KUBELET_LINES);
   if (process && hasJustExited(process)) {
@@ -106,22 +89,10 @@ export async function checkKubeletWork(
     return [finding('error', isLoop ? 'crashes' : 'starting', evidence, { node: name, component: 'kubelet' })];
   }
   if (!object) return [];
-  const started = mirrors?.get(server)?.startedAt ?? '';
-  const isUnheard = Date.parse(lease?.spec?.renewTime ?? '') < Date.parse(started);
   const silenceMs = silenceOf(lease, clock);
-  const error = silenceMs !== undefined || isUnheard ? lastError(await readLog()) : '';
-  const unheard = isUnheard ? [finding('error', 'kubelet-silent', { ageMs: undefined, error })] : [];
-  const isRenewing = isRenewed(lease, clock);
-  const report = reportFindings({ object, silenceMs: isUnheard ? undefined : silenceMs, isRenewing, error });
-  return [...unheard, ...report].map((each) => ({ ...each, node: name }));
-}
-
-/** The Nodes whose kubelets have missed two renewals of their Lease, sooner than their conditions show it. Also those of other tools. */
-export async function silentNodes({ api, signal }: Pick<WorkInput, 'api' | 'signal'>): Promise<ReadonlySet<string>> {
-  const leases = (await api.list(PATHS.leases.in('kube-node-lease'), { signal }).catch(ignoreProbeError)) ?? [];
-  const timeOf = ({ spec }: Lease) => Date.parse(spec?.renewTime ?? '');
-  const newest = Math.max(...leases.map(timeOf));
-  return new Set(leases.filter((lease) => newest - timeOf(lease) > TWO_RENEWALS_MS).map(nameOf));
+  const error = silenceMs === undefined ? '' : lastError(await readLog());
+  const findings = reportFindings({ object, silenceMs, isRenewing: isRenewed(lease, clock), error });
+  return findings.map((each) => ({ ...each, node: name }));
 }
 
 /** Whether these new processes of a node fail to read their Leases, for whatever reason. */
@@ -135,37 +106,4 @@ export async function checkStandbys(input: WorkInput, node: string, components: 
     return error ? [finding('error', 'cannot-lead', { why: `"${error}"`, isFromLog: true }, on)] : [];
   });
   return (await Promise.all(found)).flat();
-}
-
-/** Whether a controller manager leads, and has controllers that have never worked. */
-export async function hasIdleControllers(input: WorkInput): Promise<boolean> {
-  const queues = await leaderQueues(await candidatesOf(input));
-  return Boolean(queues?.size) && (await idleControllers(input, queues)).length > 0;
-}
-
-/**
- * For a component whose processes have all restarted. Some settings take effect only in a leader, so one must be seen at work.
- * @returns a check, whose `text` is what has not been seen yet, or '' once it has; and the duration of the Lease
- */
-export function newLeaderCheck(component: Elected) {
-  const renewals = new Set<string | undefined>();
-  let leaseSeconds = 0;
-  return async (input: WorkInput) => {
-    const candidates = (await candidatesOf(input)).filter((each) => each.component === component);
-    const [election] = candidates.flatMap((each) => electionOf(each) ?? []);
-    const lease = election && (await readLease(input, election).catch(ignoreProbeError));
-    renewals.add(lease?.spec?.holderIdentity ? lease.spec.renewTime : undefined);
-    const queues = await leaderQueues(candidates);
-    const isLed = !election || (renewals.size > 1 && Boolean(lease?.spec?.holderIdentity));
-    const idle = await idleControllers(input, queues);
-    leaseSeconds = Math.max(leaseSeconds, lease?.spec?.leaseDurationSeconds ?? 0);
-    if (isLed && !idle.length) return { component, text: '', leaseSeconds };
-    const logs = await Promise.all(
-      candidates.map(({ node }) => node.agent.logs(component, 5, 'fatal').catch(() => '')),
-    );
-    const error = logs.map(fatalMessage).find(Boolean);
-    const what =
-      isLed && queues?.size ? `its leader does not run the ${listed(idle)} controller` : 'no leader works yet';
-    return { component, text: error ? `${what}; a process has exited: "${error}"` : what, leaseSeconds };
-  };
 }

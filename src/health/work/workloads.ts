@@ -1,8 +1,9 @@
-import { type ApiClient, isSuccess, messageOf, type ReadingApi } from '../../clients/api-client.ts';
+import type { ReadingApi } from '../../clients/api-client.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { Node, Pod } from '../../kubernetes/objects.ts';
-import { isFinished, isReady, isTerminating, nodeNameOf, PATHS } from '../../kubernetes/objects.ts';
+import { isFinished, isReady, isTerminating, PATHS } from '../../kubernetes/objects.ts';
 import { type ClusterObject, objectPath } from '../../render/cluster/object.ts';
 import { below, listAt, sameJson } from '../../util/json.ts';
 import { oneLine } from '../../util/text.ts';
@@ -10,6 +11,7 @@ import { type Finding, finding } from '../causes/table.ts';
 import { errorOf, MAX_PODS, newestWarning, type OwnWorkload, ownWorkloads } from '../network/pods.ts';
 import { withoutPodNetwork } from '../network/probe.ts';
 import type { WorkloadObject } from '../workload-rollout.ts';
+import { listBlockingNodes, listWaitingPods, readRollout, targetOf } from './rollout.ts';
 
 export interface WorkloadInput {
   readonly cluster: Cluster;
@@ -29,17 +31,10 @@ export const readWorkload = ({ api, signal }: Pick<WorkloadInput, 'api' | 'signa
   api.get<WorkloadObject>(objectPath(own), { signal });
 
 /** Without those that have terminated, or are about to. */
-export async function podsOf({ api, signal }: Pick<WorkloadInput, 'api' | 'signal'>, { pods }: OwnWorkload) {
+async function podsOf({ api, signal }: Pick<WorkloadInput, 'api' | 'signal'>, { pods }: OwnWorkload) {
   const all = await api.list(pods.path, { query: { labelSelector: pods.labelSelector }, signal });
   return all.filter((pod) => !isTerminating(pod) && !isFinished(pod));
 }
-
-/** A pod of a DaemonSet that is not scheduled yet names its node in its affinity. */
-export const targetOf = (pod: Pod): string =>
-  nodeNameOf(pod) ||
-  (pod.spec?.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms?.[0]
-    ?.matchFields?.[0]?.values?.[0] ??
-    '');
 
 /** Whether kube-proxy, flannel and CoreDNS have their pods. These are read only if the status shows that some lack. @throws ProbeError */
 export async function checkWorkloads(input: WorkloadInput): Promise<readonly Finding[]> {
@@ -61,6 +56,7 @@ export async function checkWorkloads(input: WorkloadInput): Promise<readonly Fin
     const isExcluded = field !== undefined && without.length > 0 && desiredNumberScheduled < nodes.length;
     return [
       ...rejected,
+      ...(await findStall(input, own, live)),
       ...(isExcluded ? [finding('error', 'pods-excluded', { ...evidenceOf(own), nodes: without, field })] : []),
       ...(await Promise.all(failing.map((pod) => podFindings(input, own, pod)))).flat(),
     ];
@@ -73,7 +69,7 @@ const runsPods = (node: Node): boolean =>
   node.metadata?.labels?.['kubernetes.io/os'] !== 'windows' && (isReady(node) || withoutPodNetwork([node]).length > 0);
 
 /** Empty if the pod is only starting. */
-export async function podFindings(input: WorkloadInput, own: OwnWorkload, pod: Pod): Promise<readonly Finding[]> {
+async function podFindings(input: WorkloadInput, own: OwnWorkload, pod: Pod): Promise<readonly Finding[]> {
   const error = await errorOf(input, pod);
   if (!error || error.isStarting) return [];
   const evidence = { ...evidenceOf(own), ...error, pod: oneLine(nameOf(pod), 253) };
@@ -81,7 +77,7 @@ export async function podFindings(input: WorkloadInput, own: OwnWorkload, pod: P
 }
 
 /** Why its controller has created fewer pods than it needs. A ReplicaSet reports that in its Deployment, a DaemonSet only in events. */
-export async function rejectedPods(input: WorkloadInput, own: OwnWorkload, live: WorkloadObject) {
+async function rejectedPods(input: WorkloadInput, own: OwnWorkload, live: WorkloadObject) {
   const { currentNumberScheduled = 0, desiredNumberScheduled = 0 } = live.status ?? {};
   const failure = listAt(live, 'status', 'conditions').find((each) => below(each, 'type') === 'ReplicaFailure');
   const why =
@@ -103,18 +99,18 @@ function changedPlacement({ objects = [] }: WorkloadInput, own: OwnWorkload, liv
   return desired && PLACEMENT.find(differs);
 }
 
-/** Whether an API server would still admit their pods: a server-side dry run, which stores nothing. @throws ProbeError */
-export async function checkAdmission(input: WorkloadInput & { readonly api: Pick<ApiClient, 'request'> }) {
-  const found = ownWorkloads(input.cluster).map(async (own): Promise<readonly Finding[]> => {
-    const { metadata = {}, spec } = (await readWorkload(input, own))?.spec?.template ?? {};
-    if (!spec) return [];
-    const body = { apiVersion: 'v1', kind: 'Pod', metadata: { ...metadata, generateName: `${own.name}-` }, spec };
-    const request = { body, query: { dryRun: 'All' }, signal: input.signal };
-    const answer = await input.api.request('POST', own.pods.path, request);
-    // webhooks that fail are reported by the test writes of `status`
-    if (isSuccess(answer) || answer.status !== 403) return [];
-    const why = withoutPodName(oneLine(messageOf(answer), 400));
-    return [finding('error', 'pods-rejected', { ...evidenceOf(own), why })];
-  });
-  return (await Promise.all(found)).flat();
+/** A DaemonSet replaces no further pod while `maxUnavailable` of them are down, even on a machine that will never return. */
+async function findStall({ api }: WorkloadInput, own: OwnWorkload, live: WorkloadObject): Promise<readonly Finding[]> {
+  const { desiredNumberScheduled: desired = 0, updatedNumberScheduled: updated = 0 } = live.status ?? {};
+  if (updated >= desired || live.spec?.updateStrategy?.type === 'OnDelete') return [];
+  // readers may not list the revisions
+  const rollout = await readRollout(api, own).catch(ignoreProbeError);
+  if (!rollout) return [];
+  const limit = String(live.spec?.updateStrategy?.rollingUpdate?.maxUnavailable || 1);
+  const allowed = limit.endsWith('%') ? Math.ceil((Number.parseFloat(limit) * desired) / 100) : Number(limit);
+  const running = new Set(rollout.nodes.filter(runsPods).map(nameOf));
+  const blocking = listBlockingNodes(rollout, running).map((node) => oneLine(node, 63));
+  const pods = listWaitingPods(rollout).map((pod) => oneLine(nameOf(pod), 253));
+  if (blocking.length < allowed || !pods.length) return [];
+  return [finding('error', 'rollout-stalled', { ...evidenceOf(own), blocking, pods })];
 }

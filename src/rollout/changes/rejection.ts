@@ -57,6 +57,8 @@ export interface ClusterChange extends ProcessChange {
     readonly hasNewMembers?: boolean;
     /** It undoes only the changes of the running command. */
     readonly isSameRun?: boolean;
+    /** The nodes in the order of the rollback. */
+    readonly order?: readonly string[];
   };
 }
 

@@ -346,6 +346,7 @@ async function withStartTimes(
 ) {
   const late = pods.filter((pod) => {
     const { state, isOld } = judgePod(pod, { mirrors });
+    if (pod.component === 'kube-vip') return state !== 'running' && !isOld;
     return COMPONENTS.has(pod.component) && state === 'starting' && !isOld && !mirrors.get(pod.name)?.startedAt;
   });
   if (!late.length) return mirrors;
@@ -353,7 +354,10 @@ async function withStartTimes(
   const all = new Map(mirrors);
   for (const pod of runtime.source === 'crictl' ? late : []) {
     const [mirror, { since, isOld, hasOther }] = [mirrors.get(pod.name), judgePod(pod, { runtime })];
-    if (mirror && !isOld && !hasOther) all.set(pod.name, { ...mirror, startedAt: since });
+    if (!mirror || isOld || hasOther) continue;
+    // kube-vip has no readiness probe, and its mirror pod can show an exit for a minute after its restart
+    const isRunning = pod.component === 'kube-vip' && since !== undefined;
+    all.set(pod.name, { ...mirror, startedAt: since, ...(isRunning && { ready: true, waitingReason: undefined }) });
   }
   return all;
 }
@@ -374,6 +378,7 @@ const NEEDS: ReadonlyMap<string, 'etcd' | 'apiServer'> = new Map([
   ['kube-apiserver', 'etcd'],
   ['kube-controller-manager', 'apiServer'],
   ['kube-scheduler', 'apiServer'],
+  ['kube-vip', 'apiServer'],
 ]);
 
 const restartsIn = (runs: readonly PodRun[]): ReadonlyMap<string, number> =>

@@ -91,6 +91,7 @@ export async function planAll(request: RolloutRequest, observer: Observer): Prom
     unknown,
     warnings,
     isOutdated,
+    order: request.rollback?.order,
     createsNewEtcd: request.createsNewEtcd === true,
     joining: new Set(members.joining.map(({ node }) => node)),
     members: memberSteps(members, found.view.etcd.members),

@@ -14,6 +14,7 @@ import { nodeChanges, unconfirmedIn } from '../plan/has-changes.ts';
 import { modeOf } from '../plan/order.ts';
 import { observedDigest } from '../plan/plan-document.ts';
 import type { Plan } from '../plan/types.ts';
+import { isRenewal } from '../renewed-files.ts';
 import {
   commitStep,
   isHealthyAfterRollback,
@@ -87,11 +88,32 @@ async function stageRevisions(
       const isStuck = survey.stuck.has(name) && planned.plan.recorded;
       const raisesQuota = relievesAlarm(survey.view.etcd, planned.running, runningWith(planned.node.fileSet));
       const findGuards = () => findRollbackGuards(change, planned, wanted.slice(0, i + 1));
-      return { ...staged, hasBefore, findGuards, minorUpgrade: minorUpgrades.get(name), joining, isStuck, raisesQuota };
+      const failing = await findKeptFailures(context.observer, planned);
+      return {
+        ...staged,
+        failing,
+        hasBefore,
+        findGuards,
+        minorUpgrade: minorUpgrades.get(name),
+        joining,
+        isStuck,
+        raisesQuota,
+      };
     }),
   );
   context.onEvent({ kind: 'order', nodes: steps.map(({ node }) => node.name), allAtOnce: plan.mode !== 'rolling' });
   return steps;
+}
+
+/** For `RevisionStep.failing`. */
+async function findKeptFailures(
+  observer: Observer,
+  { node, plan, facts, expired }: PlannedNode,
+): Promise<readonly string[]> {
+  const isKept = facts.revisions.some(({ number, takenBack }) => number === facts.current && takenBack);
+  if (!isKept || expired.certificates.length || !plan.changes.length || !plan.changes.every(isRenewal)) return [];
+  const { controllerManager, scheduler } = await observer.readiness(await observer.asFound(node));
+  return [...(controllerManager ? ['kube-controller-manager'] : []), ...(scheduler ? ['kube-scheduler'] : [])];
 }
 
 /** A step that only replaces expired certificates. Rolling it back would not help. */

@@ -3,6 +3,7 @@ import { minorText } from '../../kubernetes/version.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { FailedCheck } from '../../util/failed-check.ts';
+import { type CheckResult, checkResult } from '../../util/wait.ts';
 import { type DisruptiveStep, disruptNode, type StepActions } from '../disrupt-node.ts';
 import { STOPS_BEFORE } from '../plan/make-plan.ts';
 import type { FileChange } from '../plan/types.ts';
@@ -122,7 +123,7 @@ function memberChecks(
         await node.agent.apiServer('start');
         learner = undefined;
       }
-      const seen = await own.isReady();
+      const seen = ignoreComponents(await own.isReady(), step.failing ?? []);
       return learner && seen.kind === 'pending' ? { ...seen, pending: withJoiningFirst(seen.pending) } : seen;
     },
     mustKeep: async (pending) => {
@@ -137,6 +138,11 @@ function memberChecks(
       return undefined;
     },
   };
+}
+
+function ignoreComponents(seen: CheckResult<FailedCheck>, components: readonly string[]): CheckResult<FailedCheck> {
+  if (seen.kind === 'good' || !components.length) return seen;
+  return checkResult(seen.pending.filter(({ component = '' }) => !components.includes(component)));
 }
 
 /** A new member accepts connections at once, but responds only after a request to the leader, which it may have to repeat (etcd, publishV3). */

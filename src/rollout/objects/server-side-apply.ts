@@ -27,7 +27,7 @@ const INHERITED: ReadonlyMap<string, RegExp> = new Map([
   ['ConfigMap kube-system/kube-proxy', /^\.data\.kubeconfig\.conf$/],
   ['ConfigMap kube-system/kubeadm-config', /^\.data\.ClusterConfiguration$/],
   // `fieldRef` conflicts only because the API server has added its default `apiVersion`
-  ['DaemonSet kube-system/kube-proxy', /\.(image|fieldRef)$/],
+  ['DaemonSet kube-system/kube-proxy', /\.(image|fieldRef|updateStrategy\.type)$/],
   ['Deployment kube-system/coredns', /\.image$/],
 ]);
 

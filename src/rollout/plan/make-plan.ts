@@ -27,6 +27,8 @@ export interface PlanInput
   readonly isOutdated?: boolean;
   /** Nodes whose etcd member has not joined yet. */
   readonly joining?: ReadonlySet<string>;
+  /** The order of the healthy nodes. Default: that of the cluster file, with the etcd leader last. */
+  readonly order?: readonly string[] | undefined;
   /** If the etcd data is lost on all nodes, creates a new etcd cluster. */
   readonly createsNewEtcd?: boolean | undefined;
 }
@@ -45,7 +47,7 @@ export const expiredIn = (nodes: readonly Pick<NodeSituation, 'node' | 'expired'
 export function makePlan(input: PlanInput): Plan {
   const { cluster, situation, nodes, objects, unknown, joining, members = [], warnings = [] } = input;
   const mode = input.isOutdated ? 'rolling' : modeOf(situation, nodes, input);
-  const order = orderNodes(mode, situation);
+  const order = orderNodes(mode, situation, input.order);
   const ordered = order.nodes.flatMap((name) => nodes.filter(({ node }) => node === name));
   return {
     ...emptyPlan(cluster),

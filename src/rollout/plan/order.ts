@@ -155,6 +155,7 @@ function unhealthy({ node, facts }: NodeSituation, { etcd, readyApis }: Situatio
 export function orderNodes(
   mode: Mode,
   situation: Situation,
+  order?: readonly string[],
 ): { readonly nodes: readonly string[]; readonly unhealthy: ReadonlyMap<string, string> } {
   const { nodes, etcd } = situation;
   if (mode !== 'rolling') return { nodes: nodes.map(({ node }) => node), unhealthy: new Map() };
@@ -169,6 +170,7 @@ export function orderNodes(
     // healthy members may only be restarted when all others are running
     if (etcd && !etcd.healthy.has(node)) return 1;
     if (diagnostics.has(node)) return 2;
+    if (order) return 4 + order.indexOf(node);
     return node === etcd?.leader ? 4 : 3;
   };
   const names = [...nodes].sort((a, b) => rank(a) - rank(b)).map(({ node }) => node);

@@ -32,6 +32,7 @@ import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import type { ObjectChange, Plan } from '../../rollout/plan/types.ts';
 import { scaled } from '../../util/timeouts.ts';
+import { holdUntested } from './change.ts';
 import { schedulePodNetworkCheck } from './pod-network.ts';
 import { type ApiContext, type ApiInput, always, apiTask, type PlannedTask, shared, type Task } from './task.ts';
 
@@ -212,7 +213,8 @@ export const delivery = (input: ApiInput, objects: readonly ClusterObject[]): Pl
   run: (context) => deliver(context, input, { objects, nodes: [] }),
 });
 
-async function deliver({ run, results, registration }: ApiContext, input: ApiInput, desired: ClusterObjects) {
+async function deliver({ run, results, registration, change }: ApiContext, input: ApiInput, given: ClusterObjects) {
+  const desired = { ...given, objects: given.objects.map((object) => holdUntested(change, object)) };
   const { changed, unregistered } = await deliverObjects(run, await changingApi(input), desired, registration);
   results.objects.push(...changed);
   if (!unregistered.length) return;

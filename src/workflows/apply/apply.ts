@@ -61,7 +61,6 @@ import {
   updateControlPlane,
   updateWorkerNodes,
 } from './node-tasks.ts';
-import { checkWorkOfNodes } from './node-work.ts';
 import { deleteUntrustedRevisions } from './old-revisions.ts';
 import { updatePackageHolds } from './package-holds.ts';
 import { installNewPackages, upgradeInstalledPackages } from './packages.ts';
@@ -73,13 +72,14 @@ import { deleteRemovedNodes } from './removed-nodes.ts';
 import { finishCordons, keepCordons } from './repairs/cordons.ts';
 import { restartFailing, restartWorking, startRuntimes } from './repairs/tasks.ts';
 import { repairRestoredTrust, restartAfterExpiredCa } from './restored-trust.ts';
-import { verifyResult } from './result.ts';
 import { type Applied, type ApplyRequest, runTasks } from './run-tasks.ts';
 import { rejectMovedRuntime } from './runtime-places.ts';
 import { storeDirectoryInApi } from './stored-directory.ts';
 import { type PlanRequest, replaceTasks, type TaskList, type TasksFor } from './task.ts';
 import { checkUpgrade } from './upgrade-checks.ts';
-import { checkFirstDnsPod, checkFirstNetworkPods, recordWorkloads } from './workload-changes.ts';
+import { verifyResult } from './verify/result.ts';
+import { testAfterChange, testBeforeChange } from './verify/tests.ts';
+import { finishRollouts, recordWorkloads, testFirstDnsPod, testFirstNetworkPods } from './workloads/tasks.ts';
 
 const API_OBJECTS = [
   applyKubeVipObjects,
@@ -88,7 +88,7 @@ const API_OBJECTS = [
   checkNewEndpointFromHere,
   recordWorkloads,
   applyApiObjects,
-  checkFirstNetworkPods,
+  testFirstNetworkPods,
   // before a missing node is awaited
   createCoreDns,
   markControlPlaneNodes,
@@ -120,8 +120,8 @@ export const APPLY: TasksFor = (cluster) => [
   updatePackageHolds,
   keepCordons,
   restartFailing,
-  checkWorkOfNodes,
   takeEtcdSnapshot,
+  testBeforeChange,
   updateProviderIds,
   allowKubeVipServices,
   pullNetworkImages,
@@ -134,7 +134,7 @@ export const APPLY: TasksFor = (cluster) => [
   setLabelsAndTaints,
   addEvictingTaints,
   updateCoreDns,
-  checkFirstDnsPod,
+  testFirstDnsPod,
   resetRestoredNetwork,
   restartAfterExpiredCa,
   upgradeInstalledPackages,
@@ -148,8 +148,10 @@ export const APPLY: TasksFor = (cluster) => [
   approveKubelets,
   verifyKubelets,
   rejectSkippedCharts,
+  finishRollouts,
   awaitFirstPods,
   verifyRestoredNetwork,
+  testAfterChange,
   verifyResult,
   finishCordons,
 ];

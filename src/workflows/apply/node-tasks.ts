@@ -169,8 +169,8 @@ export function workersTask({
         unreached: mapInOrderOf(connections.names, [...away, ...unreachable]),
         step: 'workers',
         obstacles,
-        run: ({ run: { who }, signal, onEvent, times, work, drains }) =>
-          rollOutWorkers({ ...own, ...times, who, signal, onEvent, work, drains }, plans),
+        run: ({ run: { who }, signal, onEvent, times, tests, drains }) =>
+          rollOutWorkers({ ...own, ...times, who, signal, onEvent, tests, drains }, plans),
       };
     },
   };

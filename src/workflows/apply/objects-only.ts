@@ -9,6 +9,7 @@ import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { objectDiff } from './api-objects.ts';
+import { startChange } from './change.ts';
 import { planApiTasks } from './plan.ts';
 import { type ApplyRequest, rejectObstacles, runPlanned } from './run-tasks.ts';
 import type { ApiContext, ApiInput, TasksFor } from './task.ts';
@@ -69,6 +70,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     const context: ApiContext = {
       ...{ run, signal, plan, readySeconds: seconds, gate: request.gate },
       results: { revisions: new Map(), objects, approved: [] },
+      change: startChange(),
       registration: {
         registerRetry,
         onWaiting: request.waitingForNodes,

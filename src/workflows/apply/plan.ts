@@ -8,7 +8,6 @@ import { emptyPlan, expiredIn } from '../../rollout/plan/make-plan.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { jsonText } from '../../util/json.ts';
 import { inOrderOf, mapInOrderOf } from '../../util/order.ts';
-import { afterRejectedWrites, verifyRepaired, verifyResult } from './result.ts';
 import {
   type ApiContext,
   type ApiInput,
@@ -20,6 +19,7 @@ import {
   type TaskInput,
   type TaskList,
 } from './task.ts';
+import { afterRejectedWrites, verifyRepaired, verifyResult } from './verify/result.ts';
 
 /** A plan, and the tasks that carry it out. */
 export interface PlannedTasks {

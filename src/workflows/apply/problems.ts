@@ -94,10 +94,10 @@ export const problemsBefore = shared(async (input) => thatMatter((await observed
 const CURRENT_MS = 5000;
 
 /** The problems of the plan, and those since then: the confirmation prompt may have waited for hours. */
-export async function currentProblems(input: TaskInput, isThorough: boolean): Promise<readonly Problem[]> {
+export async function currentProblems(input: TaskInput): Promise<readonly Problem[]> {
   const { problems, at } = await observedInPlan(input);
-  const isCurrent = !isThorough && performance.now() - at < CURRENT_MS;
-  return isCurrent ? problems : [...problems, ...(await observeNow(input, isThorough)).problems];
+  const isCurrent = performance.now() - at < CURRENT_MS;
+  return isCurrent ? problems : [...problems, ...(await observeNow(input, false)).problems];
 }
 
 export const causesIn = (problems: readonly Problem[]): readonly Problem[] =>

@@ -6,6 +6,7 @@ import { allPlans, planChanges, processChanges } from '../../rollout/plan/has-ch
 import type { Plan } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
+import { startChange } from './change.ts';
 import type { DesiredState } from './endpoints.ts';
 import { type PlannedTasks, planTasks, problemsOf } from './plan.ts';
 import { restartedIn } from './repairs/results.ts';
@@ -52,7 +53,7 @@ export async function runTasks(
   const revisions = new Map<string, number>();
   const { times } = request;
   const common: TaskContext = {
-    ...{ run, signal, times, plan, results },
+    ...{ run, signal, times, plan, results, change: startChange() },
     observer: desired.connections.observer,
     onEvent: (event) => {
       if (event.kind === 'committed')

@@ -17,6 +17,7 @@ import type { NodePlan, ObjectChange, Plan, PlanPart } from '../../rollout/plan/
 import type { SurveyedNode } from '../../rollout/survey.ts';
 import type { WorkerPlan } from '../../rollout/workers/plan.ts';
 import type { BootstrapError } from '../../util/errors.ts';
+import type { Change } from './change.ts';
 import type { DesiredState } from './endpoints.ts';
 import type { MissingServingCertificates } from './kubelet-certificates.ts';
 import type { RepairResult } from './repairs/results.ts';
@@ -78,7 +79,7 @@ export interface PlannedTask<Context = TaskContext> {
   /** Runs when another task has installed the files of a node, before that node is checked. */
   readonly afterActivation?: (node: string, permit: Permit) => Promise<void>;
   /** What it adds to each step on a node. */
-  readonly rollout?: (context: TaskContext) => Pick<TaskContext, 'work' | 'drains'>;
+  readonly rollout?: (context: TaskContext) => Pick<TaskContext, 'tests' | 'drains'>;
   /** Runs if this task or another one fails. @throws an error that replaces this one */
   readonly afterFailure?: (context: Context, error: unknown) => Promise<unknown>;
 }
@@ -164,6 +165,7 @@ export interface ApiContext extends Pick<ApplyContext, 'signal' | 'readySeconds'
   readonly run: Run;
   readonly plan: Plan;
   readonly results: TaskResults;
+  readonly change: Change;
   /** How to wait for control-plane nodes to register. With it, nodes that do not are reported, and the run continues. */
   readonly registration?: Pick<ApplyObjectsOptions, 'registerRetry' | 'onWaiting'> & {
     readonly onTimeout: (nodes: readonly string[]) => void;

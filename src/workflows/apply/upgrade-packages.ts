@@ -13,7 +13,7 @@ import { behaviourOf } from '../../rollout/changes/releases.ts';
 import { controlPlaneChecks } from '../../rollout/control-plane/steps.ts';
 import { type Action, disruptNode, NotReady, runAction, type StepActions } from '../../rollout/disrupt-node.ts';
 import { uncordonNode } from '../../rollout/drain.ts';
-import { lastLogLines, type NodeChecks, SETTLE_MS } from '../../rollout/step.ts';
+import { lastLogLines, type NodeChecks, type NodeTests, SETTLE_MS, testAction } from '../../rollout/step.ts';
 import { takeSteps } from '../../rollout/take-steps.ts';
 import { workerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce } from '../../rollout/workers/plan.ts';
@@ -26,6 +26,8 @@ import { checkResult } from '../../util/wait.ts';
 import type { PackageChange, ProgramChange } from './package-changes.ts';
 import { drainAndReport } from './removed-nodes.ts';
 import type { TaskContext, TaskInput } from './task.ts';
+import { planPackageTests } from './verify/test-plan.ts';
+import { createNodeTests } from './verify/tests.ts';
 
 /**
  * Upgrades packages on machines that run pods: control-plane nodes one at a time, then one worker, then several in parallel. If a
@@ -45,19 +47,25 @@ export async function upgradePackages(
   const lastHeard = (name: string) => leaseRenewal([...connections.nodeClients.values()], name);
   const onWorker = { settleMs: SETTLE_MS, isPlaced: false, wasActive: true, lastHeard };
   const ready = changes.filter(({ node }) => !held.has(node));
+  const tests = createNodeTests(context.change, planPackageTests(ready));
   const steps = ready.map((change) => {
     const asStarted = connections.controlPlane.find(({ name }) => name === change.node);
     const isOwn = asStarted !== undefined;
     const node = asStarted ?? change.machine;
     const checks = isOwn ? controlPlaneChecks(context.observer, node, true) : workerChecks(node, onWorker);
-    const upgrade = { node, change, checks, force, seconds: times.readySeconds, connections };
+    const upgrade = { node, change, checks, tests, force, seconds: times.readySeconds, connections };
     // a kubelet of another minor version restarts all static pods, because their hashes change.
     // containerd is replaced below running containers, and a transfer of etcd's leadership can drop a write
     const stopsEtcd = change.programs.some(({ program }) => program === 'kubelet');
     const role = isOwn ? { ...fleet, context, stopsEtcd } : undefined;
     const begin = async (permit: Permit) => packageChange(run, { ...upgrade, permit });
     const work = () => disruptNode(context, { node: node.name, controlPlane: role, begin });
-    return { isOwn, node: node.name, take: isOwn ? work : () => withNodeLocks([node], run.who, work) };
+    return {
+      isOwn,
+      isCanary: !isOwn && tests.isCanary(node.name),
+      node: node.name,
+      take: isOwn ? work : () => withNodeLocks([node], run.who, work),
+    };
   });
   const own = steps.filter(({ isOwn }) => isOwn);
   await takeSteps(own, run.signal);
@@ -95,6 +103,7 @@ interface NodeUpgrade {
   readonly node: ManagedNode;
   readonly change: PackageChange;
   readonly checks: Pick<NodeChecks, 'begin' | 'isReady' | 'watch'>;
+  readonly tests: NodeTests;
   readonly force: boolean;
   readonly seconds: number;
   readonly connections: Connections;
@@ -145,7 +154,13 @@ function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
   };
   return {
     // without a program, an earlier run was interrupted before the node was healthy
-    actions: [...(change.drains ? [draining] : []), ...(installs.length ? installs : [programAction(upgrade)])],
+    actions: [
+      ...(change.drains ? [draining] : []),
+      ...(installs.length ? installs : [programAction(upgrade)]).flatMap((action) => [
+        action,
+        testAction(upgrade.tests, node),
+      ]),
+    ],
     commit: async () => {
       await uncordon();
       if (holdErrors.length) throw new BootstrapError('failed', holdErrors.join('\n'), { node: name });
@@ -196,6 +211,7 @@ async function rollBackProgram({ onEvent }: Run, upgrade: NodeUpgrade, change: P
   try {
     const action = { ...programAction(upgrade, change), run, seconds: ROLLBACK_SECONDS };
     const left = await runAction({ onEvent, signal: new AbortController().signal }, name, action);
+    upgrade.tests.onRolledBack();
     const state = left.length ? `but the node is not healthy: ${pendingLine(left)}` : 'and the node is healthy';
     return { text: `${program} ${from} was reinstalled, ${state}`, timedOut: anyTimedOut(left) };
   } catch (error) {

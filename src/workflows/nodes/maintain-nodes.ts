@@ -7,6 +7,7 @@ import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import { type DisruptiveStep, disruptNode, only } from '../../rollout/disrupt-node.ts';
 import { rejectLossesOn, rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
 import { drainAndReport } from '../apply/removed-nodes.ts';
+import type { TestedCluster } from '../verify/smoke-test.ts';
 
 export interface MaintenanceRequest extends ClusterDirectory {
   readonly nodes: readonly string[];
@@ -67,8 +68,7 @@ export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force
 type Change = Pick<DisruptiveStep, 'drain' | 'begin'>;
 
 /** A cluster that is opened for the maintenance of machines. */
-export interface Maintenance {
-  readonly connections: Connections;
+export interface Maintenance extends TestedCluster {
   readonly record: RecordChange;
   /** `disruptNode` for a node of this cluster. @param isAllowed the user's `--gate` program has already agreed */
   readonly disrupt: (node: string, change: Change, isAllowed?: boolean) => Promise<unknown>;
@@ -85,18 +85,22 @@ export function withMaintenance<T>(
   const input = { space, loaded, needed: new Set(machines), machines: new Set([...names, ...machines]) };
   const hasControlPlane = nodes.some((node) => names.includes(node));
   const locks = ({ controlPlane, workers }: Connections) => [...(hasControlPlane ? controlPlane : []), ...workers];
-  return withChange(run, { ...input, locks: dryRun ? NO_LOCKS : locks }, async ({ connections }, { record }) => {
-    const { controlPlane, observer } = connections;
-    const { signal, onEvent } = run;
-    const times = { gateSeconds: GATE_SECONDS, readySeconds: seconds, confirmSeconds: 0 };
-    const context: ApplyContext = { observer, signal, onEvent, ...times };
-    const role = { context, controlPlane, nodes: names, stopsEtcd: true };
-    const disrupt: Maintenance['disrupt'] = (node, change, isAllowed) =>
-      disruptNode(
-        { ...context, gate: isAllowed ? undefined : gate },
-        { node, controlPlane: names.includes(node) ? role : undefined, ...change },
-      );
-    await refreshAll(connections);
-    return work({ connections, record, disrupt });
-  });
+  return withChange(
+    run,
+    { ...input, locks: dryRun ? NO_LOCKS : locks },
+    async ({ connections, rendered }, { record }) => {
+      const { controlPlane, observer } = connections;
+      const { signal, onEvent } = run;
+      const times = { gateSeconds: GATE_SECONDS, readySeconds: seconds, confirmSeconds: 0 };
+      const context: ApplyContext = { observer, signal, onEvent, ...times };
+      const role = { context, controlPlane, nodes: names, stopsEtcd: true };
+      const disrupt: Maintenance['disrupt'] = (node, change, isAllowed) =>
+        disruptNode(
+          { ...context, gate: isAllowed ? undefined : gate },
+          { node, controlPlane: names.includes(node) ? role : undefined, ...change },
+        );
+      await refreshAll(connections);
+      return work({ space, loaded, rendered, connections, record, disrupt });
+    },
+  );
 }

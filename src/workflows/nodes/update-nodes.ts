@@ -19,11 +19,13 @@ import { count, secondsText } from '../../util/text.ts';
 import { type CheckResult, checkResult } from '../../util/wait.ts';
 import { drainAndReport } from '../apply/removed-nodes.ts';
 import { type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
+import { beginUpdateTests, type UpdateTests } from './update-tests.ts';
 
 export interface UpdateRequest extends MaintenanceRequest {
   readonly installsUpdates: boolean;
   /** Also restarts machines that do not need it. */
   readonly alwaysReboots: boolean;
+  readonly skipWorkChecks?: boolean | undefined;
   /** Default: a tenth of the workers, because evicted pods need other nodes to run on. */
   readonly maxUnavailable: MaxUnavailable | undefined;
   /** Shows the nodes that will be taken out of service, and asks the user. @throws if the answer is no */
@@ -66,14 +68,19 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     const drained = pending.map(({ node }) => node);
     if (!request.force) await rejectLossesOn(await readyApi(connections), drained, run.signal);
     await request.confirm(pending);
+    const changing = nodes.filter(({ name }) => drained.includes(name));
+    const tests = request.skipWorkChecks
+      ? undefined
+      : await beginUpdateTests(run, maintenance, changing, request.seconds);
     const steps = pending.flatMap((due) =>
       nodes
         .filter(({ name }) => name === due.node)
         .map((node) => ({
           node: node.name,
           isWorker: !connections.controlPlane.includes(node),
+          isCanary: request.installsUpdates && tests?.isCanary(node.name),
           take: async (): Promise<StepOutcome> => {
-            if (await updateNode({ run, request, maintenance, node }, due)) restarted.push(node.name);
+            if (await updateNode({ run, request, maintenance, node, tests }, due)) restarted.push(node.name);
             return { kind: 'done' };
           },
         })),
@@ -84,6 +91,7 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     await record(async () => {
       await takeSteps(others, run.signal);
       await takeSteps(workers, run.signal, atOnce(workers.length, request.maxUnavailable ?? { percent: 10 }));
+      await tests?.testAll();
     }).catch((error: unknown) => {
       if (!run.signal.aborted) throw error;
       const hint = 'run the same command again to resume; until then, the node that was being changed stays cordoned';
@@ -125,6 +133,7 @@ interface NodeUpdate {
   readonly request: UpdateRequest;
   readonly maintenance: Maintenance;
   readonly node: ManagedNode;
+  readonly tests: UpdateTests | undefined;
 }
 
 /** @returns whether the machine was restarted */
@@ -145,6 +154,7 @@ async function updateNode(update: NodeUpdate, { packages, reboots }: PendingUpda
   // the quorum is checked again, because updates take a while. The script on the node stops the API server before etcd
   if (willReboot)
     await maintenance.disrupt(name, await drainFor(update, 'restart', (permit) => reboot(update, permit)), isChecked);
+  await update.tests?.testNode(node);
   const took = secondsText((performance.now() - began) / 1000);
   const cordon = (await uncordon(update)) ? '' : '; it stays cordoned, as before';
   run.note(`${willReboot ? 'was restarted, and ' : ''}is healthy (${took})${cordon}`, name);

@@ -109,7 +109,7 @@ async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names
   };
   const what = { nodes, installsUpdates, alwaysReboots: !installsUpdates && !ifNeeded, maxUnavailable: limit, dryRun };
   const result = await withRollout(opened, `bootstrap nodes ${verb}`, dryRun, (run) =>
-    updateNodes(run, { ...request, ...what, confirm: confirmPending }),
+    updateNodes(run, { ...request, ...what, skipWorkChecks: options.skipWorkChecks, confirm: confirmPending }),
   );
   return { io, ...result };
 }

@@ -1,14 +1,13 @@
-import { unlessRejected } from '../../health/addons.ts';
-import type { Reverted, RollbackCode } from '../../machines/node-facts.ts';
-import { revisionFiles } from '../../machines/revisions.ts';
-import { hasSameSettings } from '../../rollout/renewals.ts';
-import { isRenewal, userPaths } from '../../rollout/renewed-files.ts';
-import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError } from '../../util/errors.ts';
-import { listed } from '../../util/text.ts';
-import { revertedRuntimes } from './package-changes.ts';
-import type { ChangingNode, PlanRequest, Task, TaskInput, TasksFor } from './task.ts';
-import { revertedBefore } from './workload-changes.ts';
+import type { Reverted, RollbackCode } from '../../../machines/node-facts.ts';
+import { revisionFiles } from '../../../machines/revisions.ts';
+import { hasSameSettings } from '../../../rollout/renewals.ts';
+import { isRenewal, userPaths } from '../../../rollout/renewed-files.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { listed } from '../../../util/text.ts';
+import { revertedRuntimes } from '../package-changes.ts';
+import type { ChangingNode, PlanRequest, Task, TaskInput, TasksFor } from '../task.ts';
+import { plannedWorkloads } from '../workloads/plan.ts';
 
 /** The reasons for a rollback that are not the fault of the revision, with the words that earlier releases record for them. */
 const INTERRUPTIONS: ReadonlyMap<RollbackCode, string> = new Map([
@@ -29,7 +28,9 @@ export const wasInterrupted = ({ code, why }: Pick<Reverted, 'code' | 'why'>): b
 /** A pipeline that retries would otherwise break the same node again each time. */
 const rejectRolledBack: Task = async (input) => {
   const repeated = await mapConcurrent(input.changing, (each) => describeRepeatedChange(input, each), MACHINES_AT_ONCE);
-  const workloads = (await revertedBefore(input).catch(unlessRejected)) ?? [];
+  const workloads = (await plannedWorkloads(input))
+    .filter(({ wasRolledBack }) => wasRolledBack)
+    .map(({ own }) => own.workload);
   const runtimes = await revertedRuntimes(input);
   const hint = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
   const check = () => {

@@ -1,20 +1,17 @@
-import { type Problem, withSubject } from '../../health/causes/diagnose.ts';
-import type { NodeState } from '../../health/node-state.ts';
-import { refreshAll } from '../../operation/connections.ts';
-import { relievesAlarm } from '../../rollout/changes/quota.ts';
-import { runningWith } from '../../rollout/changes/running.ts';
-import { planChanges } from '../../rollout/plan/has-changes.ts';
-import { BootstrapError } from '../../util/errors.ts';
-import { scaled } from '../../util/timeouts.ts';
-import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
-import { objectDiff } from './api-objects.ts';
-import { changedBy, changedNodes, concernsNetwork, reconfigured, stateOf } from './change-state.ts';
-import { causesIn, observeNow, problemsBefore, rejectIfDown, thatMatter } from './problems.ts';
-import { isOfNetwork, LASTING_SECONDS, lastingOnes, regressionsOf } from './regressions.ts';
-import { endRepairs, finishingRepairs } from './repairs/follow-ups.ts';
-import { REPAIR_SECONDS, repairState } from './repairs/run.ts';
-import { plannedRepairs } from './repairs/tasks.ts';
-import { afterFailedNode, afterRegression } from './take-back.ts';
+import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
+import type { NodeState } from '../../../health/node-state.ts';
+import { refreshAll } from '../../../operation/connections.ts';
+import { relievesAlarm } from '../../../rollout/changes/quota.ts';
+import { runningWith } from '../../../rollout/changes/running.ts';
+import { planChanges } from '../../../rollout/plan/has-changes.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { type CheckResult, checkResult, waitFor } from '../../../util/wait.ts';
+import { objectDiff } from '../api-objects.ts';
+import { causesIn, observeNow, problemsBefore, rejectIfDown, thatMatter } from '../problems.ts';
+import { endRepairs, finishingRepairs } from '../repairs/follow-ups.ts';
+import { REPAIR_SECONDS, repairState } from '../repairs/run.ts';
+import { plannedRepairs } from '../repairs/tasks.ts';
 import {
   always,
   isApiTask,
@@ -24,8 +21,7 @@ import {
   type TaskContext,
   type TaskInput,
   type TasksFor,
-} from './task.ts';
-import { awaitRollouts, workloadChanges } from './workload-changes.ts';
+} from '../task.ts';
 
 /** Seconds for the consequences of a repaired cause to end, such as a Node that is not ready. */
 const AFTERMATH_SECONDS = scaled(40);
@@ -53,34 +49,32 @@ const resultTask =
       if (plan.mode === 'first-boot' && !isRepair) return;
       if (hasChanged || before.length) await rejectIfDown(input, context);
       const repairs = hasChanged && before.length ? new Set(lasting.map(keyOf)) : undefined;
-      const isDue = isRepair || repairs || stateOf(input).before;
-      const end = isDue ? await awaitResult(input, context, { isRepair, repairs }) : undefined;
-      if (end?.broken.length) throw await afterRegression(input, context, end.broken, []);
+      const isStale = before.some(({ cause }) => cause === 'test-failed');
+      const end = isRepair || repairs || isStale ? await awaitResult(input, context, { isRepair, repairs }) : undefined;
       if (end?.unhealthy.length) throw stillUnhealthy(hasChanged, end.unhealthy);
       results.problems = end?.problems ?? before;
       for (const cause of causesIn(results.problems)) context.run.warn(withSubject(cause), cause.hint);
       await endRepairs(input, context, results.problems);
       rejectFailedRevisions(input, results.problems);
+      if (!input.skipWorkChecks) rejectStalledRollouts(results.problems);
     };
     // it would fail there, and blame the change
     const lost = before.filter(({ cause }) => cause === 'runtime-lost');
     const obstacles = lost
       .filter((each) => input.changing.some(({ node }) => node.name === each.node))
       .map((each) => `${withSubject(each)}; ${each.hint}`);
-    const isChecked = isRepair || before.length > 0 || reconfigured(input).length > 0;
-    const afterFailure = (context: TaskContext, error: unknown) => checkEarlierNodes(input, context, error);
+    const isChecked = isRepair || before.length > 0;
     return {
       problems: lasting,
       obstacles,
       when: always,
       run,
-      afterFailure,
       ...(isChecked && { step: 'checking the result' }),
     };
   };
 
 /**
- * The last task: waits until what was repaired works, takes a change back that has broken something, and reports what still fails. Other
+ * The last task: waits until what was repaired works, and reports what still fails. Other
  * problems are only an error if the control plane is down, so that one failed machine does not fail every run.
  */
 export const verifyResult = resultTask(false);
@@ -99,8 +93,6 @@ interface ResultOptions {
 interface Result {
   /** Causes, each followed by its consequences. */
   readonly problems: readonly Problem[];
-  /** The causes that worked before the change, and have lasted. */
-  readonly broken: readonly Problem[];
   /** What a command that repairs must not leave. */
   readonly unhealthy: readonly Problem[];
 }
@@ -108,12 +100,8 @@ interface Result {
 /** Observes the cluster until nothing is left that may still disappear. A healthy one is observed once. */
 async function awaitResult(input: TaskInput, context: TaskContext, { isRepair, repairs }: ResultOptions) {
   const { run, signal, times } = context;
-  const { before } = stateOf(input);
-  const changed = changedBy(input, changedNodes(input, context));
-  // while flannel moves to a different port, its nodes cannot connect to each other
-  const isRolledOut = await awaitRollouts(input, context, [...workloadChanges(input).keys()]);
   if (isRepair) await refreshAll(input.connections);
-  const isThorough = repairs !== undefined || (before !== undefined && (await concernsNetwork(input)));
+  const isThorough = repairs !== undefined;
   const finish = repairs && (await finishingRepairs(input, context));
   let began = performance.now();
   let hasRepaired = false;
@@ -128,29 +116,23 @@ async function awaitResult(input: TaskInput, context: TaskContext, { isRepair, r
     );
     return repairs?.has(keyOf(cause)) === false && !isOver && (isWithin(AFTERMATH_SECONDS, since) || cause.isTransient);
   };
-  const lasting = lastingOnes();
-  let result: Result = { problems: [], broken: [], unhealthy: [] };
+  let result: Result = { problems: [], unhealthy: [] };
   const look = async (): Promise<CheckResult> => {
     const observed = await observeNow(input, isThorough);
     const problems = thatMatter(observed.problems, repairs !== undefined);
     const own = problems.filter((each) => !repairs?.has(keyOf(each.causedBy ?? each)));
     hasRepaired = (await finish?.(observed.problems, own)) === true;
     if (hasRepaired) return { kind: 'good' };
-    const regressions = (before ? regressionsOf(before, observed.problems, changed) : []).filter(
-      (each) => isRolledOut || !isOfNetwork(each) || each.cause === 'pod-fails' || each.cause === 'pods-rejected',
-    );
     const unhealthy = isRepair ? observed.problems.filter((each) => isUnrepaired(input, observed.nodes, each)) : [];
-    result = { problems, broken: lasting(regressions), unhealthy };
-    if (result.broken.length) return { kind: 'failed', pending: result.broken.map(withSubject) };
+    result = { problems, unhealthy };
     const isPatient = isWithin(Math.min(REPAIR_SECONDS, times.readySeconds));
     const awaited = [...causesIn(problems).filter(isAftermath), ...unhealthy];
-    const suspects = regressions.filter(({ isTransient }) => isPatient || !isTransient);
-    return checkResult([...suspects, ...(isPatient ? awaited : [])].map(withSubject));
+    return checkResult((isPatient ? awaited : []).map(withSubject));
   };
   const onPending = ([first = '']: readonly string[]) => run.waiting(`not working yet: ${first}`);
   do {
     began = performance.now();
-    await waitFor(look, { seconds: REPAIR_SECONDS + LASTING_SECONDS, signal, pauseMs: 2000, onPending });
+    await waitFor(look, { seconds: REPAIR_SECONDS, signal, pauseMs: 2000, onPending });
   } while (hasRepaired);
   return result;
 }
@@ -189,15 +171,9 @@ function stillUnhealthy(hasChanged: boolean, problems: readonly Problem[]): Boot
   });
 }
 
-/** After a failure: the nodes that were changed before may be its cause, or have broken since their checks. */
-async function checkEarlierNodes(input: TaskInput, context: TaskContext, error: unknown): Promise<void> {
-  const state = stateOf(input);
-  const hasChanged = changedNodes(input, context).length > 0 || workloadChanges(input).size > 0;
-  if (!state.before || state.isSettled || !hasChanged || context.signal.aborted) return;
-  if (!(error instanceof BootstrapError) || (error.code !== 'failed' && error.code !== 'refused')) return;
-  if (state.spread !== undefined) throw await afterFailedNode(input, context, state.spread, error);
-  const { broken } = await context.run.step('checking the changed nodes', () => awaitResult(input, context, {}));
-  if (broken.length) throw await afterRegression(input, context, broken, [error.message]);
+function rejectStalledRollouts(problems: readonly Problem[]): void {
+  const stalled = problems.find(({ cause }) => cause === 'rollout-stalled');
+  if (stalled) throw new BootstrapError('failed', stalled.what, { hint: stalled.hint });
 }
 
 /**

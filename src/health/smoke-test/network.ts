@@ -1,0 +1,102 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import { familyOf, sameAddress } from '../../kubernetes/addresses.ts';
+import { dnsQuery, readDnsResponse } from '../../kubernetes/dns-message.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
+import { isReady, nodeNameOf, type Pod, type Service, uidOf } from '../../kubernetes/objects.ts';
+import type { ProbeOutcome } from '../../machines/probe.ts';
+import { textAt } from '../../util/json.ts';
+import { listed } from '../../util/text.ts';
+import type { ManagedNode } from '../managed-node.ts';
+import { readNetworkInput } from '../network/findings.ts';
+import { checkNetwork, dnsAddressOf, type NetworkInput, type NodeNetwork } from '../network/probe.ts';
+import { kubeletConfigIn } from '../pods/desired.ts';
+import { NAMESPACE, OWN_DOMAIN, POD_PORT, SERVICE_PORT } from './objects.ts';
+import { blocked, failed, type Outcome, PASSED, type StepResult, stopAt } from './steps.ts';
+
+export interface NetworkTestInput {
+  readonly cluster: Cluster;
+  readonly api: ApiClient;
+  /** With its installed files, which say where its pods find DNS. */
+  readonly machine: ManagedNode;
+  readonly signal: AbortSignal;
+}
+
+export const POD_NETWORK_STEPS = ['token', 'dns', 'service'] as const;
+
+/** '' if the response has the address. */
+function findDnsError(result: ProbeOutcome, address: string): string {
+  if ('error' in result) return result.error;
+  const response = readDnsResponse(result.response);
+  if (response?.addresses.some((each) => sameAddress(each, address))) return '';
+  return `the answer is ${response?.addresses.join(', ') || response?.code}`;
+}
+
+/** DNS is not to blame if nodes that have failed or are cordoned have left it without a place to run. */
+function judgeDnsFailure({ cluster, dnsPods, objects }: NetworkInput, text: string): Outcome {
+  const ready = new Set(objects.filter(isReady).map(nameOf));
+  const hasPlace = cluster.dns.disabled || dnsPods.some((pod) => ready.has(nodeNameOf(pod)));
+  return hasPlace ? failed(text) : blocked('CoreDNS has no pod on a node that is ready');
+}
+
+/**
+ * Asks the test pod for the address of its own Service, once from the API and once from cluster DNS, and connects to that Service.
+ * @throws BootstrapError if the node or the API does not respond
+ */
+export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service: Service) {
+  const { cluster, machine } = input;
+  const address = service.spec?.clusterIP ?? '';
+  const domain = textAt(kubeletConfigIn(machine.fileSet), 'clusterDomain') || cluster.networking.dnsDomain;
+  const buildQuery = (zone: string) => dnsQuery(`${nameOf(service)}.${NAMESPACE}.svc.${zone}`, familyOf(address));
+  const toPod = { protocol: 'udp', address: pod.status?.podIP ?? '', port: POD_PORT } as const;
+  const ownQuery = buildQuery(OWN_DOMAIN);
+  const overTcp = Buffer.concat([Buffer.from([0, ownQuery.length]), ownQuery]);
+  const targets = [
+    { ...toPod, request: ownQuery },
+    { ...toPod, request: buildQuery(domain) },
+    { protocol: 'tcp', address, port: SERVICE_PORT, request: overTcp },
+  ] as const;
+  const [fromApi, fromDns, viaService] = (await machine.probe(targets, [uidOf(pod)])) ?? [];
+  if (!fromApi || !fromDns || !viaService) return stopAt(POD_NETWORK_STEPS, 'token', blocked('the node has no bash'));
+  const [tokenError, dnsError] = [findDnsError(fromApi, address), findDnsError(fromDns, address)];
+  const dnsText = `cluster DNS does not work at ${dnsAddressOf(machine)} for ${domain}: ${dnsError}`;
+  // a pod reaches itself through a Service only in hairpin mode, which other pods do not need
+  const connection = viaService.fromNode ?? viaService;
+  return [
+    { step: 'token', ...(tokenError ? failed(`the pod cannot read from the API (${tokenError})`) : PASSED) },
+    { step: 'dns', ...(dnsError ? judgeDnsFailure(await readNetworkInput(input), dnsText) : PASSED) },
+    { step: 'service', ...('error' in connection ? failed(connection.error) : PASSED) },
+  ] satisfies StepResult[];
+}
+
+export const NODE_NETWORK_STEPS = ['dns-service', 'api-service', 'pod-network'] as const;
+
+/** One other node that responds is enough, because any other node may have failed. Pure. */
+function judgePeers({ node, pods, onlySmall = [] }: NodeNetwork): Outcome {
+  const peers = [...pods].filter(([name]) => name !== node.toLowerCase());
+  if (!peers.length || peers.some(([name, error]) => !error && !onlySmall.includes(name))) return PASSED;
+  const names = listed(peers.map(([name]) => name));
+  return failed(`packets between nodes are lost: ${names} (${peers[0]?.[1] || 'only small packets pass'})`);
+}
+
+/** The connections that need no new object, so they are also tested if a policy denies the test pod. @throws ProbeError */
+export async function testNodeNetwork(input: NetworkTestInput): Promise<readonly StepResult[]> {
+  const cluster = await readNetworkInput(input);
+  const { nodes, unchecked } = await checkNetwork(cluster, [input.machine]);
+  const [network] = nodes;
+  const unknown = blocked(unchecked.join('; ') || 'the node has not registered');
+  if (!network) return stopAt(NODE_NETWORK_STEPS, 'dns-service', unknown);
+  const { dns, dnsAddress, api } = network;
+  const judge = (error: string | undefined, failure: Outcome) => {
+    if (error === undefined) return unknown;
+    return error ? failure : PASSED;
+  };
+  return [
+    {
+      step: 'dns-service',
+      ...judge(dns, judgeDnsFailure(cluster, `cluster DNS does not work at ${dnsAddress}: ${dns}`)),
+    },
+    { step: 'api-service', ...judge(api, failed(`it does not respond to pods: ${api}`)) },
+    { step: 'pod-network', ...judgePeers(network) },
+  ];
+}

@@ -1,0 +1,47 @@
+import { nameOf } from '../../kubernetes/manifest.ts';
+import type { Deployment, Node, Pod } from '../../kubernetes/objects.ts';
+import { conditionOf, isFinished, isReady, nodeNameOf } from '../../kubernetes/objects.ts';
+import { sameJson } from '../../util/json.ts';
+import { oneLine } from '../../util/text.ts';
+import { errorOf, newestWarning } from '../network/pods.ts';
+import { type AdmissionInput, judgeRejection } from './admission.ts';
+import { blocked, failed, type Outcome, PASSED } from './steps.ts';
+
+/** Why a Deployment has no pod. Pure. */
+export function judgeMissingPod({ status }: Deployment): Outcome {
+  const rejection = status?.conditions?.find(
+    ({ type, reason }) => type === 'ReplicaFailure' || reason === 'ReplicaSetCreateError',
+  );
+  if (rejection) return { ...judgeRejection(rejection.message ?? ''), component: 'kube-controller-manager' };
+  const controller = status?.observedGeneration ? 'replicaset' : 'deployment';
+  return { ...failed(`the ${controller} controller has not acted`), component: 'kube-controller-manager' };
+}
+
+const NOT_READY_TAINT = /^node\.kubernetes\.io\/(not-ready|unreachable|network-unavailable)$/;
+
+/**
+ * Users can fill a node, put it under pressure or taint it at any time. Pure.
+ * @param before the node before the change
+ */
+export function judgeScheduling(pod: Pod, node: Node, before: Node): Outcome {
+  if (nodeNameOf(pod)) return PASSED;
+  const decision = conditionOf(pod, 'PodScheduled');
+  if (!decision) return { ...failed('the scheduler has made no decision'), component: 'kube-scheduler' };
+  const text = oneLine((decision.message ?? '').replace(/ (no new claims|preemption:).*/, ''), 400);
+  const taints = (node.spec?.taints ?? []).filter(
+    ({ key, effect }) => effect !== 'PreferNoSchedule' && !pod.spec?.tolerations?.some((each) => each.key === key),
+  );
+  if (taints.some(({ key = '' }) => !NOT_READY_TAINT.test(key))) return blocked(text);
+  const hasSameSize = sameJson(node.status?.allocatable, before.status?.allocatable);
+  return hasSameSize && /Insufficient|Too many pods/.test(text) ? blocked(text) : failed(text);
+}
+
+/** Whether its container runs, with an address. */
+export async function testPodStart(input: AdmissionInput, pod: Pod): Promise<Outcome> {
+  if (isReady(pod) && pod.status?.podIP) return PASSED;
+  if (isFinished(pod)) return failed(`the kubelet has rejected it: ${oneLine(pod.status?.message ?? '', 400)}`);
+  const error = await errorOf(input, pod);
+  if (error && !error.isStarting) return failed(error.why);
+  const warning = await newestWarning(input, pod);
+  return failed(warning.replaceAll(nameOf(pod), 'test') || 'its container is not running');
+}

@@ -1,0 +1,65 @@
+import type { ReadingApi } from '../../clients/api-client.ts';
+import type { ObjectApi } from '../../clients/api-retry.ts';
+import { retryFor } from '../../clients/api-retry.ts';
+import type { ConfigMap } from '../../kubernetes/objects.ts';
+import { type Json, jsonText, listAt, parseJson, textAt } from '../../util/json.ts';
+import { oneLine } from '../../util/text.ts';
+import { type Finding, finding } from '../causes/table.ts';
+import { annotateRecord, GENERATIONS_PATH } from '../generations.ts';
+
+/** Annotates the ConfigMap `kube-system/bootstrap` while a change has not passed its tests. */
+const ANNOTATION = 'smoke-test';
+
+export interface RecordedFailure {
+  readonly key: string;
+  readonly text: string;
+  /** The digest of the settings that it has followed. */
+  readonly change: string;
+}
+
+/** What the next run needs if this one is killed, or leaves a failure behind. */
+export interface TestRecord {
+  /** The digest of the settings that are being applied. */
+  readonly change: string;
+  /** The nodes of the smoke test. */
+  readonly nodes: readonly string[];
+  /** The keys of the steps that passed before the change. */
+  readonly passed: readonly string[];
+  /** The keys of the problems that existed before the change. */
+  readonly broken: readonly string[];
+  readonly failures: readonly RecordedFailure[];
+}
+
+export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | undefined {
+  const text = configMap?.metadata?.annotations?.[`bootstrap/${ANNOTATION}`];
+  if (text === undefined) return undefined;
+  const data = parseJson(text);
+  const readTexts = (field: string) => listAt(data, field).map(String);
+  const readFailure = (each: Json) => ({
+    key: textAt(each, 'key'),
+    text: oneLine(textAt(each, 'text'), 600),
+    change: textAt(each, 'change'),
+  });
+  return {
+    change: textAt(data, 'change'),
+    nodes: readTexts('nodes'),
+    passed: readTexts('passed'),
+    broken: readTexts('broken'),
+    failures: listAt(data, 'failures').map(readFailure),
+  };
+}
+
+/** @throws ProbeError */
+export const readTestRecord = async (api: Pick<ReadingApi, 'get'>): Promise<TestRecord | undefined> =>
+  parseTestRecord(await api.get(GENERATIONS_PATH));
+
+/** @param record undefined removes it. @throws ProbeError */
+export async function writeTestRecord(api: ObjectApi, record: TestRecord | undefined): Promise<void> {
+  await annotateRecord(api, ANNOTATION, record && jsonText(record), retryFor(10));
+}
+
+/** @throws ProbeError */
+export async function checkTestRecord(api: Pick<ReadingApi, 'get'>): Promise<readonly Finding[]> {
+  const failures = (await readTestRecord(api))?.failures.map(({ text }) => text) ?? [];
+  return failures.length ? [finding('error', 'test-failed', { failures: [...new Set(failures)] })] : [];
+}

@@ -1,0 +1,52 @@
+/** The steps of the smoke test, in their order, with their names in messages. */
+export const STEP_TITLES = {
+  endpoint: 'the API endpoint',
+  'system-pods': 'admission of system pods',
+  webhooks: 'admission webhooks',
+  admission: 'admission of a new workload',
+  creation: 'creation of its pod',
+  scheduling: 'scheduling',
+  start: 'start of a new pod',
+  log: 'reading its log',
+  token: 'its service account token',
+  dns: 'DNS for a new Service',
+  service: 'a new Service',
+  'dns-service': 'cluster DNS',
+  'api-service': 'the Service of the API',
+  'pod-network': 'connections to other nodes',
+} as const;
+
+export type Step = keyof typeof STEP_TITLES;
+
+export interface Outcome {
+  /**
+   * `failed` includes "not yet". `blocked`: something outside of the cluster file prevents the check, such as a quota. `delayed`: the
+   * same, but it may end soon.
+   */
+  readonly state: 'passed' | 'failed' | 'blocked' | 'delayed';
+  /** The evidence; '' if it has passed. */
+  readonly text: string;
+  /** Set if the control plane has to do this work, not the tested node. */
+  readonly component?: 'kube-apiserver' | 'kube-controller-manager' | 'kube-scheduler';
+}
+
+export interface StepResult extends Outcome {
+  readonly step: Step;
+  /** The earlier step that has not passed. The outcome is that of the earlier step. */
+  readonly waitsFor?: Step;
+}
+
+export const PASSED: Outcome = { state: 'passed', text: '' };
+export const failed = (text: string): Outcome => ({ state: 'failed', text });
+export const blocked = (text: string): Outcome => ({ state: 'blocked', text });
+export const delayed = (text: string): Outcome => ({ state: 'delayed', text });
+
+/** The results of steps that need each other, of which `stuck` is the first that has not passed. */
+export function stopAt(steps: readonly Step[], stuck: Step, outcome: Outcome): readonly StepResult[] {
+  const index = steps.indexOf(stuck);
+  return [
+    ...steps.slice(0, index).map((step) => ({ step, ...PASSED })),
+    { step: stuck, ...outcome },
+    ...steps.slice(index + 1).map((step) => ({ step, ...outcome, waitsFor: stuck })),
+  ];
+}

@@ -1,0 +1,117 @@
+import { randomBytes } from 'node:crypto';
+import { type ApiClient, isSuccess, messageOf } from '../../clients/api-client.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import type { HostPort } from '../../kubernetes/addresses.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
+import { conditionOf, isFinished, isReady, type Node, PATHS, type Pod, uidOf } from '../../kubernetes/objects.ts';
+import { pauseImage } from '../../render/machine-options.ts';
+import { oneLine } from '../../util/text.ts';
+import { podTraffic } from '../network/traffic.ts';
+import { lastMessage } from '../pods/problems.ts';
+import { type AdmissionInput, testPodAdmission, tryToCreate } from './admission.ts';
+import { type NetworkTestInput, POD_NETWORK_STEPS, testPodNetwork } from './network.ts';
+import { APP, buildObjects, buildPodTemplate, NAMESPACE, selectInstance, type TestProgram } from './objects.ts';
+import { judgeMissingPod, judgeScheduling, testPodStart } from './pod.ts';
+import { blocked, delayed, failed, type Outcome, PASSED, type Step, type StepResult, stopAt } from './steps.ts';
+
+const START_STEPS = ['admission', 'creation', 'scheduling', 'start'] as const;
+export const WORKLOAD_STEPS: readonly Step[] = [...START_STEPS, 'log', ...POD_NETWORK_STEPS];
+
+/** What the first test on a node has seen. Later tests compare with it, to tell the effects of the change from those of users. */
+export interface FirstSight {
+  node?: Node;
+  hasNetworkPolicy?: boolean;
+}
+
+export interface WorkloadTestInput extends AdmissionInput, NetworkTestInput {
+  /** Of the objects. */
+  readonly name: string;
+  readonly program: TestProgram;
+  readonly apiServer: HostPort | undefined;
+  readonly first: FirstSight;
+  /** Called before the objects are created. */
+  readonly onCreate: () => void;
+}
+
+export const generateTestName = (): string => `${APP}-${randomBytes(4).toString('hex')}`;
+
+/** The CoreDNS that runs now, because the change may bring a broken one. */
+export async function chooseTestProgram(api: ApiClient, cluster: Cluster): Promise<TestProgram> {
+  const live = await api.get(PATHS.deployments.named(NAMESPACE, 'coredns')).catch(ignoreProbeError);
+  const { containers, serviceAccountName = 'default', imagePullSecrets = [] } = live?.spec?.template?.spec ?? {};
+  const image = containers?.find(({ name }) => name === 'coredns')?.image;
+  if (!image || cluster.dns.disabled) return { kind: 'pause', image: pauseImage(cluster) };
+  return { kind: 'coredns', image, serviceAccountName, imagePullSecrets };
+}
+
+async function createWorkload(input: WorkloadTestInput, node: Node): Promise<Outcome> {
+  // the controller that creates the real pod may use a different API server
+  const admission = await testPodAdmission(input, NAMESPACE, buildPodTemplate({ ...input, node }));
+  if (admission.state !== 'passed') return admission;
+  input.onCreate();
+  for (const [path, object] of buildObjects({ ...input, node })) {
+    const outcome = await tryToCreate(input, path, object);
+    if (outcome.state !== 'passed') return outcome;
+  }
+  return PASSED;
+}
+
+/**
+ * Creates the workload if it does not exist, and reports how far it has come. It does not wait.
+ * @throws BootstrapError if the node or the API does not respond
+ */
+export async function testWorkload(input: WorkloadTestInput): Promise<readonly StepResult[]> {
+  const { api, name, machine, first, signal } = input;
+  const stop = (step: Step, outcome: Outcome) => stopAt(WORKLOAD_STEPS, step, outcome);
+  const [node, deployment, pods] = await Promise.all([
+    api.get(PATHS.nodes.named(machine.name.toLowerCase()), { signal }),
+    api.get(PATHS.deployments.named(NAMESPACE, name), { signal }),
+    api.list(PATHS.pods.in(NAMESPACE), { query: selectInstance(name), signal }),
+  ]);
+  if (!node) return stop('admission', blocked('the node has not registered'));
+  first.node ??= node;
+  const admission = deployment ? PASSED : await createWorkload(input, node);
+  if (admission.state !== 'passed') return stop('admission', { ...admission, component: 'kube-apiserver' });
+  const pod = pods.find((each) => !isFinished(each)) ?? pods[0];
+  if (!pod) return stop('creation', judgeMissingPod(deployment ?? {}));
+  if (!isReady(first.node) && !isReady(node))
+    return stop('scheduling', blocked(`the node is not ready: ${oneLine(conditionOf(node, 'Ready')?.message ?? '')}`));
+  const scheduling = judgeScheduling(pod, node, first.node);
+  if (scheduling.state !== 'passed') return stop('scheduling', scheduling);
+  const start = await testPodStart(input, pod);
+  if (start.state !== 'passed') return stop('start', start);
+  return [...START_STEPS.map((step) => ({ step, ...PASSED })), ...(await testRunningPod(input, pod))];
+}
+
+async function testRunningPod(input: WorkloadTestInput, pod: Pod): Promise<readonly StepResult[]> {
+  const [{ outcome, text }, network] = await Promise.all([readLog(input, pod), testConnections(input, pod)]);
+  const addLog = (result: StepResult) =>
+    result.step === 'token' && result.state === 'failed' && text
+      ? { ...result, text: `${result.text}: "${lastMessage(text)}"` }
+      : result;
+  return [{ step: 'log', ...outcome }, ...network.map(addLog)];
+}
+
+async function readLog({ api, signal }: WorkloadTestInput, pod: Pod) {
+  const path = `${PATHS.pods.named(NAMESPACE, nameOf(pod))}/log`;
+  const request = { query: { container: 'test', tailLines: 20 }, seconds: 10, signal };
+  const answer = await api.request('GET', path, request).catch(ignoreProbeError);
+  if (answer && isSuccess(answer)) return { outcome: PASSED, text: answer.text };
+  return { outcome: failed(answer ? oneLine(messageOf(answer), 400) : 'no response'), text: '' };
+}
+
+async function testConnections(input: WorkloadTestInput, pod: Pod): Promise<readonly StepResult[]> {
+  const { api, name, machine, program, first, signal } = input;
+  if (program.kind === 'pause') return stopAt(POD_NETWORK_STEPS, 'token', blocked('this needs the built-in CoreDNS'));
+  const service = await api.get(PATHS.services.named(NAMESPACE, name), { signal });
+  if (!service) return stopAt(POD_NETWORK_STEPS, 'token', blocked('another client has deleted the Service'));
+  const results = await testPodNetwork(input, pod, service);
+  if (first.hasNetworkPolicy !== undefined && results.every(({ state }) => state !== 'failed')) return results;
+  const traffic = podTraffic(api, signal);
+  const policy = (await traffic.to([pod])) || (await traffic.from(machine.name, uidOf(pod)));
+  first.hasNetworkPolicy ??= policy !== '';
+  // a policy under which these steps have passed is no excuse
+  if (!policy || first.hasNetworkPolicy) return results;
+  return results.map((each) => (each.state === 'failed' ? { ...each, ...delayed(policy) } : each));
+}

@@ -1,0 +1,41 @@
+import type { OwnWorkload } from '../../health/network/pods.ts';
+import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
+import { below, isMap, withEntries } from '../../util/json.ts';
+import type { JudgedCheck } from '../verify/await-verdict.ts';
+import type { ChangeTest } from '../verify/change-test.ts';
+import type { PlannedWorkload, UnfinishedRollout } from './workloads/plan.ts';
+
+export interface WorkloadChange extends PlannedWorkload, UnfinishedRollout {
+  /** The nodes on which it worked before. */
+  readonly workingNodes: ReadonlySet<string>;
+  /** Its first new pod has passed. */
+  isTested: boolean;
+}
+
+/** What a run must know to test its change, and to roll it back. */
+export interface Change {
+  /** Undefined before the first test, and in a run without tests. */
+  test?: ChangeTest | undefined;
+  /** The checks that call for a rollback. */
+  readonly failures: JudgedCheck[];
+  /** Whether the node or workload with these failures was rolled back; undefined if the last test has found them. */
+  isLastStepUndone?: boolean;
+  /** The workloads that worked, and that this run changes; without those that it has rolled back. */
+  readonly workloads: Map<OwnWorkload, WorkloadChange>;
+  readonly revertedDigests: string[];
+  /** Why the change of a workload has not arrived. That fails the run at its end, so that it blocks nothing else. */
+  readonly undelivered: string[];
+  /** The ConfigMaps with the settings of the nodes, with their previous data. */
+  previousSettings?: readonly ClusterObject[];
+}
+
+export const startChange = (): Change => ({ failures: [], workloads: new Map(), revertedDigests: [], undelivered: [] });
+
+/** Keeps a DaemonSet from replacing any pod itself, until its first new pod has passed. */
+export function holdUntested({ workloads }: Change, object: ClusterObject): ClusterObject {
+  const change = [...workloads.values()].find(({ own }) => objectName(own) === objectName(object));
+  const spec = below(object.data, 'spec');
+  if (!change || change.isTested || object.kind !== 'DaemonSet' || !isMap(spec)) return object;
+  const held = withEntries(spec, { updateStrategy: { type: 'OnDelete' } });
+  return { ...object, data: withEntries(object.data, { spec: held }) };
+}

@@ -1,0 +1,105 @@
+import { OWN_PODS } from '../../../health/causes/cause.ts';
+import { hasClientsToMove } from '../../../health/endpoints/reach.ts';
+import { kubeletConfigIn } from '../../../health/pods/desired.ts';
+import type { Step } from '../../../health/smoke-test/steps.ts';
+import { workloads } from '../../../render/cluster/cluster-objects.ts';
+import { KUBELET_DROP_IN, POD_COMPONENTS } from '../../../render/layout.ts';
+import { processChanges } from '../../../rollout/plan/has-changes.ts';
+import type { Plan } from '../../../rollout/plan/types.ts';
+import { isOfPki } from '../../../rollout/renewed-files.ts';
+import { below, isMap, jsonText, sameJson } from '../../../util/json.ts';
+import { sha256 } from '../../../util/sha256.ts';
+import { chooseCanaries } from '../../verify/canaries.ts';
+import type { NodeChange } from '../../verify/change-test.ts';
+import type { PackageChange } from '../package-changes.ts';
+import type { ChangingNode, TaskInput } from '../task.ts';
+import type { PlannedWorkload } from '../workloads/plan.ts';
+
+/** Chooses where a change is tested. Everything here is pure. */
+
+/** Workers that join with a token, and kubeadm, read the settings of the nodes from these objects. */
+export const SETTINGS_OBJECTS = ['ConfigMap kube-system/kubelet-config', 'ConfigMap kube-system/kubeadm-config'];
+
+/** Whether the node ran before, and gets new settings. Restoring its files is not a change. */
+export const getsNewSettings = ({ plan }: ChangingNode): boolean =>
+  !plan.recorded && (plan.currentRevision !== undefined || plan.changes.some(({ before }) => before));
+
+function listChangedKubeletFields({ node, running }: ChangingNode): readonly string[] {
+  const configs = [running.kubelet, kubeletConfigIn(node.fileSet)] as const;
+  const fields = new Set(configs.flatMap((config) => (isMap(config) ? Object.keys(config) : [])));
+  return [...fields].filter((field) => !sameJson(below(configs[0], field), below(configs[1], field))).sort();
+}
+
+const changesKubelet = (node: ChangingNode, fields: readonly string[]): boolean =>
+  listChangedKubeletFields(node).some((field) => fields.includes(field));
+
+const changesThresholds = (node: ChangingNode): boolean =>
+  changesKubelet(node, ['evictionHard', 'evictionSoft', 'kubeReserved', 'systemReserved']) ||
+  node.plan.changes.some(
+    ({ path, diff = '' }) => path === KUBELET_DROP_IN && /^[+-].*--(eviction|\w+-reserved)/m.test(diff),
+  );
+
+const PROGRAMS = ['kubelet', 'containerd'];
+
+/** Without the user's static pods. */
+function listRestarts({ node, plan }: ChangingNode): readonly string[] {
+  // the plan does not list what an interrupted run has installed
+  if (plan.unfinished) return node.node.role === 'worker' ? PROGRAMS : [...PROGRAMS, ...POD_COMPONENTS];
+  return processChanges(plan)
+    .map(({ what }) => what)
+    .filter((what) => [...PROGRAMS, ...OWN_PODS].includes(what));
+}
+
+/** The nodes on which our own processes get new settings, in the order of the rollout. */
+export function planRevisionTests({ controlPlane, workers }: TaskInput): readonly NodeChange[] {
+  const nodes = [...(controlPlane?.nodes ?? []), ...workers].filter(
+    (each) => getsNewSettings(each) && listRestarts(each).length,
+  );
+  const describeKind = (each: ChangingNode) =>
+    // the test cannot pass on an unhealthy node, so the next one gets it too
+    [listRestarts(each), listChangedKubeletFields(each), controlPlane?.plan.unhealthy.has(each.node.name)].join();
+  const canaries = chooseCanaries(nodes.map((each) => ({ machine: each.node, kind: describeKind(each) })));
+  return nodes.map((each) => ({
+    machine: each.node,
+    isCanary: canaries.includes(each.node.name),
+    restarted: listRestarts(each),
+    hasNewThresholds: changesThresholds(each),
+  }));
+}
+
+/** The same for new packages. */
+export function planPackageTests(changes: readonly PackageChange[]): readonly NodeChange[] {
+  const nodes = changes.map(({ machine, programs }) => ({
+    machine,
+    restarted: programs.map(({ program }) => program),
+  }));
+  const canaries = chooseCanaries(nodes.map(({ machine, restarted }) => ({ machine, kind: restarted.join() })));
+  return nodes.map((each) => ({ ...each, isCanary: canaries.includes(each.machine.name), hasNewThresholds: false }));
+}
+
+const BALANCERS = ['kube-vip', 'haproxy', 'keepalived'];
+
+/** The steps that only work again when all parts of the change are in place. */
+export function listPostponedSteps(input: TaskInput, plan: Plan, planned: readonly PlannedWorkload[]): readonly Step[] {
+  const nodes = input.changing.filter(getsNewSettings);
+  const changes = (...fields: readonly string[]) => nodes.some((node) => changesKubelet(node, fields));
+  const pods = nodes.flatMap((node) => node.plan.pods);
+  const steps: Step[] = [];
+  if (hasClientsToMove(input.endpoints) || pods.some(({ pod, kind }) => BALANCERS.includes(pod) && kind !== 'restart'))
+    steps.push('endpoint', 'token', 'dns', 'service', 'api-service');
+  if (planned.some(({ splitsNetwork }) => splitsNetwork)) steps.push('webhooks', 'dns', 'dns-service', 'pod-network');
+  // the other objects may install that DNS server
+  if (changes('clusterDNS', 'clusterDomain') && plan.objects?.some(({ object }) => !SETTINGS_OBJECTS.includes(object)))
+    steps.push('dns', 'dns-service');
+  // the requests for these certificates are approved at the end
+  if (changes('serverTLSBootstrap')) steps.push('log');
+  return steps;
+}
+
+/** The same for all runs with the same settings, also after a renewal of certificates that restarts nothing. */
+export function digestSettings({ loaded: { cluster, context }, rendered }: TaskInput): string {
+  const files = rendered.fileSets.flatMap((each) => each.files.filter(({ path }) => !isOfPki(path)));
+  const objects = workloads(cluster, context).map(({ data }) => data);
+  const contents = [...new Set(files.map((file) => file.sha256))].sort();
+  return sha256(jsonText([contents, objects, cluster.packages?.containerdVersion ?? ''])).slice(0, 16);
+}

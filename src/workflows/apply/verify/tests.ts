@@ -1,0 +1,121 @@
+import { unlessRejected } from '../../../health/addons.ts';
+import { readTestRecord } from '../../../health/smoke-test/record.ts';
+import { anyApi } from '../../../operation/connections.ts';
+import type { NodeTests } from '../../../rollout/step.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { listed } from '../../../util/text.ts';
+import { describeChecks } from '../../verify/await-verdict.ts';
+import { beginTest, endTest, forgetTest, rejectFailedChange, type TestRequest } from '../../verify/baseline.ts';
+import { explainFailures, type NodeChange, testCluster, testNode } from '../../verify/change-test.ts';
+import type { Change } from '../change.ts';
+import { lacksKubeletOrRuntime, packageChanges } from '../package-changes.ts';
+import { currentProblems } from '../problems.ts';
+import { always, type Task, type TaskContext, type TaskInput } from '../task.ts';
+import { plannedWorkloads } from '../workloads/plan.ts';
+import { describeBreakage, FIX_OR_ACCEPT, readSettings, settleFailure } from './roll-back.ts';
+import { digestSettings, listPostponedSteps, planPackageTests, planRevisionTests } from './test-plan.ts';
+
+/** Tests each of these nodes before its change is confirmed. */
+export function createNodeTests(change: Change, nodes: readonly NodeChange[]): NodeTests {
+  const byName = new Map(nodes.map((each) => [each.machine.name, each]));
+  return {
+    isCanary: (name) => change.test !== undefined && byName.get(name)?.isCanary === true,
+    test: async (name) => {
+      const [{ test }, node] = [change, byName.get(name)];
+      const failures = test && node ? await testNode(test, node) : [];
+      if (!test || !failures.length) return [];
+      change.failures.push(...failures);
+      change.isLastStepUndone = false;
+      const lines = await explainFailures(test, failures);
+      return lines.map((line) => ({ code: 'not-working', text: line.replace(`${name}: `, '') }));
+    },
+    onRolledBack: () => {
+      change.isLastStepUndone = true;
+    },
+  };
+}
+
+async function runBaseline(
+  input: TaskInput,
+  { run, times }: TaskContext,
+  request: Pick<TestRequest, 'nodes' | 'postponed'>,
+) {
+  const problems = await currentProblems(input);
+  // without writes, nothing does its work
+  if (problems.some(({ cause }) => cause === 'quota-exceeded')) return undefined;
+  return beginTest(run, {
+    ...input,
+    ...request,
+    problems,
+    change: digestSettings(input),
+    readySeconds: times.readySeconds,
+  });
+}
+
+/** `--node` with only workers connects to no API server while it plans. */
+function hasRunningApi({ api, controlPlane, loaded }: TaskInput): boolean {
+  if (!controlPlane) return loaded.cluster.controlPlaneNodes.length > 0;
+  return api !== undefined && controlPlane.plan.mode === 'rolling';
+}
+
+/** Just before the first change: finds out what works. */
+export const testBeforeChange: Task = async (input) => {
+  if (input.skipWorkChecks || !hasRunningApi(input)) return undefined;
+  const workloads = await plannedWorkloads(input);
+  const upgrades = (await packageChanges(input))?.changes.filter((each) => !lacksKubeletOrRuntime(each)) ?? [];
+  const revisions = planRevisionTests(input);
+  const canaries = [...revisions, ...planPackageTests(upgrades)]
+    .filter(({ isCanary }) => isCanary)
+    .map(({ machine }) => machine);
+  // a new kube-proxy is tried on a control-plane node, whose kubelet needs no endpoint
+  const healthy = input.controlPlane?.nodes.find(({ node }) => !input.controlPlane?.plan.unhealthy.has(node.name));
+  if (workloads.length && healthy && canaries[0]?.node.role !== 'control-plane') canaries.unshift(healthy.node);
+  const nodes = [...new Set(canaries.map(({ name }) => name))];
+  if (!nodes.length) return undefined;
+  const run = async (context: TaskContext) => {
+    const { plan, change } = context;
+    const test = await runBaseline(input, context, { nodes, postponed: listPostponedSteps(input, plan, workloads) });
+    if (!test) return;
+    if (!input.retry) await rejectFailedChange(test, 'correct cluster.yaml, or add --retry to continue anyway');
+    change.test = test;
+    change.previousSettings = await readSettings(input, plan);
+  };
+  return {
+    step: 'smoke test before the change',
+    notes: [`a smoke test starts a pod on ${listed(nodes, 5)} before and after the change`],
+    run,
+    rollout: ({ change }) => ({ tests: createNodeTests(change, revisions) }),
+    afterFailure: (context, error) => settleFailure(input, context, error),
+  };
+};
+
+/** A run without a test of its own repeats one that has failed, or was interrupted. */
+async function resumeTest(input: TaskInput, context: TaskContext) {
+  if (!input.loaded.cluster.controlPlaneNodes.length) return undefined;
+  const api = input.api && !input.changing.length ? input.api : await anyApi(input.connections);
+  const record = api && (await readTestRecord(api).catch(unlessRejected));
+  if (!record) return undefined;
+  if (input.skipWorkChecks) return void (await forgetTest(context.run, api, record));
+  return context.run.step('repeating the smoke test', () => runBaseline(input, context, { nodes: [], postponed: [] }));
+}
+
+/** After the last change. @throws BootstrapError `failed`; `settleFailure` then rolls back */
+export const testAfterChange: Task = (input) => ({
+  when: always,
+  run: async (context) => {
+    const { run, change } = context;
+    const test = change.test ?? (await resumeTest(input, context));
+    if (!test) return;
+    const failures = await run.step('smoke test after the change', () => testCluster(test, 'end'));
+    const broken = failures.filter(({ verdict }) => verdict === 'roll-back');
+    if (broken.length) {
+      change.failures.push(...broken);
+      throw new BootstrapError('failed', await describeBreakage(test, broken));
+    }
+    change.test = undefined;
+    await endTest(test, failures);
+    if (!failures.length) return;
+    const lines = ['this has failed since an earlier change:', ...describeChecks(failures)];
+    throw new BootstrapError('failed', lines.join('\n  '), { hint: FIX_OR_ACCEPT });
+  },
+});

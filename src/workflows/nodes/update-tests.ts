@@ -1,0 +1,63 @@
+import type { ManagedNode } from '../../health/managed-node.ts';
+import type { Run } from '../../operation/run.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { observeInstalledCluster } from '../observe-health.ts';
+import type { JudgedCheck } from '../verify/await-verdict.ts';
+import { beginTest, endTest, rejectFailedChange } from '../verify/baseline.ts';
+import { chooseCanaries } from '../verify/canaries.ts';
+import { explainFailures, testCluster, testNode } from '../verify/change-test.ts';
+import type { TestedCluster } from '../verify/smoke-test.ts';
+
+/** Updates and reboots cannot be rolled back, so a failed test stops the command, and is recorded. */
+export interface UpdateTests {
+  isCanary(node: string): boolean;
+  /** While the node is still cordoned. @throws BootstrapError `failed` */
+  testNode(machine: ManagedNode): Promise<void>;
+  /** @throws BootstrapError `failed` */
+  testAll(): Promise<void>;
+}
+
+const HINT =
+  'updates cannot be rolled back. Repair the machine and run the same command again, or add --skip-work-checks';
+
+/** Finds out what works before these machines change. @returns undefined if the API does not work */
+export async function beginUpdateTests(
+  run: Run,
+  cluster: TestedCluster,
+  machines: readonly ManagedNode[],
+  readySeconds: number,
+): Promise<UpdateTests | undefined> {
+  const nodes = chooseCanaries(machines.map((machine) => ({ machine, kind: '' })));
+  const test = await run.step('smoke test before the change', async () => {
+    const problems = await observeInstalledCluster(cluster, 'quick');
+    return beginTest(run, { ...cluster, nodes, problems, readySeconds, change: 'updates', postponed: [] });
+  });
+  if (!test) return undefined;
+  // one machine may be updated or restarted to repair it
+  if (machines.length > 1) await rejectFailedChange(test, HINT);
+  const reject = async (what: string, failures: readonly JudgedCheck[]) => {
+    const lines = [what, ...(await explainFailures(test, failures))];
+    throw new BootstrapError('failed', lines.join('\n  '), { hint: HINT });
+  };
+  const isCanary = (node: string) => nodes.includes(node);
+  return {
+    isCanary,
+    testNode: async (machine) => {
+      const { name } = machine;
+      const failures = await testNode(test, {
+        machine,
+        isCanary: isCanary(name),
+        restarted: [],
+        hasNewThresholds: false,
+      });
+      if (!failures.length) return;
+      await endTest(test, [...test.baseline.failures, ...failures]);
+      await reject(`${name} fails its test, and stays cordoned:`, failures);
+    },
+    testAll: async () => {
+      const failures = await run.step('smoke test after the change', () => testCluster(test, 'end'));
+      await endTest(test, failures);
+      if (failures.length) await reject('the cluster fails its test:', failures);
+    },
+  };
+}

@@ -1,0 +1,53 @@
+import { STEP_TITLES } from '../../health/smoke-test/steps.ts';
+import type { Run } from '../../operation/run.ts';
+import { getOrCreate } from '../../util/cache.ts';
+import { scaled } from '../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
+import { type Check, type CheckFacts, judgeCheck, type Verdict } from './verdict.ts';
+
+/**
+ * Seconds for which a check must fail. After a restart, an election takes 15 s and clients reconnect within 30 s. A node that has failed is
+ * marked after 50 s.
+ */
+export const PATIENCE_SECONDS = scaled(60);
+
+export interface Judge {
+  readonly run: Pick<Run, 'signal' | 'waiting'>;
+  readonly seconds: number;
+  readonly describe: (check: Check) => Omit<CheckFacts, 'state' | 'hasLasted'>;
+}
+
+export type JudgedCheck = Check & { readonly verdict: Verdict };
+
+export const isFailure = ({ verdict }: JudgedCheck): boolean => verdict === 'roll-back' || verdict === 'fail';
+
+/** `w1: start of a new pod: its container is not running`. */
+export function describeCheck({ node, step, waitsFor = step, text }: Check): string {
+  return waitsFor ? [node, STEP_TITLES[waitsFor], text].filter(Boolean).join(': ') : text;
+}
+
+export const describeChecks = (checks: readonly Check[]): readonly string[] => [...new Set(checks.map(describeCheck))];
+
+/** Repeats checks until one of them calls for a rollback, or none is worth waiting for. @throws only if interrupted, or errors of `read` */
+export async function awaitVerdicts(
+  { run, seconds, describe }: Judge,
+  read: () => Promise<readonly Check[]>,
+): Promise<readonly JudgedCheck[]> {
+  const firstFailures = new Map<string, number>();
+  const judge = (check: Check): JudgedCheck => {
+    const { key, state, waitsFor } = check;
+    const now = performance.now();
+    const since = state === 'passed' ? now : getOrCreate(firstFailures, `${key} ${waitsFor}`, () => now);
+    const hasLasted = now - since >= (check.seconds ?? seconds) * 1000;
+    return { ...check, verdict: judgeCheck({ ...describe(check), state, hasLasted }) };
+  };
+  let judged: readonly JudgedCheck[] = [];
+  const look = async () => {
+    judged = (await read()).map(judge);
+    if (judged.some(({ verdict }) => verdict === 'roll-back')) return checkResult([]);
+    return checkResult(describeChecks(judged.filter(({ verdict }) => verdict === 'wait')));
+  };
+  const onPending = ([first]: readonly string[]) => run.waiting(`testing: ${first}`);
+  await waitFor(look, { seconds: Infinity, signal: run.signal, pauseMs: 2000, onPending });
+  return judged;
+}

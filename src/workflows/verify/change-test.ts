@@ -1,0 +1,183 @@
+import { unlessRejected } from '../../health/addons.ts';
+import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
+import type { ManagedNode } from '../../health/managed-node.ts';
+import { fatalMessage } from '../../health/pods/problems.ts';
+import type { TestRecord } from '../../health/smoke-test/record.ts';
+import { STEP_TITLES, type Step } from '../../health/smoke-test/steps.ts';
+import { checkClusterWork, checkKubeletWork, checkStandbys } from '../../health/work/work.ts';
+import type { Run } from '../../operation/run.ts';
+import { pause } from '../../util/concurrency.ts';
+import { groupByKey, listed } from '../../util/text.ts';
+import { observeInstalledCluster } from '../observe-health.ts';
+import { awaitVerdicts, describeChecks, isFailure, type Judge, type JudgedCheck } from './await-verdict.ts';
+import { findMachine, openApiOf, parseTestedNode, runSmokeTest, type SmokeTester, testEndpoint } from './smoke-test.ts';
+import { type Check, findNewFailures, isChanged, toCheck } from './verdict.ts';
+
+/** The tests of one change. Each function here returns the checks that have failed, and changes no node. */
+export interface ChangeTest extends SmokeTester {
+  readonly run: Run;
+  /** How long a check must fail. */
+  readonly seconds: number;
+  readonly baseline: TestRecord;
+  /** The steps that are only judged at the end. */
+  readonly postponed: readonly Step[];
+  /** Grows with each node that is tested. */
+  readonly changed: { readonly nodes: Set<string>; readonly thresholds: Set<string>; hasControlPlane: boolean };
+  /** The keys of the steps that were reported as not tested. */
+  readonly reported: Set<string>;
+}
+
+type Failures = readonly JudgedCheck[];
+
+function createJudge({ run, seconds, baseline, postponed, changed }: ChangeTest, moment: 'midway' | 'end'): Judge {
+  const describe: Judge['describe'] = ({ key, step, node }) => ({
+    workedBefore: step ? baseline.passed.includes(key) : !baseline.broken.includes(key),
+    isOnChangedNode: isChanged(changed, node),
+    isPostponed: moment === 'midway' && step !== undefined && postponed.includes(step),
+    mustPass: moment === 'end' && baseline.failures.some((each) => each.key === key),
+  });
+  return { run, seconds, describe };
+}
+
+/** Prints each step that cannot be tested, once. */
+export function reportUntested({ run, reported }: ChangeTest, checks: readonly JudgedCheck[]): void {
+  const untested = checks.filter(({ verdict, key }) => verdict === 'not-tested' && !reported.has(key));
+  for (const { key } of untested) reported.add(key);
+  for (const [text, same] of groupByKey(untested.map((check) => [check.text, check]))) {
+    const titles = [...new Set(same.flatMap(({ step }) => (step ? STEP_TITLES[step] : [])))];
+    const nodes = [...new Set(same.flatMap(({ key }) => parseTestedNode(key) ?? []))];
+    if (titles.length) run.note(`not tested${nodes.length ? ` on ${listed(nodes)}` : ''}: ${listed(titles)}: ${text}`);
+  }
+}
+
+/** Runs tests one at a time, until one calls for a rollback. */
+async function runInOrder(test: ChangeTest, parts: readonly (() => Promise<readonly JudgedCheck[]>)[]) {
+  const failures: JudgedCheck[] = [];
+  for (const part of parts) {
+    const checks = await part();
+    failures.push(...checks.filter(isFailure));
+    if (failures.some(({ verdict }) => verdict === 'roll-back')) break;
+    reportUntested(test, checks);
+  }
+  return failures;
+}
+
+const findFailedComponents = ({ baseline, changed }: ChangeTest, problems: readonly Problem[]): readonly Check[] =>
+  findNewFailures(problems, new Set(baseline.broken), changed).map(toCheck);
+
+/** What has changed on a node. */
+export interface NodeChange {
+  readonly machine: ManagedNode;
+  /** It is the first of its kind, and gets the smoke test. */
+  readonly isCanary: boolean;
+  /** The processes with new settings. */
+  readonly restarted: readonly string[];
+  readonly hasNewThresholds: boolean;
+}
+
+/** Reads only this node, the canaries before it and the leaders, so that a node takes no longer in a large cluster. */
+async function readNodeProblems(test: ChangeTest, { machine, isCanary, restarted }: NodeChange) {
+  const { loaded, connections, baseline, changed } = test;
+  const api = await openApiOf(connections, machine.name).catch(unlessRejected);
+  if (!api) return [];
+  const input = { ...connections, cluster: loaded.cluster, api };
+  const earlier = baseline.nodes.filter((name) => name !== machine.name && isChanged(changed, name));
+  const found = await Promise.all([
+    checkKubeletWork(input, machine),
+    // their machines may have failed since
+    ...earlier
+      .flatMap((name) => findMachine(connections, name) ?? [])
+      .map((each) => checkKubeletWork(input, each).catch(unlessRejected)),
+    machine.node.role === 'worker' ? [] : checkClusterWork(input),
+    isCanary ? checkStandbys(input, machine.name, restarted) : [],
+  ]);
+  return diagnose(found.flatMap((findings) => findings ?? []));
+}
+
+/** Milliseconds until a restarted kubelet reports pressure: it checks its thresholds, and updates its Node, every ten seconds. */
+const PRESSURE_MS = 20_000;
+
+/** Tests a node that has passed its health checks. @throws BootstrapError if it is unreachable */
+export function testNode(test: ChangeTest, change: NodeChange): Promise<Failures> {
+  const { machine, isCanary, hasNewThresholds } = change;
+  const { run, changed } = test;
+  const isControlPlane = machine.node.role !== 'worker';
+  changed.nodes.add(machine.name.toLowerCase());
+  if (hasNewThresholds) changed.thresholds.add(machine.name.toLowerCase());
+  changed.hasControlPlane ||= isControlPlane;
+  const judge = createJudge(test, 'midway');
+  const began = performance.now();
+  const checkComponents = () =>
+    awaitVerdicts(judge, async () => findFailedComponents(test, await readNodeProblems(test, change)));
+  const watchPressure = async () => {
+    run.waiting(`${machine.name}: watching for pressure with its new eviction thresholds`);
+    await pause(Math.max(0, began + PRESSURE_MS - performance.now()), run.signal);
+    return checkComponents();
+  };
+  return runInOrder(test, [
+    checkComponents,
+    ...(isControlPlane ? [() => awaitVerdicts(judge, () => testEndpoint(test))] : []),
+    ...(isCanary ? [() => runSmokeTest(test, judge, machine.name)] : []),
+    ...(isCanary && hasNewThresholds ? [watchPressure] : []),
+  ]);
+}
+
+/** Tests the node that is the first to use a new kube-proxy, flannel or CoreDNS. */
+export function testNetworkChange(test: ChangeTest, node: string): Promise<Failures> {
+  test.changed.nodes.add(node.toLowerCase());
+  return runInOrder(test, [() => runSmokeTest(test, createJudge(test, 'midway'), node)]);
+}
+
+/** @param awaited the keys of problems that count although they are old */
+function testEverything(test: ChangeTest, judge: Judge, nodes: readonly string[], awaited: readonly string[]) {
+  const readComponents = async () => {
+    const problems = await observeInstalledCluster(test, 'quick');
+    const old = problems
+      .filter(({ key }) => awaited.includes(key))
+      .map((each) => ({ ...toCheck(each), seconds: undefined }));
+    return [...findFailedComponents(test, problems).filter(({ key }) => !awaited.includes(key)), ...old];
+  };
+  return runInOrder(test, [
+    () => awaitVerdicts(judge, () => testEndpoint(test)),
+    async () => (await Promise.all(nodes.map((node) => runSmokeTest(test, judge, node)))).flat(),
+    () => awaitVerdicts(judge, readComponents),
+  ]);
+}
+
+/** Tests all that has changed. At the end, recorded failures must pass too. */
+export function testCluster(test: ChangeTest, moment: 'midway' | 'end'): Promise<Failures> {
+  const { nodes, failures } = test.baseline;
+  const recorded = moment === 'end' ? failures.map(({ key }) => key) : [];
+  const due = nodes.filter(
+    (node) => isChanged(test.changed, node) || recorded.some((key) => parseTestedNode(key) === node),
+  );
+  return testEverything(test, createJudge(test, moment), due, recorded);
+}
+
+/** After a rollback: waits until the checks that have failed pass. */
+export function testAgain(test: ChangeTest, failures: Failures): Promise<Failures> {
+  const keys = failures.map(({ key }) => key);
+  const describe: Judge['describe'] = ({ key }) => ({
+    mustPass: keys.includes(key),
+    isPostponed: !keys.includes(key),
+    ...{ workedBefore: false, isOnChangedNode: false },
+  });
+  const nodes = new Set(keys.flatMap((key) => parseTestedNode(key) ?? []));
+  return testEverything(test, { ...test, describe }, [...nodes], keys);
+}
+
+/** The failures as lines, followed by what `status` and the logs of the components show about them. Never throws. */
+export async function explainFailures(test: ChangeTest, failures: Failures): Promise<readonly string[]> {
+  const { connections, baseline } = test;
+  if (!failures.some(({ step }) => step)) return describeChecks(failures);
+  const problems = (await observeInstalledCluster(test, 'thorough').catch(unlessRejected)) ?? [];
+  const causes = problems.filter(
+    ({ causedBy, severity, key }) => !causedBy && severity === 'error' && !baseline.broken.includes(key),
+  );
+  const exits = [...new Set(failures.flatMap(({ component }) => component ?? []))].map(async (component) => {
+    const logs = connections.controlPlane.map(({ agent }) => agent.logs(component, 5, 'fatal').catch(() => ''));
+    const error = (await Promise.all(logs)).map(fatalMessage).find(Boolean);
+    return error ? [`${component} has exited: "${error}"`] : [];
+  });
+  return [...describeChecks(failures), ...(await Promise.all(exits)).flat(), ...causes.slice(0, 3).map(withSubject)];
+}

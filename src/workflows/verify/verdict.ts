@@ -1,0 +1,99 @@
+import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
+import type { Outcome, Step } from '../../health/smoke-test/steps.ts';
+import { scaled } from '../../util/timeouts.ts';
+
+/** Decides whether a change is rolled back. Everything here is pure. */
+
+/** The result of a step of the smoke test, or a problem of one of our own components. */
+export interface Check extends Outcome {
+  /** The same before and after the change, and in later runs. */
+  readonly key: string;
+  /** Undefined for the problem of a component. */
+  readonly step?: Step;
+  /** See `StepResult`. */
+  readonly waitsFor?: Step;
+  /** The node that has to do this work; undefined for the control plane as a whole. */
+  readonly node: string | undefined;
+  /** How long it may fail, if that differs from the usual time. */
+  readonly seconds?: number | undefined;
+}
+
+/** What is known about a check when it is judged. */
+export interface CheckFacts {
+  readonly state: Check['state'];
+  /** It has not passed within its time. */
+  readonly hasLasted: boolean;
+  readonly workedBefore: boolean;
+  /** This run has changed its node, or the control plane if it has no node. */
+  readonly isOnChangedNode: boolean;
+  /** It cannot pass until the rest of the change is applied. */
+  readonly isPostponed: boolean;
+  /** It is a recorded failure, and the run has nothing more to change. */
+  readonly mustPass: boolean;
+}
+
+export type Verdict = 'continue' | 'wait' | 'not-tested' | 'fail' | 'roll-back';
+
+/** The first row that applies decides. */
+const RULES: readonly (readonly [applies: (facts: CheckFacts) => boolean, verdict: Verdict])[] = [
+  [({ state }) => state === 'passed', 'continue'],
+  [({ isPostponed }) => isPostponed, 'continue'],
+  [({ workedBefore, mustPass }) => !workedBefore && !mustPass, 'not-tested'],
+  [({ state, hasLasted }) => state !== 'blocked' && !hasLasted, 'wait'],
+  [({ state, workedBefore, isOnChangedNode }) => state === 'failed' && workedBefore && isOnChangedNode, 'roll-back'],
+  [({ mustPass }) => mustPass, 'fail'],
+];
+
+export const judgeCheck = (facts: CheckFacts): Verdict =>
+  RULES.find(([applies]) => applies(facts))?.[1] ?? 'not-tested';
+
+/** What a run has changed so far. Nodes have their names in the API. */
+export interface Changed {
+  readonly nodes: ReadonlySet<string>;
+  readonly hasControlPlane: boolean;
+  /** The nodes with new eviction thresholds or reservations. Otherwise, pressure comes from users' pods. */
+  readonly thresholds: ReadonlySet<string>;
+}
+
+export const isChanged = ({ nodes, hasControlPlane }: Changed, node: string | undefined): boolean =>
+  node === undefined ? hasControlPlane : nodes.has(node.toLowerCase());
+
+/** A node under pressure accepts no pods. */
+const isBreaking = ({ severity, cause }: Problem): boolean => severity === 'error' || cause === 'node-pressure';
+
+const keyOfNode = ({ node }: Problem): string => `${node?.toLowerCase()} is down`;
+
+const stopsNode = ({ severity, code, component, node }: Problem): boolean =>
+  severity === 'error' && node !== undefined && (component === 'kubelet' || NODE_CODES.includes(code));
+
+const NODE_CODES: readonly Problem['code'][] = ['unreachable', 'runtime', 'machine', 'node'];
+
+/** The keys of what does not work before a change. */
+export const listBroken = (problems: readonly Problem[]): readonly string[] => [
+  ...problems.filter(isBreaking).map(({ key }) => key),
+  ...problems.filter(stopsNode).map(keyOfNode),
+];
+
+/** No restart causes such a problem, but a second API server may not have seen a new binding yet. */
+const CERTAIN_SECONDS = scaled(2);
+
+export const toCheck = (problem: Problem): Check => ({
+  key: problem.key,
+  node: problem.node,
+  state: problem.isTransient ? 'delayed' : 'failed',
+  text: withSubject(problem),
+  seconds: problem.isCertain ? CERTAIN_SECONDS : undefined,
+});
+
+/**
+ * The failures of our own components that new settings can explain. Old problems and those of unchanged nodes are left out first, so that
+ * they do not hide a new one as its supposed cause.
+ */
+export function findNewFailures(problems: readonly Problem[], broken: ReadonlySet<string>, changed: Changed) {
+  const candidates = problems.filter((problem) => {
+    const { key, node, cause } = problem;
+    if (broken.has(key) || broken.has(keyOfNode(problem))) return false;
+    return isChanged(cause === 'node-pressure' ? { ...changed, nodes: changed.thresholds } : changed, node);
+  });
+  return diagnose(candidates).filter((each) => !each.causedBy && each.isOfSettings && isBreaking(each));
+}
