@@ -8,7 +8,10 @@ import type { Cluster } from '../../src/config/cluster.ts';
 import { diagnose } from '../../src/health/causes/diagnose.ts';
 import type { ManagedNode } from '../../src/health/managed-node.ts';
 import type { NodeClient } from '../../src/health/node-client.ts';
-import { checkClusterWork, checkPodAdmission } from '../../src/health/work/work.ts';
+import { testSystemPods } from '../../src/health/smoke-test/admission.ts';
+import { deleteTestObjects } from '../../src/health/smoke-test/objects.ts';
+import { chooseTestProgram, generateTestName, testWorkload } from '../../src/health/smoke-test/workload.ts';
+import { checkClusterWork } from '../../src/health/work/work.ts';
 import { realApi } from '../support/real-api.ts';
 import { needTool } from '../support/tools.ts';
 
@@ -18,11 +21,13 @@ const RBAC = '/apis/rbac.authorization.k8s.io/v1';
 const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases';
 const ELECTED = ['kube-controller-manager', 'kube-scheduler'];
 
+const cluster = { proxy: {}, dns: {}, networking: {} } as Cluster;
 const { signal } = new AbortController();
 setMaxListeners(0, signal);
 
 describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of the work of components', () => {
   const { dir, get, send, apply } = realApi();
+  const connect = () => openApi(readKubeconfig(join(dir, 'super-admin.conf'), 'super-admin.conf'));
   const renew = (name: string, spec = {}) =>
     send('PATCH', `${LEASES}/${name}`, {
       spec: {
@@ -34,8 +39,8 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
     });
 
   /** With the rendered manifests of a node whose processes respond, and whose logs are empty. */
-  async function check(edit = (manifest: string) => manifest, run = checkClusterWork) {
-    const api = openApi(readKubeconfig(join(dir, 'super-admin.conf'), 'super-admin.conf'));
+  async function check(edit = (manifest: string) => manifest) {
+    const api = connect();
     const manifests = ELECTED.map((name) => {
       const path = `/etc/kubernetes/manifests/${name}.yaml`;
       return { path, text: edit(readFileSync(join(dir, 'nodes/cp1', path), 'utf8')) };
@@ -45,9 +50,9 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
       health: async () => ({ ok: true }),
       controllerMetrics: async () => {},
     };
-    const findings = await run({
+    const findings = await checkClusterWork({
       api,
-      cluster: { proxy: {}, dns: {}, networking: {} } as Cluster,
+      cluster,
       controlPlane: [{ name: 'cp1', agent: { containerLogs: async () => [] } } as unknown as ManagedNode],
       nodeClients: new Map([['cp1', client as unknown as NodeClient]]),
       signal,
@@ -95,22 +100,77 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
     ]);
   });
 
-  test('find pods without a decision, but not those of another scheduler', async () => {
+  test('find pods without a decision, but not those of another scheduler or with a volume', async () => {
     await send('POST', '/api/v1/namespaces/default/serviceaccounts', { metadata: { name: 'default' } });
     for (const schedulerName of ['default-scheduler', 'other']) {
       const spec = { schedulerName, containers: [{ name: 'a', image: 'a' }] };
       await send('POST', '/api/v1/namespaces/default/pods', { metadata: { name: schedulerName }, spec });
     }
+    const volumes = [{ name: 'data', persistentVolumeClaim: { claimName: 'data' } }];
+    await send('POST', '/api/v1/namespaces/default/pods', {
+      metadata: { name: 'database' },
+      spec: { volumes, containers: [{ name: 'a', image: 'a' }] },
+    });
     vi.useFakeTimers({ toFake: ['Date'], now: Date.now() + 60_000 });
     onTestFinished(() => void vi.useRealTimers());
     expect(await checkWithLeaders()).toEqual([expect.stringMatching(/1 waiting pod: default\/default-scheduler:/)]);
   });
 
+  const connectForTest = () => {
+    const api = connect();
+    onTestFinished(() => api.close());
+    return { api, otherApis: [], signal };
+  };
+
+  /** No controller runs, so at best the workload waits for its pod. */
+  async function startWorkload() {
+    const input = connectForTest();
+    const results = await testWorkload({
+      ...{ ...input, cluster, name: generateTestName(), apiServer: undefined, first: {}, onCreate: () => {} },
+      machine: { name: 'cp1' } as ManagedNode,
+      program: await chooseTestProgram(input.api, cluster),
+    });
+    return results.find(({ state }) => state !== 'passed');
+  }
+
+  async function listTestObjects() {
+    const paths = [
+      '/api/v1/services',
+      '/api/v1/configmaps',
+      '/apis/apps/v1/deployments',
+      '/apis/scheduling.k8s.io/v1/priorityclasses',
+    ];
+    const objects = (await Promise.all(paths.map((path) => get(path)))).flatMap(({ items }) => items);
+    return objects.filter(({ metadata }) => metadata.name.includes('smoke-test'));
+  }
+
   test('find that the pods of kube-proxy would be rejected', async () => {
-    const admission = () => check(undefined, checkPodAdmission);
-    expect(await admission()).toEqual([]);
-    const labels = { 'pod-security.kubernetes.io/enforce': 'baseline' };
+    const admission = async () => (await testSystemPods(connectForTest(), cluster)).text;
+    expect(await admission()).toBe('');
+    const labels = { 'pod-security.kubernetes.io/enforce': 'restricted' };
     await send('PATCH', '/api/v1/namespaces/kube-system', { metadata: { labels } });
-    await expect.poll(admission).toEqual([expect.stringMatching(/kube-proxy cannot be created.*enforce=privileged/)]);
+    await expect.poll(admission).toMatch(/kube-proxy cannot be created: violates PodSecurity/);
+  });
+
+  test('create a workload that is `restricted` and preempts nothing, and delete it without a garbage collector', async () => {
+    expect(await startWorkload()).toMatchObject({ step: 'creation', component: 'kube-controller-manager' });
+    const [, , { spec }] = await listTestObjects();
+    const pod = { metadata: { name: 'a' }, spec: spec.template.spec };
+    const admit = () =>
+      connectForTest().api.request('POST', '/api/v1/namespaces/kube-system/pods', {
+        body: pod,
+        query: { dryRun: 'All' },
+      });
+    await expect.poll(admit).toMatchObject({ body: { spec: { preemptionPolicy: 'Never' } } });
+    await deleteTestObjects(connectForTest().api);
+    expect(await listTestObjects()).toEqual([]);
+  });
+
+  test('do not blame the change for a quota', async () => {
+    const quotas = '/api/v1/namespaces/kube-system/resourcequotas';
+    const hard = { pods: '0' };
+    await send('POST', quotas, { metadata: { name: 'full' }, spec: { hard } });
+    await send('PATCH', `${quotas}/full/status`, { status: { hard, used: hard } });
+    await expect.poll(startWorkload, { timeout: 20_000 }).toMatchObject({ step: 'admission', state: 'blocked' });
   });
 });

@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url';
 import { parse } from 'yaml';
 
 /**
- * `npm run mutate [-- FILE…]`: lets Stryker change the pure decisions about data, quorum, members, gates and repairs, one place at a time, and runs
+ * `npm run mutate [-- FILE…]`: lets Stryker change the pure decisions about data, quorum, members, gates, repairs and rollbacks, one place at a time, and runs
  * their quick tests. Fails if a change passes them and has no reason in survivors.yaml, or if that file lists a change that is now caught.
  */
 const DECISIONS: Readonly<Record<string, string>> = {
@@ -17,6 +17,7 @@ const DECISIONS: Readonly<Record<string, string>> = {
   'src/workflows/apply/repairs/table.ts': 'test/workflows/apply/repair-table.test.ts',
   'src/workflows/etcd/choose-data.ts': 'test/workflows/etcd/choose-data.test.ts',
   'src/workflows/etcd/data-state.ts': 'test/workflows/etcd/data-state.test.ts',
+  'src/workflows/verify/verdict.ts': 'test/workflows/verify/verdict.test.ts',
 };
 
 /** The last one that runs on Node 20. It is installed on first use, so that `npm ci` does not need its 170 packages. */

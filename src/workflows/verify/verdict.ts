@@ -66,7 +66,7 @@ const keyOfNode = ({ node }: Problem): string => `${node?.toLowerCase()} is down
 const stopsNode = ({ severity, code, component, node }: Problem): boolean =>
   severity === 'error' && node !== undefined && (component === 'kubelet' || NODE_CODES.includes(code));
 
-const NODE_CODES: readonly Problem['code'][] = ['unreachable', 'runtime', 'machine', 'node'];
+const NODE_CODES: readonly Problem['code'][] = ['unreachable', 'node'];
 
 /** The keys of what does not work before a change. */
 export const listBroken = (problems: readonly Problem[]): readonly string[] => [

@@ -22,6 +22,9 @@ describe.runIf(HAS_TOOLS)('on a single node', { timeout: TIMEOUT_MS }, () => {
     given().clusterFile({ ...keys('first'), ...CRASH });
     expect(change(1, 'apply')).toMatch(/cp1 was not rolled back: .*encrypted data.*\n.*keep that part/);
     expect(manifests()).toContain(KEY_FILE);
+    const old = certificate();
+    change(0, 'certs', 'renew', 'apiserver', '--apply');
+    expect(certificate()).not.toBe(old);
     expect(change(1, 'apply', '--timeout', '5s')).toContain('could not be rolled back still fails');
     given().clusterFile(keys('first'));
     change(0, 'apply');

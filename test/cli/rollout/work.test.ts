@@ -45,9 +45,16 @@ describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
     await eventually('a node is changed', () => healthy() !== undefined);
     const first = healthy() ?? '';
     await setPressure(first, 'True');
+    await eventually(
+      'it is rolled back',
+      () => !nodesWith('/var/lib/kubelet/config.yaml', '77Mi').includes(first),
+      120,
+    );
+    await setPressure(first, 'False');
     const { status, stderr } = await applying.ended;
     expect(status, stderr).toBe(1);
     expect(stderr).toContain(`${first}: it is short of disk space`);
+    expect(stderr).toContain('this works again');
     expect(nodesWith('/var/lib/kubelet/config.yaml', '77Mi')).toEqual([]);
     const refused = run(given().dir, ['apply', '--yes', '--node', first], { status: 76 });
     expect(refused.stderr).toContain(`${first} has rolled back the same change`);

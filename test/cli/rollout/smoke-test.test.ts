@@ -1,0 +1,48 @@
+import { describe, expect, test } from 'vitest';
+import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
+import { begin, run, sharedWorld } from '../../world/commands.ts';
+import { eventually } from '../../world/world.ts';
+
+// @module-tag slow: 90 s
+
+const APPLY = ['apply', '--yes', '--timeout', '15s'];
+
+describe.runIf(HAS_TOOLS)('if Services stop working during a change', { timeout: TIMEOUT_MS }, () => {
+  const given = sharedWorld(1);
+  const node = () => given().node('cp1');
+  const command = (status: number, ...args: readonly string[]) => run(given().dir, args, { status });
+  const hasSetting = (maxPods: number) =>
+    node().read('/var/lib/kubelet/config.yaml')?.includes(`maxPods: ${maxPods}`) === true;
+  const beginChange = async (maxPods: number) => {
+    given().clusterFile({ kubelet: { config: { maxPods } } });
+    const applying = begin(given().dir, APPLY);
+    await eventually('the change is installed', () => hasSetting(maxPods));
+    return applying;
+  };
+
+  test('it is rolled back, and a failure that remains is recorded', async () => {
+    command(0, 'apply', '--yes');
+    const applying = await beginChange(123);
+    node().breakNetwork('api');
+    const { status, stderr } = await applying.ended;
+    expect(status, stderr).toBe(1);
+    expect(stderr).toMatch(/a smoke test starts a pod on cp1[\s\S]*the cause may lie elsewhere/);
+    expect(hasSetting(123)).toBe(false);
+    expect(command(2, 'status').stdout).toContain('the last test after a change has failed');
+  });
+
+  test('later runs fail, but certificates are renewed', () => {
+    given().clusterFile({});
+    expect(command(1, 'apply', '--yes', '--timeout', '1s').stderr).toContain('has failed since an earlier change');
+    command(0, 'certs', 'renew', '--apply', '--yes');
+  });
+
+  test('a fix is applied, and ends the failure', async () => {
+    const applying = await beginChange(124);
+    node().breakNetwork();
+    const { status, stderr } = await applying.ended;
+    expect(status, stderr).toBe(0);
+    expect(hasSetting(124)).toBe(true);
+    command(0, 'status');
+  });
+});

@@ -1,0 +1,57 @@
+import { expect, test } from 'vitest';
+import type { ManagedNode } from '../../../src/health/managed-node.ts';
+import { takeSteps } from '../../../src/rollout/take-steps.ts';
+import type { JudgedCheck } from '../../../src/workflows/verify/await-verdict.ts';
+import { mergeBaseline } from '../../../src/workflows/verify/baseline.ts';
+import { chooseCanaries } from '../../../src/workflows/verify/canaries.ts';
+
+const KEY = 'cp1 start';
+const start = (state: JudgedCheck['state']) => [
+  { key: KEY, step: 'start', node: 'cp1', state, text: 'no' } as JudgedCheck,
+];
+const killed = { change: 'bad', nodes: ['cp1'], passed: [KEY], broken: ['old'], failures: [] };
+const recorded = { ...killed, change: '', passed: [], failures: [{ key: KEY, text: 'no', change: 'bad' }] };
+const now = (change: string) => ({ change, nodes: ['cp1'], broken: ['old', 'new'] });
+
+test('a resumed change is compared with the cluster before its first attempt', () => {
+  expect(mergeBaseline(killed, now('bad'), start('failed'))).toMatchObject({ passed: [KEY], broken: ['old'] });
+});
+
+test('a different change is not blamed for what a killed run has broken, but must repair it', () => {
+  expect(mergeBaseline(killed, now('fix'), start('failed'))).toMatchObject({
+    passed: [],
+    broken: ['old', 'new'],
+    failures: [{ key: KEY, change: 'bad' }],
+  });
+});
+
+test('a quota that was added after a killed run is no failure', () => {
+  expect(mergeBaseline(killed, now('fix'), start('blocked')).failures).toEqual([]);
+});
+
+test.each([
+  ['passed', 0],
+  ['failed', 1],
+  ['blocked', 1],
+] as const)('if its step is %s, %i recorded failures remain', (state, count) => {
+  expect(mergeBaseline(recorded, now('fix'), start(state)).failures).toHaveLength(count);
+});
+
+test('the first worker of each group is changed alone, and the others in parallel', async () => {
+  const machines = ['a1', 'a2', 'a3', 'b1', 'b2'].map(
+    (name) => ({ name, node: { role: 'worker', group: name[0] } }) as ManagedNode,
+  );
+  const canaries = chooseCanaries(machines.map((machine) => ({ machine, kind: '' })));
+  const events: string[] = [];
+  const steps = machines.map(({ name }) => ({
+    node: name,
+    isCanary: canaries.includes(name),
+    take: async () => {
+      await events.push(name);
+      events.push('done');
+      return { kind: 'done' } as const;
+    },
+  }));
+  await takeSteps(steps, new AbortController().signal, 4);
+  expect(events.join(' ')).toBe('a1 done b1 done a2 a3 b2 done done done');
+});
