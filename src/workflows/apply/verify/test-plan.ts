@@ -100,6 +100,6 @@ export function listPostponedSteps(input: TaskInput, plan: Plan, planned: readon
 export function digestSettings({ loaded: { cluster, context }, rendered }: TaskInput): string {
   const files = rendered.fileSets.flatMap((each) => each.files.filter(({ path }) => !isOfPki(path)));
   const objects = workloads(cluster, context).map(({ data }) => data);
-  const contents = [...new Set(files.map((file) => file.sha256))].sort();
+  const contents = [...new Set(files.map((file) => sha256(file.content)))].sort();
   return sha256(jsonText([contents, objects, cluster.packages?.containerdVersion ?? ''])).slice(0, 16);
 }
