@@ -1,6 +1,7 @@
 import { STEP_TITLES } from '../../health/smoke-test/steps.ts';
 import type { Run } from '../../operation/run.ts';
 import { getOrCreate } from '../../util/cache.ts';
+import { oneLine } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { type Check, type CheckFacts, judgeCheck, type Verdict } from './verdict.ts';
@@ -11,8 +12,11 @@ import { type Check, type CheckFacts, judgeCheck, type Verdict } from './verdict
  */
 export const PATIENCE_SECONDS = scaled(60);
 
+/** Milliseconds between two reports of what is awaited. */
+const REPORT_MS = 15_000;
+
 export interface Judge {
-  readonly run: Pick<Run, 'signal' | 'waiting'>;
+  readonly run: Pick<Run, 'signal' | 'onEvent'>;
   readonly seconds: number;
   readonly describe: (check: Check) => Omit<CheckFacts, 'state' | 'hasLasted'>;
 }
@@ -41,13 +45,18 @@ export async function awaitVerdicts(
     const hasLasted = now - since >= (check.seconds ?? seconds) * 1000;
     return { ...check, verdict: judgeCheck({ ...describe(check), state, hasLasted }) };
   };
+  let reportedAt = performance.now();
   let judged: readonly JudgedCheck[] = [];
   const look = async () => {
     judged = (await read()).map(judge);
     if (judged.some(({ verdict }) => verdict === 'roll-back')) return checkResult([]);
-    return checkResult(describeChecks(judged.filter(({ verdict }) => verdict === 'wait')));
+    const pending = describeChecks(judged.filter(({ verdict }) => verdict === 'wait'));
+    if (pending.length && performance.now() - reportedAt > REPORT_MS) {
+      reportedAt = performance.now();
+      run.onEvent({ kind: 'progress', text: `not working yet: ${oneLine(pending[0] ?? '')}` });
+    }
+    return checkResult(pending);
   };
-  const onPending = ([first]: readonly string[]) => run.waiting(`testing: ${first}`);
-  await waitFor(look, { seconds: Infinity, signal: run.signal, pauseMs: 2000, onPending });
+  await waitFor(look, { seconds: Infinity, signal: run.signal, pauseMs: 2000 });
   return judged;
 }

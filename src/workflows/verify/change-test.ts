@@ -50,6 +50,11 @@ export function reportUntested({ run, reported }: ChangeTest, checks: readonly J
   }
 }
 
+function reportPassed({ run }: ChangeTest, checks: readonly JudgedCheck[]): void {
+  for (const [node, own] of groupByKey(checks.map((check) => [parseTestedNode(check.key), check])))
+    if (node && own.every(({ state }) => state === 'passed')) run.note('has passed the smoke test', node);
+}
+
 /** Runs tests one at a time, until one calls for a rollback. */
 async function runInOrder(test: ChangeTest, parts: readonly (() => Promise<readonly JudgedCheck[]>)[]) {
   const failures: JudgedCheck[] = [];
@@ -58,6 +63,7 @@ async function runInOrder(test: ChangeTest, parts: readonly (() => Promise<reado
     failures.push(...checks.filter(isFailure));
     if (failures.some(({ verdict }) => verdict === 'roll-back')) break;
     reportUntested(test, checks);
+    reportPassed(test, checks);
   }
   return failures;
 }
