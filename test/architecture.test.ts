@@ -89,8 +89,8 @@ test('only disrupt-node.ts issues a permit, and nothing stops or restarts withou
   expect(filesWith(/\bwithoutGates\(/).sort()).toEqual([
     'src/rollout/control-plane/all-at-once.ts',
     'src/rollout/control-plane/roll-out.ts',
-    'src/workflows/apply/packages.ts',
-    'src/workflows/apply/restored-trust.ts',
+    'src/workflows/apply/objects/restored-trust.ts',
+    'src/workflows/apply/prepare/packages.ts',
     'src/workflows/etcd/restore.ts',
     'src/workflows/etcd/restored-network.ts',
     'src/workflows/nodes/reset.ts',
@@ -108,4 +108,12 @@ test('only run-program.ts starts programs', () => {
       ),
     );
   expect(starting.map(({ file }) => file)).toEqual(['src/machines/run-program.ts']);
+});
+
+test('`status` imports nothing from `apply`', () => {
+  const reached = new Set(['src/workflows/observe-cluster.ts']);
+  for (const file of reached)
+    for (const path of sources.find((each) => each.file === file)?.imports ?? []) reached.add(path);
+  expect(reached).toContain('src/workflows/observe-health.ts');
+  expect([...reached].filter((file) => file.startsWith('src/workflows/apply/'))).toEqual([]);
 });

@@ -1,8 +1,5 @@
 import type { ManagedNode } from '../health/managed-node.ts';
-import { runtimeOf } from '../health/node-state.ts';
-import { desiredPods, manifestsOf } from '../health/pods/desired.ts';
-import { hasOwnLog } from '../health/pods/problems.ts';
-import { judgePod } from '../health/pods/verdict.ts';
+import { manifestsOf } from '../health/pods/desired.ts';
 import { shutdownDelay, shutdownDelayText } from '../health/process.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import type { Permit } from '../machines/permit.ts';
@@ -13,7 +10,6 @@ import {
   anyTimedOut,
   errorCheck,
   type FailedCheck,
-  isBlamed,
   type Pending,
   pendingLine,
   pendingText,
@@ -21,7 +17,9 @@ import {
 import { scaled } from '../util/timeouts.ts';
 import { type CheckResult, type Watch, waitFor } from '../util/wait.ts';
 import { type Action, NotReady, type StepActions } from './disrupt-node.ts';
+import { commitStep, keepStep, rollbackHint, withRetries } from './end-transaction.ts';
 import type { OnEvent } from './events.ts';
+import { lastLogLines } from './failure-logs.ts';
 import { startingPods } from './plan/has-changes.ts';
 import { observedDigest } from './plan/plan-document.ts';
 import type { NodePlan } from './plan/types.ts';
@@ -30,10 +28,6 @@ import { isOfPki } from './renewed-files.ts';
 import { changesRuntime, checkRuntime } from './runtime.ts';
 import type { PlannedNode } from './survey.ts';
 
-/** Maximum length of a log line in messages: etcd logs complete traces in one line. */
-const MAX_LINE = 400;
-/** Seconds for which a commit or rollback is retried on an unreachable node. */
-const COMMIT_RETRY_SECONDS = scaled(60);
 /** Seconds to wait for an unreachable node, which may have lost power. */
 const UNREACHABLE_SECONDS = 20;
 /** Timeout in seconds for a node to become healthy after a rollback. */
@@ -229,10 +223,6 @@ function unreachableError(
   const hint = `once it is reachable, \`bootstrap apply\` resumes${rollbackHint(name, confirmSeconds)}`;
   return new BootstrapError('unreachable', message, { hint, cause });
 }
-
-/** When an unconfirmed revision is rolled back automatically; follows a hint that `apply` resumes. */
-const rollbackHint = (node: string, confirmSeconds: number): string =>
-  confirmSeconds ? `; otherwise ${node} automatically rolls back within ${confirmSeconds} s` : '';
 
 /** Copies the revision to the node. A revision that an earlier run has activated is reused. */
 export async function stageStep<N extends ManagedNode>(
@@ -453,83 +443,3 @@ export async function isHealthyAfterRollback(
     return false;
   }
 }
-
-/** Commits a revision that is ready, even if the user has interrupted the run. @param began `performance.now()` */
-export async function commitStep(
-  { onEvent, confirmSeconds }: Pick<StepContext, 'onEvent' | 'confirmSeconds'>,
-  { node: { name, agent }, revision, failing }: Pick<RevisionStep, 'node' | 'revision' | 'failing'>,
-  began: number,
-): Promise<void> {
-  try {
-    await withRetries(name, () => (failing?.length ? agent.commit(revision, 'unproven') : agent.commit(revision)));
-  } catch (error) {
-    if (!(error instanceof BootstrapError)) throw error;
-    const message = `revision ${revision} works on ${name}, but could not be confirmed there: ${errorTextOn(name, error)}`;
-    const later = error.code === 'refused' ? '' : rollbackHint(name, confirmSeconds);
-    throw new BootstrapError(error.code, message, { hint: `run \`bootstrap apply\` to resume${later}`, cause: error });
-  }
-  onEvent({ kind: 'committed', node: name, revision, seconds: (performance.now() - began) / 1000 });
-}
-
-/** Commits a revision that is not ready, because there is none to roll back to. */
-export async function keepStep(
-  { onEvent }: Pick<StepContext, 'onEvent'>,
-  { node: { name, agent }, plan, revision, permit }: Pick<PermittedStep, 'node' | 'plan' | 'revision' | 'permit'>,
-  why: readonly Pending[],
-): Promise<void> {
-  onEvent({ kind: 'kept', node: name, why: why.map(pendingText) });
-  await withRetries(name, async () => {
-    // the kubelet may not have been restarted yet
-    await permit.use(agent).activate(revision, { kubelet: plan.kubelet, confirmSeconds: 0 });
-    await agent.commit(revision, 'unproven');
-  });
-}
-
-/** Rolls back an unconfirmed revision that is no longer desired. Earlier releases recognize this reason by its words. */
-export const rollBackUnwanted = ({ name, agent, keptPaths }: ManagedNode, permit: Permit, guards?: RollbackGuards) =>
-  withRetries(name, () =>
-    permit
-      .use(agent)
-      .rollBack('a different revision is desired', 'not-desired', { ...guards, certificates: keptPaths }),
-  );
-
-/** Retries an idempotent operation until it succeeds. @throws BootstrapError the last error */
-async function withRetries<T>(node: string, act: () => Promise<T>): Promise<T> {
-  let done: { readonly result: T } | undefined;
-  let last: BootstrapError | undefined;
-  const look = async (): Promise<CheckResult> => {
-    try {
-      done = { result: await act() };
-      return { kind: 'good' };
-    } catch (error) {
-      if (!(error instanceof BootstrapError)) throw error;
-      const isPassing = error.code === 'unreachable' || (error.code === 'locked' && last?.code === 'unreachable');
-      last = error;
-      return { kind: isPassing ? 'pending' : 'failed', pending: [errorTextOn(node, error)] };
-    }
-  };
-  // cannot be interrupted, because it leaves the node in a consistent state
-  const { signal } = new AbortController();
-  await waitFor(look, { seconds: COMMIT_RETRY_SECONDS, signal });
-  if (!done) throw last;
-  return done.result;
-}
-
-/** The last log lines of the components listed in `pending`, except for those without any logs. */
-export async function lastLogLines(node: ManagedNode, pending: readonly Pending[]): Promise<string> {
-  const { agent } = node;
-  const pods = blamedPods(node, pending);
-  const runtime = pods.length ? await runtimeOf(node) : undefined;
-  const blamed = [
-    ...(isBlamed('kubelet', pending) ? ['kubelet'] : []),
-    ...pods.filter((pod) => hasOwnLog(judgePod(pod, { runtime }))).map(({ component }) => component),
-  ];
-  const texts = await Promise.all(blamed.map(async (pod) => ({ pod, text: await agent.logs(pod, 5).catch(() => '') })));
-  const shown = texts.filter(({ text }) => text).map(({ pod, text }) => [`last lines of ${pod}:`, ...linesOf(text)]);
-  return shown.flat().join('\n');
-}
-
-export const blamedPods = ({ fileSet }: ManagedNode, pending: readonly Pending[]) =>
-  desiredPods(fileSet).filter(({ component }) => isBlamed(component, pending));
-
-const linesOf = (text: string) => text.split('\n').map((line) => `  ${line.slice(0, MAX_LINE)}`);

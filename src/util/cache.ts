@@ -17,3 +17,12 @@ export function getOrCreate<K, V>(map: Map<K, V>, key: K, create: () => V): V {
   map.set(key, found);
   return found;
 }
+
+/** Calls `create` only the first time, and then returns the same value. */
+export function once<T>(create: () => T): () => T {
+  let result: { readonly value: T } | undefined;
+  return () => {
+    result ??= { value: create() };
+    return result.value;
+  };
+}

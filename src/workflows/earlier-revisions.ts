@@ -19,11 +19,13 @@ import { findRenewedPaths, isOnlyRenewal } from '../rollout/renewals.ts';
 import { planNodeChanges, type SurveyedNode, surveyNode } from '../rollout/survey.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
-import { drainForNewPolicies } from './apply/drains.ts';
-import { prePullPodImages } from './apply/images.ts';
-import { controlPlaneTask, ONLY_FILES, workersTask } from './apply/node-tasks.ts';
-import { rejectMovedRuntime } from './apply/runtime-places.ts';
-import type { NodesTask, Task, TaskList } from './apply/task.ts';
+import { rejectMovedRuntime } from './apply/check/runtime-places.ts';
+import { controlPlaneTask, ONLY_FILES } from './apply/control-plane/update.ts';
+import { prePullPodImages } from './apply/prepare/images.ts';
+import type { NodesTask, Phase, Task } from './apply/task.ts';
+import { mapTasks, phase } from './apply/task.ts';
+import { drainForNewPolicies } from './apply/workers/drains.ts';
+import { workersTask } from './apply/workers/update.ts';
 import { newestRevision, type RollbackTarget } from './rollback-targets.ts';
 
 /**
@@ -89,26 +91,28 @@ function keepFiles<T extends ManagedNode>(node: T, { facts, contents }: Surveyed
  */
 export function rollbackTasks(
   revisionOf: (node: string) => number,
-  before: TaskList,
+  before: readonly Task[],
   rollback: RolloutRequest['rollback'] = {},
-): TaskList {
+): readonly Phase[] {
   const deliver = async ({ name }: ManagedNode) => revisionOf(name);
-  const nodes = [controlPlaneTask({ ...ONLY_FILES, deliver, rollback }), workersTask({ deliver })];
-  const tasks = [
-    rejectExpiredCertificates,
-    rejectMovedRuntime,
-    prePullPodImages,
-    ...before,
-    ...(rollback.order ? nodes.toReversed() : nodes),
-    drainForNewPolicies,
+  const nodes = [
+    phase('control-plane', [controlPlaneTask({ ...ONLY_FILES, deliver, rollback })]),
+    phase('workers', [workersTask({ deliver })]),
   ];
-  return tasks.map(despiteObstacles);
+  const phases = [
+    phase('check', [rejectExpiredCertificates, rejectMovedRuntime]),
+    phase('prepare', [prePullPodImages]),
+    phase('record', before),
+    ...(rollback.order ? nodes.toReversed() : nodes),
+    phase('finish', [drainForNewPolicies]),
+  ];
+  return mapTasks(phases, (task) => [despiteObstacles(task)]);
 }
 
 function despiteObstacles(task: Task | NodesTask): Task | NodesTask {
   const clear = <T>(planned: T | undefined) => planned && { ...planned, obstacles: [] };
   return typeof task === 'function'
-    ? async (input, earlier) => clear(await task(input, earlier))
+    ? async (input) => clear(await task(input))
     : { planNodes: async (input) => clear(await task.planNodes(input)) };
 }
 

@@ -27,8 +27,8 @@ import { readJournal } from '../pki/rotation/overlay.ts';
 import { openPlainStore } from '../pki/store.ts';
 import { API_SERVER_CERTIFICATE } from '../render/layout.ts';
 import { oneLine } from '../util/text.ts';
-import { endpointsOf, reachableAt } from './apply/endpoints.ts';
-import { missingCertificates, SERVING_CERTIFICATE_HINT, withoutEarlyChecks } from './apply/kubelet-certificates.ts';
+import { endpointsOf, reachableAt } from './desired/endpoints.ts';
+import { missingCertificates, SERVING_CERTIFICATE_HINT, withoutEarlyChecks } from './desired/kubelet-certificates.ts';
 import { endpointOf, networkUnchecked, observeHealth, PODS_USE } from './observe-health.ts';
 
 /** The observed state of the nodes, and their desired files. */

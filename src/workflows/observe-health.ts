@@ -38,7 +38,7 @@ import { diffObject } from '../rollout/objects/diff-objects.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { listAt, textAt } from '../util/json.ts';
 import { groupByKey, listed, oneLine } from '../util/text.ts';
-import { objectsOf } from './apply/api-objects.ts';
+import { objectsOf } from './desired/objects.ts';
 
 export interface HealthInput {
   readonly space: Workspace;

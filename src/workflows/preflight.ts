@@ -4,7 +4,6 @@ import { runtimeOf } from '../health/node-state.ts';
 import { hasRunningContainer } from '../health/pods/verdict.ts';
 import {
   findingLines,
-  isUnprovisioned,
   type PreflightFinding,
   preflightFindings,
   unavailableImages,
@@ -36,8 +35,8 @@ import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
 import { inOrderOf } from '../util/order.ts';
 import { withSlowHint } from '../util/timeouts.ts';
-import { closedFirewalls } from './apply/firewalld.ts';
-import type { PlannedTask, Task, TaskInput } from './apply/task.ts';
+import type { TaskInput } from './apply/input.ts';
+import type { PlannedTask, Task } from './apply/task.ts';
 
 export interface PreflightRequest {
   readonly space: Workspace;
@@ -83,20 +82,16 @@ export async function inspectAll(
 
 /** Checks the machines that were never set up as nodes. @param isAdvice failed checks are only warnings */
 export async function preflightTask(input: TaskInput, isAdvice: boolean): Promise<PlannedTask> {
-  const { loaded, machines, surveyed, connections, signal } = input;
-  const fresh = machines.filter(({ name }) => {
-    const facts = surveyed.get(name)?.facts;
-    return facts !== undefined && isUnprovisioned(facts);
-  });
+  const { loaded, machines, newMachines, connections, signal } = input;
+  const fresh = machines.filter(({ name }) => newMachines.has(name));
   // a machine that is unreachable from here does not prevent others from joining
   const connected = [...connections.controlPlane, ...connections.workers].map(({ node }) => node);
   // their ports are opened after these checks
-  const closed = new Set((await closedFirewalls(input)).map(({ name }) => name));
+  const closed = new Set((await input.read.closedFirewalls()).map(({ name }) => name));
   const reachable = connected.filter(({ name }) => !closed.has(name));
   const problems = await runPreflight(loaded.cluster, fresh, signal, reachable);
   const failed = problems.filter(({ severity }) => severity === 'error' && !isAdvice);
   return {
-    newMachines: fresh.map(({ name }) => name),
     failedChecks: findingLines(failed),
     warnings: findingLines(problems.filter((each) => !failed.includes(each))),
   };
@@ -105,12 +100,11 @@ export async function preflightTask(input: TaskInput, isAdvice: boolean): Promis
 export const runPreflightChecks: Task = (input) => preflightTask(input, input.force === true);
 
 /** Without `spec.registries`, `apply` does not configure containerd, which may then ignore the mirrors that a running node gets. */
-export const checkMirrors: Task = async ({ loaded: { cluster }, changing, signal }, earlier) => {
-  const isNew = new Set(earlier.flatMap(({ newMachines = [] }) => newMachines));
+export const checkMirrors: Task = async ({ loaded: { cluster }, changing, newMachines, signal }) => {
   const machines = changing
     .filter(({ plan }) => plan.changes.some(({ path, after }) => after && isWithin(path, REGISTRY_HOSTS)))
     .map(({ node }) => node)
-    .filter(({ name, node }) => !isNew.has(name) && !managesContainerd(cluster, node));
+    .filter(({ name, node }) => !newMachines.has(name) && !managesContainerd(cluster, node));
   const found = await runPreflight(cluster, machines, signal, []);
   return { warnings: findingLines(found.filter(({ fix }) => fix === 'settings')) };
 };

@@ -13,8 +13,8 @@ import { BootstrapError, errorText, isTimeout } from '../util/errors.ts';
 import { below, textAt } from '../util/json.ts';
 import { count, listed } from '../util/text.ts';
 import { withSlowHint } from '../util/timeouts.ts';
-import { desiredAddons } from './apply/addons.ts';
-import { objectsOf } from './apply/api-objects.ts';
+import { desiredAddons } from './apply/finish/addons.ts';
+import { objectsOf } from './desired/objects.ts';
 import { onOneNode, withOpenedSnapshot } from './etcd/open-snapshot.ts';
 
 export type RehearsalCheck = {

@@ -12,6 +12,7 @@ import { withSlowHint } from '../util/timeouts.ts';
 import { planTasks } from './apply/plan.ts';
 import { type Applied, type ApplyRequest, runTasks } from './apply/run-tasks.ts';
 import type { Task } from './apply/task.ts';
+import { phase } from './apply/task.ts';
 import { verifyRepaired } from './apply/verify/result.ts';
 import { testAfterChange } from './apply/verify/tests.ts';
 import { earlierNode, rollbackTasks } from './earlier-revisions.ts';
@@ -41,8 +42,7 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
     });
     const tasks = [
       ...rollbackTasks((node) => targets.get(node)?.revision ?? 0, [rememberTargets]),
-      testAfterChange,
-      verifyRepaired,
+      phase('verify', [testAfterChange, verifyRepaired]),
     ];
     const revisions = new Map([...targets].map(([node, { revision }]) => [node, revision]));
     const show: ApplyRequest['show'] = (plan, unreached) => request.show(plan, unreached, revisions);

@@ -11,12 +11,13 @@ import type { EmulationEnd } from '../rollout/changes/versions.ts';
 import type { Plan } from '../rollout/plan/types.ts';
 import { BootstrapError, describeOrigin } from '../util/errors.ts';
 import { isoSeconds, listed } from '../util/text.ts';
-import { APPLY, type ApplyClusterRequest, applyCluster, type PlanClusterRequest, planCluster } from './apply/apply.ts';
-import { controlPlaneTask, updateControlPlane } from './apply/node-tasks.ts';
-import { installNewPackages, upgradeInstalledPackages } from './apply/packages.ts';
+import { type ApplyClusterRequest, applyCluster, type PlanClusterRequest, planCluster } from './apply/apply.ts';
+import { checkUpgrade, checkUpgradeTo } from './apply/check/upgrade-checks.ts';
+import { controlPlaneTask, updateControlPlane } from './apply/control-plane/update.ts';
+import { APPLY } from './apply/phases.ts';
+import { installNewPackages, upgradeInstalledPackages } from './apply/prepare/packages.ts';
 import type { Applied } from './apply/run-tasks.ts';
-import { replaceTasks, type Task, type TasksFor } from './apply/task.ts';
-import { checkUpgrade, checkUpgradeTo } from './apply/upgrade-checks.ts';
+import { phase, replaceTasks, type Task, type TasksFor } from './apply/task.ts';
 import { applyChange, type Change, type ChangeInput, type CheckedChange, checkChange } from './change-cluster-file.ts';
 
 /** The newest known releases of the minor version in the cluster file and of the next one, if they are newer. */
@@ -202,7 +203,7 @@ const rejectUntriedFinish: Task = ({ loaded }) => ({
 const guardEmulation =
   (tasks: TasksFor): TasksFor =>
   (cluster) => {
-    if (cluster.isUpgradeFinished) return [rejectUntriedFinish, ...tasks(cluster)];
+    if (cluster.isUpgradeFinished) return [phase('check', [rejectUntriedFinish]), ...tasks(cluster)];
     // a version from a command-line option cannot be kept in the cluster file
     return (versionOption(cluster) ? tasks : replaceTasks(tasks, [updateControlPlane, updateUnlessEmulationEnds]))(
       cluster,

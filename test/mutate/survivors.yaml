@@ -31,7 +31,7 @@ src/rollout/control-plane/gates.ts:
 src/rollout/control-plane/members.ts:
   a text matches no member, and with a local etcd every node has one:
     - '[] => ["Stryker was here"]'
-src/workflows/apply/repairs/table.ts:
+src/workflows/apply/repair/table.ts:
   only the names of the control plane's pods are terminated:
     - '[] => ["Stryker was here"]'
 src/workflows/etcd/choose-data.ts:

@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test } from 'vitest';
-import { movedPlaces } from '../../src/workflows/apply/runtime-places.ts';
+import { movedPlaces } from '../../src/workflows/apply/check/runtime-places.ts';
 import { fakeContainerd } from '../support/containerd.ts';
 import { file, makeBox, nodeFiles } from '../support/node-box.ts';
 import { running } from '../support/worker-fixtures.ts';

@@ -3,7 +3,7 @@ import { planChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { type ApplyClusterRequest, applyCluster } from '../../workflows/apply/apply.ts';
-import { requireRetry } from '../../workflows/apply/verify/rolled-back.ts';
+import { requireRetry } from '../../workflows/apply/check/rolled-back.ts';
 import { applyKeepingEmulation } from '../../workflows/upgrade.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, hasSshOptions } from '../new-machines.ts';

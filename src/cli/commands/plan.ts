@@ -13,7 +13,8 @@ import { thisUser } from '../../util/lock.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count } from '../../util/text.ts';
 import type { PlanClusterRequest } from '../../workflows/apply/apply.ts';
-import { APPLY, frozenTasks, planCluster } from '../../workflows/apply/apply.ts';
+import { planCluster } from '../../workflows/apply/apply.ts';
+import { APPLY, frozenTasks } from '../../workflows/apply/phases.ts';
 import { planDigest } from '../../workflows/apply/plan.ts';
 import { planThroughApi } from '../../workflows/apply/plan-through-api.ts';
 import type { TasksFor } from '../../workflows/apply/task.ts';
@@ -50,7 +51,7 @@ function showPlan(found: Plan, unreached: readonly string[], { io, space }: Pick
 }
 
 export const tasksFor = ({ tasks, frozen, allowOlder = false }: ApplyOptions): TasksFor =>
-  tasks ?? (frozen ? frozenTasks(allowOlder) : APPLY);
+  tasks ?? (frozen ? frozenTasks({ allowOlder }) : APPLY);
 
 /** `plan` for a loaded cluster. */
 export async function planOpened(opened: OpenedCluster, options: PlanOptions, workflow = planCluster): Promise<number> {

@@ -4,7 +4,7 @@ import { podNetworkHint } from '../../health/causes/network.ts';
 import { allPlans } from '../../rollout/plan/has-changes.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
-import { repairData, resultTexts } from '../../workflows/apply/repairs/results.ts';
+import { repairData, resultTexts } from '../../workflows/apply/repair/results.ts';
 import type { Applied } from '../../workflows/apply/run-tasks.ts';
 import type { Data } from '../io.ts';
 import type { OpenedCluster } from '../workspace.ts';

@@ -69,7 +69,8 @@ export function componentsOf(
     { component: 'kubelet', ...kubeletVerdict(node), restarts: undefined },
     ...pods.map((component) => ({
       component,
-      ...((component === 'etcd' && dataVerdict(node.node, data)) || componentVerdict(node, component, etcd, now)),
+      ...((component === 'etcd' && dataVerdict(node.node, data)) ||
+        judgeComponent(collectEvidence(node, component, etcd, now))),
       restarts: node.pods?.get(component)?.restarts,
     })),
   ];
@@ -106,76 +107,110 @@ function kubeletVerdict(node: NodeState): ComponentVerdict {
   return unknown('systemd does not report its state');
 }
 
-/** Combines the component's own health check with the state of its pod in the API. */
-function componentVerdict(
-  node: NodeState,
-  component: PodComponent,
-  etcd: EtcdObservation,
-  now: number,
-): ComponentVerdict {
+/** What is known about a static pod of the control plane. */
+interface Evidence {
+  readonly node: NodeState;
+  readonly component: PodComponent;
+  /** By its own health check; undefined if that was not possible. */
+  readonly own: ComponentVerdict | undefined;
+  /** By its pod in the API; undefined if the API has none. */
+  readonly reported: ComponentVerdict | undefined;
+  /** The kubelet can update that pod. */
+  readonly isApiCurrent: boolean;
+  readonly digest: string | undefined;
+  readonly log: string;
+}
+
+function collectEvidence(node: NodeState, component: PodComponent, etcd: EtcdObservation, now: number): Evidence {
   const own = component === 'etcd' ? etcdVerdict(node, etcd) : healthVerdict(node.health[component], node);
   const pod = node.pods?.get(component);
   const log = node.logs.get(component) ?? '';
-  const { contact } = node;
   // if the manifest was not read, the running pod counts as current
   const manifest = node.manifests.find(({ path }) => path === `${MANIFESTS}/${component}.yaml`);
   const digest = manifest ? manifest.digest : digestIn(pod?.annotations);
-  const reported = pod && podVerdict(component, pod, digest, log, nodeTime(node, now), own?.state === 'ok');
-  if (contact.kind === 'api' && node.health.kubelet?.ok)
-    return reported ?? { state: 'absent', detail: 'the API has no pod of it', cause: 'unhealthy' };
-  if (contact.kind !== 'reached') {
-    // the API reports pods of a dead machine as ready for a while
-    if (own?.state === 'ok') return own;
-    return reported?.state === 'failing' ? reported : unknown('');
-  }
-  const files = ['yaml', 'yml', 'json'].map((extension) => `${component}.${extension}`);
-  if (!contact.facts.manifests.some((name) => files.includes(name))) {
-    const still = own?.state === 'ok' ? ', but it still responds' : '';
-    return { state: 'absent', detail: `${MANIFESTS}/${component}.yaml is missing${still}`, cause: 'manifest-missing' };
-  }
+  const reported = pod && judgeMirrorPod({ component, digest, log, own }, pod, nodeTime(node, now));
   const isApiCurrent = node.pods !== undefined && canReport(node.health['kube-apiserver']);
-  if (own?.state === 'ok') {
-    // the kubelet probes the same /readyz, and reports its result seconds later
-    if (!isApiCurrent || (component === 'kube-apiserver' && reported?.cause === 'starting' && !pod?.restarts))
-      return own;
-    return reported ?? starting('responds, but the kubelet has not reported its pod to the API');
-  }
-  if (own?.cause === 'etcd-removed' || own?.cause === 'quota-exceeded' || own?.cause === 'member-isolated') return own;
-  const startError = node.startErrors.get(component);
-  const { state: inRuntime, restarts } = judgePod(
-    { name: nameOnNode(component, node.node), digest, containers: [] },
-    node,
-  );
-  // if the container has run before, the API and its log have more information
-  if (startError !== undefined && (!isApiCurrent || reported?.state !== 'failing' || reported.cause === 'image'))
-    return failing(
-      startError,
-      /^\w*Image/.test(startError)
-        ? 'image'
-        : inRuntime === 'exited' && !/^CreatePodSandbox/.test(startError)
-          ? 'crashes'
-          : 'not-started',
-    );
-  if (own) {
-    if (reported?.state === 'failing') return reported.cause === 'unhealthy' && own.cause === 'hangs' ? own : reported;
-    // between two crashes, its container runs for a moment
-    const hasCrashed = inRuntime === 'exited' || (fatalMessage(log) !== '' && own.cause === 'unhealthy');
-    if (hasCrashed && !isBusy(contact.facts))
-      return failing(
-        withLog(`it crashes${restarts ? ` (${count(restarts, 'restart')})` : ''}`, log, exitMessage),
-        'crashes',
-      );
-    if (isApiCurrent && reported && reported.state !== 'ok')
-      return { ...reported, detail: `${reported.detail}; ${own.detail}` };
-    if (isApiCurrent && !reported) return starting(`the kubelet has not started its pod; ${own.detail}`);
-    // its log then has only the retries of its client
-    const lacksEtcd = component === 'kube-apiserver' && node.health[component]?.failing.includes('etcd');
-    return own.state === 'failing' && isBusy(contact.facts)
-      ? starting(own.detail)
-      : { ...own, detail: own.cause === 'unhealthy' && !lacksEtcd ? withLog(own.detail, log) : own.detail };
-  }
+  return { node, component, own, reported, isApiCurrent, digest, log };
+}
+
+/** etcd reports these itself, so its pod adds nothing. */
+const MEMBER_CAUSES: readonly Cause[] = ['etcd-removed', 'quota-exceeded', 'member-isolated'];
+
+/** Combines the component's own health check with the state of its pod in the API. */
+function judgeComponent(evidence: Evidence): ComponentVerdict {
+  const { node, own, reported, isApiCurrent } = evidence;
+  if (node.contact.kind !== 'reached') return judgeWithoutMachine(evidence);
+  const missingManifest = findMissingManifest(evidence, node.contact.facts);
+  if (missingManifest) return missingManifest;
+  if (own?.state === 'ok') return judgeHealthyProcess(evidence);
+  if (own && MEMBER_CAUSES.includes(own.cause)) return own;
+  const startError = findStartError(evidence);
+  if (startError) return startError;
+  if (own) return judgeUnhealthyProcess(evidence, own, node.contact.facts);
   if (isApiCurrent) return reported ?? starting('the kubelet has not started its pod');
   return unknown('neither it nor an API server responds');
+}
+
+function judgeWithoutMachine({ node, own, reported }: Evidence): ComponentVerdict {
+  if (node.contact.kind === 'api' && node.health.kubelet?.ok)
+    return reported ?? { state: 'absent', detail: 'the API has no pod of it', cause: 'unhealthy' };
+  if (own?.state === 'ok') return own;
+  // the API reports pods of a dead machine as ready for a while
+  return reported?.state === 'failing' ? reported : unknown('');
+}
+
+function findMissingManifest({ component, own }: Evidence, { manifests }: NodeFacts): ComponentVerdict | undefined {
+  if (['yaml', 'yml', 'json'].some((extension) => manifests.includes(`${component}.${extension}`))) return undefined;
+  const still = own?.state === 'ok' ? ', but it still responds' : '';
+  return { state: 'absent', detail: `${MANIFESTS}/${component}.yaml is missing${still}`, cause: 'manifest-missing' };
+}
+
+function judgeHealthyProcess({ node, component, reported, isApiCurrent }: Evidence): ComponentVerdict {
+  if (!isApiCurrent) return OK;
+  if (!reported) return starting('responds, but the kubelet has not reported its pod to the API');
+  const isFirstStart = reported.cause === 'starting' && !node.pods?.get(component)?.restarts;
+  // the kubelet probes the same /readyz, and reports its result seconds later
+  return component === 'kube-apiserver' && isFirstStart ? OK : reported;
+}
+
+const judgeContainers = ({ node, component, digest }: Evidence) =>
+  judgePod({ name: nameOnNode(component, node.node), digest, containers: [] }, node);
+
+function findStartError(evidence: Evidence): ComponentVerdict | undefined {
+  const { node, component, reported, isApiCurrent } = evidence;
+  const error = node.startErrors.get(component);
+  if (error === undefined) return undefined;
+  // if the container has run before, the API and its log have more information
+  if (isApiCurrent && reported?.state === 'failing' && reported.cause !== 'image') return undefined;
+  if (/^\w*Image/.test(error)) return failing(error, 'image');
+  if (error.startsWith('CreatePodSandbox')) return failing(error, 'not-started');
+  return failing(error, judgeContainers(evidence).state === 'exited' ? 'crashes' : 'not-started');
+}
+
+function findCrash(evidence: Evidence): ComponentVerdict | undefined {
+  const { own, log } = evidence;
+  const { state, restarts } = judgeContainers(evidence);
+  // between two crashes, its container runs for a moment
+  const hasCrashed = state === 'exited' || (fatalMessage(log) !== '' && own?.cause === 'unhealthy');
+  if (!hasCrashed) return undefined;
+  const text = restarts ? `it crashes (${count(restarts, 'restart')})` : 'it crashes';
+  return failing(withLog(text, log, exitMessage), 'crashes');
+}
+
+function judgeUnhealthyProcess(evidence: Evidence, own: ComponentVerdict, facts: NodeFacts): ComponentVerdict {
+  const { node, component, reported, isApiCurrent, log } = evidence;
+  if (reported?.state === 'failing') return reported.cause === 'unhealthy' && own.cause === 'hangs' ? own : reported;
+  const crash = findCrash(evidence);
+  if (crash && !isBusy(facts)) return crash;
+  if (isApiCurrent) {
+    if (!reported) return starting(`the kubelet has not started its pod; ${own.detail}`);
+    if (reported.state !== 'ok') return { ...reported, detail: `${reported.detail}; ${own.detail}` };
+  }
+  if (own.state === 'failing' && isBusy(facts)) return starting(own.detail);
+  // its log then has only the retries of its client
+  const lacksEtcd = component === 'kube-apiserver' && node.health[component]?.failing.includes('etcd');
+  if (own.cause !== 'unhealthy' || lacksEtcd) return own;
+  return { ...own, detail: withLog(own.detail, log) };
 }
 
 /** Undefined if the health endpoint was not checked. */
@@ -213,22 +248,13 @@ function nodeTime({ contact }: NodeState, now: number): number {
 /** kube-scheduler is ready when it has filled its caches, and client-go backs off between attempts (tools/cache/reflector.go). */
 const SCHEDULER_BACK_OFF = 'if its API server was down, it retries up to a minute later';
 
-/**
- * The state of a component according to its pod.
- * @param wanted the digest of the manifest on the node
- * @param log the last lines of its container's log; '' if they were not read
- * @param now by the node's clock, milliseconds since the epoch
- * @param isServing its own health check passes
- */
-function podVerdict(
-  component: PodComponent,
+/** The state of a component according to its pod. @param now by the node's clock, milliseconds since the epoch */
+function judgeMirrorPod(
+  { component, digest, log, own }: Pick<Evidence, 'component' | 'digest' | 'log' | 'own'>,
   pod: MirrorPod,
-  wanted: string | undefined,
-  log: string,
   now: number,
-  isServing: boolean,
 ): ComponentVerdict {
-  if (digestIn(pod.annotations) !== wanted)
+  if (digestIn(pod.annotations) !== digest)
     return starting('the kubelet still runs an older manifest than the one on the node', 'older-manifest');
   const state = mirrorState(pod, now);
   if (state === 'running') return OK;
@@ -240,7 +266,8 @@ function podVerdict(
   const detail = isPlain ? what : crashText(what, pod, log);
   const isSyncing = component === 'kube-scheduler' && isPlain && pod.startedAt !== undefined;
   // between two crashes, its container runs for a moment
-  if (state === 'starting' && restarts > 1 && fatalMessage(log) && !isServing) return failing(detail, 'crashes');
+  if (state === 'starting' && restarts > 1 && fatalMessage(log) && own?.state !== 'ok')
+    return failing(detail, 'crashes');
   if (state === 'starting') return starting(isSyncing ? `${detail}; ${SCHEDULER_BACK_OFF}` : detail);
   if (reason === 'CrashLoopBackOff' || state === 'exited') return failing(detail, 'crashes');
   return failing(detail, /Image/.test(reason ?? '') ? 'image' : 'unhealthy');

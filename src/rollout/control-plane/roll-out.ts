@@ -9,6 +9,7 @@ import { checkResult, retryable, waitFor } from '../../util/wait.ts';
 import { relievesAlarm } from '../changes/quota.ts';
 import { runningWith } from '../changes/running.ts';
 import { disruptNode, only, withoutGates } from '../disrupt-node.ts';
+import { commitStep, keepStep, rollBackUnwanted } from '../end-transaction.ts';
 import { changesBesidesRenewal, expiredOn } from '../plan/expired.ts';
 import { nodeChanges, unconfirmedIn } from '../plan/has-changes.ts';
 import { modeOf } from '../plan/order.ts';
@@ -16,13 +17,10 @@ import { observedDigest } from '../plan/plan-document.ts';
 import type { Plan } from '../plan/types.ts';
 import { isRenewal } from '../renewed-files.ts';
 import {
-  commitStep,
   isHealthyAfterRollback,
-  keepStep,
   type PermittedStep,
   type RevisionStep,
   replacesExistingFiles,
-  rollBackUnwanted,
   stageStep,
   unhealthyAfterRollback,
 } from '../step.ts';

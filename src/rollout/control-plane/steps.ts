@@ -5,12 +5,12 @@ import { BootstrapError } from '../../util/errors.ts';
 import type { FailedCheck } from '../../util/failed-check.ts';
 import { type CheckResult, checkResult } from '../../util/wait.ts';
 import { type DisruptiveStep, disruptNode, type StepActions } from '../disrupt-node.ts';
+import { keepStep } from '../end-transaction.ts';
 import { STOPS_BEFORE } from '../plan/make-plan.ts';
 import type { FileChange } from '../plan/types.ts';
 import {
   drainOf,
   isInProgress,
-  keepStep,
   type NodeChecks,
   type PermittedStep,
   type RevisionStep,

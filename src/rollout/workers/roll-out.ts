@@ -10,16 +10,16 @@ import { type Pending, pendingText } from '../../util/failed-check.ts';
 import type { Watch } from '../../util/wait.ts';
 import { NO_START_ERRORS, readStartErrors } from '../control-plane/observer.ts';
 import { disruptNode, only, type StepActions } from '../disrupt-node.ts';
+import { rollBackUnwanted } from '../end-transaction.ts';
+import { blamedPods } from '../failure-logs.ts';
 import { nodeChanges, restartsRuntime, startingPods, unconfirmedIn } from '../plan/has-changes.ts';
 import {
-  blamedPods,
   drainOf,
   isHealthyAfterRollback,
   isInProgress,
   rejectChangedNode,
   replacesExistingFiles,
   revisionChange,
-  rollBackUnwanted,
   SETTLE_MS,
   type StepContext,
   stageStep,

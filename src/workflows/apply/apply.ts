@@ -14,169 +14,14 @@ import type { Plan } from '../../rollout/plan/types.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
-import {
-  checkForEarlierCluster,
-  recordInstance,
-  testBucket,
-  uploadDirectoryAfterChange,
-  uploadDirectoryBeforeChange,
-} from '../backup/tasks.ts';
-import { resetRestoredNetwork, verifyRestoredNetwork } from '../etcd/restored-network.ts';
-import { checkMirrors, runPreflightChecks } from '../preflight.ts';
-import { installAddons, installCilium, rejectSkippedCharts } from './addons.ts';
-import {
-  allowKubeVipServices,
-  applyApiObjects,
-  applyKubeVipObjects,
-  areWorkersFirst,
-  lockObjects,
-  markControlPlaneNodes,
-  rejectChangedNetworks,
-  removeKubeVipObjects,
-  warnOfUnadoptedRanges,
-} from './api-objects.ts';
-import { gitCommitTasks } from './commit.ts';
-import { createCoreDns, updateCoreDns } from './coredns.ts';
-import { drainForNewPolicies } from './drains.ts';
-import { finishEarlyObjects, startEarlyObjects } from './early-objects.ts';
-import {
-  awaitSharedAddress,
-  checkNewEndpoint,
-  checkNewEndpointFromHere,
-  type DesiredState,
-  resolveEndpoints,
-  withNewerCertificates,
-} from './endpoints.ts';
-import { addEvictingTaints } from './evicting-taints.ts';
-import { addFirewalldRules } from './firewalld.ts';
-import { prePullImages, pullNetworkImages } from './images.ts';
-import { checkIssuers } from './issuers.ts';
-import { approveKubelets, verifyKubelets, warnOfUncertified, withoutEarlyChecks } from './kubelet-certificates.ts';
-import { setLabelsAndTaints } from './node-marks.ts';
-import {
-  recordGeneration,
-  rejectPartialFirstBoot,
-  takeEtcdSnapshot,
-  takeSnapshotIntoVolume,
-  updateControlPlane,
-  updateWorkerNodes,
-} from './node-tasks.ts';
-import { deleteUntrustedRevisions } from './old-revisions.ts';
-import { updatePackageHolds } from './package-holds.ts';
-import { installNewPackages, upgradeInstalledPackages } from './packages.ts';
+import { type DesiredState, resolveEndpoints, withNewerCertificates } from '../desired/endpoints.ts';
+import { withoutEarlyChecks } from '../desired/kubelet-certificates.ts';
+import { warnOfUncertified } from './finish/kubelet-certificates.ts';
+import type { PlanRequest } from './input.ts';
+import { keepOnlyDifferences } from './phases.ts';
 import { type PlannedTasks, planDigest, planTasks } from './plan.ts';
-import { awaitFirstPods } from './pod-network.ts';
-import { updateProviderIds } from './provider-ids.ts';
-import { publishPods, publishPodsIntoVolume } from './published-pods.ts';
-import { deleteRemovedNodes } from './removed-nodes.ts';
-import { finishCordons, keepCordons } from './repairs/cordons.ts';
-import { restartFailing, restartWorking, startRuntimes } from './repairs/tasks.ts';
-import { repairRestoredTrust, restartAfterExpiredCa } from './restored-trust.ts';
 import { type Applied, type ApplyRequest, runTasks } from './run-tasks.ts';
-import { rejectMovedRuntime } from './runtime-places.ts';
-import { storeDirectoryInApi } from './stored-directory.ts';
-import { type PlanRequest, replaceTasks, type TaskList, type TasksFor } from './task.ts';
-import { checkUpgrade } from './upgrade-checks.ts';
-import { verifyResult } from './verify/result.ts';
-import { testAfterChange, testBeforeChange } from './verify/tests.ts';
-import { finishRollouts, recordWorkloads, testFirstDnsPod, testFirstNetworkPods } from './workloads/tasks.ts';
-
-const API_OBJECTS = [
-  applyKubeVipObjects,
-  repairRestoredTrust,
-  checkNewEndpoint,
-  checkNewEndpointFromHere,
-  recordWorkloads,
-  applyApiObjects,
-  testFirstNetworkPods,
-  // before a missing node is awaited
-  createCoreDns,
-  markControlPlaneNodes,
-  removeKubeVipObjects,
-  awaitSharedAddress,
-  installCilium,
-];
-
-/** What `apply` does, in this order. */
-export const APPLY: TasksFor = (cluster) => [
-  lockObjects,
-  rejectChangedNetworks,
-  warnOfUnadoptedRanges,
-  rejectPartialFirstBoot,
-  checkForEarlierCluster,
-  runPreflightChecks,
-  checkUpgrade,
-  startRuntimes,
-  checkMirrors,
-  rejectMovedRuntime,
-  checkIssuers,
-  testBucket,
-  installNewPackages,
-  prePullImages,
-  recordInstance,
-  uploadDirectoryBeforeChange,
-  recordGeneration,
-  addFirewalldRules,
-  updatePackageHolds,
-  keepCordons,
-  restartFailing,
-  takeEtcdSnapshot,
-  testBeforeChange,
-  updateProviderIds,
-  allowKubeVipServices,
-  pullNetworkImages,
-  startEarlyObjects,
-  updateControlPlane,
-  finishEarlyObjects,
-  restartWorking,
-  ...(areWorkersFirst(cluster) ? [updateWorkerNodes, ...API_OBJECTS] : [...API_OBJECTS, updateWorkerNodes]),
-  drainForNewPolicies,
-  setLabelsAndTaints,
-  addEvictingTaints,
-  updateCoreDns,
-  testFirstDnsPod,
-  resetRestoredNetwork,
-  restartAfterExpiredCa,
-  upgradeInstalledPackages,
-  deleteRemovedNodes,
-  deleteUntrustedRevisions,
-  publishPods,
-  storeDirectoryInApi,
-  uploadDirectoryAfterChange,
-  // late: a problem with them must not prevent the tasks above
-  installAddons,
-  approveKubelets,
-  verifyKubelets,
-  rejectSkippedCharts,
-  finishRollouts,
-  awaitFirstPods,
-  verifyRestoredNetwork,
-  testAfterChange,
-  verifyResult,
-  finishCordons,
-];
-
-/** `apply --frozen`, which writes only to those folders of the cluster directory that exist. */
-export function frozenTasks(allowsOlder: boolean): TasksFor {
-  const [commitBefore, commitAfter] = gitCommitTasks(allowsOlder);
-  return replaceTasks(
-    APPLY,
-    [prePullImages, prePullImages, commitBefore],
-    [takeEtcdSnapshot, takeSnapshotIntoVolume],
-    [publishPods, publishPodsIntoVolume, commitAfter],
-  );
-}
-
-/** With an outdated cluster directory, `plan` shows the differences of the nodes and of these tasks. */
-export const DIFFERENCES: TaskList = [
-  applyApiObjects,
-  setLabelsAndTaints,
-  removeKubeVipObjects,
-  installAddons,
-  approveKubelets,
-  publishPods,
-  publishPodsIntoVolume,
-];
+import type { TasksFor } from './task.ts';
 
 export interface PlanClusterRequest extends PlanRequest, NodeSelection {
   readonly tasks: TasksFor;
@@ -243,9 +88,7 @@ export function planCluster(run: Run, request: PlanClusterRequest): Promise<Plan
     const desired: DesiredState = outdated
       ? { rendered, connections, endpoints: undefined }
       : await desiredState(run, request, opened);
-    const tasks = request
-      .tasks(cluster)
-      .filter((task) => !outdated || 'planNodes' in task || DIFFERENCES.includes(task));
+    const tasks = outdated ? keepOnlyDifferences(request.tasks(cluster)) : request.tasks(cluster);
     const planned = await planTasks(run, { ...request, ...desired, generations }, tasks);
     if (request.kept)
       rejectOutdatedPlan(request.kept, planned.plan, planDigest(opened.loaded, desired.rendered.fileSets));

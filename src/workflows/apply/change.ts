@@ -3,7 +3,8 @@ import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
 import { below, isMap, withEntries } from '../../util/json.ts';
 import type { JudgedCheck } from '../verify/await-verdict.ts';
 import type { ChangeTest } from '../verify/change-test.ts';
-import type { PlannedWorkload, UnfinishedRollout } from './workloads/plan.ts';
+import type { PlannedWorkload, UnfinishedRollout } from './objects/workloads/plan.ts';
+import type { RepairLog } from './repair/run.ts';
 
 export interface WorkloadChange extends PlannedWorkload, UnfinishedRollout {
   /** The nodes on which it worked before. */
@@ -12,8 +13,16 @@ export interface WorkloadChange extends PlannedWorkload, UnfinishedRollout {
   isTested: boolean;
 }
 
-/** What a run must know to test its change, and to roll it back. */
+/** What a run has done so far. Tasks fill it in for later tasks, and for the rollback. */
 export interface Change {
+  /** The confirmed revisions by node, in their order. Without those of `runMore`, which has its own history entry. */
+  readonly revisions: Map<string, number>;
+  readonly repairs: RepairLog;
+  /** Waits for the API objects that a new cluster gets in the background. */
+  finishEarlyObjects?: () => Promise<void>;
+  hasUploadedDirectory?: boolean;
+  /** The releases that were skipped, because Helm is not installed. */
+  readonly skippedCharts: Set<string>;
   /** Undefined before the first test, and in a run without tests. */
   test?: ChangeTest | undefined;
   /** The checks that call for a rollback. */
@@ -29,7 +38,15 @@ export interface Change {
   previousSettings?: readonly ClusterObject[];
 }
 
-export const startChange = (): Change => ({ failures: [], workloads: new Map(), revertedDigests: [], undelivered: [] });
+export const startChange = (): Change => ({
+  revisions: new Map(),
+  repairs: { planned: [], results: new Map(), refusals: new Map() },
+  skippedCharts: new Set(),
+  failures: [],
+  workloads: new Map(),
+  revertedDigests: [],
+  undelivered: [],
+});
 
 /** Keeps a DaemonSet from replacing any pod itself, until its first new pod has passed. */
 export function holdUntested({ workloads }: Change, object: ClusterObject): ClusterObject {

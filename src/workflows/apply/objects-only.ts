@@ -8,11 +8,14 @@ import { keptWarning } from '../../rollout/objects/apply-objects.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { objectDiff } from './api-objects.ts';
 import { startChange } from './change.ts';
+import type { ApiContext } from './context.ts';
+import { rejectObstacles } from './obstacles.ts';
+import { adaptToApiOnly } from './phases.ts';
 import { planApiTasks } from './plan.ts';
-import { type ApplyRequest, rejectObstacles, runPlanned } from './run-tasks.ts';
-import type { ApiContext, ApiInput, TasksFor } from './task.ts';
+import { addApiReaders } from './readers.ts';
+import { type ApplyRequest, runChanges, runPreparations } from './run-tasks.ts';
+import type { TasksFor } from './task.ts';
 
 export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'space' | 'loaded' | 'confirm'> {
   /** Only those that need no machine are used. */
@@ -49,13 +52,13 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   return withDirectApiChange(run, { ...request, rendered }, async (api, record, objectLock) => {
     const registerRetry = retryFor(Math.max(0, (end - performance.now()) / 1000), signal);
     const common = { space, loaded, rendered, signal, warn, ...(!dryRun && { objectLock }) };
-    const input: ApiInput = { ...common, access: 'api', api, chosen: new Set() };
+    const input = addApiReaders({ ...common, access: 'api', api, chosen: new Set() });
     const { plan, tasks } = await run.step('comparing the API objects', () =>
-      planApiTasks(input, request.tasks(loaded.cluster)),
+      planApiTasks(input, adaptToApiOnly(request.tasks, loaded.cluster)),
     );
     for (const warning of plan.warnings) warn(warning);
     for (const note of plan.notes ?? []) run.note(note);
-    const { kept = [], unregistered: missing = [] } = (await objectDiff(input)) ?? {};
+    const { kept = [], unregistered: missing = [] } = (await input.read.objectDiff()) ?? {};
     const planned = { changes: plan.objects ?? [], unregistered: missing };
     const isChange = objectsChange(planned);
     if (dryRun || !isChange) run.onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
@@ -82,12 +85,13 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
       reportFailure = report;
     };
     const details = { changes: () => ({ objects: objects.length }), onFailure };
-    await runPlanned(tasks, context, (runChanges) => (isChange ? record(runChanges, details) : runChanges())).catch(
-      (error) => {
-        const hint = 'applied objects are kept; run the same command again to resume';
-        throw signal.aborted ? new BootstrapError('failed', 'interrupted', { hint }) : error;
-      },
-    );
+    try {
+      await runPreparations(tasks, context);
+      await (isChange ? record(() => runChanges(tasks, context), details) : runChanges(tasks, context));
+    } catch (error) {
+      const hint = 'applied objects are kept; run the same command again to resume';
+      throw signal.aborted ? new BootstrapError('failed', 'interrupted', { hint }) : error;
+    }
     // the command prints its result first, and then fails
     if (unregistered.length) await reportFailure?.(notRegistered(unregistered, seconds));
     return { planned, objects, unregistered };

@@ -24,9 +24,10 @@ import { stateOf } from '../../rollout/plan/file-changes.ts';
 import { planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { listed } from '../../util/text.ts';
-import { APPLY, DIFFERENCES } from './apply.ts';
+import { listRemovedNodes, removalPart } from './finish/removed-nodes.ts';
+import { APPLY, adaptToApiOnly, keepOnlyDifferences } from './phases.ts';
 import { planApiTasks } from './plan.ts';
-import { listRemovedNodes, removalPart } from './removed-nodes.ts';
+import { addApiReaders } from './readers.ts';
 
 /** What `apply` would change, according to the API and the public parts of the cluster directory. */
 export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen: ReadonlySet<string> }): Promise<Plan> {
@@ -48,10 +49,13 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
       const leaves = outdated ? undefined : await rejectChanges(nodesSeen, chosen, context);
       const former = knowsFormer ? removedNodeNames(space, cluster) : leftControlPlane(cluster, context);
       const removed = await listRemovedNodes(api, former);
-      const tasks = APPLY(cluster).filter((task) => !outdated || DIFFERENCES.includes(task));
+      const tasks = outdated ? keepOnlyDifferences(APPLY(cluster)) : adaptToApiOnly(APPLY, cluster);
       const { signal, warn } = run;
       const access = { access: 'read-only', api, onHidden } as const;
-      const { plan } = await planApiTasks({ space, loaded, chosen, signal, warn, rendered: context, ...access }, tasks);
+      const { plan } = await planApiTasks(
+        addApiReaders({ space, loaded, chosen, signal, warn, rendered: context, ...access }),
+        tasks,
+      );
       const isControlPlaneNode = ({ node }: NodePlan) => cluster.controlPlaneNodes.some(({ name }) => name === node);
       return {
         ...plan,

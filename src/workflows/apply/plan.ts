@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import { isUnprovisioned } from '../../health/preflight/checks.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { rejectUnreachable } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
@@ -8,24 +9,20 @@ import { emptyPlan, expiredIn } from '../../rollout/plan/make-plan.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { jsonText } from '../../util/json.ts';
 import { inOrderOf, mapInOrderOf } from '../../util/order.ts';
-import {
-  type ApiContext,
-  type ApiInput,
-  type ClusterInput,
-  isApiTask,
-  type NodePlans,
-  type PlannedTask,
-  type Task,
-  type TaskInput,
-  type TaskList,
-} from './task.ts';
-import { afterRejectedWrites, verifyRepaired, verifyResult } from './verify/result.ts';
+import type { TaskContext } from './context.ts';
+import type { ApiInput, ClusterInput, NodePlans, TaskInput } from './input.ts';
+import { collectObstacles } from './obstacles.ts';
+import { addReaders } from './readers.ts';
+import type { AnyTask, NodesTask, Phase, PlanEntry } from './task.ts';
+import { isApiTask, type PlannedTask } from './task.ts';
+
+export type TaskInPhase<Context = TaskContext> = PlannedTask<Context> & { readonly phase: Phase['name'] };
 
 /** A plan, and the tasks that carry it out. */
 export interface PlannedTasks {
   readonly plan: Plan;
   readonly input: TaskInput;
-  readonly tasks: readonly PlannedTask[];
+  readonly tasks: readonly TaskInPhase[];
   /** Of all tasks. */
   readonly obstacles: readonly string[];
   readonly failedChecks: readonly string[];
@@ -38,68 +35,72 @@ export interface PlannedTasks {
 export function planTasks(
   { step, signal, warn }: Run,
   input: Omit<ClusterInput, 'signal' | 'warn'>,
-  list: TaskList,
+  phases: readonly Phase[],
 ): Promise<PlannedTasks> {
-  return step('comparing the nodes with their desired files', () => planEach({ ...input, signal, warn }, list));
+  return step('comparing the nodes with their desired files', () => planPhases({ ...input, signal, warn }, phases));
 }
 
-async function planEach(cluster: ClusterInput, list: TaskList): Promise<PlannedTasks> {
-  const ofNodes = new Map<TaskList[number], PlannedTask | undefined>();
+async function planPhases(cluster: ClusterInput, phases: readonly Phase[]): Promise<PlannedTasks> {
+  const { nodes, nodeTasks } = await planNodeTasks(cluster, phases);
+  const input = buildTaskInput(cluster, nodes);
+  const onPlanError = phases.find((each) => each.onPlanError)?.onPlanError;
+  const tasks = await planInOrder(phases, async (task) => {
+    if ('planNodes' in task) return nodeTasks.get(task);
+    try {
+      return await task(input);
+    } catch (error) {
+      if (!onPlanError) throw error;
+      return onPlanError(input, task, error);
+    }
+  });
+  return { plan: addEntries(buildNodesPlan(input), tasks), input, tasks, ...collectObstacles(tasks) };
+}
+
+async function planNodeTasks(cluster: ClusterInput, phases: readonly Phase[]) {
+  const nodeTasks = new Map<NodesTask, PlannedTask | undefined>();
   let nodes: NodePlans = { controlPlane: undefined, api: undefined, workers: [], unreached: new Map() };
-  for (const task of list) {
-    if (typeof task === 'function') continue;
+  for (const task of phases.flatMap(({ tasks }) => tasks).filter((each) => 'planNodes' in each)) {
     const planned = await task.planNodes(cluster);
-    ofNodes.set(task, planned);
+    nodeTasks.set(task, planned);
     nodes = { ...nodes, ...planned };
   }
-  const { controlPlane, workers, unreached } = nodes;
-  if (!controlPlane && !workers.length) rejectUnreachable([...unreached.values()]);
-  const input = taskInput(cluster, nodes);
-  const tasks: PlannedTask[] = [];
-  const planTask = async (task: Task) => {
-    try {
-      return await task(input, tasks);
-    } catch (error) {
-      if (!list.includes(verifyResult) && !list.includes(verifyRepaired)) throw error;
-      return afterRejectedWrites(input, task, error);
-    }
-  };
-  for (const task of list) {
-    const planned = typeof task === 'function' ? await planTask(task) : ofNodes.get(task);
-    if (planned) tasks.push(planned);
-  }
-  const own = controlPlane?.plan ?? emptyPlan(cluster.loaded.cluster.name);
-  const fileOrder = cluster.connections.names;
-  const plan: Plan = {
-    ...withTasks(own, tasks),
-    workers: workers.map((each) => each.plan),
-    fileOrder,
-    outdated: cluster.generations.outdated,
-    endpoints: cluster.endpoints,
-    expired: mapInOrderOf(fileOrder, [
-      ...own.expired,
-      ...expiredIn(workers.map(({ node, expired }) => ({ node: node.name, expired }))),
-    ]),
-  };
-  return { plan, input, tasks, ...problemsOf(tasks) };
+  if (!nodes.controlPlane && !nodes.workers.length) rejectUnreachable([...nodes.unreached.values()]);
+  return { nodes, nodeTasks };
 }
 
-export const problemsOf = (tasks: readonly PlannedTask<never>[]) => ({
-  obstacles: tasks.flatMap((task) => task.obstacles ?? []),
-  failedChecks: tasks.flatMap((task) => task.failedChecks ?? []),
-});
+async function planInOrder<Context>(
+  phases: readonly Phase[],
+  planTask: (task: AnyTask) => Promise<PlannedTask<Context> | undefined>,
+) {
+  const all: TaskInPhase<Context>[] = [];
+  for (const { name, tasks } of phases)
+    for (const task of tasks) {
+      const planned = await planTask(task);
+      if (planned) all.push({ ...planned, phase: name });
+    }
+  return all;
+}
+
+function buildNodesPlan({ controlPlane, workers, loaded, connections, generations, endpoints }: TaskInput): Plan {
+  const plan = controlPlane?.plan ?? emptyPlan(loaded.cluster.name);
+  const expiredOnWorkers = expiredIn(workers.map(({ node, expired }) => ({ node: node.name, expired })));
+  return {
+    ...plan,
+    workers: workers.map((each) => each.plan),
+    fileOrder: connections.names,
+    outdated: generations.outdated,
+    endpoints,
+    expired: mapInOrderOf(connections.names, [...plan.expired, ...expiredOnWorkers]),
+  };
+}
 
 /** Like `planTasks`, for the tasks of a list that need only the API. */
-export async function planApiTasks(input: ApiInput, list: TaskList) {
-  const tasks: PlannedTask<ApiContext>[] = [];
-  for (const task of list.filter(isApiTask)) {
-    const planned = await task(input);
-    if (planned) tasks.push(planned);
-  }
-  return { tasks, plan: withTasks(emptyPlan(input.loaded.cluster.name), tasks) };
+export async function planApiTasks(input: ApiInput, phases: readonly Phase[]) {
+  const tasks = await planInOrder(phases, async (task) => (isApiTask(task) ? task(input) : undefined));
+  return { tasks, plan: addEntries(emptyPlan(input.loaded.cluster.name), tasks) };
 }
 
-function withTasks(plan: Plan, tasks: readonly PlannedTask<never>[]): Plan {
+function addEntries(plan: Plan, tasks: readonly PlanEntry[]): Plan {
   const objects = tasks.map(({ objects = [] }) => objects);
   return {
     ...plan,
@@ -111,21 +112,22 @@ function withTasks(plan: Plan, tasks: readonly PlannedTask<never>[]): Plan {
   };
 }
 
-function taskInput(cluster: ClusterInput, { controlPlane, api, workers, unreached }: NodePlans): TaskInput {
+function buildTaskInput(cluster: ClusterInput, { controlPlane, api, workers, unreached }: NodePlans): TaskInput {
   const { connections, chosen } = cluster;
   const planned = inOrderOf(connections.names, [...(controlPlane?.nodes ?? []), ...workers], ({ node }) => node.name);
   const connected = [...connections.controlPlane, ...connections.workers];
-  return {
+  const machines = connected.filter(({ name }) => chosen.has(name) && !unreached.has(name));
+  const surveyed = new Map([
+    ...(controlPlane?.survey.nodes ?? []),
+    ...workers.map((each) => [each.node.name, each] as const),
+  ]);
+  const unprovisioned = [...surveyed].filter(([name, { facts }]) => chosen.has(name) && isUnprovisioned(facts));
+  return addReaders({
     ...cluster,
-    access: 'ssh',
-    ...{ controlPlane, api, workers, unreached },
-    machines: connected.filter(({ name }) => chosen.has(name) && !unreached.has(name)),
+    ...{ access: 'ssh', controlPlane, api, workers, unreached, machines, surveyed },
     changing: planned.filter(({ plan }) => nodeChanges(plan)),
-    surveyed: new Map([
-      ...(controlPlane?.survey.nodes ?? []),
-      ...workers.map((each) => [each.node.name, each] as const),
-    ]),
-  };
+    newMachines: new Set(unprovisioned.map(([name]) => name)),
+  });
 }
 
 /** SHA-256 (hex) of all desired files and of the cluster settings after profiles and options. */

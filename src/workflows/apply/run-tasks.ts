@@ -4,13 +4,17 @@ import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import { allPlans, planChanges, processChanges } from '../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
-import { BootstrapError } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
+import type { DesiredState } from '../desired/endpoints.ts';
 import { startChange } from './change.ts';
-import type { DesiredState } from './endpoints.ts';
-import { type PlannedTasks, planTasks, problemsOf } from './plan.ts';
-import { restartedIn } from './repairs/results.ts';
-import type { ApiContext, NodePlans, PlannedTask, PlanRequest, TaskContext, TaskList, TaskResults } from './task.ts';
+import type { ApiContext, TaskContext, TaskResults } from './context.ts';
+import type { NodePlans, PlanRequest } from './input.ts';
+import { rejectObstacles } from './obstacles.ts';
+import type { TaskInPhase } from './plan.ts';
+import { type PlannedTasks, planTasks } from './plan.ts';
+import { restartedIn } from './repair/results.ts';
+import { settleFailure } from './roll-back.ts';
+import type { Phase, PlannedTask } from './task.ts';
 
 /** What is changed, and who decides on it. */
 export interface ApplyRequest extends PlanRequest {
@@ -35,87 +39,115 @@ export interface Applied extends Readonly<TaskResults>, Pick<NodePlans, 'unreach
   readonly kept?: ReadonlyMap<string, string>;
 }
 
-/** Plans the tasks of a command, asks the user, and runs them in their order. */
+/** Plans the phases of a command, asks the user, and runs them in their order. It writes the history, and rolls back a change that fails its tests. */
 export async function runTasks(
   run: Run,
   request: ApplyRequest,
-  change: OpenedChange,
+  opened: OpenedChange,
   desired: DesiredState,
-  list: TaskList,
+  phases: readonly Phase[],
 ): Promise<Applied> {
-  const { signal } = run;
-  const { generations, objectLock } = change;
-  const planned = await planTasks(run, { ...request, ...desired, generations, objectLock }, list);
-  const { plan, input } = planned;
+  const { generations, objectLock } = opened;
+  const planned = await planTasks(run, { ...request, ...desired, generations, objectLock }, phases);
+  const { plan, input, tasks } = planned;
   await confirmPlan(request, planned);
+
+  const context = addNodeHooks(createContext(run, request, opened, planned), tasks);
+  const prepare = async () => {
+    await runPreparations(tasks, context);
+    await request.onConfirmed?.();
+  };
+  const change = () =>
+    runChanges(tasks, context).catch(async (error: unknown) => {
+      await settleFailure(input, context, error);
+      throw error;
+    });
+  const details = {
+    changes: () => summarizeChanges(context),
+    onFailure: desired.connections.onFailure,
+    ...(request.command && { command: request.command }),
+  };
+  const record = (work: () => Promise<void>) => (planChanges(plan) ? opened.record(work, details) : work());
+  if (tasks.some(({ restartsEarly }) => restartsEarly)) await record(() => prepare().then(change));
+  else await prepare().then(() => record(change));
+
+  const { results } = context;
+  return { ...results, revisions: mapInOrderOf(plan.fileOrder, results.revisions), plan, unreached: input.unreached };
+}
+
+function createContext(
+  run: Run,
+  request: ApplyRequest,
+  opened: OpenedChange,
+  { plan, input }: PlannedTasks,
+): TaskContext {
+  const { space, loaded, chosen, show, force, times } = request;
   const results: TaskResults = { revisions: new Map(), objects: [], approved: [] };
-  // `runMore` has its own history entry
-  const revisions = new Map<string, number>();
-  const { times } = request;
-  const common: TaskContext = {
-    ...{ run, signal, times, plan, results, change: startChange() },
-    observer: desired.connections.observer,
-    onEvent: (event) => {
-      if (event.kind === 'committed')
-        for (const map of [revisions, results.revisions]) map.set(event.node, event.revision);
-      run.onEvent(event);
-    },
-    afterActivation: async (node, permit) => {
-      for (const { afterActivation } of planned.tasks) await afterActivation?.(node, permit);
-    },
+  const change = startChange();
+  return {
+    ...{ run, signal: run.signal, times, plan, results, change },
+    observer: input.connections.observer,
     gate: times.gate,
     gateSeconds: GATE_SECONDS,
     readySeconds: plan.mode === 'rolling' ? times.readySeconds : times.bootSeconds,
     confirmSeconds: times.confirmSeconds,
-    runMore: async (next, more, own) => {
-      const { space, loaded, chosen, show, force } = request;
-      const unasked = { space, loaded, chosen, times, show, force, confirm: async () => {}, ...own };
-      const later = await runTasks(run, unasked, change, next, more);
-      for (const [node, revision] of later.revisions) results.revisions.set(node, revision);
+    onEvent: (event) => {
+      if (event.kind === 'committed')
+        for (const { revisions } of [change, results]) revisions.set(event.node, event.revision);
+      run.onEvent(event);
+    },
+    runMore: async (desired, phases, overrides) => {
+      const confirmed = { space, loaded, chosen, times, show, force, confirm: async () => {}, ...overrides };
+      const { revisions } = await runTasks(run, confirmed, opened, desired, phases);
+      for (const [node, revision] of revisions) results.revisions.set(node, revision);
     },
   };
-  const context: TaskContext = Object.assign({}, common, ...planned.tasks.map(({ rollout }) => rollout?.(common)));
-  const changes = () => ({
-    revisions: Object.fromEntries(mapInOrderOf(plan.fileOrder, revisions)),
-    restarted: [...new Set([...restartedBy(plan), ...restartedIn(results.repairs)])],
-    objects: results.objects.length,
-  });
-  const { onFailure } = desired.connections;
-  const details = { changes, onFailure, ...(request.command && { command: request.command }) };
-  const record = (work: () => Promise<void>) => (planChanges(plan) ? change.record(work, details) : work());
-  const isEarly = planned.tasks.some(({ isRecorded }) => isRecorded);
-  const runAll = () =>
-    runPlanned(planned.tasks, context, async (runChanges) => {
-      await request.onConfirmed?.();
-      await (isEarly ? runChanges() : record(runChanges));
-    });
-  await (isEarly ? record(runAll) : runAll());
-  return { ...results, revisions: mapInOrderOf(plan.fileOrder, results.revisions), plan, unreached: input.unreached };
 }
 
-/** Runs the tasks that are due. @param around is called after the tasks that only prepare, and runs the others */
-export async function runPlanned<Context extends ApiContext>(
-  tasks: readonly PlannedTask<Context>[],
-  context: Context,
-  around: (runChanges: () => Promise<void>) => Promise<void>,
-): Promise<void> {
+function addNodeHooks(context: TaskContext, tasks: readonly PlannedTask[]): TaskContext {
+  const hooks = tasks.flatMap(({ onNodes }) => onNodes?.(context) ?? []);
+  const afterActivation: TaskContext['afterActivation'] = async (node, permit) => {
+    for (const hook of hooks) await hook.afterActivation?.(node, permit);
+  };
+  return Object.assign({}, context, ...hooks, { afterActivation });
+}
+
+const isPreparation = ({ phase }: TaskInPhase<never>): boolean => phase === 'check' || phase === 'prepare';
+
+/** Runs those tasks that are due. */
+async function runInOrder<Context extends ApiContext>(tasks: readonly PlannedTask<Context>[], context: Context) {
   const due = tasks.filter(({ when = planChanges }) => when(context.plan));
-  const runTask = async ({ step, run: work }: PlannedTask<Context>) =>
-    work && (step === undefined ? work(context) : context.run.step(step, () => work(context)));
-  for (const task of due) if (task.onlyPrepares) await runTask(task);
-  await around(async () => {
-    try {
-      for (const task of due) if (!task.onlyPrepares) await runTask(task);
-    } catch (error) {
-      for (const { afterFailure } of due) await afterFailure?.(context, error);
-      throw error;
+  let outcome: 'done' | 'failed' = 'failed';
+  try {
+    for (const { step, run } of due) {
+      if (!run) continue;
+      await (step === undefined ? run(context) : context.run.step(step, () => run(context)));
     }
-  });
+    outcome = 'done';
+  } finally {
+    for (const { cleanUp } of due) await cleanUp?.(context, outcome);
+  }
 }
 
-function restartedBy(plan: Plan): readonly string[] {
-  const all = allPlans(plan).flatMap(processChanges);
-  return [...new Set(all.filter(({ kind }) => kind === 'restart').map(({ what }) => what))];
+export const runPreparations = <Context extends ApiContext>(tasks: readonly TaskInPhase<Context>[], context: Context) =>
+  runInOrder(tasks.filter(isPreparation), context);
+
+export const runChanges = <Context extends ApiContext>(tasks: readonly TaskInPhase<Context>[], context: Context) =>
+  runInOrder(
+    tasks.filter((task) => !isPreparation(task)),
+    context,
+  );
+
+/** For the history. */
+function summarizeChanges({ plan, change, results }: TaskContext) {
+  const restarts = allPlans(plan)
+    .flatMap(processChanges)
+    .filter(({ kind }) => kind === 'restart');
+  return {
+    revisions: Object.fromEntries(mapInOrderOf(plan.fileOrder, change.revisions)),
+    restarted: [...new Set([...restarts.map(({ what }) => what), ...restartedIn(results.repairs)])],
+    objects: results.objects.length,
+  };
 }
 
 /** @throws BootstrapError `refused` with everything that prevents the change, and the errors of `request` */
@@ -127,17 +159,4 @@ async function confirmPlan(request: ApplyRequest, planned: PlannedTasks): Promis
   request.show(plan, input.unreached);
   rejectObstacles(planned.tasks);
   await request.confirm();
-}
-
-/** @throws BootstrapError `refused` with everything that prevents the change */
-export function rejectObstacles(tasks: readonly PlannedTask<never>[]): void {
-  const { obstacles, failedChecks } = problemsOf(tasks);
-  const all = [...obstacles, ...failedChecks];
-  if (!all.length) return;
-  const hint = obstacles.length ? {} : { hint: '`bootstrap apply --force` ignores them' };
-  throw new BootstrapError(
-    'refused',
-    ['these problems prevent the change, so nothing was changed:', ...all].join('\n  '),
-    hint,
-  );
 }

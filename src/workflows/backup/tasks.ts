@@ -9,7 +9,9 @@ import { BUCKET_DIR } from '../../render/layout.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
 import { scaled, withSlowHint } from '../../util/timeouts.ts';
-import { always, type PlannedTask, shared, type Task, type TaskContext, type TaskInput } from '../apply/task.ts';
+import type { TaskContext } from '../apply/context.ts';
+import type { TaskInput } from '../apply/input.ts';
+import { always, type PlannedTask, type Task } from '../apply/task.ts';
 import { instanceIn, newInstance } from './instances.ts';
 import { listOwnSnapshots } from './list-snapshots.ts';
 import { recordsOn, upload, uploadDirectory } from './upload-directory.ts';
@@ -62,7 +64,6 @@ export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promi
   return {
     step: 'testing the bucket',
     obstacles: missing.map((text) => `${s3.bucket}: ${text}`),
-    onlyPrepares: true,
     run,
   };
 }
@@ -78,16 +79,13 @@ async function installPrograms({ packages }: ManagedNode, { loaded: { cluster } 
   if (small.length) await packages.clear();
 }
 
-/** What the connected control-plane nodes have recorded. */
-const records = shared(({ connections, surveyed }) => recordsOn(connections.controlPlane, surveyed));
-
 /** Records the instance of the cluster on control-plane nodes that lack it. @param how the cluster begins, if it is new */
 export const instanceTask =
   (how: 'created' | 'recovered'): Task =>
   async (input) => {
     const { controlPlane, connections, loaded } = input;
     if (!controlPlane || loaded.cluster.etcd.kind !== 'local') return undefined;
-    const facts = await records(input);
+    const facts = await recordsOn(input.connections.controlPlane, input.surveyed);
     const recorded = instanceIn([...facts.values()]);
     // a cluster from user-data uploads nothing before its first `apply`
     const isFromUserData = [...facts.values()].every(({ revisions }) =>
@@ -129,22 +127,27 @@ export const checkForEarlierCluster: Task = async (input) => {
 };
 
 /** Snapshots are useless without the cluster directory, so each run uploads it once. */
-const uploadOnce = shared((input): PlannedTask | undefined => {
+function planUpload(input: TaskInput): PlannedTask | undefined {
   const { login, recipients = [] } = input.rendered.identities.bucket ?? {};
   if (!login || !recipients.length || !input.connections.controlPlane.length) return undefined;
-  let uploaded: Promise<unknown> | undefined;
-  const run = ({ run }: TaskContext) => (uploaded ??= uploadDirectory(run, input));
+  const run = async ({ run, change }: TaskContext) => {
+    if (change.hasUploadedDirectory) return;
+    change.hasUploadedDirectory = true;
+    await uploadDirectory(run, input);
+  };
   return { step: 'uploading the cluster directory', when: always, run };
-});
+}
 
 /** Runs after the nodes have accepted the cluster file, so that one that does not work stays out of the bucket. */
-export const uploadDirectoryAfterChange: Task = (input) => uploadOnce(input);
+export const uploadDirectoryAfterChange: Task = planUpload;
 
 /** Runs before the nodes change, if the copy in the bucket would not restore the snapshots from then on. */
 export const uploadDirectoryBeforeChange: Task = async (input) => {
-  const planned = uploadOnce(input);
+  const planned = planUpload(input);
   if (!planned) return undefined;
   const generation = input.rendered.trust.generations.at(-1)?.id;
-  const isThere = [...(await records(input)).values()].some(({ directory }) => directory?.generation === generation);
+  const isThere = [...(await recordsOn(input.connections.controlPlane, input.surveyed)).values()].some(
+    ({ directory }) => directory?.generation === generation,
+  );
   return isThere && !input.controlPlane?.endangersData ? undefined : planned;
 };

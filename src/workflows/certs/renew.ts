@@ -19,20 +19,19 @@ import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import { listed } from '../../util/text.ts';
-import { resolveEndpoints } from '../apply/endpoints.ts';
-import { prePullPodImages } from '../apply/images.ts';
-import { approveRenewals } from '../apply/kubelet-certificates.ts';
-import {
-  recordGeneration,
-  rejectPartialFirstBoot,
-  takeEtcdSnapshot,
-  updateControlPlaneFiles,
-  workersTask,
-} from '../apply/node-tasks.ts';
-import { planRevisionDeletion } from '../apply/old-revisions.ts';
-import { renewServerCertificate } from '../apply/published-pods.ts';
+import { rejectPartialFirstBoot } from '../apply/check/first-boot.ts';
+import { takeEtcdSnapshot } from '../apply/control-plane/snapshot.ts';
+import { updateControlPlaneFiles } from '../apply/control-plane/update.ts';
+import { approveRenewals } from '../apply/finish/kubelet-certificates.ts';
+import { planRevisionDeletion } from '../apply/finish/old-revisions.ts';
+import { renewServerCertificate } from '../apply/finish/published-pods.ts';
+import { prePullPodImages } from '../apply/prepare/images.ts';
+import { recordGeneration } from '../apply/record/generation.ts';
 import { type Applied, type ApplyRequest, runTasks } from '../apply/run-tasks.ts';
-import type { Task, TaskList } from '../apply/task.ts';
+import type { Phase, Task } from '../apply/task.ts';
+import { phase } from '../apply/task.ts';
+import { workersTask } from '../apply/workers/update.ts';
+import { resolveEndpoints } from '../desired/endpoints.ts';
 
 interface RenewalRequest extends ClusterDirectory, Pick<RenderDirectoryOptions, 'dryRun' | 'onKey'> {
   readonly renewal: Renewal;
@@ -61,21 +60,17 @@ export interface AppliedRenewal extends Applied {
 }
 
 /** The container runtime of a worker is left to the health checks of that worker, whose images do not change. */
-const prePullControlPlaneImages: Task = (input, earlier) =>
-  prePullPodImages({ ...input, changing: input.controlPlane?.nodes ?? [] }, earlier);
+const prePullControlPlaneImages: Task = (input) =>
+  prePullPodImages({ ...input, changing: input.controlPlane?.nodes ?? [] });
 
 /** What `certs renew --apply` does, in this order. */
-const renewalTasks = (skip: SkipNode): TaskList => [
-  () => ({ check: rejectOtherChanges }),
-  rejectPartialFirstBoot,
-  prePullControlPlaneImages,
-  recordGeneration,
-  takeEtcdSnapshot,
-  updateControlPlaneFiles,
-  workersTask({ skip, findObstacles: describeOtherChanges }),
-  (input) => planRevisionDeletion(input, skip),
-  renewServerCertificate,
-  approveRenewals,
+const renewalTasks = (skip: SkipNode): readonly Phase[] => [
+  phase('check', [() => ({ check: rejectOtherChanges }), rejectPartialFirstBoot]),
+  phase('prepare', [prePullControlPlaneImages]),
+  phase('record', [recordGeneration]),
+  phase('control-plane', [takeEtcdSnapshot, updateControlPlaneFiles]),
+  phase('workers', [workersTask({ skip, findObstacles: describeOtherChanges })]),
+  phase('finish', [(input) => planRevisionDeletion(input, skip), renewServerCertificate, approveRenewals]),
 ];
 
 /**

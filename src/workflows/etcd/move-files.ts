@@ -3,8 +3,8 @@ import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/mana
 import { formerRevisions, type NodeFacts } from '../../machines/node-facts.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { KUBE_VIP_MANIFEST } from '../../render/kube-vip.ts';
+import { rollBackUnwanted } from '../../rollout/end-transaction.ts';
 import { unconfirmedIn } from '../../rollout/plan/has-changes.ts';
-import { rollBackUnwanted } from '../../rollout/step.ts';
 import { thisUser } from '../../util/lock.ts';
 
 /*

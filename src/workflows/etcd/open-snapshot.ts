@@ -22,7 +22,7 @@ import { pause } from '../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { ensureImages } from '../apply/images.ts';
+import { ensureImages } from '../apply/prepare/images.ts';
 import { encryptsItself } from '../encryption-status.ts';
 import { sentTo } from './snapshot.ts';
 

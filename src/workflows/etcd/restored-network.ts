@@ -1,9 +1,8 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { pendingIfSilent, retryFor } from '../../clients/api-retry.ts';
-import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
-import { annotateRecord, recordAnnotation } from '../../health/generations.ts';
+import { annotateRecord } from '../../health/generations.ts';
 import { factsRequest, type ManagedNode, readReachable } from '../../health/managed-node.ts';
 import { observePodNetwork } from '../../health/network/findings.ts';
 import { DNS_PODS, deletePods, FLANNEL_PODS, PROXY_PODS, startingNetworkPods } from '../../health/network/pods.ts';
@@ -26,7 +25,8 @@ import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import type { Pending } from '../../util/failed-check.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { shared, type Task } from '../apply/task.ts';
+import type { TaskInput } from '../apply/input.ts';
+import type { Task } from '../apply/task.ts';
 import { restartWorkloads } from '../rotation/restart-workloads.ts';
 import { waitForRootCas } from '../rotation/wait-for-trust.ts';
 
@@ -190,10 +190,9 @@ export async function verifyNetwork(run: Run, { loaded: { cluster }, connections
 export const RESETTING = 'restarting kube-proxy, CoreDNS and the pod network';
 export const VERIFYING = 'checking that pods can use the cluster';
 
-const isRestored = shared(async ({ api, loaded, chosen, signal }) => {
-  if (!api || !allNodes(loaded.cluster).every(({ name }) => chosen.has(name))) return false;
-  return Boolean(await recordAnnotation(api, RESTORED, retryFor(0, signal)).catch(ignoreProbeError));
-});
+async function isRestored({ loaded, chosen, read }: TaskInput): Promise<boolean> {
+  return allNodes(loaded.cluster).every(({ name }) => chosen.has(name)) && (await read.annotation(RESTORED)) !== '';
+}
 
 /** After the API objects, which may name another endpoint than those of the snapshot. */
 export const resetRestoredNetwork: Task = async (input) => {

@@ -22,13 +22,19 @@ import { isWithin } from '../../render/view/common.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { below, isMap, type Json, type JsonMap, listAt, textAt, withEntries } from '../../util/json.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
-import { changingApi, deliverObjects, objectsOf } from '../apply/api-objects.ts';
-import { resolveEndpoints } from '../apply/endpoints.ts';
-import { prePullPodImages } from '../apply/images.ts';
-import { approveRenewals, withoutEarlyChecks } from '../apply/kubelet-certificates.ts';
-import { rejectPartialFirstBoot, updateControlPlaneFiles, updateWorkerNodes } from '../apply/node-tasks.ts';
+import { rejectPartialFirstBoot } from '../apply/check/first-boot.ts';
+import type { TaskContext } from '../apply/context.ts';
+import { updateControlPlaneFiles } from '../apply/control-plane/update.ts';
+import { approveRenewals } from '../apply/finish/kubelet-certificates.ts';
+import type { TaskInput } from '../apply/input.ts';
+import { changingApi, deliverObjects } from '../apply/objects/api-objects.ts';
+import { prePullPodImages } from '../apply/prepare/images.ts';
 import { type Applied, type ApplyRequest, runTasks } from '../apply/run-tasks.ts';
-import { always, type PlannedTask, type TaskContext, type TaskInput, type TaskList } from '../apply/task.ts';
+import { always, type PlannedTask, phase } from '../apply/task.ts';
+import { updateWorkerNodes } from '../apply/workers/update.ts';
+import { resolveEndpoints } from '../desired/endpoints.ts';
+import { withoutEarlyChecks } from '../desired/kubelet-certificates.ts';
+import { objectsOf } from '../desired/objects.ts';
 
 interface ExportRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed'> {
   readonly onKey: RenderDirectoryOptions['onKey'];
@@ -52,13 +58,12 @@ export function exportToKubeadm(run: Run, request: ExportRequest): Promise<Appli
 }
 
 /** What `export kubeadm` does, in this order. */
-const EXPORT: TaskList = [
-  rejectPartialFirstBoot,
-  prePullPodImages,
-  updateControlPlaneFiles,
-  updateWorkerNodes,
-  approveRenewals,
-  kubeadmObjects,
+const EXPORT = [
+  phase('check', [rejectPartialFirstBoot]),
+  phase('prepare', [prePullPodImages]),
+  phase('control-plane', [updateControlPlaneFiles]),
+  phase('workers', [updateWorkerNodes]),
+  phase('finish', [approveRenewals, kubeadmObjects]),
 ];
 
 /** What kubeadm reads in the API. */

@@ -22,7 +22,7 @@ import { removeFiles } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Json, sameJson } from '../../util/json.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
-import { restoreFiles } from '../apply/stored-directory.ts';
+import { restoreFiles } from '../apply/finish/stored-directory.ts';
 import { readControlPlane } from './read-kubeadm-nodes.ts';
 
 /** Reads something from the API of a cluster. @param kubeconfig its path */

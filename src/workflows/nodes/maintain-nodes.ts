@@ -6,7 +6,7 @@ import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import { type DisruptiveStep, disruptNode, only } from '../../rollout/disrupt-node.ts';
 import { rejectLossesOn, rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
-import { drainAndReport } from '../apply/removed-nodes.ts';
+import { drainAndReport } from '../apply/finish/removed-nodes.ts';
 import type { TestedCluster } from '../verify/smoke-test.ts';
 
 export interface MaintenanceRequest extends ClusterDirectory {

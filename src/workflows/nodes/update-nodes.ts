@@ -17,7 +17,7 @@ import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { anyTimedOut, type Pending } from '../../util/failed-check.ts';
 import { count, secondsText } from '../../util/text.ts';
 import { type CheckResult, checkResult } from '../../util/wait.ts';
-import { drainAndReport } from '../apply/removed-nodes.ts';
+import { drainAndReport } from '../apply/finish/removed-nodes.ts';
 import { type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
 import { beginUpdateTests, type UpdateTests } from './update-tests.ts';
 

@@ -10,23 +10,20 @@ import {
 } from '../../operation/open-cluster.ts';
 import { nodeChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { applyTrustObjects } from '../apply/api-objects.ts';
-import { prePullPodImages } from '../apply/images.ts';
-import { withoutEarlyChecks } from '../apply/kubelet-certificates.ts';
-import {
-  recordGeneration,
-  takeEtcdSnapshot,
-  updateControlPlane,
-  updateControlPlaneFiles,
-  updateWorkerNodes,
-} from '../apply/node-tasks.ts';
-import { deleteUntrustedRevisions } from '../apply/old-revisions.ts';
+import { takeEtcdSnapshot } from '../apply/control-plane/snapshot.ts';
+import { updateControlPlane, updateControlPlaneFiles } from '../apply/control-plane/update.ts';
+import { deleteUntrustedRevisions } from '../apply/finish/old-revisions.ts';
+import { renewServerCertificate } from '../apply/finish/published-pods.ts';
+import { storeDirectoryInApi } from '../apply/finish/stored-directory.ts';
+import { applyTrustObjects } from '../apply/objects/api-objects.ts';
 import { planTasks } from '../apply/plan.ts';
-import { renewServerCertificate } from '../apply/published-pods.ts';
+import { prePullPodImages } from '../apply/prepare/images.ts';
+import { recordGeneration } from '../apply/record/generation.ts';
 import { runTasks } from '../apply/run-tasks.ts';
-import { storeDirectoryInApi } from '../apply/stored-directory.ts';
-import type { Task, TaskList } from '../apply/task.ts';
+import type { Task, TasksFor } from '../apply/task.ts';
+import { updateWorkerNodes } from '../apply/workers/update.ts';
 import { uploadDirectoryAfterChange } from '../backup/tasks.ts';
+import { withoutEarlyChecks } from '../desired/kubelet-certificates.ts';
 import type { RotationContext, RotationRun } from './context.ts';
 import { hasSettingsDigest, otherChanges, settingsDigest, withPhaseFiles } from './phase-files.ts';
 import { pollingNodes } from './pod-server.ts';
@@ -54,20 +51,16 @@ const rejectDownControlPlane: Task = () => ({
   },
 });
 
-/** What each phase does, in this order. */
-const PHASE: TaskList = [
-  rejectDownControlPlane,
-  prePullPodImages,
+/** What each phase of a rotation does, in this order. */
+const PHASE: ReturnType<TasksFor> = [
+  { name: 'check', tasks: [rejectDownControlPlane] },
+  { name: 'prepare', tasks: [prePullPodImages] },
   // before the nodes take snapshots that need the new keys
-  uploadDirectoryAfterChange,
-  recordGeneration,
-  takeEtcdSnapshot,
-  updateControlPlaneFiles,
-  applyTrustObjects,
-  updateWorkerNodes,
-  deleteUntrustedRevisions,
-  renewServerCertificate,
-  storeDirectoryInApi,
+  { name: 'record', tasks: [uploadDirectoryAfterChange, recordGeneration] },
+  { name: 'control-plane', tasks: [takeEtcdSnapshot, updateControlPlaneFiles] },
+  { name: 'objects', tasks: [applyTrustObjects] },
+  { name: 'workers', tasks: [updateWorkerNodes] },
+  { name: 'finish', tasks: [deleteUntrustedRevisions, renewServerCertificate, storeDirectoryInApi] },
 ];
 
 /**
@@ -103,7 +96,10 @@ async function planPhase(context: RotationContext, nodes: readonly ClusterNode[]
   const connections = onlyFiles ? await withPhaseFiles(all, chosen, journal) : all;
   const desired = await desiredState(context, connections);
   const generations = await compareWithNodeRecords(connections.controlPlane, rendered);
-  const tasks = [onlyFiles ? updateControlPlaneFiles : updateControlPlane, updateWorkerNodes];
+  const tasks = [
+    { name: 'control-plane', tasks: [onlyFiles ? updateControlPlaneFiles : updateControlPlane] },
+    { name: 'workers', tasks: [updateWorkerNodes] },
+  ] as const;
   return planTasks(run, { ...desired, space, loaded, chosen, generations }, tasks);
 }
 

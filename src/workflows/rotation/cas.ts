@@ -7,7 +7,7 @@ import { changesSigner, isRollback, lastDeployed, placedAt } from '../../pki/rot
 import { argValue } from '../../render/flag-use.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { findMissingServingCertificates } from '../apply/kubelet-certificates.ts';
+import { findMissingServingCertificates } from '../desired/kubelet-certificates.ts';
 import {
   apiOf,
   type ContextWithApi,

@@ -7,7 +7,7 @@ import type { ApiPath } from '../../kubernetes/objects.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isoSeconds } from '../../util/text.ts';
 import { checkResult, type WaitOptions, waitFor } from '../../util/wait.ts';
-import { isCoreDns } from '../apply/api-objects.ts';
+import { isCoreDns } from '../apply/objects/api-objects.ts';
 
 /** The annotation that `kubectl rollout restart` sets. */
 const RESTARTED_AT = 'kubectl.kubernetes.io/restartedAt';

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { retryFor } from '../../../src/clients/api-retry.ts';
-import { formerRights, removeFormerRights } from '../../../src/workflows/apply/api-objects.ts';
+import { formerRights, removeFormerRights } from '../../../src/workflows/apply/objects/kube-vip.ts';
 import { objectsServer } from '../../support/objects-server.ts';
 
 const PATH = '/apis/rbac.authorization.k8s.io/v1/namespaces/kube-system/rolebindings/kube-vip';

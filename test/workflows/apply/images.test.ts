@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import type { NodePlan } from '../../../src/rollout/plan/types.ts';
-import { pullImages } from '../../../src/workflows/apply/images.ts';
+import { pullImages } from '../../../src/workflows/apply/prepare/images.ts';
 import { render, specOf } from '../../support/render-fixtures.ts';
 
 /** The error if the image of kube-vip cannot be pulled on a control-plane node with this address. */

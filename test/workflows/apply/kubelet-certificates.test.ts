@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
 import type { Pki } from '../../../src/pki/pki.ts';
-import { awaitedCertificates } from '../../../src/workflows/apply/kubelet-certificates.ts';
+import { awaitedCertificates } from '../../../src/workflows/apply/finish/kubelet-certificates.ts';
 import { clusterOf, specOf } from '../../support/render-fixtures.ts';
 
 test('certificate requests of kubelets are still handled after spec.kubelet.serverCertificates was removed', async () => {

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 import type { Cluster } from '../../../src/config/cluster.ts';
 import { isVersion, parseVersion } from '../../../src/kubernetes/version.ts';
-import { needsContainerd, wantedKubelet } from '../../../src/workflows/apply/package-changes.ts';
-import { containerdWarnings } from '../../../src/workflows/apply/packages.ts';
+import { needsContainerd, wantedKubelet } from '../../../src/workflows/apply/prepare/package-changes.ts';
+import { containerdWarnings } from '../../../src/workflows/apply/prepare/packages.ts';
 import { clusterOf, file } from '../../support/spec.ts';
 
 const release = (text: string) => {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { cleanupWarning } from '../../../src/workflows/apply/removed-nodes.ts';
+import { cleanupWarning } from '../../../src/workflows/apply/finish/removed-nodes.ts';
 
 test('for a control-plane node that was not reset, a warning says that it may take over the API address', () => {
   const labels = { 'node-role.kubernetes.io/control-plane': '' };

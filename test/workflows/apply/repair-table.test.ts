@@ -10,7 +10,7 @@ import {
   repairsFor,
   stageOf,
   subjectOf,
-} from '../../../src/workflows/apply/repairs/table.ts';
+} from '../../../src/workflows/apply/repair/table.ts';
 import { CHANGE, planNothing } from '../../support/control-plane-fixtures.ts';
 import { BLOCKED, FREED, FROZEN, FULL, problemsOf } from '../../support/incident-fixtures.ts';
 import { CONTROL_PLANE, FOUND, problemsIn, WORKERS } from '../../support/repair-fixtures.ts';

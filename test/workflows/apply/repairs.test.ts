@@ -1,11 +1,13 @@
 import { describe, expect, test } from 'vitest';
 import type { Finding } from '../../../src/health/causes/table.ts';
-import { evictionOf } from '../../../src/workflows/apply/evicting-taints.ts';
-import { wasCordoned } from '../../../src/workflows/apply/repairs/cordons.ts';
-import { resultTexts } from '../../../src/workflows/apply/repairs/results.ts';
-import { repair, repairState } from '../../../src/workflows/apply/repairs/run.ts';
-import { repairsFor } from '../../../src/workflows/apply/repairs/table.ts';
-import type { TaskContext, TaskInput } from '../../../src/workflows/apply/task.ts';
+import { startChange } from '../../../src/workflows/apply/change.ts';
+import type { TaskContext } from '../../../src/workflows/apply/context.ts';
+import { evictionOf } from '../../../src/workflows/apply/finish/evicting-taints.ts';
+import type { TaskInput } from '../../../src/workflows/apply/input.ts';
+import { wasCordoned } from '../../../src/workflows/apply/repair/cordons.ts';
+import { resultTexts } from '../../../src/workflows/apply/repair/results.ts';
+import { repair } from '../../../src/workflows/apply/repair/run.ts';
+import { repairsFor } from '../../../src/workflows/apply/repair/table.ts';
 import { fakeCluster } from '../../support/control-plane-fixtures.ts';
 import { CONTROL_PLANE, FOUND, problemsIn, WORKERS } from '../../support/repair-fixtures.ts';
 
@@ -37,14 +39,22 @@ function clusterWith(planned: readonly Finding[], gate?: string) {
   const say = (text: string) => void state.said.push(text);
   const times = { readySeconds: 0, gate };
   const run = { note: say, warn: say, waiting: () => {} };
-  const context = { ...fake.context, gateSeconds: 0, gate, run, times, results: {} } as unknown as TaskContext;
+  const context = {
+    ...fake.context,
+    gateSeconds: 0,
+    gate,
+    run,
+    times,
+    results: {},
+    change: startChange(),
+  } as unknown as TaskContext;
   const look = async () => problemsIn(state.found);
   const apply = async () => {
     await repair({ input, context, look }, repairsFor(problemsIn(planned), NODES));
     return { acts: acts(), result: resultTexts(context.results.repairs) };
   };
   const acts = () => calls.filter((call) => ACTS.test(call)).map((call) => call.trim());
-  const refusals = () => [...repairState(input).refusals.values()].map(({ message }) => message);
+  const refusals = () => [...context.change.repairs.refusals.values()].map(({ message }) => message);
   return { ...fake, state, apply, acts, refusals };
 }
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { wasInterrupted } from '../../../src/workflows/apply/verify/rolled-back.ts';
+import { wasInterrupted } from '../../../src/workflows/apply/check/rolled-back.ts';
 
 test.each([
   ['not-confirmed', true],

@@ -6,8 +6,9 @@ import type { ApiClient } from '../../../src/clients/api-client.ts';
 import { readYaml } from '../../../src/config/read-yaml.ts';
 import { at } from '../../../src/config/tree.ts';
 import { packFiles } from '../../../src/util/tar.ts';
-import { restoreFiles, storeDirectoryInApi } from '../../../src/workflows/apply/stored-directory.ts';
-import type { TaskContext, TaskInput } from '../../../src/workflows/apply/task.ts';
+import type { TaskContext } from '../../../src/workflows/apply/context.ts';
+import { restoreFiles, storeDirectoryInApi } from '../../../src/workflows/apply/finish/stored-directory.ts';
+import type { TaskInput } from '../../../src/workflows/apply/input.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { file } from '../../support/spec.ts';
 
@@ -53,7 +54,7 @@ nodes: [{name: cp1, addresses: [192.0.2.1]}]`);
   const [tree] = readYaml({ file: 'cluster.yaml', text }).documents;
   const cluster = { controlPlaneNodes: [{ name: 'cp1' }], spec: tree && at(tree, ['spec']) };
   const found = { space: spaceIn(dir), loaded: { cluster }, connections };
-  const task = await storeDirectoryInApi(found as unknown as TaskInput, []);
+  const task = await storeDirectoryInApi(found as unknown as TaskInput);
   await task?.run?.({} as TaskContext);
 
   write(target, { 'profiles/house.yaml': 'newer' });

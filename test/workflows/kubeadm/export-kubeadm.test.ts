@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { openCluster } from '../../../src/cli/workspace.ts';
 import { renderClusterDirectory } from '../../../src/operation/cluster-directory.ts';
-import { objectsOf } from '../../../src/workflows/apply/api-objects.ts';
+import { objectsOf } from '../../../src/workflows/desired/objects.ts';
 import { completeConfig, kubeadmFiles, lostWithKubeadm } from '../../../src/workflows/kubeadm/export-kubeadm.ts';
 import { bootstrapHere, clusterDir } from '../../support/cli.ts';
 import { file, THREE } from '../../support/spec.ts';

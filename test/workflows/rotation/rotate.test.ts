@@ -53,7 +53,7 @@ vi.mock(import('../../../src/operation/connections.ts'), () => ({
     } as never);
   },
 }));
-vi.mock(import('../../../src/workflows/apply/kubelet-certificates.ts'), () => ({
+vi.mock(import('../../../src/workflows/desired/kubelet-certificates.ts'), () => ({
   withoutEarlyChecks: async (_loaded, desired) => desired,
 }));
 vi.mock(import('../../../src/workflows/apply/run-tasks.ts'), () => ({

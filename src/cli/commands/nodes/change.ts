@@ -4,7 +4,7 @@ import type { ClusterDirectory } from '../../../operation/cluster-directory.ts';
 import type { Run } from '../../../operation/run.ts';
 import { BootstrapError, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
 import { count, listed } from '../../../util/text.ts';
-import { deleteRemovedNodes, removalTask } from '../../../workflows/apply/removed-nodes.ts';
+import { deleteRemovedNodes, removalTask } from '../../../workflows/apply/finish/removed-nodes.ts';
 import { replaceTasks } from '../../../workflows/apply/task.ts';
 import { withVerifiedRepair } from '../../../workflows/apply/verify/result.ts';
 import { applyChange, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';

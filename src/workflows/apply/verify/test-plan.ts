@@ -11,9 +11,9 @@ import { below, isMap, jsonText, sameJson } from '../../../util/json.ts';
 import { sha256 } from '../../../util/sha256.ts';
 import { chooseCanaries } from '../../verify/canaries.ts';
 import type { NodeChange } from '../../verify/change-test.ts';
-import type { PackageChange } from '../package-changes.ts';
-import type { ChangingNode, TaskInput } from '../task.ts';
-import type { PlannedWorkload } from '../workloads/plan.ts';
+import type { ChangingNode, TaskInput } from '../input.ts';
+import type { PlannedWorkload } from '../objects/workloads/plan.ts';
+import type { PackageChange } from '../prepare/package-changes.ts';
 
 /** Chooses where a change is tested. Everything here is pure. */
 

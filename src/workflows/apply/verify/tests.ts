@@ -8,11 +8,12 @@ import { describeChecks } from '../../verify/await-verdict.ts';
 import { beginTest, endTest, forgetTest, rejectFailedChange, type TestRequest } from '../../verify/baseline.ts';
 import { explainFailures, type NodeChange, testCluster, testNode } from '../../verify/change-test.ts';
 import type { Change } from '../change.ts';
-import { lacksKubeletOrRuntime, packageChanges } from '../package-changes.ts';
-import { currentProblems } from '../problems.ts';
-import { always, type Task, type TaskContext, type TaskInput } from '../task.ts';
-import { plannedWorkloads } from '../workloads/plan.ts';
-import { describeBreakage, FIX_OR_ACCEPT, readSettings, settleFailure } from './roll-back.ts';
+import type { TaskContext } from '../context.ts';
+import type { TaskInput } from '../input.ts';
+import { lacksKubeletOrRuntime } from '../prepare/package-changes.ts';
+import { currentProblems } from '../repair/problems.ts';
+import { describeBreakage, FIX_OR_ACCEPT, readSettings } from '../roll-back.ts';
+import { always, type Task } from '../task.ts';
 import { digestSettings, listPostponedSteps, planPackageTests, planRevisionTests } from './test-plan.ts';
 
 /** Tests each of these nodes before its change is confirmed. */
@@ -61,8 +62,8 @@ function hasRunningApi({ api, controlPlane, loaded }: TaskInput): boolean {
 /** Just before the first change: finds out what works. */
 export const testBeforeChange: Task = async (input) => {
   if (input.skipWorkChecks || !hasRunningApi(input)) return undefined;
-  const workloads = await plannedWorkloads(input);
-  const upgrades = (await packageChanges(input))?.changes.filter((each) => !lacksKubeletOrRuntime(each)) ?? [];
+  const workloads = await input.read.workloads();
+  const upgrades = (await input.read.packages())?.changes.filter((each) => !lacksKubeletOrRuntime(each)) ?? [];
   const revisions = planRevisionTests(input);
   const canaries = [...revisions, ...planPackageTests(upgrades)]
     .filter(({ isCanary }) => isCanary)
@@ -84,8 +85,7 @@ export const testBeforeChange: Task = async (input) => {
     step: 'smoke test before the change',
     notes: [`a smoke test starts a pod on ${listed(nodes, 5)} before and after the change`],
     run,
-    rollout: ({ change }) => ({ tests: createNodeTests(change, revisions) }),
-    afterFailure: (context, error) => settleFailure(input, context, error),
+    onNodes: ({ change }) => ({ tests: createNodeTests(change, revisions) }),
   };
 };
 
@@ -99,7 +99,7 @@ async function resumeTest(input: TaskInput, context: TaskContext) {
   return context.run.step('repeating the smoke test', () => runBaseline(input, context, { nodes: [], postponed: [] }));
 }
 
-/** After the last change. @throws BootstrapError `failed`; `settleFailure` then rolls back */
+/** After the last change. @throws BootstrapError `failed`; the runner then rolls back */
 export const testAfterChange: Task = (input) => ({
   when: always,
   run: async (context) => {

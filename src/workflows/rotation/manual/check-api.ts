@@ -20,7 +20,7 @@ import { pendingText } from '../../../util/failed-check.ts';
 import { listAt, textAt } from '../../../util/json.ts';
 import { SecretPem } from '../../../util/secret.ts';
 import { isoSeconds, listed } from '../../../util/text.ts';
-import { CLUSTER_INFO_PATH } from '../../apply/api-objects.ts';
+import { CLUSTER_INFO_PATH } from '../../apply/objects/api-objects.ts';
 import { signingDuration } from '../cas.ts';
 import { caPair, type DirectContext } from '../context.ts';
 import { listForRotation } from '../findings.ts';

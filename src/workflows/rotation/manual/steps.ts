@@ -15,7 +15,7 @@ import { parsePodName } from '../../../render/static-pods/static-pod.ts';
 import { localEndpoint, securePort } from '../../../render/view/common.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { groupByKey, listed } from '../../../util/text.ts';
-import { isCoreDns } from '../../apply/api-objects.ts';
+import { isCoreDns } from '../../apply/objects/api-objects.ts';
 import type { PhaseContext } from '../context.ts';
 import { pollingNodes } from '../pod-server.ts';
 import { AUTHENTICATION } from '../trust-findings.ts';

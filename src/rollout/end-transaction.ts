@@ -1,0 +1,76 @@
+import type { ManagedNode } from '../health/managed-node.ts';
+import type { Permit } from '../machines/permit.ts';
+import type { RollbackGuards } from '../machines/rollback-guards.ts';
+import { BootstrapError, errorTextOn } from '../util/errors.ts';
+import { type Pending, pendingText } from '../util/failed-check.ts';
+import { scaled } from '../util/timeouts.ts';
+import { type CheckResult, waitFor } from '../util/wait.ts';
+import type { PermittedStep, RevisionStep, StepContext } from './step.ts';
+
+/** Seconds for which a commit or rollback is retried on an unreachable node. */
+const COMMIT_RETRY_SECONDS = scaled(60);
+
+/** When an unconfirmed revision is rolled back automatically; follows a hint that `apply` resumes. */
+export const rollbackHint = (node: string, confirmSeconds: number): string =>
+  confirmSeconds ? `; otherwise ${node} automatically rolls back within ${confirmSeconds} s` : '';
+
+/** Commits a revision that is ready, even if the user has interrupted the run. @param began `performance.now()` */
+export async function commitStep(
+  { onEvent, confirmSeconds }: Pick<StepContext, 'onEvent' | 'confirmSeconds'>,
+  { node: { name, agent }, revision, failing }: Pick<RevisionStep, 'node' | 'revision' | 'failing'>,
+  began: number,
+): Promise<void> {
+  try {
+    await withRetries(name, () => (failing?.length ? agent.commit(revision, 'unproven') : agent.commit(revision)));
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    const message = `revision ${revision} works on ${name}, but could not be confirmed there: ${errorTextOn(name, error)}`;
+    const later = error.code === 'refused' ? '' : rollbackHint(name, confirmSeconds);
+    throw new BootstrapError(error.code, message, { hint: `run \`bootstrap apply\` to resume${later}`, cause: error });
+  }
+  onEvent({ kind: 'committed', node: name, revision, seconds: (performance.now() - began) / 1000 });
+}
+
+/** Commits a revision that is not ready, because there is none to roll back to. */
+export async function keepStep(
+  { onEvent }: Pick<StepContext, 'onEvent'>,
+  { node: { name, agent }, plan, revision, permit }: Pick<PermittedStep, 'node' | 'plan' | 'revision' | 'permit'>,
+  why: readonly Pending[],
+): Promise<void> {
+  onEvent({ kind: 'kept', node: name, why: why.map(pendingText) });
+  await withRetries(name, async () => {
+    // the kubelet may not have been restarted yet
+    await permit.use(agent).activate(revision, { kubelet: plan.kubelet, confirmSeconds: 0 });
+    await agent.commit(revision, 'unproven');
+  });
+}
+
+/** Rolls back an unconfirmed revision that is no longer desired. Earlier releases recognize this reason by its words. */
+export const rollBackUnwanted = ({ name, agent, keptPaths }: ManagedNode, permit: Permit, guards?: RollbackGuards) =>
+  withRetries(name, () =>
+    permit
+      .use(agent)
+      .rollBack('a different revision is desired', 'not-desired', { ...guards, certificates: keptPaths }),
+  );
+
+/** Retries an idempotent operation until it succeeds. @throws BootstrapError the last error */
+export async function withRetries<T>(node: string, act: () => Promise<T>): Promise<T> {
+  let done: { readonly result: T } | undefined;
+  let last: BootstrapError | undefined;
+  const look = async (): Promise<CheckResult> => {
+    try {
+      done = { result: await act() };
+      return { kind: 'good' };
+    } catch (error) {
+      if (!(error instanceof BootstrapError)) throw error;
+      const isPassing = error.code === 'unreachable' || (error.code === 'locked' && last?.code === 'unreachable');
+      last = error;
+      return { kind: isPassing ? 'pending' : 'failed', pending: [errorTextOn(node, error)] };
+    }
+  };
+  // cannot be interrupted, because it leaves the node in a consistent state
+  const { signal } = new AbortController();
+  await waitFor(look, { seconds: COMMIT_RETRY_SECONDS, signal });
+  if (!done) throw last;
+  return done.result;
+}

@@ -1,0 +1,28 @@
+import type { ManagedNode } from '../health/managed-node.ts';
+import { runtimeOf } from '../health/node-state.ts';
+import { desiredPods } from '../health/pods/desired.ts';
+import { hasOwnLog } from '../health/pods/problems.ts';
+import { judgePod } from '../health/pods/verdict.ts';
+import { isBlamed, type Pending } from '../util/failed-check.ts';
+
+/** Maximum length of a log line in messages: etcd logs complete traces in one line. */
+const MAX_LINE = 400;
+
+/** The last log lines of the components listed in `pending`, except for those without any logs. */
+export async function lastLogLines(node: ManagedNode, pending: readonly Pending[]): Promise<string> {
+  const { agent } = node;
+  const pods = blamedPods(node, pending);
+  const runtime = pods.length ? await runtimeOf(node) : undefined;
+  const blamed = [
+    ...(isBlamed('kubelet', pending) ? ['kubelet'] : []),
+    ...pods.filter((pod) => hasOwnLog(judgePod(pod, { runtime }))).map(({ component }) => component),
+  ];
+  const texts = await Promise.all(blamed.map(async (pod) => ({ pod, text: await agent.logs(pod, 5).catch(() => '') })));
+  const shown = texts.filter(({ text }) => text).map(({ pod, text }) => [`last lines of ${pod}:`, ...linesOf(text)]);
+  return shown.flat().join('\n');
+}
+
+export const blamedPods = ({ fileSet }: ManagedNode, pending: readonly Pending[]) =>
+  desiredPods(fileSet).filter(({ component }) => isBlamed(component, pending));
+
+const linesOf = (text: string) => text.split('\n').map((line) => `  ${line.slice(0, MAX_LINE)}`);

@@ -1,0 +1,64 @@
+import { rootCertificates } from 'node:tls';
+import { openHttp } from '../../../clients/https-client.ts';
+import { ProbeError } from '../../../clients/probe-error.ts';
+import type { Issuer } from '../../../config/access.ts';
+import type { NodeClient } from '../../../health/node-client.ts';
+import { AUTHENTICATION_CONFIG } from '../../../render/layout.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { parseJson, textAt } from '../../../util/json.ts';
+import { oneLine } from '../../../util/text.ts';
+import { withSlowHint } from '../../../util/timeouts.ts';
+import type { Task } from '../task.ts';
+
+/**
+ * Checks that each control-plane node can reach the OIDC issuers. A running kube-apiserver ignores a changed authentication file while
+ * one of its issuers does not respond. On a new node, it starts anyway: the issuer may run in this cluster.
+ */
+export const checkIssuers: Task = async ({ loaded: { cluster }, connections, changing, surveyed, force, signal }) => {
+  const checks = [...connections.nodeClients].flatMap(([node, client]) =>
+    cluster.access.oidc.map(async (issuer) => {
+      const why = await discoveryFailure(client, issuer, signal);
+      const changes = changing.find((each) => each.node.name === node)?.plan.changes ?? [];
+      const isChanged = changes.some(({ path }) => path === AUTHENTICATION_CONFIG) && surveyed.get(node)?.facts.current;
+      return why
+        ? [{ text: `${node}: the issuer ${issuer.url} cannot be used: ${why}`, blocks: isChanged && !force }]
+        : [];
+    }),
+  );
+  const failed = (await Promise.all(checks)).flat();
+  return {
+    failedChecks: failed.flatMap(({ text, blocks }) => (blocks ? text : [])),
+    warnings: failed.flatMap(({ text, blocks }) => (blocks ? [] : text)),
+  };
+};
+
+/** https://openid.net/specs/openid-connect-discovery-1_0.html, section 4. @returns undefined if it works */
+async function discoveryFailure(node: Pick<NodeClient, 'reach'>, { url, ca }: Issuer, signal: AbortSignal) {
+  const { host, hostname, port, pathname } = new URL(url);
+  const address = hostname.replace(/^\[|\]$/g, '');
+  try {
+    const reach = await node.reach({ address, port: Number(port || 443) });
+    const http = openHttp({
+      what: host,
+      reach,
+      tls: { server: { ca: ca ?? rootCertificates.join('\n'), identity: address } },
+    });
+    const path = `${pathname.replace(/\/$/, '')}/.well-known/openid-configuration`;
+    const { status, text } = await http.request({
+      method: 'GET',
+      path,
+      headers: { host },
+      milliseconds: 5000,
+      fresh: true,
+      signal,
+    });
+    if (status !== 200) return `${path} returns HTTP ${status}`;
+    const named = textAt(parseJson(text), 'issuer');
+    return named === url
+      ? undefined
+      : `it calls itself ${JSON.stringify(oneLine(named))}, which must be exactly the same`;
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    return withSlowHint(error.timedOut, error instanceof ProbeError ? error.seen : error.message);
+  }
+}

@@ -1,0 +1,32 @@
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import {
+  balancerRejections,
+  networkRejections,
+  podRangeWarnings,
+  serviceRangeWarnings,
+} from '../../../rollout/changes/network.ts';
+import { rejectAll } from '../../../rollout/changes/reject-changes.ts';
+import { apiTask } from '../task.ts';
+
+/** Rejects changes of the cluster's networks. With SSH, the plan of the control-plane nodes does that, also without an API. */
+export const rejectChangedNetworks = apiTask(async (input) => {
+  if (!input.api) return undefined;
+  const { networking, loadBalancer } = input.loaded.cluster;
+  // no node gets an HAProxy in this run
+  const lacksBalancers = input.access === 'api' && loadBalancer.type === 'local';
+  rejectAll([
+    ...(await networkRejections(input.api, networking)),
+    ...(lacksBalancers ? await balancerRejections(input.api, []) : []),
+  ]);
+  return undefined;
+});
+
+/** Warns of IP ranges that the cluster has not adopted, also if there is nothing to do. */
+export const warnOfUnadoptedRanges = apiTask(async ({ access, api, loaded: { cluster }, warn }) => {
+  if (!api) return undefined;
+  // readers may not list ServiceCIDRs
+  const checks = [podRangeWarnings, ...(access === 'read-only' ? [] : [serviceRangeWarnings])];
+  const found = await Promise.all(checks.map((check) => check(api, cluster.networking).catch(ignoreProbeError)));
+  for (const text of found.flatMap((texts) => texts ?? [])) warn(text);
+  return undefined;
+});

@@ -1,0 +1,63 @@
+import type { Reverted, RollbackCode } from '../../../machines/node-facts.ts';
+import { revisionFiles } from '../../../machines/revisions.ts';
+import { hasSameSettings } from '../../../rollout/renewals.ts';
+import { isRenewal, userPaths } from '../../../rollout/renewed-files.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { listed } from '../../../util/text.ts';
+import type { ChangingNode, PlanRequest, TaskInput } from '../input.ts';
+import { revertedRuntimes } from '../prepare/package-changes.ts';
+import type { Task, TasksFor } from '../task.ts';
+import { phase } from '../task.ts';
+
+/** The reasons for a rollback that are not the fault of the revision, with the words that earlier releases record for them. */
+const INTERRUPTIONS: ReadonlyMap<RollbackCode, string> = new Map([
+  ['not-confirmed', 'it was not confirmed'],
+  ['node-stopped', 'the node stopped'],
+  ['etcd-data-missing', 'the etcd data is missing'],
+  ['not-desired', 'a different revision is desired'],
+]);
+
+/** Records of earlier releases have no code. */
+const isInterruptionInOldRecord = (why: string): boolean =>
+  [...INTERRUPTIONS.values()].some((words) => why.startsWith(words));
+
+/** Whether the revision may work, although it was rolled back. */
+export const wasInterrupted = ({ code, why }: Pick<Reverted, 'code' | 'why'>): boolean =>
+  code ? INTERRUPTIONS.has(code) : isInterruptionInOldRecord(why);
+
+/** A pipeline that retries would otherwise break the same node again each time. */
+const rejectRolledBack: Task = async (input) => {
+  const repeated = await mapConcurrent(input.changing, (each) => describeRepeatedChange(input, each), MACHINES_AT_ONCE);
+  const workloads = (await input.read.workloads())
+    .filter(({ wasRolledBack }) => wasRolledBack)
+    .map(({ own }) => own.workload);
+  const runtimes = await revertedRuntimes(input);
+  const hint = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
+  const check = () => {
+    if (workloads.length)
+      throw new BootstrapError('refused', `the same change of ${listed(workloads)} was rolled back before`, { hint });
+    if (runtimes.length)
+      throw new BootstrapError('refused', `the same change of containerd was rolled back on ${listed(runtimes)}`, {
+        hint,
+      });
+    const message = repeated.find(Boolean);
+    if (message) throw new BootstrapError('refused', message, { hint });
+  };
+  return { check };
+};
+
+/** Undefined unless the node would get the settings that it has rolled back last, even with renewed certificates. */
+async function describeRepeatedChange({ surveyed }: TaskInput, { node, plan }: ChangingNode) {
+  const { reverted, revisions = [] } = surveyed.get(node.name)?.facts ?? {};
+  if (!reverted || wasInterrupted(reverted)) return undefined;
+  const message = `${node.name} has rolled back the same change at ${reverted.at}: ${reverted.why}`;
+  if (revisions.some(({ number, digest }) => number === reverted.revision && digest === node.digest)) return message;
+  if (plan.recorded || plan.changes.every(isRenewal)) return undefined;
+  const failed = await revisionFiles(node.agent, reverted.revision);
+  return failed && hasSameSettings(failed, node.fileSet, userPaths(node)) ? message : undefined;
+}
+
+/** Makes a command reject a change that was rolled back before, unless the user has passed `--retry`. */
+export const requireRetry = (tasks: TasksFor, { retry }: Pick<PlanRequest, 'retry'>): TasksFor =>
+  retry ? tasks : (cluster) => [phase('check', [rejectRolledBack]), ...tasks(cluster)];

@@ -1,0 +1,63 @@
+import type { Cluster, ClusterNode } from '../../../config/cluster.ts';
+import type { ManagedNode } from '../../../health/managed-node.ts';
+import { findingLines, upgradeProblems } from '../../../health/preflight/checks.ts';
+import { mapConcurrent } from '../../../util/concurrency.ts';
+import { inspectAll } from '../../preflight.ts';
+import type { TaskInput } from '../input.ts';
+import { rejectObstacles } from '../obstacles.ts';
+import { needsContainerd } from '../prepare/package-changes.ts';
+import type { PlannedTask, Task } from '../task.ts';
+
+/**
+ * Checks the machines for a new minor version. Their kubelets get it only after `upgrade --finish`, when it cannot be undone.
+ * @param later the last version of an upgrade in several steps, if this is an earlier step
+ */
+export const checkUpgradeTo =
+  (later?: Cluster['version']): Task =>
+  (input) => {
+    const { cluster } = input.loaded;
+    const isAhead = later !== undefined && later.minor > cluster.version.minor;
+    // a cluster that is down must be able to start again
+    const isDown = input.controlPlane !== undefined && input.controlPlane.plan.mode !== 'rolling';
+    if (isDown || !(isAhead || input.controlPlane?.isMinorUpgrade)) return undefined;
+    const machines = input.machines.filter(({ name }) => !input.newMachines.has(name));
+    return checkMachines(isAhead ? { ...cluster, version: later } : cluster, { ...input, machines });
+  };
+
+export const checkUpgrade = checkUpgradeTo();
+
+async function checkMachines(cluster: Cluster, { machines, signal, force }: TaskInput): Promise<PlannedTask> {
+  const { failed, reports } = await inspectAll(machines, onlyItself, signal);
+  const { failing, unsupported } = upgradeProblems(cluster, reports);
+  const staying = await mapConcurrent(unsupported, async (each) =>
+    (await getsNewestContainerd(
+      cluster,
+      machines.find(({ name }) => name === each.node),
+    ))
+      ? []
+      : [each],
+  );
+  const doubts = findingLines([...staying.flat(), ...failed]);
+  const obstacles = [
+    ...findingLines(failing),
+    ...(force ? [] : doubts.map((line) => `${line} (--force ignores this)`)),
+  ];
+  // also if this step changes nothing: the next one would renew certificates in the cluster directory
+  return { obstacles, warnings: force ? doubts : [], check: () => rejectObstacles([{ obstacles }]) };
+}
+
+/** Whether spec.packages replaces containerd in this upgrade, although it sets no version. */
+async function getsNewestContainerd(cluster: Cluster, machine: ManagedNode | undefined): Promise<boolean> {
+  const { packages, bundle } = cluster;
+  if (!packages || packages.containerdVersion || !machine?.packages) return false;
+  return needsContainerd(cluster, packages, await machine.packages.installed(), bundle !== undefined);
+}
+
+/** Without connections to other nodes, and without the disk test, which would disturb etcd. */
+const onlyItself = ({ kubelet: { criSocket } }: ClusterNode) => ({
+  criSocket,
+  name: undefined,
+  ports: [],
+  peers: [],
+  etcdDataDir: undefined,
+});

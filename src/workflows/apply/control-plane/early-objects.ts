@@ -1,0 +1,67 @@
+import { readyApi } from '../../../operation/connections.ts';
+import { errorText } from '../../../util/errors.ts';
+import { log } from '../../../util/log.ts';
+import { checkResult, waitFor } from '../../../util/wait.ts';
+import type { ApiContext } from '../context.ts';
+import type { TaskInput } from '../input.ts';
+import { applyApiObjects, CLUSTER_INFO_PATH } from '../objects/api-objects.ts';
+import { awaitNetworkPods, createCoreDns } from '../objects/coredns.ts';
+import { applyKubeVipObjects } from '../objects/kube-vip.ts';
+import type { ApiTask, Task } from '../task.ts';
+import { reachesEndpoint } from './update.ts';
+
+/**
+ * In a new cluster, the API objects are created as soon as an API server is ready, so that kube-proxy, flannel and CoreDNS start while the
+ * control-plane nodes are still checked. The usual tasks follow in any case: they do what is left, and report errors.
+ */
+
+const isFirstBoot = ({ controlPlane }: TaskInput): boolean => controlPlane?.plan.mode === 'first-boot';
+
+/** Before the control-plane nodes. */
+export const startEarlyObjects: Task = (input) => {
+  if (!isFirstBoot(input)) return undefined;
+  // `due` ends the waits, but lets changes finish
+  const [due, ended] = [new AbortController(), new AbortController()];
+  let done: Promise<void> | undefined;
+  return {
+    run: async (context) => {
+      const signal = AbortSignal.any([context.signal, ended.signal]);
+      // the progress line belongs to the nodes
+      const run: ApiContext['run'] = { ...context.run, signal, waiting: () => {}, step: (_, work) => work() };
+      done = createObjects(input, { ...context, signal, run }, due.signal).catch((error: unknown) =>
+        log('debug', `the API objects are created later: ${errorText(error)}`),
+      );
+      context.change.finishEarlyObjects = async () => {
+        due.abort();
+        await done;
+      };
+    },
+    cleanUp: async () => {
+      ended.abort();
+      await done;
+    },
+  };
+};
+
+/** After the control-plane nodes. */
+export const finishEarlyObjects: Task = (input) =>
+  isFirstBoot(input) ? { step: 'API objects', run: async ({ change }) => change.finishEarlyObjects?.() } : undefined;
+
+async function createObjects(input: TaskInput, context: ApiContext, due: AbortSignal): Promise<void> {
+  const { connections, loaded } = input;
+  const clients = [...connections.nodeClients.values()];
+  const signal = AbortSignal.any([context.signal, due]);
+  const until = (what: string, works: () => Promise<boolean>) =>
+    waitFor(async () => checkResult((await works()) ? [] : [what]), { seconds: Infinity, pauseMs: 300, signal });
+  const runTask = async (task: ApiTask) => (await task(input))?.run?.(context);
+  // the health checks of the nodes already poll the API servers
+  await until('an API server', async () => clients.some((client) => client.wasApiReady()));
+  // an external etcd may contain a cluster
+  if (await (await readyApi(connections)).get(CLUSTER_INFO_PATH, { signal })) return;
+  await runTask(applyKubeVipObjects);
+  // flannel exits if it cannot connect there
+  const { endpoint } = loaded.cluster;
+  if (endpoint) await until('the endpoint', () => reachesEndpoint(clients, endpoint));
+  await runTask(applyApiObjects);
+  if (!(await awaitNetworkPods(input, { ...context, signal })).length) await runTask(createCoreDns);
+}

@@ -1,0 +1,71 @@
+import { isSuccess } from '../../../clients/api-client.ts';
+import { patchObject, rejection, retryFor } from '../../../clients/api-retry.ts';
+import { UNINITIALIZED } from '../../../health/schedulable.ts';
+import { nameOf } from '../../../kubernetes/manifest.ts';
+import { PATHS } from '../../../kubernetes/objects.ts';
+import { readyApi } from '../../../operation/connections.ts';
+import { rejectAll } from '../../../rollout/changes/reject-changes.ts';
+import { removeNodeObject } from '../../../rollout/drain.ts';
+import { changeOf, deletionOf } from '../../../rollout/objects/diff-objects.ts';
+import { listed } from '../../../util/text.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import type { Task } from '../task.ts';
+
+/**
+ * The provider ID of a Node cannot be changed, and only a kubelet that registers gets one from the cloud controller. So the Node of a
+ * replaced machine is deleted first. The kubelet sets its own ID only when it creates the Node (pkg/kubelet/kubelet_node_status.go,
+ * initialNode), so an existing Node without one gets it through the API.
+ */
+export const updateProviderIds: Task = async ({
+  loaded: { cluster },
+  api,
+  machines,
+  surveyed,
+  connections,
+  signal,
+}) => {
+  if (!cluster.controlPlaneNodes.length || (!cluster.hasCloudProvider && !machines.some(({ node }) => node.providerID)))
+    return undefined;
+  const client = api ?? (await readyApi(connections, 0).catch(() => undefined));
+  if (!client) return undefined;
+  const objects = new Map((await client.list(PATHS.nodes.all, { signal })).map((each) => [nameOf(each), each]));
+  const registered = machines.flatMap(({ name, node: { providerID: wanted } }) => {
+    const [object, facts] = [objects.get(name.toLowerCase()), surveyed.get(name)?.facts];
+    if (!object || !facts) return [];
+    const isNew = facts.current === undefined && !facts.transaction && facts.kubelet.active !== 'active';
+    const isWaiting = object.spec?.taints?.some(({ key }) => key === UNINITIALIZED) === true;
+    return [{ name, wanted, current: object.spec?.providerID, isNew, isWaiting }];
+  });
+  const running = registered.filter(({ isNew }) => !isNew);
+  rejectAll(
+    running
+      .filter(({ wanted, current }) => wanted && current && wanted !== current)
+      .map(({ name, wanted, current }) => ({
+        field: 'spec.nodes[].providerID',
+        what: `the Node ${name} has the ID ${current}, which cannot be changed to ${wanted}`,
+        way: `restore it. For a new machine, run \`bootstrap nodes replace ${name} --provider-id ID\``,
+      })),
+  );
+  const lacking = running
+    .filter(({ wanted, current, isWaiting }) => !wanted && !current && !isWaiting)
+    .map(({ name }) => name);
+  const replaced = registered.filter(({ isNew }) => isNew).map(({ name }) => name);
+  const unset = running.flatMap(({ name, wanted, current }) => (wanted && !current ? { name, wanted } : []));
+  const warning = `${listed(lacking, 5)} registered without a cloud provider, so the cloud controller may not find the machines: set their providerID`;
+  return {
+    warnings: cluster.hasCloudProvider && lacking.length ? [warning] : [],
+    objects: [
+      ...replaced.map((name) => deletionOf({ apiVersion: 'v1', kind: 'Node', name })),
+      ...unset.flatMap(({ name }) => changeOf({ apiVersion: 'v1', kind: 'Node', name }, ['spec.providerID'])),
+    ],
+    run: async ({ results }) => {
+      for (const name of replaced) await removeNodeObject(client, name, signal);
+      for (const { name, wanted: providerID } of unset) {
+        const path = PATHS.nodes.named(name.toLowerCase());
+        const answer = await patchObject(client, path, { spec: { providerID } }, retryFor(scaled(60), signal));
+        if (!isSuccess(answer)) throw rejection(answer, `set the provider ID of the node ${name}`);
+        results.objects.push(`Node ${name}`);
+      }
+    },
+  };
+};

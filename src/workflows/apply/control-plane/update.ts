@@ -1,0 +1,89 @@
+import { servedLeaf } from '../../../clients/https-client.ts';
+import type { Cluster } from '../../../config/cluster.ts';
+import { loadUnifiedDiff } from '../../../config/unified-diff.ts';
+import { findRunningApi } from '../../../health/find-api.ts';
+import type { ManagedNode } from '../../../health/managed-node.ts';
+import type { NodeClient } from '../../../health/node-client.ts';
+import type { Provider } from '../../../pki/encryption.ts';
+import { planAll, type RolloutRequest } from '../../../rollout/control-plane/plan.ts';
+import { rollOutPlan } from '../../../rollout/control-plane/roll-out.ts';
+import { thisUser } from '../../../util/lock.ts';
+import { stillStored } from '../../encryption-status.ts';
+import type { ClusterInput } from '../input.ts';
+import type { NodesTask } from '../task.ts';
+
+/** Copies the rendered files to the node as its next revision. */
+export const stageDesiredFiles = ({ agent, fileSet, digest }: ManagedNode): Promise<number> =>
+  agent.stage(fileSet, digest, thisUser());
+
+/** Updates the control-plane nodes and the etcd members. @param own what differs from `apply` */
+export function controlPlaneTask(own: Partial<RolloutRequest>): NodesTask {
+  return {
+    planNodes: async (input) => {
+      if (!hasChosenControlPlane(input)) return undefined;
+      const request = { ...(await rolloutRequestOf(input)), ...own };
+      const controlPlane = await planAll(request, input.connections.observer);
+      return {
+        controlPlane,
+        api: await request.api(controlPlane.survey.view),
+        step: 'control-plane nodes',
+        obstacles: controlPlane.obstacles,
+        run: (context) => rollOutPlan(context, { ...request, controlPlane: controlPlane.controlPlane }, controlPlane),
+      };
+    },
+  };
+}
+
+export const updateControlPlane = controlPlaneTask({});
+
+/** For changes that take their files from the nodes: the etcd members and the network stay as they are. */
+export const ONLY_FILES: Partial<RolloutRequest> = { keepsMembers: true, networking: undefined };
+
+export const updateControlPlaneFiles = controlPlaneTask(ONLY_FILES);
+
+export const hasChosenControlPlane = ({ loaded, chosen }: ClusterInput): boolean =>
+  loaded.cluster.controlPlaneNodes.some(({ name }) => chosen.has(name));
+
+async function rolloutRequestOf(input: ClusterInput): Promise<RolloutRequest> {
+  const { loaded, chosen, rendered, connections, generations } = input;
+  const { controlPlane, workers, nodeClients } = connections;
+  const { cluster } = loaded;
+  const { retired = new Set<Provider>() } = rendered.identities.encryption ?? {};
+  return {
+    cluster: cluster.name,
+    controlPlane,
+    nodes: cluster.controlPlaneNodes.map(({ name }) => name),
+    hasOwnEtcd: cluster.etcd.kind === 'local',
+    chosen,
+    diff: await loadUnifiedDiff(),
+    now: Date.now,
+    deliver: stageDesiredFiles,
+    findRunningApi: () => findRunningApi(cluster, rendered.identities),
+    workers: cluster.workers.map(({ name }) => name),
+    served: [...controlPlane, ...workers].map(({ name }) => name).filter((name) => chosen.has(name)),
+    retired,
+    isStored: stillStored({ nodeClients }, cluster),
+    endpointAnswers: () => reachesEndpoint([...nodeClients.values()], cluster.endpoint),
+    api: async ({ readyApis: [node] }) => (node === undefined ? undefined : nodeClients.get(node)?.api()),
+    networking: cluster.networking,
+    isOutdated: generations.outdated !== undefined,
+  };
+}
+
+/** Whether a control-plane node can connect to the endpoint with TLS. */
+export async function reachesEndpoint(
+  nodeClients: readonly NodeClient[],
+  endpoint: Cluster['endpoint'],
+): Promise<boolean> {
+  if (!endpoint) return false;
+  const { host, port } = endpoint;
+  for (const nodeClient of nodeClients) {
+    try {
+      await servedLeaf(`the API at ${host}`, { reach: await nodeClient.reach({ address: host, port }), name: host });
+      return true;
+    } catch {
+      // another control-plane node may be able to connect
+    }
+  }
+  return false;
+}

@@ -1,0 +1,141 @@
+import { retryFor } from '../../../clients/api-retry.ts';
+import { INSTALL_HELM } from '../../../clients/helm.ts';
+import { rejectLocked } from '../../../operation/load-addons.ts';
+import { addonWarnings, isDefinition } from '../../../render/cluster/addons.ts';
+import { policiesWithoutEffect } from '../../../render/cluster/network-addons.ts';
+import type { ClusterObject } from '../../../render/cluster/object.ts';
+import { currentInventory } from '../../../rollout/objects/addon-inventory.ts';
+import {
+  type AddonsPlan,
+  type AddonsRun,
+  type DesiredAddons,
+  writeInventory,
+} from '../../../rollout/objects/addon-run.ts';
+import { applyAddons, applyCilium } from '../../../rollout/objects/apply-addons.ts';
+import { keptWarning } from '../../../rollout/objects/apply-objects.ts';
+import { rejectRivals } from '../../../rollout/objects/chart-definitions.ts';
+import {
+  type OwnAddons,
+  planAddons,
+  planAddonsAsReader,
+  rejectSharedObjects,
+} from '../../../rollout/objects/plan-addons.ts';
+import { BootstrapError, describeDiagnostic } from '../../../util/errors.ts';
+import { listed } from '../../../util/text.ts';
+import type { ApiContext } from '../context.ts';
+import type { ApiInput } from '../input.ts';
+import { areObjectsDue, changingApi } from '../objects/api-objects.ts';
+import { always, apiTask } from '../task.ts';
+
+/** The files and charts to apply. @throws BootstrapError if one cannot be used */
+export async function desiredAddons(loaded: OwnAddons, builtin: readonly ClusterObject[]) {
+  rejectLocked(loaded);
+  const [files = [], charts] = [loaded.addons(), await loaded.renderCharts()];
+  rejectSharedObjects(files, charts, builtin);
+  return { files, charts };
+}
+
+interface PlannedAddons {
+  readonly desired: DesiredAddons;
+  /** Undefined without an API server that responds. */
+  readonly plan: AddonsPlan | undefined;
+}
+
+export async function compareAddons(input: ApiInput): Promise<PlannedAddons | undefined> {
+  const builtin = input.read.desiredObjects()?.objects;
+  if (!builtin || input.access === 'read-only') return undefined;
+  const { api, loaded } = input;
+  const warned = new Set<string>();
+  const warn: DesiredAddons['warn'] = (what, hint) => {
+    if (!warned.has(what)) input.warn(what, hint);
+    warned.add(what);
+  };
+  const desired = { ...(await desiredAddons(loaded, builtin)), prunes: loaded.prunes, warn };
+  for (const diagnostic of addonWarnings(desired.files)) warn(describeDiagnostic(diagnostic));
+  const objects = [...builtin, ...[...desired.files, ...desired.charts].flatMap((each) => each.objects)];
+  for (const { message, hint } of policiesWithoutEffect(loaded.cluster, objects)) warn(message, hint);
+  const unchecked = desired.charts.filter(({ lacksHelm }) => lacksHelm).map(({ release }) => release);
+  if (unchecked.length)
+    warn(`not checked, because helm is not installed: the objects of the charts ${listed(unchecked, 5)}`, INSTALL_HELM);
+  if (!api) checkWithoutApi(desired, input.controlPlane?.plan.mode === 'first-boot');
+  return { desired, plan: api && (await planAddons(api, desired, builtin)) };
+}
+
+/** The charts of an existing cluster must not prevent the repair of its control plane. */
+function checkWithoutApi(desired: DesiredAddons, isNewCluster: boolean): void {
+  const { charts, warn } = desired;
+  for (const chart of charts.filter(({ lacksHelm }) => !lacksHelm)) {
+    if (chart.failure && isNewCluster && !chart.needsCluster) throw chart.failure;
+    if (chart.failure) warn(chart.failure.message, 'it is tried again when the API server responds');
+    if (isNewCluster) rejectRivals(desired, chart, [...chart.definitions, ...chart.objects.filter(isDefinition)]);
+  }
+}
+
+export const installAddons = apiTask(async (input) => {
+  if (input.access === 'read-only') {
+    const builtin = input.read.desiredObjects()?.objects ?? [];
+    rejectSharedObjects(input.loaded.addons(), [], builtin);
+    return { objects: await planAddonsAsReader(input.api, input.loaded, builtin, input) };
+  }
+  const planned = await input.read.addons();
+  if (!planned) return undefined;
+  const { desired, plan } = planned;
+  const hasWork = desired.files.length + desired.charts.length + (plan?.changes.length ?? 0) > 0;
+  return {
+    step: 'addons',
+    objects: plan?.changes ?? [],
+    when: (whole) => plan?.isInventoryOutdated === true || (hasWork && areObjectsDue(whole)),
+    run: async (context) => {
+      const run = await startAddons(input, context, planned);
+      if (areObjectsDue(context.plan)) await applyAddons(run);
+    },
+  };
+});
+
+/** Workers need the pod network, and it needs the current API endpoint. Its changes are in the plan of `installAddons`. */
+export const installCilium = apiTask(async (input) => {
+  const planned = input.loaded.cluster.networking.plugin === 'cilium' ? await input.read.addons() : undefined;
+  if (!planned) return undefined;
+  return {
+    step: 'Cilium',
+    when: areObjectsDue,
+    run: async (context) => applyCilium(await startAddons(input, context, planned)),
+  };
+});
+
+/** Fails if a chart has changed and Helm is missing, after the tasks that do not need it. */
+export const rejectSkippedCharts = apiTask(() => {
+  const run = async ({ change: { skippedCharts: skipped } }: ApiContext) => {
+    if (!skipped.size) return;
+    const message = `helm is not installed, so everything was applied except ${listed([...skipped], 5)}`;
+    throw new BootstrapError('failed', message, { hint: INSTALL_HELM });
+  };
+  return { when: always, run };
+});
+
+/** Locks the objects, and brings the inventory up to date. */
+async function startAddons(
+  input: ApiInput,
+  { run: { onEvent, waiting }, signal, results, change, readySeconds: seconds }: ApiContext,
+  { desired, plan }: PlannedAddons,
+): Promise<AddonsRun> {
+  const api = await changingApi(input);
+  const { inventory, isOutdated } = await currentInventory(api, desired);
+  const run: AddonsRun = {
+    ...desired,
+    ...{ api, inventory, plan, signal, seconds },
+    // webhooks among the addons respond only when their pods run
+    retry: retryFor(seconds, signal),
+    holdLock: api.holdLock,
+    onObject: (object, what) => {
+      results.objects.push(object);
+      onEvent({ kind: 'object', object, what });
+    },
+    onPending: (addon, pending) => waiting(`${addon}: ${pending.join('; ')}`),
+    onKept: (kept) => onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) }),
+    onHelmMissing: (release) => change.skippedCharts.add(release),
+  };
+  const released = plan?.released.filter((line) => inventory.objects.delete(line)) ?? [];
+  if (isOutdated || released.length) await writeInventory(run);
+  return run;
+}

@@ -1,0 +1,145 @@
+import type { ApiClient } from '../../../clients/api-client.ts';
+import { type Cluster, nodeNames } from '../../../config/cluster.ts';
+import { nameOf } from '../../../kubernetes/manifest.ts';
+import { anyApi } from '../../../operation/connections.ts';
+import type { Run } from '../../../operation/run.ts';
+import { pkiInventory } from '../../../pki/inventory.ts';
+import type { Pki } from '../../../pki/pki.ts';
+import {
+  approve,
+  type KubeletRequest,
+  kubeletRequests,
+  requestName,
+} from '../../../rollout/objects/kubelet-requests.ts';
+import { planChanges } from '../../../rollout/plan/has-changes.ts';
+import type { ObjectChange } from '../../../rollout/plan/types.ts';
+import { inOrderOf } from '../../../util/order.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { type CheckResult, checkResult, waitFor } from '../../../util/wait.ts';
+import type { MissingServingCertificates } from '../../desired/kubelet-certificates.ts';
+import {
+  findMissingServingCertificates,
+  SERVING_CERTIFICATE_HINT,
+  trustedIn,
+} from '../../desired/kubelet-certificates.ts';
+import type { TaskContext } from '../context.ts';
+import { updateControlPlane } from '../control-plane/update.ts';
+import type { TaskInput } from '../input.ts';
+import { prePullPodImages } from '../prepare/images.ts';
+import { always, type PlannedTask, phase, type Task } from '../task.ts';
+
+/** Lets the API servers verify the certificates of kubelets, once all nodes have one. */
+export const verifyKubelets: Task = (input) => {
+  const { unverified } = input;
+  if (!unverified) return undefined;
+  const what =
+    'kube-apiserver will restart again to verify kubelet certificates, once all nodes have one from the cluster CA';
+  return {
+    warnings: [`${what}; nodes without one: ${[...unverified.uncertified.keys()].join(', ')}`],
+    when: always,
+    run: async ({ run, plan, results, runMore }) => {
+      const due = new Set([...results.revisions.keys(), ...results.approved]);
+      const wait = () => awaitCertified(run, input, due);
+      // without a confirmed change, the next plan shows that kube-apiservers can start to verify them
+      results.uncertified = planChanges(plan)
+        ? await run.step('checking the certificates of kubelets', wait)
+        : unverified.uncertified;
+      warnOfUncertified(run, results.uncertified);
+      if (!results.uncertified.size)
+        await runMore(unverified.later, [
+          phase('prepare', [prePullPodImages]),
+          phase('control-plane', [updateControlPlane]),
+        ]);
+    },
+  };
+};
+
+/** Warns about nodes that prevent the verification of kubelet certificates. */
+export function warnOfUncertified({ warn }: Pick<Run, 'warn'>, uncertified: MissingServingCertificates): void {
+  const nodes = [...uncertified].map(([node, why]) => `${node}: ${why}`);
+  if (!nodes.length) return;
+  const what = 'kube-apiserver does not verify kubelet certificates yet, because not all nodes have one';
+  warn(`${what}; ${nodes.join('; ')}`, SERVING_CERTIFICATE_HINT);
+}
+
+/** The serving certificates that kubelets have requested. Workers with `serverTLSBootstrap` do so regardless of the cluster file. */
+export async function awaitedCertificates(
+  api: ApiClient,
+  cluster: Cluster,
+  pki: Pki,
+): Promise<readonly KubeletRequest[]> {
+  return inOrderOf(
+    nodeNames(cluster),
+    await kubeletRequests(api, pkiInventory(cluster, pki.endpoints)),
+    ({ node }) => node,
+  );
+}
+
+/** Approves the serving certificates that kubelets request, without showing them in the plan. */
+export function approveRenewals(input: TaskInput): PlannedTask | undefined {
+  const { cluster } = input.loaded;
+  if (!input.connections.controlPlane.length) return undefined;
+  return {
+    step: 'approving certificates of kubelets',
+    when: ({ objects = [] }) => cluster.common.kubelet.serverCertificates || objects.some((each) => each.isApproval),
+    run: (context) => approveCertificates(context, input),
+  };
+}
+
+/** Like `approveRenewals`, and the plan shows the requests that exist already. */
+export const approveKubelets: Task = async (input) => {
+  const { api, loaded, rendered } = input;
+  const requests = api ? await awaitedCertificates(api, loaded.cluster, rendered.identities) : [];
+  const objects = requests
+    .filter(({ problem }) => problem === undefined)
+    .map(
+      (each): ObjectChange => ({
+        kind: 'change',
+        object: requestName(each),
+        ref: { kind: 'CertificateSigningRequest', name: nameOf(each.object) },
+        fields: ['status.conditions'],
+        isApproval: true,
+      }),
+    );
+  return { ...approveRenewals(input), objects };
+};
+
+/** Approves valid certificate requests of kubelets and warns about the others. */
+async function approveCertificates({ run, results }: TaskContext, { loaded, connections, rendered }: TaskInput) {
+  const { onEvent, signal, warn } = run;
+  const api = await anyApi(connections);
+  if (!api) return;
+  const requests = await awaitedCertificates(api, loaded.cluster, rendered.identities);
+  const approved = requests.filter(({ problem }) => problem === undefined);
+  for (const request of approved) {
+    await approve(api, request, { signal });
+    onEvent({ kind: 'object', object: requestName(request), what: 'approved' });
+  }
+  for (const { user, object, problem } of requests)
+    if (problem !== undefined)
+      warn(
+        `CertificateSigningRequest ${nameOf(object)} of ${user} is not approved: ${problem}`,
+        `\`kubectl describe csr ${nameOf(object)}\` shows it; \`kubectl certificate approve\` or \`deny\` decides`,
+      );
+  results.objects.push(...approved.map(requestName));
+  results.approved.push(...approved.map(({ node }) => node));
+}
+
+/** Timeout in seconds for a kubelet to serve a new certificate. */
+const SHOWN_SECONDS = scaled(30);
+
+/** @param due nodes that have just received a certificate, or are about to. @returns nodes without one */
+async function awaitCertified(
+  { signal, waiting }: Run,
+  { connections, rendered }: TaskInput,
+  due: ReadonlySet<string>,
+) {
+  let left: MissingServingCertificates = new Map();
+  const look = async (): Promise<CheckResult> => {
+    left = await findMissingServingCertificates(connections, trustedIn(rendered.identities), signal);
+    const pending = [...left].map(([node, why]) => `${node}: ${why}`);
+    return [...left.keys()].every((node) => due.has(node)) ? checkResult(pending) : { kind: 'failed', pending };
+  };
+  await waitFor(look, { seconds: SHOWN_SECONDS, signal, onPending: ([first = '']) => waiting(first) });
+  return left;
+}

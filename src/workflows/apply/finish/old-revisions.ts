@@ -1,0 +1,52 @@
+import { revisionsWithRemovedTrust } from '../../../health/generations.ts';
+import type { ManagedNode } from '../../../health/managed-node.ts';
+import { withNodeLocks } from '../../../machines/node-locks.ts';
+import { runOrSkip, type SkipNode } from '../../../rollout/take-steps.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
+import { count, groupByKey } from '../../../util/text.ts';
+import type { TaskInput } from '../input.ts';
+import type { PlannedTask, Task } from '../task.ts';
+
+/** Deletes revisions that contain a CA or key that is no longer trusted. */
+export const deleteUntrustedRevisions: Task = (input) => planRevisionDeletion(input);
+
+/** @param skip called for each worker on which the deletion fails; without it, the task fails */
+export function planRevisionDeletion(
+  { rendered, surveyed, changing, connections }: TaskInput,
+  skip?: SkipNode,
+): PlannedTask | undefined {
+  const replaced = new Set(changing.map(({ node }) => node.name));
+  const due = new Map(
+    [...surveyed].flatMap(([name, { facts, contents }]) => {
+      const kept = facts.revisions.map(({ number }) => number).filter((n) => replaced.has(name) || n !== facts.current);
+      const found = revisionsWithRemovedTrust(contents, kept, rendered.trust.trust);
+      return found.length ? [[name, found] as const] : [];
+    }),
+  );
+  if (!due.size) return undefined;
+  const text = (numbers: readonly number[]) => `revision${numbers.length === 1 ? '' : 's'} ${numbers.join(', ')}`;
+  return {
+    step: 'deleting old revisions',
+    part: {
+      label: 'deletes',
+      rows: [...groupByKey([...due].map(([node, numbers]) => [text(numbers), node]))].map(
+        ([what, nodes]) => `${what} on ${nodes.join(', ')}: they contain a removed CA or key`,
+      ),
+      summary: [`old revisions deleted on ${count(due.size, 'node')}`],
+      done: `revisions with removed CAs or keys deleted on ${[...due.keys()].join(', ')}`,
+      data: { forgets: Object.fromEntries(due) },
+    },
+    run: async ({ run }) => {
+      const remove = (nodes: readonly ManagedNode[]) =>
+        Promise.all(nodes.map(({ name, agent }) => agent.forget(due.get(name) ?? [])));
+      await remove(connections.controlPlane);
+      // the control-plane nodes are locked already
+      const workers = connections.workers.filter(({ name }) => due.has(name));
+      await mapConcurrent(
+        workers,
+        (node) => runOrSkip(node.name, skip, () => withNodeLocks([node], run.who, () => remove([node]))),
+        MACHINES_AT_ONCE,
+      );
+    },
+  };
+}

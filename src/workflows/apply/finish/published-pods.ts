@@ -1,0 +1,46 @@
+import { existsSync } from 'node:fs';
+import { describePodChanges, planServeFolder, servedData, serveFolder } from '../../../operation/served-pods.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { count, textsByName } from '../../../util/text.ts';
+import type { TaskInput } from '../input.ts';
+import { always, type PlannedTask, type Task } from '../task.ts';
+
+/** Publishes static pods for the kubelets that poll `bootstrap serve`. */
+export const publishPods: Task = (found) => publish(found, found.chosen);
+
+/** Only renews the certificate of `bootstrap serve`. */
+export const renewServerCertificate: Task = (found) => publish(found, new Set());
+
+/** Like `publishPods`, but does not create the folder. */
+export const publishPodsIntoVolume: Task = (input) => {
+  const { space, loaded } = input;
+  const root = serveFolder(input);
+  if (!loaded.cluster.serve || existsSync(root)) return publish(input, input.chosen);
+  const hint = 'mount the directory from which `bootstrap serve` serves static pods there';
+  throw new BootstrapError('refused', `--frozen: ${space.show(root)} does not exist`, { hint });
+};
+
+/** @param chosen nodes whose pods may change */
+function publish(input: TaskInput, chosen: ReadonlySet<string>): PlannedTask {
+  const { changes, warnings, publish: write } = planServeFolder(input, chosen);
+  const rows = changes.map(
+    (change) => [`${describePodChanges(change)}, when the kubelet next loads its URL`, change.node] as const,
+  );
+  return {
+    // the certificate of the server may have changed
+    when: always,
+    warnings,
+    ...(changes.length && {
+      part: {
+        label: 'by URL',
+        rows: textsByName(rows),
+        summary: [`new list of static pods for ${count(changes.length, 'node')}`],
+        done: `static pods published for ${changes.map(({ node }) => node).join(', ')}: kubelets load them at their next poll`,
+        data: { served: servedData(changes) },
+      },
+    }),
+    run: () => write(chosen),
+    // updated nodes poll the URL already
+    cleanUp: async ({ results }, outcome) => outcome === 'failed' && write(new Set(results.revisions.keys())),
+  };
+}

@@ -1,0 +1,177 @@
+import type { ApiClient } from '../../../clients/api-client.ts';
+import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
+import { ETCD_MANIFEST } from '../../../health/managed-node.ts';
+import { etcdSetting, processOf } from '../../../health/process.ts';
+import type { EtcdMemberView } from '../../../health/quorum.ts';
+import { parseEtcdUrl } from '../../../kubernetes/addresses.ts';
+import { nameOf } from '../../../kubernetes/manifest.ts';
+import { type Node, nodeAddresses, PATHS } from '../../../kubernetes/objects.ts';
+import type { NodeAgent } from '../../../machines/agent.ts';
+import { withNodeLocks } from '../../../machines/node-locks.ts';
+import { openAgent } from '../../../machines/open-agent.ts';
+import type { Permit } from '../../../machines/permit.ts';
+import { readyApi, withTransports } from '../../../operation/connections.ts';
+import type { Run } from '../../../operation/run.ts';
+import { CONTROL_PLANE_LABEL } from '../../../render/cluster/object.ts';
+import { removeEtcdMember } from '../../../rollout/control-plane/change-members.ts';
+import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
+import { type DrainOptions, drainNode, removeNodeObject } from '../../../rollout/drain.ts';
+import type { PlanPart } from '../../../rollout/plan/types.ts';
+import { shellQuoted } from '../../../util/posix-quote.ts';
+import { secondsText } from '../../../util/text.ts';
+import type { TaskContext } from '../context.ts';
+import type { TaskInput } from '../input.ts';
+import type { Task } from '../task.ts';
+
+interface Removal {
+  /** Nodes that were just removed from the cluster file, with their SSH settings. */
+  readonly removed: readonly ClusterNode[];
+  /** Their machines are reset afterwards. */
+  readonly willReset: boolean;
+}
+
+/** Removes nodes that are no longer in the cluster file: drains them, removes their etcd members, deletes their Node objects. */
+export const removalTask =
+  (removal: Removal): Task =>
+  async (input) => {
+    const { api, controlPlane, loaded, chosen, rendered } = input;
+    const isWhole = allNodes(loaded.cluster).every(({ name }) => chosen.has(name));
+    const names = api && isWhole ? await listRemovedNodes(api, rendered.former) : [];
+    if (!names.length && !controlPlane?.members.leaving.length) return undefined;
+    return {
+      step: 'removing nodes from the cluster',
+      ...(names.length && { part: removalPart(names) }),
+      run: (context) => removeNodes(context, { ...input, ...removal }, names),
+    };
+  };
+
+export const deleteRemovedNodes = removalTask({ removed: [], willReset: false });
+
+const REMOVAL = 'which is not in the cluster file: its pods are evicted, and its Node object is deleted';
+
+export const removalPart = (nodes: readonly string[]): PlanPart => ({
+  label: 'removes',
+  rows: nodes.map((node) => `${node}, ${REMOVAL}`),
+  summary: nodes.map((node) => `${node} is removed from the cluster`),
+  done: `${nodes.join(', ')} ${nodes.length === 1 ? 'is' : 'are'} removed from the cluster`,
+  data: { departs: nodes },
+});
+
+/** Nodes that still exist in the cluster but not in the cluster file. @param former names that were in the cluster file before */
+export async function listRemovedNodes(
+  api: Pick<ApiClient, 'list'>,
+  former: ReadonlySet<string>,
+): Promise<readonly string[]> {
+  if (!former.size) return [];
+  const nodes = (await api.list(PATHS.nodes.all)).map(nameOf);
+  return [...former].filter((name) => nodes.includes(name.toLowerCase())).sort();
+}
+
+async function removeNodes(context: TaskContext, input: TaskInput & Removal, nodes: readonly string[]): Promise<void> {
+  const { run, times } = context;
+  const { connections, controlPlane, force = false, loaded, willReset } = input;
+  const { signal } = run;
+  const api = await readyApi(connections);
+  for (const node of nodes) {
+    const drain = async (permit: Permit) => {
+      const unended = await drainAndReport(run, api, node, { permit, seconds: times.readySeconds, force });
+      if (unended.length)
+        run.warn(`${node} does not respond, so these pods may still run there: ${unended.join(', ')}`);
+    };
+    await disruptNode(context, { node, drain, begin: only() });
+  }
+  for (const member of controlPlane?.members.leaving ?? []) {
+    // `removeEtcdMember` checks the quorum
+    const gate = nodes.includes(member.name) ? undefined : context.gate;
+    const begin = only((permit) => removeMember(context, input, member, permit));
+    await disruptNode({ ...context, gate }, { node: member.name || member.id, begin });
+  }
+  for (const node of nodes) {
+    const object = await api.get(PATHS.nodes.named(node.toLowerCase())).catch(() => undefined);
+    await removeNodeObject(api, node, signal);
+    run.note('was drained, and its Node object was deleted', node);
+    if (!willReset)
+      run.warn(...cleanupWarning(node, object, loaded.cluster.loadBalancer.type === 'haproxy-keepalived'));
+  }
+}
+
+/** Removes an etcd member, after the API server that uses it has left service. A machine that cannot be reached does not prevent that. */
+async function removeMember(
+  context: TaskContext,
+  input: TaskInput & Removal,
+  member: EtcdMemberView,
+  permit: Permit,
+): Promise<void> {
+  const { run } = context;
+  const node = member.healthy ? machineOf(input, member) : undefined;
+  if (!node) return removeEtcdMember(context, member);
+  const { name } = node;
+  const cluster = { ...input.loaded.cluster, nodes: [], workers: [node] };
+  const wanted = { cluster, machines: new Set([name]), needed: new Set<string>() };
+  await withTransports(run, wanted, async (transports, unreachable) => {
+    const transport = unreachable.has(name) ? undefined : transports.get(name);
+    const agent = transport && openAgent(transport, { packageDir: input.space.packageDir, signal: run.signal });
+    if (!agent || !(await runsMember(agent, member))) {
+      const what = `${name} cannot be reached at ${node.ssh.host}, so requests to its API server fail until load balancers notice that it has no etcd`;
+      run.warn(what, '`bootstrap nodes remove` connects with the SSH settings of the removed node');
+      return removeEtcdMember(context, member);
+    }
+    await withNodeLocks([{ agent }], run.who, async () => {
+      await permit.use(agent).apiServer('stop');
+      run.note('its API server was stopped', name);
+      await removeEtcdMember(context, member).catch(async (error: unknown) => {
+        await agent.apiServer('start');
+        throw error;
+      });
+    });
+  });
+}
+
+/** If the settings of a removed node are no longer known, it is reached like the first node, at the address of its member. */
+function machineOf({ removed, loaded }: TaskInput & Removal, { name, peerUrls: [url = ''] }: EtcdMemberView) {
+  const [first] = loaded.cluster.controlPlaneNodes;
+  const host = parseEtcdUrl(url)?.host;
+  const isIts = (node: ClusterNode) => node.name === name || node.addresses.some((address) => address === host);
+  if (!first || !host) return undefined;
+  return removed.find(isIts) ?? { ...first, name, transport: 'ssh' as const, ssh: { ...first.ssh, host } };
+}
+
+async function runsMember(agent: NodeAgent, { peerUrls }: EtcdMemberView): Promise<boolean> {
+  const files = await agent.read([ETCD_MANIFEST]).catch(() => undefined);
+  const process = processOf(String(files?.get(ETCD_MANIFEST) ?? ''), 'etcd');
+  const own = typeof process === 'string' ? undefined : etcdSetting(process, 'initial-advertise-peer-urls');
+  return peerUrls.some((url) => own?.split(',').includes(url));
+}
+
+/** Evicts the pods of a node and reports progress. @returns pods that may still run, because the kubelet does not respond */
+export function drainAndReport(
+  { signal, waiting, warn }: Run,
+  api: ApiClient,
+  node: string,
+  options: Pick<DrainOptions, 'permit' | 'seconds' | 'force' | 'forAWhile'>,
+): Promise<readonly string[]> {
+  const limit = secondsText(options.seconds);
+  return drainNode(api, node, {
+    ...options,
+    signal,
+    onPending: (pending) => waiting(`draining ${node} (${limit} at most): ${pending.join('; ')}`),
+    onOverride: (losses) => {
+      for (const loss of losses) warn(`--force: ${loss}`);
+    },
+  });
+}
+
+/** A warning about what a removed machine may still do, and how to reset it. @param object its Node, if the API had one */
+export function cleanupWarning(
+  node: string,
+  object: Node | undefined,
+  hasKeepalived: boolean,
+): readonly [what: string, hint: string] {
+  const [address] = nodeAddresses(object, 'InternalIP');
+  const mayTake = hasKeepalived && CONTROL_PLANE_LABEL in (object?.metadata?.labels ?? {});
+  const also = mayTake ? ', and its keepalived may take the API address from the other nodes at any time' : '';
+  return [
+    `if a kubelet still runs on ${node}, it registers the node again when it restarts${also}`,
+    `\`bootstrap reset --node ${shellQuoted(node)}${address ? ` --address ${address}` : ''}\` cleans the machine`,
+  ];
+}

@@ -1,0 +1,70 @@
+import { existsSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { gunzipSync, gzipSync } from 'node:zlib';
+import type { ApiClient } from '../../../clients/api-client.ts';
+import { pathBelow } from '../../../config/contents.ts';
+import { firstAnswer } from '../../../health/node-client.ts';
+import type { ApiPath, ConfigMap } from '../../../kubernetes/objects.ts';
+import { apisOf } from '../../../operation/connections.ts';
+import type { Workspace } from '../../../operation/load-cluster.ts';
+import { objectPath } from '../../../render/cluster/object.ts';
+import { makeDirectory, writeFileAtomic } from '../../../util/atomic-file.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { log } from '../../../util/log.ts';
+import { holdsKey } from '../../../util/secret.ts';
+import { packFiles, unpackFiles } from '../../../util/tar.ts';
+import { CLUSTER_FILE, isOwn, ownFiles } from '../../backup/directory-files.ts';
+import { always, type Task } from '../task.ts';
+
+/** A Secret, because the cluster file can contain passwords. */
+const OBJECT = { apiVersion: 'v1', kind: 'Secret', namespace: 'kube-system', name: 'bootstrap-directory' } as const;
+const PATH: ApiPath<ConfigMap> = objectPath(OBJECT);
+const KEY = 'directory.tar.gz';
+
+/** Maximum size of a Secret (pkg/apis/core: MaxSecretSize). */
+const MOST_BYTES = 1024 * 1024;
+
+/** Stores the user's files of the cluster directory in the API, from which `init --from-cluster` restores them. */
+export const storeDirectoryInApi: Task = ({ space, loaded: { cluster }, connections }) => {
+  if (!cluster.controlPlaneNodes.length) return undefined;
+  const run = async () => {
+    const files = ownFiles(space, cluster, MOST_BYTES);
+    const all = gzipSync(await packFiles(files));
+    const packed = all.length < MOST_BYTES ? all : gzipSync(await packFiles(files.slice(0, 1)));
+    const { apiVersion, kind, ...metadata } = OBJECT;
+    const object = { apiVersion, kind, metadata, data: { [KEY]: packed.toString('base64') } };
+    const store = (api: ApiClient) => api.apply(PATH, object, 'bootstrap-directory');
+    // the error of the API could quote the content
+    await firstAnswer(apisOf(connections), store).catch(() =>
+      log('info', 'the cluster file was not stored in the API'),
+    );
+  };
+  return { when: always, run };
+};
+
+/**
+ * Restores the files that the cluster file uses, but keeps existing ones.
+ * @returns the text of the cluster file, which is not written yet; undefined if the API does not have it. And the restored files
+ */
+export async function restoreFiles(
+  api: Pick<ApiClient, 'get'>,
+  { dir, show }: Pick<Workspace, 'dir' | 'show'>,
+  dryRun: boolean,
+): Promise<{ readonly text: string | undefined; readonly written: readonly string[] }> {
+  const stored = (await api.get(PATH))?.data?.[KEY] ?? '';
+  if (!stored) return { text: undefined, written: [] };
+  const written: string[] = [];
+  const files = await unpackFiles(gunzipSync(Buffer.from(stored, 'base64'), { maxOutputLength: 64 * MOST_BYTES }));
+  for (const [name, content] of files) {
+    const path = join(dir, name);
+    if (!isOwn(name) || pathBelow(dir, path) === undefined || existsSync(path)) continue;
+    if (dryRun)
+      throw new BootstrapError('usage', `${show(path)} must be restored first`, {
+        hint: 'leave --dry-run out, or try it with an empty directory: --dir',
+      });
+    await makeDirectory(dirname(path), 0o755);
+    await writeFileAtomic(path, content, holdsKey(content.toString('latin1')) ? 0o600 : 0o644);
+    written.push(path);
+  }
+  return { text: files.get(CLUSTER_FILE)?.toString(), written };
+}

@@ -1,0 +1,226 @@
+import type { ApiClient } from '../../../clients/api-client.ts';
+import type { ManagedNode } from '../../../health/managed-node.ts';
+import { leaseRenewal } from '../../../health/node-client.ts';
+import { processOf } from '../../../health/process.ts';
+import { nodeNameOf, PATHS } from '../../../kubernetes/objects.ts';
+import { releaseOf } from '../../../kubernetes/version.ts';
+import { withNodeLocks } from '../../../machines/node-locks.ts';
+import type { Permit } from '../../../machines/permit.ts';
+import { type Connections, readyApi } from '../../../operation/connections.ts';
+import type { Run } from '../../../operation/run.ts';
+import { COMPONENT_MANIFESTS } from '../../../render/layout.ts';
+import { behaviourOf } from '../../../rollout/changes/releases.ts';
+import { controlPlaneChecks } from '../../../rollout/control-plane/steps.ts';
+import { type Action, disruptNode, NotReady, runAction, type StepActions } from '../../../rollout/disrupt-node.ts';
+import { uncordonNode } from '../../../rollout/drain.ts';
+import { lastLogLines } from '../../../rollout/failure-logs.ts';
+import { type NodeChecks, type NodeTests, SETTLE_MS, testAction } from '../../../rollout/step.ts';
+import { takeSteps } from '../../../rollout/take-steps.ts';
+import { workerChecks } from '../../../rollout/workers/check-pods.ts';
+import { atOnce } from '../../../rollout/workers/plan.ts';
+import { BootstrapError, errorTextOn } from '../../../util/errors.ts';
+import { anyTimedOut, pendingLine } from '../../../util/failed-check.ts';
+import { jsonText } from '../../../util/json.ts';
+import { secondsText } from '../../../util/text.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { checkResult } from '../../../util/wait.ts';
+import type { TaskContext } from '../context.ts';
+import type { TaskInput } from '../input.ts';
+import type { PackageChange, ProgramChange } from '../prepare/package-changes.ts';
+import { planPackageTests } from '../verify/test-plan.ts';
+import { createNodeTests } from '../verify/tests.ts';
+import { drainAndReport } from './removed-nodes.ts';
+
+/**
+ * Upgrades packages on machines that run pods: control-plane nodes one at a time, then one worker, then several in parallel. If a
+ * node does not become ready, its previous version is reinstalled and the upgrade stops.
+ */
+export async function upgradePackages(
+  context: TaskContext,
+  { connections: all, controlPlane, loaded, force = false }: TaskInput,
+  changes: readonly PackageChange[],
+): Promise<void> {
+  const { run, times } = context;
+  const fleet = { controlPlane: all.controlPlane, nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name) };
+  // with the flags that their etcd members were started with
+  const connections = { ...all, ...(controlPlane && { controlPlane: controlPlane.controlPlane }) };
+  const held = await heldBack(await readyApi(connections), changes);
+  for (const [node, why] of held) run.warn(`the kubelet of ${node} is not upgraded: ${why}`);
+  const lastHeard = (name: string) => leaseRenewal([...connections.nodeClients.values()], name);
+  const onWorker = { settleMs: SETTLE_MS, isPlaced: false, wasActive: true, lastHeard };
+  const ready = changes.filter(({ node }) => !held.has(node));
+  const tests = createNodeTests(context.change, planPackageTests(ready));
+  const steps = ready.map((change) => {
+    const asStarted = connections.controlPlane.find(({ name }) => name === change.node);
+    const isOwn = asStarted !== undefined;
+    const node = asStarted ?? change.machine;
+    const checks = isOwn ? controlPlaneChecks(context.observer, node, true) : workerChecks(node, onWorker);
+    const upgrade = { node, change, checks, tests, force, seconds: times.readySeconds, connections };
+    // a kubelet of another minor version restarts all static pods, because their hashes change.
+    // containerd is replaced below running containers, and a transfer of etcd's leadership can drop a write
+    const stopsEtcd = change.programs.some(({ program }) => program === 'kubelet');
+    const role = isOwn ? { ...fleet, context, stopsEtcd } : undefined;
+    const begin = async (permit: Permit) => packageChange(run, { ...upgrade, permit });
+    const work = () => disruptNode(context, { node: node.name, controlPlane: role, begin });
+    return {
+      isOwn,
+      isCanary: !isOwn && tests.isCanary(node.name),
+      node: node.name,
+      take: isOwn ? work : () => withNodeLocks([node], run.who, work),
+    };
+  });
+  const own = steps.filter(({ isOwn }) => isOwn);
+  await takeSteps(own, run.signal);
+  const workers = steps.filter(({ isOwn }) => !isOwn);
+  // evicted pods need other nodes to run on
+  const drains = changes.some((change) => change.drains) && !times.maxUnavailable;
+  const most = drains ? Math.max(1, Math.floor(workers.length / 10)) : atOnce(workers.length, times.maxUnavailable);
+  if (workers.length) await takeSteps(workers, run.signal, most);
+}
+
+/** A kubelet must not be newer than any kube-apiserver. @returns the nodes that must wait, with the reason */
+export async function heldBack(
+  api: ApiClient,
+  changes: readonly PackageChange[],
+): Promise<ReadonlyMap<string, string>> {
+  const query = { labelSelector: 'component=kube-apiserver' };
+  const apis = (await api.list(PATHS.pods.in('kube-system'), { query })).flatMap((pod) => {
+    const process = processOf(jsonText(pod), 'kube-apiserver');
+    if (typeof process === 'string') return [];
+    const minor = behaviourOf({ processes: new Map([['kube-apiserver', process]]) });
+    return [{ node: nodeNameOf(pod), minor }];
+  });
+  const held = new Map<string, string>();
+  for (const { node, programs } of changes) {
+    const to = programs.find(({ program }) => program === 'kubelet')?.to ?? '';
+    const older = apis.find(({ minor }) => minor < (releaseOf(to)?.minor ?? 0));
+    const why = `${to} would be newer than the apiserver of ${older?.node}, which behaves as 1.${older?.minor}`;
+    if (older) held.set(node, why);
+  }
+  return held;
+}
+
+interface NodeUpgrade {
+  readonly permit: Permit;
+  readonly node: ManagedNode;
+  readonly change: PackageChange;
+  readonly checks: Pick<NodeChecks, 'begin' | 'isReady' | 'watch'>;
+  readonly tests: NodeTests;
+  readonly force: boolean;
+  readonly seconds: number;
+  readonly connections: Connections;
+}
+
+/** Drains the node if necessary, installs one program after the other, and uncordons it. */
+function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
+  const { node, change, connections, seconds, force, permit } = upgrade;
+  const { name, packages } = node;
+  const uncordon = async () => uncordonNode(await readyApi(connections), name, new AbortController().signal);
+  const versionOf = async ({ program, to }: ProgramChange) => (await packages?.installed())?.versions[program] ?? to;
+  const draining: Action = {
+    run: async () => {
+      await drainAndReport(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
+      run.note('is drained', name);
+    },
+    isReady: async () => checkResult([]),
+    seconds,
+  };
+  let installing: ProgramChange | undefined;
+  let began = 0;
+  const holdErrors: string[] = [];
+  const installs = change.programs.map((each): Action => {
+    const { program, from, to } = each;
+    return {
+      ...programAction(upgrade, each),
+      run: async () => {
+        [installing, began] = [each, performance.now()];
+        run.waiting(`${name}: installing ${program} ${to}`);
+        const holdError = packages && (await permit.use(packages).install(program));
+        if (holdError) holdErrors.push(holdError);
+      },
+      onReady: async () => {
+        const now = await versionOf(each);
+        const what = from === now ? `${program} ${now} was restarted` : `${program} ${from} → ${now}`;
+        run.note(`${what} (${secondsText((performance.now() - began) / 1000)})`, name);
+      },
+    };
+  });
+  const notHealthy = async ({ pending, message }: NotReady): Promise<BootstrapError> => {
+    const timedOut = anyTimedOut(pending);
+    if (!installing) return new BootstrapError('failed', `${name} does not become healthy: ${message}`, { timedOut });
+    const what = `${name} does not become healthy with ${installing.program} ${await versionOf(installing)}: ${message}`;
+    const logs = await lastLogLines(node, pending);
+    const rollback = await rollBackProgram(run, upgrade, installing);
+    const text = [what, logs, rollback.text, ...holdErrors].filter(Boolean).join('\n');
+    return new BootstrapError('failed', text, { timedOut: timedOut || rollback.timedOut });
+  };
+  return {
+    // without a program, an earlier run was interrupted before the node was healthy
+    actions: [
+      ...(change.drains ? [draining] : []),
+      ...(installs.length ? installs : [programAction(upgrade)]).flatMap((action) => [
+        action,
+        testAction(upgrade.tests, node),
+      ]),
+    ],
+    commit: async () => {
+      await uncordon();
+      if (holdErrors.length) throw new BootstrapError('failed', holdErrors.join('\n'), { node: name });
+      return { kind: 'done' };
+    },
+    recover: async (cause) => {
+      const error = cause instanceof NotReady ? await notHealthy(cause).catch((other: unknown) => other) : cause;
+      // the next run completes the checks
+      if (run.signal.aborted) return { kind: 'interrupted', isPlaced: true, confirmSeconds: 0 };
+      // the installed version is one that worked before
+      if (error instanceof BootstrapError && error.code !== 'unreachable') await uncordon().catch(() => undefined);
+      throw error;
+    },
+  };
+}
+
+/** The checks around a change of a program. */
+function programAction(
+  { node: { agent, fileSet }, checks, seconds, permit }: NodeUpgrade,
+  change?: ProgramChange,
+): Action {
+  const isOwn = (path: string) => fileSet.files.some((file) => file.path === path);
+  return {
+    without: { agent, permit, manifests: change && replacesPods(change) ? COMPONENT_MANIFESTS.filter(isOwn) : [] },
+    before: () => checks.begin({ stops: [], changed: [], heartbeat: change?.program === 'kubelet' }),
+    isReady: checks.isReady,
+    watch: checks.watch,
+    seconds,
+  };
+}
+
+/**
+ * A kubelet of another minor version gives all static pods new UIDs. It would stop etcd below the running API server, and start the new
+ * pods while the old ones still use their ports. With equal versions, an earlier run has installed the package, but the old kubelet
+ * still runs.
+ */
+const replacesPods = ({ program, from, to }: ProgramChange): boolean =>
+  program === 'kubelet' && (from === to || releaseOf(from)?.minor !== releaseOf(to)?.minor);
+
+/** Timeout in seconds for a node to become healthy with its previous version. */
+const ROLLBACK_SECONDS = scaled(120);
+
+/** Reinstalls the previous version, even if the user has interrupted the run. @returns the result as text, and whether something timed out */
+async function rollBackProgram({ onEvent }: Run, upgrade: NodeUpgrade, change: ProgramChange) {
+  const { program, from } = change;
+  const { name, packages } = upgrade.node;
+  const run = async () => packages && upgrade.permit.use(packages).back(program);
+  try {
+    const action = { ...programAction(upgrade, change), run, seconds: ROLLBACK_SECONDS };
+    const left = await runAction({ onEvent, signal: new AbortController().signal }, name, action);
+    upgrade.tests.onRolledBack();
+    const state = left.length ? `but the node is not healthy: ${pendingLine(left)}` : 'and the node is healthy';
+    return { text: `${program} ${from} was reinstalled, ${state}`, timedOut: anyTimedOut(left) };
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    return {
+      text: `${program} ${from} could not be reinstalled: ${errorTextOn(name, error)}`,
+      timedOut: error.timedOut,
+    };
+  }
+}

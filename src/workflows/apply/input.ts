@@ -1,0 +1,75 @@
+import type { ApiClient, ReadingApi } from '../../clients/api-client.ts';
+import type { ManagedNode } from '../../health/managed-node.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import type { Connections } from '../../operation/connections.ts';
+import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
+import type { ObjectLock } from '../../operation/object-lock.ts';
+import type { Generations } from '../../operation/open-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import type { Planned } from '../../rollout/control-plane/plan.ts';
+import type { OnHidden } from '../../rollout/objects/diff-objects.ts';
+import type { NodePlan } from '../../rollout/plan/types.ts';
+import type { SurveyedNode } from '../../rollout/survey.ts';
+import type { WorkerPlan } from '../../rollout/workers/plan.ts';
+import type { BootstrapError } from '../../util/errors.ts';
+import type { DesiredState } from '../desired/endpoints.ts';
+import type { ApiReaders, Readers } from './readers.ts';
+
+export interface PlanRequest {
+  readonly space: Workspace;
+  readonly loaded: CheckedCluster;
+  readonly chosen: ReadonlySet<string>;
+  /** Also evicts pods that lose data or have no controller, adds machines that fail the preflight checks, and upgrades
+   * with an unsupported containerd. */
+  readonly force?: boolean | undefined;
+  /** For a false alarm, or a change that breaks something on purpose. The health checks of each node still apply. */
+  readonly skipWorkChecks?: boolean | undefined;
+  /** Repeats repairs that did not help before. */
+  readonly retry?: boolean | undefined;
+}
+
+/** The input for planning a `NodesTask`. */
+export interface ClusterInput extends PlanRequest, DesiredState, Pick<Run, 'signal' | 'warn'> {
+  readonly generations: Generations;
+  /** Undefined if the command only plans. */
+  readonly objectLock?: ObjectLock;
+}
+
+export interface NodePlans {
+  /** Undefined if no control-plane node was chosen or exists: then no API objects change either. */
+  readonly controlPlane: Planned | undefined;
+  /** Through a control-plane node whose API server is ready. */
+  readonly api: ApiClient | undefined;
+  readonly workers: readonly WorkerPlan[];
+  /** Chosen workers that are unreachable, with the reason. They are not in the plan. */
+  readonly unreached: ReadonlyMap<string, BootstrapError>;
+}
+
+export interface ChangingNode extends Pick<SurveyedNode, 'running'> {
+  readonly node: ManagedNode;
+  readonly plan: NodePlan;
+}
+
+/** The input for planning an `ApiTask`. */
+export type ApiInput = ApiAccess & { readonly read: ApiReaders };
+
+export type ApiAccess = Pick<ClusterInput, 'space' | 'loaded' | 'chosen' | 'signal' | 'warn' | 'objectLock'> &
+  Partial<Pick<NodePlans, 'controlPlane' | 'workers'>> & {
+    readonly rendered: Pick<RenderedDirectory, 'identities' | 'trust'>;
+  } & (
+    | { readonly access: 'ssh'; readonly api: ApiClient | undefined; readonly connections: Connections }
+    | { readonly access: 'api'; readonly api: ApiClient }
+    | { readonly access: 'read-only'; readonly api: ReadingApi; readonly onHidden: OnHidden }
+  );
+
+/** The input for planning a `Task`. */
+export interface TaskInput extends ClusterInput, NodePlans {
+  readonly access: 'ssh';
+  /** Chosen machines that are connected. */
+  readonly machines: readonly ManagedNode[];
+  /** The names of those that have never been nodes. */
+  readonly newMachines: ReadonlySet<string>;
+  readonly read: Readers;
+  readonly changing: readonly ChangingNode[];
+  readonly surveyed: ReadonlyMap<string, SurveyedNode>;
+}

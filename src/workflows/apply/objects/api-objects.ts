@@ -1,0 +1,159 @@
+import { type ObjectApi, readObject, retryFor } from '../../../clients/api-retry.ts';
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import { CLUSTER_INFO } from '../../../health/endpoints/clients.ts';
+import { GENERATIONS_PATH, generationsObject } from '../../../health/generations.ts';
+import { PATHS } from '../../../kubernetes/objects.ts';
+import { isTurnedOff } from '../../../machines/node-facts.ts';
+import { readyApi } from '../../../operation/connections.ts';
+import { type LockedApi, lockedApi } from '../../../operation/object-lock.ts';
+import type { Run } from '../../../operation/run.ts';
+import { type ClusterObject, type ClusterObjects, objectPath } from '../../../render/cluster/object.ts';
+import {
+  type ApplyObjectsOptions,
+  applyObjects,
+  keptWarning,
+  REGISTER_SECONDS,
+} from '../../../rollout/objects/apply-objects.ts';
+import { diffObjects } from '../../../rollout/objects/diff-objects.ts';
+import { notRegistered } from '../../../rollout/objects/mark-nodes.ts';
+import { nodeChanges } from '../../../rollout/plan/has-changes.ts';
+import type { ObjectChange, Plan } from '../../../rollout/plan/types.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { objectsOf } from '../../desired/objects.ts';
+import { holdUntested } from '../change.ts';
+import type { ApiContext } from '../context.ts';
+import type { ApiInput } from '../input.ts';
+import { always, apiTask, type PlannedTask, type Task } from '../task.ts';
+import { schedulePodNetworkCheck } from '../verify/pod-network.ts';
+
+export function buildDesiredObjects({ access, controlPlane, loaded, rendered }: ApiInput) {
+  return access !== 'ssh' || controlPlane ? objectsOf(loaded, rendered) : undefined;
+}
+
+/** Undefined without an API server that responds. */
+export async function compareObjects(input: ApiInput) {
+  const desired = input.read.desiredObjects();
+  const options = {
+    ...(input.access === 'read-only' && { onHidden: input.onHidden }),
+    // the API server may just have started
+    ...(input.access === 'api' && { retry: retryFor(30, input.signal) }),
+  };
+  return desired && input.api && diffObjects(input.api, desired, options);
+}
+
+/**
+ * Locks the API objects before they are compared, so that no other run changes them between the plan and the end of this one. If the API
+ * accepts no writes, which may be what this run repairs, `changingApi` locks them later.
+ */
+export const lockObjects = apiTask(async (input) => {
+  if (input.access === 'read-only' || !input.api || !input.read.desiredObjects()) return undefined;
+  await input.objectLock?.hold(input.api, 0).catch(ignoreProbeError);
+  return undefined;
+});
+
+/** The API for changes of objects, with their lock. @throws BootstrapError `locked`; `unreachable` */
+export async function changingApi(input: ApiInput): Promise<LockedApi> {
+  if (input.access === 'read-only' || !input.objectLock) throw new Error('a plan changes API objects');
+  return lockedApi(input.objectLock, input.access === 'ssh' ? await readyApi(input.connections) : input.api);
+}
+
+/** Not if nothing differs, or if no API server responds and no control-plane node changes. */
+export const areObjectsDue = ({ objects, nodes }: Plan): boolean =>
+  objects ? objects.length > 0 : nodes.some(nodeChanges);
+
+/** Everything that the cluster needs in the API. The plan includes the changes of `markControlPlaneNodes` and of CoreDNS. */
+export const applyApiObjects = apiTask(async (input) => {
+  const desired = input.read.desiredObjects();
+  return desired && planObjects(input, { ...desired, nodes: [] }, (await input.read.objectDiff())?.changes);
+});
+
+/** Waits until the control-plane nodes have registered, and sets their labels and taints. */
+export const markControlPlaneNodes = apiTask(async (input) => {
+  const [desired, diff] = [input.read.desiredObjects(), await input.read.objectDiff()];
+  if (!desired) return undefined;
+  const off = (input.controlPlane?.nodes ?? []).filter(
+    ({ facts, plan }) => isTurnedOff(facts) && plan.kubelet === 'none',
+  );
+  const willRegister = ({ node }: { readonly node: string }) =>
+    !diff?.unregistered.includes(node) || !off.some((each) => each.node.name === node);
+  return {
+    step: 'labels of the control-plane nodes',
+    when: input.access === 'api' && diff?.unregistered.length ? always : areObjectsDue,
+    run: (context) => deliver(context, input, { objects: [], nodes: desired.nodes.filter(willRegister) }),
+  };
+});
+
+/** The API objects that publish the trusted CAs and keys. */
+export const applyTrustObjects: Task = async (input) => {
+  const isClusterInfo = ({ kind, name }: ClusterObject) => kind === 'ConfigMap' && name === 'cluster-info';
+  const objects = input.read.desiredObjects()?.objects.filter(isClusterInfo);
+  const desired = objects && { objects: [...objects, generationsObject(input.rendered.trust)], nodes: [] };
+  return desired && planObjects(input, desired, input.api && (await diffObjects(input.api, desired)).changes);
+};
+
+function planObjects(
+  input: ApiInput,
+  desired: ClusterObjects,
+  changes?: readonly ObjectChange[],
+): PlannedTask<ApiContext> {
+  const objects = desired.objects.filter((each) => !isCoreDns(each));
+  const run = async (context: ApiContext) => {
+    const isNew = await isNewCluster(input);
+    // the mark is stored in this object. It is set before the others exist, so that it outlasts a failure of any later step
+    const first = objects.filter((each) => isNew && objectPath(each) === GENERATIONS_PATH);
+    if (isNew) {
+      await deliver(context, input, { objects: first, nodes: [] });
+      await schedulePodNetworkCheck(await changingApi(input), retryFor(scaled(60), context.signal));
+    }
+    await deliver(context, input, { ...desired, objects: objects.filter((each) => !first.includes(each)) });
+  };
+  return { step: 'API objects', objects: changes ?? 'unknown', when: areObjectsDue, run };
+}
+
+/** Every cluster has it, including those of kubeadm. */
+export const CLUSTER_INFO_PATH = PATHS.configMaps.named('kube-public', 'cluster-info');
+
+/** Whether this is the first `apply` over SSH, or the first one has ended before it created the API objects. */
+async function isNewCluster(input: ApiInput): Promise<boolean> {
+  if (input.access !== 'ssh') return false;
+  const { controlPlane, connections } = input;
+  if (controlPlane?.plan.mode === 'first-boot') return true;
+  const retry = retryFor(scaled(60), connections.signal);
+  return !(await readObject(await readyApi(connections), CLUSTER_INFO_PATH, CLUSTER_INFO, retry));
+}
+
+/** The Deployment of CoreDNS is applied by the tasks in coredns.ts. */
+export const isCoreDns = ({ kind, name }: Pick<ClusterObject, 'kind' | 'name'>): boolean =>
+  kind === 'Deployment' && name === 'coredns';
+
+export const delivery = (input: ApiInput, objects: readonly ClusterObject[]): PlannedTask<ApiContext> => ({
+  when: areObjectsDue,
+  run: (context) => deliver(context, input, { objects, nodes: [] }),
+});
+
+async function deliver({ run, results, registration, change }: ApiContext, input: ApiInput, given: ClusterObjects) {
+  const desired = { ...given, objects: given.objects.map((object) => holdUntested(change, object)) };
+  const { changed, unregistered } = await deliverObjects(run, await changingApi(input), desired, registration);
+  results.objects.push(...changed);
+  if (!unregistered.length) return;
+  if (!registration) throw notRegistered(unregistered, REGISTER_SECONDS);
+  registration.onTimeout(unregistered);
+}
+
+export async function deliverObjects(
+  { onEvent, signal }: Pick<Run, 'onEvent' | 'signal'>,
+  api: ObjectApi,
+  desired: ClusterObjects,
+  options: Omit<ApplyObjectsOptions, 'signal' | 'onProgress'> = {},
+): Promise<{ readonly changed: readonly string[]; readonly unregistered: readonly string[] }> {
+  const { outcomes, kept, unregistered } = await applyObjects(api, desired, {
+    retry: retryFor(scaled(60), signal),
+    ...options,
+    signal,
+    onProgress: ({ object, outcome }) => {
+      if (outcome !== 'unchanged') onEvent({ kind: 'object', object, what: outcome });
+    },
+  });
+  onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
+  return { unregistered, changed: outcomes.flatMap(({ object, outcome }) => (outcome === 'unchanged' ? [] : object)) };
+}

@@ -1,0 +1,67 @@
+import { hasKubeVip, holdsAddress } from '../../../config/cluster.ts';
+import { CLUSTER_INFO, PROXY_CONFIG } from '../../../health/endpoints/clients.ts';
+import { endpointFailure, hasClientsToMove, rejectUnreachableEndpoint } from '../../../health/endpoints/reach.ts';
+import { rejectUnknownEndpoint } from '../../../health/find-api.ts';
+import { formatHostPort } from '../../../kubernetes/addresses.ts';
+import { apiPlace } from '../../../render/view/common.ts';
+import type { ObjectChange } from '../../../rollout/plan/types.ts';
+import { pause } from '../../../util/concurrency.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { apiTask, type Task } from '../task.ts';
+
+/** Timeout in seconds for a control-plane node to take over the virtual IP address. */
+const ADDRESS_SECONDS = scaled(60);
+
+/** Checks the new endpoint before clients are configured to use it. */
+export const checkNewEndpoint: Task = ({ endpoints, loaded: { cluster }, rendered, connections, signal }) =>
+  hasClientsToMove(endpoints)
+    ? {
+        step: 'connecting to the new endpoint',
+        run: () => {
+          const seconds = holdsAddress(cluster) ? ADDRESS_SECONDS : undefined;
+          const { nodeClients } = connections;
+          return rejectUnreachableEndpoint(apiPlace(cluster), nodeClients, rendered.identities, signal, seconds);
+        },
+      }
+    : undefined;
+
+/** Milliseconds for a control-plane node to take over the virtual IP address after kube-vip has got its permissions. */
+const HOLD_MS = 15_000;
+
+/** Like `checkNewEndpoint` without SSH: checks it from this machine. */
+export const checkNewEndpointFromHere = apiTask(async (input) => {
+  if (input.access !== 'api') return undefined;
+  const { cluster } = input.loaded;
+  const isMoving = ({ kind, object, fields }: ObjectChange) =>
+    kind === 'change' &&
+    (object === CLUSTER_INFO ||
+      // a change to the node's own HAProxy is checked by `rejectChangedNetworks`
+      (object === PROXY_CONFIG &&
+        cluster.loadBalancer.type !== 'local' &&
+        fields.some((field) => field.includes('kubeconfig.conf'))));
+  if (!(await input.read.objectDiff())?.changes.some(isMoving)) return undefined;
+  const run = async () => {
+    if (hasKubeVip(cluster)) await pause(HOLD_MS, input.signal);
+    await rejectUnknownEndpoint(cluster, input.signal);
+  };
+  return { step: 'connecting to the new endpoint', run };
+});
+
+/** Waits until a control-plane node holds the virtual IP address: kube-vip needs its API objects first, keepalived a few seconds. */
+export const awaitSharedAddress: Task = ({ loaded: { cluster }, rendered, connections, signal }) =>
+  holdsAddress(cluster)
+    ? {
+        step: 'waiting for the address of the API',
+        run: async ({ run, results }) => {
+          if (!results.objects.length) return;
+          const { nodeClients } = connections;
+          const place = apiPlace(cluster);
+          const [why] = await endpointFailure(place, nodeClients, rendered.identities, signal, ADDRESS_SECONDS);
+          if (why === undefined) return;
+          run.warn(
+            `the API does not respond at ${formatHostPort(place)} yet: ${why}`,
+            `see the log of ${hasKubeVip(cluster) ? 'kube-vip' : 'keepalived'} on the control-plane nodes (\`crictl logs\`)`,
+          );
+        },
+      }
+    : undefined;

@@ -1,0 +1,75 @@
+import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../../clients/api-retry.ts';
+import { hasKubeVip } from '../../../config/cluster.ts';
+import { PATHS } from '../../../kubernetes/objects.ts';
+import { KUBE_VIP_USERS } from '../../../pki/inventory.ts';
+import { objectName } from '../../../render/cluster/object.ts';
+import { kubeVipRights } from '../../../render/kube-vip.ts';
+import { deletionOf } from '../../../rollout/objects/diff-objects.ts';
+import type { ObjectChange } from '../../../rollout/plan/types.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import type { ApiContext } from '../context.ts';
+import { apiTask, type Task } from '../task.ts';
+import { changingApi, delivery } from './api-objects.ts';
+
+/** kube-vip needs these objects before it can take the address of the API. */
+export const applyKubeVipObjects = apiTask((input) => {
+  const desired = hasKubeVip(input.loaded.cluster) ? input.read.desiredObjects() : undefined;
+  return desired && { step: 'API objects for kube-vip', ...delivery(input, kubeVipRights(desired.objects)) };
+});
+
+/**
+ * kube-vip handles Services as soon as it is allowed to. If that fails, it must fail while the first node can still be rolled back,
+ * not later on all nodes at once.
+ */
+export const allowKubeVipServices: Task = (input) => {
+  const all =
+    input.api && input.loaded.cluster.loadBalancer.services ? input.read.desiredObjects()?.objects : undefined;
+  const objects = all?.filter(({ kind, name }) => name.includes('kube-vip') && kind !== 'RoleBinding');
+  return objects && delivery(input, objects);
+};
+
+/** Removes the permissions of kube-vip when the cluster no longer uses it. */
+export const removeKubeVipObjects = apiTask(async (input) => {
+  const {
+    api,
+    loaded: { cluster },
+    chosen,
+  } = input;
+  // nodes that are not updated may still need them
+  if (!api || hasKubeVip(cluster) || !cluster.controlPlaneNodes.every(({ name }) => chosen.has(name))) return undefined;
+  const objects = await formerRights(api);
+  if (!objects.length) return undefined;
+  const run = async ({ results, signal }: ApiContext) => {
+    const retry = retryFor(scaled(60), signal);
+    results.objects.push(...(await removeFormerRights(await changingApi(input), objects, retry)));
+  };
+  return { objects, run };
+});
+
+const BINDING_REF = { kind: 'RoleBinding', namespace: 'kube-system', name: 'kube-vip' };
+
+const PATH = PATHS.roleBindings.named(BINDING_REF.namespace, BINDING_REF.name);
+
+const BINDING = objectName(BINDING_REF);
+
+/**
+ * If kube-vip no longer holds the virtual IP address, its permission must be removed. Otherwise a machine that was offline would
+ * start its old kube-vip and take over the address.
+ */
+export async function formerRights(api: ObjectApi): Promise<readonly ObjectChange[]> {
+  const binding = await readObject(api, PATH, BINDING, retryFor(10));
+  // other installers create their own kube-vip objects
+  const isOurs = binding?.subjects?.some(({ name }) => name?.startsWith(KUBE_VIP_USERS));
+  return isOurs ? [deletionOf(BINDING_REF)] : [];
+}
+
+/** Deletes the RoleBinding if the plan says so. @returns what was deleted */
+export async function removeFormerRights(
+  api: ObjectApi,
+  planned: readonly ObjectChange[],
+  retry: RetryOptions,
+): Promise<readonly string[]> {
+  if (!planned.some(({ kind, object }) => kind === 'delete' && object === BINDING)) return [];
+  await deleteObject(api, PATH, BINDING, retry);
+  return [BINDING];
+}

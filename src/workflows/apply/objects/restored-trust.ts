@@ -1,0 +1,65 @@
+import type { Workload } from '../../../health/workload-rollout.ts';
+import { decodeBase64 } from '../../../kubernetes/objects.ts';
+import { readyApi } from '../../../operation/connections.ts';
+import { certificatesIn, shareAuthority } from '../../../pki/certificate.ts';
+import { serverTrustOf } from '../../../pki/chain.ts';
+import { authorityOf } from '../../../render/kubeconfig.ts';
+import { withoutGates } from '../../../rollout/disrupt-node.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { RESETTING, resetNetwork } from '../../etcd/restored-network.ts';
+import { restartWorkloads } from '../../rotation/restart-workloads.ts';
+import { waitForRootCas } from '../../rotation/wait-for-trust.ts';
+import type { TaskContext } from '../context.ts';
+import type { Task } from '../task.ts';
+import { CLUSTER_INFO_PATH } from './api-objects.ts';
+
+/**
+ * After the restore of a snapshot from before a CA rotation, pods can start with the old kube-root-ca.crt before it is replaced, and
+ * most never read it again. This runs before cluster-info is updated, which is how it knows.
+ */
+export const repairRestoredTrust: Task = async (input) => {
+  const { api, changing, rendered, connections } = input;
+  if (
+    !api ||
+    changing.length ||
+    !(await input.read.objectDiff())?.changes.some(
+      ({ ref }) => ref?.kind === 'ConfigMap' && ref.name === 'cluster-info',
+    )
+  )
+    return undefined;
+  const authority = authorityOf(rendered.identities, 'kubernetes');
+  const published = /certificate-authority-data: "?([^\s"]+)/.exec(
+    (await api.get(CLUSTER_INFO_PATH))?.data?.['kubeconfig'] ?? '',
+  )?.[1];
+  // an earlier certificate of a renewed CA works until it expires
+  const valid = certificatesIn(decodeBase64(published)).filter(({ notAfter }) => notAfter > Date.now());
+  if (!published || shareAuthority(valid, certificatesIn(authority.certificate))) return undefined;
+  const workloads = (input.read.desiredObjects()?.objects ?? []).flatMap(
+    ({ kind, namespace = '', name }): Workload[] =>
+      kind === 'Deployment' || kind === 'DaemonSet' ? [{ kind, namespace, name }] : [],
+  );
+  const run = async ({ run, signal }: TaskContext) => {
+    const [ready, options] = [await readyApi(connections), { seconds: scaled(120), signal }];
+    await waitForRootCas(ready, serverTrustOf(authority), options);
+    await restartWorkloads(ready, workloads, { ...options, since: Date.now() });
+    run.warn(
+      'the restored objects are from before a CA rotation, so pods that have started since may trust only the old CA',
+      'the built-in workloads were restarted. Restart yours that use the API, the network plugin first: `kubectl rollout restart`',
+    );
+  };
+  return { step: 'restarting pods that trust the old CA', run };
+};
+
+/** Pods read the CA only at startup, and reject the API servers once it has expired. After the workers, whose kubelets must work again. */
+export const restartAfterExpiredCa: Task = (input) => {
+  if (!input.changing.some(({ node }) => input.surveyed.get(node.name)?.expired.authorities?.includes('kubernetes')))
+    return undefined;
+  const run = async ({ run }: TaskContext) => {
+    await resetNetwork(run, input, withoutGates('dead'));
+    run.warn(
+      'the cluster CA had expired, and running pods still trust only its old certificate',
+      'the built-in workloads were restarted. Restart yours that use the API, the network plugin first: `kubectl rollout restart`',
+    );
+  };
+  return { step: RESETTING, run };
+};

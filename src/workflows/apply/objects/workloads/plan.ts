@@ -1,0 +1,75 @@
+import type { ObjectApi } from '../../../../clients/api-retry.ts';
+import { annotateRecord } from '../../../../health/generations.ts';
+import { type OwnWorkload, ownWorkloads } from '../../../../health/network/pods.ts';
+import { type ClusterObject, objectName } from '../../../../render/cluster/object.ts';
+import { below, isMap, type JsonMap, jsonText, listAt, parseJson, textAt } from '../../../../util/json.ts';
+import { sha256 } from '../../../../util/sha256.ts';
+import type { ApiInput } from '../../input.ts';
+
+/** A change of kube-proxy, flannel or CoreDNS that replaces their pods. */
+export interface PlannedWorkload {
+  readonly own: OwnWorkload;
+  /** The desired ConfigMap, and the DaemonSet or Deployment. */
+  readonly objects: readonly ClusterObject[];
+  readonly digest: string;
+  /** Only its ConfigMap changes. CoreDNS would reload that minutes later, in all pods at once. */
+  readonly needsRestart: boolean;
+  /** Old and new pods may be unable to connect to each other, as with two VXLAN ports. */
+  readonly splitsNetwork: boolean;
+  readonly wasRolledBack: boolean;
+  /** What an earlier run has begun, and not finished. */
+  readonly unfinished: UnfinishedRollout | undefined;
+}
+
+export interface UnfinishedRollout extends Pick<PlannedWorkload, 'digest' | 'needsRestart' | 'splitsNetwork'> {
+  /** The node that gets the first new pod. */
+  readonly canary: string;
+  /** The objects that a rollback applies. */
+  readonly previous: readonly JsonMap[];
+}
+
+/** These annotate the ConfigMap `kube-system/bootstrap`. This one has the digests of the changes that were rolled back last. */
+export const REVERTED = 'reverted';
+const nameAnnotation = ({ name }: OwnWorkload): string => `rollout-${name}`;
+
+/** @param rollout undefined when it has ended. @throws ProbeError */
+export async function recordRollout(api: ObjectApi, own: OwnWorkload, rollout: UnfinishedRollout | undefined) {
+  await annotateRecord(api, nameAnnotation(own), rollout && jsonText(rollout));
+}
+
+function parseRollout(text: string): UnfinishedRollout | undefined {
+  const data = parseJson(text);
+  if (!isMap(data)) return undefined;
+  return {
+    digest: textAt(data, 'digest'),
+    canary: textAt(data, 'canary'),
+    needsRestart: below(data, 'needsRestart') === true,
+    splitsNetwork: below(data, 'splitsNetwork') === true,
+    previous: listAt(data, 'previous').filter(isMap),
+  };
+}
+
+/** The existing workloads whose pods the plan replaces. */
+export async function planWorkloads(input: ApiInput): Promise<readonly PlannedWorkload[]> {
+  const { changes } = (await input.read.objectDiff().catch(() => undefined)) ?? {};
+  if (!changes) return [];
+  const workloads = ownWorkloads(input.loaded.cluster);
+  const reverted = await input.read.annotation(REVERTED);
+  const records = await Promise.all(workloads.map((own) => input.read.annotation(nameAnnotation(own))));
+  const changesField = (object: string, start: string) =>
+    changes.some((each) => each.object === object && each.fields.some((field) => field.startsWith(start)));
+  return workloads.flatMap((own, i) => {
+    const [workload, config] = [objectName(own), objectName({ ...own, kind: 'ConfigMap', name: own.config })];
+    if (changes.some(({ kind, object }) => kind === 'create' && object === workload)) return [];
+    const objects =
+      input.read.desiredObjects()?.objects.filter((each) => [workload, config].includes(objectName(each))) ?? [];
+    const digest = sha256(jsonText(objects.map(({ data }) => data))).slice(0, 16);
+    const unfinished = parseRollout(records[i] ?? '');
+    const common = { own, objects, digest, unfinished, wasRolledBack: reverted.includes(digest) };
+    if (unfinished?.digest === digest) return [{ ...unfinished, ...common }];
+    const [hasNewPods, hasNewConfig] = [changesField(workload, 'spec.template'), changesField(config, 'data')];
+    const needsRestart = own.workload === 'CoreDNS' && hasNewConfig && !hasNewPods;
+    const splitsNetwork = own.workload === 'flannel' && hasNewConfig;
+    return hasNewPods || needsRestart ? [{ ...common, needsRestart, splitsNetwork }] : [];
+  });
+}

@@ -1,0 +1,174 @@
+import type { ApiClient } from '../../../../clients/api-client.ts';
+import { ProbeError } from '../../../../clients/probe-error.ts';
+import { errorOf, MAX_PODS, type OwnWorkload } from '../../../../health/network/pods.ts';
+import { mirrorPodOf } from '../../../../health/pods/mirror-pod.ts';
+import { testWorkloadAdmission } from '../../../../health/smoke-test/admission.ts';
+import { blocked, delayed, failed, type Outcome, PASSED } from '../../../../health/smoke-test/steps.ts';
+import {
+  listBlockingNodes,
+  listReadyNodes,
+  listWaitingPods,
+  type Rollout,
+  readRollout,
+  targetOf,
+} from '../../../../health/work/rollout.ts';
+import { isObserved, rolloutOf } from '../../../../health/workload-rollout.ts';
+import { nameOf } from '../../../../kubernetes/manifest.ts';
+import { isServing, isTerminating, PATHS, type Pod } from '../../../../kubernetes/objects.ts';
+import type { Run } from '../../../../operation/run.ts';
+import { SETTLE_MS } from '../../../../rollout/step.ts';
+import { listed } from '../../../../util/text.ts';
+import { scaled } from '../../../../util/timeouts.ts';
+import { awaitVerdicts, type JudgedCheck, PATIENCE_SECONDS } from '../../../verify/await-verdict.ts';
+import type { Check } from '../../../verify/verdict.ts';
+
+/** Replaces and watches the pods of a workload whose objects have changed. */
+export interface PodRollout {
+  readonly run: Run;
+  readonly api: ApiClient;
+  readonly own: OwnWorkload;
+  readonly canary: string;
+  /** The nodes on which it worked before. */
+  readonly workingNodes: ReadonlySet<string>;
+  readonly splitsNetwork: boolean;
+  /** For a pod to start, which may have to pull its image. */
+  readonly readySeconds: number;
+}
+
+/** Seconds after which a DaemonSet that progresses is left to Kubernetes. Also the least time for each of its pods. */
+const ROLLOUT_SECONDS = scaled(90);
+
+type PodOutcome = Outcome & Pick<Check, 'seconds'>;
+
+/** The time starts again whenever another pod is replaced. @returns the check that ends the wait */
+async function awaitOutcome(
+  job: PodRollout,
+  judge: (rollout: Rollout) => Promise<PodOutcome>,
+): Promise<JudgedCheck | undefined> {
+  const { run, api, own, readySeconds } = job;
+  let progress = 0;
+  const readOutcome = async (): Promise<PodOutcome> => {
+    const rollout = await readRollout(api, own);
+    if (!rollout) return blocked('another client has deleted it');
+    progress = Math.max(progress, rollout.live.status?.updatedNumberScheduled ?? 0);
+    return isObserved(rollout.live)
+      ? judge(rollout)
+      : { ...delayed('its controller has not acted'), seconds: PATIENCE_SECONDS };
+  };
+  const read = async (): Promise<readonly Check[]> => {
+    const outcome = await readOutcome().catch((error: unknown) => {
+      if (error instanceof ProbeError) return delayed(error.message);
+      throw error;
+    });
+    const { state, text } = outcome;
+    const seconds = state === 'failed' ? PATIENCE_SECONDS : Math.max(ROLLOUT_SECONDS, readySeconds);
+    return [
+      {
+        seconds,
+        ...outcome,
+        node: undefined,
+        key: `${own.name}/${state}/${progress}`,
+        text: `${own.workload}: ${text}`,
+      },
+    ];
+  };
+  const facts = { workedBefore: true, isOnChangedNode: true, isPostponed: false, mustPass: true };
+  const [check] = await awaitVerdicts({ run, seconds: PATIENCE_SECONDS, describe: () => facts }, read);
+  return check?.state === 'passed' ? undefined : check;
+}
+
+/** Cordons and full nodes are not the fault of the new template. */
+const NO_PLACE = /^not scheduled: .*(were unschedulable|Too many pods|Insufficient)/;
+
+async function testNewPod({ api, run: { signal } }: PodRollout, pod: Pod): Promise<PodOutcome> {
+  const error = await errorOf({ api, signal, settleMs: SETTLE_MS }, pod);
+  if (!error) return PASSED;
+  const text = targetOf(pod) ? `its pod on ${targetOf(pod)}: ${error.why}` : error.why;
+  if (error.isStarting || NO_PLACE.test(error.why)) return delayed(text);
+  // one crash may be an accident
+  return { ...failed(text), ...(mirrorPodOf(pod).restarts > 1 && { seconds: 0 }) };
+}
+
+/** Someone may lift their policy or quota in time. */
+async function testAdmission({ api, own, run: { signal } }: PodRollout): Promise<Outcome> {
+  const outcome = await testWorkloadAdmission({ api, otherApis: [], signal }, own);
+  return outcome.state === 'blocked' ? delayed(outcome.text) : outcome;
+}
+
+/** Only deletes it if its successor would be admitted. */
+async function replacePod(job: PodRollout, pod: Pod): Promise<Outcome> {
+  const admission = await testAdmission(job);
+  if (admission.state !== 'passed') return admission;
+  if (!isTerminating(pod)) await job.api.delete(PATHS.pods.named(job.own.namespace, nameOf(pod)));
+  return delayed(`its old pod on ${targetOf(pod)} is terminating`);
+}
+
+async function testFirstPod(job: PodRollout, rollout: Rollout): Promise<PodOutcome> {
+  const { own, canary } = job;
+  const ready = listReadyNodes(rollout);
+  const isDaemon = own.kind === 'DaemonSet';
+  const old = isDaemon && rollout.outdated.find((pod) => targetOf(pod) === canary);
+  if (old) return replacePod(job, old);
+  const pods = rollout.current.filter((pod) => !isTerminating(pod) && (!isDaemon || targetOf(pod) === canary));
+  if (!pods.length) {
+    const admission = await testAdmission(job);
+    return admission.state === 'passed' ? failed(`it has no new pod${isDaemon ? ` on ${canary}` : ''}`) : admission;
+  }
+  const placed = pods.filter((pod) => isDaemon || !targetOf(pod) || ready.has(targetOf(pod)));
+  const outcomes = await Promise.all(placed.map((pod) => testNewPod(job, pod)));
+  const findState = (state: Outcome['state']) => outcomes.find((each) => each.state === state);
+  return (
+    findState('passed') ?? findState('failed') ?? outcomes[0] ?? delayed('the nodes of its new pods are not ready')
+  );
+}
+
+/** Replaces the pod of a DaemonSet on the canary. @returns undefined once a new pod works */
+export const awaitFirstPod = (job: PodRollout) => awaitOutcome(job, (rollout) => testFirstPod(job, rollout));
+
+/** Replicas that find no node are left to `status`. */
+async function advanceDeployment(rollout: Rollout): Promise<Outcome> {
+  const starting = rollout.current.filter((pod) => listReadyNodes(rollout).has(targetOf(pod)) && !isServing(pod));
+  if (listWaitingPods(rollout).length) return delayed('it still has old pods');
+  return rollout.current.some(isServing) && !starting.length ? PASSED : delayed('its new pods are not ready');
+}
+
+/** The controller waits for every node whose pod is unavailable, even a dead one. Then the other pods are replaced here, one at a time. */
+async function advanceDaemonSet(job: PodRollout, rollout: Rollout, mayLeave: () => boolean): Promise<PodOutcome> {
+  const { run, own, workingNodes } = job;
+  const state = rolloutOf(own.kind, rollout.live);
+  if (state.kind === 'good') return PASSED;
+  const running = new Set([...listReadyNodes(rollout)].filter((node) => workingNodes.has(node)));
+  const unready = rollout.current.filter((pod) => running.has(targetOf(pod)) && !isServing(pod)).slice(0, MAX_PODS);
+  const failure = (await Promise.all(unready.map((pod) => testNewPod(job, pod)))).find(
+    (each) => each.state === 'failed',
+  );
+  if (failure) return failure;
+  const blocking = listBlockingNodes(rollout, running);
+  if (!blocking.length && mayLeave()) {
+    run.note(`${own.workload} ${state.pending[0]}. Its first new pod has passed, so Kubernetes replaces the others`);
+    return PASSED;
+  }
+  const served = new Set([...rollout.current, ...rollout.outdated].filter(isServing).map(targetOf));
+  const unserved = [...running].filter((node) => !served.has(node));
+  if (unserved.length) return delayed(`it waits for its pod on ${listed(unserved)}`);
+  if (!blocking.length) return delayed(`it ${state.pending[0]}`);
+  const [next] = listWaitingPods(rollout);
+  if (next) return replacePod(job, next);
+  run.warn(`${own.workload} was updated on all running nodes, but not on ${listed(blocking, 5)}`);
+  return PASSED;
+}
+
+/** @returns undefined once all running nodes have the new pods, or will get them without help */
+export function awaitAllPods(job: PodRollout) {
+  if (job.own.kind === 'Deployment') return awaitOutcome(job, advanceDeployment);
+  const began = performance.now();
+  let previous = 0;
+  return awaitOutcome(job, (rollout) => {
+    const updated = rollout.live.status?.updatedNumberScheduled ?? 0;
+    const hasProgressed = updated > previous;
+    previous = updated;
+    // the last test needs the entire network
+    const mayLeave = () => hasProgressed && !job.splitsNetwork && performance.now() - began > ROLLOUT_SECONDS * 1000;
+    return advanceDaemonSet(job, rollout, mayLeave);
+  });
+}

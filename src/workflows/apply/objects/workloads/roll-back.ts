@@ -1,0 +1,97 @@
+import { type ApiClient, isSuccess } from '../../../../clients/api-client.ts';
+import { patchObject, rejection, retryFor } from '../../../../clients/api-retry.ts';
+import { unlessRejected } from '../../../../health/addons.ts';
+import { annotateRecord } from '../../../../health/generations.ts';
+import type { OwnWorkload } from '../../../../health/network/pods.ts';
+import { objectName, objectPath } from '../../../../render/cluster/object.ts';
+import { PORTS } from '../../../../render/layout.ts';
+import { applyOne } from '../../../../rollout/objects/server-side-apply.ts';
+import { BootstrapError, errorText } from '../../../../util/errors.ts';
+import { below, isMap, type JsonMap, jsonText, parseJson, textAt, withEntries } from '../../../../util/json.ts';
+import { isoSeconds, listed } from '../../../../util/text.ts';
+import { scaled } from '../../../../util/timeouts.ts';
+import type { WorkloadChange } from '../../change.ts';
+import type { ApiContext } from '../../context.ts';
+import type { ApiInput } from '../../input.ts';
+import { changingApi } from '../api-objects.ts';
+import { type PlannedWorkload, REVERTED, recordRollout } from './plan.ts';
+import { awaitAllPods } from './pods.ts';
+
+/** As `kubectl rollout restart` does it. */
+export async function restartPods(api: ApiClient, own: OwnWorkload, signal: AbortSignal): Promise<void> {
+  const annotations = { 'kubectl.kubernetes.io/restartedAt': isoSeconds(Date.now()) };
+  const patch = { spec: { template: { metadata: { annotations } } } };
+  const answer = await patchObject(api, objectPath(own), patch, retryFor(scaled(60), signal));
+  if (!isSuccess(answer)) throw rejection(answer, `change ${objectName(own)}`);
+}
+
+async function restoreObjects(
+  api: ApiClient,
+  { own, objects, previous, needsRestart }: WorkloadChange,
+  signal: AbortSignal,
+) {
+  // the ConfigMap comes first, because new pods read it
+  for (const object of objects) {
+    const data = previous.find((each) => each['kind'] === object.kind);
+    if (data) await applyOne(api, { ...object, data }, false, retryFor(scaled(60), signal));
+  }
+  // also the old pods, which may have reloaded the new Corefile
+  if (needsRestart) await restartPods(api, own, signal);
+}
+
+/** Restores the previous versions of these workloads, and removes them from the run's change. @returns what has happened, as lines */
+export async function rollBackWorkloads(input: ApiInput, context: ApiContext, changes: readonly WorkloadChange[]) {
+  if (!changes.length) return [];
+  const { run, signal, change } = context;
+  const names = listed(changes.map(({ own }) => own.workload));
+  try {
+    const api = await changingApi(input);
+    change.revertedDigests.push(...changes.map(({ digest }) => digest));
+    await annotateRecord(api, REVERTED, change.revertedDigests.join()).catch(unlessRejected);
+    for (const each of changes) {
+      await restoreObjects(api, each, signal);
+      await recordRollout(api, each.own, undefined);
+      change.workloads.delete(each.own);
+      run.onEvent({ kind: 'object', object: objectName(each.own), what: 'rolled back' });
+    }
+    const pending = await Promise.all(changes.map((each) => awaitAllPods({ ...each, run, api, readySeconds: 0 })));
+    const rest = pending.some(Boolean) ? '; not all pods are ready yet' : '';
+    return [`${names} ${changes.length > 1 ? 'were' : 'was'} rolled back${rest}`];
+  } catch (error) {
+    if (signal.aborted || !(error instanceof BootstrapError)) throw error;
+    return [`${names} could not be rolled back: ${errorText(error)}`];
+  }
+}
+
+/** The desired objects with their current data or pod template. @throws ProbeError */
+export async function readPreviousObjects(
+  api: ApiClient,
+  { objects, needsRestart }: PlannedWorkload,
+): Promise<readonly JsonMap[]> {
+  const found = objects.map(async (object) => {
+    const [old, spec] = [await api.get(objectPath(object)), below(object.data, 'spec')];
+    if (!old || (isMap(spec) && needsRestart)) return [];
+    const fields = isMap(spec)
+      ? { spec: withEntries(spec, { template: withoutRestart(below(old, 'spec', 'template')) }) }
+      : { data: withVxlanPort(below(old, 'data'), object.data) };
+    return [withEntries(object.data, fields)];
+  });
+  return (await Promise.all(found)).flat();
+}
+
+/** That annotation belongs to whoever has restarted the pods. */
+function withoutRestart(template: ReturnType<typeof below>) {
+  const [metadata, annotations] = [below(template, 'metadata'), below(template, 'metadata', 'annotations')];
+  if (!isMap(template) || !isMap(metadata) || !isMap(annotations)) return template;
+  const kept = withEntries(annotations, { 'kubectl.kubernetes.io/restartedAt': undefined });
+  return withEntries(template, { metadata: withEntries(metadata, { annotations: kept }) });
+}
+
+/** Without a port in its configuration, flannel would keep the device with the new one. */
+function withVxlanPort(data: ReturnType<typeof below>, desired: JsonMap) {
+  const [old, next] = [data, below(desired, 'data')].map((each) => parseJson(textAt(each, 'net-conf.json')));
+  const backend = below(old, 'Backend');
+  if (!isMap(data) || !isMap(old) || !isMap(backend) || backend['Port'] || !below(next, 'Backend', 'Port')) return data;
+  const config = withEntries(old, { Backend: withEntries(backend, { Port: PORTS.vxlan }) });
+  return withEntries(data, { 'net-conf.json': jsonText(config) });
+}

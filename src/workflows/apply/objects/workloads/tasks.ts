@@ -1,0 +1,163 @@
+import type { ApiClient } from '../../../../clients/api-client.ts';
+import { retryFor } from '../../../../clients/api-retry.ts';
+import { fixFor } from '../../../../health/causes/network.ts';
+import type { OwnWorkload } from '../../../../health/network/pods.ts';
+import { listReadyNodes, readRollout } from '../../../../health/work/rollout.ts';
+import { rolloutOf } from '../../../../health/workload-rollout.ts';
+import { isServing, nodeNameOf } from '../../../../kubernetes/objects.ts';
+import { applyOne } from '../../../../rollout/objects/server-side-apply.ts';
+import type { PlanPart } from '../../../../rollout/plan/types.ts';
+import { BootstrapError } from '../../../../util/errors.ts';
+import { listed } from '../../../../util/text.ts';
+import { scaled } from '../../../../util/timeouts.ts';
+import { describeChecks, type JudgedCheck } from '../../../verify/await-verdict.ts';
+import { explainFailures, testNetworkChange } from '../../../verify/change-test.ts';
+import type { WorkloadChange } from '../../change.ts';
+import type { ApiContext } from '../../context.ts';
+import type { ApiInput } from '../../input.ts';
+import { apiTask } from '../../task.ts';
+import { changingApi } from '../api-objects.ts';
+import { type PlannedWorkload, recordRollout } from './plan.ts';
+import { awaitAllPods, awaitFirstPod } from './pods.ts';
+import { readPreviousObjects, restartPods, rollBackWorkloads } from './roll-back.ts';
+
+/** Changes of kube-proxy, flannel and CoreDNS are tested with their first new pod, and rolled back if that fails. */
+
+function describeRestarts(planned: readonly PlannedWorkload[]): PlanPart | undefined {
+  const resumed = planned.filter(({ digest, unfinished }) => unfinished?.digest === digest);
+  const shown = planned.filter((each) => each.needsRestart || resumed.includes(each));
+  if (!shown.length) return undefined;
+  const restarts = shown.map(({ own }) => own.workload);
+  const rows = shown.map((each) =>
+    resumed.includes(each)
+      ? `${each.own.workload}: an earlier run has not finished its rollout`
+      : 'CoreDNS: its Corefile changes, so its pods are replaced one at a time',
+  );
+  return { label: 'restart', rows, summary: restarts.map((name) => `${name} restarts`), restarts, data: {} };
+}
+
+/** @returns undefined if it has no pod that could break, or if its users replace its pods themselves */
+async function prepareChange(
+  api: ApiClient,
+  { run, change }: ApiContext,
+  planned: PlannedWorkload,
+): Promise<WorkloadChange | undefined> {
+  const { own, digest, unfinished } = planned;
+  const rollout = await readRollout(api, own);
+  if (!rollout) return undefined;
+  const { paused, updateStrategy } = rollout.live.spec ?? {};
+  const isManual = paused || updateStrategy?.type === 'OnDelete';
+  // an untested change that was held back is nothing to return to
+  const resumed = unfinished?.digest === digest || isManual ? unfinished : undefined;
+  const state = rolloutOf(own.kind, rollout.live);
+  if (isManual && !resumed && state.kind !== 'good') {
+    run.warn(`${own.workload} keeps its pods, because it ${state.pending[0]}`);
+    return undefined;
+  }
+  const ready = listReadyNodes(rollout);
+  const serving = [...rollout.current, ...rollout.outdated].filter(isServing).map(nodeNameOf);
+  const workingNodes = new Set([resumed?.canary ?? '', ...serving].filter((node) => ready.has(node)));
+  const tested = change.test?.baseline.nodes.map((node) => node.toLowerCase()) ?? [];
+  const canary = [...tested, ...workingNodes].find((node) => workingNodes.has(node));
+  if (canary === undefined) return undefined;
+  const previous = resumed?.previous ?? (await readPreviousObjects(api, planned));
+  return { ...planned, canary, workingNodes, previous, isTested: false };
+}
+
+/** Before the API objects change: keeps their previous versions, also for a run that resumes this one. */
+export const recordWorkloads = apiTask(async (input) => {
+  const planned = await input.read.workloads();
+  if (!planned.length) return undefined;
+  const run = async (context: ApiContext) => {
+    const api = await changingApi(input);
+    for (const each of planned) {
+      const { own, digest, needsRestart, splitsNetwork } = each;
+      const change = await prepareChange(api, context, each);
+      const record = change && {
+        digest,
+        needsRestart,
+        splitsNetwork,
+        canary: change.canary,
+        previous: change.previous,
+      };
+      if (record || each.unfinished) await recordRollout(api, own, record);
+      if (change) context.change.workloads.set(own, change);
+    }
+  };
+  const part = describeRestarts(planned);
+  return { run, ...(part && { part }) };
+});
+
+/** @throws BootstrapError `failed`, after the rollback of this workload */
+async function rejectChange(
+  input: ApiInput,
+  context: ApiContext,
+  workload: WorkloadChange,
+  failures: readonly JudgedCheck[],
+): Promise<never> {
+  const { change } = context;
+  const evidence = change.test ? await explainFailures(change.test, failures) : describeChecks(failures);
+  const lines = await rollBackWorkloads(input, context, [workload]);
+  if (failures.some(({ step }) => step)) {
+    change.failures.push(...failures);
+    change.isLastStepUndone = !change.workloads.has(workload.own);
+  }
+  const message = [`the change breaks ${workload.own.workload}:`, ...evidence.map((line) => `  ${line}`), ...lines];
+  const { own } = workload;
+  const hint =
+    fixFor(evidence.join('\n'), workload.canary) ??
+    `correct the settings of ${own.workload}, and run \`bootstrap apply\` again`;
+  throw new BootstrapError('failed', message.join('\n'), { hint });
+}
+
+async function testFirstPod(input: ApiInput, context: ApiContext, workload: WorkloadChange): Promise<void> {
+  const { run, signal, readySeconds, change } = context;
+  const api = await changingApi(input);
+  const pending = await awaitFirstPod({ ...workload, run, api, readySeconds });
+  if (pending?.verdict === 'roll-back') return rejectChange(input, context, workload, [pending]);
+  if (pending) return void change.undelivered.push(pending.text);
+  const { test } = change;
+  const node = test?.baseline.nodes.find((name) => name.toLowerCase() === workload.canary) ?? test?.baseline.nodes[0];
+  const failures = test && node ? await testNetworkChange(test, node) : [];
+  if (failures.length) return rejectChange(input, context, workload, failures);
+  workload.isTested = true;
+  for (const object of workload.objects.filter(({ kind }) => kind === 'DaemonSet'))
+    await applyOne(api, object, false, retryFor(scaled(60), signal));
+}
+
+/** After the objects of this kind have changed. */
+const planFirstPods = (kind: OwnWorkload['kind']) =>
+  apiTask(async (input) => {
+    const planned = (await input.read.workloads()).filter(({ own }) => own.kind === kind);
+    if (!planned.length) return undefined;
+    const run = async (context: ApiContext) => {
+      for (const { own, needsRestart } of planned) {
+        if (needsRestart) await restartPods(await changingApi(input), own, context.signal);
+        const workload = context.change.workloads.get(own);
+        if (workload) await testFirstPod(input, context, workload);
+      }
+    };
+    return { step: `the first new pod of ${listed(planned.map(({ own }) => own.workload))}`, run };
+  });
+
+export const testFirstNetworkPods = planFirstPods('DaemonSet');
+export const testFirstDnsPod = planFirstPods('Deployment');
+
+/** Waits until the workloads that have passed their tests have replaced their other pods. */
+export const finishRollouts = apiTask(async (input) => {
+  if (!(await input.read.workloads()).length) return undefined;
+  const finishAll = async (context: ApiContext) => {
+    const { run, readySeconds, change } = context;
+    const api = await changingApi(input);
+    for (const workload of [...change.workloads.values()].filter(({ isTested }) => isTested)) {
+      const pending = await awaitAllPods({ ...workload, run, api, readySeconds });
+      if (pending?.verdict === 'roll-back') await rejectChange(input, context, workload, [pending]);
+      if (pending) change.undelivered.push(pending.text);
+      else await recordRollout(api, workload.own, undefined);
+    }
+    if (!change.undelivered.length) return;
+    const message = ['the change has not reached all running nodes:', ...change.undelivered].join('\n  ');
+    throw new BootstrapError('failed', message, { hint: 'once that is fixed, `bootstrap apply` finishes the rollout' });
+  };
+  return { step: 'the rollout of the other pods', run: finishAll };
+});

@@ -1,0 +1,20 @@
+import { BootstrapError } from '../../util/errors.ts';
+import type { PlanEntry } from './task.ts';
+
+/** @throws BootstrapError `refused` with everything that prevents the change */
+export function rejectObstacles(tasks: readonly PlanEntry[]): void {
+  const { obstacles, failedChecks } = collectObstacles(tasks);
+  const all = [...obstacles, ...failedChecks];
+  if (!all.length) return;
+  const hint = obstacles.length ? {} : { hint: '`bootstrap apply --force` ignores them' };
+  throw new BootstrapError(
+    'refused',
+    ['these problems prevent the change, so nothing was changed:', ...all].join('\n  '),
+    hint,
+  );
+}
+
+export const collectObstacles = (tasks: readonly PlanEntry[]) => ({
+  obstacles: tasks.flatMap((task) => task.obstacles ?? []),
+  failedChecks: tasks.flatMap((task) => task.failedChecks ?? []),
+});

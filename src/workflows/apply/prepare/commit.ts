@@ -1,0 +1,69 @@
+import type { ObjectApi } from '../../../clients/api-retry.ts';
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import { annotateRecord, recordAnnotation } from '../../../health/generations.ts';
+import { runProgram } from '../../../machines/run-program.ts';
+import { anyApi } from '../../../operation/connections.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { isoSeconds } from '../../../util/text.ts';
+import type { ApiContext } from '../context.ts';
+import type { ApiInput } from '../input.ts';
+import { always, apiTask, type PlannedTask, type Task } from '../task.ts';
+
+/** Hash and committer date in seconds, as in the output of `git log --format='%H %ct'`. */
+const COMMIT = /^([0-9a-f]{40,64}) (\d{1,12})$/;
+
+/**
+ * For `--frozen`: rejects a commit that is older than the last applied one, for example because an old CI job was run again.
+ * @param options.allowOlder only records it
+ * @returns tasks that record this commit in the API: before the first node changes, and at the end for a new cluster
+ */
+export function gitCommitTasks(options: { readonly allowOlder: boolean }): readonly [before: Task, after: Task] {
+  let planned: PlannedTask<ApiContext> | undefined;
+  const before = apiTask(async (input) => {
+    planned = await planCommit(input, options);
+    return planned;
+  });
+  return [before, apiTask(() => ({ ...planned, warnings: [] }))];
+}
+
+async function planCommit(
+  input: ApiInput,
+  { allowOlder }: { readonly allowOlder: boolean },
+): Promise<PlannedTask<ApiContext>> {
+  const { space } = input;
+  const git = (...words: readonly string[]) => runProgram(['git', '-C', space.dir, ...words]);
+  const { stdout, stderr } = await git('log', '-1', '--format=%H %ct');
+  const own = COMMIT.exec(stdout.toString().trim());
+  if (!own) {
+    const why = stderr.toString().trim().split('\n')[0];
+    return { warnings: [`the git commit is unknown, so applying an older one later is not detected: ${why}`] };
+  }
+  /** Undefined if the API does not work, which may be what this run fixes. */
+  const inApi = async <T>(act: (api: ObjectApi) => Promise<T>) => {
+    const api = input.access === 'ssh' ? await anyApi(input.connections) : input.api;
+    return api && act(api).catch(ignoreProbeError);
+  };
+  const last = COMMIT.exec((await inApi((api) => recordAnnotation(api, 'commit'))) ?? '');
+  if (last && !allowOlder && last[1] !== own[1]) {
+    const isAncestor = async (a = '', b = '') => (await git('merge-base', '--is-ancestor', a, b)).status === 0;
+    // the dates decide only if the history does not, because the clocks of committers may differ
+    const isOlder =
+      Number(last[2]) > Number(own[2]) ? !(await isAncestor(last[1], 'HEAD')) : await isAncestor('HEAD', last[1]);
+    if (isOlder) throw olderCommit(own, last);
+  }
+  let isRecorded = false;
+  const record = async () => {
+    if (isRecorded) return;
+    isRecorded = (await inApi((api) => annotateRecord(api, 'commit', own[0]))) !== undefined;
+  };
+  return { when: always, run: record };
+}
+
+function olderCommit(own: RegExpExecArray, last: RegExpExecArray): BootstrapError {
+  const [mine, theirs] = [own, last].map(
+    ([, hash, time]) => `${hash?.slice(0, 12)} of ${isoSeconds(Number(time) * 1000)}`,
+  );
+  return new BootstrapError('refused', `commit ${mine} is older than ${theirs}, which was applied last`, {
+    hint: 'to undo newer changes, commit the result of `git revert`, or add --allow-older',
+  });
+}

@@ -1,0 +1,189 @@
+import type { Cluster } from '../../../config/cluster.ts';
+import type { ManagedNode } from '../../../health/managed-node.ts';
+import { findingLines, unavailableImages } from '../../../health/preflight/checks.ts';
+import { familyOf } from '../../../kubernetes/addresses.ts';
+import { fullImageName, imagesIn } from '../../../kubernetes/manifest.ts';
+import type { NodeImages } from '../../../machines/runtime-pods.ts';
+import { type OfflineBundle, openOfflineBundle } from '../../../offline/bundle.ts';
+import { addonsOnNodes } from '../../../operation/load-addons.ts';
+import type { Run } from '../../../operation/run.ts';
+import { workloads } from '../../../render/cluster/cluster-objects.ts';
+import { imagesByNode, usedImages } from '../../../render/images.ts';
+import { hasApi } from '../../../render/view/common.ts';
+import { changesRuntime, IS_DENIED, startingImages } from '../../../rollout/runtime.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { bytesInWords, count, textsByName } from '../../../util/text.ts';
+import type { ChangingNode, TaskInput } from '../input.ts';
+import type { PlannedTask, Task } from '../task.ts';
+import { lacksKubeletOrRuntime } from './package-changes.ts';
+
+/** The machines that run no pods yet. */
+async function listIdleMachines({ newMachines, read }: TaskInput): Promise<ReadonlySet<string>> {
+  const incomplete = (await read.packages())?.changes.filter(lacksKubeletOrRuntime) ?? [];
+  return new Set([...newMachines, ...incomplete.map(({ node }) => node)]);
+}
+
+/** Copies the images of a bundle to the nodes, and pulls those of all pods that will start, before any old pod stops. */
+export const prePullImages: Task = async (input) => {
+  const { cluster, context } = input.loaded;
+  const addons = await addonsOnNodes(input.loaded);
+  const isNew = await listIdleMachines(input);
+  const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
+  const needed = imagesByNode(usedImages(cluster, context, addons), bundle);
+  // without Helm, any image of the bundle may belong to a chart, and must stay pinned
+  const unknown = addons.some((each) => 'lacksHelm' in each) ? [...(bundle?.images.keys() ?? [])] : [];
+  return planImages(input, needed, isNew, bundle, (node) => [...new Set([...needed(node), ...unknown])]);
+};
+
+/**
+ * New machines pull the images of kube-proxy, flannel and CoreDNS while the control plane starts. Nothing waits for that: if it fails, the
+ * kubelet pulls them, and reports the error.
+ */
+export const pullNetworkImages: Task = async (input) => {
+  const { changing } = input;
+  const { cluster, context } = input.loaded;
+  const isNew = await listIdleMachines(input);
+  const machines = changing.filter(({ node }) => isNew.has(node.name));
+  if (!machines.length || !hasApi(cluster)) return undefined;
+  const objects = workloads(cluster, context);
+  const isControlPlane = (name: string) => cluster.controlPlaneNodes.some((each) => each.name === name);
+  const pull = ({ node: { name, agent, node } }: ChangingNode) => {
+    // a new cluster starts its Deployments before the workers have joined
+    const own = objects.filter(({ kind }) => kind === 'DaemonSet' || isControlPlane(name));
+    const images = [...new Set(own.flatMap(({ data }) => imagesIn(data)))];
+    return images.length ? agent.pull(images, node.kubelet.criSocket).catch(() => undefined) : undefined;
+  };
+  // these pull after their files are installed: containerd may need its new settings, and the control plane should start first
+  const isLater = (each: ChangingNode) => changesRuntime(each) || isControlPlane(each.node.name);
+  const later = new Map(machines.filter(isLater).map((each) => [each.node.name, each]));
+  const now = machines.filter((each) => !isLater(each));
+  return {
+    run: async () => void mapConcurrent(now, async (each) => pull(each), MACHINES_AT_ONCE),
+    onNodes: () => ({
+      afterActivation: async (name) => {
+        const machine = later.get(name);
+        if (machine && later.delete(name)) void pull(machine);
+      },
+    }),
+  };
+};
+
+/** For changes that keep the manifests of the nodes, whose images may differ from those of the cluster file. */
+export const prePullPodImages: Task = (input) => {
+  const byNode = new Map(input.changing.map((each) => [each.node.name, startingImages(each).map(fullImageName)]));
+  return planImages(input, (node) => byNode.get(node) ?? [], new Set(), undefined);
+};
+
+/** @param isNew machines that run no pods yet. @param pinned images that the kubelet must not delete */
+async function planImages(
+  { changing, machines, loaded }: TaskInput,
+  needed: (node: string) => readonly string[],
+  isNew: ReadonlySet<string>,
+  bundle: OfflineBundle | undefined,
+  pinned = needed,
+): Promise<PlannedTask> {
+  const starting = changing.filter((each) => isNew.has(each.node.name) || startingImages(each).length);
+  const checkNode = async (node: ManagedNode) => {
+    const look = await node.agent.images(needed(node.name), node.node.kubelet.criSocket, loaded.cluster);
+    return { node, look, copied: look.missing.filter((image) => bundle?.has(image, look.architecture)) };
+  };
+  const looks = await mapConcurrent(bundle ? machines : starting.map(({ node }) => node), checkNode, MACHINES_AT_ONCE);
+  const copies = looks.filter(({ copied }) => copied.length);
+  return {
+    step: 'pulling images',
+    obstacles: looks.flatMap(({ node, look: { problem } }) =>
+      problem === undefined || isNew.has(node.name) ? [] : [silentRuntime(node, problem)],
+    ),
+    warnings: findingLines(looks.flatMap(({ node, look }) => unavailableImages(node.name, look, bundle))),
+    ...(copies.length && {
+      part: {
+        label: 'images',
+        rows: textsByName(
+          copies.map(({ node, copied }) => [`${count(copied.length, 'image')} from the bundle`, node.name]),
+        ),
+        summary: [`images on ${count(copies.length, 'node')}`],
+        done: `images copied to ${copies.map(({ node }) => node.name).join(', ')}`,
+        data: { images: copies.map(({ node, copied }) => ({ node: node.name, images: copied })) },
+      },
+    }),
+    run: async ({ run }) => {
+      // again, because a container runtime may have been installed
+      const copyTo = async ({ node }: (typeof copies)[number]) =>
+        copyImages(run, bundle, await checkNode(node), pinned);
+      await mapConcurrent(copies, copyTo, MACHINES_AT_ONCE);
+      const incomplete = new Set(looks.flatMap(({ node, look: { missing } }) => (missing.length ? node.name : [])));
+      // containerd may need its new settings for that
+      const ready = changing.filter((each) => !changesRuntime(each));
+      const lacking = ready.filter(({ node: { name } }) => isNew.has(name) || incomplete.has(name));
+      await pullImages(lacking, run.warn);
+    },
+  };
+}
+
+/** Gets images onto a node, from the bundle or their registries. @throws BootstrapError `refused` if one is unavailable */
+export async function ensureImages(run: Run, cluster: Cluster, node: ManagedNode, images: readonly string[]) {
+  const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
+  const { criSocket } = node.node.kubelet;
+  const look = await node.agent.images(images.map(fullImageName), criSocket);
+  const copied = look.missing.filter((image) => bundle?.has(image, look.architecture));
+  await copyImages(run, bundle, { node, look, copied }, () => []);
+  const { missing, problem } = await node.agent.pull(images, criSocket);
+  const [first] = [...missing].map(([image, why]) => `${node.name}: ${image} is missing and cannot be pulled: ${why}`);
+  if (first ?? problem) throw new BootstrapError('refused', first ?? silentRuntime(node, problem ?? ''));
+}
+
+/** Copies images to a node and imports them. */
+async function copyImages(
+  run: Run,
+  bundle: OfflineBundle | undefined,
+  { node, look, copied }: { readonly node: ManagedNode; readonly look: NodeImages; readonly copied: readonly string[] },
+  needed: (node: string) => readonly string[],
+): Promise<void> {
+  if (!bundle || !node.packages || !copied.length) return;
+  const files = bundle.blobs(copied, look.architecture);
+  const total = bytesInWords(files.reduce((sum, { size }) => sum + size, 0));
+  await node.packages.copy(files, (bytes) =>
+    run.waiting(`${node.name}: copying images, ${bytesInWords(bytes)} of ${total}`),
+  );
+  run.waiting(`${node.name}: importing images`);
+  await node.packages.importImages(bundle.index(copied), needed(node.name), node.node.kubelet.criSocket);
+  run.note(`${count(copied.length, 'image')} imported (${total})`, node.name);
+}
+
+/**
+ * Pulls the images of all pods that will start while the old pods still run. The kubelet would pull them only after the old pods
+ * have stopped.
+ * @param warn called for images that may need the kubelet's credentials
+ * @throws BootstrapError `refused` with each image that cannot be pulled, and each container runtime that does not respond
+ */
+export async function pullImages(
+  machines: readonly Pick<ChangingNode, 'node' | 'plan'>[],
+  warn: (text: string) => void,
+): Promise<void> {
+  const problems = machines.map(async (machine): Promise<readonly { text: string; image?: string }[]> => {
+    const { name, agent, node } = machine.node;
+    const images = startingImages(machine);
+    if (!images.length) return [];
+    const { missing, problem } = await agent.pull(images, node.kubelet.criSocket);
+    if (problem !== undefined) return [{ text: silentRuntime(machine.node, problem) }];
+    return [...missing].flatMap(([image, why]) => {
+      const text = `${name}: ${image} is missing and cannot be pulled: ${why}`;
+      if (!IS_DENIED.test(why)) return [{ text, image }];
+      warn(`${text}; the kubelet may have credentials for it`);
+      return [];
+    });
+  });
+  const failed = (await Promise.all(problems)).flat();
+  if (!failed.length) return;
+  const lines = failed.map(({ text }) => text);
+  const isIPv6Only = machines.some(({ node }) => node.node.addresses.every((address) => familyOf(address) === 6));
+  const hint =
+    isIPv6Only && failed.some(({ image }) => image?.startsWith('ghcr.io/'))
+      ? 'ghcr.io has no IPv6 address: set spec.imageRepository to a registry that has one and these images'
+      : 'fix this, or the version or image in cluster.yaml, and run the command again';
+  throw new BootstrapError('refused', ['pods could not start, so nothing was changed', ...lines].join('\n'), { hint });
+}
+
+const silentRuntime = ({ name, node }: ManagedNode, problem: string): string =>
+  `${name}: the container runtime does not respond at ${node.kubelet.criSocket}: ${problem}`;

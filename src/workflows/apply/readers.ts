@@ -1,0 +1,69 @@
+import { unlessRejected } from '../../health/addons.ts';
+import type { Problem } from '../../health/causes/diagnose.ts';
+import { GENERATIONS_PATH } from '../../health/generations.ts';
+import type { ClusterObjects } from '../../render/cluster/object.ts';
+import { once } from '../../util/cache.ts';
+import { textAt } from '../../util/json.ts';
+import { compareAddons } from './finish/addons.ts';
+import { planMarks } from './finish/node-marks.ts';
+import type { ApiAccess, ApiInput, TaskInput } from './input.ts';
+import { buildDesiredObjects, compareObjects } from './objects/api-objects.ts';
+import type { PlannedWorkload } from './objects/workloads/plan.ts';
+import { planWorkloads } from './objects/workloads/plan.ts';
+import { comparePackages } from './prepare/package-changes.ts';
+import { findClosedFirewalls } from './repair/firewalld.ts';
+import type { PlannedHealth } from './repair/problems.ts';
+import { observeForPlan, selectUrgentProblems } from './repair/problems.ts';
+import type { Repair } from './repair/table.ts';
+import { planRepairs } from './repair/tasks.ts';
+/** What several tasks need for their plans. Each function reads the cluster when it is first called, and only once for each plan. */
+export interface ApiReaders {
+  /** Undefined if the run uses SSH, and no control-plane node is chosen: then no API objects change. */
+  desiredObjects(): ClusterObjects | undefined;
+  objectDiff(): ReturnType<typeof compareObjects>;
+  /** An annotation of the ConfigMap `kube-system/bootstrap`, without `bootstrap/`; '' if it is not set, or unknown. */
+  annotation(name: string): Promise<string>;
+  workloads(): Promise<readonly PlannedWorkload[]>;
+  addons(): ReturnType<typeof compareAddons>;
+  marks(): ReturnType<typeof planMarks>;
+}
+
+/** The same for tasks that have machines. */
+export interface Readers extends ApiReaders {
+  packages(): ReturnType<typeof comparePackages>;
+  closedFirewalls(): ReturnType<typeof findClosedFirewalls>;
+  health(): Promise<PlannedHealth>;
+  /** Those of `health` that `apply` must repair or report. */
+  problems(): Promise<readonly Problem[]>;
+  repairs(): Promise<readonly Repair[]>;
+}
+
+function createApiReaders(getInput: () => ApiInput): ApiReaders {
+  const readRecord = once(async () => getInput().api?.get(GENERATIONS_PATH).catch(unlessRejected));
+  return {
+    desiredObjects: once(() => buildDesiredObjects(getInput())),
+    objectDiff: once(() => compareObjects(getInput())),
+    annotation: async (name) => textAt(await readRecord(), 'metadata', 'annotations', `bootstrap/${name}`),
+    workloads: once(() => planWorkloads(getInput())),
+    addons: once(() => compareAddons(getInput())),
+    marks: once(() => planMarks(getInput())),
+  };
+}
+
+export function addApiReaders(given: ApiAccess): ApiInput {
+  const input: ApiInput = { ...given, read: createApiReaders(() => input) };
+  return input;
+}
+
+export function addReaders(given: Omit<TaskInput, 'read'>): TaskInput {
+  const read: Readers = {
+    ...createApiReaders(() => input),
+    packages: once(() => comparePackages(input)),
+    closedFirewalls: once(() => findClosedFirewalls(input)),
+    health: once(() => observeForPlan(input)),
+    problems: async () => selectUrgentProblems((await read.health()).problems),
+    repairs: once(() => planRepairs(input)),
+  };
+  const input: TaskInput = { ...given, read };
+  return input;
+}

@@ -1,0 +1,15 @@
+import { isUpToDate } from '../../../health/generations.ts';
+import { always, type Task } from '../task.ts';
+
+/** Records the cluster's generation on the control-plane nodes: afterwards, older copies of the cluster directory are rejected. */
+export const recordGeneration: Task = ({ connections, rendered: { trust }, generations: { records } }) => {
+  const behind = connections.controlPlane.filter(({ agent }) => {
+    const record = records.get(agent);
+    return record && !isUpToDate(trust, record);
+  });
+  return {
+    step: 'recording the generation on the nodes',
+    when: always,
+    run: () => Promise.all(behind.map(({ agent }) => agent.claim(trust.generations))),
+  };
+};

@@ -1,0 +1,123 @@
+import { retryFor } from '../../../clients/api-retry.ts';
+import type { Cluster } from '../../../config/cluster.ts';
+import type { Problem } from '../../../health/causes/diagnose.ts';
+import { DNS_PODS, deletePods, FLANNEL_PODS, PROXY_PODS } from '../../../health/network/pods.ts';
+import { mirrorPodOf } from '../../../health/pods/mirror-pod.ts';
+import { nodeNameOf, type Pod } from '../../../kubernetes/objects.ts';
+import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import type { TaskContext } from '../context.ts';
+import type { TaskInput } from '../input.ts';
+import { changingApi, deliverObjects } from '../objects/api-objects.ts';
+import { withOutcome } from './results.ts';
+import { repair, repairRun, stillDue } from './run.ts';
+import { idOf, lastingOverload, type Repair, repairsFor, stageOf } from './table.ts';
+
+/** The chosen nodes whose Node is missing, and registers during this run. */
+export const registering = async (input: TaskInput): Promise<readonly string[]> =>
+  (await input.read.problems()).flatMap(({ cause, node = '', causedBy, isAttempted }) =>
+    cause === 'node-missing' && input.chosen.has(node) && (causedBy?.isAttempted ?? isAttempted) ? node : [],
+  );
+
+const repairedKeys = (context: TaskContext): readonly string[] =>
+  withOutcome(context.change.repairs.results.values(), 'helped').map(({ problem }) => problem.key);
+
+/**
+ * Does the repairs that need the API, or whose problems only become visible after the others.
+ * @returns a function that takes the current problems, does each repair once, and returns whether it has done any
+ */
+export async function finishingRepairs(input: TaskInput, context: TaskContext) {
+  const registered = await registering(input);
+  const marks = input.read.desiredObjects()?.nodes.filter(({ node }) => registered.includes(node)) ?? [];
+  if (marks.length)
+    await deliverObjects(
+      context.run,
+      await changingApi(input),
+      { objects: [], nodes: marks },
+      { registerRetry: retryFor(scaled(30), context.signal) },
+    );
+  const { planned, results } = context.change.repairs;
+  const names = input.machines.map(({ name }) => name);
+  const isAllowed = (each: Repair) =>
+    each.isFollowUp ||
+    (stageOf(each) === 'network'
+      ? registered.includes(each.node) ||
+        planned.some((other) => other.node === each.node && stageOf(other) === 'network')
+      : planned.some((other) => idOf(other) === idOf(each)));
+  const isOpen = (each: Repair) => !results.has(idOf(each));
+  const slow = lastingOverload(
+    (await input.read.health()).problems,
+    repairedKeys(context),
+    input.changing.map(({ plan }) => plan),
+  );
+  const restarted = new Set<string>();
+  return async (all: readonly Problem[], own: readonly Problem[]): Promise<boolean> => {
+    const found = repairsFor([...all, ...slow], names).filter(
+      (each) => own.includes(each.problem) && isAllowed(each) && isOpen(each),
+    );
+    const [first] = found;
+    const due = found.filter((each) => first && stageOf(each) === stageOf(first));
+    await repair(repairRun(input, context), due, all);
+    if (due.length) return true;
+    for (const pods of crashedWorkloads(input.loaded.cluster, own))
+      if (input.controlPlane && !restarted.has(pods.labelSelector)) {
+        restarted.add(pods.labelSelector);
+        await restartCrashed(input, context, pods);
+      }
+    return false;
+  };
+}
+
+/** The built-in workloads that fail. */
+function crashedWorkloads({ dns, proxy, networking }: Cluster, problems: readonly Problem[]) {
+  const fails = (workload: string) => problems.some((each) => each.crashedWorkload === workload && !each.isTransient);
+  return [
+    ...(!dns.disabled && fails('CoreDNS') ? [DNS_PODS] : []),
+    ...(!proxy.disabled && fails('kube-proxy') ? [PROXY_PODS] : []),
+    ...(networking.plugin === 'flannel' && fails('flannel') ? [FLANNEL_PODS] : []),
+  ];
+}
+
+/** Deletes the pods that have crashed and serve nothing. A new pod starts without the kubelet's back-off. */
+async function restartCrashed(input: TaskInput, context: TaskContext, pods: typeof DNS_PODS): Promise<void> {
+  const api = await changingApi(input);
+  const hasCrashed = (pod: Pod) => !mirrorPodOf(pod).ready && mirrorPodOf(pod).restarts > 0;
+  const found = await api.list(pods.path, { query: { labelSelector: pods.labelSelector } });
+  for (const node of new Set(found.filter(hasCrashed).map(nodeNameOf))) {
+    const isMeant = (pod: Pod) => nodeNameOf(pod) === node && hasCrashed(pod);
+    await disruptNode(context, { node, begin: only((permit) => deletePods(permit, api, pods, isMeant)) });
+  }
+}
+
+/**
+ * Ends the repairs of a run: reports those that were no longer needed, and deletes the records of failed ones whose problem is gone.
+ * @param problems those that are left
+ * @throws BootstrapError `refused` if a repair of the plan is still needed, but was not safe
+ */
+export async function endRepairs(input: TaskInput, context: TaskContext, problems: readonly Problem[]): Promise<void> {
+  const { planned, results, refusals } = context.change.repairs;
+  const isLeft = (key: string) => problems.some((each) => each.key === key);
+  const settled = [...results.values()].map(({ repair }) => repair.problem.key);
+  const unused = planned.filter(({ problem }) => !settled.includes(problem.key));
+  stillDue(repairRun(input, context), unused, problems);
+  const seen = await input.read.health();
+  const repaired = repairedKeys(context);
+  const failedOn = withOutcome(results.values(), 'did-not-help').map(({ node }) => node);
+  for (const { name, agent } of input.machines) {
+    const recorded = input.surveyed.get(name)?.facts.failedRepairs ?? [];
+    const kept = recorded.filter(
+      ({ problem }) => seen.problems.some(({ key }) => key === problem) && !repaired.includes(problem),
+    );
+    if (kept.length < recorded.length && !failedOn.includes(name)) await agent.noteRepairs(kept).catch(unlessOfNode);
+  }
+  for (const each of planned) {
+    const refusal = refusals.get(idOf(each));
+    if (refusal && isLeft(each.problem.key)) throw refusal;
+  }
+}
+
+/** The next run deletes the record. */
+function unlessOfNode(error: unknown): void {
+  if (!(error instanceof BootstrapError)) throw error;
+}

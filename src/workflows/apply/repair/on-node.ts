@@ -1,0 +1,88 @@
+import { readContainers } from '../../../health/containers.ts';
+import { failingComponents, failingKubelet } from '../../../health/failing-processes.ts';
+import type { ManagedNode } from '../../../health/managed-node.ts';
+import { deletePods, FLANNEL_PODS } from '../../../health/network/pods.ts';
+import { COMPONENTS_WITH_HEALTH } from '../../../health/node-client.ts';
+import { runtimeOf } from '../../../health/node-state.ts';
+import { SETUP_MS } from '../../../health/status/flannel.ts';
+import { isServing, isTerminating, nodeNameOf } from '../../../kubernetes/objects.ts';
+import type { Permit } from '../../../machines/permit.ts';
+import { readyApi } from '../../../operation/connections.ts';
+import { POD_COMPONENTS } from '../../../render/layout.ts';
+import type { Pending } from '../../../util/failed-check.ts';
+import { type CheckResult, checkResult, waitFor } from '../../../util/wait.ts';
+import type { TaskInput } from '../input.ts';
+import { changingApi } from '../objects/api-objects.ts';
+import { type NodeRepair, type Repair, stageOf, subjectOf, unitOf } from './table.ts';
+
+/** Does the repairs of a node, without any check. @returns the pods that the node has spared, because they work again */
+export async function carryOut(
+  input: TaskInput,
+  { name, agent }: ManagedNode,
+  { operations, repairs, pods }: NodeRepair,
+  permit: Permit,
+): Promise<readonly string[]> {
+  const [unit = ''] = repairs.filter((each) => stageOf(each) === 'runtime').map(unitOf);
+  if (operations.has('start-runtime')) await agent.startRuntime(unit);
+  if (operations.has('restart-runtime')) await permit.use(agent).restartRuntime(unit);
+  if (operations.has('renew-kubelet')) await permit.use(agent).renewKubelet();
+  const words = pods.map(({ pod, ifDown }) => (ifDown ? `${pod}:${ifDown}` : pod));
+  const spared = operations.has('restart-kubelet') ? await permit.use(agent).restartProcesses(words) : [];
+  if (operations.has('reset-pod-network')) await permit.use(agent).resetPodNetwork();
+  if (operations.has('restart-flannel'))
+    await deletePods(permit, await changingApi(input), FLANNEL_PODS, (pod) => nodeNameOf(pod) === name.toLowerCase());
+  return spared;
+}
+
+/** Whether a process that did not respond in time does so within these seconds, with any result. Then it is only busy. */
+export async function responds(
+  { connections }: TaskInput,
+  node: ManagedNode,
+  repair: Repair,
+  options: { readonly seconds: number; readonly signal: AbortSignal },
+): Promise<boolean> {
+  const client = connections.nodeClients.get(node.name);
+  const subject = subjectOf(repair);
+  const served = COMPONENTS_WITH_HEALTH.find((each) => each === subject);
+  const isSilent = async (): Promise<boolean> => {
+    if (stageOf(repair) === 'runtime') return (await runtimeOf(node)).problem !== undefined;
+    if (served) return (await client?.health(served, options.seconds))?.problem === 'timeout';
+    if (subject === 'etcd') return !(await client?.etcd('answers'))?.status;
+    if (subject === 'kubelet') return (await failingKubelet(node)).some(({ timedOut }) => timedOut);
+    return (await readContainers(node)).frozen.has(subject);
+  };
+  const look = async () => checkResult((await isSilent()) ? ['a response'] : []);
+  return !(await waitFor(look, { ...options, pauseMs: 1000 })).length;
+}
+
+/** Records the state of the node before its repair. @returns a check of what has restarted, which fails if that crashes again */
+export async function restartCheck(input: TaskInput, node: ManagedNode, { repairs, pods }: NodeRepair) {
+  const stages = repairs.map(stageOf);
+  if (stages.includes('network')) return flannelCheck(input, node);
+  if (stages.includes('runtime'))
+    return async (): Promise<CheckResult<Pending>> => checkResult([(await runtimeOf(node)).problem ?? []].flat());
+  const before = new Map((await node.agent.pods()).map(({ uid, restarts }) => [uid, restarts]));
+  const names = [...pods.map(({ pod }) => pod), ...repairs.map(subjectOf)];
+  const client = input.connections.nodeClients.get(node.name);
+  const components = POD_COMPONENTS.filter((component) => names.includes(component));
+  return async (): Promise<CheckResult<Pending>> => {
+    const pending = [...(client ? await failingComponents(client, components) : []), ...(await failingKubelet(node))];
+    if (!pending.length) return { kind: 'good' };
+    const isOwn = (pod: string) => repairs.some((each) => pod === `${subjectOf(each)}-${node.name.toLowerCase()}`);
+    const hasCrashed = (await node.agent.pods()).some(
+      ({ pod, uid, restarts }) => isOwn(pod) && restarts > (before.get(uid) ?? 0) + 1,
+    );
+    return { kind: hasCrashed ? 'failed' : 'pending', pending };
+  };
+}
+
+/** What flannel sets up is checked only after its pod has been ready for a while. */
+function flannelCheck({ connections, signal }: TaskInput, { name }: ManagedNode) {
+  const query = { labelSelector: FLANNEL_PODS.labelSelector, fieldSelector: `spec.nodeName=${name.toLowerCase()}` };
+  let since: number | undefined;
+  return async (): Promise<CheckResult<Pending>> => {
+    const pods = await (await readyApi(connections)).list(FLANNEL_PODS.path, { query, signal });
+    since = pods.some((pod) => isServing(pod) && !isTerminating(pod)) ? (since ?? performance.now()) : undefined;
+    return checkResult(since !== undefined && performance.now() - since > SETUP_MS ? [] : ['the new pod of flannel']);
+  };
+}

@@ -1,0 +1,139 @@
+import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
+import type { CauseName } from '../../../health/causes/table.ts';
+import { type NodeState, runtimeOf } from '../../../health/node-state.ts';
+import { statusOf } from '../../../health/status/status-of.ts';
+import { anyApi, readyApi } from '../../../operation/connections.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../../util/wait.ts';
+import { type HealthInput, observeHealth } from '../../observe-health.ts';
+import type { TaskContext } from '../context.ts';
+import type { TaskInput } from '../input.ts';
+
+/** The plan and its warnings report them. */
+const IN_PLAN: readonly CauseName[] = ['nothing-applied', 'never-applied', 'first-revision-failed', 'stray'];
+
+/** Whether `apply` must repair a cause, or report it. The other warnings are left to `status`. */
+const isUrgent = (cause: Problem, all: readonly Problem[]): boolean =>
+  IN_PLAN.includes(cause.cause)
+    ? cause.cause === 'stray' && all.some(({ causedBy }) => causedBy === cause)
+    : cause.severity === 'error' || cause.hasFailedRepair || (cause.action !== undefined && cause.action !== 'plan');
+
+/** All problems, by the checks of `status`. */
+export interface Observed {
+  readonly problems: readonly Problem[];
+  readonly nodes: readonly NodeState[];
+}
+
+async function observe(input: TaskInput, { api, quick }: Pick<HealthInput, 'api' | 'quick'>): Promise<Observed> {
+  const { loaded, connections, machines, rendered } = input;
+  const isKnown = (name: string) => connections.nodeClients.has(name) || connections.unreachable.has(name);
+  const chosen = new Set([
+    ...loaded.cluster.controlPlaneNodes.map(({ name }) => name).filter(isKnown),
+    ...machines.map(({ name }) => name),
+  ]);
+  const observed = await observeHealth({ ...input, chosen, api, quick });
+  return { problems: statusOf(observed, rendered.fileSets, Date.now(), input.retry).problems, nodes: observed.nodes };
+}
+
+const findReadyApi = ({ connections }: TaskInput) => readyApi(connections, 0).catch(() => undefined);
+
+/** The causes that `apply` must repair or report, each followed by its consequences. */
+export function selectUrgentProblems(problems: readonly Problem[], { withTransient = false } = {}): readonly Problem[] {
+  return problems.filter((each) => {
+    const cause = each.causedBy ?? each;
+    return isUrgent(cause, problems) || (withTransient && cause.isTransient);
+  });
+}
+
+/** Also checks the pod network, and looks for causes. */
+export const observeThoroughly = async (input: TaskInput): Promise<Observed> =>
+  observe(input, { api: await findReadyApi(input) });
+
+/** A healthy cluster only gets the quick checks. */
+export async function observeQuickly(input: TaskInput): Promise<Observed> {
+  const quick = await observe(input, { api: await findReadyApi(input), quick: { facts: () => undefined } });
+  return selectUrgentProblems(quick.problems).length ? observeThoroughly(input) : quick;
+}
+
+/** The problems of these nodes and of the control plane, with all checks. */
+export async function problemsOn(input: TaskInput, nodes: readonly string[]): Promise<readonly Problem[]> {
+  const isSelected = ({ name }: { readonly name: string }) => nodes.includes(name);
+  const connections = { ...input.connections, workers: input.connections.workers.filter(isSelected) };
+  return (await observeThoroughly({ ...input, connections, machines: input.machines.filter(isSelected) })).problems;
+}
+
+/** Whether something is wrong that the quick checks do not see. */
+async function hasHiddenProblem({ machines, surveyed, read }: TaskInput): Promise<boolean> {
+  if ([...surveyed.values()].some(({ facts }) => facts.failedRepairs)) return true;
+  const running = machines.filter(({ name }) => surveyed.get(name)?.facts.current !== undefined);
+  const [diff, runtimes] = await Promise.all([
+    // a later task reports its error
+    read.objectDiff().catch(() => undefined),
+    mapConcurrent(running, runtimeOf, MACHINES_AT_ONCE),
+  ]);
+  if (runtimes.some(({ problem }) => problem !== undefined)) return true;
+  const missing = diff?.changes.filter(({ kind }) => kind === 'create') ?? [];
+  return missing.some(({ ref }) => ref?.kind === 'Deployment' || ref?.kind === 'DaemonSet');
+}
+
+export interface PlannedHealth {
+  readonly problems: readonly Problem[];
+  /** `performance.now()` when they were read. */
+  readonly at: number;
+}
+
+export async function observeForPlan(input: TaskInput): Promise<PlannedHealth> {
+  const { controlPlane, connections, surveyed, generations } = input;
+  const at = performance.now();
+  if (generations.outdated || controlPlane?.plan.mode === 'first-boot') return { problems: [], at };
+  // the API servers have just been checked, which takes long while they fail
+  const api = controlPlane ? input.api : await anyApi(connections);
+  const hasFailedApi = controlPlane && controlPlane.survey.view.readyApis.size < connections.controlPlane.length;
+  if (hasFailedApi) return { ...(await observe(input, { api })), at };
+  const [{ problems }, isSuspect] = await Promise.all([
+    observe(input, { api, quick: { facts: (node) => surveyed.get(node)?.facts } }),
+    hasHiddenProblem(input),
+  ]);
+  if (!isSuspect && !selectUrgentProblems(problems).length) return { problems, at };
+  return { ...(await observe(input, { api })), at };
+}
+
+/** Milliseconds for which the observations of the plan count as current. */
+const CURRENT_MS = 5000;
+
+/** The problems of the plan, and those since then: the confirmation prompt may have waited for hours. */
+export async function currentProblems(input: TaskInput): Promise<readonly Problem[]> {
+  const { problems, at } = await input.read.health();
+  if (performance.now() - at < CURRENT_MS) return problems;
+  return [...problems, ...(await observeQuickly(input)).problems];
+}
+
+export const causesIn = (problems: readonly Problem[]): readonly Problem[] =>
+  problems.filter(({ causedBy }) => !causedBy);
+
+/** Seconds for an election, or for an API server that has lost its etcd member for a moment. */
+const RETURN_SECONDS = 15;
+
+/** @throws BootstrapError `failed` with the causes and their repairs, if etcd has no quorum or no API server is ready */
+export async function rejectIfDown(input: TaskInput, { signal, times }: TaskContext): Promise<void> {
+  const { cluster } = input.loaded;
+  const { observer, nodeClients } = input.connections;
+  // an unreachable node may have both
+  const isComplete = nodeClients.size === cluster.controlPlaneNodes.length;
+  const look = async () => {
+    const { etcd, readyApis } = await observer.cluster();
+    const hasQuorum = cluster.etcd.kind !== 'local' || etcd.healthy.size > 0 || readyApis.size > 0;
+    return checkResult(!hasQuorum ? ['etcd has no quorum'] : readyApis.size ? [] : ['no API server is ready']);
+  };
+  if (!nodeClients.size || !isComplete) return;
+  const [down] = await waitFor(look, { seconds: Math.min(scaled(RETURN_SECONDS), times.readySeconds), signal });
+  if (down === undefined) return;
+  const lines = causesIn(selectUrgentProblems((await observeThoroughly(input)).problems)).flatMap((each) => [
+    `  ${withSubject(each)}`,
+    `    what to do: ${each.hint}`,
+  ]);
+  const message = [`the control plane of ${cluster.name} is down: ${down}`, ...lines].join('\n');
+  throw new BootstrapError('failed', message, { hint: '`bootstrap status` shows more' });
+}

@@ -1,0 +1,298 @@
+import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
+import { readContainers } from '../../../health/containers.ts';
+import { factsRequest, type ManagedNode } from '../../../health/managed-node.ts';
+import { withNodeLocks } from '../../../machines/node-locks.ts';
+import type { Permit } from '../../../machines/permit.ts';
+import { passGates } from '../../../rollout/control-plane/gates.ts';
+import { type DisruptiveStep, disruptNode, only, runAction } from '../../../rollout/disrupt-node.ts';
+import { takeSteps } from '../../../rollout/take-steps.ts';
+import { atOnce } from '../../../rollout/workers/plan.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError, errorTextOn } from '../../../util/errors.ts';
+import type { Pending } from '../../../util/failed-check.ts';
+import { isoSeconds, listed, secondsText } from '../../../util/text.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { type CheckResult, checkResult } from '../../../util/wait.ts';
+import type { TaskContext } from '../context.ts';
+import type { TaskInput } from '../input.ts';
+import { carryOut, responds, restartCheck } from './on-node.ts';
+import { problemsOn } from './problems.ts';
+import { isOnlyStart, type Outcome, type RepairResult, withOutcome } from './results.ts';
+import { byNode, idOf, isDown, type NodeRepair, onNode, REPAIRS, type Repair, repairsFor, subjectOf } from './table.ts';
+
+/** Seconds for a restarted process to become healthy. */
+export const REPAIR_SECONDS = scaled(90);
+/** Seconds in which a process that did not respond can show that it was only busy. */
+const PATIENCE_SECONDS = scaled(30);
+/** The same for one that is frozen: tools that limit its CPU stop it again and again. */
+const THAW_SECONDS = scaled(10);
+/** Milliseconds for which an observation counts as made just now. */
+const JUST_NOW_MS = 1000;
+
+/** The repairs of one run. */
+export interface RepairLog {
+  /** Those that the plan has shown. Commands without the phase `repair` only do follow-ups. */
+  readonly planned: Repair[];
+  readonly results: Map<string, RepairResult>;
+  /** Why the cluster could not do without a node, by repair. */
+  readonly refusals: Map<string, BootstrapError>;
+}
+
+/** What a repair needs of the run. `look` observes the problems of these nodes and of the control plane. */
+interface RepairRun {
+  readonly input: TaskInput;
+  readonly context: TaskContext;
+  readonly look: (nodes: readonly string[]) => Promise<readonly Problem[]>;
+}
+
+export const repairRun = (input: TaskInput, context: TaskContext): RepairRun => ({
+  ...{ input, context },
+  look: (nodes) => problemsOn(input, nodes),
+});
+
+function settle({ context }: RepairRun, repairs: readonly Repair[], outcome: Outcome, why?: string): void {
+  const { results, refusals } = context.change.repairs;
+  for (const repair of repairs) {
+    results.set(idOf(repair), { repair, outcome });
+    refusals.delete(idOf(repair));
+    if (why !== undefined) context.run.note(`${subjectOf(repair)} is not restarted: ${why}`, repair.node);
+  }
+  context.results.repairs = [...results.values()];
+}
+
+/** Drops the repairs that these problems no longer call for. @returns the others, with their current problems */
+export function stillDue(run: RepairRun, repairs: readonly Repair[], problems: readonly Problem[]): readonly Repair[] {
+  const now = repairsFor(problems, [...new Set(repairs.map(({ node }) => node))]);
+  return repairs.flatMap((planned) => {
+    const same = now.find((each) => idOf(each) === idOf(planned));
+    if (same) return same;
+    const other = problems.find(({ key, isTransient }) => key === planned.problem.key && !isTransient);
+    const why = other ? `the problem has changed (${withSubject(other.causedBy ?? other)})` : 'the problem is gone';
+    settle(run, [planned], 'dropped', why);
+    return [];
+  });
+}
+
+const machineOf = ({ machines }: TaskInput, name: string): ManagedNode =>
+  machines.find((each) => each.name === name) as ManagedNode;
+
+/**
+ * Does these repairs, as far as they are still needed. What is stopped starts in parallel; everything else takes one node at a time.
+ * @param known problems that were just observed
+ * @throws BootstrapError if `--gate` fails. If the cluster cannot do without a node, that is recorded in the `RepairLog`
+ */
+export async function repair(run: RepairRun, wanted: readonly Repair[], known?: readonly Problem[]): Promise<void> {
+  if (!wanted.length) return;
+  const { input, context } = run;
+  const { gate, maxUnavailable } = context.times;
+  const problems = known ?? (await run.look(wanted.map(({ node }) => node)));
+  const at = performance.now();
+  const all = byNode(stillDue(run, wanted, problems));
+  const isControlPlane = ({ node }: NodeRepair) => input.connections.nodeClients.has(node);
+  const stepOf = (each: NodeRepair, work: () => Promise<unknown>) => ({
+    node: each.node,
+    take: async () => {
+      // the control-plane nodes are already locked
+      await withNodeLocks(isControlPlane(each) ? [] : [machineOf(input, each.node)], context.run.who, work);
+      return { kind: 'done' } as const;
+    },
+  });
+
+  // without a quorum, no member becomes healthy before another one has started
+  const lacksQuorum = problems.some(({ code, severity }) => code === 'etcd-quorum' && severity === 'error');
+  const isStart = (each: NodeRepair) =>
+    each.repairs.every(isOnlyStart) || (lacksQuorum && isControlPlane(each) && each.repairs.every(isDown));
+  const worthwhile = async ({ node, repairs }: NodeRepair) => onNode(node, await worthTrying(run, repairs));
+  const starts = await Promise.all(all.filter(isStart).map(worthwhile));
+  const begun: Begun[] = [];
+  const start = async (each: NodeRepair) => begun.push(...(await begin(run, each, problems, () => gate === undefined)));
+  const most = gate ? 1 : maxUnavailable ? atOnce(starts.length, maxUnavailable) : MACHINES_AT_ONCE;
+  const startSteps = starts.map((each) => stepOf(each, () => start(each)));
+  await takeSteps(startSteps, context.signal, most);
+  await mapConcurrent(begun, (each) => confirm(run, each), MACHINES_AT_ONCE);
+
+  const restart = async (each: NodeRepair) => {
+    const own = await worthwhile(each);
+    // the node itself checks that a process is still frozen
+    const isCurrent = () =>
+      gate === undefined &&
+      (performance.now() - at < JUST_NOW_MS || own.repairs.every(({ state }) => state === 'frozen'));
+    for (const made of await begin(run, own, problems, isCurrent)) await confirm(run, made);
+  };
+  const restarts = all.filter((each) => !isStart(each));
+  const steps = (some: readonly NodeRepair[]) => some.map((each) => stepOf(each, () => restart(each)));
+  const workers = restarts.filter((each) => !isControlPlane(each));
+  await takeSteps(steps(restarts.filter(isControlPlane)), context.signal);
+  await takeSteps(steps(workers), context.signal, atOnce(workers.length, maxUnavailable ?? { nodes: 1 }));
+}
+
+/** Leaves out what has not helped on another node, and processes that respond after all. */
+async function worthTrying(run: RepairRun, repairs: readonly Repair[]): Promise<readonly Repair[]> {
+  const { input, context } = run;
+  const failed = withOutcome(context.change.repairs.results.values(), 'did-not-help');
+  const kept = repairs.map(async (each): Promise<readonly Repair[]> => {
+    const { node, state, problem } = each;
+    const isSame = ({ cause, component }: Problem) => cause === problem.cause && component === problem.component;
+    const other = isDown(each) ? undefined : failed.find((tried) => isSame(tried.problem))?.node;
+    if (other !== undefined) {
+      settle(run, [each], 'skipped', `that has not helped on ${other}`);
+      return [];
+    }
+    if (state !== 'silent' && state !== 'frozen') return [each];
+    const seconds = Math.min(state === 'frozen' ? THAW_SECONDS : PATIENCE_SECONDS, context.times.readySeconds);
+    const options = { seconds, signal: context.signal };
+    context.run.waiting(`waiting ${secondsText(options.seconds)} for ${subjectOf(each)} on ${node} to respond`);
+    if (!(await responds(input, machineOf(input, node), each, options))) return [each];
+    settle(run, [each], 'dropped', 'it no longer hangs, or was only slow');
+    return [];
+  });
+  const left = (await Promise.all(kept)).flat();
+  const isOfDropped = ({ problem }: Repair) =>
+    repairs.some((each) => each.problem === problem.causedBy && !left.includes(each));
+  settle(run, left.filter(isOfDropped), 'dropped');
+  return left.filter((each) => !isOfDropped(each));
+}
+
+/** Repairs that were made on a node, and the check of what has restarted. */
+interface Begun extends Pick<NodeRepair, 'node' | 'repairs'> {
+  readonly isReady: () => Promise<CheckResult<Pending>>;
+}
+
+/** Passes the gates, looks again, and acts. @returns nothing if it has not acted */
+async function begin(
+  run: RepairRun,
+  planned: NodeRepair,
+  known: readonly Problem[],
+  isCurrent: () => boolean,
+): Promise<readonly Begun[]> {
+  const { input, context } = run;
+  const { node } = planned;
+  if (!planned.repairs.length) return [];
+  const machine = machineOf(input, node);
+  let [own, problems] = [planned, known];
+  const lookAgain = async () => {
+    problems = await run.look([node]);
+    own = onNode(node, stillDue(run, own.repairs, problems));
+    return own.repairs.length > 0;
+  };
+  let isUnsafe = false;
+  const passGate = () =>
+    passGates(context, node, gatesOf(input, own, problems)).catch((error: unknown) => {
+      isUnsafe = true;
+      throw error;
+    });
+  const stopsEtcd = planned.operations.has('restart-runtime') || planned.pods.some(({ pod }) => pod === 'etcd');
+  const hasGates = planned.needsGates && input.connections.nodeClients.has(node);
+  const begun: Begun[] = [];
+  const act = async (permit: Permit) => {
+    const isReady = await restartCheck(input, machine, own);
+    const repairs = noteMade(run, own, await carryOut(input, machine, own, permit));
+    if (repairs.length) begun.push({ node, repairs, isReady });
+  };
+  const step: DisruptiveStep = {
+    node,
+    controlPlane: hasGates ? { context, stopsEtcd, passGate } : undefined,
+    isNeeded: async () => isCurrent() || lookAgain(),
+    begin: only((permit) => act(permit).catch((error: unknown) => afterError(run, own, error))),
+  };
+  try {
+    await disruptNode(context, step);
+  } catch (error) {
+    if (!isUnsafe || !(error instanceof BootstrapError) || error.code !== 'refused') throw error;
+    await lookAgain();
+    settle(run, own.repairs, 'skipped');
+    for (const each of own.repairs) context.change.repairs.refusals.set(idOf(each), error);
+  }
+  return begun;
+}
+
+function gatesOf({ connections, loaded }: TaskInput, { node, pods }: NodeRepair, problems: readonly Problem[]) {
+  const hasStaleMount = (name: string | undefined) =>
+    problems.some((each) => each.node === name && each.component === 'etcd' && each.repair?.isStuck);
+  const failing = problems.filter(({ code, component }) => component === 'etcd' || code === 'unreachable');
+  // if another member has failed, the quorum may depend on the connections that this one still has
+  const isStuck = hasStaleMount(node) && failing.every((each) => each.node === undefined || hasStaleMount(each.node));
+  return {
+    controlPlane: connections.controlPlane,
+    nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name),
+    isStuck,
+    needsOtherApi: !isStuck && pods.some(({ pod, ifDown }) => pod === 'kube-apiserver' && !ifDown),
+  };
+}
+
+/** @param spared pods that were found working at the last moment. @returns the repairs that were made */
+function noteMade(run: RepairRun, { node, repairs }: NodeRepair, spared: readonly string[]): readonly Repair[] {
+  const isSpared = (each: Repair) => each.state === 'frozen' && spared.includes(subjectOf(each));
+  settle(run, repairs.filter(isSpared), 'dropped', 'it is no longer frozen');
+  const made = repairs.filter((each) => !isSpared(each));
+  // until `confirm` has seen the result: the history must list it also after an interruption
+  settle(run, made, 'helped');
+  const verb = made.every(isOnlyStart) ? 'started' : 'restarted';
+  if (made.length) run.context.run.note(`${listed([...new Set(made.map(subjectOf))], 5)} ${verb}`, node);
+  return made;
+}
+
+/** A repair that fails must not prevent the other changes. */
+async function afterError(run: RepairRun, { node, repairs }: NodeRepair, error: unknown): Promise<void> {
+  if (run.context.signal.aborted || !(error instanceof BootstrapError) || error.code !== 'failed') throw error;
+  await noteFailed(run, node, repairs, `${node} could not be repaired: ${errorTextOn(node, error)}`);
+}
+
+/** Waits until the restarted processes are healthy, and the problem has disappeared. */
+async function confirm(run: RepairRun, { node, repairs, isReady }: Begun): Promise<void> {
+  const { context } = run;
+  let problems: readonly Problem[] = [];
+  const isBack =
+    ({ action, problem }: Repair) =>
+    (each: Problem) =>
+      each.key === problem.key && each.repair?.action === action && (each.causedBy ?? each).isAttempted;
+  const check = async (): Promise<CheckResult<Pending>> => {
+    const seen = await isReady();
+    if (seen.kind !== 'good') return seen;
+    problems = await run.look([node]);
+    const left = problems.filter((each) => repairs.some((repair) => isBack(repair)(each)));
+    return checkResult(left.map(({ what }) => what));
+  };
+  const seconds = Math.min(REPAIR_SECONDS, context.times.readySeconds);
+  if (!(await runAction(context, node, { isReady: check, seconds })).length) return;
+  problems = await run.look([node]);
+  // a process that was down may now fail because of something else: that is left to the last task
+  const fails = (repair: Repair) => (each: Problem) =>
+    isBack(repair)(each) || (each.key === repair.problem.key && !each.causedBy);
+  const failed = repairs.filter((repair) => !isDown(repair) || problems.some(fails(repair)));
+  if (failed.length)
+    await noteFailed(run, node, failed, `${node}: the restart of ${listed(failed.map(subjectOf))} has not helped`);
+}
+
+async function noteFailed(run: RepairRun, node: string, repairs: readonly Repair[], what: string): Promise<void> {
+  const { input, context } = run;
+  settle(run, repairs, 'did-not-help');
+  context.run.warn(what, '`bootstrap apply` does not repeat it, unless you add --retry');
+  const machine = machineOf(input, node);
+  const added = repairs.map(({ action, problem }) => ({ action, problem: problem.key, at: isoSeconds(Date.now()) }));
+  try {
+    const { failedRepairs = [] } = await machine.agent.facts(factsRequest(machine));
+    const others = failedRepairs.filter(({ problem }) => added.every((each) => each.problem !== problem));
+    await machine.agent.noteRepairs([...others, ...added]);
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    context.run.warn(`${node} cannot record that, so the next run may repeat it: ${errorTextOn(node, error)}`);
+  }
+}
+
+/** Does repairs within the step of a node that has just got its files. That step has passed the gates, and checks the result. */
+export async function repairWithinStep(run: RepairRun, node: string, wanted: readonly Repair[], permit: Permit) {
+  if (!wanted.length) return;
+  const machine = machineOf(run.input, node);
+  const containers = await readContainers(machine);
+  const remains = (each: Repair) => REPAIRS[each.action].remains?.(each, containers) !== false;
+  const { results } = run.context.change.repairs;
+  settle(
+    run,
+    wanted.filter((each) => !remains(each) && !results.has(idOf(each))),
+    'dropped',
+    'the problem is gone',
+  );
+  const own = onNode(node, wanted.filter(remains));
+  if (own.repairs.length) noteMade(run, own, await carryOut(run.input, machine, own, permit));
+}

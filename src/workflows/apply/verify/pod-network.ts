@@ -1,0 +1,135 @@
+import {
+  type ObjectApi,
+  pendingIfSilent,
+  type RetryOptions,
+  readObject,
+  retryFor,
+} from '../../../clients/api-retry.ts';
+import { watchObjects } from '../../../clients/api-watch.ts';
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import { allNodes, type Cluster } from '../../../config/cluster.ts';
+import { diagnose, type Problem, withSubject } from '../../../health/causes/diagnose.ts';
+import { annotateRecord, recordAnnotation } from '../../../health/generations.ts';
+import { observePodNetwork } from '../../../health/network/findings.ts';
+import { DNS_PODS } from '../../../health/network/pods.ts';
+import { withoutPodNetwork } from '../../../health/network/probe.ts';
+import { hasSchedulableNode, isSchedulable } from '../../../health/schedulable.ts';
+import { PATHS } from '../../../kubernetes/objects.ts';
+import { type Connections, readyApi } from '../../../operation/connections.ts';
+import { SETTLE_MS } from '../../../rollout/step.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { anyTimedOut, type Pending, pendingText } from '../../../util/failed-check.ts';
+import { count } from '../../../util/text.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { type CheckResult, waitFor } from '../../../util/wait.ts';
+import type { TaskContext } from '../context.ts';
+import type { TaskInput } from '../input.ts';
+import { always, type Task } from '../task.ts';
+
+/** Seconds after which errors that need a user's action stop the wait. Crashed containers get a few restarts. */
+const GIVE_UP_SECONDS = scaled(120);
+
+/** Annotates the ConfigMap `kube-system/bootstrap` until pods can use a new cluster: the next `apply` continues to wait. */
+const PENDING = 'pod-network';
+
+/** Makes every `apply` check the pod network, until the check has passed. */
+export async function schedulePodNetworkCheck(api: ObjectApi, retry: RetryOptions): Promise<void> {
+  await annotateRecord(api, PENDING, 'pending', retry);
+}
+
+async function lacksPodNetwork(api: ObjectApi, retry: RetryOptions): Promise<boolean> {
+  const nodes = await readObject(api, PATHS.nodes.list, 'the nodes', retry);
+  return withoutPodNetwork(nodes?.items ?? []).length > 0;
+}
+
+/** Waits until the pods of a new cluster can run, and finds out whether there is a node for them. */
+export const awaitFirstPods: Task = (input) => ({
+  when: always,
+  run: async (context) => {
+    context.results.lacksPodNetwork = await awaitPodNetwork(context, input);
+    context.results.lacksSchedulableNode = await lacksSchedulableNode(input.loaded.cluster, input.connections);
+  },
+});
+
+/** Whether all nodes have taints, also those that are not in the cluster file; false if that is unknown. */
+async function lacksSchedulableNode(cluster: Cluster, connections: Connections): Promise<boolean> {
+  if (!cluster.controlPlaneNodes.length || cluster.workers.some(({ taints }) => isSchedulable(taints))) return false;
+  const list = async () => (await readyApi(connections, 0)).list(PATHS.nodes.all, { signal: connections.signal });
+  return list().then(
+    (nodes) => !hasSchedulableNode(nodes),
+    () => false,
+  );
+}
+
+/**
+ * Waits until the pods of a new cluster can run, or reports why they cannot.
+ * @returns whether there is no pod network and the cluster file does not install one
+ * @throws BootstrapError `failed` with each problem
+ */
+async function awaitPodNetwork(
+  { run, times, plan }: TaskContext,
+  { loaded, chosen, connections }: TaskInput,
+): Promise<boolean> {
+  const { cluster } = loaded;
+  const isFirstBoot = plan.mode === 'first-boot';
+  if (!cluster.controlPlaneNodes.length || !allNodes(cluster).every(({ name }) => chosen.has(name))) return false;
+  const retry = retryFor(scaled(60), run.signal);
+  const api = await readyApi(connections).catch((error: unknown) => {
+    if (isFirstBoot || run.signal.aborted) throw error;
+  });
+  if (!api) return false;
+  const isDue = isFirstBoot || (await recordAnnotation(api, PENDING, retry).catch(ignoreProbeError));
+  if (!isDue) return false;
+  // a network that the user installs later is checked by `status`
+  const isLater = cluster.networking.plugin === 'none' && !loaded.addons()?.length && !cluster.charts.length;
+  if (isLater && (await lacksPodNetwork(api, retry))) {
+    await annotateRecord(api, PENDING, undefined, retry);
+    return true;
+  }
+  let problems: readonly Problem[] = [];
+  const since = new Map<string, number>();
+  const look = async (): Promise<CheckResult<Pending>> => {
+    const nodes = [...connections.controlPlane, ...connections.workers];
+    const request = { cluster, api, settleMs: SETTLE_MS, signal: run.signal };
+    const found = await observePodNetwork(request, nodes).catch(pendingIfSilent);
+    if ('kind' in found) return found;
+    // each on its own: one that follows from a pod that is starting may last
+    problems = found.findings.filter(({ severity }) => severity === 'error').flatMap((each) => diagnose([each]));
+    if (!problems.length) {
+      if (found.unchecked.length) run.warn(`not checked: ${found.unchecked.join('; ')}`);
+      return { kind: 'good' };
+    }
+    const lasting = problems.filter(({ isTransient }) => !isTransient).map(({ code, node = '' }) => `${code} ${node}`);
+    for (const key of since.keys()) if (!lasting.includes(key)) since.delete(key);
+    for (const key of lasting) since.set(key, since.get(key) ?? performance.now());
+    const isOver = [...since.values()].some((time) => performance.now() - time > GIVE_UP_SECONDS * 1000);
+    return { kind: isOver ? 'failed' : 'pending', pending: problems.map(withSubject) };
+  };
+  let said = '';
+  await run.step('waiting until pods can use the cluster', async () => {
+    const pending = await waitFor(look, {
+      seconds: times.bootSeconds,
+      signal: run.signal,
+      pauseMs: 1000,
+      watch: watchObjects(api, [DNS_PODS]),
+      onPending: ([first = '', ...more]) => {
+        // log lines of pods that are starting would only be confusing
+        const what = first.replace(/: ".*"/, '');
+        const text = `pods cannot use the cluster yet: ${what}${more.length ? ` (+${more.length})` : ''}`;
+        if (text !== said) run.onEvent({ kind: 'progress', text });
+        said = text;
+      },
+    });
+    if (pending.length) {
+      const lines = problems.length
+        ? problems.flatMap((each) => [`  ${withSubject(each)}`, `    ${each.hint}`])
+        : pending.map(pendingText);
+      const problem = `the control plane of ${cluster.name} runs, but pods cannot use the cluster`;
+      const message = [`${problem}: ${count(problems.length, 'problem')}`, ...lines].join('\n');
+      const hint = 'fix this, then run `bootstrap apply` again: it repeats the check';
+      throw new BootstrapError('failed', message, { hint, timedOut: anyTimedOut(pending) });
+    }
+    await annotateRecord(api, PENDING, undefined, retry);
+  });
+  return false;
+}

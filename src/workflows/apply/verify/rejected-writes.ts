@@ -1,0 +1,26 @@
+import { BootstrapError } from '../../../util/errors.ts';
+import type { TaskInput } from '../input.ts';
+import { always, isApiTask, type PlannedTask, type Task } from '../task.ts';
+
+/**
+ * Replaces a task that could not plan itself because the API rejects writes, so that nodes are still repaired: a webhook may need them.
+ * @throws BootstrapError `failed` with the cause if there is nothing to repair; `error` if it has another reason
+ */
+export async function explainRejectedWrites(input: TaskInput, task: Task, error: unknown): Promise<PlannedTask> {
+  const isOfApi = isApiTask(task) || error === (await input.read.objectDiff().catch((its: unknown) => its));
+  if (!isOfApi || !(error instanceof BootstrapError) || error.code !== 'failed') throw error;
+  const rejection = (await input.read.problems()).find(
+    ({ code, severity }) => code === 'admission' && severity === 'error',
+  );
+  if (!rejection) throw error;
+  const message = `the API objects cannot be compared: ${rejection.what}`;
+  const hasRepairs = input.changing.length > 0 || (await input.read.repairs()).length > 0;
+  if (!hasRepairs || !input.changing.every(({ plan }) => plan.recorded))
+    throw new BootstrapError('failed', message, { hint: rejection.hint, cause: error });
+  const hint = `the repairs of the nodes may have fixed that: run \`bootstrap apply\` again. Otherwise, ${rejection.hint}`;
+  return {
+    objects: 'unknown',
+    when: always,
+    run: () => Promise.reject(new BootstrapError('failed', message, { hint })),
+  };
+}

@@ -1,0 +1,55 @@
+import { anyApi, type Connections, readyApi } from '../../../operation/connections.ts';
+import type { Run } from '../../../operation/run.ts';
+import { drainObstacles, uncordonNode } from '../../../rollout/drain.ts';
+import type { Drains } from '../../../rollout/step.ts';
+import { mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError, errorText } from '../../../util/errors.ts';
+import { drainAndReport } from '../finish/removed-nodes.ts';
+import type { Task } from '../task.ts';
+
+/** It also runs after an interruption, and does not hide the result of the change. */
+async function uncordon(run: Run, connections: Connections, node: string): Promise<void> {
+  try {
+    await uncordonNode(await readyApi(connections), node, new AbortController().signal);
+  } catch (error) {
+    run.warn(`${node} may still be cordoned: ${errorText(error)}`, `run \`bootstrap nodes uncordon ${node}\``);
+  }
+}
+
+/** Drains the nodes whose kubelet gets a different CPU or memory manager policy: running pods keep what the old one has assigned. */
+export const drainForNewPolicies: Task = async (input) => {
+  const { changing, connections, force = false, signal } = input;
+  const drained = changing.filter(({ plan }) => plan.staleState?.drains).map(({ node }) => node.name);
+  // an interrupted run may have drained them
+  const resumed = changing.filter(({ plan }) => plan.unfinished).map(({ node }) => node.name);
+  if ((!drained.length && !resumed.length) || !input.loaded.cluster.controlPlaneNodes.length) return undefined;
+  const api = input.controlPlane ? input.api : await anyApi(connections);
+  if (!api) return { warnings: drained.map((node) => `${node} is not drained, because no API server is ready`) };
+  const losses = await mapConcurrent(force ? [] : drained, async (node) =>
+    (await drainObstacles(api, node, signal)).losses.map((loss) => `${node}: ${loss}`),
+  );
+  return {
+    check: () => {
+      if (!losses.flat().length) return;
+      const message = ['the new policy of the kubelet needs a drain, which would lose pods or data:', ...losses.flat()];
+      throw new BootstrapError('refused', message.join('\n  '), {
+        hint: 'move them first, or accept this with --force',
+      });
+    },
+    warnings: losses.flat(),
+    onNodes: ({ run, times }): { drains: Drains } => ({
+      drains: {
+        evict: async (node, permit) => {
+          const options = { permit, seconds: times.readySeconds, force, forAWhile: true };
+          await drainAndReport(run, await readyApi(connections), node, options);
+          run.note('is drained', node);
+        },
+        uncordon: (node) => uncordon(run, connections, node),
+      },
+    }),
+    // if their revision is no longer desired, they have no step
+    run: async ({ run }) => {
+      for (const node of resumed) await uncordon(run, connections, node);
+    },
+  };
+};

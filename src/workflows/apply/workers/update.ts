@@ -1,0 +1,47 @@
+import { loadUnifiedDiff } from '../../../config/unified-diff.ts';
+import type { ManagedNode } from '../../../health/managed-node.ts';
+import { leaseRenewal } from '../../../health/node-client.ts';
+import { planWorkers } from '../../../rollout/workers/plan.ts';
+import { rollOutWorkers, type WorkerContext } from '../../../rollout/workers/roll-out.ts';
+import { mapInOrderOf } from '../../../util/order.ts';
+import { hasChosenControlPlane, stageDesiredFiles } from '../control-plane/update.ts';
+import type { NodesTask } from '../task.ts';
+
+/** Updates the workers. By default, their next revisions are made of the rendered files. */
+export function workersTask({
+  deliver,
+  ...checks
+}: Partial<Pick<WorkerContext, 'deliver' | 'skip' | 'findObstacles'>>): NodesTask {
+  return {
+    planNodes: async (input) => {
+      const { loaded, chosen, connections, rendered, generations } = input;
+      const isChosen = (name: string) => chosen.has(name) && loaded.cluster.workers.some((node) => node.name === name);
+      const away = new Map([...connections.unreachable, ...generations.unreachable].filter(([name]) => isChosen(name)));
+      const options = { ...checks, diff: await loadUnifiedDiff(), now: Date.now };
+      const { plans, obstacles, unreachable } = await planWorkers(
+        connections.workers.filter(({ name }) => chosen.has(name) && !away.has(name)),
+        { ...options, alone: !hasChosenControlPlane(input) },
+      );
+      const claimAndStage = async (node: ManagedNode) => {
+        await node.agent.claim(rendered.trust.generations);
+        return stageDesiredFiles(node);
+      };
+      const own = {
+        ...options,
+        deliver: deliver ?? claimAndStage,
+        lastHeard: (node: string) => leaseRenewal([...connections.nodeClients.values()], node),
+        watch: connections.observer.watch,
+      };
+      return {
+        workers: plans,
+        unreached: mapInOrderOf(connections.names, [...away, ...unreachable]),
+        step: 'workers',
+        obstacles,
+        run: ({ run: { who }, signal, onEvent, times, tests, drains }) =>
+          rollOutWorkers({ ...own, ...times, who, signal, onEvent, tests, drains }, plans),
+      };
+    },
+  };
+}
+
+export const updateWorkerNodes = workersTask({});

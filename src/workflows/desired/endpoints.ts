@@ -1,0 +1,160 @@
+import { isDeepStrictEqual } from 'node:util';
+import type { ApiClient } from '../../clients/api-client.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import { findApiClients, type ObservedClients } from '../../health/endpoints/clients.ts';
+import {
+  dropEndpoint,
+  type EndpointReport,
+  type EndpointsSeen,
+  endpointReport,
+  endpointsFound,
+  endpointsRecorded,
+  isFor,
+  type Reachable,
+} from '../../health/endpoints/report.ts';
+import type { HostPort } from '../../kubernetes/addresses.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { type Connections, readyApi, withDesiredFiles } from '../../operation/connections.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import { newerCertificates } from '../../operation/read-managed-nodes.ts';
+import type { Run } from '../../operation/run.ts';
+import type { Endpoints } from '../../pki/endpoints.ts';
+import { openPkiStore } from '../../pki/store.ts';
+import { serverIn } from '../../render/kubeconfig.ts';
+import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
+import { apiPlace } from '../../render/view/common.ts';
+import { runningOn, runningWith } from '../../rollout/changes/running.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import type { MissingServingCertificates } from './kubelet-certificates.ts';
+
+interface ResolveEndpointsInput extends ConnectedCluster {
+  readonly chosen: ReadonlySet<string>;
+  /** The previous endpoint to remove, as `host` or `host:port`. */
+  readonly drop?: string | undefined;
+}
+
+/** The rendered files, completed with what only the nodes know. */
+export interface DesiredState {
+  readonly rendered: RenderedDirectory;
+  readonly connections: Connections;
+  /** Undefined if no control-plane node is updated, or none has ever run. */
+  readonly endpoints: EndpointReport | undefined;
+  /** Set if API servers must not verify the certificates of kubelets yet: why not, and the state in which they do. */
+  readonly unverified?: { readonly uncertified: MissingServingCertificates; readonly later: DesiredState };
+}
+
+/** Maximum number of workers to check if no endpoint is removed: the oldest ones, which are most likely to use previous endpoints. */
+const MOST_ASKED = 50;
+
+/** For `--frozen`: takes certificates from the nodes if they are newer than those in the cluster directory. */
+export async function withNewerCertificates(opened: ConnectedCluster): Promise<ConnectedCluster> {
+  const { space, cluster, connections } = opened;
+  const nodes = [...connections.controlPlane, ...connections.workers];
+  const certificates = await newerCertificates(cluster, nodes, openPkiStore(space.dir));
+  if (!certificates.length) return opened;
+  const renderWith: ConnectedCluster['renderWith'] = (known) => opened.renderWith({ certificates, ...known });
+  const rendered = await renderWith({});
+  return { ...opened, rendered, connections: withDesiredFiles(connections, rendered.fileSets), renderWith };
+}
+
+/**
+ * Finds out which endpoints clients use before anything is planned: no name is removed from the certificates while a client needs
+ * it, even if this copy of the cluster directory does not list it.
+ * @throws BootstrapError `refused` if a client would lose access
+ */
+export function resolveEndpoints(
+  { signal, step }: Run,
+  { cluster, connections, rendered, renderWith, chosen, drop }: ResolveEndpointsInput,
+): Promise<DesiredState> {
+  return step('finding the clients of the API', async () => {
+    if (!connections.controlPlane.length) {
+      if (drop === undefined) return { rendered, connections, endpoints: undefined };
+      const message = '--drop-endpoint changes the certificates of control-plane nodes, but none is selected';
+      throw new BootstrapError('usage', message);
+    }
+    // in parallel, so that both share the same request to each node
+    const [controlPlane] = await Promise.all([
+      reachableAt(connections),
+      ...connections.controlPlane.map((node) => connections.observer.refresh(node)),
+    ]);
+    const hasRun = [...controlPlane.values()].some(({ names }) => names.length);
+    if (!hasRun && drop === undefined) return { rendered, connections, endpoints: undefined };
+    const known = knownTo(rendered, cluster);
+    rejectPartialChange(controlPlane, chosen, known.current);
+    const api = await readyApi(connections).catch(() => undefined);
+    const most = drop === undefined ? MOST_ASKED : undefined;
+    const seen = { controlPlane, clients: api && (await clientsOf(cluster, rendered, api, most, signal)) };
+    const now = new Date();
+    const presumed = seen.clients ? [] : await configuredEndpoints(connections);
+    const found = endpointsFound(known, seen, wantedNames(connections), now, presumed);
+    const settled = drop === undefined ? found : dropEndpoint(found, endpointReport(found, seen), drop, now);
+    const fresh = isDeepStrictEqual(settled, known) ? rendered : await renderWith({ endpoints: settled });
+    if ([...controlPlane.values()].some(({ names }) => isFor(names, known.current.host))) fresh.markApplied?.();
+    const changed = withDesiredFiles(connections, fresh.fileSets);
+    const endpoints = endpointReport(settled, seen, wantedNames(changed));
+    return { rendered: fresh, connections: changed, endpoints };
+  });
+}
+
+/** The endpoints in `admin.conf` of the control-plane nodes. While no API server responds, they are the only sign of what workers use. */
+async function configuredEndpoints({ controlPlane }: Connections): Promise<readonly HostPort[]> {
+  const read = await Promise.all(controlPlane.map(({ agent }) => agent.read([ADMIN_KUBECONFIG])));
+  return read.flatMap((files) => serverIn(String(files.get(ADMIN_KUBECONFIG) ?? '')) ?? []);
+}
+
+const wantedNames = ({ controlPlane }: Connections): ReadonlyMap<string, readonly string[]> =>
+  new Map(controlPlane.map(({ name, fileSet }) => [name, runningWith(fileSet).reachable.names]));
+
+/** Undefined if the API does not show them. Callers that need them report the reason. */
+async function clientsOf(
+  { controlPlaneNodes: nodes, proxy }: Cluster,
+  { former }: RenderedDirectory,
+  api: ApiClient,
+  most: number | undefined,
+  signal: AbortSignal,
+): Promise<ObservedClients | undefined> {
+  // removed nodes no longer connect to the API
+  const controlPlane = [...nodes.map(({ name }) => name), ...former];
+  const options = { controlPlane, hasProxy: !proxy.disabled, most, now: Date.now(), signal };
+  return findApiClients(api, options).catch(ignoreProbeError);
+}
+
+/** The addresses at which clients connect to each control-plane node's kube-apiserver. @throws BootstrapError if a node is unreadable */
+export async function reachableAt({ controlPlane }: Connections): Promise<EndpointsSeen['controlPlane']> {
+  const found = controlPlane.map(async ({ name, node, agent }) => {
+    const { reachable } = await runningOn(agent);
+    return [name, { ...reachable, hosts: [name, ...node.addresses] }] as const;
+  });
+  return new Map(await Promise.all(found));
+}
+
+const knownTo = ({ identities }: RenderedDirectory, cluster: Cluster): Endpoints =>
+  identities.endpoints ?? { current: apiPlace(cluster), former: [] };
+
+/** Which endpoints clients use now; undefined if the API does not show it. */
+export async function endpointsOf(
+  { cluster, rendered, signal }: Pick<ResolveEndpointsInput, 'cluster' | 'rendered'> & Pick<Run, 'signal'>,
+  controlPlane: EndpointsSeen['controlPlane'],
+  api: ApiClient,
+): Promise<EndpointReport | undefined> {
+  const clients = await clientsOf(cluster, rendered, api, MOST_ASKED, signal);
+  const recorded = endpointsRecorded(knownTo(rendered, cluster), controlPlane, new Date());
+  return clients && endpointReport(recorded, { controlPlane, clients });
+}
+
+/** Rejects a partial update: the load balancer of the new endpoint may forward clients to any control-plane node. */
+function rejectPartialChange(
+  controlPlane: ReadonlyMap<string, Reachable>,
+  chosen: ReadonlySet<string>,
+  { host }: HostPort,
+) {
+  const left = [...controlPlane].filter(
+    ([name, { names }]) => !chosen.has(name) && names.length && !isFor(names, host),
+  );
+  if (!left.length) return;
+  const who = left.map(([name]) => name).join(', ');
+  const message = `clients would connect to ${host}, but the certificate of ${who} is not valid for that name`;
+  const hint = 'leave --node out: all control-plane nodes get a new certificate before clients are changed';
+  throw new BootstrapError('refused', message, { hint });
+}

@@ -1,0 +1,111 @@
+import { openHttp } from '../../clients/https-client.ts';
+import { ProbeError } from '../../clients/probe-error.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import type { HostPort } from '../../kubernetes/addresses.ts';
+import { lastFlag } from '../../kubernetes/command-line.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
+import { type Node, nodeAddresses, PATHS } from '../../kubernetes/objects.ts';
+import type { Reach } from '../../machines/transport.ts';
+import { anyApi, type Connections, withDesiredFiles } from '../../operation/connections.ts';
+import type { CheckedCluster } from '../../operation/load-cluster.ts';
+import type { Pki } from '../../pki/pki.ts';
+import { authorityOf } from '../../render/kubeconfig.ts';
+import { PORTS } from '../../render/layout.ts';
+import { renderCluster } from '../../render/render.ts';
+import { runsApiServer } from '../../rollout/changes/releases.ts';
+import { type Running, runningOn, runningWith } from '../../rollout/changes/running.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { inOrderOf } from '../../util/order.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
+import type { DesiredState } from './endpoints.ts';
+
+/** By node: why a kube-apiserver that verifies kubelet certificates could not connect to its kubelet. */
+export type MissingServingCertificates = ReadonlyMap<string, string>;
+
+/**
+ * A kube-apiserver that verifies kubelet certificates cannot provide `kubectl logs` and `exec` for nodes without a certificate
+ * from the cluster CA. So verification is left out of the rendered files until all nodes have one. If one kube-apiserver already
+ * verifies them, all do.
+ */
+export async function withoutEarlyChecks(
+  { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
+  resolved: DesiredState,
+  signal: AbortSignal,
+): Promise<DesiredState> {
+  const { connections, rendered } = resolved;
+  const { controlPlane } = connections;
+  if (!cluster.checksKubelets || !controlPlane.some(({ fileSet }) => checksKubelets(runningWith(fileSet))))
+    return resolved;
+  const running = await Promise.all(controlPlane.map(({ agent }) => runningOn(agent)));
+  if (!running.some(runsApiServer) || running.some(checksKubelets)) return resolved;
+  const uncertified = await findMissingServingCertificates(connections, trustedIn(rendered.identities), signal);
+  if (!uncertified.size) return resolved;
+  const { fileSets } = renderCluster({ ...cluster, checksKubelets: false }, rendered.identities, context);
+  return {
+    ...resolved,
+    rendered: { ...rendered, fileSets },
+    connections: withDesiredFiles(connections, fileSets),
+    unverified: { uncertified, later: resolved },
+  };
+}
+
+const checksKubelets = ({ processes }: Running): boolean =>
+  lastFlag(processes.get('kube-apiserver')?.flags ?? [], 'kubelet-certificate-authority') !== undefined;
+
+export const trustedIn = (pki: Pki): string => authorityOf(pki, 'kubernetes').bundle;
+
+/** Nodes without a valid serving certificate, whether or not kube-apiservers already verify them; empty if they should not. */
+export async function missingCertificates(
+  { checksKubelets }: Cluster,
+  connections: Connections,
+  pki: Pki,
+  signal: AbortSignal,
+): Promise<MissingServingCertificates> {
+  return checksKubelets ? findMissingServingCertificates(connections, trustedIn(pki), signal) : new Map();
+}
+
+/** @param ca PEM of the CA that must have issued the certificates */
+export async function findMissingServingCertificates(
+  connections: Connections,
+  ca: string,
+  signal: AbortSignal,
+): Promise<MissingServingCertificates> {
+  const api = await anyApi(connections);
+  if (!api) return new Map(connections.controlPlane.map(({ name }) => [name, 'no apiserver responds']));
+  const nodes = inOrderOf(connections.names, await api.list(PATHS.nodes.all, { signal }), nameOf);
+  const found = await mapConcurrent(nodes, async (node) => {
+    const place = kubeletPlace(node);
+    let why: string | undefined = 'it has no address';
+    for (const way of connections.waysTo(nameOf(node), place)) {
+      const rejection = await tlsProblem(way, ca, place, signal);
+      why = rejection?.seen;
+      if (!rejection?.isAway) break;
+    }
+    return [nameOf(node), why] as const;
+  });
+  return new Map(found.flatMap(([node, why]) => (why === undefined ? [] : [[node, why] as const])));
+}
+
+/** The address that kube-apiservers use (--kubelet-preferred-address-types). */
+function kubeletPlace(node: Node): HostPort {
+  const [host = ''] = nodeAddresses(node, 'InternalIP', 'ExternalIP', 'Hostname');
+  return { host, port: node.status?.daemonEndpoints?.kubeletEndpoint?.Port || PORTS.kubelet };
+}
+
+async function tlsProblem(way: () => Promise<Reach>, ca: string, { host }: HostPort, signal: AbortSignal) {
+  try {
+    const http = openHttp({ what: 'the kubelet', reach: await way(), tls: { server: { ca, identity: host } } });
+    // any response is enough: this request is not authenticated
+    await http.request({ method: 'GET', path: '/healthz', milliseconds: 5000, signal, fresh: true });
+    return undefined;
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    const seen = withSlowHint(error.timedOut, error instanceof ProbeError ? error.seen : error.message);
+    return { seen, isAway: error.code === 'unreachable' };
+  }
+}
+
+/** What to do about a node without a valid serving certificate. */
+export const SERVING_CERTIFICATE_HINT =
+  '`bootstrap apply` installs it, or approves the request of the kubelet. On a worker that has joined with kubeadm, first set `serverTLSBootstrap: true` in /var/lib/kubelet/config.yaml and restart the kubelet';

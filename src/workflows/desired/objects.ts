@@ -1,0 +1,15 @@
+import { generationsObject } from '../../health/generations.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import type { CheckedCluster } from '../../operation/load-cluster.ts';
+import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
+import type { ClusterObjects } from '../../render/cluster/object.ts';
+
+/** What the cluster needs in the API, and the record of its generation. */
+export function objectsOf(
+  { cluster, context }: CheckedCluster,
+  { identities, trust }: Pick<RenderedDirectory, 'identities' | 'trust'>,
+): ClusterObjects {
+  const desired = clusterObjects(cluster, identities, context);
+  // a reader's copy of the directory may lack `pki/generations`
+  return trust.generations.length ? { ...desired, objects: [...desired.objects, generationsObject(trust)] } : desired;
+}
