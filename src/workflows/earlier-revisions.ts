@@ -17,6 +17,7 @@ import { runningWith } from '../rollout/changes/running.ts';
 import type { RolloutRequest } from '../rollout/control-plane/plan.ts';
 import { findRenewedPaths, isOnlyRenewal } from '../rollout/renewals.ts';
 import { planNodeChanges, type SurveyedNode, surveyNode } from '../rollout/survey.ts';
+import type { SkipNode } from '../rollout/take-steps.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
 import { rejectMovedRuntime } from './apply/check/runtime-places.ts';
@@ -88,16 +89,18 @@ function keepFiles<T extends ManagedNode>(node: T, { facts, contents }: Surveyed
 /**
  * What a rollback does, in this order. It may be urgent, so obstacles such as a wrong clock do not prevent it.
  * @param before tasks that run just before the first node
+ * @param skip called for each worker that fails; without it, the rollback stops there
  */
 export function rollbackTasks(
   revisionOf: (node: string) => number,
   before: readonly Task[],
   rollback: RolloutRequest['rollback'] = {},
+  skip?: SkipNode,
 ): readonly Phase[] {
   const deliver = async ({ name }: ManagedNode) => revisionOf(name);
   const nodes = [
     phase('control-plane', [controlPlaneTask({ ...ONLY_FILES, deliver, rollback })]),
-    phase('workers', [workersTask({ deliver })]),
+    phase('workers', [workersTask({ deliver, ...(skip && { skip }) })]),
   ];
   const phases = [
     phase('check', [rejectExpiredCertificates, rejectMovedRuntime]),

@@ -27,13 +27,14 @@ const node = (pods: string, ...keys: readonly string[]) => ({
 test.each([
   ['users have filled the node', '1 Too many pods', node('110'), 'blocked'],
   ['the change has made the node smaller', '1 Too many pods', node('2'), 'failed'],
+  ['users have used up the CPU of a node that has grown', '1 Insufficient cpu', node('200'), 'blocked'],
   ['someone has tainted the node', 'untolerated taint', node('110', 'team'), 'blocked'],
   ['the node is under pressure', 'untolerated taint', node('110', 'node.kubernetes.io/disk-pressure'), 'blocked'],
   ['the node is no longer ready', 'untolerated taint', node('110', 'node.kubernetes.io/not-ready'), 'failed'],
   ['the scheduler rejects all nodes', "didn't match scheduler-enforced node affinity", node('110'), 'failed'],
 ])('scheduling, if %s', (_, message, now, state) => {
   const pod = { status: { conditions: [{ type: 'PodScheduled', status: 'False', message }] } };
-  expect(judgeScheduling(pod, now, node('110')).state).toBe(state);
+  expect(judgeScheduling(pod, now, node('110').status).state).toBe(state);
 });
 
 test('a damaged record only makes the next run look for leftovers', () => {

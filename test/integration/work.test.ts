@@ -10,7 +10,7 @@ import type { ManagedNode } from '../../src/health/managed-node.ts';
 import type { NodeClient } from '../../src/health/node-client.ts';
 import { testSystemPods } from '../../src/health/smoke-test/admission.ts';
 import { deleteTestObjects } from '../../src/health/smoke-test/objects.ts';
-import { chooseTestProgram, generateTestName, testWorkload } from '../../src/health/smoke-test/workload.ts';
+import { generateTestName, testWorkload } from '../../src/health/smoke-test/workload.ts';
 import { checkClusterWork } from '../../src/health/work/work.ts';
 import { realApi } from '../support/real-api.ts';
 import { needTool } from '../support/tools.ts';
@@ -128,7 +128,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
     const results = await testWorkload({
       ...{ ...input, cluster, name: generateTestName(), apiServer: undefined, first: {}, onCreate: () => {} },
       machine: { name: 'cp1' } as ManagedNode,
-      program: await chooseTestProgram(input.api, cluster),
+      program: { kind: 'coredns', image: 'coredns', serviceAccountName: 'coredns' },
     });
     return results.find(({ state }) => state !== 'passed');
   }

@@ -1,10 +1,12 @@
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { Deployment, Node, Pod } from '../../kubernetes/objects.ts';
 import { conditionOf, isFinished, isReady, nodeNameOf } from '../../kubernetes/objects.ts';
-import { sameJson } from '../../util/json.ts';
+import { compareQuantities } from '../../kubernetes/quantity.ts';
+import { below } from '../../util/json.ts';
 import { oneLine } from '../../util/text.ts';
 import { errorOf, newestWarning } from '../network/pods.ts';
 import { type AdmissionInput, judgeRejection } from './admission.ts';
+import type { FirstSight } from './record.ts';
 import { blocked, failed, type Outcome, PASSED } from './steps.ts';
 
 /** Why a Deployment has no pod. Pure. */
@@ -23,7 +25,7 @@ const NOT_READY_TAINT = /^node\.kubernetes\.io\/(not-ready|unreachable|network-u
  * Users can fill a node, put it under pressure or taint it at any time. Pure.
  * @param before the node before the change
  */
-export function judgeScheduling(pod: Pod, node: Node, before: Node): Outcome {
+export function judgeScheduling(pod: Pod, node: Node, before: FirstSight): Outcome {
   if (nodeNameOf(pod)) return PASSED;
   const decision = conditionOf(pod, 'PodScheduled');
   if (!decision) return { ...failed('the scheduler has made no decision'), component: 'kube-scheduler' };
@@ -32,8 +34,12 @@ export function judgeScheduling(pod: Pod, node: Node, before: Node): Outcome {
     ({ key, effect }) => effect !== 'PreferNoSchedule' && !pod.spec?.tolerations?.some((each) => each.key === key),
   );
   if (taints.some(({ key = '' }) => !NOT_READY_TAINT.test(key))) return blocked(text);
-  const hasSameSize = sameJson(node.status?.allocatable, before.status?.allocatable);
-  return hasSameSize && /Insufficient|Too many pods/.test(text) ? blocked(text) : failed(text);
+  const lacking = [...text.matchAll(/(?:Insufficient|Too many) (cpu|memory|pods)/g)].map(
+    ([, resource = '']) => resource,
+  );
+  const hasShrunk = (resource: string) =>
+    (compareQuantities(node.status?.allocatable?.[resource], below(before.allocatable, resource)) ?? 0) < 0;
+  return lacking.length && !lacking.some(hasShrunk) ? blocked(text) : failed(text);
 }
 
 /** Whether its container runs, with an address. */

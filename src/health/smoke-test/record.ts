@@ -2,7 +2,7 @@ import type { ReadingApi } from '../../clients/api-client.ts';
 import type { ObjectApi } from '../../clients/api-retry.ts';
 import { retryFor } from '../../clients/api-retry.ts';
 import type { ConfigMap } from '../../kubernetes/objects.ts';
-import { type Json, jsonText, listAt, parseJson, textAt } from '../../util/json.ts';
+import { below, isMap, type Json, jsonText, listAt, parseJson, textAt } from '../../util/json.ts';
 import { oneLine } from '../../util/text.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import { annotateRecord, GENERATIONS_PATH } from '../generations.ts';
@@ -17,6 +17,13 @@ export interface RecordedFailure {
   readonly change: string;
 }
 
+/** What the first test on a node has seen. Later tests compare with it, to tell the effects of the change from those of users. */
+export interface FirstSight {
+  allocatable?: Json;
+  isReady?: boolean;
+  hasNetworkPolicy?: boolean;
+}
+
 /** What the next run needs if this one is killed, or leaves a failure behind. */
 export interface TestRecord {
   /** The digest of the settings that are being applied. */
@@ -28,6 +35,8 @@ export interface TestRecord {
   /** The keys of the problems that existed before the change. */
   readonly broken: readonly string[];
   readonly failures: readonly RecordedFailure[];
+  /** By node. */
+  readonly firstSights?: Readonly<Record<string, FirstSight>>;
 }
 
 export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | undefined {
@@ -40,7 +49,9 @@ export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | 
     text: oneLine(textAt(each, 'text'), 600),
     change: textAt(each, 'change'),
   });
+  const sights = below(data, 'firstSights');
   return {
+    ...(isMap(sights) && Object.values(sights).every(isMap) && { firstSights: sights as Record<string, FirstSight> }),
     change: textAt(data, 'change'),
     nodes: readTexts('nodes'),
     passed: readTexts('passed'),

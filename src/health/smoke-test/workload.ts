@@ -4,24 +4,41 @@ import { ignoreProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import type { HostPort } from '../../kubernetes/addresses.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { conditionOf, isFinished, isReady, type Node, PATHS, type Pod, uidOf } from '../../kubernetes/objects.ts';
+import {
+  conditionOf,
+  isFinished,
+  isReady,
+  isServing,
+  type Node,
+  PATHS,
+  type Pod,
+  uidOf,
+} from '../../kubernetes/objects.ts';
 import { pauseImage } from '../../render/machine-options.ts';
 import { oneLine } from '../../util/text.ts';
+import { DNS_PODS } from '../network/pods.ts';
 import { podTraffic } from '../network/traffic.ts';
 import { lastMessage } from '../pods/problems.ts';
 import { type AdmissionInput, testPodAdmission, tryToCreate } from './admission.ts';
 import { type NetworkTestInput, POD_NETWORK_STEPS, testPodNetwork } from './network.ts';
 import { APP, buildObjects, buildPodTemplate, NAMESPACE, selectInstance, type TestProgram } from './objects.ts';
 import { judgeMissingPod, judgeScheduling, testPodStart } from './pod.ts';
+import type { FirstSight } from './record.ts';
 import { blocked, delayed, failed, type Outcome, PASSED, type Step, type StepResult, stopAt } from './steps.ts';
 
 const START_STEPS = ['admission', 'creation', 'scheduling', 'start'] as const;
 export const WORKLOAD_STEPS: readonly Step[] = [...START_STEPS, 'log', ...POD_NETWORK_STEPS];
 
-/** What the first test on a node has seen. Later tests compare with it, to tell the effects of the change from those of users. */
-export interface FirstSight {
-  node?: Node;
-  hasNetworkPolicy?: boolean;
+/** The image of a CoreDNS pod that works, because the change may bring a broken one. */
+export async function chooseTestProgram(api: ApiClient, cluster: Cluster): Promise<TestProgram> {
+  const pause = { kind: 'pause', image: pauseImage(cluster) } as const;
+  if (cluster.dns.disabled) return pause;
+  const pods = await api
+    .list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector } })
+    .catch(ignoreProbeError);
+  const { containers, serviceAccountName = 'default', imagePullSecrets = [] } = pods?.find(isServing)?.spec ?? {};
+  const image = containers?.find(({ name }) => name === 'coredns')?.image;
+  return image ? { kind: 'coredns', image, serviceAccountName, imagePullSecrets } : pause;
 }
 
 export interface WorkloadTestInput extends AdmissionInput, NetworkTestInput {
@@ -35,15 +52,6 @@ export interface WorkloadTestInput extends AdmissionInput, NetworkTestInput {
 }
 
 export const generateTestName = (): string => `${APP}-${randomBytes(4).toString('hex')}`;
-
-/** The CoreDNS that runs now, because the change may bring a broken one. */
-export async function chooseTestProgram(api: ApiClient, cluster: Cluster): Promise<TestProgram> {
-  const live = await api.get(PATHS.deployments.named(NAMESPACE, 'coredns')).catch(ignoreProbeError);
-  const { containers, serviceAccountName = 'default', imagePullSecrets = [] } = live?.spec?.template?.spec ?? {};
-  const image = containers?.find(({ name }) => name === 'coredns')?.image;
-  if (!image || cluster.dns.disabled) return { kind: 'pause', image: pauseImage(cluster) };
-  return { kind: 'coredns', image, serviceAccountName, imagePullSecrets };
-}
 
 async function createWorkload(input: WorkloadTestInput, node: Node): Promise<Outcome> {
   // the controller that creates the real pod may use a different API server
@@ -70,14 +78,15 @@ export async function testWorkload(input: WorkloadTestInput): Promise<readonly S
     api.list(PATHS.pods.in(NAMESPACE), { query: selectInstance(name), signal }),
   ]);
   if (!node) return stop('admission', blocked('the node has not registered'));
-  first.node ??= node;
+  first.isReady ??= isReady(node);
+  first.allocatable ??= node.status?.allocatable ?? {};
   const admission = deployment ? PASSED : await createWorkload(input, node);
   if (admission.state !== 'passed') return stop('admission', { ...admission, component: 'kube-apiserver' });
   const pod = pods.find((each) => !isFinished(each)) ?? pods[0];
   if (!pod) return stop('creation', judgeMissingPod(deployment ?? {}));
-  if (!isReady(first.node) && !isReady(node))
+  if (!first.isReady && !isReady(node))
     return stop('scheduling', blocked(`the node is not ready: ${oneLine(conditionOf(node, 'Ready')?.message ?? '')}`));
-  const scheduling = judgeScheduling(pod, node, first.node);
+  const scheduling = judgeScheduling(pod, node, first);
   if (scheduling.state !== 'passed') return stop('scheduling', scheduling);
   const start = await testPodStart(input, pod);
   if (start.state !== 'passed') return stop('start', start);
@@ -103,7 +112,7 @@ async function readLog({ api, signal }: WorkloadTestInput, pod: Pod) {
 
 async function testConnections(input: WorkloadTestInput, pod: Pod): Promise<readonly StepResult[]> {
   const { api, name, machine, program, first, signal } = input;
-  if (program.kind === 'pause') return stopAt(POD_NETWORK_STEPS, 'token', blocked('this needs the built-in CoreDNS'));
+  if (program.kind === 'pause') return stopAt(POD_NETWORK_STEPS, 'token', blocked('no built-in CoreDNS runs'));
   const service = await api.get(PATHS.services.named(NAMESPACE, name), { signal });
   if (!service) return stopAt(POD_NETWORK_STEPS, 'token', blocked('another client has deleted the Service'));
   const results = await testPodNetwork(input, pod, service);

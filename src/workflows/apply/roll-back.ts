@@ -148,6 +148,8 @@ async function rollBackNodes(input: TaskInput, context: TaskContext, why: string
   const names = changed.map(({ node }) => node.name);
   const targets = new Map(changed.map(({ node, plan }) => [node.name, plan.currentRevision]));
   const committed = new Map<string, number | undefined>();
+  // a worker must not keep the control plane from its rollback
+  const failed = new Map<string, string>();
   try {
     const earlier = async <Node extends ChangingNode['node']>(node: Node): Promise<Node> => {
       if (!targets.has(node.name)) return node;
@@ -165,11 +167,16 @@ async function rollBackNodes(input: TaskInput, context: TaskContext, why: string
     const noteRollbacks: Task = () => ({
       run: () => mapConcurrent(changed, ({ node }) => node.agent.noteRollback(committed.get(node.name) ?? 0, why)),
     });
-    const tasks = rollbackTasks((node) => targets.get(node) ?? 0, [noteRollbacks, before], {
-      isSameRun: true,
-      order: names,
-      hasNewMembers: context.plan.members.length > 0,
-    });
+    const tasks = rollbackTasks(
+      (node) => targets.get(node) ?? 0,
+      [noteRollbacks, before],
+      {
+        isSameRun: true,
+        order: names,
+        hasNewMembers: context.plan.members.length > 0,
+      },
+      (node, error) => failed.set(node, errorText(error)),
+    );
     await runMore(desired, tasks, { chosen: new Set(names), command: 'rollback' });
     lines.push(...[...controlPlane, ...workers].flatMap(({ name, keptPaths }) => describeKeptFiles(name, keptPaths)));
   } catch (error) {
@@ -185,10 +192,10 @@ async function rollBackNodes(input: TaskInput, context: TaskContext, why: string
     if (signal.aborted) throw new BootstrapError('failed', `${why}\n${what}`, { hint });
     return { lines: [what, `to undo the change, ${hint}`], isComplete: false };
   }
-  return {
-    lines: [...lines, `${listed(names, 5)} ${names.length > 1 ? 'were' : 'was'} rolled back`],
-    isComplete: true,
-  };
+  const done = names.filter((name) => !failed.has(name));
+  for (const [node, error] of failed) lines.push(`${node} could not be rolled back: ${error}`);
+  if (done.length) lines.push(`${listed(done, 5)} ${done.length > 1 ? 'were' : 'was'} rolled back`);
+  return { lines, isComplete: !failed.size };
 }
 
 /** The `SETTINGS_OBJECTS` that the plan changes, with their current data. */

@@ -18,6 +18,7 @@ import { anyTimedOut, type Pending } from '../../util/failed-check.ts';
 import { count, secondsText } from '../../util/text.ts';
 import { type CheckResult, checkResult } from '../../util/wait.ts';
 import { drainAndReport } from '../apply/finish/removed-nodes.ts';
+import { forgetTest } from '../verify/baseline.ts';
 import { type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
 import { beginUpdateTests, type UpdateTests } from './update-tests.ts';
 
@@ -69,6 +70,7 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     if (!request.force) await rejectLossesOn(await readyApi(connections), drained, run.signal);
     await request.confirm(pending);
     const changing = nodes.filter(({ name }) => drained.includes(name));
+    if (request.skipWorkChecks) await forgetTest(run, await readyApi(connections));
     const tests = request.skipWorkChecks
       ? undefined
       : await beginUpdateTests(run, maintenance, changing, request.seconds);

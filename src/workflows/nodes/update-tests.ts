@@ -4,7 +4,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { observeInstalledCluster } from '../observe-health.ts';
 import type { JudgedCheck } from '../verify/await-verdict.ts';
 import { beginTest, endTest, rejectFailedChange } from '../verify/baseline.ts';
-import { chooseCanaries } from '../verify/canaries.ts';
+import { listCandidates } from '../verify/canaries.ts';
 import { explainFailures, testCluster, testNode } from '../verify/change-test.ts';
 import type { TestedCluster } from '../verify/smoke-test.ts';
 
@@ -27,10 +27,18 @@ export async function beginUpdateTests(
   machines: readonly ManagedNode[],
   readySeconds: number,
 ): Promise<UpdateTests | undefined> {
-  const nodes = chooseCanaries(machines.map((machine) => ({ machine, kind: '' })));
+  const candidates = listCandidates(machines.map((machine) => ({ machine, kind: '' })));
   const test = await run.step('smoke test before the change', async () => {
     const problems = await observeInstalledCluster(cluster, 'quick');
-    return beginTest(run, { ...cluster, nodes, problems, readySeconds, change: 'updates', postponed: [] });
+    return beginTest(run, {
+      ...cluster,
+      candidates,
+      unconfirmed: [],
+      problems,
+      readySeconds,
+      change: 'updates',
+      postponed: [],
+    });
   });
   if (!test) return undefined;
   // one machine may be updated or restarted to repair it
@@ -39,17 +47,13 @@ export async function beginUpdateTests(
     const lines = [what, ...(await explainFailures(test, failures))];
     throw new BootstrapError('failed', lines.join('\n  '), { hint: HINT });
   };
-  const isCanary = (node: string) => nodes.includes(node);
   return {
-    isCanary,
+    isCanary: (node) => test.baseline.nodes.includes(node),
     testNode: async (machine) => {
       const { name } = machine;
-      const failures = await testNode(test, {
-        machine,
-        isCanary: isCanary(name),
-        restarted: [],
-        hasNewThresholds: false,
-      });
+      const checks = await testNode(test, { machine, restarted: [], hasNewThresholds: false }, 'end');
+      // the cordon itself can keep CoreDNS from running
+      const failures = checks.filter(({ state }) => state === 'failed');
       if (!failures.length) return;
       await endTest(test, [...test.baseline.failures, ...failures]);
       await reject(`${name} fails its test, and stays cordoned:`, failures);

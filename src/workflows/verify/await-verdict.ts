@@ -37,16 +37,20 @@ export async function awaitVerdicts(
   { run, seconds, describe }: Judge,
   read: () => Promise<readonly Check[]>,
 ): Promise<readonly JudgedCheck[]> {
-  const firstFailures = new Map<string, number>();
+  /** By check: since when it has been in each state. */
+  const clocks = new Map<string, Map<string, number>>();
+  let judged: readonly JudgedCheck[] = [];
   const judge = (check: Check): JudgedCheck => {
     const { key, state, waitsFor } = check;
+    // once is not enough: a container runs for a moment between two crashes
+    if (state === 'passed' && judged.some((last) => last.key === key && last.state === 'passed')) clocks.delete(key);
     const now = performance.now();
-    const since = state === 'passed' ? now : getOrCreate(firstFailures, `${key} ${waitsFor}`, () => now);
+    const clock = getOrCreate(clocks, key, () => new Map<string, number>());
+    const since = getOrCreate(clock, `${state} ${waitsFor}`, () => now);
     const hasLasted = now - since >= (check.seconds ?? seconds) * 1000;
     return { ...check, verdict: judgeCheck({ ...describe(check), state, hasLasted }) };
   };
   let reportedAt = performance.now();
-  let judged: readonly JudgedCheck[] = [];
   const look = async () => {
     judged = (await read()).map(judge);
     if (judged.some(({ verdict }) => verdict === 'roll-back')) return checkResult([]);

@@ -1,6 +1,5 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
-import { nodeNames } from '../../config/cluster.ts';
 import { unlessRejected } from '../../health/addons.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
 import { deleteTestObjects } from '../../health/smoke-test/objects.ts';
@@ -14,11 +13,13 @@ import type { Step } from '../../health/smoke-test/steps.ts';
 import { chooseTestProgram, WORKLOAD_STEPS } from '../../health/smoke-test/workload.ts';
 import { readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
+import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { awaitVerdicts, describeCheck, type Judge, type JudgedCheck, PATIENCE_SECONDS } from './await-verdict.ts';
 import { type ChangeTest, reportUntested } from './change-test.ts';
 import {
   deleteObjects,
+  findMachine,
   parseTestedNode,
   runSmokeTest,
   type SmokeTester,
@@ -32,8 +33,10 @@ import { type Check, listBroken } from './verdict.ts';
 export interface TestRequest extends TestedCluster {
   /** A digest of the desired settings. */
   readonly change: string;
-  /** The nodes of the smoke test. */
-  readonly nodes: readonly string[];
+  /** See `listCandidates`. */
+  readonly candidates: readonly (readonly string[])[];
+  /** The nodes with an unconfirmed revision, which this run finishes or undoes first. */
+  readonly unconfirmed: readonly string[];
   readonly postponed: readonly Step[];
   /** The user's timeout for a node. */
   readonly readySeconds: number;
@@ -47,78 +50,115 @@ const NO_RECORD: TestRecord = { change: '', nodes: [], passed: [], broken: [], f
 const needsTime = ({ step, waitsFor = step, state }: Check): boolean =>
   state === 'delayed' || (waitsFor !== 'admission' && WORKLOAD_STEPS.some((each) => each === waitsFor));
 
-async function runFirstTests(run: Run, tester: SmokeTester, nodes: readonly string[], seconds: number) {
+/** The node is full, under pressure or not ready. */
+const rejectsPods = ({ step, state, node }: Check): boolean =>
+  step === 'start' && state === 'blocked' && node !== undefined;
+
+async function runFirstTests(run: Run, tester: SmokeTester, candidates: TestRequest['candidates'], seconds: number) {
   const describe: Judge['describe'] = (check) => ({
     workedBefore: needsTime(check),
     ...{ isOnChangedNode: false, isPostponed: false, mustPass: false },
   });
   const judge = { run, seconds, describe };
-  const endpoint = awaitVerdicts(judge, () => testEndpoint(tester));
-  return (await Promise.all([endpoint, ...nodes.map((node) => runSmokeTest(tester, judge, node))])).flat();
+  const tests = new Map<string, Promise<readonly JudgedCheck[]>>();
+  const testUntilAccepted = async (nodes: readonly string[]) => {
+    for (const node of nodes)
+      if (!(await getOrCreate(tests, node, () => runSmokeTest(tester, judge, node))).some(rejectsPods)) return;
+  };
+  const [endpoint] = await Promise.all([
+    awaitVerdicts(judge, () => testEndpoint(tester)),
+    ...candidates.map(testUntilAccepted),
+  ]);
+  return { nodes: [...tests.keys()], checks: [...endpoint, ...(await Promise.all(tests.values())).flat()] };
 }
 
-/** Without the nodes that have left the cluster file. */
-async function readEarlierRecord(api: ApiClient, { loaded }: TestedCluster): Promise<TestRecord | undefined> {
-  const record = await readTestRecord(api);
-  const isListed = (node: string | undefined) => node === undefined || nodeNames(loaded.cluster).includes(node);
-  if (!record) return undefined;
-  const failures = record.failures.filter(({ key }) => isListed(parseTestedNode(key)));
-  return { ...record, nodes: record.nodes.filter(isListed), failures };
+/** The part of a record that is about these nodes. Pure. @param isSelected gets '' for the control plane as a whole */
+export function selectFromRecord(record: TestRecord, isSelected: (node: string) => boolean): TestRecord {
+  // the key of a problem is `code,node,…`
+  const hasKey = (key: string) => isSelected(parseTestedNode(key) ?? key.split(',')[1] ?? '');
+  return {
+    ...record,
+    nodes: record.nodes.filter(isSelected),
+    passed: record.passed.filter(hasKey),
+    failures: record.failures.filter(({ key }) => hasKey(key)),
+    firstSights: Object.fromEntries(Object.entries(record.firstSights ?? {}).filter(([node]) => isSelected(node))),
+  };
 }
+
+/** What this run can test, and what it leaves to a run with other nodes. Nodes that have left the cluster file are dropped. */
+function splitRecord(record: TestRecord, { connections }: TestedCluster) {
+  const isConnected = (node: string) =>
+    node ? findMachine(connections, node) !== undefined : connections.nodeClients.size > 0;
+  const isListed = (node: string) =>
+    ['', ...connections.names].some((name) => name.toLowerCase() === node.toLowerCase());
+  return {
+    earlier: selectFromRecord(record, isConnected),
+    elsewhere: selectFromRecord(record, (node) => isListed(node) && !isConnected(node)),
+  };
+}
+
+const joinRecords = (own: TestRecord, other: TestRecord): TestRecord => ({
+  ...own,
+  nodes: [...own.nodes, ...other.nodes],
+  passed: [...own.passed, ...other.passed],
+  failures: [...own.failures, ...other.failures],
+  firstSights: { ...own.firstSights, ...other.firstSights },
+});
 
 /** Combines what works now with what an earlier run has left. Pure. */
 export function mergeBaseline(
   earlier: TestRecord,
-  now: Omit<TestRecord, 'passed' | 'failures'>,
+  { unconfirmed, ...now }: Omit<TestRecord, 'passed' | 'failures'> & Pick<TestRequest, 'unconfirmed'>,
   checks: readonly JudgedCheck[],
 ): TestRecord {
   const passed = checks.filter(({ state }) => state === 'passed').map(({ key }) => key);
   const stillFails = ({ key }: RecordedFailure) =>
-    checks.some((check) => check.key === key) ? !passed.includes(key) : now.broken.includes(key) || key === 'endpoint';
+    checks.some((check) => check.key === key) ? !passed.includes(key) : now.broken.includes(key);
   // a run was killed before it could notice these
-  const unnoticed = checks
-    .filter(({ key, state }) => state === 'failed' && earlier.passed.includes(key))
-    .map((check) => ({ key: check.key, text: describeCheck(check), change: earlier.change }));
-  const failures = [...earlier.failures.filter(stillFails), ...unnoticed];
-  if (earlier.change !== now.change) return { ...now, passed, failures };
-  // a resumed change is compared with the cluster before its first attempt
-  const broken = now.broken.filter((key) => earlier.broken.includes(key));
-  return { ...now, passed: [...new Set([...passed, ...earlier.passed])], broken, failures };
+  const unnoticed = checks.filter(({ key, state }) => state === 'failed' && earlier.passed.includes(key));
+  const failures = [
+    ...earlier.failures.filter(stillFails),
+    ...unnoticed.map((check) => ({ key: check.key, text: describeCheck(check), change: earlier.change })),
+  ];
+  // a resumed change is compared with the cluster before its first attempt, and so is a node whose revision is undone
+  const isResumed = earlier.change === now.change;
+  const undone = unnoticed.filter(({ node }) => node !== undefined && unconfirmed.includes(node));
+  const passedBefore = isResumed ? earlier.passed : undone.map(({ key }) => key);
+  const broken = now.broken.filter((key) => !isResumed || earlier.broken.includes(key));
+  return { ...now, passed: [...new Set([...passed, ...passedBefore])], broken, failures };
+}
+
+async function measureBaseline(run: Run, request: TestRequest): Promise<ChangeTest> {
+  const { space, loaded, rendered, connections, change, postponed, unconfirmed } = request;
+  const api = await readyApi(connections, 0);
+  const [found, program] = await Promise.all([readTestRecord(api), chooseTestProgram(api, loaded.cluster)]);
+  // the record tells the next run to look for objects
+  await (found ? deleteTestObjects(api) : writeTestRecord(api, NO_RECORD)).catch(ignoreProbeError);
+  const { earlier, elsewhere } = splitRecord(found ?? NO_RECORD, request);
+  const firstSights = new Map(Object.entries(earlier.firstSights ?? {}));
+  const tester: SmokeTester = { space, loaded, rendered, connections, program, firstSights, undeleted: new Set() };
+  const seconds = Math.min(PATIENCE_SECONDS, request.readySeconds);
+  const candidates = [...request.candidates, ...earlier.nodes.map((node) => [node])];
+  const { nodes, checks } = await runFirstTests(run, tester, candidates, seconds);
+  const now = { change, nodes, broken: listBroken(request.problems), firstSights: Object.fromEntries(firstSights) };
+  const baseline = mergeBaseline(earlier, { ...now, unconfirmed }, checks);
+  await writeTestRecord(api, joinRecords(baseline, elsewhere)).catch(ignoreProbeError);
+  const changed = {
+    nodes: new Set<string>(),
+    thresholds: new Set<string>(),
+    hasControlPlane: false,
+    affectsAdmission: false,
+  };
+  const test: ChangeTest = { ...tester, run, seconds, baseline, elsewhere, postponed, changed, reported: new Set() };
+  const unrecorded = checks.filter(({ key }) => !baseline.failures.some((each) => each.key === key));
+  reportUntested(test, unrecorded);
+  return test;
 }
 
 /** @returns undefined if the API does not work, which may be what the change repairs */
 export async function beginTest(run: Run, request: TestRequest): Promise<ChangeTest | undefined> {
-  const { space, loaded, rendered, connections, change, postponed } = request;
   try {
-    const api = await readyApi(connections, 0);
-    const [found, program] = await Promise.all([
-      readEarlierRecord(api, request),
-      chooseTestProgram(api, loaded.cluster),
-    ]);
-    // the record tells the next run to look for objects
-    await (found ? deleteTestObjects(api) : writeTestRecord(api, NO_RECORD)).catch(ignoreProbeError);
-    const earlier = found ?? NO_RECORD;
-    const tester: SmokeTester = {
-      space,
-      loaded,
-      rendered,
-      connections,
-      program,
-      firstSights: new Map(),
-      undeleted: new Set(),
-    };
-    const nodes = [...new Set([...request.nodes, ...earlier.nodes])];
-    const seconds = Math.min(PATIENCE_SECONDS, request.readySeconds);
-    const checks = await runFirstTests(run, tester, nodes, seconds);
-    const baseline = mergeBaseline(earlier, { change, nodes, broken: listBroken(request.problems) }, checks);
-    await writeTestRecord(api, baseline).catch(ignoreProbeError);
-    const changed = { nodes: new Set<string>(), thresholds: new Set<string>(), hasControlPlane: false };
-    const test: ChangeTest = { ...tester, run, seconds, baseline, postponed, changed, reported: new Set() };
-    reportUntested(
-      test,
-      checks.filter(({ key }) => !baseline.failures.some((each) => each.key === key)),
-    );
-    return test;
+    return await measureBaseline(run, request);
   } catch (error) {
     if (!(error instanceof BootstrapError) || run.signal.aborted) throw error;
     run.warn(`the smoke test is skipped: ${errorText(error)}`);
@@ -138,15 +178,18 @@ export async function endTest(test: ChangeTest, remaining: readonly (Check | Rec
   for (const name of undeleted) await deleteObjects(test, name);
   const nodes = [...new Set(failures.flatMap(({ key }) => parseTestedNode(key) ?? []))];
   try {
-    const record = failures.length || undeleted.size ? { ...NO_RECORD, nodes, failures } : undefined;
-    await writeTestRecord(await readyApi(connections, 0), record);
+    const record = joinRecords({ ...NO_RECORD, nodes, failures }, test.elsewhere);
+    const isNeeded = record.failures.length + record.passed.length + undeleted.size > 0;
+    await writeTestRecord(await readyApi(connections, 0), isNeeded ? record : undefined);
   } catch (error) {
     run.warn(`the result of the smoke test was not recorded: ${errorText(error)}`, 'the next `apply` repeats the test');
   }
 }
 
 /** For the option that turns the test off: otherwise, an intended failure would fail all later runs. */
-export async function forgetTest(run: Run, api: ApiClient, record: TestRecord): Promise<void> {
+export async function forgetTest(run: Run, api: ApiClient): Promise<void> {
+  const record = await readTestRecord(api).catch(unlessRejected);
+  if (!record) return;
   await deleteTestObjects(api).catch(unlessRejected);
   await writeTestRecord(api, undefined);
   for (const text of new Set(record.failures.map((each) => each.text))) run.warn(`this failure is accepted: ${text}`);

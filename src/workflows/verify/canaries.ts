@@ -1,13 +1,17 @@
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { groupByKey } from '../../util/text.ts';
 
+const MAX_CANDIDATES = 3;
+
 /**
- * The nodes that get the smoke test: the first control-plane node, and the first worker of each group.
+ * The candidates for the smoke test among the control-plane nodes, and in each group of workers. The first one that accepts a pod gets it.
  * @param changes in the order of the rollout. Nodes with a different `kind` of change do not vouch for each other
  */
-export function chooseCanaries(changes: readonly { readonly machine: ManagedNode; readonly kind: string }[]) {
+export function listCandidates(
+  changes: readonly { readonly machine: ManagedNode; readonly kind: string }[],
+): readonly (readonly string[])[] {
   const groups = groupByKey(
     changes.map(({ machine: { name, node }, kind }) => [[node.role, node.group, kind].join(), name]),
   );
-  return [...groups.values()].flatMap((names) => names.slice(0, 1));
+  return [...groups.values()].map((names) => names.slice(0, MAX_CANDIDATES));
 }

@@ -19,20 +19,31 @@ export interface ChangeTest extends SmokeTester {
   /** How long a check must fail. */
   readonly seconds: number;
   readonly baseline: TestRecord;
+  /** What earlier runs have recorded about nodes that are not connected. */
+  readonly elsewhere: TestRecord;
   /** The steps that are only judged at the end. */
   readonly postponed: readonly Step[];
   /** Grows with each node that is tested. */
-  readonly changed: { readonly nodes: Set<string>; readonly thresholds: Set<string>; hasControlPlane: boolean };
+  readonly changed: {
+    readonly nodes: Set<string>;
+    readonly thresholds: Set<string>;
+    hasControlPlane: boolean;
+    /** An API server has changed, or the network through which it calls webhooks. */
+    affectsAdmission: boolean;
+  };
   /** The keys of the steps that were reported as not tested. */
   readonly reported: Set<string>;
 }
 
+/** At the `end`, nothing more will change, so recorded failures must pass too. */
+type Moment = 'midway' | 'end';
+
 type Failures = readonly JudgedCheck[];
 
-function createJudge({ run, seconds, baseline, postponed, changed }: ChangeTest, moment: 'midway' | 'end'): Judge {
-  const describe: Judge['describe'] = ({ key, step, node }) => ({
+function createJudge({ run, seconds, baseline, postponed, changed }: ChangeTest, moment: Moment): Judge {
+  const describe: Judge['describe'] = ({ key, step, node, component }) => ({
     workedBefore: step ? baseline.passed.includes(key) : !baseline.broken.includes(key),
-    isOnChangedNode: isChanged(changed, node),
+    isOnChangedNode: component === 'kube-apiserver' ? changed.affectsAdmission : isChanged(changed, node),
     isPostponed: moment === 'midway' && step !== undefined && postponed.includes(step),
     mustPass: moment === 'end' && baseline.failures.some((each) => each.key === key),
   });
@@ -74,15 +85,13 @@ const findFailedComponents = ({ baseline, changed }: ChangeTest, problems: reado
 /** What has changed on a node. */
 export interface NodeChange {
   readonly machine: ManagedNode;
-  /** It is the first of its kind, and gets the smoke test. */
-  readonly isCanary: boolean;
   /** The processes with new settings. */
   readonly restarted: readonly string[];
   readonly hasNewThresholds: boolean;
 }
 
 /** Reads only this node, the canaries before it and the leaders, so that a node takes no longer in a large cluster. */
-async function readNodeProblems(test: ChangeTest, { machine, isCanary, restarted }: NodeChange) {
+async function readNodeProblems(test: ChangeTest, { machine, restarted }: NodeChange) {
   const { loaded, connections, baseline, changed } = test;
   const api = await openApiOf(connections, machine.name).catch(unlessRejected);
   if (!api) return [];
@@ -95,7 +104,7 @@ async function readNodeProblems(test: ChangeTest, { machine, isCanary, restarted
       .flatMap((name) => findMachine(connections, name) ?? [])
       .map((each) => checkKubeletWork(input, each).catch(unlessRejected)),
     machine.node.role === 'worker' ? [] : checkClusterWork(input),
-    isCanary ? checkStandbys(input, machine.name, restarted) : [],
+    baseline.nodes.includes(machine.name) ? checkStandbys(input, machine.name, restarted) : [],
   ]);
   return diagnose(found.flatMap((findings) => findings ?? []));
 }
@@ -104,14 +113,16 @@ async function readNodeProblems(test: ChangeTest, { machine, isCanary, restarted
 const PRESSURE_MS = 20_000;
 
 /** Tests a node that has passed its health checks. @throws BootstrapError if it is unreachable */
-export function testNode(test: ChangeTest, change: NodeChange): Promise<Failures> {
-  const { machine, isCanary, hasNewThresholds } = change;
+export function testNode(test: ChangeTest, change: NodeChange, moment: Moment = 'midway'): Promise<Failures> {
+  const { machine, restarted, hasNewThresholds } = change;
+  const isCanary = test.baseline.nodes.includes(machine.name);
   const { run, changed } = test;
   const isControlPlane = machine.node.role !== 'worker';
   changed.nodes.add(machine.name.toLowerCase());
   if (hasNewThresholds) changed.thresholds.add(machine.name.toLowerCase());
   changed.hasControlPlane ||= isControlPlane;
-  const judge = createJudge(test, 'midway');
+  changed.affectsAdmission ||= restarted.includes('kube-apiserver');
+  const judge = createJudge(test, moment);
   const began = performance.now();
   const checkComponents = () =>
     awaitVerdicts(judge, async () => findFailedComponents(test, await readNodeProblems(test, change)));
@@ -131,6 +142,7 @@ export function testNode(test: ChangeTest, change: NodeChange): Promise<Failures
 /** Tests the node that is the first to use a new kube-proxy, flannel or CoreDNS. */
 export function testNetworkChange(test: ChangeTest, node: string): Promise<Failures> {
   test.changed.nodes.add(node.toLowerCase());
+  test.changed.affectsAdmission = true;
   return runInOrder(test, [() => runSmokeTest(test, createJudge(test, 'midway'), node)]);
 }
 
@@ -150,8 +162,8 @@ function testEverything(test: ChangeTest, judge: Judge, nodes: readonly string[]
   ]);
 }
 
-/** Tests all that has changed. At the end, recorded failures must pass too. */
-export function testCluster(test: ChangeTest, moment: 'midway' | 'end'): Promise<Failures> {
+/** Tests all that has changed. */
+export function testCluster(test: ChangeTest, moment: Moment): Promise<Failures> {
   const { nodes, failures } = test.baseline;
   const recorded = moment === 'end' ? failures.map(({ key }) => key) : [];
   const due = nodes.filter(

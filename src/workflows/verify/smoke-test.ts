@@ -6,9 +6,10 @@ import { firstAnswer } from '../../health/node-client.ts';
 import { testSystemPods, testWebhooks } from '../../health/smoke-test/admission.ts';
 import { NODE_NETWORK_STEPS, testNodeNetwork } from '../../health/smoke-test/network.ts';
 import { deleteTestObjects, type TestProgram } from '../../health/smoke-test/objects.ts';
+import type { FirstSight } from '../../health/smoke-test/record.ts';
 import { blocked, failed, PASSED, type Step, type StepResult, stopAt } from '../../health/smoke-test/steps.ts';
 import {
-  type FirstSight,
+  chooseTestProgram,
   generateTestName,
   testWorkload,
   WORKLOAD_STEPS,
@@ -53,10 +54,11 @@ async function connect(tester: SmokeTester, machine: ManagedNode, name: string):
   const { nodeClients, signal } = connections;
   const others = [...nodeClients.values()].filter(({ node }) => node !== machine.name);
   const otherApis = await Promise.all(others.map((client) => client.api().catch(unlessRejected)));
+  const api = await openApiOf(connections, machine.name);
   const own = nodeClients.get(machine.name)?.endpoints().apiServer;
   return {
-    ...{ cluster: loaded.cluster, machine, name, program, signal },
-    api: await openApiOf(connections, machine.name),
+    ...{ cluster: loaded.cluster, machine, name, api, signal },
+    program,
     otherApis: otherApis.filter((api) => api !== undefined),
     apiServer: own && own.identity !== 'kubernetes' ? { host: own.identity, port: own.port } : undefined,
     first: getOrCreate(firstSights, machine.name, () => ({})),
@@ -79,6 +81,13 @@ const PARTS = [
   { steps: NODE_NETWORK_STEPS, test: testNodeNetwork },
 ];
 
+/** The change may have repaired CoreDNS. */
+async function updateProgram({ program, connections, loaded: { cluster } }: SmokeTester): Promise<TestProgram> {
+  if (program.kind === 'coredns' || cluster.dns.disabled) return program;
+  const api = await readyApi(connections, 0).catch(unlessRejected);
+  return api ? chooseTestProgram(api, cluster) : program;
+}
+
 /** The machine with its installed files, or why it cannot be read. */
 async function readMachine({ connections }: SmokeTester, node: string): Promise<ManagedNode | string> {
   const machine = findMachine(connections, node);
@@ -90,11 +99,12 @@ async function readMachine({ connections }: SmokeTester, node: string): Promise<
 export async function runSmokeTest(tester: SmokeTester, judge: Judge, node: string): Promise<readonly JudgedCheck[]> {
   const name = generateTestName();
   const machine = await readMachine(tester, node);
+  const program = await updateProgram(tester);
   const readPart = async ({ steps, test }: (typeof PARTS)[number]) => {
     const first = steps[0] as Step;
     if (typeof machine === 'string') return stopAt(steps, first, blocked(machine));
     try {
-      return await test(await connect(tester, machine, name));
+      return await test(await connect({ ...tester, program }, machine, name));
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
       return stopAt(steps, first, { ...failed(error.message), component: 'kube-apiserver' });

@@ -2,8 +2,8 @@ import { expect, test } from 'vitest';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import { takeSteps } from '../../../src/rollout/take-steps.ts';
 import type { JudgedCheck } from '../../../src/workflows/verify/await-verdict.ts';
-import { mergeBaseline } from '../../../src/workflows/verify/baseline.ts';
-import { chooseCanaries } from '../../../src/workflows/verify/canaries.ts';
+import { mergeBaseline, selectFromRecord } from '../../../src/workflows/verify/baseline.ts';
+import { listCandidates } from '../../../src/workflows/verify/canaries.ts';
 
 const KEY = 'cp1 start';
 const start = (state: JudgedCheck['state']) => [
@@ -11,7 +11,7 @@ const start = (state: JudgedCheck['state']) => [
 ];
 const killed = { change: 'bad', nodes: ['cp1'], passed: [KEY], broken: ['old'], failures: [] };
 const recorded = { ...killed, change: '', passed: [], failures: [{ key: KEY, text: 'no', change: 'bad' }] };
-const now = (change: string) => ({ change, nodes: ['cp1'], broken: ['old', 'new'] });
+const now = (change: string) => ({ change, nodes: ['cp1'], broken: ['old', 'new'], unconfirmed: [] });
 
 test('a resumed change is compared with the cluster before its first attempt', () => {
   expect(mergeBaseline(killed, now('bad'), start('failed'))).toMatchObject({ passed: [KEY], broken: ['old'] });
@@ -22,6 +22,20 @@ test('a different change is not blamed for what a killed run has broken, but mus
     passed: [],
     broken: ['old', 'new'],
     failures: [{ key: KEY, change: 'bad' }],
+  });
+});
+
+test('a different change is blamed on a node whose unconfirmed revision is undone first', () => {
+  expect(mergeBaseline(killed, { ...now('other'), unconfirmed: ['cp1'] }, start('failed')).passed).toEqual([KEY]);
+});
+
+test('a run with other nodes leaves the record of a worker alone', () => {
+  const failures = ['w1 dns', 'node,w1,,', 'endpoint', KEY].map((key) => ({ key, text: '', change: '' }));
+  const record = { ...killed, nodes: ['cp1', 'w1'], passed: [KEY, 'w1 start'], failures };
+  expect(selectFromRecord(record, (node) => node === 'w1')).toMatchObject({
+    nodes: ['w1'],
+    passed: ['w1 start'],
+    failures: failures.slice(0, 2),
   });
 });
 
@@ -41,7 +55,7 @@ test('the first worker of each group is changed alone, and the others in paralle
   const machines = ['a1', 'a2', 'a3', 'b1', 'b2'].map(
     (name) => ({ name, node: { role: 'worker', group: name[0] } }) as ManagedNode,
   );
-  const canaries = chooseCanaries(machines.map((machine) => ({ machine, kind: '' })));
+  const canaries = listCandidates(machines.map((machine) => ({ machine, kind: '' }))).map(([first]) => first);
   const events: string[] = [];
   const steps = machines.map(({ name }) => ({
     node: name,

@@ -9,7 +9,6 @@ import type { Plan } from '../../../rollout/plan/types.ts';
 import { isOfPki } from '../../../rollout/renewed-files.ts';
 import { below, isMap, jsonText, sameJson } from '../../../util/json.ts';
 import { sha256 } from '../../../util/sha256.ts';
-import { chooseCanaries } from '../../verify/canaries.ts';
 import type { NodeChange } from '../../verify/change-test.ts';
 import type { ChangingNode, TaskInput } from '../input.ts';
 import type { PlannedWorkload } from '../objects/workloads/plan.ts';
@@ -50,32 +49,32 @@ function listRestarts({ node, plan }: ChangingNode): readonly string[] {
     .filter((what) => [...PROGRAMS, ...OWN_PODS].includes(what));
 }
 
+/** A change of a node. Those of the same `kind` need only one smoke test. */
+type PlannedTest = NodeChange & { readonly kind: string };
+
 /** The nodes on which our own processes get new settings, in the order of the rollout. */
-export function planRevisionTests({ controlPlane, workers }: TaskInput): readonly NodeChange[] {
-  const nodes = [...(controlPlane?.nodes ?? []), ...workers].filter(
-    (each) => getsNewSettings(each) && listRestarts(each).length,
-  );
-  const describeKind = (each: ChangingNode) =>
+export function planRevisionTests({ controlPlane, workers }: TaskInput): readonly PlannedTest[] {
+  return [...(controlPlane?.nodes ?? []), ...workers].filter(getsNewSettings).flatMap((each) => {
+    const restarted = listRestarts(each);
     // the test cannot pass on an unhealthy node, so the next one gets it too
-    [listRestarts(each), listChangedKubeletFields(each), controlPlane?.plan.unhealthy.has(each.node.name)].join();
-  const canaries = chooseCanaries(nodes.map((each) => ({ machine: each.node, kind: describeKind(each) })));
-  return nodes.map((each) => ({
-    machine: each.node,
-    isCanary: canaries.includes(each.node.name),
-    restarted: listRestarts(each),
-    hasNewThresholds: changesThresholds(each),
-  }));
+    const kind = [restarted, listChangedKubeletFields(each), controlPlane?.plan.unhealthy.has(each.node.name)].join();
+    return restarted.length ? [{ machine: each.node, kind, restarted, hasNewThresholds: changesThresholds(each) }] : [];
+  });
 }
 
 /** The same for new packages. */
-export function planPackageTests(changes: readonly PackageChange[]): readonly NodeChange[] {
-  const nodes = changes.map(({ machine, programs }) => ({
-    machine,
-    restarted: programs.map(({ program }) => program),
-  }));
-  const canaries = chooseCanaries(nodes.map(({ machine, restarted }) => ({ machine, kind: restarted.join() })));
-  return nodes.map((each) => ({ ...each, isCanary: canaries.includes(each.machine.name), hasNewThresholds: false }));
+export function planPackageTests(changes: readonly PackageChange[]): readonly PlannedTest[] {
+  return changes.map(({ machine, programs }) => {
+    const restarted = programs.map(({ program }) => program);
+    return { machine, kind: `packages ${restarted}`, restarted, hasNewThresholds: false };
+  });
 }
+
+/** A new kube-proxy is tried on a control-plane node, whose kubelet needs no endpoint. */
+export const planWorkloadTests = ({ controlPlane }: TaskInput) =>
+  (controlPlane?.nodes ?? [])
+    .filter(({ node }) => !controlPlane?.plan.unhealthy.has(node.name))
+    .map(({ node }) => ({ machine: node, kind: 'workloads' }));
 
 const BALANCERS = ['kube-vip', 'haproxy', 'keepalived'];
 

@@ -2,10 +2,12 @@ import { unlessRejected } from '../../../health/addons.ts';
 import { readTestRecord } from '../../../health/smoke-test/record.ts';
 import { anyApi } from '../../../operation/connections.ts';
 import type { NodeTests } from '../../../rollout/step.ts';
+import { isInProgress } from '../../../rollout/step.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import { describeChecks } from '../../verify/await-verdict.ts';
 import { beginTest, endTest, forgetTest, rejectFailedChange, type TestRequest } from '../../verify/baseline.ts';
+import { listCandidates } from '../../verify/canaries.ts';
 import { explainFailures, type NodeChange, testCluster, testNode } from '../../verify/change-test.ts';
 import type { Change } from '../change.ts';
 import type { TaskContext } from '../context.ts';
@@ -14,13 +16,19 @@ import { lacksKubeletOrRuntime } from '../prepare/package-changes.ts';
 import { currentProblems } from '../repair/problems.ts';
 import { describeBreakage, FIX_OR_ACCEPT, readSettings } from '../roll-back.ts';
 import { always, type Task } from '../task.ts';
-import { digestSettings, listPostponedSteps, planPackageTests, planRevisionTests } from './test-plan.ts';
+import {
+  digestSettings,
+  listPostponedSteps,
+  planPackageTests,
+  planRevisionTests,
+  planWorkloadTests,
+} from './test-plan.ts';
 
 /** Tests each of these nodes before its change is confirmed. */
 export function createNodeTests(change: Change, nodes: readonly NodeChange[]): NodeTests {
   const byName = new Map(nodes.map((each) => [each.machine.name, each]));
   return {
-    isCanary: (name) => change.test !== undefined && byName.get(name)?.isCanary === true,
+    isCanary: (name) => byName.has(name) && change.test?.baseline.nodes.includes(name) === true,
     test: async (name) => {
       const [{ test }, node] = [change, byName.get(name)];
       const failures = test && node ? await testNode(test, node) : [];
@@ -39,7 +47,7 @@ export function createNodeTests(change: Change, nodes: readonly NodeChange[]): N
 async function runBaseline(
   input: TaskInput,
   { run, times }: TaskContext,
-  request: Pick<TestRequest, 'nodes' | 'postponed'>,
+  request: Pick<TestRequest, 'candidates' | 'postponed'>,
 ) {
   const problems = await currentProblems(input);
   // without writes, nothing does its work
@@ -48,6 +56,7 @@ async function runBaseline(
     ...input,
     ...request,
     problems,
+    unconfirmed: input.changing.filter(({ plan }) => isInProgress(plan)).map(({ node }) => node.name),
     change: digestSettings(input),
     readySeconds: times.readySeconds,
   });
@@ -65,17 +74,19 @@ export const testBeforeChange: Task = async (input) => {
   const workloads = await input.read.workloads();
   const upgrades = (await input.read.packages())?.changes.filter((each) => !lacksKubeletOrRuntime(each)) ?? [];
   const revisions = planRevisionTests(input);
-  const canaries = [...revisions, ...planPackageTests(upgrades)]
-    .filter(({ isCanary }) => isCanary)
-    .map(({ machine }) => machine);
-  // a new kube-proxy is tried on a control-plane node, whose kubelet needs no endpoint
-  const healthy = input.controlPlane?.nodes.find(({ node }) => !input.controlPlane?.plan.unhealthy.has(node.name));
-  if (workloads.length && healthy && canaries[0]?.node.role !== 'control-plane') canaries.unshift(healthy.node);
-  const nodes = [...new Set(canaries.map(({ name }) => name))];
+  const candidates = listCandidates([
+    ...(workloads.length ? planWorkloadTests(input) : []),
+    ...revisions,
+    ...planPackageTests(upgrades),
+  ]);
+  const nodes = [...new Set(candidates.flatMap((names) => names.slice(0, 1)))];
   if (!nodes.length) return undefined;
   const run = async (context: TaskContext) => {
     const { plan, change } = context;
-    const test = await runBaseline(input, context, { nodes, postponed: listPostponedSteps(input, plan, workloads) });
+    const test = await runBaseline(input, context, {
+      candidates,
+      postponed: listPostponedSteps(input, plan, workloads),
+    });
     if (!test) return;
     if (!input.retry) await rejectFailedChange(test, 'correct cluster.yaml, or add --retry to continue anyway');
     change.test = test;
@@ -95,8 +106,10 @@ async function resumeTest(input: TaskInput, context: TaskContext) {
   const api = input.api && !input.changing.length ? input.api : await anyApi(input.connections);
   const record = api && (await readTestRecord(api).catch(unlessRejected));
   if (!record) return undefined;
-  if (input.skipWorkChecks) return void (await forgetTest(context.run, api, record));
-  return context.run.step('repeating the smoke test', () => runBaseline(input, context, { nodes: [], postponed: [] }));
+  if (input.skipWorkChecks) return void (await forgetTest(context.run, api));
+  return context.run.step('repeating the smoke test', () =>
+    runBaseline(input, context, { candidates: [], postponed: [] }),
+  );
 }
 
 /** After the last change. @throws BootstrapError `failed`; the runner then rolls back */
@@ -114,8 +127,9 @@ export const testAfterChange: Task = (input) => ({
     }
     change.test = undefined;
     await endTest(test, failures);
-    if (!failures.length) return;
-    const lines = ['this has failed since an earlier change:', ...describeChecks(failures)];
+    const untested = new Set(test.elsewhere.failures.map(({ text }) => `${text} (this run is not connected there)`));
+    if (!failures.length && !untested.size) return;
+    const lines = ['this has failed since an earlier change:', ...describeChecks(failures), ...untested];
     throw new BootstrapError('failed', lines.join('\n  '), { hint: FIX_OR_ACCEPT });
   },
 });

@@ -67,7 +67,7 @@ async function awaitOutcome(
         seconds,
         ...outcome,
         node: undefined,
-        key: `${own.name}/${state}/${progress}`,
+        key: `${own.name}/${progress}`,
         text: `${own.workload}: ${text}`,
       },
     ];
@@ -77,14 +77,14 @@ async function awaitOutcome(
   return check?.state === 'passed' ? undefined : check;
 }
 
-/** Cordons and full nodes are not the fault of the new template. */
+/** Cordons and full nodes are not the fault of the new template. They do not stop the pods of a DaemonSet. */
 const NO_PLACE = /^not scheduled: .*(were unschedulable|Too many pods|Insufficient)/;
 
-async function testNewPod({ api, run: { signal } }: PodRollout, pod: Pod): Promise<PodOutcome> {
+async function testNewPod({ api, own, run: { signal } }: PodRollout, pod: Pod): Promise<PodOutcome> {
   const error = await errorOf({ api, signal, settleMs: SETTLE_MS }, pod);
   if (!error) return PASSED;
   const text = targetOf(pod) ? `its pod on ${targetOf(pod)}: ${error.why}` : error.why;
-  if (error.isStarting || NO_PLACE.test(error.why)) return delayed(text);
+  if (error.isStarting || (own.kind === 'Deployment' && NO_PLACE.test(error.why))) return delayed(text);
   // one crash may be an accident
   return { ...failed(text), ...(mirrorPodOf(pod).restarts > 1 && { seconds: 0 }) };
 }
@@ -116,10 +116,12 @@ async function testFirstPod(job: PodRollout, rollout: Rollout): Promise<PodOutco
   }
   const placed = pods.filter((pod) => isDaemon || !targetOf(pod) || ready.has(targetOf(pod)));
   const outcomes = await Promise.all(placed.map((pod) => testNewPod(job, pod)));
+  const [first] = outcomes;
+  // its old pod is gone, so the node must not be left waiting
+  if (isDaemon && ready.has(canary) && first?.state === 'delayed')
+    return { ...failed(first.text), seconds: Math.max(ROLLOUT_SECONDS, job.readySeconds) };
   const findState = (state: Outcome['state']) => outcomes.find((each) => each.state === state);
-  return (
-    findState('passed') ?? findState('failed') ?? outcomes[0] ?? delayed('the nodes of its new pods are not ready')
-  );
+  return findState('passed') ?? findState('failed') ?? first ?? delayed('the nodes of its new pods are not ready');
 }
 
 /** Replaces the pod of a DaemonSet on the canary. @returns undefined once a new pod works */
