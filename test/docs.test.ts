@@ -130,7 +130,7 @@ describe('commands', () => {
     [/rotation\/(?:prepare|restarts-ahead)/, ['certs rotate-ca']],
     [/rotation\/(?:findings|manual)|certs\/(?:rotate|next-phase)/, ROTATIONS],
     // the second one names `bootstrap apply` before its options
-    [/apply\/commit|changes\/network/, ['apply']],
+    [/prepare\/commit|changes\/network/, ['apply']],
     [/change-cluster-file|change-file/, FILE_CHANGES],
     [/rollout\/drain/, [...APPLYING, ...MAINTENANCE]],
     [/rollout\/objects|workflows\/apply|backup\/tasks/, APPLYING],
@@ -138,7 +138,7 @@ describe('commands', () => {
       /rollout-request|ssh-errors|new-machines/,
       [...ROLLOUTS, 'nodes reboot', 'nodes update', 'etcd restore', 'reset', 'preflight'],
     ],
-    [/nodes\/maintain/, ['nodes reboot', 'nodes update']],
+    [/nodes\/(?:maintain|update-tests)/, ['nodes reboot', 'nodes update']],
     [/each-cluster|operation\/reader/, ['plan', 'status', 'certs list']],
     // every command that reads the cluster file has the same options
     [/config\/|operation\/|output\/format|commands\/pki/, ['config validate']],

@@ -9,7 +9,7 @@ import type { NodeClient } from '../node-client.ts';
 import { manifestFor, type Process, processOf } from '../process.ts';
 
 /** The components of which only the leader works. */
-export const ELECTED = ['kube-controller-manager', 'kube-scheduler'] as const;
+const ELECTED = ['kube-controller-manager', 'kube-scheduler'] as const;
 export type Elected = (typeof ELECTED)[number];
 
 /** A process that may become the leader, with the settings that it runs with. */

@@ -20,7 +20,7 @@ const ELECTION_MS = scaled(10_000);
 /** A Lease that expires within this time is not worth deleting. */
 const SOON_MS = 120_000;
 
-export const readLease = ({ api, signal }: LeaderInput, { namespace, name }: Election) =>
+const readLease = ({ api, signal }: LeaderInput, { namespace, name }: Election) =>
   api.get(PATHS.leases.named(namespace, name), { signal });
 
 const ageOf = (lease: Lease | undefined, now: number): number => now - Date.parse(lease?.spec?.renewTime ?? '');
