@@ -69,7 +69,10 @@ async function send<T>(bucket: Bucket, method: string, path: string, read: (body
     const why = oneLine(`HTTP ${status} ${field(xml, 'Code')}: ${field(xml, 'Message')}`);
     const hint = 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key with this permission';
     const message = `${method} ${url.origin}${url.pathname}: ${why}`;
-    throw status === 403 ? new BucketDenied('failed', message, { hint }) : new BootstrapError('failed', message);
+    if (status !== 403) throw new BootstrapError('failed', message);
+    // a mistyped key and a wrong clock have other codes
+    const isDenied = ['', 'AccessDenied'].includes(field(xml, 'Code'));
+    throw new (isDenied ? BucketDenied : BootstrapError)('failed', message, { hint });
   };
   return logAction(`${method} ${url.href}`, exchange, () => 'done').catch((cause: unknown) => {
     signal.throwIfAborted();

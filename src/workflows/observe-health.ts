@@ -92,12 +92,12 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
   const hasSymptoms =
     isEndpointFailing || Boolean(podNetwork?.findings.length) || work.some(({ severity }) => severity === 'error');
   const members = cluster.controlPlaneNodes.map(({ name }) => name);
-  const [data, moved, changed = [], balancerError] = await Promise.all([
+  const [data, changed = [], balancerError] = await Promise.all([
     quick ? undefined : observeDamage(connections, members, etcd, nodes),
-    quick ? [] : moveFindings(controlPlane, members, etcd, nodes),
     api && hasSymptoms && !quick ? changedObjects(objects, api, signal) : undefined,
     isEndpointFailing && !quick ? errorOfBalancer(cluster, connections) : undefined,
   ]);
+  const moved = data ? await moveFindings(controlPlane, members, etcd, { nodes, data }) : [];
   const unread = nodes
     .filter((each) => isReached(each) && each.contact.facts.current !== undefined && !each.machine.size)
     .map(({ node }) => node);

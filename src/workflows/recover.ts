@@ -1,6 +1,7 @@
 import type { Move } from '../health/etcd-data/addresses.ts';
 import type { Damage } from '../health/etcd-data/damage.ts';
 import { DATABASE } from '../health/etcd-data/members.ts';
+import { hasRestored } from '../machines/node-facts.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import { refreshAll } from '../operation/connections.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
@@ -39,7 +40,7 @@ import { rejectHarmfulChanges, rejectMissingAddresses, rejectOldQuorum } from '.
 import { type CheckedSnapshot, readSnapshotFile } from './etcd/check-snapshot.ts';
 import { type EtcdDataState, holdersIn, isAlive, rejectIfImproved, stateOf } from './etcd/data-state.ts';
 import { warnOfLostNodes } from './etcd/lost-nodes.ts';
-import { awaitsMovedFiles } from './etcd/move-files.ts';
+import { readBegunMove } from './etcd/move-files.ts';
 import { judgeData, observeMembers, startLateMembers } from './etcd/observe-data.ts';
 import { discardDamaged, discardMembers, type RebuildRequest } from './etcd/rebuild-members.ts';
 import { type RestorePoint, restore, restorePointOf, statusesOf } from './etcd/restore.ts';
@@ -65,8 +66,8 @@ export interface RecoverRequest extends ApplyClusterRequest, Pick<RebuildRequest
 interface Found {
   readonly observed: Awaited<ReturnType<typeof observeMembers>>;
   readonly state: EtcdDataState;
-  /** The restore also gives the nodes new addresses. */
-  readonly isMove: boolean;
+  /** Set if the restore also gives nodes new addresses. */
+  readonly move: Move | undefined;
   readonly instance: Instance | undefined;
   /** Of the members that respond. */
   readonly clusterIds: readonly string[];
@@ -97,7 +98,7 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<Applied>
   const isResumed = state.kind === 'none' && from !== undefined && isMarkedRestored(space, from, found.clusterIds);
   if (isResumed) run.note(`an earlier run has restored ${from}; this one finishes the recovery`);
   else if (from !== undefined && state.kind === 'none') throw await restoresNothing(run, request, found, from, []);
-  request.tell(state, found.observed.move);
+  request.tell(state, found.move ?? found.observed.move);
   const finishOnce = async () => {
     const applied = await finish().catch(async (error: unknown) => {
       // only an interrupted run is resumed
@@ -134,22 +135,21 @@ function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Pro
       const state = await stateOf(observed, () => judgeData(connections, observed));
       const instance = instanceIn([...observed.found.nodes.values()].map(({ facts }) => facts));
       const statuses = observed.members.length ? await statusesOf(connections) : [];
-      const isMove = state.kind !== 'none' && (await checkMove(run, opened, observed));
-      return { observed, state, isMove, instance, clusterIds: statuses.map(({ clusterId }) => clusterId) };
+      const move = state.kind === 'none' ? undefined : await checkMove(run, opened, observed);
+      return { observed, state, move, instance, clusterIds: statuses.map(({ clusterId }) => clusterId) };
     });
   });
 }
 
-/** @returns whether a restore would move the cluster. @throws BootstrapError `refused` if it must not */
-async function checkMove(run: Run, opened: ConnectedCluster, { move, found }: Found['observed']): Promise<boolean> {
-  const begun = opened.connections.controlPlane.map((node) =>
-    awaitsMovedFiles(node, found.nodes.get(node.name)?.facts),
-  );
-  if (!(await Promise.all(begun)).includes(true) && !move) return false;
-  if (move) await rejectOldQuorum(opened, move);
+/** @returns the move that a restore would make or finish. @throws BootstrapError `refused` if it must not */
+async function checkMove(run: Run, opened: ConnectedCluster, observed: Found['observed']): Promise<Move | undefined> {
+  const { found } = observed;
+  const move = observed.move ?? (await readBegunMove(opened.connections.controlPlane, found));
+  if (!move) return undefined;
+  await rejectOldQuorum(opened, move);
   await rejectMissingAddresses(opened);
   await rejectHarmfulChanges({ ...opened, ...(await withEndpoints(run, opened)) }, found);
-  return true;
+  return move;
 }
 
 const withEndpoints = (run: Run, opened: ConnectedCluster) =>
@@ -235,7 +235,7 @@ async function confirmedData(
     const isServed = state.kind !== 'unfinished' && isAlive(found.observed);
     if (isInPlace(state, checked)) await request.confirmFinish();
     else await request.confirmLoss({ ...restorePointOf(space.dir, checked), isServed, lostNodes }, others);
-    const { move } = found.observed;
+    const { move } = found;
     // the old machines may have been started while the prompt waited
     if (move) await withCluster(run, { space, loaded }, (opened) => rejectOldQuorum(opened, move));
     const latest =
@@ -303,16 +303,16 @@ async function unfinishedSnapshot(
 async function restoreChosen(
   run: Run,
   request: RecoverRequest,
-  { state, isMove, observed }: Found & { readonly state: Lost },
+  { state, move }: Found & { readonly state: Lost },
   checked: CheckedSnapshot,
 ): Promise<{ kept: Kept; first?: Applied }> {
   const { space, loaded } = request;
   const { file, snapshot, unread, newer } = checked;
   const restored = { space, loaded, file, snapshot, acceptsUnknown: false, confirm: async () => {} };
-  const movedFiles = isMove ? await renderMovedFiles(run, request) : undefined;
+  const movedFiles = move ? await renderMovedFiles(run, request) : undefined;
   if (state.kind === 'unfinished' && state.restore.state !== 'awaited') {
-    // the prepared data may be for the old addresses
-    const isOutdated = observed.move !== undefined && !state.isPlaced;
+    // the prepared data may be for other addresses, also those of a move that was given up
+    const isOutdated = move ? !state.isPlaced : ![...state.begun.values()].some((restore) => hasRestored({ restore }));
     const isAnew = !state.isResumable || isOutdated || snapshot.sha256 !== state.restore.sha256;
     // restoring only some of the members would create a second cluster
     const names = [...state.begun.keys(), ...(isAnew ? state.holders : [])];
@@ -322,7 +322,7 @@ async function restoreChosen(
   }
   const outdated = state.kind === 'quorum' ? state.holders.map((name) => [name, OUTDATED] as const) : [];
   const replaced = new Map([...outdated, ...(state.kind === 'unfinished' ? [] : state.damaged)]);
-  const kept = replaced.size ? await discardUnlessRestorable(run, request, checked, { replaced, isMove }) : new Map();
+  const kept = replaced.size ? await discardUnlessRestorable(run, request, checked, { replaced, move }) : new Map();
   if (!kept)
     return { kept: await restore(run, { ...restored, nodes: new Set(replaced.keys()), isAnew: true, movedFiles }) };
   // workers may have these too
@@ -348,13 +348,13 @@ function discardUnlessRestorable(
   run: Run,
   { space, loaded }: RecoverRequest,
   checked: CheckedSnapshot,
-  { replaced, isMove }: Pick<Found, 'isMove'> & { readonly replaced: ReadonlyMap<string, Damage> },
+  { replaced, move }: Pick<Found, 'move'> & { readonly replaced: ReadonlyMap<string, Damage> },
 ): Promise<Kept | undefined> {
   return withChange(run, { space, loaded, needed: new Set(replaced.keys()) }, async ({ rendered, connections }) => {
     const nodes = connections.controlPlane.filter(({ name }) => replaced.has(name));
     const unread = await unreadable(loaded.cluster, rendered, checked.snapshot, await providersOn(nodes));
     const facts = [...(await recordsOn(nodes)).values()];
-    if (!unread.length && !facts.some((each) => each.current === undefined || (!isMove && unconfirmedIn(each))))
+    if (!unread.length && !facts.some((each) => each.current === undefined || (!move && unconfirmedIn(each))))
       return undefined;
     run.warn(
       'the nodes need other files first, so a new etcd cluster is created; pods may restart until the snapshot is restored to it',

@@ -17,7 +17,9 @@ EOF
 # COMMAND PACKAGE…. The packages are held by `exclude` in the repository's file and in dnf.conf, which hides them from every other `dnf upgrade`.
 # dnf5 (Fedora 41) has no --disableexcludes.
 dnf_run() {
-  try dnf -y $sources --setopt=keepcache=1 --setopt=disable_excludes=main,kubernetes "$@" && return
+  # dnf.conf can also have excludes of the user
+  if [ "${program:-}" = containerd ]; then lifted=main; else lifted=kubernetes; fi
+  try dnf -y $sources --setopt=keepcache=1 --setopt=disable_excludes=$lifted "$@" && return
   case $said in *GPG* | *OpenPGP* | *ignature*) ;; *) return 1 ;; esac
   if [ -z "$renewed" ]; then
     renewed=yes

@@ -85,7 +85,7 @@ if command -v apt-get >/dev/null && [ -d "$root/etc/apt" ]; then
   add "$kubelet=$kubelet_version-*" ${spec:+"$spec"}
   retry apt-mark hold "$kubelet" ${spec:+"$name"}
 else
-  add() { dnf -y --setopt=disable_excludes=main,kubernetes install "$@"; }
+  add() { dnf -y --setopt=disable_excludes=kubernetes install "$@"; }
   key=$root/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes
   if [ "$repository" ]; then
     save_key "$key" rpm/repodata/repomd.xml.key
@@ -94,7 +94,7 @@ else
   fi
   add "$kubelet-$kubelet_version"
   # only a missing package is a reason to take another version
-  offer() { said=$(add "$1" 2>&1) || case $said in *' match'*) false ;; *) fail "$said; the next boot retries" ;; esac; }
+  offer() { said=$(dnf -y --setopt=disable_excludes=main install "$1" 2>&1) || case $said in *' match'*) false ;; *) fail "$said; the next boot retries" ;; esac; }
   add_repository() {
     url=$runtime_repo each=$root/etc/yum.repos.d/${runtime_repo##*/}
     ! grep -qsx ID=fedora "$root/etc/os-release" || url=$(echo "$url" | sed s,/linux/rhel/,/linux/fedora/,)

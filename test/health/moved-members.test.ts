@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import {
+  findBegunMove,
   findMove,
-  isHalfMoved,
   type MemberAddresses,
   moveText,
   needsRestore,
@@ -56,8 +56,11 @@ test('members that are no longer in the cluster file count for the quorum, and t
   expect(moveText(move)).toContain('cp1 (cp1.a → cp1.b)');
 });
 
-test('a node is half moved only if its data has the new address, and its revision the old one', () => {
-  expect(seen('bab aab bbb -ab b-b').map(isHalfMoved)).toEqual([true, false, false, false, false]);
+test('a move has begun on a node only if its data has the new address, and its revision the old one', () => {
+  expect(findBegunMove(seen('bab aab bbb -ab b-b'))).toMatchObject({
+    members: [{ node: 'cp1' }],
+    clientUrls: expect.arrayContaining(['https://cp1.a:2379']),
+  });
 });
 
 test('objects in a namespace with the name minions are no Nodes', () => {

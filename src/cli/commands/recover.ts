@@ -131,7 +131,8 @@ export const discardText = (damaged: DamagedMembers, waiting: readonly string[])
   ].join('\n');
 
 function moveLines(state: EtcdDataState, move: Move): readonly string[] {
-  const what = `${moveText(move).replace(/^t/, 'T')}.`;
+  const what =
+    state.kind === 'unfinished' ? 'The cluster is moving to new addresses.' : `${moveText(move).replace(/^t/, 'T')}.`;
   if (state.kind === 'none') return [what, ...stateLines(state)];
   const isOnlyMoved =
     state.kind === 'quorum' && !state.damaged.size && ![...state.lost, ...state.disputed, ...state.elsewhere].length;

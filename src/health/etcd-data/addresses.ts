@@ -59,11 +59,21 @@ export function findMove(seen: readonly MemberAddresses[], nodes: number): Move 
 export const needsRestore = ({ members, voters }: Move, usable: readonly string[]): boolean =>
   usable.filter((name) => !members.some(({ node }) => node === name)).length < quorumOf(voters);
 
-/** Whether its data is for the new address already, but its revision is not. */
-export function isHalfMoved(seen: MemberAddresses): boolean {
-  const [own, to] = [storedMember(seen), peerText(seen.desired)];
-  return own !== undefined && peerText(own) === to && peerText(seen.confirmed ?? own) !== to;
+/** The members whose data an interrupted move has replaced, while their revision still has the old address. Pure. */
+export function findBegunMove(seen: readonly MemberAddresses[]): Move | undefined {
+  const replaced = seen.filter((each) => {
+    const own = storedMember(each);
+    return own !== undefined && peerText(own) === peerText(each.desired);
+  });
+  return findMove(
+    replaced.map((each) => ({ ...each, stored: [] })),
+    seen.length,
+  );
 }
+
+/** Undefined with an external etcd. */
+export const desiredMember = ({ fileSet }: ManagedNode): Member | undefined =>
+  memberIn(fileSet.files.find(({ path }) => path === ETCD_MANIFEST)?.content);
 
 export function moveText({ members }: Pick<Move, 'members'>): string {
   const shown = (urls: string) => oneLine(urls.replace(/https?:\/\/|:2380\b/g, ''));
@@ -88,9 +98,9 @@ export async function observeMove(
 
 /** Empty if the node has no etcd data. */
 export async function readAddresses(node: ManagedNode, facts: Facts | undefined): Promise<readonly MemberAddresses[]> {
-  const { name, agent, fileSet } = node;
+  const { name, agent } = node;
   if (!facts?.etcdData.length) return [];
-  const desired = memberIn(fileSet.files.find(({ path }) => path === ETCD_MANIFEST)?.content);
+  const desired = desiredMember(node);
   if (!desired) return [];
   const path = `${REVISIONS}/${facts.current}/files${ETCD_MANIFEST}`;
   const confirmed = facts.current === undefined ? undefined : memberIn((await agent.read([path])).get(path));

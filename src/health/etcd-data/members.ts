@@ -64,10 +64,14 @@ export async function readDatabase<T>(
 }
 
 /** Reads the data of a member, and stores nothing. @throws only if interrupted */
-export async function readMember(access: MemberAccess, node: ManagedNode): Promise<Copy<ReadData>> {
+export async function readMember(
+  access: MemberAccess,
+  node: ManagedNode,
+  path = databaseOf(node),
+): Promise<Copy<ReadData>> {
   const read = async (): Promise<ReadData> => {
     try {
-      return readDataOf(await readDatabase(access, node, databaseOf(node), readContents));
+      return readDataOf(await readDatabase(access, node, path, readContents));
     } catch (error) {
       if (error instanceof DamagedDatabase) return { kind: 'damaged', why: error.message };
       if (access.signal.aborted || !(error instanceof BootstrapError)) throw error;

@@ -122,7 +122,7 @@ export async function moveFindings(
   controlPlane: readonly ManagedNode[],
   names: readonly string[],
   etcd: EtcdObservation,
-  nodes: readonly NodeState[],
+  { nodes, data }: Pick<ClusterObservation, 'nodes' | 'data'>,
 ): Promise<readonly Finding[]> {
   if (etcd.kind !== 'seen' && etcd.kind !== 'silent') return [];
   const members = etcd.kind === 'seen' ? etcd.view.members : [];
@@ -134,7 +134,7 @@ export async function moveFindings(
   const facts = new Map(await Promise.all(controlPlane.map(async (node) => [node.name, await factsOf(node)] as const)));
   const move = await observeMove(controlPlane, (name) => facts.get(name), members, names.length).catch(() => undefined);
   if (!move) return [];
-  const usable = names.filter((name) => facts.get(name)?.etcdData.length !== 0);
+  const usable = names.filter((name) => facts.get(name)?.etcdData.length !== 0 && !data?.damaged.has(name));
   if (needsRestore(move, usable))
     return [finding('error', 'cluster-moved', { members: move.members }, { component: 'etcd' })];
   return move.members.map((each) =>

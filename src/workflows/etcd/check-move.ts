@@ -1,7 +1,7 @@
 import { endpointStatus, openEtcd } from '../../clients/etcd-client.ts';
 import { readyz } from '../../health/component-health.ts';
 import { apiAt } from '../../health/endpoints/reach.ts';
-import type { Move } from '../../health/etcd-data/addresses.ts';
+import { desiredMember, type Move, moveText, needsRestore } from '../../health/etcd-data/addresses.ts';
 import { credentials } from '../../health/find-api.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { questionsFor } from '../../health/preflight/probes.ts';
@@ -9,16 +9,19 @@ import { etcdSetting } from '../../health/process.ts';
 import { addressesOf } from '../../health/status/flannel.ts';
 import { formatHostPort, type HostPort, parseEtcdUrl, sameAddress } from '../../kubernetes/addresses.ts';
 import type { Reach } from '../../machines/transport.ts';
+import { type Connections, refreshAll } from '../../operation/connections.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import { securePort } from '../../render/view/common.ts';
+import { surveyMove } from '../../rollout/changes/addresses.ts';
 import { rejectAll, rejectionsOf } from '../../rollout/changes/reject-changes.ts';
 import type { ClusterChange, Rejection } from '../../rollout/changes/rejection.ts';
 import { minorSteps } from '../../rollout/changes/releases.ts';
 import { clusterChange, runningWith } from '../../rollout/changes/running.ts';
-import type { Survey } from '../../rollout/survey.ts';
+import { type Survey, survey } from '../../rollout/survey.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { stillStored } from '../encryption-status.ts';
+import { readBegunMove } from './move-files.ts';
 
 /** Timeout in seconds for each old address. */
 const PROBE_SECONDS = 5;
@@ -26,6 +29,7 @@ const PROBE_SECONDS = 5;
 /**
  * Clones may be in a network of their own, so this connects from the nodes and from here. Firewalls often allow only the API.
  * @throws BootstrapError `refused` if an etcd member of this cluster has a leader at an old address, or an API server is ready there
+ *   or at the endpoint
  */
 export async function rejectOldQuorum({ cluster, rendered, connections }: ConnectedCluster, move: Move): Promise<void> {
   const [{ identities }, { controlPlane, signal }] = [rendered, connections];
@@ -52,16 +56,47 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
       }
     });
   const apiPorts = [...new Set(cluster.controlPlaneNodes.map(securePort))];
-  const probes = move.clientUrls.flatMap((url) => {
-    const { scheme = '', host = '', port } = parseEtcdUrl(url) ?? {};
-    if (port === undefined) return [];
-    return [...probe({ scheme, host, port }, hasLeader), ...apiPorts.flatMap((port) => probe({ host, port }, isReady))];
-  });
-  const places = [...new Set((await Promise.all(probes)).flat())];
+  // the listed members are observed directly
+  const own = controlPlane.flatMap((node) => desiredMember(node)?.clientUrls ?? []);
+  const probes = move.clientUrls
+    .filter((url) => !own.includes(url))
+    .flatMap((url) => {
+      const { scheme = '', host = '', port } = parseEtcdUrl(url) ?? {};
+      if (port === undefined) return [];
+      return [
+        ...probe({ scheme, host, port }, hasLeader),
+        ...apiPorts.flatMap((port) => probe({ host, port }, isReady)),
+      ];
+    });
+  const endpoints = [...(cluster.endpoint ? [cluster.endpoint] : []), ...(identities.endpoints?.former ?? [])];
+  const [atMembers = [], atEndpoints = []] = await Promise.all(
+    [probes, endpoints.flatMap((place) => probe(place, isReady))].map(async (all) => (await Promise.all(all)).flat()),
+  );
+  const places = [
+    ...new Set([...atMembers, ...(atEndpoints.length && !(await hasOwnQuorum(connections)) ? atEndpoints : [])]),
+  ];
   if (!places.length) return;
   const message = `the cluster still has a quorum at its old addresses (${listed(places)}), so nothing was changed`;
   throw new BootstrapError('refused', message, {
     hint: 'if the new machines are clones, a move would create a second cluster. Shut the old machines down, and run this command again; or set the previous addresses in the cluster file again',
+  });
+}
+
+/** Otherwise, an endpoint that works leads to other machines. */
+async function hasOwnQuorum(connections: Connections): Promise<boolean> {
+  await refreshAll(connections);
+  return (await connections.observer.cluster()).etcd.healthy.size > 0;
+}
+
+/** For `etcd restore`, which starts each member with its installed manifest. @throws BootstrapError `refused` if one has a new address */
+export async function rejectMovedMembers({ controlPlane, observer }: Connections): Promise<void> {
+  const all = { controlPlane, nodes: controlPlane.map(({ name }) => name), hasOwnEtcd: true };
+  const found = await survey(all, observer);
+  const [move, begun] = [await surveyMove(all, found), await readBegunMove(controlPlane, found)];
+  if (!move && !begun) return;
+  const command = move && !begun && !needsRestore(move, all.nodes) ? 'apply' : 'recover';
+  throw new BootstrapError('refused', move ? moveText(move) : 'a move to new addresses was interrupted', {
+    hint: `run \`bootstrap ${command}\` first`,
   });
 }
 

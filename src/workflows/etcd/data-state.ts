@@ -234,6 +234,14 @@ function livesOn(readers: readonly string[], elsewhere: readonly string[]): Boot
 function rejectIfUnreachable(observed: ObservedEtcd): void {
   const nodes = unreachableIn(observed);
   if (!nodes.length) return;
+  if (observed.move)
+    throw new BootstrapError(
+      'refused',
+      `${listed(nodes)} cannot be reached, but a move to new addresses needs all control-plane nodes`,
+      {
+        hint: 'check that their machines run, and have the addresses in the cluster file. Remove a node that is permanently lost from that file',
+      },
+    );
   const [it, is, machine] =
     nodes.length === 1 ? ['it', 'it is', 'a new machine'] : ['them', 'they are', 'new machines'];
   throw new BootstrapError('refused', `${listed(nodes)} cannot be reached, and may have the missing data`, {

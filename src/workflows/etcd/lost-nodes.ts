@@ -2,7 +2,7 @@ import { keysBelow } from '../../clients/etcd-client.ts';
 import { type Cluster, nodeNames } from '../../config/cluster.ts';
 import type { Copy, IntactData } from '../../health/etcd-data/compare.ts';
 import { nodesIn } from '../../health/etcd-data/contents.ts';
-import { readMember } from '../../health/etcd-data/members.ts';
+import { DATABASE, type MemberAccess, readMember } from '../../health/etcd-data/members.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -31,6 +31,15 @@ export async function readCurrentNodes({ cluster, connections }: ConnectedCluste
     if (!(error instanceof BootstrapError)) throw error;
     return intactIn(await Promise.all(connections.controlPlane.map((node) => readMember(connections, node))));
   }
+}
+
+/** The Nodes in the data that a restore has replaced. @param kept its directory, by node */
+export async function readKeptNodes(
+  access: MemberAccess,
+  kept: ReadonlyMap<string, string>,
+): Promise<readonly NodesAt[]> {
+  const holders = access.controlPlane.filter(({ name }) => kept.has(name));
+  return intactIn(await Promise.all(holders.map((node) => readMember(access, node, kept.get(node.name) + DATABASE))));
 }
 
 /** Those in the cluster file are registered again by `resetNetwork`. */

@@ -17,10 +17,8 @@ import type { Run } from '../../operation/run.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { COMPONENT_MANIFESTS, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
-import { rejectMovedCluster } from '../../rollout/changes/addresses.ts';
 import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { removeOtherSubjects } from '../../rollout/objects/apply-objects.ts';
-import { survey } from '../../rollout/survey.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../../util/failed-check.ts';
 import { isoSeconds, listed } from '../../util/text.ts';
@@ -28,10 +26,11 @@ import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { beganEmpty, instanceOn, newInstance } from '../backup/instances.ts';
 import { keepReading, providersOn, rejectUnread, undecryptableWith, unreadable } from '../encryption-status.ts';
+import { rejectMovedMembers } from './check-move.ts';
 import { type CheckedSnapshot, noteOf, objectsIn, readSnapshotFile, rejectOtherCluster } from './check-snapshot.ts';
 import { revisionAfterRestore } from './choose-data.ts';
 import { findUnfinishedRestore } from './data-state.ts';
-import { findLostNodes, readCurrentNodes, warnOfLostNodes } from './lost-nodes.ts';
+import { findLostNodes, readCurrentNodes, readKeptNodes, warnOfLostNodes } from './lost-nodes.ts';
 import { commitMovedFiles, installMovedFiles, settleRevision } from './move-files.ts';
 import { RESETTING, resetNetwork, scheduleNetworkReset, VERIFYING, verifyNetwork } from './restored-network.ts';
 import { originOf, sentTo, takenAt, timeInName, trySnapshot } from './snapshot.ts';
@@ -103,6 +102,15 @@ export async function restoreCluster(run: Run, request: RestoreRequest): Promise
     await refreshAll(opened.connections);
     await run.step(RESETTING, () => resetNetwork(run, opened, withoutGates('restore')));
     await run.step(VERIFYING, () => verifyNetwork(run, opened));
+    const away = [...unreachable.keys()].filter((name) => lostNodes.includes(name.toLowerCase()));
+    if (away.length)
+      throw new BootstrapError(
+        'failed',
+        `etcd is restored, but has lost these nodes, which are unreachable: ${away.join(', ')}`,
+        {
+          hint: 'do not restore it again. When they are reachable, `bootstrap apply` registers them',
+        },
+      );
   });
   return kept;
 }
@@ -123,10 +131,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
   return withChange(run, { space, loaded, needed, machines: needed }, async (opened, { record }) => {
     const connections = withDesiredFiles(opened.connections, movedFiles ?? []);
     const nodes = connections.controlPlane;
-    if (!request.nodes) {
-      const all = { controlPlane: nodes, nodes: [...needed], hasOwnEtcd: true };
-      await rejectMovedCluster(all, await survey(all, connections.observer));
-    }
+    if (!request.nodes) await rejectMovedMembers(connections);
     // even if an earlier run has removed the manifests
     await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.fileSet))));
     const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
@@ -152,6 +157,11 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
         isMove: movedFiles !== undefined,
       });
       await removeRestoredAccess(run, loaded, opened);
+      // the user may not have seen the prompt of the interrupted run
+      if (from || (request.nodes && begun.some((restore) => begunRestore({ restore })))) {
+        const contents = await objectsIn(snapshot, space.show(file));
+        warnOfLostNodes(run, cluster, findLostNodes(contents, await readKeptNodes(connections, kept)));
+      }
       return kept;
     };
     return record(change, { lacksQuorum });

@@ -48,6 +48,11 @@ remove_pods() {
     [ -n "$pod" ] || pod_of "$hidden"
     [ -n "$pod" ] && is_kubelet_active || continue
     uids="$uids $pod"
+    # a kubelet that has not reached an API server also leaves the pods of earlier manifests running
+    for logs in "${nearest%_*}"_*; do
+      pod_cgroups "${logs##*_}"
+      [ -z "$groups" ] || [ "${logs##*_}" = "$pod" ] || [ ! -d "$logs" ] || uids="$uids ${logs##*_}"
+    done
     [ "$how" = together ] || await_removal "$pod"
   done
   # shellcheck disable=SC2086 # words

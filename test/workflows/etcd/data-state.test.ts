@@ -377,7 +377,12 @@ test.each<[string, readonly string[], readonly string[], unknown]>([
   ['one is left to the quorum', ['serves', 'serves', 'moved'], [], like({ kind: 'none' })],
   ['one is not restored while another one is unreachable', ['', 'away', 'moved'], [], like({ kind: 'none' })],
   ['one is restored if another one is damaged', ['', '', 'moved'], ['cp1'], like({ kind: 'quorum' })],
-  ['an unreachable member may have newer data', ['away', 'moved', 'moved'], [], refusal(/cp1 cannot be reached/)],
+  [
+    'an unreachable member may have newer data',
+    ['away', 'moved', 'moved'],
+    [],
+    refusal(/cp1 cannot be reached, but a move/),
+  ],
   ['clones of a running cluster are rejected', ['serves', 'moved', 'moved'], [], refusal(/second cluster/)],
 ])('members with new addresses: %s', (_, nodes, damaged, expected) => {
   const members = nodes.flatMap((text, i) => (text === 'moved' ? { node: `cp${i + 1}`, from: 'a', to: 'b' } : []));
