@@ -1,4 +1,4 @@
-import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { PackageOrigin } from '../../src/config/cluster.ts';
@@ -34,6 +34,24 @@ describe('with dnf', () => {
     );
     await packages.prepare('kubelet', '1.36.6', named('kubelet'));
     expect(calls()).toContain('install --downloadonly kubelet-1.36.6\n');
+  });
+
+  test.each([
+    ['', '\n[main]\nexcludepkgs=containerd.io\n'],
+    ['[main]\nbest=1\n', '[main]\nexcludepkgs=containerd.io\nbest=1\n'],
+    ['[main]\nexclude=kernel*\n', '[main]\nexclude=containerd.io kernel*\n'],
+    ['[main]\nexcludepkgs=a,containerd.io\n', '[main]\nexcludepkgs=a,containerd.io\n'],
+  ])('containerd of an earlier release is held once, and nothing restarts: %j', async (before, after) => {
+    const { box, packages } = recording();
+    box.write('/etc/dnf/dnf.conf', before);
+    box.write('/var/lib/bootstrap/packages/containerd.tried', '');
+    mkdirSync(box.at('/usr/bin'), { recursive: true });
+    program(box.at('/usr/bin/containerd'), '');
+    program(join(box.dir, 'bin/rpm'), 'echo containerd.io');
+    expect(await packages.installed()).toHaveProperty('hasOldHolds');
+    await packages.hold();
+    expect([box.read('/etc/dnf/dnf.conf'), box.systemctl()]).toEqual([after, []]);
+    expect(await packages.installed()).not.toHaveProperty('hasOldHolds');
   });
 
   test('crictl is installed with the kubelet', async () => {

@@ -193,3 +193,16 @@ test.each([
   expect(box.read('/slept').includes('0.1')).toBe(isAwaited);
   expect(box.systemctl()).toEqual(['restart kubelet.service']);
 });
+
+test('pods of earlier manifests are removed too, which a kubelet without an API has left running', async () => {
+  const { box, agent, stopKubelet } = await runningNode();
+  stopKubelet();
+  mkdirSync(box.at(`/var/log/pods/kube-system_etcd-cp1_${uid('earlier')}/etcd`), { recursive: true });
+  mkdirSync(box.at(cgroupOf('earlier')));
+  program(join(box.dir, 'bin/journalctl'), `echo '${WAITING}'`);
+  const cases = `*' pods '*) echo "\${last#*=}" ;; *' rmp '*) echo "$last" >>'${box.at('/removed')}' ;;`;
+  mkdirSync(box.at('/usr/bin'), { recursive: true });
+  program(box.at('/usr/bin/crictl'), `for last; do :; done; case "$*" in ${cases} esac`);
+  await agent.moveManifests('hide-everywhere', [`${MANIFESTS}/etcd.yaml`]);
+  expect(box.read('/removed').trim().split('\n').sort()).toEqual([uid('etcd'), uid('earlier')].sort());
+});
