@@ -17,7 +17,7 @@ what="cannot download the payload from $(sed 's,^[^/]*//\([^/?"]*\).*,\1,' "$her
 fetched() {
   [ ! -f "$file" ] || ! has_sum "$file" "$encrypted" || return 0
   rm -f "$file"
-  left=$((end - $(seconds)))
+  left=$((end - $(uptime)))
   [ $left -gt 0 ] || left=1
   curl -gfsSL --connect-timeout 10 -Y 1 -y "${BOOTSTRAP_FETCH_STALL:-20}" -m $left \
     -K "$here/fetch" -o "$file" 2>"$here/said" && code=0 || code=$?
@@ -34,11 +34,11 @@ fetched() {
 }
 
 # The network may start later, the clock may be wrong, and the payload may not be uploaded yet: S3 returns 403 until then.
-end=$(($(seconds) + ${BOOTSTRAP_FETCH_FOR:-600}))
+end=$(($(uptime) + ${BOOTSTRAP_FETCH_FOR:-600}))
 told=
 until fetched; do
-  [ "$(seconds)" -lt $end ] || untouched "$what: $why; the next boot retries, or run \`sh $here/install.sh\`"
-  [ "$code" = "$told" ] || say "$what: $why; retrying for $((end - $(seconds))) s"
+  [ "$(uptime)" -lt $end ] || untouched "$what: $why; the next boot retries, or run \`sh $here/install.sh\`"
+  [ "$code" = "$told" ] || say "$what: $why; retrying for $((end - $(uptime))) s"
   told=$code
   sleep "${BOOTSTRAP_FETCH_PAUSE:-5}"
 done

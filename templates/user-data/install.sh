@@ -21,7 +21,7 @@ export LC_ALL=C PATH="${PATH:+$PATH:}/usr/sbin:/usr/bin:/sbin:/bin"
 here=$root/etc/bootstrap
 state=$root/var/lib/bootstrap
 work=$state/revisions/.staging-user-data
-again=$root/var/lib/cloud/scripts/per-boot/bootstrap
+retry=$root/var/lib/cloud/scripts/per-boot/bootstrap
 tab=$(printf '\t')
 what='the installation cannot start'
 
@@ -40,13 +40,13 @@ fail() {
 untouched() { fail "$*; nothing was changed"; }
 
 # shellcheck disable=SC2317,SC2329 # a trap calls it
-ended() {
+on_exit() {
   status=$?
   unlock || :
   [ "$status" = 0 ] || [ ! "$what" ] || say "$what; the next boot retries, or run \`sh $here/install.sh\`"
   exit "$status"
 }
-trap ended EXIT
+trap on_exit EXIT
 trap 'what=interrupted; exit 143' HUP INT TERM
 
 # In tests, only uses the systemctl in the root directory of the test, never that of the machine.
@@ -59,17 +59,17 @@ systemd() {
 }
 
 # Time since boot, because the clock may change.
-seconds() { cut -d. -f1 /proc/uptime; }
+uptime() { cut -d. -f1 /proc/uptime; }
 
 # The lock file is the same as in node.sh.
-is_ours() { grep -q ^user-data "$state/lock" 2>/dev/null; }
-unlock() { ! is_ours || rm -f "$state/lock"; }
+has_lock() { grep -q ^user-data "$state/lock" 2>/dev/null; }
+unlock() { ! has_lock || rm -f "$state/lock"; }
 
 # Waits for other processes that change this machine: an `apply` may be faster than the user-data.
-wait_for_others() {
+wait_for_lock() {
   told=
   while [ -f "$state/lock" ] && IFS=$tab read -r token since of end who <"$state/lock" &&
-    [ "$token" != user-data ] && [ "$of" = "$boot" ] && [ "$end" -gt "$(seconds)" ]; do
+    [ "$token" != user-data ] && [ "$of" = "$boot" ] && [ "$end" -gt "$(uptime)" ]; do
     [ "$told" ] || say "waiting for ${who#*"$tab"}, since $since"
     told=1
     sleep 2
@@ -78,11 +78,11 @@ wait_for_others() {
 
 # Renames the lock into place and reads it again: if two processes do this at the same time, the last one holds the lock.
 lock() {
-  wait_for_others
+  wait_for_lock
   printf 'user-data\t%s\t%s\t%s\t300\tits user-data\n' "$(date -u +%Y-%m-%dT%H:%M:%SZ)" "$boot" \
-    $(($(seconds) + 300)) >"$state/.lock.user-data"
+    $(($(uptime) + 300)) >"$state/.lock.user-data"
   mv -fT "$state/.lock.user-data" "$state/lock"
-  is_ours || lock
+  has_lock || lock
 }
 
 has_sum() {
@@ -188,7 +188,7 @@ record() {
 finish() {
   what="$here cannot be deleted"
   unlock
-  rm -rf "$work" "$here/payload" "$here/key" "$here" "$again"
+  rm -rf "$work" "$here/payload" "$here/key" "$here" "$retry"
 }
 
 wait_for_secrets() {
@@ -206,8 +206,8 @@ wait_for_secrets() {
 . "$here/settings"
 read -r boot </proc/sys/kernel/random/boot_id
 # cloud-init runs this only once, so a per-boot script repeats it after an interruption
-[ ! -d "${again%/*}" ] || ln -sf "$here/install.sh" "$again"
-wait_for_others
+[ ! -d "${retry%/*}" ] || ln -sf "$here/install.sh" "$retry"
+wait_for_lock
 if [ ! -f "$state/current" ]; then
   # after an interrupted run, the data may come from a kubelet that the image has started
   [ -f "$here/begun" ] || [ ! -d "$root$etcd/member" ] ||

@@ -10,7 +10,7 @@ umask 022
 get() { if command -v curl; then curl -fsL --connect-timeout 20 --retry 5 -o "$1" "$url"; else /usr/lib/apt/apt-helper download-file "$url" "$1"; fi >/dev/null 2>&1; }
 
 # FILE PATH: saves the key of the newest minor version, because older ones keep an expired copy (kubernetes/release#3818).
-save_key() {
+get_key() {
   mkdir -p "${1%/*}"
   cp "$here/packages.asc" "$1" 2>/dev/null || # if key
   for each in $(seq $((minor + 9)) -1 "$minor"); do
@@ -21,13 +21,13 @@ save_key() {
   chmod 644 "$1" || fail "cannot download $url; the next boot retries"
 }
 
-# VERSION…: sets $name and $spec to the first package for which `offer` succeeds. `-` is any version.
-pick() {
+# VERSION…: sets $name and $spec to the first package for which `has_package` succeeds. `-` is any version.
+find_package() {
   for each; do
     for name in $runtime; do
-      spec="$name$mark$each*"
+      spec="$name$op$each*"
       [ "$each" != - ] || spec=$name
-      offer "$spec" && return
+      has_package "$spec" && return
     done
   done
   false
@@ -35,15 +35,15 @@ pick() {
 
 # REPOSITORY: it is added unless the machine's sources have the first version. If it is unreachable, these may have another one.
 # shellcheck disable=SC2086 # words
-pick_runtime() {
+find_runtime() {
   spec='' list=''
-  [ ! "$runtime" ] || pick "${versions%% *}" || {
+  [ ! "$runtime" ] || find_package "${versions%% *}" || {
     [ ! "$1" ] || add_repository || {
       # apt and dnf would fail because of it
       rm -f "$list"
       say "cannot use $1"
     }
-    pick $versions || { [ ! "$1" ] || runtime=containerd.io; pick $any; }
+    find_package $versions || { [ ! "$1" ] || runtime=containerd.io; find_package $any; }
     [ "$each" = "${versions%% *}" ] || say "containerd ${versions%% *}* was not found, using $spec"
   }
 }
@@ -58,7 +58,7 @@ if command -v apt-get >/dev/null && [ -d "$root/etc/apt" ]; then
   }
   key=$root/etc/apt/keyrings/kubernetes-apt-keyring.asc
   if [ "$repository" ]; then
-    save_key "$key" deb/Release.key
+    get_key "$key" deb/Release.key
     echo "deb [signed-by=$key] $repository/v1.$minor/deb/ /" >"$root/etc/apt/sources.list.d/kubernetes.list"
   fi
   # after a power failure
@@ -66,7 +66,7 @@ if command -v apt-get >/dev/null && [ -d "$root/etc/apt" ]; then
   # automatic updates often have the locks at first boot
   retry() { for _ in $(seq 30); do "$@" && return; sleep 5; done; false; }
   retry apt-get -q update || :
-  offer() { apt-get -s install "$1" >/dev/null 2>&1; }
+  has_package() { apt-get -s install "$1" >/dev/null 2>&1; }
   add_repository() {
     apt-cache madison containerd.io | grep -q . || {
       # shellcheck source=/dev/null
@@ -80,33 +80,32 @@ if command -v apt-get >/dev/null && [ -d "$root/etc/apt" ]; then
       apt-cache madison containerd.io | grep -q .
     }
   }
-  mark='='
-  pick_runtime "$runtime_apt"
+  op='='
+  find_runtime "$runtime_apt"
   add "$kubelet=$kubelet_version-*" ${spec:+"$spec"}
   retry apt-mark hold "$kubelet" ${spec:+"$name"}
 else
-  add() { dnf -y --setopt=disable_excludes=kubernetes install "$@"; }
+  # PACKAGE [main]: an earlier boot may have held it in dnf.conf
+  add() { dnf -y --setopt=disable_excludes="${2:-kubernetes}" install "$1"; }
   key=$root/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes
   if [ "$repository" ]; then
-    save_key "$key" rpm/repodata/repomd.xml.key
-    printf '%s\n' '[kubernetes]' name=Kubernetes "baseurl=$repository/v1.$minor/rpm/" enabled=1 gpgcheck=1 "gpgkey=file://$key" \
+    get_key "$key" rpm/repodata/repomd.xml.key
+    printf '%s\n' '[kubernetes]' name=kubernetes "baseurl=$repository/v1.$minor/rpm/" gpgcheck=1 "gpgkey=file://$key" \
       'exclude=kubelet kubeadm kubectl' >"$root/etc/yum.repos.d/kubernetes.repo"
   fi
   add "$kubelet-$kubelet_version"
   # only a missing package is a reason to take another version
-  offer() { said=$(dnf -y --setopt=disable_excludes=main install "$1" 2>&1) || case $said in *' match'*) false ;; *) fail "$said; the next boot retries" ;; esac; }
+  has_package() { said=$(add "$1" main 2>&1) || case $said in *' match'*) false ;; *) fail "$said; the next boot retries" ;; esac; }
   add_repository() {
     url=$runtime_repo each=$root/etc/yum.repos.d/${runtime_repo##*/}
     ! grep -qsx ID=fedora "$root/etc/os-release" || url=$(echo "$url" | sed s,/linux/rhel/,/linux/fedora/,)
-    get "$each" && list=$each && dnf -y '--setopt=docker*.skip_if_unavailable=0' makecache
+    # `makecache` succeeds where dnf skips unavailable repositories, as on Amazon Linux 2023
+    get "$each" && list=$each && dnf -y list containerd.io
   }
-  mark=-
-  pick_runtime "$runtime_repo"
-  each=$root/etc/dnf/dnf.conf
-  [ ! "$spec" ] || {
-    grep -q ^exclude "$each" || echo exclude= >>"$each"
-    sed -i "/^exclude/s/=/=$name /" "$each"
-  }
+  op=-
+  find_runtime "$runtime_repo"
+  # user-data has no room to merge this with an `exclude` of the image, which takes precedence
+  [ ! "$runtime" ] || sed -i "/main]/aexclude=$name" "$root/etc/dnf/dnf.conf" || :
 fi
 add cri-tools 2>/dev/null || :
 [ ! "$runtime" ] || systemd enable --now containerd.service

@@ -113,7 +113,8 @@ describe('spec.packages in user-data', () => {
     };
     for (const [name, text] of Object.entries(programs))
       writeFileSync(join(bin, name), `#!/bin/sh\n${text}\n`, { mode: 0o755 });
-    mkdirSync(boot.at('/etc/yum.repos.d'));
+    for (const dir of ['/etc/yum.repos.d', '/etc/dnf']) mkdirSync(boot.at(dir));
+    writeFileSync(boot.at('/etc/dnf/dnf.conf'), '[main]\n');
     return { PATH: `${bin}:${boot.path}` };
   }
   const KUBELET = '#!/bin/sh\\necho Kubernetes v1.36.2\\n';
@@ -127,17 +128,13 @@ describe('spec.packages in user-data', () => {
     expect(boot.read('/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes')).toContain('/v1.37/rpm/');
     const tried = ['containerd-2.3.*', 'containerd.io-2.3.*'];
     const installed = readFileSync(join(boot.beside, 'bin/calls'), 'utf8').match(/\S+$/gm);
-    expect(installed).toEqual(['kubelet-1.36.2', ...tried, 'makecache', ...tried, 'cri-tools']);
+    expect(installed).toEqual(['kubelet-1.36.2', ...tried, 'containerd.io', ...tried, 'cri-tools']);
+    expect(boot.read('/etc/dnf/dnf.conf')).toBe('[main]\nexclude=containerd.io\n');
     expect(boot.systemctl()).toContain('enable --now containerd.service');
   });
 
   test.each([
-    [
-      "takes a local version if Docker's repository is unreachable",
-      '*makecache) exit 1 ;;',
-      0,
-      'using containerd-2.2.*',
-    ],
+    ["takes a local version if Docker's repository is unreachable", '*list*) exit 1 ;;', 0, 'using containerd-2.2.*'],
     ['takes no other version after a failed download', '*-2.3.*) echo timeout; exit 1 ;;', 1, 'timeout; the next boot'],
   ])('with dnf, %s', (_, cases, status, message) => {
     const boot = machineFor(cluster('packages: {containerd: {dnfRepository: "https://127.0.0.1:1/docker.repo"}}'));

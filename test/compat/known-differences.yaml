@@ -22,7 +22,7 @@
 - changelog: user-data has new scripts for dnf and the kubelet
   releases: [9c30d526]
   differences:
-    - "*: user-data/*/{packages,node}.sh bytes: * → *"
+    - "*: user-data/*/{install,fetch,packages,node}.sh bytes: * → *"
 
 # 0.3.0
 

@@ -22,7 +22,7 @@ export function kubeletProxy(flags: Flags, etcd: EtcdClient) {
   let ca = read();
 
   return async (name: string, path: string): Promise<Answer | { status: number; text: string }> => {
-    const entry = await etcd.get(`/registry/nodes/-/${name}`);
+    const entry = await etcd.get(`/registry/minions/-/${name}`);
     if (!entry) return failure(404, 'NotFound', `nodes "${name}" not found`);
     const { status } = JSON.parse(entry.value) as { status: Json };
     const port = at(status, 'daemonEndpoints', 'kubeletEndpoint', 'Port');

@@ -24,7 +24,7 @@ const groupOf = (apiVersion: string) => (apiVersion.includes('/') ? `${apiVersio
 
 /** The prefix of the keys of a collection, for one or all namespaces. */
 export const prefixOf = ({ apiVersion, resource, namespace }: ResourcePath): string =>
-  `/registry/${groupOf(apiVersion)}${resource}/${namespace ? `${namespace}/` : ''}`;
+  `/registry/${groupOf(apiVersion)}${resource === 'nodes' ? 'minions' : resource}/${namespace ? `${namespace}/` : ''}`;
 
 /** `/registry/pods/kube-system/etcd-cp1`; cluster-scoped objects have `-` as the namespace. */
 export const keyOf = (path: ResourcePath, name: string): string =>
