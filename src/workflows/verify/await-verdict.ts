@@ -6,10 +6,7 @@ import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { type Check, type CheckFacts, judgeCheck, type Verdict } from './verdict.ts';
 
-/**
- * Seconds for which a check must fail. After a restart, an election takes 15 s and clients reconnect within 30 s. A node that has failed is
- * marked after 50 s.
- */
+/** Seconds for which a check must fail. An election takes 15 s, and a node that has failed is marked after 50 s. */
 export const PATIENCE_SECONDS = scaled(60);
 
 /** Milliseconds between two reports of what is awaited. */

@@ -147,7 +147,8 @@ async function measureBaseline(run: Run, request: TestRequest): Promise<ChangeTe
     nodes: new Set<string>(),
     thresholds: new Set<string>(),
     hasControlPlane: false,
-    affectsAdmission: false,
+    hasApiServer: false,
+    hasNetwork: false,
   };
   const test: ChangeTest = { ...tester, run, seconds, baseline, elsewhere, postponed, changed, reported: new Set() };
   const unrecorded = checks.filter(({ key }) => !baseline.failures.some((each) => each.key === key));

@@ -8,6 +8,7 @@ import { checkClusterWork, checkKubeletWork, checkStandbys } from '../../health/
 import type { Run } from '../../operation/run.ts';
 import { pause } from '../../util/concurrency.ts';
 import { groupByKey, listed } from '../../util/text.ts';
+import { scaled } from '../../util/timeouts.ts';
 import { observeInstalledCluster } from '../observe-health.ts';
 import { awaitVerdicts, describeChecks, isFailure, type Judge, type JudgedCheck } from './await-verdict.ts';
 import { findMachine, openApiOf, parseTestedNode, runSmokeTest, type SmokeTester, testEndpoint } from './smoke-test.ts';
@@ -28,8 +29,9 @@ export interface ChangeTest extends SmokeTester {
     readonly nodes: Set<string>;
     readonly thresholds: Set<string>;
     hasControlPlane: boolean;
-    /** An API server has changed, or the network through which it calls webhooks. */
-    affectsAdmission: boolean;
+    hasApiServer: boolean;
+    /** kube-proxy, flannel or CoreDNS. */
+    hasNetwork: boolean;
   };
   /** The keys of the steps that were reported as not tested. */
   readonly reported: Set<string>;
@@ -40,14 +42,19 @@ type Moment = 'midway' | 'end';
 
 type Failures = readonly JudgedCheck[];
 
+/** After an API server has restarted, its clients back off for up to a minute (client-go, reflector.go), and an election may follow. */
+const RECONNECT_SECONDS = scaled(90);
+
 function createJudge({ run, seconds, baseline, postponed, changed }: ChangeTest, moment: Moment): Judge {
   const describe: Judge['describe'] = ({ key, step, node, component }) => ({
     workedBefore: step ? baseline.passed.includes(key) : !baseline.broken.includes(key),
-    isOnChangedNode: component === 'kube-apiserver' ? changed.affectsAdmission : isChanged(changed, node),
+    // an API server calls webhooks through the pod network
+    isOnChangedNode:
+      component === 'kube-apiserver' ? changed.hasApiServer || changed.hasNetwork : isChanged(changed, node),
     isPostponed: moment === 'midway' && step !== undefined && postponed.includes(step),
     mustPass: moment === 'end' && baseline.failures.some((each) => each.key === key),
   });
-  return { run, seconds, describe };
+  return { run, seconds: changed.hasApiServer ? RECONNECT_SECONDS : seconds, describe };
 }
 
 /** Prints each step that cannot be tested, once. */
@@ -121,7 +128,7 @@ export function testNode(test: ChangeTest, change: NodeChange, moment: Moment = 
   changed.nodes.add(machine.name.toLowerCase());
   if (hasNewThresholds) changed.thresholds.add(machine.name.toLowerCase());
   changed.hasControlPlane ||= isControlPlane;
-  changed.affectsAdmission ||= restarted.includes('kube-apiserver');
+  changed.hasApiServer ||= restarted.includes('kube-apiserver');
   const judge = createJudge(test, moment);
   const began = performance.now();
   const checkComponents = () =>
@@ -142,7 +149,7 @@ export function testNode(test: ChangeTest, change: NodeChange, moment: Moment = 
 /** Tests the node that is the first to use a new kube-proxy, flannel or CoreDNS. */
 export function testNetworkChange(test: ChangeTest, node: string): Promise<Failures> {
   test.changed.nodes.add(node.toLowerCase());
-  test.changed.affectsAdmission = true;
+  test.changed.hasNetwork = true;
   return runInOrder(test, [() => runSmokeTest(test, createJudge(test, 'midway'), node)]);
 }
 
@@ -181,7 +188,7 @@ export function testAgain(test: ChangeTest, failures: Failures): Promise<Failure
     ...{ workedBefore: false, isOnChangedNode: false },
   });
   const nodes = new Set(keys.flatMap((key) => parseTestedNode(key) ?? []));
-  return testEverything(test, { ...test, describe }, [...nodes], keys);
+  return testEverything(test, { ...createJudge(test, 'end'), describe }, [...nodes], keys);
 }
 
 /** The failures as lines, followed by what `status` and the logs of the components show about them. Never throws. */
