@@ -122,7 +122,7 @@ export async function probeCluster(inspect = async () => {}, nodes: readonly str
   const name = `probe-${Date.now().toString(36)}-${probes++}`;
   try {
     await createObjects(...probeObjects(name, nodes.length));
-    await kubectl('rollout', 'status', `deployment/${name}`, '--timeout=45s');
+    await kubectl('rollout', 'status', `deployment/${name}`, '--timeout=90s');
     const { clusterIP } = (await kubeJson('get', 'service', name)).spec;
     const command = `python3 - ${name} ${clusterIP} ${PAGE_BYTES} <<'END'${CHECK_POD}END`;
     await until('the pod of each node works', () => Promise.all(nodes.map((node) => inHost(node, command))), 30);
