@@ -1,7 +1,6 @@
-import { APPLYING } from '../shared-options.ts';
 import type { CliCommand } from '../command-parts.ts';
 import type { OptionTable } from '../option-table.ts';
-import { DRAIN, FILE_CHANGE, MAINTENANCE, NEVER_ASKS, NEW_MACHINES } from '../shared-options.ts';
+import { APPLYING, DRAIN, FILE_CHANGE, MAINTENANCE, NEVER_ASKS, NEW_MACHINES } from '../shared-options.ts';
 
 export const NODES_ADD_OPTIONS = {
   ...FILE_CHANGE,

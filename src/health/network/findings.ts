@@ -209,7 +209,7 @@ async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<Readon
       const pod = await api.get(PATHS.pods.named(namespace, name), { signal }).catch(() => undefined);
       if (!pod || uidOf(pod) !== uid || pod.status?.phase !== 'Pending' || hasOwnSandbox(pod)) return [];
       // a later attempt has succeeded
-      if (pod.status.podIP || conditionOf(pod, 'PodReadyToStartContainers')?.status === 'True') return [];
+      if (conditionOf(pod, 'PodReadyToStartContainers')?.status === 'True') return [];
       return [[nodeNameOf(pod), runtimeWords(event.message ?? '')]];
     }),
   );

@@ -35,8 +35,7 @@ interface TestWorkload {
 const CORDON = 'node.kubernetes.io/unschedulable';
 
 /** The taints that Kubernetes sets for a condition of the node. The kubelet would reject or evict a pod that tolerates them. */
-const isConditionTaint = ({ key = '' }: NodeTaint): boolean =>
-  key.startsWith('node.kubernetes.io/') && key !== CORDON;
+const isConditionTaint = ({ key = '' }: NodeTaint): boolean => key.startsWith('node.kubernetes.io/') && key !== CORDON;
 
 function buildContainer({ program, apiServer }: TestWorkload): JsonMap {
   const env = apiServer && [
