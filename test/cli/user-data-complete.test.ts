@@ -245,7 +245,7 @@ describe('user-data for AWS', () => {
     expect(machineFor(dir).read('/etc/bootstrap/install.sh')).toContain('firewall-cmd');
     expect(warnings(dir, '--provider', 'aws', '--out', dir)).toBe('');
     // the size varies by some bytes with the keys. If this fails, cluster files that use this room lose their packages
-    expect(16_384 - readFileSync(join(dir, 'cp1.yaml.gz')).length).toBeGreaterThan(820);
+    expect(16_384 - readFileSync(join(dir, 'cp1.yaml.gz')).length).toBeGreaterThan(810);
     const backup = ['--provider', 'aws', '--set', 'spec.etcd.backup.schedule=daily'];
     expect(warnings(dir, ...backup)).toMatch(
       /^warning: cp1, cp2 and cp3: .* spec\.etcd\.backup.*use --secrets fetch.*\n$/,

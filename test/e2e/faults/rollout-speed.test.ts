@@ -27,7 +27,8 @@ async function timeChange(program: typeof bootstrap, field: string): Promise<num
 describe(`a rolling change, in pairs with release ${RELEASE}`, { tags: ['speed'] }, () => {
   let earlier: typeof bootstrap;
   beforeAll(() => {
-    earlier = earlierRelease(RELEASE);
+    // otherwise, each switch would restart kube-vip and flannel
+    earlier = earlierRelease(RELEASE, 'src/kubernetes/versions.json');
   });
   useRolloutCluster();
 

@@ -26,11 +26,11 @@ export interface Running {
 export const startBootstrap = (...args: readonly string[]): Running => startProgram(PROGRAM, args);
 
 /** Builds the release of this commit. @returns a function that runs it like `bootstrap` */
-export function earlierRelease(commit: string): typeof bootstrap {
+export function earlierRelease(commit: string, ...currentFiles: readonly string[]): typeof bootstrap {
   const dir = join(HOME, commit);
   const build =
-    'mkdir -p "$2" && git archive "$1" | tar x -C "$2" && ln -sfT "$PWD/node_modules" "$2/node_modules" && cd "$2" && npm run build';
-  execFileSync('sh', ['-c', build, 'sh', commit, dir], { cwd: ROOT, stdio: 'pipe' });
+    'mkdir -p "$2" && git archive "$1" | tar x -C "$2" && for file in $3; do cp "$file" "$2/$file"; done && ln -sfT "$PWD/node_modules" "$2/node_modules" && cd "$2" && npm run build';
+  execFileSync('sh', ['-c', build, 'sh', commit, dir, currentFiles.join(' ')], { cwd: ROOT, stdio: 'pipe' });
   return (...args) => startProgram([process.execPath, join(dir, 'dist/bootstrap.cjs')], args).ended;
 }
 
