@@ -79,7 +79,7 @@ const moved: EndpointReport = {
 const withoutNodeName = wellCluster({
   nodes: NAMES.map((name) =>
     nodeOf(name, {
-      contact: reached({ current: undefined, revisions: [], manifests: [] }, name),
+      contact: reached({ current: undefined, revisions: [], manifests: [], etcdData: [] }, name),
       pods: undefined,
       health: {},
       certificates: [],

@@ -50,7 +50,9 @@ function ownFindings(
     return [...processes, ...(revision.wanted === false ? [finding('warning', 'pods-differ', undefined)] : [])];
   const isNew = revision.current === undefined && revision.unfinished === undefined;
   const lostData = dataFindings(status, seen, observed);
-  const [path] = isNew && !seen.isWorker ? seen.contact.facts.etcdData : [];
+  const { etcdData, manifests } = seen.contact.facts;
+  // a node of kubeadm has no revision either
+  const [path] = isNew && !seen.isWorker && !manifests.length ? etcdData : [];
   return [
     ...lostData,
     ...(path === undefined ? [] : [finding('warning', 'etcd-data-left', { path: oneLine(path) })]),
