@@ -14,7 +14,8 @@ const REPORT_MS = 15_000;
 
 export interface Judge {
   readonly run: Pick<Run, 'signal' | 'onEvent'>;
-  readonly seconds: number;
+  /** Seconds for which a check may fail, unless it has its own limit. */
+  readonly limitFor: (check: Check) => number;
   readonly describe: (check: Check) => Omit<CheckFacts, 'state' | 'hasLasted'>;
 }
 
@@ -31,7 +32,7 @@ export const describeChecks = (checks: readonly Check[]): readonly string[] => [
 
 /** Repeats checks until one of them calls for a rollback, or none is worth waiting for. @throws only if interrupted, or errors of `read` */
 export async function awaitVerdicts(
-  { run, seconds, describe }: Judge,
+  { run, limitFor, describe }: Judge,
   read: () => Promise<readonly Check[]>,
 ): Promise<readonly JudgedCheck[]> {
   /** By check: since when it has been in each state. */
@@ -44,7 +45,7 @@ export async function awaitVerdicts(
     const now = performance.now();
     const clock = getOrCreate(clocks, key, () => new Map<string, number>());
     const since = getOrCreate(clock, `${state} ${waitsFor}`, () => now);
-    const hasLasted = now - since >= (check.seconds ?? seconds) * 1000;
+    const hasLasted = now - since >= (check.seconds ?? limitFor(check)) * 1000;
     return { ...check, verdict: judgeCheck({ ...describe(check), state, hasLasted }) };
   };
   let reportedAt = performance.now();

@@ -59,7 +59,7 @@ async function runFirstTests(run: Run, tester: SmokeTester, candidates: TestRequ
     workedBefore: needsTime(check),
     ...{ isOnChangedNode: false, isPostponed: false, mustPass: false },
   });
-  const judge = { run, seconds, describe };
+  const judge = { run, limitFor: () => seconds, describe };
   const tests = new Map<string, Promise<readonly JudgedCheck[]>>();
   const testUntilAccepted = async (nodes: readonly string[]) => {
     for (const node of nodes)

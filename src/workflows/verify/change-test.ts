@@ -42,8 +42,13 @@ type Moment = 'midway' | 'end';
 
 type Failures = readonly JudgedCheck[];
 
-/** After an API server has restarted, its clients back off for up to a minute (client-go, reflector.go), and an election may follow. */
-const RECONNECT_SECONDS = scaled(90);
+/**
+ * After an API server has restarted, its clients back off for up to a minute before they watch again, and once more before they list
+ * (client-go, reflector.go). A scheduler of 1.34.3 has made no decision for 85 s.
+ */
+const RECONNECT_SECONDS = scaled(150);
+
+const STEPS_WITH_WATCHES: readonly (Step | undefined)[] = ['creation', 'scheduling', 'start', 'dns', 'service'];
 
 function createJudge({ run, seconds, baseline, postponed, changed }: ChangeTest, moment: Moment): Judge {
   const describe: Judge['describe'] = ({ key, step, node, component }) => ({
@@ -54,7 +59,9 @@ function createJudge({ run, seconds, baseline, postponed, changed }: ChangeTest,
     isPostponed: moment === 'midway' && step !== undefined && postponed.includes(step),
     mustPass: moment === 'end' && baseline.failures.some((each) => each.key === key),
   });
-  return { run, seconds: changed.hasApiServer ? RECONNECT_SECONDS : seconds, describe };
+  const limitFor: Judge['limitFor'] = ({ step, waitsFor = step }) =>
+    changed.hasApiServer && STEPS_WITH_WATCHES.includes(waitsFor) ? RECONNECT_SECONDS : seconds;
+  return { run, limitFor, describe };
 }
 
 /** Prints each step that cannot be tested, once. */

@@ -34,6 +34,7 @@ describe(`a rolling change, in pairs with release ${RELEASE}`, { tags: ['speed']
 
   test.each([
     ['three API servers', 'spec.apiServer.extraArgs.max-mutating-requests-inflight'],
+    ['three schedulers', 'spec.scheduler.extraArgs.kube-api-burst'],
     ['the kubelets of two workers', 'spec.nodeGroups.workers.kubelet.config.registryBurst'],
   ])('restarts %s', async (title, field) => {
     // each version is the first one of a pair

@@ -73,7 +73,7 @@ async function awaitOutcome(
     ];
   };
   const facts = { workedBefore: true, isOnChangedNode: true, isPostponed: false, mustPass: true };
-  const [check] = await awaitVerdicts({ run, seconds: PATIENCE_SECONDS, describe: () => facts }, read);
+  const [check] = await awaitVerdicts({ run, limitFor: () => PATIENCE_SECONDS, describe: () => facts }, read);
   return check?.state === 'passed' ? undefined : check;
 }
 
