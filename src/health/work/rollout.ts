@@ -45,9 +45,8 @@ export async function readRollout(
   const [newest] = owned.toSorted((a, b) => readRevisionNumber(b) - readRevisionNumber(a));
   const readHash = (object: JsonMap | undefined) => textAt(object, 'metadata', 'labels', label);
   // other workloads may use the same label, such as a kube-proxy for Windows
-  const pods = all.filter(
-    (pod) => !isFinished(pod) && (controllerOf(pod)?.name ?? own.name).replace(`-${readHash(pod)}`, '') === own.name,
-  );
+  const owners = new Set([undefined, ...[live, ...owned].map(uidOf)]);
+  const pods = all.filter((pod) => !isFinished(pod) && owners.has(controllerOf(pod)?.uid));
   const isCurrent = (pod: Pod) => readHash(pod) === readHash(newest);
   return { live, nodes, current: pods.filter(isCurrent), outdated: pods.filter((pod) => !isCurrent(pod)) };
 }
