@@ -28,7 +28,7 @@ import type { Applied } from './apply/run-tasks.ts';
 import { always, replaceTasks, type Task, type TasksFor } from './apply/task.ts';
 import { awaitFirstPods } from './apply/verify/pod-network.ts';
 import { verifyResult, withVerifiedRepair } from './apply/verify/result.ts';
-import { testAfterChange } from './apply/verify/tests.ts';
+import { testAfterChange, testBeforeChange } from './apply/verify/tests.ts';
 import { isS3Url, listBackups, noSnapshotAt, snapshotsAt } from './backup/bucket.ts';
 import { choiceLines, type Instance, instanceIn } from './backup/instances.ts';
 import { checkForEarlierCluster, instanceTask, planBucketTest, recordInstance, testBucket } from './backup/tasks.ts';
@@ -386,6 +386,7 @@ function emptyClusterTasks(sha256: string): TasksFor {
     [createCoreDns],
     [updateCoreDns],
     [awaitFirstPods],
+    [testBeforeChange],
     [testAfterChange],
     [verifyResult],
     [rejectSkippedCharts],
