@@ -53,3 +53,6 @@ src/workflows/etcd/data-state.ts:
     - "observed.leader !== undefined => false"
   no node is named undefined:
     - "only !== undefined => true"
+src/workflows/verify/verdict.ts:
+  both sides of the comparison use this key:
+    - "node?.toLowerCase() => node?.toUpperCase()"
