@@ -40,7 +40,7 @@ function judgeDnsFailure({ cluster, dnsPods, objects }: NetworkInput, text: stri
 }
 
 /**
- * Asks the test pod for the address of its own Service, once from the API and once from cluster DNS, and connects to that Service.
+ * Makes the test pod look up its Service, both in the API and in cluster DNS, and connects to that Service.
  * @throws BootstrapError if the node or the API does not respond
  */
 export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service: Service) {

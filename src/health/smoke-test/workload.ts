@@ -120,7 +120,7 @@ async function testConnections(input: WorkloadTestInput, pod: Pod): Promise<read
   const traffic = podTraffic(api, signal);
   const policy = (await traffic.to([pod])) || (await traffic.from(machine.name, uidOf(pod)));
   first.hasNetworkPolicy ??= policy !== '';
-  // a policy under which these steps have passed is no excuse
+  // only a NetworkPolicy that was added after the first test can explain a failure
   if (!policy || first.hasNetworkPolicy) return results;
   return results.map((each) => (each.state === 'failed' ? { ...each, ...delayed(policy) } : each));
 }

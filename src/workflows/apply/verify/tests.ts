@@ -100,7 +100,7 @@ export const testBeforeChange: Task = async (input) => {
   };
 };
 
-/** A run without a test of its own repeats one that has failed, or was interrupted. */
+/** Repeats a failed or interrupted smoke test, in a run that would otherwise need none. */
 async function resumeTest(input: TaskInput, context: TaskContext) {
   if (!input.loaded.cluster.controlPlaneNodes.length) return undefined;
   const api = input.api && !input.changing.length ? input.api : await anyApi(input.connections);
