@@ -35,8 +35,9 @@ function findDnsError(result: ProbeOutcome, address: string): string {
 /** DNS is not to blame if nodes that have failed or are cordoned have left it without a place to run. */
 function judgeDnsFailure({ cluster, dnsPods, objects }: NetworkInput, text: string): Outcome {
   const ready = new Set(objects.filter(isReady).map(nameOf));
-  const hasPlace = cluster.dns.disabled || dnsPods.some((pod) => ready.has(nodeNameOf(pod)));
-  return hasPlace ? failed(text) : blocked('CoreDNS has no pod on a node that is ready');
+  const peers = dnsPods.map(nodeNameOf).filter((node) => ready.has(node));
+  if (!cluster.dns.disabled && !peers.length) return blocked('CoreDNS has no pod on a node that is ready');
+  return { ...failed(text), peers };
 }
 
 /**
@@ -75,8 +76,9 @@ export const NODE_NETWORK_STEPS = ['dns-service', 'api-service', 'pod-network'] 
 function judgePeers({ node, pods, onlySmall = [] }: NodeNetwork): Outcome {
   const peers = [...pods].filter(([name]) => name !== node.toLowerCase());
   if (!peers.length || peers.some(([name, error]) => !error && !onlySmall.includes(name))) return PASSED;
-  const names = listed(peers.map(([name]) => name));
-  return failed(`packets between nodes are lost: ${names} (${peers[0]?.[1] || 'only small packets pass'})`);
+  const names = peers.map(([name]) => name);
+  const error = peers[0]?.[1] || 'only small packets pass';
+  return { ...failed(`packets between nodes are lost: ${listed(names)} (${error})`), peers: names };
 }
 
 /** The connections that need no new object, so they are also tested if a policy denies the test pod. @throws ProbeError */

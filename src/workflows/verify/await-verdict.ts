@@ -4,7 +4,7 @@ import { getOrCreate } from '../../util/cache.ts';
 import { oneLine } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { type Check, type CheckFacts, judgeCheck, type Verdict } from './verdict.ts';
+import { blockIfPeersFailed, type Check, type CheckFacts, judgeCheck, type Verdict } from './verdict.ts';
 
 /** Seconds for which a check must fail. An election takes 15 s, and a node that has failed is marked after 50 s. */
 export const PATIENCE_SECONDS = scaled(60);
@@ -17,6 +17,8 @@ export interface Judge {
   /** Seconds for which a check may fail, unless it has its own limit. */
   readonly limitFor: (check: Check) => number;
   readonly describe: (check: Check) => Omit<CheckFacts, 'state' | 'hasLasted'>;
+  /** See `findFailedPeers`. It is slow, so it is called only before a failed connection would roll a change back. */
+  readonly readFailedPeers?: () => Promise<ReadonlySet<string>>;
 }
 
 export type JudgedCheck = Check & { readonly verdict: Verdict };
@@ -31,7 +33,17 @@ export function describeCheck({ node, step, waitsFor = step, text }: Check): str
 export const describeChecks = (checks: readonly Check[]): readonly string[] => [...new Set(checks.map(describeCheck))];
 
 /** Repeats checks until one of them calls for a rollback, or none is worth waiting for. @throws only if interrupted, or errors of `read` */
-export async function awaitVerdicts(
+export async function awaitVerdicts(judge: Judge, read: () => Promise<readonly Check[]>) {
+  const judged = await repeatChecks(judge, read);
+  const suspects = judged.filter(({ verdict, peers }) => verdict === 'roll-back' && peers?.length);
+  if (!suspects.length || !judge.readFailedPeers) return judged;
+  const failedPeers = await judge.readFailedPeers();
+  const block = (check: Check) => blockIfPeersFailed(check, failedPeers);
+  if (suspects.some((check) => block(check).state !== 'blocked')) return judged;
+  return repeatChecks(judge, async () => (await read()).map(block));
+}
+
+async function repeatChecks(
   { run, limitFor, describe }: Judge,
   read: () => Promise<readonly Check[]>,
 ): Promise<readonly JudgedCheck[]> {

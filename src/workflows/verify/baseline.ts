@@ -54,20 +54,33 @@ const needsTime = ({ step, waitsFor = step, state }: Check): boolean =>
 const rejectsPods = ({ step, state, node }: Check): boolean =>
   step === 'start' && state === 'blocked' && node !== undefined;
 
-async function runFirstTests(run: Run, tester: SmokeTester, candidates: TestRequest['candidates'], seconds: number) {
+/**
+ * Whether a node could show what a change breaks. One that still fails after an earlier change cannot, and that change may be part of
+ * this one. Pure.
+ */
+export function canBeCanary(checks: readonly Check[], earlier: TestRecord): boolean {
+  const recorded = [...earlier.passed, ...earlier.failures.map(({ key }) => key)];
+  return !checks.some((check) => rejectsPods(check) || (check.state === 'failed' && recorded.includes(check.key)));
+}
+
+async function runFirstTests(
+  run: Run,
+  tester: SmokeTester,
+  { candidates, earlier, seconds }: Pick<TestRequest, 'candidates'> & { earlier: TestRecord; seconds: number },
+) {
   const describe: Judge['describe'] = (check) => ({
     workedBefore: needsTime(check),
     ...{ isOnChangedNode: false, isPostponed: false, mustPass: false },
   });
   const judge = { run, limitFor: () => seconds, describe };
   const tests = new Map<string, Promise<readonly JudgedCheck[]>>();
-  const testUntilAccepted = async (nodes: readonly string[]) => {
+  const findCanary = async (nodes: readonly string[]) => {
     for (const node of nodes)
-      if (!(await getOrCreate(tests, node, () => runSmokeTest(tester, judge, node))).some(rejectsPods)) return;
+      if (canBeCanary(await getOrCreate(tests, node, () => runSmokeTest(tester, judge, node)), earlier)) return;
   };
   const [endpoint] = await Promise.all([
     awaitVerdicts(judge, () => testEndpoint(tester)),
-    ...candidates.map(testUntilAccepted),
+    ...candidates.map(findCanary),
   ]);
   return { nodes: [...tests.keys()], checks: [...endpoint, ...(await Promise.all(tests.values())).flat()] };
 }
@@ -139,7 +152,7 @@ async function measureBaseline(run: Run, request: TestRequest): Promise<ChangeTe
   const tester: SmokeTester = { space, loaded, rendered, connections, program, firstSights, undeleted: new Set() };
   const seconds = Math.min(PATIENCE_SECONDS, request.readySeconds);
   const candidates = [...request.candidates, ...earlier.nodes.map((node) => [node])];
-  const { nodes, checks } = await runFirstTests(run, tester, candidates, seconds);
+  const { nodes, checks } = await runFirstTests(run, tester, { candidates, earlier, seconds });
   const now = { change, nodes, broken: listBroken(request.problems), firstSights: Object.fromEntries(firstSights) };
   const baseline = mergeBaseline(earlier, { ...now, unconfirmed }, checks);
   await writeTestRecord(api, joinRecords(baseline, elsewhere)).catch(ignoreProbeError);

@@ -12,7 +12,7 @@ import { scaled } from '../../util/timeouts.ts';
 import { observeInstalledCluster } from '../observe-health.ts';
 import { awaitVerdicts, describeChecks, isFailure, type Judge, type JudgedCheck } from './await-verdict.ts';
 import { findMachine, openApiOf, parseTestedNode, runSmokeTest, type SmokeTester, testEndpoint } from './smoke-test.ts';
-import { type Check, findNewFailures, isChanged, toCheck } from './verdict.ts';
+import { type Check, findFailedPeers, findNewFailures, isChanged, toCheck } from './verdict.ts';
 
 /** The tests of one change. Each function here returns the checks that have failed, and changes no node. */
 export interface ChangeTest extends SmokeTester {
@@ -50,7 +50,8 @@ const RECONNECT_SECONDS = scaled(150);
 
 const STEPS_WITH_WATCHES: readonly (Step | undefined)[] = ['creation', 'scheduling', 'start', 'dns', 'service'];
 
-function createJudge({ run, seconds, baseline, postponed, changed }: ChangeTest, moment: Moment): Judge {
+function createJudge(test: ChangeTest, moment: Moment): Judge {
+  const { run, seconds, baseline, postponed, changed } = test;
   const describe: Judge['describe'] = ({ key, step, node, component }) => ({
     workedBefore: step ? baseline.passed.includes(key) : !baseline.broken.includes(key),
     // an API server calls webhooks through the pod network
@@ -61,7 +62,12 @@ function createJudge({ run, seconds, baseline, postponed, changed }: ChangeTest,
   });
   const limitFor: Judge['limitFor'] = ({ step, waitsFor = step }) =>
     changed.hasApiServer && STEPS_WITH_WATCHES.includes(waitsFor) ? RECONNECT_SECONDS : seconds;
-  return { run, limitFor, describe };
+  const readFailedPeers = async () => {
+    // a new kube-proxy, flannel or CoreDNS may have reached any node
+    const problems = changed.hasNetwork ? [] : await observeInstalledCluster(test, 'thorough').catch(unlessRejected);
+    return findFailedPeers(problems ?? [], changed);
+  };
+  return { run, limitFor, describe, readFailedPeers };
 }
 
 /** Prints each step that cannot be tested, once. */

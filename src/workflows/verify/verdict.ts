@@ -1,5 +1,6 @@
 import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
-import type { Outcome, Step } from '../../health/smoke-test/steps.ts';
+import { blocked, type Outcome, type Step } from '../../health/smoke-test/steps.ts';
+import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 
 /** Decides whether a change is rolled back. Everything here is pure. */
@@ -96,4 +97,27 @@ export function findNewFailures(problems: readonly Problem[], broken: ReadonlySe
     return isChanged(cause === 'node-pressure' ? { ...changed, nodes: changed.thresholds } : changed, node);
   });
   return diagnose(candidates).filter((each) => !each.causedBy && each.isOfSettings && isBreaking(each));
+}
+
+/** The unchanged nodes to which no pod can connect, whatever the run has changed. */
+export function findFailedPeers(problems: readonly Problem[], changed: Changed): ReadonlySet<string> {
+  const isUnchanged = (node: string) => !isChanged(changed, node);
+  const suspects = problems.flatMap((problem) => {
+    if (problem.cause !== 'packets-lost')
+      return stopsNode(problem) || problem.code === 'pod-network' ? (problem.node ?? []) : [];
+    // a loss to or from a changed node does not show which end has failed
+    const losses = problem.evidence.losses.filter(({ from }) => isUnchanged(from)).flatMap(({ to }) => to);
+    return [...losses, problem.causedBy?.node ?? []].flat();
+  });
+  return new Set(suspects.filter(isUnchanged).map((node) => node.toLowerCase()));
+}
+
+/** A connection cannot be tested if all nodes at its other end have failed. */
+export function blockIfPeersFailed(check: Check, failedPeers: ReadonlySet<string>): Check {
+  const { peers = [] } = check;
+  if (!peers.length || !peers.every((peer) => failedPeers.has(peer))) return check;
+  return {
+    ...check,
+    ...blocked(`the pod network has failed on ${listed([...new Set(peers)])}, which has not changed`),
+  };
 }

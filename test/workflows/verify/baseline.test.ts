@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import { takeSteps } from '../../../src/rollout/take-steps.ts';
 import type { JudgedCheck } from '../../../src/workflows/verify/await-verdict.ts';
-import { mergeBaseline, selectFromRecord } from '../../../src/workflows/verify/baseline.ts';
+import { canBeCanary, mergeBaseline, selectFromRecord } from '../../../src/workflows/verify/baseline.ts';
 import { listCandidates } from '../../../src/workflows/verify/canaries.ts';
 
 const KEY = 'cp1 start';
@@ -69,3 +69,13 @@ test('the first worker of each group is changed alone, and the others in paralle
   await takeSteps(steps, new AbortController().signal, 4);
   expect(events.join(' ')).toBe('a1 done b1 done a2 a3 b2 done done done');
 });
+
+test.each([
+  ['passes', 'passed', recorded, true],
+  ['accepts no pod', 'blocked', { ...killed, passed: [] }, false],
+  ['still has a recorded failure', 'failed', recorded, false],
+  ['was broken by a killed run', 'failed', killed, false],
+  ['fails for a reason that no run has caused', 'failed', { ...killed, passed: [] }, true],
+] as const)('whether a node that %s is enough as a canary', (_, state, earlier, expected) =>
+  expect(canBeCanary(start(state), earlier)).toBe(expected),
+);

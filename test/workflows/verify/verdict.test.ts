@@ -2,7 +2,9 @@ import { describe, expect, test } from 'vitest';
 import { diagnose } from '../../../src/health/causes/diagnose.ts';
 import { type Finding, finding } from '../../../src/health/causes/table.ts';
 import {
+  blockIfPeersFailed,
   type CheckFacts,
+  findFailedPeers,
   findNewFailures,
   judgeCheck,
   listBroken,
@@ -126,3 +128,37 @@ test.each([
   ['missing rights count after 2 s', noRights('a'), { state: 'failed', seconds: 2 }],
   ['a Lease that is about to expire only delays', noLeader(true), { state: 'delayed' }],
 ])('%s', (_, found, expected) => expect(diagnose([found]).map(toCheck)).toMatchObject([expected]));
+
+describe('a failed connection from the changed node cp1', () => {
+  const noRoutes = (node: string) =>
+    finding('error', 'routes-missing', { device: 'flannel.1', state: 'missing', ranges: [] }, { node });
+  const lost = (...pairs: [string, string][]) =>
+    finding('error', 'packets-lost', {
+      losses: pairs.map(([from, to]) => ({ from, to: [to], error: 'no response' })),
+      ...{ isBetweenNodes: true, isOnlyPods: false, vxlanPort: 8472, podSubnets: [] },
+    });
+  const noForwarding = finding(
+    'error',
+    'forwarding-off',
+    { setting: 'ip_forward', isSetByKubelet: true },
+    { node: 'w1' },
+  );
+  const changed = { nodes: new Set(['cp1']), hasControlPlane: true, thresholds: new Set<string>() };
+
+  test.each<[string, string[] | undefined, Finding[], string]>([
+    ['is not tested if its only peer has lost its routes', ['w1'], [noRoutes('W1')], 'blocked'],
+    ['is not tested if its only peer is down', ['w1'], [unreachable('w1')], 'blocked'],
+    ['is not tested if a setting of the peer explains it', ['w1'], [noForwarding, lost(['cp1', 'w1'])], 'blocked'],
+    ['is not tested if unchanged nodes cannot connect there either', ['w1'], [lost(['w2', 'w1'])], 'blocked'],
+    ['counts if only the changed node loses packets', ['w1'], [lost(['cp1', 'w1'], ['w1', 'cp1'])], 'failed'],
+    ['counts if another peer works', ['w1', 'w2'], [noRoutes('w1')], 'failed'],
+    ['counts if the peer has an unrelated problem', ['w1'], [crash('w1')], 'failed'],
+    ['counts if its own pod network has failed', ['cp1'], [noRoutes('cp1')], 'failed'],
+    ['counts if it needs no peer', undefined, [noRoutes('w1')], 'failed'],
+  ])('%s', (_, peers, found, state) => {
+    const check = { key: 'cp1 dns', node: 'cp1', state: 'failed', text: 'no', ...(peers && { peers }) } as const;
+    const judged = blockIfPeersFailed(check, findFailedPeers(diagnose(found), changed));
+    const text = state === 'failed' ? 'no' : 'the pod network has failed on w1, which has not changed';
+    expect(judged).toMatchObject({ key: 'cp1 dns', state, text });
+  });
+});
