@@ -117,3 +117,31 @@ test('`status` imports nothing from `apply`', () => {
   expect(reached).toContain('src/workflows/observe-health.ts');
   expect([...reached].filter((file) => file.startsWith('src/workflows/apply/'))).toEqual([]);
 });
+
+test('only node-objects.ts reads Nodes and Leases, except for locks and for changes of these objects', () => {
+  const usesPaths = ({ file }: { readonly file: string }) => {
+    const text = readFileSync(join(ROOT, file), 'utf8');
+    // the API server forwards these requests to a kubelet
+    const own = text.replaceAll(/\$\{PATHS\.nodes\.named\([^}]*\}\/proxy\//g, '');
+    return /\bPATHS\.(?:nodes|leases)\b|(?:get|readObject)\([^)]*leasePath\(|['`]\/api\/v1\/nodes/.test(own);
+  };
+  const users = sources.filter(({ file }) => !['build', 'generated'].includes(folderOf(file))).filter(usesPaths);
+  expect(users.map(({ file }) => file).sort()).toEqual(
+    [
+      'src/kubernetes/objects.ts',
+      'src/health/state/node-objects.ts',
+      // the lock
+      'src/operation/object-lock.ts',
+      // changes, their dry runs and watches
+      'src/health/api-checks.ts',
+      'src/rollout/drain.ts',
+      'src/rollout/objects/apply-objects.ts',
+      'src/rollout/objects/mark-nodes.ts',
+      'src/workflows/apply/control-plane/provider-ids.ts',
+      'src/workflows/kubeadm/export-kubeadm.ts',
+      // the size of a page, and the test of a reader's credentials
+      'src/clients/api-client.ts',
+      'src/operation/reader.ts',
+    ].sort(),
+  );
+});

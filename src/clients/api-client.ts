@@ -25,7 +25,7 @@ export interface ApiRequest {
   /** Timeout for the entire request; default 15. */
   readonly seconds?: number;
   readonly signal?: AbortSignal | undefined;
-  /** Use a new connection. */
+  /** Use a new connection, and never an earlier response. */
   readonly fresh?: boolean;
   /** Request only the metadata of objects; not every server supports this. */
   readonly metadataOnly?: boolean;
@@ -38,7 +38,7 @@ export interface ApiAnswer extends HttpAnswer {
   readonly body: Json | undefined;
 }
 
-export type CallOptions = Pick<ApiRequest, 'seconds' | 'signal'>;
+export type CallOptions = Pick<ApiRequest, 'seconds' | 'signal' | 'fresh'>;
 export type ListOptions = CallOptions & Pick<ApiRequest, 'query' | 'metadataOnly'>;
 
 /** Kubernetes objects as JSON, by their API paths. With a path from `PATHS`, the result has the type of that resource. */
@@ -71,6 +71,11 @@ const MAX_COLLECTION_CHARACTERS = 256 << 20;
 export function openApi({ reach, identity, ca, cert, key, what = 'the apiserver' }: ApiOptions): ApiClient {
   const http = openHttp({ what, reach, tls: { server: { ca, identity }, client: { certificate: cert, key } } });
   const request: ApiClient['request'] = (method, path, options = {}) => send(http, method, path, options);
+  return { ...buildApi(what, request), connect: http.connect, close: () => http.close() };
+}
+
+/** The methods of a client that sends all its requests with this function. */
+export function buildApi(what: string, request: ApiClient['request']): Omit<ApiClient, 'connect' | 'close'> {
   const object = async (method: string, path: string, options: ApiRequest) => {
     const answer = await request(method, path, options);
     if (isSuccess(answer) && isMap(answer.body)) return answer;
@@ -112,8 +117,6 @@ export function openApi({ reach, identity, ca, cert, key, what = 'the apiserver'
       if (isMissing(answer)) return false;
       throw apiFailure(what, `DELETE ${path}`, answer);
     },
-    connect: http.connect,
-    close: () => http.close(),
   };
 }
 

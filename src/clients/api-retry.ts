@@ -9,9 +9,11 @@ import {
   type ApiClient,
   type ApiRequest,
   bodyOf,
+  buildApi,
   isMissing,
   isSuccess,
   messageOf,
+  type ReadingApi,
   reasonOf,
 } from './api-client.ts';
 import { ProbeError } from './probe-error.ts';
@@ -68,6 +70,10 @@ export async function requestWithRetry(
     await pause(Math.min(wait, Math.max(0, left())), signal);
   }
 }
+
+/** A client that retries like {@link requestWithRetry}. */
+export const retryingApi = (api: ObjectApi, retry: RetryOptions): ReadingApi =>
+  buildApi(api.what, (method, path, request = {}) => requestWithRetry(api, method, path, request, retry));
 
 /** For an object that does not match its schema, the API server always responds with 500 (apimachinery, managedfields). */
 function isMistyped(answer: ApiAnswer): boolean {

@@ -12,6 +12,7 @@ import { isMap, parseJson } from '../util/json.ts';
 import { listed, oneLine } from '../util/text.ts';
 import { type Finding, finding } from './causes/table.ts';
 import { hasSchedulableNode } from './schedulable.ts';
+import { listNodes } from './state/node-objects.ts';
 import { rolloutOf, type WorkloadObject } from './workload-rollout.ts';
 
 export type ObjectRef = Omit<ClusterObject, 'data'>;
@@ -74,7 +75,7 @@ const hasNode = (workload: WorkloadObject | undefined, nodes: readonly Node[]): 
 /** Why CustomResourceDefinitions are not established or workloads are not ready; empty if they are. */
 export async function unready(api: ReadingApi, objects: readonly ObjectRef[], retry: RetryOptions) {
   const needsNode = objects.some(({ kind }) => kind === 'Deployment' || kind === 'StatefulSet');
-  const nodes = needsNode ? await api.list(PATHS.nodes.all) : [];
+  const nodes = needsNode ? await listNodes(api) : [];
   const pending = await mapConcurrent(objects, async (object): Promise<readonly string[]> => {
     const workload = workloadKind(object);
     const now = await readObject<WorkloadObject>(api, objectPath(object), objectName(object), retry);

@@ -8,7 +8,7 @@ import { groupByKey, listed, oneLine } from '../util/text.ts';
 import { type Admission, admissionText } from './causes/api.ts';
 import { type Finding, finding } from './causes/table.ts';
 import { GENERATIONS_PATH } from './generations.ts';
-import { leasePath } from './node-client.ts';
+import { leasePath } from './state/node-objects.ts';
 
 export interface WriteChecks {
   readonly findings: readonly Finding[];

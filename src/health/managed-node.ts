@@ -16,7 +16,10 @@ import type { Health } from './component-health.ts';
 
 /** A node that is checked or changed: its desired files and the connections to it. */
 export interface ManagedNode {
+  /** As in the cluster file. */
   readonly name: string;
+  /** The name of its Node in the API, which is in lower case. */
+  readonly nodeName: string;
   readonly node: ClusterNode;
   readonly fileSet: NodeFiles;
   readonly digest: string;

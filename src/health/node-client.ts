@@ -3,7 +3,6 @@ import { openEtcd } from '../clients/etcd-client.ts';
 import { type HttpClient, servedCertificate } from '../clients/https-client.ts';
 import { ProbeError } from '../clients/probe-error.ts';
 import { parseEtcdUrl } from '../kubernetes/addresses.ts';
-import { PATHS } from '../kubernetes/objects.ts';
 import type { Reach, Transport } from '../machines/transport.ts';
 import type { Pki } from '../pki/pki.ts';
 import { getOrCreate } from '../util/cache.ts';
@@ -172,7 +171,7 @@ export async function firstAnswer<T>(
   nodeClients: readonly Pick<NodeClient, 'api'>[],
   ask: (api: ApiClient) => Promise<T>,
 ): Promise<T> {
-  let failure: unknown = new Error('there is no API server');
+  let failure: unknown = new BootstrapError('unreachable', 'there is no API server');
   for (const nodeClient of nodeClients) {
     try {
       return await ask(await nodeClient.api());
@@ -202,17 +201,3 @@ function tlsEndpoint(endpoints: NodeEndpoints, server: Server, kubeletPort?: num
 function connectionKey(way: Reach): string {
   return 'path' in way ? way.path : `${way.host}:${way.port}`;
 }
-
-/**
- * When a kubelet has last renewed its Lease, which it does every ten seconds; `none` if the Lease does not exist. A kubelet
- * that cannot authenticate keeps running, and nothing else on its node shows the problem.
- * @param asked control-plane nodes whose API servers are tried in turn
- * @returns undefined if none of them responds
- */
-export function leaseRenewal(asked: readonly Pick<NodeClient, 'api'>[], node: string): Promise<string | undefined> {
-  const read = async (api: ApiClient) => (await api.get(leasePath(node), { seconds: 5 }))?.spec?.renewTime ?? 'none';
-  return firstAnswer(asked, read).catch(() => undefined);
-}
-
-export const leasePath = (name: string, namespace = 'kube-node-lease') =>
-  PATHS.leases.named(namespace, name.toLowerCase());

@@ -1,6 +1,6 @@
 import type { ApiClient } from '../clients/api-client.ts';
 import { readManifest } from '../kubernetes/manifest.ts';
-import { type Node, PATHS } from '../kubernetes/objects.ts';
+import type { Node } from '../kubernetes/objects.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import type { Records } from '../machines/node-script.ts';
 import type { PreflightQuestions } from '../machines/preflight.ts';
@@ -10,6 +10,7 @@ import type { NodeFiles } from '../node-files/node-files.ts';
 import { type Certificate, certificatesIn } from '../pki/certificate.ts';
 import { MANIFESTS, POD_COMPONENTS, PORTS, type PodComponent } from '../render/layout.ts';
 import { BootstrapError, errorTextOn, isTimeout } from '../util/errors.ts';
+import { requireFact, toFact } from '../util/fact.ts';
 import { below } from '../util/json.ts';
 import { oneLine } from '../util/text.ts';
 import { KUBELET_OWN } from './certificates/inventory.ts';
@@ -17,14 +18,17 @@ import { type ServedCertificate, servedToClients } from './certificates/served.t
 import type { Health } from './component-health.ts';
 import { type Containers, isBalancer, NO_CONTAINERS, readContainers } from './containers.ts';
 import { type Drift, findUnwantedDrift, unmanagedManifests } from './drift.ts';
-import { factsRequest, type ManagedNode } from './managed-node.ts';
+import type { ManagedNode } from './managed-node.ts';
 import { type ManifestPod, manifestPod, nameOnNode } from './manifest.ts';
-import { COMPONENTS_WITH_HEALTH, leasePath, type NodeClient } from './node-client.ts';
+import { COMPONENTS_WITH_HEALTH, type NodeClient } from './node-client.ts';
 import { desiredPods, kubeletHealthPort } from './pods/desired.ts';
 import { type MirrorPod, mirrorPods } from './pods/mirror-pod.ts';
 import { hasOwnLog, KUBELET_LINES, podStartErrors } from './pods/problems.ts';
 import { judgePod } from './pods/verdict.ts';
-import { isRenewed, keepsExiting, silenceOf } from './work/kubelet.ts';
+import { type ClusterState, type MachineFacts, readMachineFacts } from './state/cluster-state.ts';
+import { findNode, readLease } from './state/node-objects.ts';
+import { judgeKubelet, type KubeletVerdict } from './verdicts/kubelet.ts';
+import { keepsExiting } from './work/kubelet.ts';
 
 /** All components of a control-plane node, in the order in which they are shown. */
 export type NodeComponent = 'kubelet' | PodComponent;
@@ -61,10 +65,8 @@ export interface NodeState {
   readonly kubeletVersion: string | undefined;
   /** Its Node object; undefined if it could not be read. */
   readonly object: Node | 'missing' | undefined;
-  /** For how long its kubelet has not renewed its Lease, if that has expired. */
-  readonly silenceMs?: number | undefined;
-  /** Its kubelet has just renewed its Lease. */
-  readonly isRenewing?: boolean;
+  /** Whether its kubelet reports; undefined if no API server responds. */
+  readonly heartbeat?: KubeletVerdict | undefined;
   readonly containers: Containers;
   /** The report of `preflight.sh recheck`, and of `diagnose` if something is unhealthy. */
   readonly machine: Records;
@@ -81,11 +83,8 @@ type Contact =
   // the node was only checked through the API
   | { readonly kind: 'api'; readonly isKnown: boolean };
 
-interface Reached {
+interface Reached extends MachineFacts {
   readonly kind: 'reached';
-  readonly facts: NodeFacts;
-  /** Time of this machine before and after the node's clock was read; milliseconds since the epoch. */
-  readonly clock: { readonly sent: number; readonly received: number };
 }
 
 export interface ReachedNode extends NodeState {
@@ -105,9 +104,9 @@ export interface CertificateSeen extends Pick<Certificate, 'notBefore' | 'notAft
 }
 
 export interface NodeParts {
-  /** Facts that were just read. */
-  readonly facts?: NodeFacts | undefined;
-  /** Files to check, in addition to those of its file set and its current revision. */
+  /** Shares the facts of the machine with other checks. */
+  readonly state?: ClusterState | undefined;
+  /** Without `state`: files to check, in addition to those of its file set and its current revision. */
   readonly paths?: readonly string[];
   /** Files whose contents to read, depending on the facts; must not contain secrets. */
   readonly contents?: (facts: NodeFacts) => readonly string[];
@@ -129,16 +128,11 @@ interface Processes {
 /** Reads the state of a node. @throws BootstrapError if it cannot be read */
 export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): Promise<ReachedNode> {
   const { agent, fileSet, name } = node;
-  const request = factsRequest(node);
-  const readFacts = async () => {
-    const sent = Date.now();
-    const paths = [...new Set([...request.paths, ...(parts.paths ?? [])])];
-    const facts = parts.facts ?? (await agent.facts({ ...request, paths }));
-    return { kind: 'reached', facts, clock: { sent, received: Date.now() } } as const;
-  };
   const ofMachine = parts.processes && readMachine(node, parts.processes);
-  const contact = await readFacts();
-  const { facts } = contact;
+  const machine = parts.state
+    ? requireFact(await parts.state.readMachine(node))
+    : await readMachineFacts(node, parts.paths);
+  const { facts } = machine;
   const paths = [...new Set(parts.contents?.(facts))];
   const { nodeClient } = parts.processes ?? {};
   // one after the other: each further script that runs in parallel needs a new root shell
@@ -165,7 +159,7 @@ export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): P
   return {
     ...NOTHING_SEEN,
     node: name,
-    contact,
+    contact: { kind: 'reached', ...machine },
     contents,
     manifests,
     kubeletIdentity,
@@ -267,15 +261,12 @@ async function checkProcesses(
 ) {
   const { fileSet, name } = node;
   const isNode = facts.current !== undefined;
-  const [kubelet, ofPods, pods, object, lease, { containers, machine }] = await Promise.all([
+  const [kubelet, ofPods, pods, registration, lease, { containers, machine }] = await Promise.all([
     node.kubeletHealth(kubeletHealthPort(fileSet) ?? PORTS.kubeletHealth),
     Promise.all(COMPONENTS_WITH_HEALTH.map(async (name) => [name, await nodeClient?.health(name)] as const)),
     nodeClient && api && readComponentPods(api, fileSet),
-    api?.get(PATHS.nodes.named(name.toLowerCase())).then(
-      (found) => found ?? ('missing' as const),
-      () => undefined,
-    ),
-    api?.get(leasePath(name)).catch(() => undefined),
+    api && toFact(findNode(api, name)),
+    api && toFact(readLease(api, name)),
     ofMachine.then((found) => (isNode ? found : NOTHING_SEEN)),
   ]);
   const health: NodeState['health'] = { kubelet, ...Object.fromEntries(ofPods.filter(([, each]) => each)) };
@@ -285,9 +276,10 @@ async function checkProcesses(
     !health[component === 'etcd' ? 'kube-apiserver' : component]?.ok ||
     (component !== 'kubelet' && !pods?.get(component)?.ready);
   const unhealthy = components.filter(isUnhealthy);
-  const silenceMs = silenceOf(lease, facts.clock);
+  const object = registration?.isKnown ? (registration.value ?? ('missing' as const)) : undefined;
+  const heartbeat = lease && judgeKubelet({ lease, clock: facts.clock });
   const hasExited = keepsExiting(facts.kubeletProcess);
-  const logged = new Set([...unhealthy, ...(hasExited || silenceMs ? ['kubelet'] : [])]);
+  const logged = new Set([...unhealthy, ...(hasExited || heartbeat?.kind === 'silent' ? ['kubelet'] : [])]);
   const logs = await Promise.all([...(isNode ? logged : [])].map((each) => readLog(node, each, hasExited)));
   const kubeletVersion = (object !== 'missing' && object?.status?.nodeInfo?.kubeletVersion) || undefined;
   const state = {
@@ -296,8 +288,7 @@ async function checkProcesses(
     logs: new Map(logs.filter(([, text]) => text)),
     kubeletVersion,
     object,
-    silenceMs,
-    isRenewing: isRenewed(lease, facts.clock),
+    heartbeat,
     containers,
     machine,
   };

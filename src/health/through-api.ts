@@ -17,6 +17,7 @@ import { nameOnNode, podNameIn, withoutNodeSuffix } from './manifest.ts';
 import { withoutPodNetwork } from './network/probe.ts';
 import { NOTHING_SEEN, type NodeState } from './node-state.ts';
 import { mirrorPodOf } from './pods/mirror-pod.ts';
+import { listNodes } from './state/node-objects.ts';
 
 /** The state of a cluster's nodes according to the API, for users without SSH access. */
 export interface ApiView {
@@ -29,7 +30,7 @@ export interface ApiView {
 /** Only reads. @throws ProbeError if the API does not return the objects */
 export async function lookThroughApi(api: Pick<ApiClient, 'list'>, options: CallOptions): Promise<ApiView> {
   const [nodes, pods] = await Promise.all([
-    api.list(PATHS.nodes.all, options),
+    listNodes(api, options),
     api.list(PATHS.pods.in('kube-system'), {
       ...options,
       query: { labelSelector: 'tier=control-plane', limit: 100 },

@@ -58,9 +58,7 @@ export type ApiPath<T extends JsonMap = JsonMap> = string & { readonly [OBJECT_T
 
 function clusterScoped<T extends JsonMap>(group: string, plural: string) {
   const all: ApiPath<T> = `${group}/${plural}`;
-  /** For `get`: the collection as one object, not read in pages. */
-  const list: ApiPath<List<T>> = `${group}/${plural}`;
-  return { all, list, named: (name: string): ApiPath<T> => `${all}/${encodeURIComponent(name)}` };
+  return { all, named: (name: string): ApiPath<T> => `${all}/${encodeURIComponent(name)}` };
 }
 
 function namespaced<T extends JsonMap>(group: string, plural: string) {

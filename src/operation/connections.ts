@@ -4,6 +4,7 @@ import { healthFailure, kubeletHealth } from '../health/component-health.ts';
 import { apiAt, reachApi } from '../health/endpoints/reach.ts';
 import type { ManagedNode, WorkerNode } from '../health/managed-node.ts';
 import { type NodeClient, openNodeClient } from '../health/node-client.ts';
+import { type ClusterState, createClusterState } from '../health/state/cluster-state.ts';
 import type { HostPort } from '../kubernetes/addresses.ts';
 import { openFirewalld } from '../machines/firewalld.ts';
 import { openAgent } from '../machines/open-agent.ts';
@@ -19,6 +20,7 @@ import { apiPlace } from '../render/view/common.ts';
 import { liveObserver, type Observer } from '../rollout/control-plane/observer.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, isTimeout } from '../util/errors.ts';
+import { toFact, valueIfKnown } from '../util/fact.ts';
 import { anyTimedOut, errorCheck, type FailedCheck, pendingText, prefixed } from '../util/failed-check.ts';
 import { mapInOrderOf } from '../util/order.ts';
 import { secondsText } from '../util/text.ts';
@@ -94,6 +96,7 @@ export async function withConnections<T>(
           if (!transport || !fileSet || unreachable.has(node.name)) return [];
           const found = {
             name: node.name,
+            nodeName: node.name.toLowerCase(),
             node,
             fileSet,
             digest: nodeFilesDigest(fileSet),
@@ -261,6 +264,10 @@ export async function readyApi(connections: Connections, seconds?: number): Prom
   });
 }
 
+/** A new look at the cluster, which has read nothing yet. */
+export const newClusterState = (connections: Connections): ClusterState =>
+  createClusterState(connections, (clients, seconds) => readyApi({ ...connections, ...clients }, seconds));
+
 interface ApiSearch {
   readonly ready?: NodeClient;
   /** Empty if one is ready. */
@@ -290,7 +297,7 @@ export function clientOf({ nodeClients }: Pick<Connections, 'nodeClients'>, node
 }
 
 /** Like `readyApi`, but without waiting: undefined if no kube-apiserver is ready. */
-export async function anyApi(connections: Connections): Promise<ApiClient | undefined> {
+export async function anyApi(connections: Connections, state?: ClusterState): Promise<ApiClient | undefined> {
   await refreshAll(connections);
-  return readyApi(connections, 0).catch(() => undefined);
+  return valueIfKnown(await (state?.readyApi(0) ?? toFact(readyApi(connections, 0))));
 }

@@ -9,6 +9,7 @@ import {
 } from '../clients/api-client.ts';
 import { deleteObject, patchObject, pendingIfSilent, readObject, rejection, retryFor } from '../clients/api-retry.ts';
 import { podsOn, watchObjects } from '../clients/api-watch.ts';
+import { listNodes } from '../health/state/node-objects.ts';
 import { fullName, nameOf } from '../kubernetes/manifest.ts';
 import type { ApiStatus, Node, Pod } from '../kubernetes/objects.ts';
 import {
@@ -161,7 +162,7 @@ export async function drainObstacles(
 
 /** Nodes that an earlier run has drained temporarily and that are still cordoned. */
 export async function nodesToUncordon(api: ApiClient, signal: AbortSignal): Promise<ReadonlySet<string>> {
-  const nodes = await api.list(PATHS.nodes.all, { signal });
+  const nodes = await listNodes(api, { signal });
   return new Set(nodes.filter((node) => isMarked(node) && node.spec?.unschedulable).map(nameOf));
 }
 
@@ -191,7 +192,7 @@ export async function uncordonNode(
 
 /** @throws BootstrapError `usage` if the cluster has no node with this name */
 export async function rejectUnknownNode(api: ApiClient, node: string, signal: AbortSignal): Promise<void> {
-  const names = (await api.list(PATHS.nodes.all, { signal })).map(nameOf);
+  const names = (await listNodes(api, { signal })).map(nameOf);
   if (names.includes(node.toLowerCase())) return;
   const hint = didYouMean(node, names) ?? '`bootstrap nodes list` shows all nodes';
   throw new BootstrapError('usage', `node ${JSON.stringify(node)} does not exist`, { hint });

@@ -320,7 +320,7 @@ export function activation(
   const { node, plan, revision, isLearner, permit } = step;
   const { name, fileSet, agent } = node;
   const later = scope === 'pods';
-  const stops = plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [`${pod}-${name.toLowerCase()}`] : []));
+  const stops = plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [`${pod}-${node.nodeName}`] : []));
   // the plan does not list what an earlier run has already activated
   const declared = fileSet.files.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : []));
   const changed = plan.unfinished ? declared : startingPods(plan);

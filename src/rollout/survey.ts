@@ -7,6 +7,7 @@ import { readNodeState } from '../health/node-state.ts';
 import { manifestsOf } from '../health/pods/desired.ts';
 import { CLOCK_LIMIT_MS, isUnprovisioned, MIN_FREE_BYTES } from '../health/preflight/checks.ts';
 import { fileTexts } from '../health/process.ts';
+import type { ClusterState } from '../health/state/cluster-state.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { revisionFiles } from '../machines/revisions.ts';
 import { COMPONENT_MANIFESTS, KUBELET_UNIT } from '../render/layout.ts';
@@ -42,11 +43,15 @@ export interface Surveyed {
  * Reads the state of every control-plane node and of the cluster without changing anything.
  * @throws BootstrapError if a node cannot be read
  */
-export async function survey({ controlPlane, nodes, hasOwnEtcd }: Surveyed, observer: Observer): Promise<Survey> {
+export async function survey(
+  { controlPlane, nodes, hasOwnEtcd }: Surveyed,
+  observer: Observer,
+  state?: ClusterState,
+): Promise<Survey> {
   const found = new Map(
     await Promise.all(
       controlPlane.map(async (node) => {
-        const seen = await surveyNode(node);
+        const seen = await surveyNode(node, state);
         const { etcdData, manifests } = seen.facts;
         // without its address, a member cannot be recognized as dead
         const isGone = etcdData.length > 0 && !manifests.includes(posix.basename(ETCD_MANIFEST));
@@ -56,7 +61,7 @@ export async function survey({ controlPlane, nodes, hasOwnEtcd }: Surveyed, obse
       }),
     ),
   );
-  const view = await observer.cluster();
+  const view = await observer.cluster(state);
   const situations = nodes.map((node): NodeSituation => {
     const { facts = UNSEEN, expired = NONE_EXPIRED } = found.get(node) ?? {};
     return { node, facts, expired };
@@ -89,7 +94,7 @@ export interface SurveyedNode {
 }
 
 /** Reads everything that the plan of a node needs. @throws BootstrapError if it cannot be read */
-export async function surveyNode(node: ManagedNode): Promise<SurveyedNode> {
+export async function surveyNode(node: ManagedNode, state?: ClusterState): Promise<SurveyedNode> {
   const { fileSet } = node;
   const { contact, contents, kubeletIdentity } = await readNodeState(node, {
     contents: (facts) => [
@@ -99,6 +104,7 @@ export async function surveyNode(node: ManagedNode): Promise<SurveyedNode> {
       ...revisionTrustPaths(facts.revisions.map(({ number }) => number)),
     ],
     identity: true,
+    state,
   });
   const { facts } = contact;
   const expired = expiredOn({ fileSet, facts, contents, kubeletIdentity });

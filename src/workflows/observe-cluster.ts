@@ -14,7 +14,7 @@ import { nodeThroughApi, servedThroughApi } from '../health/through-api.ts';
 import { checkWorkloads } from '../health/work/workloads.ts';
 import { formerRevisions } from '../machines/node-facts.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
-import { readyApi, refreshAll } from '../operation/connections.ts';
+import { newClusterState, refreshAll } from '../operation/connections.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import type { NodeSelection } from '../operation/nodes.ts';
 import type { OpenRequest } from '../operation/open-cluster.ts';
@@ -27,6 +27,7 @@ import { currentRecord } from '../pki/rotation/journal.ts';
 import { readJournal } from '../pki/rotation/overlay.ts';
 import { openPlainStore } from '../pki/store.ts';
 import { API_SERVER_CERTIFICATE } from '../render/layout.ts';
+import { valueIfKnown } from '../util/fact.ts';
 import { oneLine } from '../util/text.ts';
 import { endpointsOf, reachableAt } from './desired/endpoints.ts';
 import { missingCertificates, SERVING_CERTIFICATE_HINT, withoutEarlyChecks } from './desired/kubelet-certificates.ts';
@@ -50,13 +51,14 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       refreshAll(connections),
     ]);
     // without a ready kube-apiserver, only the machines are checked
-    const api = await readyApi(connections).catch(() => undefined);
+    const state = newClusterState(connections);
+    const api = valueIfKnown(await state.readyApi());
     const [health, endpoints, addons = [], uncertified, held, policies = []] = await Promise.all([
-      observeHealth({ space, loaded, rendered, connections, chosen, api }),
+      observeHealth({ space, loaded, rendered, connections, chosen, state, api, depth: 'thorough' }),
       api && reachable && endpointsOf({ cluster, rendered, signal }, reachable, api),
       api && addonFindings(api, cluster),
-      api && missingCertificates(cluster, connections, rendered.identities, signal).catch(() => undefined),
-      withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, signal).catch(() => undefined),
+      api && missingCertificates(cluster, connections, rendered.identities, state).catch(() => undefined),
+      withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, state).catch(() => undefined),
       api && unenforcedPolicies(api, cluster, signal),
     ]);
     const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => {

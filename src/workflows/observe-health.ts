@@ -17,6 +17,7 @@ import { isReached, readNodeState, readNodeStates } from '../health/node-state.t
 import { manifestsOf } from '../health/pods/desired.ts';
 import { lastMessage } from '../health/pods/problems.ts';
 import { questionsFor } from '../health/preflight/probes.ts';
+import type { ClusterState } from '../health/state/cluster-state.ts';
 import { holderOf, isEndpointDown } from '../health/status/endpoint.ts';
 import {
   type ClusterObservation,
@@ -28,14 +29,14 @@ import {
 import { statusOf } from '../health/status/status-of.ts';
 import { checkClusterWork } from '../health/work/work.ts';
 import { conditionOf, isServing, nodeNameOf } from '../kubernetes/objects.ts';
-import type { NodeFacts } from '../machines/node-facts.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
-import { type Connections, readyApi } from '../operation/connections.ts';
+import { type Connections, newClusterState } from '../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../operation/load-cluster.ts';
 import { type ClusterObject, objectName, objectPath } from '../render/cluster/object.ts';
 import { apiEndpoint } from '../render/view/common.ts';
 import { diffObject } from '../rollout/objects/diff-objects.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
+import { valueIfKnown } from '../util/fact.ts';
 import { listAt, textAt } from '../util/json.ts';
 import { groupByKey, listed, oneLine } from '../util/text.ts';
 import { objectsOf } from './desired/objects.ts';
@@ -48,16 +49,19 @@ export interface HealthInput {
   readonly connections: Connections;
   /** The nodes to check. */
   readonly chosen: ReadonlySet<string>;
-  /** Undefined if no API server is ready. */
+  readonly state: ClusterState;
+  /** A client of the state; undefined if no API server is ready. */
   readonly api: ApiClient | undefined;
-  /** Only checks whether something fails, and leaves out the slow checks that find out why. With these facts of the nodes, if they are current. */
-  readonly quick?: { readonly facts: (node: string) => NodeFacts | undefined } | undefined;
+  /** `quick` only checks whether something fails, and leaves out the slow checks that find out why. */
+  readonly depth: 'quick' | 'thorough';
 }
 
 /** Observes whether a cluster works, without changing it. `status` adds what will make it fail later. @throws only if interrupted */
 export async function observeHealth(input: HealthInput): Promise<ClusterObservation> {
-  const { space, loaded, connections, chosen, api, quick } = input;
-  const { controlPlane, workers, nodeClients, unreachable, signal } = connections;
+  const { space, loaded, connections, chosen, state, api } = input;
+  const { controlPlane, workers, unreachable, signal } = connections;
+  const { nodeClients } = state;
+  const isQuick = input.depth === 'quick';
   const { cluster } = loaded;
   const reached = [...controlPlane, ...workers];
   const wanted = allNodes(cluster).filter(({ name }) => chosen.has(name));
@@ -68,11 +72,11 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
   const [etcd, looks, podNetwork, flannel, writes, work = [], ofApi = [], seen] = await Promise.all([
     observeEtcd(cluster, machines, nodeClients),
     api && probesOf(input),
-    api && observePodNetwork({ cluster, api, signal }, quick ? [] : reached).catch(networkUnchecked),
+    api && observePodNetwork({ cluster, api, signal }, isQuick ? [] : reached).catch(networkUnchecked),
     api && readyFlannel(api, cluster, signal),
     api && first && checkWrites(api, first.name, signal),
-    api && first && checkClusterWork({ cluster, api, objects, controlPlane, nodeClients, signal }),
-    api && !quick ? Promise.all([checkAggregatedApis(api, signal), missingObjects(objects, api, signal)]) : undefined,
+    api && first && checkClusterWork({ cluster, api, objects, controlPlane, state, signal }),
+    api && !isQuick ? Promise.all([checkAggregatedApis(api, signal), missingObjects(objects, api, signal)]) : undefined,
     readNodeStates(
       wanted.map(({ name }) => name),
       { reached, unreachable, signal },
@@ -83,7 +87,7 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
           reached.map((each) => each.node),
         );
         const processes = { nodeClient: nodeClients.get(node.name), api, questions };
-        return quick ? readNodeState(node, { facts: quick.facts(node.name), processes }) : observeNode(node, processes);
+        return isQuick ? readNodeState(node, { state, processes }) : observeNode(node, { state, processes });
       },
     ),
   ]);
@@ -93,9 +97,9 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     isEndpointFailing || Boolean(podNetwork?.findings.length) || work.some(({ severity }) => severity === 'error');
   const members = cluster.controlPlaneNodes.map(({ name }) => name);
   const [data, changed = [], balancerError] = await Promise.all([
-    quick ? undefined : observeDamage(connections, members, etcd, nodes),
-    api && hasSymptoms && !quick ? changedObjects(objects, api, signal) : undefined,
-    isEndpointFailing && !quick ? errorOfBalancer(cluster, connections) : undefined,
+    isQuick ? undefined : observeDamage(connections, members, etcd, nodes),
+    api && hasSymptoms && !isQuick ? changedObjects(objects, api, signal) : undefined,
+    isEndpointFailing && !isQuick ? errorOfBalancer(cluster, connections) : undefined,
   ]);
   const moved = data ? await moveFindings(controlPlane, members, etcd, { nodes, data }) : [];
   const unread = nodes
@@ -111,14 +115,18 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     ...(looks && { looks }),
     findings: [...moved, ...(writes?.findings ?? []), ...work, ...ofApi.flat(), ...changed],
     notes: writes?.denials.map((text) => ({ topic: 'admission', text })) ?? [],
-    unchecked: unread.length ? [`disks, ports and settings of ${listed(unread)}: the script has failed there`] : [],
+    unchecked: [
+      ...(unread.length ? [`disks, ports and settings of ${listed(unread)}: the script has failed there`] : []),
+      ...state.listUnknown(),
+    ],
   };
 }
 
 /** The problems of the connected nodes with the files that they have now, whether these are the desired ones or not. */
 export async function observeInstalledCluster(
   input: Pick<HealthInput, 'space' | 'loaded' | 'rendered' | 'connections'>,
-  depth: 'quick' | 'thorough',
+  depth: HealthInput['depth'],
+  state = newClusterState(input.connections),
 ): Promise<readonly Problem[]> {
   const { connections } = input;
   const readInstalled = async <Node extends ManagedNode>(node: Node): Promise<Node> => {
@@ -134,8 +142,9 @@ export async function observeInstalledCluster(
     ...input,
     connections: { ...connections, controlPlane, workers },
     chosen: new Set([...controlPlane, ...workers].map(({ name }) => name)),
-    api: await readyApi(connections, 0).catch(unlessRejected),
-    quick: depth === 'quick' ? { facts: () => undefined } : undefined,
+    api: valueIfKnown(await state.readyApi(0)),
+    state,
+    depth,
   });
   return statusOf(observed, [], Date.now()).problems;
 }
@@ -154,7 +163,7 @@ async function probesOf({
   loaded,
   connections: { nodeClients, signal },
   rendered,
-  quick,
+  depth,
 }: HealthInput): Promise<readonly EndpointProbe[]> {
   const { endpoint, controlPlaneNodes: nodes } = loaded.cluster;
   if (!endpoint || !nodes.length) return [];
@@ -162,7 +171,7 @@ async function probesOf({
     name,
     forward: (address: string, port: number) => nodeClient.reach({ address, port }),
   }));
-  if (quick) return probeEndpoint(endpoint, machines.slice(0, 1), 1, rendered.identities, signal);
+  if (depth === 'quick') return probeEndpoint(endpoint, machines.slice(0, 1), 1, rendered.identities, signal);
   const here = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
   // kube-vip gives all connections to the API server of one node
   const tries = holderOf(loaded.cluster) === 'kube-vip' ? 1 : nodes.length;

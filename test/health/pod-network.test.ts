@@ -102,6 +102,7 @@ async function observe(given: Given = {}) {
   const content = Buffer.from(given.kubelet ?? 'clusterDNS:\n- 10.96.0.10\nclusterDomain: cluster.local\n');
   const nodes = NODES.map((name) => ({
     name,
+    nodeName: name,
     fileSet: { files: [{ path: '/var/lib/kubelet/config.yaml', content }] },
     probe: async (targets: readonly ProbeTarget[], preferred: readonly string[]) => {
       const pod = given.from ? given.from(name) : preferred[0];

@@ -135,7 +135,9 @@ describe('a kubelet that responds', () => {
 
   test('fails if it has not renewed its Lease, also while its Node is still ready', () => {
     const object = { status: { conditions: [{ type: 'Ready', status: 'True' }] } };
-    expect(problemsOf(withNode('cp1', { object, silenceMs: 50_000 }))).toMatchObject([{ cause: 'kubelet-silent' }]);
+    expect(problemsOf(withNode('cp1', { object, heartbeat: { kind: 'silent', ageMs: 50_000 } }))).toMatchObject([
+      { cause: 'kubelet-silent' },
+    ]);
   });
 });
 

@@ -1,4 +1,5 @@
 // @module-tag slow: 20 s
+
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:https';
@@ -13,6 +14,7 @@ import { checkAggregatedApis, checkWrites } from '../../src/health/api-checks.ts
 import { diagnose } from '../../src/health/causes/diagnose.ts';
 import { checkClusterWork } from '../../src/health/work/work.ts';
 import { realApi } from '../support/real-api.ts';
+import { stateOf } from '../support/status-fixtures.ts';
 import { needTool } from '../support/tools.ts';
 
 const ADMISSION = '/apis/admissionregistration.k8s.io/v1';
@@ -33,7 +35,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
       const all = [
         ...findings,
         ...(await checkAggregatedApis(api, signal)),
-        ...(await checkClusterWork({ api, signal, cluster: BARE, controlPlane: [], nodeClients: new Map() })),
+        ...(await checkClusterWork({ api, signal, cluster: BARE, controlPlane: [], state: stateOf(new Map()) })),
       ];
       return { denials, problems: diagnose(all).map((each) => `${each.severity} ${each.what}: ${each.hint}`) };
     } finally {

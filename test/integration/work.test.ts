@@ -13,6 +13,7 @@ import { deleteTestObjects } from '../../src/health/smoke-test/objects.ts';
 import { generateTestName, testWorkload } from '../../src/health/smoke-test/workload.ts';
 import { checkClusterWork } from '../../src/health/work/work.ts';
 import { realApi } from '../support/real-api.ts';
+import { stateOf } from '../support/status-fixtures.ts';
 import { needTool } from '../support/tools.ts';
 
 // @module-tag slow: 40 s
@@ -53,8 +54,8 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
     const findings = await checkClusterWork({
       api,
       cluster,
-      controlPlane: [{ name: 'cp1', agent: { containerLogs: async () => [] } } as unknown as ManagedNode],
-      nodeClients: new Map([['cp1', client as unknown as NodeClient]]),
+      controlPlane: [{ name: 'cp1', nodeName: 'cp1', agent: { containerLogs: async () => [] } } as unknown as ManagedNode],
+      state: stateOf(new Map([['cp1', client as unknown as NodeClient]])),
       signal,
     }).finally(() => api.close());
     return diagnose(findings).map(({ causedBy, what, hint }) => (causedBy ? `- ${what}` : `${what}: ${hint}`));
@@ -127,7 +128,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
     const input = connectForTest();
     const results = await testWorkload({
       ...{ ...input, cluster, name: generateTestName(), apiServer: undefined, first: {}, onCreate: () => {} },
-      machine: { name: 'cp1' } as ManagedNode,
+      machine: { name: 'cp1', nodeName: 'cp1' } as ManagedNode,
       program: { kind: 'coredns', image: 'coredns', serviceAccountName: 'coredns' },
     });
     return results.find(({ state }) => state !== 'passed');

@@ -12,6 +12,8 @@ const DECISIONS: Readonly<Record<string, string>> = {
   'src/health/etcd-data/compare.ts': 'test/health/etcd-data/verdict.test.ts test/workflows/etcd/choose-data.test.ts',
   'src/health/etcd-data/verdict.ts': 'test/health/etcd-data/verdict.test.ts',
   'src/health/quorum.ts': 'test/health/etcd-view.test.ts test/health/probe-quorum.test.ts test/health/works-as.test.ts',
+  'src/health/verdicts/kubelet.ts': 'test/health/verdicts.test.ts',
+  'src/health/verdicts/node.ts': 'test/health/verdicts.test.ts',
   'src/rollout/control-plane/gates.ts': 'test/rollout/control-plane/gates.test.ts',
   'src/rollout/control-plane/members.ts': 'test/rollout/control-plane/members.test.ts',
   'src/workflows/apply/repair/table.ts': 'test/workflows/apply/repair-table.test.ts',

@@ -116,7 +116,6 @@ describe('a bootstrap token', () => {
     const { id, token } = await createToken(api, { ...options, description: 'a' });
     stored.set(SECRETS, {
       object: { kind: 'SecretList', items: [...stored.values()].map(({ object }) => object) },
-      owners: new Map(),
     });
     const listed = await listTokens(api);
     expect(listed).toEqual([

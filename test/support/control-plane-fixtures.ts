@@ -168,6 +168,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
   const controlPlane = names.map(
     (name): ManagedNode => ({
       name,
+      nodeName: name,
       node: { name, etcd: { dataDir: '/var/lib/etcd' } } as ClusterNode,
       fileSet: makeNodeFiles(name, [], [FILE]),
       digest: 'd',

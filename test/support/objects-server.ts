@@ -1,17 +1,17 @@
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { onTestFinished } from 'vitest';
 import { type ApiClient, openApi } from '../../src/clients/api-client.ts';
-import { isList, isMap, type Json, type JsonMap, withEntries } from '../../src/util/json.ts';
+import { type Json, type JsonMap, withEntries } from '../../src/util/json.ts';
+import { applyTo, keyContainers, listContainers, updated } from '../world/component/server-side-apply.ts';
+import { canonical, mergePatch } from '../world/json.ts';
 import { testAuthority } from './probe-pki.ts';
 import { httpsServer } from './probe-servers.ts';
 
-/** The path of a field as keys; `[name="x"]` for an item of a list of named maps. */
+/** The path of a field as keys; `[name="x"]` for a container. */
 type Field = readonly string[];
 
 interface Stored {
   readonly object: JsonMap;
-  /** Path of a field → its manager. */
-  readonly owners: ReadonlyMap<string, string>;
 }
 
 /** The behavior for one request: an HTTP status, or closing the connection. */
@@ -58,10 +58,17 @@ export async function objectsServer(): Promise<ObjectsServer> {
     edit(path, field, value, manager) {
       const found = stored.get(path);
       if (!found) throw new Error(`there is no ${path}`);
-      const owners = new Map(found.owners).set(JSON.stringify(field), manager);
-      stored.set(path, { object: versioned(set(found.object, field, value) as JsonMap), owners });
+      const patch = field.reduceRight<Json>((inner, key) => ({ [key]: inner }), value);
+      const edited = listContainers(mergePatch(keyContainers(found.object), patch) as JsonMap);
+      // a field that keeps its value changes its owner too
+      const object = updated(
+        listContainers(mergePatch(keyContainers(found.object), unset(field)) as JsonMap),
+        edited,
+        manager,
+      );
+      stored.set(path, { object: versioned(object) });
     },
-    put: (path, object) => void stored.set(path, { object: versioned(object), owners: new Map() }),
+    put: (path, object) => void stored.set(path, { object: versioned(object) }),
   };
   const answer = async (request: IncomingMessage, response: ServerResponse): Promise<void> => {
     const url = new URL(request.url ?? '/', 'https://x');
@@ -73,6 +80,10 @@ export async function objectsServer(): Promise<ObjectsServer> {
     const send = (status: number, body: Json) => void response.writeHead(status).end(JSON.stringify(body));
     if (mishap) return send(mishap, failure(mishap, 'Mishap', 'not just now'));
     const found = stored.get(path);
+    if (request.method === 'GET' && !found && path === NODES)
+      return send(200, {
+        items: [...stored].filter(([at]) => at.startsWith(`${NODES}/`)).map(([, { object }]) => object),
+      });
     if (request.method === 'GET')
       return found ? send(200, found.object) : send(404, failure(404, 'NotFound', 'not found'));
     if (request.method === 'DELETE') {
@@ -95,16 +106,25 @@ export async function objectsServer(): Promise<ObjectsServer> {
       if (wanted !== undefined && wanted !== (now.object['metadata'] as JsonMap)['resourceVersion']) {
         return send(409, failure(409, 'Conflict', 'the object has been modified'));
       }
-      stored.set(path, { object: versioned(merge(now.object, body)), owners: now.owners });
+      stored.set(path, { object: versioned(mergePatch(now.object, body) as JsonMap) });
       return send(200, stored.get(path)?.object ?? null);
     }
     const isForced = url.searchParams.get('force') === 'true';
-    const applied = apply(now, body, url.searchParams.get('fieldManager') ?? '', isForced);
-    if ('conflicts' in applied)
-      return send(409, { ...failure(409, 'Conflict', 'conflicts'), details: { causes: applied.conflicts } });
-    const same = now && JSON.stringify(applied.object) === JSON.stringify(now.object);
-    const object = same ? now.object : versioned(applied.object);
-    if (!url.searchParams.get('dryRun')) stored.set(path, { object, owners: applied.owners });
+    const applied = applyTo(now?.object, body, url.searchParams.get('fieldManager') ?? '', isForced);
+    if (applied.kind === 'conflict') {
+      const causes = applied.with.map(({ manager, field }) => ({
+        reason: 'FieldManagerConflict',
+        message: `conflict with "${manager}" using v1`,
+        field,
+      }));
+      return send(409, { ...failure(409, 'Conflict', 'conflicts'), details: { causes } });
+    }
+    const object =
+      now && canonical(withoutOwners(applied.object)) === canonical(withoutOwners(now.object))
+        ? applied.object
+        : versioned(applied.object);
+    if (!url.searchParams.get('dryRun') && canonical(object) !== canonical(now?.object ?? null))
+      stored.set(path, { object });
     return send(now ? 200 : 201, object);
   };
   const reach = await httpsServer(
@@ -120,77 +140,9 @@ function failure(code: number, reason: string, message: string): JsonMap {
   return { kind: 'Status', apiVersion: 'v1', status: 'Failure', message, reason, code };
 }
 
-function apply(
-  live: Stored | undefined,
-  wanted: JsonMap,
-  manager: string,
-  isForced: boolean,
-):
-  | { readonly object: JsonMap; readonly owners: ReadonlyMap<string, string> }
-  | { readonly conflicts: readonly JsonMap[] } {
-  const fields = [...leaves(wanted, [])].filter(
-    ([field]) => !/^(apiVersion|kind)$|^metadata,(name|namespace)$/.test(String(field)),
-  );
-  const conflicts = fields.flatMap(([field, value]) => {
-    const owner = live?.owners.get(JSON.stringify(field));
-    if (!live || owner === undefined || owner === manager) return [];
-    if (JSON.stringify(get(live.object, field)) === JSON.stringify(value)) return [];
-    const path = field.map((key) => (key.startsWith('[') ? key : `.${key}`)).join('');
-    return [{ reason: 'FieldManagerConflict', message: `conflict with "${owner}" using v1`, field: path }];
-  });
-  if (conflicts.length && !isForced) return { conflicts };
-  const given = new Set(fields.map(([field]) => JSON.stringify(field)));
-  const owners = new Map(live?.owners ?? []);
-  let object: Json = live?.object ?? wanted;
-  for (const [text, owner] of live?.owners ?? []) {
-    if (owner !== manager || given.has(text)) continue;
-    owners.delete(text);
-    object = set(object, JSON.parse(text) as Field, undefined) as Json;
-  }
-  for (const [field, value] of fields) {
-    object = set(object, field, value) as Json;
-    if (isForced || (owners.get(JSON.stringify(field)) ?? manager) === manager)
-      owners.set(JSON.stringify(field), manager);
-  }
-  return { object: object as JsonMap, owners };
-}
+const NODES = '/api/v1/nodes';
 
-function* leaves(value: Json, field: Field): Generator<readonly [Field, Json]> {
-  if (isMap(value)) {
-    for (const [key, below] of Object.entries(value)) yield* leaves(below, [...field, key]);
-  } else if (
-    isList(value) &&
-    value.length &&
-    value.every((item) => isMap(item) && typeof item['name'] === 'string' && !field.includes('subjects'))
-  ) {
-    for (const item of value) yield* leaves(item, [...field, `[name=${JSON.stringify((item as JsonMap)['name'])}]`]);
-  } else yield [field, value];
-}
+/** A merge patch that removes a field. */
+const unset = (field: Field): Json => field.reduceRight<Json>((inner, key) => ({ [key]: inner }), null);
 
-const isItem = (key: string) => (item: Json) => isMap(item) && key === `[name=${JSON.stringify(item['name'])}]`;
-
-function get(value: Json | undefined, [key, ...rest]: Field): Json | undefined {
-  if (key === undefined) return value;
-  if (isList(value)) return get(value.find(isItem(key)), rest);
-  return isMap(value) ? get(value[key], rest) : undefined;
-}
-
-function set(value: Json | undefined, [key, ...rest]: Field, to: Json | undefined): Json | undefined {
-  if (key === undefined) return to;
-  if (key.startsWith('[')) {
-    const list = isList(value) ? value : [];
-    const index = list.findIndex(isItem(key));
-    const next = set(list[index] ?? {}, rest, to) as Json;
-    return index < 0 ? [...list, next] : list.map((item, i) => (i === index ? next : item));
-  }
-  const map = isMap(value) ? value : {};
-  return withEntries(map, { [key]: set(map[key], rest, to) });
-}
-
-function merge(target: Json | undefined, patch: JsonMap): JsonMap {
-  const base = isMap(target) ? target : {};
-  const changes = Object.entries(patch).map(
-    ([key, value]) => [key, isMap(value) ? merge(base[key], value) : value] as const,
-  );
-  return withEntries(base, Object.fromEntries(changes));
-}
+const withoutOwners = (object: JsonMap): Json => mergePatch(object, unset(['metadata', 'managedFields']));

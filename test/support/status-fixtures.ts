@@ -3,11 +3,13 @@ import type { Health } from '../../src/health/component-health.ts';
 import { type CertificateSeen, type NodeState, unreachableNode } from '../../src/health/node-state.ts';
 import type { MirrorPod } from '../../src/health/pods/mirror-pod.ts';
 import type { EtcdMemberView, EtcdView } from '../../src/health/quorum.ts';
+import type { ClusterState } from '../../src/health/state/cluster-state.ts';
 import type { ClusterObservation } from '../../src/health/status/observe.ts';
 import type { NodeFacts } from '../../src/machines/node-facts.ts';
 import { makeNodeFiles, type NodeFiles, nodeFilesDigest } from '../../src/node-files/node-files.ts';
 import type { Certificate } from '../../src/pki/certificate.ts';
 import { POD_COMPONENTS, type PodComponent } from '../../src/render/layout.ts';
+import { known } from '../../src/util/fact.ts';
 import { member } from './member-fixtures.ts';
 
 /** 2026-11-23T12:00:00Z. */
@@ -180,3 +182,14 @@ export function podsWith(component: PodComponent, seen: MirrorPod | undefined): 
 export function healthWith(change: NodeState['health']): NodeState['health'] {
   return { ...nodeOf('x').health, ...change };
 }
+
+/** A state with these clients, whose machines are this one. */
+export const stateOf = (
+  nodeClients: ClusterState['nodeClients'],
+): Pick<ClusterState, 'nodeClients' | 'readMachine'> => ({
+  nodeClients,
+  readMachine: async ({ name }) => {
+    const now = Date.now();
+    return known({ facts: { hostname: name, clock: now } as NodeFacts, clock: { sent: now, received: now } });
+  },
+});

@@ -148,6 +148,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
   };
   const node: WorkerNode = {
     name,
+    nodeName: name,
     node: { name, etcd: { dataDir: '/var/lib/etcd' } } as ClusterNode,
     fileSet: wanted,
     digest: nodeFilesDigest(wanted),

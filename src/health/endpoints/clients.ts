@@ -7,6 +7,7 @@ import { conditionOf, isReady, PATHS } from '../../kubernetes/objects.ts';
 import { serverIn } from '../../render/kubeconfig.ts';
 import { INPUTS_DIGEST } from '../../render/stamp.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
+import { listNodes } from '../state/node-objects.ts';
 import { rolloutOf } from '../workload-rollout.ts';
 
 export interface ObservedClients {
@@ -53,7 +54,7 @@ export const PROXY_CONFIG = 'ConfigMap kube-system/kube-proxy';
 export async function findApiClients(api: ApiClient, input: ClientsInput): Promise<ObservedClients> {
   const { controlPlane, hasProxy, most = Number.POSITIVE_INFINITY, now, signal } = input;
   const [nodes, clusterInfo, proxyConfig, proxy] = await Promise.all([
-    api.list(PATHS.nodes.all, { signal, seconds: 30 }),
+    listNodes(api, { signal, seconds: 30 }),
     api.get(PATHS.configMaps.named('kube-public', 'cluster-info'), { signal }),
     hasProxy ? api.get(PATHS.configMaps.named('kube-system', 'kube-proxy'), { signal }) : undefined,
     hasProxy ? api.get(PATHS.daemonSets.named('kube-system', 'kube-proxy'), { signal }) : undefined,

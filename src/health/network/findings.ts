@@ -11,6 +11,7 @@ import type { PodError } from '../causes/network.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import { hasSchedulableNode } from '../schedulable.ts';
+import { listNodes } from '../state/node-objects.ts';
 import {
   DNS_PODS,
   errorOf,
@@ -53,7 +54,7 @@ export async function observePodNetwork(
 export async function readNetworkInput(request: Omit<NetworkInput, 'dnsPods' | 'objects'>): Promise<NetworkInput> {
   const { api, signal } = request;
   const [registered, found] = await Promise.all([
-    api.list(PATHS.nodes.all, { query: { limit: 100 }, signal }),
+    listNodes(api, { signal }),
     api.list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector }, signal }),
   ]);
   const objects = inOrderOf(nodeNames(request.cluster), registered, nameOf);

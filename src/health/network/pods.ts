@@ -12,6 +12,7 @@ import { mirrorPodOf } from '../pods/mirror-pod.ts';
 import { lastMessage } from '../pods/problems.ts';
 import { STARTING_REASONS } from '../pods/verdict.ts';
 import { UNINITIALIZED } from '../schedulable.ts';
+import { listNodes } from '../state/node-objects.ts';
 import { type NetworkInput, withoutPodNetwork } from './probe.ts';
 
 /** The state of the pods of CoreDNS, kube-proxy and flannel, according to the API. */
@@ -89,7 +90,7 @@ const PROXY_START_MS = 10_000;
 export async function startingNetworkPods(input: PodsInput & Pick<NetworkInput, 'cluster'>) {
   const { api, cluster, signal } = input;
   const isFlannel = cluster.networking.plugin === 'flannel';
-  const objects = await api.list(PATHS.nodes.all, { signal });
+  const objects = await listNodes(api, { signal });
   const nodes = objects
     .filter((node) => isReady(node) || (isFlannel && withoutPodNetwork([node]).length))
     .filter((node) => !isUninitialized(node))

@@ -63,7 +63,7 @@ export async function checkNetwork(input: NetworkInput, nodes: readonly ManagedN
   const absent = await findMissingDns(input, nodes);
   const traffic = podTraffic(input.api, input.signal);
   // one that never joined has no pods
-  const joined = nodes.filter(({ name }) => input.objects.some((each) => nameOf(each) === name.toLowerCase()));
+  const joined = nodes.filter(({ nodeName }) => input.objects.some((each) => nameOf(each) === nodeName));
   const checked = await Promise.all(joined.map((node) => checkNode(input, traffic, node, absent)));
   const gaps = groupByKey(checked.flatMap(({ node, gaps }) => gaps.map(({ what, why }) => [`${what}\n${why}`, node])));
   const unchecked = [
@@ -88,7 +88,7 @@ async function checkNode(
   node: ManagedNode,
   absent: ReadonlySet<string>,
 ): Promise<NodeChecks> {
-  const self = node.name.toLowerCase();
+  const self = node.nodeName;
   const dnsAddress = dnsAddressOf(node);
   const toDns = dnsAddress && !absent.has(dnsAddress) ? dnsCheck(input, node, dnsAddress) : undefined;
   const toApi = apiCheck(input);
@@ -199,7 +199,7 @@ function dnsCheck({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address
   // a DNS server outside of the cluster need not have its names
   const isExternal = cluster.dns.disabled && !isService(cluster, address);
   const servers = isExternal ? [] : reachablePods(dnsPods);
-  const isLocal = servers.length > 0 && podsOn(servers, node.name.toLowerCase()).length === servers.length;
+  const isLocal = servers.length > 0 && podsOn(servers, node.nodeName).length === servers.length;
   // wrong VXLAN checksums affect only packets from a node itself through a Service to another node (flannel#1279, calico#6767)
   const mayBeTunneled = !isExternal && !isLocal;
   const tunneled = `that can be limited to the node itself, and ${NO_POD}`;

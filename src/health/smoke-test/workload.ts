@@ -19,6 +19,7 @@ import { oneLine } from '../../util/text.ts';
 import { DNS_PODS } from '../network/pods.ts';
 import { podTraffic } from '../network/traffic.ts';
 import { lastMessage } from '../pods/problems.ts';
+import { readNode } from '../state/node-objects.ts';
 import { type AdmissionInput, testPodAdmission, tryToCreate } from './admission.ts';
 import { type NetworkTestInput, POD_NETWORK_STEPS, testPodNetwork } from './network.ts';
 import { APP, buildObjects, buildPodTemplate, NAMESPACE, selectInstance, type TestProgram } from './objects.ts';
@@ -73,7 +74,7 @@ export async function testWorkload(input: WorkloadTestInput): Promise<readonly S
   const { api, name, machine, first, signal } = input;
   const stop = (step: Step, outcome: Outcome) => stopAt(WORKLOAD_STEPS, step, outcome);
   const [node, deployment, pods] = await Promise.all([
-    api.get(PATHS.nodes.named(machine.name.toLowerCase()), { signal }),
+    readNode(api, machine.nodeName, { signal }),
     api.get(PATHS.deployments.named(NAMESPACE, name), { signal }),
     api.list(PATHS.pods.in(NAMESPACE), { query: selectInstance(name), signal }),
   ]);

@@ -145,13 +145,13 @@ export const registersNode = (files: NodeFiles): boolean => below(kubeletConfigI
 
 /** The state of its Node in the API. */
 function objectFindings(
-  { object, contact, silenceMs, isRenewing, logs }: ReachedNode,
+  { object, contact, heartbeat, logs }: ReachedNode,
   wanted: NodeFiles | undefined,
 ): readonly Finding[] {
   if (!object || contact.facts.transaction) return [];
   if (object === 'missing')
     return wanted && !registersNode(wanted) ? [] : [finding('error', 'node-missing', undefined)];
-  return reportFindings({ object, silenceMs, isRenewing, error: lastError(logs.get('kubelet') ?? '') });
+  return reportFindings({ object, heartbeat, error: lastError(logs.get('kubelet') ?? '') });
 }
 
 function restoreFindings({ lock }: NodeStatus, { contact }: ReachedNode): readonly Finding[] {

@@ -64,7 +64,7 @@ export type EtcdObservation =
   | { readonly kind: 'seen'; readonly view: EtcdView };
 
 /** Reads the state of a node: its machine, manifests, certificates and processes. */
-export function observeNode(node: ManagedNode, processes: NonNullable<NodeParts['processes']>): Promise<NodeState> {
+export function observeNode(node: ManagedNode, parts: Pick<NodeParts, 'state' | 'processes'>): Promise<NodeState> {
   const manifests = [...POD_COMPONENTS, ...BALANCER_PODS].map((pod) => `${pod}.yaml`);
   return readNodeState(node, {
     // must not contain secrets
@@ -75,7 +75,7 @@ export function observeNode(node: ManagedNode, processes: NonNullable<NodeParts[
     ],
     identity: true,
     runtime: true,
-    processes,
+    ...parts,
   });
 }
 

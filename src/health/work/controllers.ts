@@ -1,4 +1,4 @@
-import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
+import { type ApiClient, type ApiRequest, bodyOf, isSuccess } from '../../clients/api-client.ts';
 import { fullName } from '../../kubernetes/manifest.ts';
 import type { ApiObject, ApiPath, List, Pod } from '../../kubernetes/objects.ts';
 import { conditionOf, isTerminating, PATHS, uidOf } from '../../kubernetes/objects.ts';
@@ -24,8 +24,8 @@ const PROGRESS_SECONDS = scaled(3);
 /** Only one page is read, so that the requests do not grow with the cluster. */
 const SAMPLE = 50;
 
-async function firstPage<T extends JsonMap>({ api, signal }: ProgressInput, path: ApiPath<T>, query = {}) {
-  const answer = await api.request('GET', path, { query: { ...query, limit: SAMPLE }, signal });
+async function firstPage<T extends JsonMap>({ api, signal }: ProgressInput, path: ApiPath<T>, options: ApiRequest) {
+  const answer = await api.request('GET', path, { ...options, query: { ...options.query, limit: SAMPLE }, signal });
   return (isSuccess(answer) && bodyOf<List<T>>(answer)) || {};
 }
 
@@ -50,7 +50,7 @@ export const awaitsDecision = (pod: Pod, now: number): boolean =>
 /** Whether pods of the default scheduler wait, while it decides nothing. @throws ProbeError */
 export async function checkScheduling(input: ProgressInput): Promise<readonly Finding[]> {
   const fieldSelector = 'spec.nodeName=,spec.schedulerName=default-scheduler,status.phase=Pending';
-  const { items = [], metadata } = await firstPage(input, PATHS.pods.all, { fieldSelector });
+  const { items = [], metadata } = await firstPage(input, PATHS.pods.all, { query: { fieldSelector } });
   const waiting = items.filter((pod) => awaitsDecision(pod, Date.now()));
   if (!waiting.length) return [];
   // a pod that is bound leaves this selection, and one that fits nowhere gets its condition
@@ -79,8 +79,8 @@ export const isBehind = (object: WorkloadObject, now: number): boolean =>
  */
 export async function checkGenerations(input: ProgressInput, candidates: readonly Candidate[]) {
   const found = KINDS.map(async ([controller, kind, path]): Promise<readonly Finding[]> => {
-    const behind = async () =>
-      ((await firstPage<WorkloadObject>(input, path as string)).items ?? []).filter((each) =>
+    const behind = async (options: ApiRequest = {}) =>
+      ((await firstPage<WorkloadObject>(input, path as string, options)).items ?? []).filter((each) =>
         isBehind(each, Date.now()),
       );
     const objects = await behind();
@@ -89,7 +89,7 @@ export async function checkGenerations(input: ProgressInput, candidates: readonl
     if (before && !before.waiting) return [];
     await pause(PROGRESS_SECONDS * 1000, input.signal);
     const after = (await leaderQueues(candidates))?.get(controller);
-    const lasting = (await behind()).filter((each) => objects.some((old) => uidOf(old) === uidOf(each)));
+    const lasting = (await behind({ fresh: true })).filter((each) => objects.some((old) => uidOf(old) === uidOf(each)));
     if (!lasting.length || (after && after.done !== before?.done)) return [];
     const evidence = { controller, objects: lasting.map((each) => oneLine(`${kind} ${fullName(each)}`)) };
     return [finding('error', 'controller-behind', evidence, { component: 'kube-controller-manager' })];

@@ -1,9 +1,10 @@
-import { conditionOf, isReady, type Lease, type Node } from '../../kubernetes/objects.ts';
+import { conditionOf, isReady, type Node } from '../../kubernetes/objects.ts';
 import type { KubeletProcess } from '../../machines/node-facts.ts';
 import { count, oneLine } from '../../util/text.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import { withoutPodNetwork } from '../network/probe.ts';
 import { errorBeforeExit } from '../pods/problems.ts';
+import type { KubeletVerdict } from '../verdicts/kubelet.ts';
 
 /** Seconds for which a kubelet that systemd has restarted must run before it no longer counts as exiting. */
 const STABLE_SECONDS = 20;
@@ -24,41 +25,27 @@ export function exitText({ restarts }: KubeletProcess, log: string): string {
 
 const PRESSURES = { DiskPressure: 'disk space', MemoryPressure: 'memory', PIDPressure: 'process IDs' } as const;
 
-/** Milliseconds since a kubelet has renewed its Lease, if that has expired. @param clock of its node */
-export function silenceOf(lease: Lease | undefined, clock: number): number | undefined {
-  const ageMs = clock - Date.parse(lease?.spec?.renewTime ?? '');
-  return ageMs > (lease?.spec?.leaseDurationSeconds ?? 40) * 1000 ? ageMs : undefined;
-}
-
-/** Milliseconds in which a kubelet renews its Lease twice, by default. */
-const TWO_RENEWALS_MS = 20_000;
-
-export const isRenewed = (lease: Lease | undefined, clock: number): boolean =>
-  clock - Date.parse(lease?.spec?.renewTime ?? '') <= TWO_RENEWALS_MS;
-
 /** What a kubelet reports about its node. */
 export interface KubeletReport {
   readonly object: Node;
-  /** See `silenceOf`. */
-  readonly silenceMs: number | undefined;
-  /** See `isRenewed`. */
-  readonly isRenewing?: boolean | undefined;
+  readonly heartbeat: KubeletVerdict | undefined;
   /** The last error in its log; '' if there is none, or the log was not read. */
   readonly error: string;
 }
 
 /** Whether a kubelet reports through the API, and its Node is ready and without pressure. Pure. */
-export function reportFindings({ object, silenceMs, isRenewing = false, error }: KubeletReport): readonly Finding[] {
+export function reportFindings({ object, heartbeat, error }: KubeletReport): readonly Finding[] {
   const ready = conditionOf(object, 'Ready');
   const message = oneLine(ready?.message || 'the kubelet has not reported its state');
   const unready =
     ready?.status === 'Unknown'
-      ? finding('error', 'node-silent', { error, isRenewing })
+      ? finding('error', 'node-silent', { error, isRenewing: heartbeat?.kind === 'reporting' })
       : finding('error', 'node-not-ready', { message });
   // a missing pod network is reported separately
   const isUp = isReady(object) || withoutPodNetwork([object]).length > 0;
   // only a controller manager that works marks the Node of a silent kubelet
-  const silent = silenceMs === undefined ? [] : [finding('error', 'kubelet-silent', { ageMs: silenceMs, error })];
+  const silent =
+    heartbeat?.kind === 'silent' ? [finding('error', 'kubelet-silent', { ageMs: heartbeat.ageMs, error })] : [];
   return [
     ...(isUp ? silent : [unready]),
     ...Object.entries(PRESSURES).flatMap(([type, resource]) =>

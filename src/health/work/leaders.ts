@@ -6,26 +6,26 @@ import { checkResult, waitFor } from '../../util/wait.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import { factsRequest } from '../managed-node.ts';
 import { lastMessage } from '../pods/problems.ts';
+import { type ClusterState, readHolderClock } from '../state/cluster-state.ts';
+import { readLease } from '../state/node-objects.ts';
 import { type Candidate, type Election, electionOf, userOf } from './candidates.ts';
 import { type Authorizer, actionOf } from './rights.ts';
 
 interface LeaderInput {
   readonly api: Pick<ApiClient, 'get'>;
+  readonly state: Pick<ClusterState, 'readMachine'>;
   readonly signal: AbortSignal;
 }
 
-/** Milliseconds after the duration of a Lease within which a standby has taken it. Also the tolerance for clocks. */
+/** Milliseconds after the duration of a Lease within which a standby has taken it. */
 const ELECTION_MS = scaled(10_000);
 
 /** A Lease that expires within this time is not worth deleting. */
 const SOON_MS = 120_000;
 
-const readLease = ({ api, signal }: LeaderInput, { namespace, name }: Election) =>
-  api.get(PATHS.leases.named(namespace, name), { signal });
-
 const ageOf = (lease: Lease | undefined, now: number): number => now - Date.parse(lease?.spec?.renewTime ?? '');
 
-/** Whether a leader renews this Lease, or has so recently that an election can still be in progress. */
+/** Whether a leader renews this Lease, or has so recently that an election can still be in progress. @param now on its machine */
 export function isCurrent(lease: Lease | undefined, { durationMs }: Election, now: number): boolean {
   const age = ageOf(lease, now);
   const isUsual = (lease?.spec?.leaseDurationSeconds ?? 0) * 1000 <= durationMs;
@@ -48,8 +48,11 @@ export async function checkLeaders(
     if (!longest) return [];
     const { election } = longest;
     const own = members.map(({ candidate }) => candidate);
-    const [lease, denied] = await Promise.all([readLease(input, election), deniedUpdate(denial, own, election)]);
-    const { namespace } = election;
+    const { name, namespace } = election;
+    const [lease, denied] = await Promise.all([
+      readLease(input.api, name, { namespace, signal: input.signal }),
+      deniedUpdate(denial, own, election),
+    ]);
     const lacksNamespace = !lease && !(await input.api.get(PATHS.namespaces.named(namespace), input));
     const why = lacksNamespace ? `the namespace ${namespace} of its Lease does not exist` : denied;
     const unable = own.flatMap(({ node, component }) =>
@@ -57,7 +60,13 @@ export async function checkLeaders(
     );
     // while its name changes, a process with the other Lease may lead
     const hasOthers = candidates.some((each) => each.component === longest.candidate.component && !own.includes(each));
-    if ((why && hasOthers) || isCurrent(lease, election, Date.now())) return unable;
+    if (why && hasOthers) return unable;
+    const clock = await readHolderClock(
+      input.state,
+      own.map(({ node }) => node),
+      lease,
+    );
+    if (clock !== undefined && isCurrent(lease, election, clock)) return unable;
     return [...unable, ...(await withoutLeader(input, own, election, lease))];
   });
   return (await Promise.all(found)).flat();
@@ -69,15 +78,21 @@ async function deniedUpdate(denial: Authorizer, candidates: readonly Candidate[]
   return right && (await denial(right)) !== undefined ? `the user ${user} may not ${actionOf(right)}` : '';
 }
 
-/** Its time may be wrong only because clocks differ, so it is read until a leader would have renewed it. */
+/** The clock of its holder may be unknown, so the Lease is read until a leader would have renewed it. */
 async function withoutLeader(
   input: LeaderInput,
   candidates: readonly Candidate[],
   election: Election,
   lease: Lease | undefined,
 ): Promise<readonly Finding[]> {
-  const look = async () =>
-    checkResult((await readLease(input, election))?.spec?.renewTime === lease?.spec?.renewTime ? ['a renewal'] : []);
+  const look = async () => {
+    const now = await readLease(input.api, election.name, {
+      namespace: election.namespace,
+      signal: input.signal,
+      fresh: true,
+    });
+    return checkResult(now?.spec?.renewTime === lease?.spec?.renewTime ? ['a renewal'] : []);
+  };
   const seconds = scaled(Math.min(10, (2.5 * election.retryMs) / 1000));
   if (!(await waitFor(look, { seconds, signal: input.signal })).length) return [];
   const health = await Promise.all(candidates.map(({ client, component }) => client.health(component)));

@@ -1,10 +1,11 @@
 import type { ReadingApi } from '../../clients/api-client.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { Node, Pod } from '../../kubernetes/objects.ts';
-import { controllerOf, isFinished, isReady, isServing, nodeNameOf, PATHS, uidOf } from '../../kubernetes/objects.ts';
+import { controllerOf, isFinished, isReady, isServing, nodeNameOf, uidOf } from '../../kubernetes/objects.ts';
 import { objectPath } from '../../render/cluster/object.ts';
 import { type JsonMap, numberAt, textAt } from '../../util/json.ts';
 import type { OwnWorkload } from '../network/pods.ts';
+import { listNodes } from '../state/node-objects.ts';
 import type { WorkloadObject } from '../workload-rollout.ts';
 
 /** Which pods of kube-proxy, flannel or CoreDNS have the current template. */
@@ -39,7 +40,7 @@ export async function readRollout(
   const [revisions, all, nodes] = await Promise.all([
     api.list(`/apis/apps/v1/namespaces/${own.namespace}/${plural}`, { query }),
     api.list(own.pods.path, { query }),
-    api.list(PATHS.nodes.all),
+    listNodes(api),
   ]);
   const owned = revisions.filter((each) => controllerOf(each)?.uid === uidOf(live));
   const [newest] = owned.toSorted((a, b) => readRevisionNumber(b) - readRevisionNumber(a));

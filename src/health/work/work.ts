@@ -1,15 +1,17 @@
 import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
-import { PATHS } from '../../kubernetes/objects.ts';
+import { requireFact, toFact } from '../../util/fact.ts';
 import { listAt, textAt } from '../../util/json.ts';
 import { type Finding, finding } from '../causes/table.ts';
-import { factsRequest, type ManagedNode } from '../managed-node.ts';
-import { leasePath, type NodeClient } from '../node-client.ts';
+import type { ManagedNode } from '../managed-node.ts';
 import { KUBELET_LINES, lastError } from '../pods/problems.ts';
 import { checkTestRecord } from '../smoke-test/record.ts';
+import type { ClusterState } from '../state/cluster-state.ts';
+import { readLease, readNode } from '../state/node-objects.ts';
+import { judgeKubelet } from '../verdicts/kubelet.ts';
 import { type Candidate, candidatesOn, disabledWork, electionOf } from './candidates.ts';
 import { checkGenerations, checkScheduling } from './controllers.ts';
-import { exitText, hasJustExited, isRenewed, keepsExiting, reportFindings, silenceOf } from './kubelet.ts';
+import { exitText, hasJustExited, keepsExiting, reportFindings } from './kubelet.ts';
 import { checkLeaders, electionError } from './leaders.ts';
 import { authorizerOf, checkAdminRights, checkDefaultBindings, checkRights } from './rights.ts';
 import { checkWorkloads, type WorkloadInput } from './workloads.ts';
@@ -23,18 +25,18 @@ export interface WorkInput extends WorkloadInput {
   readonly api: ApiClient;
   /** The connected control-plane nodes, whose clients must know their manifests. */
   readonly controlPlane: readonly ManagedNode[];
-  readonly nodeClients: ReadonlyMap<string, NodeClient>;
+  readonly state: Pick<ClusterState, 'nodeClients' | 'readMachine'>;
 }
 
-async function candidatesOf({ controlPlane, nodeClients }: WorkInput): Promise<readonly Candidate[]> {
+async function candidatesOf({ controlPlane, state }: WorkInput): Promise<readonly Candidate[]> {
   const found = controlPlane.map((node) => {
-    const client = nodeClients.get(node.name);
+    const client = state.nodeClients.get(node.name);
     return client ? candidatesOn(node, client) : [];
   });
   return (await Promise.all(found)).flat();
 }
 
-/** A check that the API does not answer finds nothing: the checks of the API servers report that. */
+/** A check that the API does not answer finds nothing. The state lists it as unknown. */
 const findingsOf = async (checks: readonly Promise<readonly Finding[]>[]): Promise<readonly Finding[]> =>
   (await Promise.all(checks.map((check) => check.catch(ignoreProbeError)))).flatMap((found) => found ?? []);
 
@@ -73,25 +75,26 @@ async function checkServedVersions({ api, signal }: WorkInput): Promise<readonly
  * @throws BootstrapError if the node cannot be read
  */
 export async function checkKubeletWork(
-  { api, signal }: Pick<WorkInput, 'api' | 'signal'>,
+  { api, state, signal }: Pick<WorkInput, 'api' | 'state' | 'signal'>,
   node: ManagedNode,
 ): Promise<readonly Finding[]> {
   const { name, agent } = node;
-  const [{ kubeletProcess: process, clock }, object, lease] = await Promise.all([
-    agent.facts(factsRequest(node)),
-    api.get(PATHS.nodes.named(name.toLowerCase()), { signal }).catch(ignoreProbeError),
-    api.get(leasePath(name), { signal }).catch(ignoreProbeError),
+  const [machine, object, lease] = await Promise.all([
+    state.readMachine(node),
+    toFact(readNode(api, name, { signal })),
+    toFact(readLease(api, name, { signal })),
   ]);
+  const { kubeletProcess: process, clock } = requireFact(machine).facts;
   const readLog = () => agent.logs('kubelet', KUBELET_LINES);
   if (process && hasJustExited(process)) {
     const evidence = { detail: exitText(process, await readLog()) };
     const isLoop = keepsExiting(process) && process.restarts > 0;
     return [finding('error', isLoop ? 'crashes' : 'starting', evidence, { node: name, component: 'kubelet' })];
   }
-  if (!object) return [];
-  const silenceMs = silenceOf(lease, clock);
-  const error = silenceMs === undefined ? '' : lastError(await readLog());
-  const findings = reportFindings({ object, silenceMs, isRenewing: isRenewed(lease, clock), error });
+  if (!object.isKnown || !object.value) return [];
+  const heartbeat = judgeKubelet({ lease, clock });
+  const error = heartbeat.kind === 'silent' ? lastError(await readLog()) : '';
+  const findings = reportFindings({ object: object.value, heartbeat, error });
   return findings.map((each) => ({ ...each, node: name }));
 }
 

@@ -3,13 +3,14 @@ import { ignoreProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { Node, Pod } from '../../kubernetes/objects.ts';
-import { isFinished, isReady, isTerminating, PATHS } from '../../kubernetes/objects.ts';
+import { isFinished, isReady, isTerminating } from '../../kubernetes/objects.ts';
 import { type ClusterObject, objectPath } from '../../render/cluster/object.ts';
 import { below, listAt, sameJson } from '../../util/json.ts';
 import { oneLine } from '../../util/text.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import { errorOf, MAX_PODS, newestWarning, type OwnWorkload, ownWorkloads } from '../network/pods.ts';
 import { withoutPodNetwork } from '../network/probe.ts';
+import { listNodes } from '../state/node-objects.ts';
 import type { WorkloadObject } from '../workload-rollout.ts';
 import { listBlockingNodes, listWaitingPods, readRollout, targetOf } from './rollout.ts';
 
@@ -46,7 +47,7 @@ export async function checkWorkloads(input: WorkloadInput): Promise<readonly Fin
     if (own.kind === 'Deployment') return rejectedPods(input, own, live);
     const field = changedPlacement(input, own, live);
     if (numberReady >= desiredNumberScheduled && !field) return [];
-    const [pods, all] = await Promise.all([podsOf(input, own), input.api.list(PATHS.nodes.all, input)]);
+    const [pods, all] = await Promise.all([podsOf(input, own), listNodes(input.api, input)]);
     const nodes = all.filter(runsPods).map(nameOf);
     const without = nodes
       .filter((node) => !pods.some((pod) => targetOf(pod) === node))

@@ -4,6 +4,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { unlessRejected } from '../../health/addons.ts';
 import { PROXY_CONFIG } from '../../health/endpoints/clients.ts';
 import { isFor } from '../../health/endpoints/report.ts';
+import { listNodes } from '../../health/state/node-objects.ts';
 import { contains, formatHostPort, type HostPort, nthAddress, parseCidr } from '../../kubernetes/addresses.ts';
 import { lastFlag } from '../../kubernetes/command-line.ts';
 import { nameOf, readManifest } from '../../kubernetes/manifest.ts';
@@ -53,7 +54,7 @@ async function rejectEarlierSubnets({ controlPlane, api }: ClusterChange): Promi
     // the rollback may be what repairs the API
     const nodes =
       (await api()
-        .then((client) => client?.list(PATHS.nodes.all))
+        .then((client) => client && listNodes(client))
         .catch(unlessRejected)) ?? [];
     // the node's timer cannot check later which ranges these Nodes have got
     const waiting = hasServed ? nodes.filter(({ spec }) => !spec?.podCIDRs?.length).map(nameOf) : [];
@@ -91,7 +92,7 @@ export async function networkRejections(
   const isOther = below(before, 'podSubnet') !== networking.podSubnets.join();
   return [
     ...serviceRejections(service?.spec?.clusterIP, networking),
-    ...(isOther && networking.podSubnets.length ? podRejections(await api.list(PATHS.nodes.all), networking) : []),
+    ...(isOther && networking.podSubnets.length ? podRejections(await listNodes(api), networking) : []),
     ...domainRejections(below(before, 'dnsDomain'), networking),
     ...(await pluginRejections(api, networking)),
     ...(await vxlanRejections(api, networking)),
@@ -160,7 +161,7 @@ export async function serviceRangeWarnings(api: Pick<ApiClient, 'list'>, { servi
 /** The pod ranges of a Node cannot change, so it gets none of an address family that is added later. */
 export async function podRangeWarnings(api: Pick<ApiClient, 'list'>, { podSubnets: [, second] }: Networking) {
   if (second === undefined) return [];
-  const nodes = (await api.list(PATHS.nodes.all)).filter(({ spec }) => spec?.podCIDRs?.length === 1).map(nameOf);
+  const nodes = (await listNodes(api)).filter(({ spec }) => spec?.podCIDRs?.length === 1).map(nameOf);
   if (!nodes.length) return [];
   const instead = 'Drain each of these nodes, delete its Node object and reboot it; then run `bootstrap apply`';
   return [`spec.networking.podSubnet: existing nodes get no pod range in ${second} (${listed(nodes)}). ${instead}`];
@@ -277,7 +278,7 @@ export async function balancerRejections(
   // kube-proxy does not use this HAProxy, or uses it already
   if (!server || server.port === PORTS.ownBalancer) return [];
   const [nodes, pods] = await Promise.all([
-    api.list(PATHS.nodes.all),
+    listNodes(api),
     api.list(PATHS.pods.in('kube-system'), { query: { labelSelector: 'component in (haproxy,keepalived)' } }),
   ]);
   const isServed = new Set(served.map((name) => name.toLowerCase()));

@@ -6,15 +6,9 @@ import type { HttpClient } from '../../clients/https-client.ts';
 import { servedToClients } from '../../health/certificates/served.ts';
 import { healthFailure, kubeletProblem } from '../../health/component-health.ts';
 import { etcdReports } from '../../health/etcd-report.ts';
+import { type Renewals, readKubeletLease, trackRenewals } from '../../health/heartbeat.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
-import {
-  type ComponentWithHealth,
-  type EtcdLook,
-  firstAnswer,
-  leasePath,
-  leaseRenewal,
-  type NodeClient,
-} from '../../health/node-client.ts';
+import { type ComponentWithHealth, type EtcdLook, firstAnswer, type NodeClient } from '../../health/node-client.ts';
 import { runtimeOf } from '../../health/node-state.ts';
 import { desiredPods, kubeletHealthPort, manifestsOf } from '../../health/pods/desired.ts';
 import { type MirrorPod, mirrorPods } from '../../health/pods/mirror-pod.ts';
@@ -30,8 +24,9 @@ import {
   reasonsNotToStop,
   withoutNoSpace,
 } from '../../health/quorum.ts';
+import type { ClusterState } from '../../health/state/cluster-state.ts';
+import { leasePath, listNodes } from '../../health/state/node-objects.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { PATHS } from '../../kubernetes/objects.ts';
 import type { Release } from '../../kubernetes/version.ts';
 import type { PodRun } from '../../machines/agent.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
@@ -85,7 +80,8 @@ export interface Observer {
   refresh(node: ManagedNode, instead?: readonly ManifestText[]): Promise<void>;
   /** The control-plane node with the current contents of its manifests directory instead of the desired ones. */
   asFound(node: ManagedNode): Promise<ManagedNode>;
-  cluster(): Promise<ClusterView>;
+  /** @param state only for a plan. Gates leave it out, and so read everything again */
+  cluster(state?: ClusterState): Promise<ClusterView>;
   /** Versions of all kubelets by Node name, or the reason why they are unknown. */
   kubelets(): Promise<ReadonlyMap<string, string> | string>;
   /** The results of all readiness checks of the control-plane node. */
@@ -115,7 +111,8 @@ const SHARED_VIEW_MS = 400;
 
 type StartErrors = Pick<ReadinessInput, 'runtime' | 'startErrors'>;
 export const NO_START_ERRORS: StartErrors = { runtime: undefined, startErrors: new Map() };
-type Slow = Pick<ReadinessInput, 'kubelet' | 'crashes' | 'certificates'> & StartErrors;
+type KubeletReadiness = Pick<ReadinessInput, 'kubelet' | 'heartbeat' | 'stability'>;
+type Slow = Pick<ReadinessInput, 'crashes' | 'certificates'> & KubeletReadiness & StartErrors;
 const NOTHING_SLOW: Slow = { kubelet: undefined, crashes: new Map(), certificates: [], ...NO_START_ERRORS };
 
 /** State of a node that is kept between two checks. */
@@ -125,8 +122,8 @@ interface Memory extends Pick<StepExpectations, 'isFirstBoot'> {
   readonly stops: readonly string[];
   /** User-defined static pods that must be checked. */
   readonly changed: ReadonlySet<string>;
-  /** The times in the kubelet's Lease that were read since its restart; undefined if its heartbeat is not checked. */
-  readonly renewals?: Set<string> | undefined;
+  /** Undefined if the kubelet is not restarted. */
+  readonly renewals?: Renewals | undefined;
   /** `performance.now()` at the first of the consecutive checks in which the kubelet was healthy. */
   healthySince?: number | undefined;
   slow?: { readonly at: number; readonly seen: Slow };
@@ -167,7 +164,7 @@ export function liveObserver(
         restarts: restartsIn(await agent.pods()),
         stops,
         changed: new Set(changed),
-        renewals: heartbeat ? new Set() : undefined,
+        renewals: heartbeat ? trackRenewals() : undefined,
       });
     },
     learn: (node, manifests) => nodeClientOf(node.name).learn(manifests),
@@ -182,10 +179,15 @@ export function liveObserver(
       });
       return { ...node, fileSet: makeNodeFiles(node.name, [], files) };
     },
-    cluster: async () => {
+    cluster: async (state) => {
+      const clients = state?.nodeClients ?? nodeClients;
       const ifReady = async ([name, client]: [string, NodeClient]) =>
         (await client.health('kube-apiserver')).ok ? [name] : [];
-      const [view, ready] = await Promise.all([etcd('certain'), Promise.all([...nodeClients].map(ifReady))]);
+      const [reports, ready] = await Promise.all([
+        etcdReports(nodes, clients, 'certain'),
+        Promise.all([...clients].map(ifReady)),
+      ]);
+      const view = etcdView(reports);
       return clusterView(view, new Set(ready.flat()), hasOwnEtcd ? mayNotLose(view, nodes) : () => []);
     },
     kubelets: () =>
@@ -301,7 +303,7 @@ async function readinessOf(
       () => undefined,
     ),
     // before the new kubelet renews it for the first time: the second time is ten seconds later
-    memory.renewals?.size === 0 && readLease(node, asked, memory),
+    memory.renewals?.times.size === 0 && readKubeletLease(asked, node.name).then(memory.renewals.add),
   ]);
   const etcdProblem = view && checkEtcd(view, node.name);
   const doAllRespond = isUp && (etcdProblem ?? controllerManager ?? scheduler) === undefined;
@@ -321,7 +323,7 @@ async function readinessOf(
     if (performance.now() - memory.slow.at < RECHECK_MS) return { ...quick, ...memory.slow.seen };
   }
   const [kubelet, runs, certificates, startErrors] = await Promise.all([
-    checkKubelet(node, asked, memory),
+    observeKubelet(node, asked, memory),
     node.agent.pods(),
     checkCertificates(node, nodeClient),
     isAllButDone ? NO_START_ERRORS : readStartErrors(node, pods),
@@ -330,7 +332,7 @@ async function readinessOf(
   const excused = new Set(pods.flatMap(({ component, name }) => (isExcused(NEEDS.get(component)) ? [name] : [])));
   const innocent = restartsIn(runs.filter(({ pod }) => excused.has(pod)));
   memory.restarts = new Map([...memory.restarts, ...innocent]);
-  const seen = { kubelet, crashes: crashesIn(runs, memory.restarts), certificates, ...startErrors };
+  const seen = { ...kubelet, crashes: crashesIn(runs, memory.restarts), certificates, ...startErrors };
   memory.slow = { at: performance.now(), seen };
   return { ...quick, ...seen };
 }
@@ -395,30 +397,27 @@ function crashesIn(runs: readonly PodRun[], before: ReadonlyMap<string, number>)
   return crashes;
 }
 
-/** After a restart, the kubelet must renew its Lease and keep running: it can still exit shortly after the first renewal. */
-async function checkKubelet(node: ManagedNode, asked: readonly NodeClient[], memory: Memory): Promise<CheckFailure> {
-  const problem = await kubeletProblem(node, kubeletHealthPort(node.fileSet));
+async function observeKubelet(
+  node: ManagedNode,
+  servers: readonly NodeClient[],
+  memory: Memory,
+): Promise<KubeletReadiness> {
+  const { renewals } = memory;
+  const kubelet = await kubeletProblem(node, kubeletHealthPort(node.fileSet));
   const now = performance.now();
   const since = memory.healthySince ?? now;
-  memory.healthySince = problem === undefined ? since : undefined;
-  if (problem !== undefined || !memory.renewals) return problem;
-  const renewed = await readLease(node, asked, memory);
-  if (renewed === undefined) return { code: 'unchecked', text: 'its Lease cannot be read from any API server' };
-  if (renewed === 'none' || memory.renewals.size > 2) return undefined;
-  if (memory.renewals.size < 2) return { code: 'no-heartbeat', text: 'has not renewed its Lease since its restart' };
-  return now - since < SETTLE_MS
-    ? { code: 'settling', text: `is healthy; that must last ${SETTLE_MS / 1000} s` }
-    : undefined;
-}
-
-async function readLease({ name }: ManagedNode, asked: readonly NodeClient[], { renewals }: Memory) {
-  const renewed = await leaseRenewal(asked, name);
-  if (renewed !== undefined) renewals?.add(renewed);
-  return renewed;
+  memory.healthySince = kubelet === undefined ? since : undefined;
+  if (kubelet !== undefined || !renewals) return { kubelet };
+  const heartbeat = renewals.add(await readKubeletLease(servers, node.name));
+  // a new node has no Lease yet, and its mirror pods show that its kubelet can connect
+  if (heartbeat.kind === 'no-lease') return { kubelet };
+  // two renewals show that it has run long enough, also if its health was checked late
+  if (renewals.times.size > 2) return { kubelet, heartbeat };
+  return { kubelet, heartbeat, stability: { components: ['kubelet'], ms: now - since, requiredMs: SETTLE_MS } };
 }
 
 async function kubeletsOf(api: ApiClient): Promise<ReadonlyMap<string, string>> {
-  const nodes = await api.list(PATHS.nodes.all);
+  const nodes = await listNodes(api);
   return new Map(nodes.map((node) => [nameOf(node), node.status?.nodeInfo?.kubeletVersion ?? '']));
 }
 

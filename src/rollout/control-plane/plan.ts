@@ -1,5 +1,6 @@
 import type { UnifiedDiff } from '../../config/unified-diff.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
+import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { rejectMovedCluster } from '../changes/addresses.ts';
 import { rewritesData } from '../changes/etcd.ts';
@@ -61,9 +62,9 @@ export interface Planned {
 }
 
 /** Plans what `apply` would do now. @throws BootstrapError if nodes cannot be read, or `refused` in a state that `apply` cannot fix */
-export async function planAll(request: RolloutRequest, observer: Observer): Promise<Planned> {
+export async function planAll(request: RolloutRequest, observer: Observer, state?: ClusterState): Promise<Planned> {
   const { chosen, cluster, diff, now, isOutdated = false, keepsMembers = false } = request;
-  const found = await survey(request, observer);
+  const found = await survey(request, observer, state);
   if (!isOutdated) await rejectMovedCluster(request, found);
   const { situation } = found;
   const areFixed = isOutdated || keepsMembers || !request.hasOwnEtcd || hasOnlyBegun(situation.nodes);

@@ -1,6 +1,7 @@
 import type { DesiredPod } from '../../health/pods/desired.ts';
 import type { MirrorPod } from '../../health/pods/mirror-pod.ts';
 import { judgePod, type PodVerdict } from '../../health/pods/verdict.ts';
+import { judgeNode, type NodeEvidence } from '../../health/verdicts/node.ts';
 import { blame, type FailedCheck, isBlamed, type Pending, pendingText } from '../../util/failed-check.ts';
 import { count } from '../../util/text.ts';
 import type { CheckResult } from '../../util/wait.ts';
@@ -8,7 +9,7 @@ import type { CheckResult } from '../../util/wait.ts';
 /** The result of a check: undefined if it passed, otherwise what is wrong. */
 export type CheckFailure = Pending | undefined;
 
-export interface ReadinessInput {
+export interface ReadinessInput extends Pick<NodeEvidence, 'heartbeat' | 'stability'> {
   readonly kubelet: CheckFailure;
   readonly runtime: CheckFailure;
   /** By mirror pod name: the container runtime's error that prevents the pod from running. */
@@ -33,7 +34,7 @@ export interface ReadinessInput {
  * the pod status in the API is outdated and is ignored.
  */
 export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> {
-  const { apiServer, mirrors, startErrors } = input;
+  const { apiServer, mirrors, startErrors, heartbeat, stability } = input;
   const judged = input.pods.map((pod): Judged => ({ ...judgePod(pod, input), ...pod, mirror: mirrors?.get(pod.name) }));
   // a pod that was restarted during the step and is healthy now has not failed
   const crashing = judged.filter(({ crashes }) => crashes > 0);
@@ -62,9 +63,8 @@ export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> 
     ...new Map(ofPods.map((check) => [pendingText(check), check])).values(),
   ];
   // a component that is down serves no certificate: report it only once
-  const pending = [...own, ...input.certificates.filter(({ component = '' }) => !isBlamed(component, own))];
-  if (!pending.length) return { kind: 'good' };
-  return { kind: judged.some(({ hasFailed }) => hasFailed) ? 'failed' : 'pending', pending };
+  const failures = [...own, ...input.certificates.filter(({ component = '' }) => !isBlamed(component, own))];
+  return judgeNode({ failures, isCrashLoop: judged.some(({ hasFailed }) => hasFailed), heartbeat, stability });
 }
 
 interface Judged extends Pick<PodVerdict, 'state' | 'isOld' | 'crashes' | 'hasFailed'> {

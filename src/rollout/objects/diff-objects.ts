@@ -6,9 +6,11 @@ import {
   rejection,
   requestWithRetry,
   retryFor,
+  retryingApi,
 } from '../../clients/api-retry.ts';
 import { childPath } from '../../config/tree.ts';
-import { PATHS } from '../../kubernetes/objects.ts';
+import { listNodes } from '../../health/state/node-objects.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
 import { type ClusterObject, type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isList, isMap, type Json, type JsonMap, sameJson, withEntries } from '../../util/json.ts';
@@ -60,8 +62,9 @@ export async function diffObjects(
     return [{ ...deletionOf(object), ...subjectChanges(object, live, undefined) }];
   });
   const unregistered = new Set<string>();
-  const nodes = await mapConcurrent(wanted.nodes, async (marks): Promise<readonly ObjectChange[]> => {
-    const node = await readObject(api, PATHS.nodes.named(marks.node), `the node ${marks.node}`, retry);
+  const registered = wanted.nodes.length ? await listNodes(retryingApi(api, retry)) : [];
+  const nodes = wanted.nodes.map((marks): readonly ObjectChange[] => {
+    const node = registered.find((each) => nameOf(each) === marks.node);
     if (!node) unregistered.add(marks.node);
     const change = node && compareMarks(node, marks).change;
     return change ? [change] : [];

@@ -1,5 +1,6 @@
 import { type ApiClient, type CallOptions, isMissing, isSuccess } from '../../clients/api-client.ts';
 import { rejection } from '../../clients/api-retry.ts';
+import { listNodes } from '../../health/state/node-objects.ts';
 import { canonicalAddress } from '../../kubernetes/addresses.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import { type CertificateSigningRequest, decodeBase64, type Node, PATHS } from '../../kubernetes/objects.ts';
@@ -33,7 +34,7 @@ export async function kubeletRequests(
   const query = { fieldSelector: `spec.signerName=${SIGNER}`, limit: 200 };
   const pending = (await api.list(PATHS.csrs.all, { query })).filter(isPending);
   if (!pending.length) return [];
-  const nodes = await api.list(PATHS.nodes.all);
+  const nodes = await listNodes(api);
   // a kubelet that has waited too long creates a new request with another key
   const oldestFirst = pending.toSorted((a, b) => createdAt(a).localeCompare(createdAt(b)));
   const last = new Map(oldestFirst.map((object) => [object.spec?.username ?? '', object]));

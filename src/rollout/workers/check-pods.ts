@@ -1,4 +1,5 @@
 import { kubeletProblem } from '../../health/component-health.ts';
+import { type Renewals, trackRenewals } from '../../health/heartbeat.ts';
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { type DesiredPod, desiredPods, kubeletHealthPort } from '../../health/pods/desired.ts';
 import {
@@ -8,6 +9,8 @@ import {
   type PodsBefore,
   type PodVerdict,
 } from '../../health/pods/verdict.ts';
+import { hasValidLease, judgeKubelet } from '../../health/verdicts/kubelet.ts';
+import { judgeNode, type Stability } from '../../health/verdicts/node.ts';
 import type { PodRun } from '../../machines/agent.ts';
 import type { RuntimePod, RuntimePods } from '../../machines/runtime-pods.ts';
 import { foundFile, makeNodeFiles } from '../../node-files/node-files.ts';
@@ -15,7 +18,6 @@ import { KUBELET_CONFIG, KUBELET_DROP_IN } from '../../render/layout.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
 import { blame, type FailedCheck } from '../../util/failed-check.ts';
 import { count } from '../../util/text.ts';
-import { checkResult } from '../../util/wait.ts';
 import type { CheckFailure } from '../control-plane/readiness.ts';
 import type { NodeChecks, StepExpectations } from '../step.ts';
 import type { WorkerContext } from './roll-out.ts';
@@ -122,12 +124,8 @@ interface WorkerCheckOptions {
   /** An earlier run has activated the revision: the existing pods may already be the desired ones. */
   readonly isPlaced: boolean;
   readonly wasActive: boolean;
-  /** Returns the last heartbeat of the node's kubelet (`leaseRenewal`). */
-  readonly lastHeard: WorkerContext['lastHeard'];
+  readonly readLease?: WorkerContext['readLease'];
 }
-
-/** Milliseconds without a heartbeat after which a kubelet counts as disconnected before the step; Kubernetes uses 40 s. */
-const NO_HEARTBEAT_MS = 60_000;
 
 const NOTHING: PodsBefore = { pods: [], runs: [] };
 const UNASKED: RuntimePods = { source: 'crictl', pods: [] };
@@ -139,25 +137,26 @@ const UNASKED: RuntimePods = { source: 'crictl', pods: [] };
  */
 export function workerChecks(
   node: ManagedNode,
-  { settleMs, isPlaced, wasActive, lastHeard }: WorkerCheckOptions,
+  { settleMs, isPlaced, wasActive, readLease }: WorkerCheckOptions,
 ): NodeChecks {
-  const { agent, fileSet } = node;
+  const { name, agent, fileSet } = node;
   // from the first `begin`: by the second one, pods may have been replaced
   let before: PodsBefore | undefined;
   let step: StepExpectations = { stops: [], changed: [], heartbeat: false };
-  let good: { readonly signature: string; readonly since: number } | undefined;
+  let stable: { readonly signature: string; readonly since: number } | undefined;
   let trusted: readonly string[] = [];
-  let mustSpeak = false;
-  let heard: string | undefined;
+  let renewals: Renewals | undefined;
+  const measureStability = (signature: string): Stability => {
+    if (stable?.signature !== signature) stable = { signature, since: performance.now() };
+    const kubelet = step.heartbeat ? ['kubelet'] : [];
+    const components = step.changed.length ? step.changed : kubelet;
+    return { components, ms: performance.now() - stable.since, requiredMs: settleMs };
+  };
   return {
-    async begin(beginning) {
-      step = beginning;
-      good = undefined;
-      heard = undefined;
-      const last = step.heartbeat ? await lastHeard?.(node.name) : undefined;
-      // compared with the node's clock, which the kubelet used
-      mustSpeak =
-        last !== undefined && (await agent.facts(factsRequest(node))).clock - Date.parse(last) < NO_HEARTBEAT_MS;
+    async begin(expectations) {
+      step = expectations;
+      stable = undefined;
+      renewals = step.heartbeat && (await isReporting(node, readLease)) ? trackRenewals() : undefined;
       if (before || !concernsPods(step)) return;
       const [{ pods }, runs] = await Promise.all([agent.runtimePods(), agent.pods()]);
       before = { pods, runs };
@@ -165,11 +164,10 @@ export function workerChecks(
     async isReady() {
       const { changed, stops } = step;
       // first, before the new kubelet renews its Lease: the second time is ten seconds later
-      const last = mustSpeak ? await lastHeard?.(node.name) : undefined;
-      heard ??= last;
+      const heartbeat = readLease && renewals?.add(await readLease(name));
       const kubelet = await kubeletProblem(node, kubeletHealthPort(fileSet));
       const runtime = concernsPods(step) ? await agent.runtimePods() : UNASKED;
-      const verdict = checkWorkerPods({
+      const { pending, hasFailed, signature, unchecked } = checkWorkerPods({
         kubelet,
         pods: desiredPods(fileSet).filter(({ component }) => changed.includes(component)),
         stops,
@@ -177,24 +175,10 @@ export function workerChecks(
         runs: runtime.source === 'none' ? await agent.pods() : [],
         before: (isPlaced ? undefined : before) ?? NOTHING,
       });
-      const { pending, hasFailed, signature } = verdict;
-      trusted = verdict.unchecked;
-      if (pending.length) {
-        good = undefined;
-        return { kind: hasFailed ? 'failed' : 'pending', pending };
-      }
-      if (!changed.length && !step.heartbeat) return { kind: 'good' };
-      const now = performance.now();
-      if (good?.signature !== signature) good = { signature, since: now };
-      if (now - good.since >= settleMs) {
-        if (last === undefined ? !mustSpeak : last !== heard) return { kind: 'good' };
-        return checkResult(
-          blame('kubelet', { code: 'no-heartbeat', text: 'has not renewed its Lease since its restart' }),
-        );
-      }
-      const must = `that must last ${Math.ceil(settleMs / 1000)} s`;
-      if (!changed.length) return checkResult(blame('kubelet', { code: 'settling', text: `is healthy; ${must}` }));
-      return checkResult(changed.flatMap((pod) => blame(pod, { code: 'settling', text: `runs; ${must}` })));
+      trusted = unchecked;
+      if (pending.length) stable = undefined;
+      const stability = pending.length ? undefined : measureStability(signature);
+      return judgeNode({ failures: pending, isCrashLoop: hasFailed, heartbeat, stability });
     },
     unchecked: () => trusted,
     async isReadyAsBefore() {
@@ -207,15 +191,23 @@ export function workerChecks(
       const ran = known
         .filter((pod) => pod.configSource !== 'http' && pod.configSource !== 'api' && runs(pod))
         .map(({ namespace, name }) => podNameOf(namespace, name));
-      const pending = [
+      const failures = [
         ...blame('kubelet', kubelet),
         ...ran
           .filter((name) => !instancesOf(runtime, name).some(runs))
           .flatMap((name) => blame(name, { code: 'starting', text: 'does not run again yet' })),
       ];
-      return checkResult(pending);
+      return judgeNode({ failures });
     },
   };
+}
+
+/** A worker may be standalone, or cut off from the API already. Then a step cannot expect heartbeats from it. */
+async function isReporting(node: ManagedNode, readLease: WorkerContext['readLease']): Promise<boolean> {
+  const lease = await readLease?.(node.name);
+  if (!lease?.isKnown) return false;
+  const { clock } = await node.agent.facts(factsRequest(node));
+  return hasValidLease(judgeKubelet({ lease, clock }));
 }
 
 const concernsPods = ({ changed, stops }: StepExpectations): boolean => changed.length + stops.length > 0;

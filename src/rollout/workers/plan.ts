@@ -1,5 +1,6 @@
 import type { UnifiedDiff } from '../../config/unified-diff.ts';
 import { ETCD_MANIFEST, readReachable, type WorkerNode } from '../../health/managed-node.ts';
+import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { KUBELET_CONFIG, KUBELET_KUBECONFIG } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
@@ -23,6 +24,7 @@ export interface WorkerPlanOptions {
   readonly now: () => number;
   /** The control-plane nodes are not checked. */
   readonly alone?: boolean;
+  readonly state?: ClusterState;
   /** With it, a worker that fails a check is left out, and the others are still updated. */
   readonly skip?: SkipNode | undefined;
   /** More reasons against the plan of a worker. */
@@ -56,7 +58,7 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
 /** Plans the changes of a single worker. @throws BootstrapError if it cannot be read */
 export async function planWorker(node: WorkerNode, options: WorkerPlanOptions): Promise<WorkerPlan> {
   const { diff, now, alone = false } = options;
-  const seen = await surveyNode(node);
+  const seen = await surveyNode(node, options.state);
   const { facts, running } = seen;
   const plan = planNodeChanges(node, seen, now(), diff);
   const isAtWork = facts.kubelet.active === 'active';

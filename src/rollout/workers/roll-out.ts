@@ -1,3 +1,4 @@
+import type { LeaseFact } from '../../health/heartbeat.ts';
 import { factsRequest, type WorkerNode } from '../../health/managed-node.ts';
 import { formatHostPort } from '../../kubernetes/addresses.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
@@ -39,8 +40,8 @@ export interface WorkerContext extends WorkerPlanOptions, StepContext {
   readonly who: string;
   /** Ensures that the node has the desired files as a revision. @returns its number */
   readonly deliver: (node: WorkerNode) => Promise<number>;
-  /** Returns the last heartbeat of a node's kubelet (`leaseRenewal`); left out without an API. */
-  readonly lastHeard?: (node: string) => Promise<string | undefined>;
+  /** The Lease of a node's kubelet; left out without an API. */
+  readonly readLease?: ((node: string) => Promise<LeaseFact>) | undefined;
   /** Watches the pods and the Lease of a node; left out without an API. */
   readonly watch?: (node: string) => Watch | undefined;
   /** Milliseconds for which started pods must run without a restart; default 5 s. */
@@ -98,8 +99,8 @@ async function stageRevision(context: WorkerContext, due: WorkerPlan, permit: Pe
     : [context.bootSeconds, 0];
   const settleMs = Math.min(context.settleMs ?? SETTLE_MS, (readySeconds * 1000) / 4);
   const { wasActive } = staged;
-  const { lastHeard } = context;
-  const checks = workerChecks(node, { settleMs, isPlaced: isInProgress(plan), wasActive, lastHeard });
+  const { readLease } = context;
+  const checks = workerChecks(node, { settleMs, isPlaced: isInProgress(plan), wasActive, readLease });
   const complaints = (pending: readonly Pending[]) => whyNotRunning(node, pending);
   const all = { ...checks, complaints, watch: context.watch?.(node.name) };
   return revisionChange({ ...context, readySeconds, confirmSeconds }, all, { ...staged, hasBefore, permit });
@@ -114,8 +115,8 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
   if (!transaction || transaction.digest === node.digest) return planned;
   const why = `revision ${transaction.to} was never confirmed and is no longer desired`;
   const began = performance.now();
-  const { lastHeard } = context;
-  const checks = workerChecks(node, { settleMs: SETTLE_MS, isPlaced: true, wasActive: true, lastHeard });
+  const { readLease } = context;
+  const checks = workerChecks(node, { settleMs: SETTLE_MS, isPlaced: true, wasActive: true, readLease });
   const rollBack = async (permit: Permit) => {
     context.onEvent({ kind: 'rolling-back', node: node.name, why: [why] });
     await checks.begin({ stops: [], changed: startingPods(planned.plan), heartbeat: planned.plan.kubelet !== 'none' });

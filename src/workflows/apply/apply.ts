@@ -1,8 +1,10 @@
+import type { ClusterState } from '../../health/state/cluster-state.ts';
 import {
   type RenderDirectoryOptions,
   type RenderedDirectory,
   renderClusterDirectory,
 } from '../../operation/cluster-directory.ts';
+import { newClusterState } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import type { NodeSelection } from '../../operation/nodes.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
@@ -62,11 +64,12 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
       if (kept) await rejectNewKeys(space, loaded, { ...rendering, ...known });
       return onRendered(await opened.renderWith(known));
     };
-    const desired = await desiredState(run, request, { ...opened, renderWith });
+    const state = newClusterState(opened.connections);
+    const desired = await desiredState(run, request, { ...opened, renderWith }, state);
     // a saved plan has no repair that had failed before
     return runTasks(
       run,
-      { ...request, check, retry: request.retry && !kept },
+      { ...request, state, check, retry: request.retry && !kept },
       change,
       desired,
       request.tasks(opened.cluster),
@@ -85,11 +88,12 @@ export function planCluster(run: Run, request: PlanClusterRequest): Promise<Plan
     const { cluster, rendered, connections } = opened;
     const generations = await compareWithNodeRecords([...connections.controlPlane, ...connections.workers], rendered);
     const { outdated } = generations;
+    const state = newClusterState(connections);
     const desired: DesiredState = outdated
       ? { rendered, connections, endpoints: undefined }
-      : await desiredState(run, request, opened);
+      : await desiredState(run, request, opened, state);
     const tasks = outdated ? keepOnlyDifferences(request.tasks(cluster)) : request.tasks(cluster);
-    const planned = await planTasks(run, { ...request, ...desired, generations }, tasks);
+    const planned = await planTasks(run, { ...request, ...desired, generations, state }, tasks);
     if (request.kept)
       rejectOutdatedPlan(request.kept, planned.plan, planDigest(opened.loaded, desired.rendered.fileSets));
     for (const [node, error] of connections.unreachable)
@@ -107,9 +111,10 @@ async function desiredState(
   run: Run,
   { chosen, dropEndpoint: drop, frozen }: PlanClusterRequest,
   opened: ConnectedCluster,
+  state: ClusterState,
 ): Promise<DesiredState> {
   const known = frozen ? await withNewerCertificates(opened) : opened;
-  return withoutEarlyChecks(opened.loaded, await resolveEndpoints(run, { ...known, chosen, drop }), run.signal);
+  return withoutEarlyChecks(opened.loaded, await resolveEndpoints(run, { ...known, chosen, drop, state }), state);
 }
 
 function rejectOutdatedPlan({ file, plan }: NonNullable<ApplyClusterRequest['kept']>, now: Plan, digest: string): void {

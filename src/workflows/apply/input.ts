@@ -1,5 +1,6 @@
 import type { ApiClient, ReadingApi } from '../../clients/api-client.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
+import type { ClusterState } from '../../health/state/cluster-state.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
@@ -31,6 +32,8 @@ export interface PlanRequest {
 /** The input for planning a `NodesTask`. */
 export interface ClusterInput extends PlanRequest, DesiredState, Pick<Run, 'signal' | 'warn'> {
   readonly generations: Generations;
+  /** What the plan has read. It ends with the plan. */
+  readonly state: ClusterState;
   /** Undefined if the command only plans. */
   readonly objectLock?: ObjectLock;
 }
@@ -38,7 +41,7 @@ export interface ClusterInput extends PlanRequest, DesiredState, Pick<Run, 'sign
 export interface NodePlans {
   /** Undefined if no control-plane node was chosen or exists: then no API objects change either. */
   readonly controlPlane: Planned | undefined;
-  /** Through a control-plane node whose API server is ready. */
+  /** Through a control-plane node whose API server is ready. Its reads are part of `state`. */
   readonly api: ApiClient | undefined;
   readonly workers: readonly WorkerPlan[];
   /** Chosen workers that are unreachable, with the reason. They are not in the plan. */

@@ -1,7 +1,8 @@
 import { createHash } from 'node:crypto';
 import { isUnprovisioned } from '../../health/preflight/checks.ts';
+import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
-import { rejectUnreachable } from '../../operation/connections.ts';
+import { newClusterState, rejectUnreachable } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { nodeChanges } from '../../rollout/plan/has-changes.ts';
@@ -34,10 +35,12 @@ export interface PlannedTasks {
  */
 export function planTasks(
   { step, signal, warn }: Run,
-  input: Omit<ClusterInput, 'signal' | 'warn'>,
+  input: Omit<ClusterInput, 'signal' | 'warn' | 'state'> & { readonly state?: ClusterState | undefined },
   phases: readonly Phase[],
 ): Promise<PlannedTasks> {
-  return step('comparing the nodes with their desired files', () => planPhases({ ...input, signal, warn }, phases));
+  const { state = newClusterState(input.connections) } = input;
+  const plan = () => planPhases({ ...input, state, signal, warn }, phases).finally(state.end);
+  return step('comparing the nodes with their desired files', plan);
 }
 
 async function planPhases(cluster: ClusterInput, phases: readonly Phase[]): Promise<PlannedTasks> {

@@ -1,6 +1,8 @@
+import type { ApiClient } from '../../clients/api-client.ts';
 import { unlessRejected } from '../../health/addons.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
 import { GENERATIONS_PATH } from '../../health/generations.ts';
+import { anyApi } from '../../operation/connections.ts';
 import type { ClusterObjects } from '../../render/cluster/object.ts';
 import { once } from '../../util/cache.ts';
 import { textAt } from '../../util/json.ts';
@@ -30,6 +32,8 @@ export interface ApiReaders {
 
 /** The same for tasks that have machines. */
 export interface Readers extends ApiReaders {
+  /** Also for a run without control-plane nodes; undefined if no API server is ready. */
+  anyApi(): Promise<ApiClient | undefined>;
   packages(): ReturnType<typeof comparePackages>;
   closedFirewalls(): ReturnType<typeof findClosedFirewalls>;
   health(): Promise<PlannedHealth>;
@@ -58,6 +62,7 @@ export function addApiReaders(given: ApiAccess): ApiInput {
 export function addReaders(given: Omit<TaskInput, 'read'>): TaskInput {
   const read: Readers = {
     ...createApiReaders(() => input),
+    anyApi: once(async () => input.api ?? anyApi(input.connections, input.state)),
     packages: once(() => comparePackages(input)),
     closedFirewalls: once(() => findClosedFirewalls(input)),
     health: once(() => observeForPlan(input)),

@@ -1,3 +1,4 @@
+import type { ClusterState } from '../../health/state/cluster-state.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import type { OpenedChange } from '../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
@@ -19,6 +20,8 @@ import type { Phase, PlannedTask } from './task.ts';
 /** What is changed, and who decides on it. */
 export interface ApplyRequest extends PlanRequest {
   readonly times: RolloutTimes;
+  /** What the command has just read, for the plan. Default: nothing. */
+  readonly state?: ClusterState;
   /** Shows the plan, and the workers that are skipped because they are unreachable. */
   readonly show: (plan: Plan, unreached: NodePlans['unreached']) => void;
   /** Asks the user. @throws if the answer is no */

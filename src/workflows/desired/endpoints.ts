@@ -13,9 +13,10 @@ import {
   isFor,
   type Reachable,
 } from '../../health/endpoints/report.ts';
+import type { ClusterState } from '../../health/state/cluster-state.ts';
 import type { HostPort } from '../../kubernetes/addresses.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { type Connections, readyApi, withDesiredFiles } from '../../operation/connections.ts';
+import { type Connections, newClusterState, withDesiredFiles } from '../../operation/connections.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import { newerCertificates } from '../../operation/read-managed-nodes.ts';
 import type { Run } from '../../operation/run.ts';
@@ -26,12 +27,15 @@ import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
 import { apiPlace } from '../../render/view/common.ts';
 import { runningOn, runningWith } from '../../rollout/changes/running.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { valueIfKnown } from '../../util/fact.ts';
 import type { MissingServingCertificates } from './kubelet-certificates.ts';
 
 interface ResolveEndpointsInput extends ConnectedCluster {
   readonly chosen: ReadonlySet<string>;
   /** The previous endpoint to remove, as `host` or `host:port`. */
   readonly drop?: string | undefined;
+  /** To share the reads with a plan. */
+  readonly state?: ClusterState;
 }
 
 /** The rendered files, completed with what only the nodes know. */
@@ -65,7 +69,15 @@ export async function withNewerCertificates(opened: ConnectedCluster): Promise<C
  */
 export function resolveEndpoints(
   { signal, step }: Run,
-  { cluster, connections, rendered, renderWith, chosen, drop }: ResolveEndpointsInput,
+  {
+    cluster,
+    connections,
+    rendered,
+    renderWith,
+    chosen,
+    drop,
+    state = newClusterState(connections),
+  }: ResolveEndpointsInput,
 ): Promise<DesiredState> {
   return step('finding the clients of the API', async () => {
     if (!connections.controlPlane.length) {
@@ -82,7 +94,7 @@ export function resolveEndpoints(
     if (!hasRun && drop === undefined) return { rendered, connections, endpoints: undefined };
     const known = knownTo(rendered, cluster);
     rejectPartialChange(controlPlane, chosen, known.current);
-    const api = await readyApi(connections).catch(() => undefined);
+    const api = valueIfKnown(await state.readyApi());
     const most = drop === undefined ? MOST_ASKED : undefined;
     const seen = { controlPlane, clients: api && (await clientsOf(cluster, rendered, api, most, signal)) };
     const now = new Date();

@@ -1,10 +1,12 @@
 import { openHttp } from '../../clients/https-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
+import type { ClusterState } from '../../health/state/cluster-state.ts';
+import { listNodes } from '../../health/state/node-objects.ts';
 import type { HostPort } from '../../kubernetes/addresses.ts';
 import { lastFlag } from '../../kubernetes/command-line.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { type Node, nodeAddresses, PATHS } from '../../kubernetes/objects.ts';
+import { type Node, nodeAddresses } from '../../kubernetes/objects.ts';
 import type { Reach } from '../../machines/transport.ts';
 import { anyApi, type Connections, withDesiredFiles } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
@@ -31,7 +33,7 @@ export type MissingServingCertificates = ReadonlyMap<string, string>;
 export async function withoutEarlyChecks(
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
   resolved: DesiredState,
-  signal: AbortSignal,
+  state?: ClusterState,
 ): Promise<DesiredState> {
   const { connections, rendered } = resolved;
   const { controlPlane } = connections;
@@ -39,7 +41,7 @@ export async function withoutEarlyChecks(
     return resolved;
   const running = await Promise.all(controlPlane.map(({ agent }) => runningOn(agent)));
   if (!running.some(runsApiServer) || running.some(checksKubelets)) return resolved;
-  const uncertified = await findMissingServingCertificates(connections, trustedIn(rendered.identities), signal);
+  const uncertified = await findMissingServingCertificates(connections, trustedIn(rendered.identities), state);
   if (!uncertified.size) return resolved;
   const { fileSets } = renderCluster({ ...cluster, checksKubelets: false }, rendered.identities, context);
   return {
@@ -60,20 +62,21 @@ export async function missingCertificates(
   { checksKubelets }: Cluster,
   connections: Connections,
   pki: Pki,
-  signal: AbortSignal,
+  state?: ClusterState,
 ): Promise<MissingServingCertificates> {
-  return checksKubelets ? findMissingServingCertificates(connections, trustedIn(pki), signal) : new Map();
+  return checksKubelets ? findMissingServingCertificates(connections, trustedIn(pki), state) : new Map();
 }
 
 /** @param ca PEM of the CA that must have issued the certificates */
 export async function findMissingServingCertificates(
   connections: Connections,
   ca: string,
-  signal: AbortSignal,
+  state?: ClusterState,
 ): Promise<MissingServingCertificates> {
-  const api = await anyApi(connections);
+  const { signal } = connections;
+  const api = await anyApi(connections, state);
   if (!api) return new Map(connections.controlPlane.map(({ name }) => [name, 'no apiserver responds']));
-  const nodes = inOrderOf(connections.names, await api.list(PATHS.nodes.all, { signal }), nameOf);
+  const nodes = inOrderOf(connections.names, await listNodes(api, { signal }), nameOf);
   const found = await mapConcurrent(nodes, async (node) => {
     const place = kubeletPlace(node);
     let why: string | undefined = 'it has no address';

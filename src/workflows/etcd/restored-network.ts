@@ -8,10 +8,11 @@ import { observePodNetwork } from '../../health/network/findings.ts';
 import { DNS_PODS, deletePods, FLANNEL_PODS, PROXY_PODS, startingNetworkPods } from '../../health/network/pods.ts';
 import { withoutPodNetwork } from '../../health/network/probe.ts';
 import { questionsFor } from '../../health/preflight/probes.ts';
+import { listNodes } from '../../health/state/node-objects.ts';
 import { outdatedRange } from '../../health/status/flannel.ts';
 import { registersNode } from '../../health/status/nodes.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { isReady, type Node, nodeNameOf, PATHS, uidOf } from '../../kubernetes/objects.ts';
+import { isReady, type Node, nodeNameOf, uidOf } from '../../kubernetes/objects.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
@@ -65,7 +66,7 @@ export async function resetNetwork(
   const sets = [...(cluster.proxy.disabled ? [] : [PROXY_PODS]), ...(isFlannel ? [FLANNEL_PODS] : [])];
   const deleted = (await Promise.all(sets.map((pods) => deletePods(permit, api, pods, () => true)))).flat().map(uidOf);
   const look = async () => {
-    const ready = (await api.list(PATHS.nodes.all, { signal })).filter(isReady).map(nameOf);
+    const ready = (await listNodes(api, { signal })).filter(isReady).map(nameOf);
     const pods = await Promise.all(sets.map(({ path, labelSelector }) => api.list(path, { query: { labelSelector } })));
     const old = pods.flat().filter((pod) => deleted.includes(uidOf(pod)) && ready.includes(nodeNameOf(pod)));
     return checkResult(old.length ? old.map(nameOf) : await startingNetworkPods({ cluster, api, signal }));
@@ -82,10 +83,10 @@ export async function resetNetwork(
 
 /** Whether the user has yet to install one. */
 const lacksNetwork = async (api: ApiClient, { networking }: Cluster): Promise<boolean> =>
-  networking.plugin === 'none' && withoutPodNetwork(await api.list(PATHS.nodes.all)).length > 0;
+  networking.plugin === 'none' && withoutPodNetwork(await listNodes(api)).length > 0;
 
-const objectOf = (objects: readonly Node[], { name }: ManagedNode) =>
-  objects.find((object) => nameOf(object) === name.toLowerCase());
+const objectOf = (objects: readonly Node[], { nodeName }: ManagedNode) =>
+  objects.find((object) => nameOf(object) === nodeName);
 
 /** A kubelet registers only at startup, so a node that was added after the snapshot needs a restart. @returns the Nodes */
 async function registerNodes(run: Run, api: ApiClient, connections: Connections, needsRanges: boolean, permit: Permit) {
@@ -93,7 +94,7 @@ async function registerNodes(run: Run, api: ApiClient, connections: Connections,
   const machines = [...connections.controlPlane, ...connections.workers].filter(({ fileSet }) =>
     registersNode(fileSet),
   );
-  let objects = await api.list(PATHS.nodes.all, { signal });
+  let objects = await listNodes(api, { signal });
   const awaited = new Set<ManagedNode>();
   await mapConcurrent(
     machines,
@@ -108,7 +109,7 @@ async function registerNodes(run: Run, api: ApiClient, connections: Connections,
     MACHINES_AT_ONCE,
   );
   const look = async () => {
-    objects = await api.list(PATHS.nodes.all, { signal });
+    objects = await listNodes(api, { signal });
     const isMissing = (object: Node | undefined) => !object || (needsRanges && !object.spec?.podCIDRs?.length);
     return checkResult([...awaited].filter((node) => isMissing(objectOf(objects, node))).map(({ name }) => name));
   };
@@ -150,7 +151,7 @@ async function onNode(run: Run, { controlPlane }: Connections, node: ManagedNode
 
 /** Machines without a revision have never been nodes. */
 async function rejectUnregistered(api: ApiClient, { controlPlane, workers, signal }: Connections): Promise<void> {
-  const objects = await api.list(PATHS.nodes.all, { signal });
+  const objects = await listNodes(api, { signal });
   const missing = [...controlPlane, ...workers].filter(
     (node) => registersNode(node.fileSet) && !objectOf(objects, node),
   );

@@ -51,7 +51,7 @@ export function exportToKubeadm(run: Run, request: ExportRequest): Promise<Appli
   const opening = { space, loaded, needed: chosen, machines: chosen, rendering: { onKey }, onRendered };
   return withChange(run, opening, async (opened, change) => {
     const resolved = await resolveEndpoints(run, { ...opened, chosen, renderWith: async () => opened.rendered });
-    const desired = await withoutEarlyChecks(loaded, resolved, run.signal);
+    const desired = await withoutEarlyChecks(loaded, resolved);
     const withKubeadm = withDesiredFiles(desired.connections, kubeadmFiles(loaded, desired.rendered));
     return runTasks(run, request, change, { ...desired, connections: withKubeadm }, EXPORT);
   });

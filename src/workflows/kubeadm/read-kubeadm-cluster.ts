@@ -9,6 +9,7 @@ import type { KubeadmOptions } from '../../config/from-kubeadm/documents.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { readTextFile } from '../../config/read-file.ts';
 import { TEMPORARY_TAINT } from '../../health/schedulable.ts';
+import { listNodes } from '../../health/state/node-objects.ts';
 import { familyOf, isAddress, parseEndpoint } from '../../kubernetes/addresses.ts';
 import { nameOf, parseManifest } from '../../kubernetes/manifest.ts';
 import { type Node, nodeAddresses, nodeNameOf, PATHS, type Pod } from '../../kubernetes/objects.ts';
@@ -112,7 +113,7 @@ async function readKubeadmObjects(api: ApiClient) {
     configMap('kubeadm-config', 'ClusterConfiguration'),
     configMap('kubelet-config', 'kubelet'),
     configMap('kube-proxy', 'config.conf'),
-    api.list(PATHS.nodes.all),
+    listNodes(api),
     api.list(PATHS.pods.in('kube-system'), { query: { labelSelector: 'component=kube-apiserver' } }),
     api.get(PATHS.daemonSets.named('kube-system', 'kube-proxy')),
     api.get(PATHS.deployments.named('kube-system', 'coredns')),

@@ -1,7 +1,8 @@
 import { allNodes, type ClusterNode } from '../../config/cluster.ts';
+import { listNodes as listNodeObjects } from '../../health/state/node-objects.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { Node } from '../../kubernetes/objects.ts';
-import { isReady, nodeAddresses, PATHS } from '../../kubernetes/objects.ts';
+import { isReady, nodeAddresses } from '../../kubernetes/objects.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { readyApi, refreshAll } from '../../operation/connections.ts';
 import { withCluster } from '../../operation/open-cluster.ts';
@@ -40,7 +41,7 @@ export function listNodes(
     const [{ etcd }, found] = await Promise.all([
       connections.observer.cluster(),
       readyApi(connections)
-        .then((api) => api.list(PATHS.nodes.all, { signal: run.signal }))
+        .then((api) => listNodeObjects(api, { signal: run.signal }))
         .catch(errorText),
     ]);
     const objects = new Map(typeof found === 'string' ? [] : found.map((object) => [nameOf(object), object]));

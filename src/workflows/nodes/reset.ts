@@ -6,8 +6,8 @@ import { ETCD_MANIFEST, type ManagedNode } from '../../health/managed-node.ts';
 import { desiredPods, manifestsOf } from '../../health/pods/desired.ts';
 import { hasRunningContainer, instancesOf } from '../../health/pods/verdict.ts';
 import { shutdownDelay, shutdownDelayText } from '../../health/process.ts';
+import { listNodes } from '../../health/state/node-objects.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { PATHS } from '../../kubernetes/objects.ts';
 import type { InstalledFiles, NodeAgent } from '../../machines/agent.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
@@ -159,7 +159,7 @@ async function inspect(
 /** Empty if the API does not respond. */
 async function unmanagedNodes(connections: Connections, managed: ReadonlySet<string>): Promise<readonly string[]> {
   const api = connections.controlPlane.length ? await anyApi(connections) : undefined;
-  const nodes = await api?.list(PATHS.nodes.all, { signal: connections.signal }).catch(() => undefined);
+  const nodes = api && (await listNodes(api, { signal: connections.signal }).catch(() => undefined));
   return (nodes ?? []).map(nameOf).filter((name) => !managed.has(name));
 }
 

@@ -1,7 +1,7 @@
-import { readObject, retryFor } from '../../clients/api-retry.ts';
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { desiredPods } from '../../health/pods/desired.ts';
-import { isReady, PATHS } from '../../kubernetes/objects.ts';
+import { readNode } from '../../health/state/node-objects.ts';
+import { judgeNode } from '../../health/verdicts/node.ts';
 import { type NodeFacts, startsAtBoot } from '../../machines/node-facts.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
@@ -14,9 +14,10 @@ import { workerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce, type MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
+import { toFact } from '../../util/fact.ts';
 import { anyTimedOut, type Pending } from '../../util/failed-check.ts';
 import { count, secondsText } from '../../util/text.ts';
-import { type CheckResult, checkResult } from '../../util/wait.ts';
+import type { CheckResult } from '../../util/wait.ts';
 import { drainAndReport } from '../apply/finish/removed-nodes.ts';
 import { forgetTest } from '../verify/baseline.ts';
 import { type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
@@ -118,7 +119,7 @@ async function findPending(
     run.warn(`${name}: ${warning}`, 'the updates of this package source are not installed');
   const reboots = request.alwaysReboots || facts.needsReboot;
   if (reboots || packages.length) rejectUnsettled(name, facts);
-  return { node: name, packages, reboots, isCordoned: cordoned.has(name.toLowerCase()) };
+  return { node: name, packages, reboots, isCordoned: cordoned.has(node.nodeName) };
 }
 
 /** Their versions belong to the cluster file, or to the user. */
@@ -195,7 +196,7 @@ async function drainFor(
     actions: [
       {
         run: () => change(permit),
-        isReady: await healthChecks(connections, node, before, what === 'restart'),
+        isReady: await healthChecks(connections, node, before, what),
         seconds,
         pauseMs: 2000,
       },
@@ -232,26 +233,24 @@ async function healthChecks(
   connections: Connections,
   node: ManagedNode,
   before: NodeFacts,
-  mustRestart: boolean,
+  what: 'updates' | 'restart',
 ): Promise<() => Promise<CheckResult<Pending>>> {
   const { observer, controlPlane } = connections;
   const { name, agent, fileSet } = node;
   const wasActive = before.kubelet.active === 'active';
-  const onWorker = workerChecks(node, { settleMs: 0, isPlaced: false, wasActive, lastHeard: undefined });
+  const onWorker = workerChecks(node, { settleMs: 0, isPlaced: false, wasActive });
   const isControlPlane = controlPlane.includes(node);
   const pods = desiredPods(fileSet).map(({ component }) => component);
   if (!isControlPlane) await onWorker.begin({ stops: [], changed: pods, heartbeat: false });
   return async () => {
     const { bootId } = await agent.facts(factsRequest(node));
-    if (mustRestart && bootId === before.bootId) return checkResult(['the machine has not restarted yet']);
+    const bootIds = what === 'restart' ? { before: before.bootId, now: bootId } : undefined;
+    const boot = judgeNode({ bootIds, failures: [] });
+    if (boot.kind !== 'good') return boot;
     // new checks each time: every pod restarts once, which is not a crash
-    const seen = await (isControlPlane ? controlPlaneChecks(observer, node, false) : onWorker).isReadyAsBefore();
-    if (seen.kind !== 'good') return { kind: 'pending', pending: seen.pending };
-    const api = await readyApi(connections);
-    const object = await readObject(api, PATHS.nodes.named(name.toLowerCase()), `the node ${name}`, retryFor(5));
-    const isNew = (object?.status?.nodeInfo?.bootID ?? '') === bootId;
-    return checkResult(
-      isReady(object) && isNew ? [] : ['the kubelet has not reported to the API that the node is ready'],
-    );
+    const processes = await (isControlPlane ? controlPlaneChecks(observer, node, false) : onWorker).isReadyAsBefore();
+    if (processes.kind !== 'good') return judgeNode({ failures: processes.pending });
+    const object = await toFact(readyApi(connections).then((api) => readNode(api, name)));
+    return judgeNode({ failures: [], registration: { object, bootId } });
   };
 }

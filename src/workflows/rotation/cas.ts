@@ -140,7 +140,7 @@ async function servingFindings(context: RotationContext): Promise<readonly Rotat
   const pair = caPair(context, 'kubernetes');
   if (!cluster.checksKubelets || !pair) return [];
   const own = new Set(allNodes(cluster).map(({ name }) => name));
-  const uncertified = await findMissingServingCertificates(context.connections, pair.fresh, context.run.signal);
+  const uncertified = await findMissingServingCertificates(context.connections, pair.fresh);
   return [...uncertified].flatMap(([node, why]) => {
     if (own.has(node)) return [];
     const message = `\`kubectl logs\` and \`exec\` would fail there: ${why}`;

@@ -2,8 +2,12 @@ import { randomBytes } from 'node:crypto';
 import { bodyOf } from '../../clients/api-client.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
-import { firstAnswer, leasePath } from '../../health/node-client.ts';
-import { type ApiStatus, PATHS } from '../../kubernetes/objects.ts';
+import { firstAnswer } from '../../health/node-client.ts';
+import { readHolderClock } from '../../health/state/cluster-state.ts';
+import { leasePath, readLease } from '../../health/state/node-objects.ts';
+import { hasValidLease, judgeKubelet } from '../../health/verdicts/kubelet.ts';
+import { type ApiStatus, type Lease, PATHS } from '../../kubernetes/objects.ts';
+import { newClusterState } from '../../operation/connections.ts';
 import { certificatesIn, joinPem, readCertificate } from '../../pki/certificate.ts';
 import { findIssuers } from '../../pki/chain.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
@@ -16,6 +20,7 @@ import { issueClient } from '../../pki/x509.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { errorText, isTimeout } from '../../util/errors.ts';
+import { known } from '../../util/fact.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
 import { count } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
@@ -40,7 +45,9 @@ export async function awaitConnectivity({ run, journal, rendered, connections }:
   const leases: LeaseMemory = new Map();
   let tried = 0;
   const look = async () => {
-    const found = await checkConnectivity(input, leases);
+    const state = newClusterState(connections);
+    const readClock = (lease: Lease | undefined) => readHolderClock(state, connections.controlPlane, lease);
+    const found = await checkConnectivity({ ...input, readClock }, leases);
     tried = found.tried.length;
     return found.broken;
   };
@@ -61,7 +68,7 @@ const CONNECTIONS_PER_NODE = 8;
  * @returns the names of all checked connections, and why some of them do not work
  * @throws only if interrupted
  */
-export async function checkConnectivity(input: ConnectivityInput, seen: LeaseMemory) {
+export async function checkConnectivity(input: LeaseCheckInput, seen: LeaseMemory) {
   const checks = [
     ...serversOf(input).map(({ name, client, connect }): ConnectivityCheck => {
       const act = async () => {
@@ -118,9 +125,10 @@ function apiServerChecks({ nodeClients, signal }: ConnectivityInput): readonly C
   });
 }
 
-/** Milliseconds: kubelets renew their Lease every ten seconds, leaders every two. */
-const KUBELET_LEASE_MS = 40_000;
-const LEADER_LEASE_MS = 30_000;
+interface LeaseCheckInput extends ConnectivityInput {
+  /** See `readHolderClock`. */
+  readonly readClock: (lease: Lease | undefined) => Promise<number | undefined>;
+}
 
 /** The renew time of each lease when it was first read. */
 type LeaseMemory = Map<string, string>;
@@ -128,22 +136,23 @@ type LeaseMemory = Map<string, string>;
 /**
  * Whether the kubelets and the leading kube-controller-manager and kube-scheduler renew their Leases, and whether every
  * kube-controller-manager and kube-scheduler is healthy.
- * @param seen a Lease that was renewed since it was first read is fresh, even if the clocks differ
  */
-function leaseChecks({ nodeClients, pki, since = 0, signal }: ConnectivityInput, seen: LeaseMemory) {
+function leaseChecks({ nodeClients, pki, since = 0, readClock, signal }: LeaseCheckInput, seen: LeaseMemory) {
   const apiServers = withApiServer(nodeClients);
   if (!apiServers.length) return [];
-  const lease = (from: string, fresh: number, name: string, namespace?: string): ConnectivityCheck => ({
+  const lease = (from: string, name: string, namespace?: string): ConnectivityCheck => ({
     name: `${from} → apiserver`,
     act: async () => {
-      const path = leasePath(name, namespace);
-      const found = await firstAnswer(apiServers, (api) => api.get(path, { seconds: ANSWER_SECONDS, signal }));
-      const renewed = found?.spec?.renewTime;
-      if (!renewed) throw new ConnectivityError('has no Lease there');
-      const first = getOrCreate(seen, path, () => renewed);
-      const moment = Date.parse(renewed);
-      const isRecent = moment >= since && Math.abs(Date.now() - moment) <= fresh;
-      if (first === renewed && !isRecent) throw new ConnectivityError(`has not renewed its Lease since ${renewed}`);
+      const options = { namespace, seconds: ANSWER_SECONDS, signal };
+      const found = await firstAnswer(apiServers, (api) => readLease(api, name, options));
+      const renewal = found?.spec?.renewTime;
+      if (!renewal) throw new ConnectivityError('has no Lease there');
+      const earlierRenewal = getOrCreate(seen, from, () => renewal);
+      const clock = earlierRenewal === renewal ? await readClock(found) : undefined;
+      // without the time of the installation, only a new renewal counts
+      const maxAgeMs = Number.isNaN(since) ? Number.NEGATIVE_INFINITY : Date.now() - since;
+      if (hasValidLease(judgeKubelet({ lease: known(found), earlierRenewal, clock, maxAgeMs }))) return;
+      throw new ConnectivityError(`has not renewed its Lease since ${renewal}`);
     },
   });
   const component = (field: 'controllerManager' | 'scheduler', name: 'controller-manager' | 'scheduler') => {
@@ -156,10 +165,10 @@ function leaseChecks({ nodeClients, pki, since = 0, signal }: ConnectivityInput,
       };
       return { name: `${name} of ${nodeClient.node} → itself`, act };
     });
-    return [lease(`leading ${name}`, LEADER_LEASE_MS, `kube-${name}`, 'kube-system'), ...health];
+    return [lease(`leading ${name}`, `kube-${name}`, 'kube-system'), ...health];
   };
   return [
-    ...[...pki.nodes.keys()].map((node) => lease(`kubelet of ${node}`, KUBELET_LEASE_MS, node)),
+    ...[...pki.nodes.keys()].map((node) => lease(`kubelet of ${node}`, node)),
     ...component('controllerManager', 'controller-manager'),
     ...component('scheduler', 'scheduler'),
   ];

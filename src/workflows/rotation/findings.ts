@@ -1,4 +1,5 @@
 import type { ApiClient } from '../../clients/api-client.ts';
+import { listNodes } from '../../health/state/node-objects.ts';
 import type { Workload } from '../../health/workload-rollout.ts';
 import type { ApiPath } from '../../kubernetes/objects.ts';
 import { nextPhase } from '../../pki/rotation/journal.ts';
@@ -50,6 +51,8 @@ export function listForRotation<T extends JsonMap>(
 ) {
   return api.list(path, { query: { limit, fieldSelector }, seconds: 30, signal });
 }
+
+export const listNodesForRotation = ({ api, signal }: ApiReader) => listNodes(api, { seconds: 30, signal });
 
 export const isBlocking = ({ severity }: RotationFinding): boolean => severity === 'error';
 

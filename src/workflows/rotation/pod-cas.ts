@@ -1,6 +1,5 @@
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { PATHS } from '../../kubernetes/objects.ts';
 import { readyApi } from '../../operation/connections.ts';
 import { currentRecord, type Journal, markPodsUpdated } from '../../pki/rotation/journal.ts';
 import { writeJournal } from '../../pki/rotation/prepare.ts';
@@ -9,7 +8,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { caPair, type RotationContext } from './context.ts';
-import { listForRotation } from './findings.ts';
+import { listNodesForRotation } from './findings.ts';
 import type { CaPair } from './trust-findings.ts';
 
 /**
@@ -45,10 +44,8 @@ export async function awaitPodCas(context: RotationContext): Promise<Journal> {
   const latest = podsUpdatedAt(journal);
   if (!pair || currentRecord(journal).podsUpdated || latest <= Date.now()) return journal;
   const reader = { api: await readyApi(connections), signal: run.signal };
-  const machines = new Map(
-    [...connections.controlPlane, ...connections.workers].map((node) => [node.name.toLowerCase(), node]),
-  );
-  const registered = (await listForRotation(reader, PATHS.nodes.all, 100)).map(nameOf);
+  const machines = new Map([...connections.controlPlane, ...connections.workers].map((node) => [node.nodeName, node]));
+  const registered = (await listNodesForRotation(reader)).map(nameOf);
   if (!registered.every((name) => machines.has(name))) return journal;
   let left = [...machines].flatMap(([name, node]) => (registered.includes(name) ? node : []));
   let time = 0;

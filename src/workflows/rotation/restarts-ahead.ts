@@ -1,14 +1,14 @@
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes } from '../../config/cluster.ts';
 import { fullName, nameOf } from '../../kubernetes/manifest.ts';
-import { controllerOf, PATHS } from '../../kubernetes/objects.ts';
+import { controllerOf } from '../../kubernetes/objects.ts';
 import { anyApi, refreshAll } from '../../operation/connections.ts';
 import { isNotDeployed, isRollback, type Journal } from '../../pki/rotation/journal.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { withControlPlane } from './apply-phase.ts';
 import type { RotationRun } from './context.ts';
-import { type ApiReader, listForRotation, sortFindings, workloadsOf } from './findings.ts';
+import { type ApiReader, listNodesForRotation, sortFindings, workloadsOf } from './findings.ts';
 import { listApiClients, podFindings } from './pod-findings.ts';
 import { workloadLabel } from './restart-workloads.ts';
 import { signingKeyOf } from './service-account.ts';
@@ -83,7 +83,7 @@ async function decideOnOldTokens(run: RotationRun, ask: Ask): Promise<RotationRu
 }
 
 async function findRestarts({ loaded }: RotationRun, reader: ApiReader): Promise<Restarts> {
-  const [nodes, clients] = await Promise.all([listForRotation(reader, PATHS.nodes.all, 100), listApiClients(reader)]);
+  const [nodes, clients] = await Promise.all([listNodesForRotation(reader), listApiClients(reader)]);
   // Jobs may have finished by then
   const pods = clients.pods.filter((pod) => controllerOf(pod)?.kind !== 'Job');
   const secrets = new Set(clients.tokenSecrets.map(fullName));

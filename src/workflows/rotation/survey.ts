@@ -5,7 +5,13 @@ import { commonNameOf } from '../../pki/certificate.ts';
 import { day } from '../../pki/life.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isoSeconds } from '../../util/text.ts';
-import { type ApiReader, listForRotation, type RotationFinding, sortFindings } from './findings.ts';
+import {
+  type ApiReader,
+  listForRotation,
+  listNodesForRotation,
+  type RotationFinding,
+  sortFindings,
+} from './findings.ts';
 import { listApiClients, podFindings } from './pod-findings.ts';
 import {
   AUTHENTICATION,
@@ -66,7 +72,7 @@ async function surveyTrust(input: SurveyInput) {
   const { api, signal, kubernetes, frontProxy, trustedSince, updatedNodes, workersBehind, now } = input;
   const ofAggregation = await surveyAuthentication(input, kubernetes, frontProxy);
   if (!kubernetes) return { findings: ofAggregation, foreign: [] };
-  const [nodes, clients] = await Promise.all([listForRotation(input, PATHS.nodes.all, 100), listApiClients(input)]);
+  const [nodes, clients] = await Promise.all([listNodesForRotation(input), listApiClients(input)]);
   const { tokenSecrets, pods, replicaSets } = clients;
   const names = nodes.map(nameOf).filter((name) => !updatedNodes.includes(name));
   const others = names.filter((name) => !workersBehind.includes(name));

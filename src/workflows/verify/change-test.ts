@@ -3,15 +3,18 @@ import { diagnose, type Problem, withSubject } from '../../health/causes/diagnos
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { fatalMessage } from '../../health/pods/problems.ts';
 import type { TestRecord } from '../../health/smoke-test/record.ts';
-import { STEP_TITLES, type Step } from '../../health/smoke-test/steps.ts';
+import { delayed, STEP_TITLES, type Step } from '../../health/smoke-test/steps.ts';
+import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { checkClusterWork, checkKubeletWork, checkStandbys } from '../../health/work/work.ts';
+import { newClusterState } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { pause } from '../../util/concurrency.ts';
+import { requireFact } from '../../util/fact.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { observeInstalledCluster } from '../observe-health.ts';
 import { awaitVerdicts, describeChecks, isFailure, type Judge, type JudgedCheck } from './await-verdict.ts';
-import { findMachine, openApiOf, parseTestedNode, runSmokeTest, type SmokeTester, testEndpoint } from './smoke-test.ts';
+import { findMachine, parseTestedNode, runSmokeTest, type SmokeTester, testEndpoint } from './smoke-test.ts';
 import { type Check, findFailedPeers, findNewFailures, isChanged, toCheck } from './verdict.ts';
 
 /** The tests of one change. Each function here returns the checks that have failed, and changes no node. */
@@ -70,6 +73,8 @@ function createJudge(test: ChangeTest, moment: Moment): Judge {
   return { run, limitFor, describe, readFailedPeers };
 }
 
+const UNKNOWN_KEY = 'unknown';
+
 /** Prints each step that cannot be tested, once. */
 export function reportUntested({ run, reported }: ChangeTest, checks: readonly JudgedCheck[]): void {
   const untested = checks.filter(({ verdict, key }) => verdict === 'not-tested' && !reported.has(key));
@@ -78,6 +83,7 @@ export function reportUntested({ run, reported }: ChangeTest, checks: readonly J
     const titles = [...new Set(same.flatMap(({ step }) => (step ? STEP_TITLES[step] : [])))];
     const nodes = [...new Set(same.flatMap(({ key }) => parseTestedNode(key) ?? []))];
     if (titles.length) run.note(`not tested${nodes.length ? ` on ${listed(nodes)}` : ''}: ${listed(titles)}: ${text}`);
+    if (same.some(({ key }) => key === UNKNOWN_KEY)) run.note(`not tested: ${text}`);
   }
 }
 
@@ -102,6 +108,15 @@ async function runInOrder(test: ChangeTest, parts: readonly (() => Promise<reado
 const findFailedComponents = ({ baseline, changed }: ChangeTest, problems: readonly Problem[]): readonly Check[] =>
   findNewFailures(problems, new Set(baseline.broken), changed).map(toCheck);
 
+/** Takes a new state for each poll. A read that fails is repeated, so that it does not pass for a healthy result. */
+function awaitComponents(test: ChangeTest, judge: Judge, read: (state: ClusterState) => Promise<readonly Check[]>) {
+  return awaitVerdicts(judge, async () => {
+    const state = newClusterState(test.connections);
+    const checks = await read(state);
+    return [...checks, ...state.listUnknown().map((text) => ({ key: UNKNOWN_KEY, node: undefined, ...delayed(text) }))];
+  });
+}
+
 /** What has changed on a node. */
 export interface NodeChange {
   readonly machine: ManagedNode;
@@ -111,11 +126,14 @@ export interface NodeChange {
 }
 
 /** Reads only this node, the canaries before it and the leaders, so that a node takes no longer in a large cluster. */
-async function readNodeProblems(test: ChangeTest, { machine, restarted }: NodeChange) {
+async function readNodeProblems(test: ChangeTest, { machine, restarted }: NodeChange, state: ClusterState) {
   const { loaded, connections, baseline, changed } = test;
-  const api = await openApiOf(connections, machine.name).catch(unlessRejected);
+  const api = await (state.nodeClients.get(machine.name)?.api() ?? state.readyApi(0).then(requireFact)).catch(
+    unlessRejected,
+  );
+  // the steps of the smoke test fail without it
   if (!api) return [];
-  const input = { ...connections, cluster: loaded.cluster, api };
+  const input = { ...connections, state, cluster: loaded.cluster, api };
   const earlier = baseline.nodes.filter((name) => name !== machine.name && isChanged(changed, name));
   const found = await Promise.all([
     checkKubeletWork(input, machine),
@@ -138,14 +156,16 @@ export function testNode(test: ChangeTest, change: NodeChange, moment: Moment = 
   const isCanary = test.baseline.nodes.includes(machine.name);
   const { run, changed } = test;
   const isControlPlane = machine.node.role !== 'worker';
-  changed.nodes.add(machine.name.toLowerCase());
-  if (hasNewThresholds) changed.thresholds.add(machine.name.toLowerCase());
+  changed.nodes.add(machine.nodeName);
+  if (hasNewThresholds) changed.thresholds.add(machine.nodeName);
   changed.hasControlPlane ||= isControlPlane;
   changed.hasApiServer ||= restarted.includes('kube-apiserver');
   const judge = createJudge(test, moment);
   const began = performance.now();
   const checkComponents = () =>
-    awaitVerdicts(judge, async () => findFailedComponents(test, await readNodeProblems(test, change)));
+    awaitComponents(test, judge, async (state) =>
+      findFailedComponents(test, await readNodeProblems(test, change, state)),
+    );
   const watchPressure = async () => {
     run.waiting(`${machine.name}: watching for pressure with its new eviction thresholds`);
     await pause(Math.max(0, began + PRESSURE_MS - performance.now()), run.signal);
@@ -168,8 +188,8 @@ export function testNetworkChange(test: ChangeTest, node: string): Promise<Failu
 
 /** @param awaited the keys of problems that count although they are old */
 function testEverything(test: ChangeTest, judge: Judge, nodes: readonly string[], awaited: readonly string[]) {
-  const readComponents = async () => {
-    const problems = await observeInstalledCluster(test, 'quick');
+  const readComponents = async (state: ClusterState) => {
+    const problems = await observeInstalledCluster(test, 'quick', state);
     const old = problems
       .filter(({ key }) => awaited.includes(key))
       .map((each) => ({ ...toCheck(each), seconds: undefined }));
@@ -178,7 +198,7 @@ function testEverything(test: ChangeTest, judge: Judge, nodes: readonly string[]
   return runInOrder(test, [
     () => awaitVerdicts(judge, () => testEndpoint(test)),
     async () => (await Promise.all(nodes.map((node) => runSmokeTest(test, judge, node)))).flat(),
-    () => awaitVerdicts(judge, readComponents),
+    () => awaitComponents(test, judge, readComponents),
   ]);
 }
 

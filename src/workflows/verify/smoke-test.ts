@@ -37,10 +37,10 @@ export interface SmokeTester extends TestedCluster {
 const ADMISSION_STEPS = ['system-pods', 'webhooks'] as const;
 
 export const findMachine = ({ controlPlane, workers }: Connections, node: string): ManagedNode | undefined =>
-  [...controlPlane, ...workers].find(({ name }) => name.toLowerCase() === node.toLowerCase());
+  [...controlPlane, ...workers].find(({ nodeName }) => nodeName === node.toLowerCase());
 
 /** The API server of the node, or any other for a worker. @throws BootstrapError */
-export const openApiOf = (connections: Connections, node: string): Promise<ApiClient> =>
+const openApiOf = (connections: Connections, node: string): Promise<ApiClient> =>
   connections.nodeClients.get(node)?.api() ?? readyApi(connections, 0);
 
 const toChecks = (node: string, results: readonly StepResult[]): readonly Check[] =>

@@ -319,7 +319,7 @@ describe('labeling and tainting control-plane nodes', () => {
     const server = await objectsServer();
     const names = ['cp1', 'cp2', 'cp3', 'cp4', 'cp5'];
     const nodes = names.map((name, i) => ({ name, addresses: [`10.0.0.${11 + i}`] }));
-    server.put('/api/v1/nodes/cp5', node({}));
+    server.put('/api/v1/nodes/cp5', { metadata: { name: 'cp5' } });
     const marks = await wanted({ controlPlaneEndpoint: 'lb.example.com', nodes }, true);
     const marked: string[] = [];
     const asked: (readonly string[])[] = [];
@@ -327,7 +327,7 @@ describe('labeling and tainting control-plane nodes', () => {
       registerRetry: retryFor(2),
       onProgress: ({ object }) => marked.push(object),
       onWaiting: (missing) => {
-        if (!asked.length) server.put('/api/v1/nodes/cp2', node({}));
+        if (!asked.length) server.put('/api/v1/nodes/cp2', { metadata: { name: 'cp2' } });
         asked.push(missing);
       },
     });

@@ -3,6 +3,7 @@ import { factsRequest } from '../../../src/health/managed-node.ts';
 import { atOnce, planWorkers } from '../../../src/rollout/workers/plan.ts';
 import { rollOutWorkers } from '../../../src/rollout/workers/roll-out.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
+import { known } from '../../../src/util/fact.ts';
 import {
   bundleOf,
   fakeHost,
@@ -84,11 +85,11 @@ describe('workers', () => {
       const run = fakeRun([host]);
       const began = performance.now();
       const { clock: last } = await host.node.agent.facts(factsRequest(host.node));
-      const lastHeard = async () => {
+      const readLease = async () => {
         const seconds = isBack && host.host.isUnconfirmed() ? Math.floor((performance.now() - began) / 10_000) : 0;
-        return new Date(last + seconds).toISOString();
+        return known({ spec: { renewTime: new Date(last + seconds).toISOString() } });
       };
-      return outcome(rollOutWorkers({ ...run.context, lastHeard }, await run.plan()));
+      return outcome(rollOutWorkers({ ...run.context, readLease }, await run.plan()));
     };
     expect(await lastOf(true)).toBe('done');
     expect(await lastOf(false)).toContain('kubelet: has not renewed its Lease since its restart');

@@ -43,8 +43,10 @@ async function controlPlane(pki: Pki, ...trusted: readonly Authorities[]) {
   return { all, nodeClients };
 }
 
+const readClock = async () => Date.now();
+
 const prove = (nodeClients: ReadonlyMap<string, ControlPlaneNodeClient>, pki: Pki, since = 0) =>
-  checkConnectivity({ nodeClients, pki, since, signal }, new Map());
+  checkConnectivity({ nodeClients, pki, since, readClock, signal }, new Map());
 
 describe('the connectivity check', () => {
   test('passes if all components can connect, and checks every server once', async () => {
@@ -104,7 +106,7 @@ describe('the connectivity check', () => {
   test('requires each Lease to be renewed since the files were installed', async () => {
     const { all, nodeClients } = await controlPlane(before, old, fresh);
     const seen = new Map<string, string>();
-    const look = () => checkConnectivity({ nodeClients, pki: before, since: NOW - 1000, signal }, seen);
+    const look = () => checkConnectivity({ nodeClients, pki: before, since: NOW - 1000, readClock, signal }, seen);
     expect((await look()).broken).toHaveLength(4);
     // independent of the clocks: if a Lease is renewed during the wait, its holder is connected
     for (const { leases } of all) for (const path of leases.keys()) leases.set(path, `${RECENT.slice(0, -1)}1Z`);

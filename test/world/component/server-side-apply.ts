@@ -1,6 +1,6 @@
 import { canonical, isMap, type Json, type JsonMap, listAt, mapAt, textAt } from '../json.ts';
 
-/** Fields as lists of keys; a list is a single field (`x-kubernetes-list-type: atomic`, here for all). */
+/** Fields as lists of keys. A container has the key `[name="x"]`; all other lists are a single field (`x-kubernetes-list-type: atomic`). */
 type Fields = ReadonlyMap<string, readonly string[]>;
 
 interface Owner {
@@ -17,11 +17,12 @@ export type Applied =
   | { readonly kind: 'conflict'; readonly with: readonly { readonly manager: string; readonly field: string }[] };
 
 /**
- * Server-side apply (kubernetes.io/docs/reference/using-api/server-side-apply) for objects without associative lists: merges the applied
+ * Server-side apply (kubernetes.io/docs/reference/using-api/server-side-apply): merges the applied
  * object and removes fields that this manager no longer applies, unless they have another owner. A field with a different value from
  * another manager is a conflict, unless forced.
  */
-export function applyTo(live: JsonMap | undefined, applied: JsonMap, manager: string, force: boolean): Applied {
+export function applyTo(stored: JsonMap | undefined, given: JsonMap, manager: string, force: boolean): Applied {
+  const [live, applied] = [stored && keyContainers(stored), keyContainers(given)];
   const owners = live ? ownersOf(live) : [];
   const fields = fieldsOf(applied);
   const isMine = (owner: Owner) => owner.manager === manager && owner.operation === 'Apply';
@@ -30,23 +31,24 @@ export function applyTo(live: JsonMap | undefined, applied: JsonMap, manager: st
   const conflicts = others.flatMap(({ manager: other, fields: theirs }) =>
     [...fields]
       .filter(([name, path]) => theirs.has(name) && differs(path))
-      .map(([, path]) => ({ manager: other, field: `.${path.join('.')}` })),
+      .map(([, path]) => ({ manager: other, field: formatField(path) })),
   );
   if (conflicts.length && !force) return { kind: 'conflict', with: conflicts };
   const lost = new Set(conflicts.map(({ field }) => field));
   const kept = others.map((owner) => ({
     ...owner,
-    fields: new Map([...owner.fields].filter(([, path]) => !lost.has(`.${path.join('.')}`))),
+    fields: new Map([...owner.fields].filter(([, path]) => !lost.has(formatField(path)))),
   }));
   let object = overlaid(live ?? {}, applied) as JsonMap;
   for (const [name, path] of owners.find(isMine)?.fields ?? []) {
     if (!fields.has(name) && !kept.some((owner) => owner.fields.has(name))) object = without(object, path);
   }
-  return { kind: 'object', object: owned(object, [...kept, { manager, operation: 'Apply', fields }]) };
+  return { kind: 'object', object: owned(listContainers(object), [...kept, { manager, operation: 'Apply', fields }]) };
 }
 
 /** Sets the owner of changed fields after a create, update or patch. */
-export function updated(live: JsonMap | undefined, object: JsonMap, manager: string): JsonMap {
+export function updated(stored: JsonMap | undefined, given: JsonMap, manager: string): JsonMap {
+  const [live, object] = [stored && keyContainers(stored), keyContainers(given)];
   const owners = live ? ownersOf(live) : [];
   const now = fieldsOf(object);
   const changed = new Map([...now].filter(([, path]) => !same(valueAt(live, path), valueAt(object, path))));
@@ -56,11 +58,35 @@ export function updated(live: JsonMap | undefined, object: JsonMap, manager: str
     fields: new Map([...owner.fields].filter(([name]) => now.has(name) && (isMine(owner) || !changed.has(name)))),
   }));
   const before = rest.find(isMine)?.fields ?? new Map<string, readonly string[]>();
-  return owned(object, [
+  return owned(given, [
     ...rest.filter((owner) => !isMine(owner)),
     { manager, operation: 'Update', fields: new Map([...before, ...changed]) },
   ]);
 }
+
+const formatField = (path: readonly string[]): string =>
+  path.map((key) => (key.startsWith('[') ? key : `.${key}`)).join('');
+
+function mapContainers(
+  object: JsonMap,
+  change: (containers: Json) => Json,
+  path = ['spec', 'template', 'spec', 'containers'],
+): JsonMap {
+  const [key = '', ...rest] = path;
+  const value = object[key];
+  if (value === undefined) return object;
+  if (!rest.length) return { ...object, [key]: change(value) };
+  return isMap(value) ? { ...object, [key]: mapContainers(value, change, rest) } : object;
+}
+
+/** Turns the containers of a workload into a map, which is merged like any other. */
+export const keyContainers = (object: JsonMap): JsonMap =>
+  mapContainers(object, (list) =>
+    Object.fromEntries(listAt(list).map((each) => [`[name="${textAt(each, 'name')}"]`, each])),
+  );
+
+export const listContainers = (object: JsonMap): JsonMap =>
+  mapContainers(object, (map) => Object.values(mapAt(map)).filter((each) => textAt(each, 'name')));
 
 function fieldsOf(object: JsonMap): Fields {
   const found = new Map<string, readonly string[]>();

@@ -1,6 +1,7 @@
 import { isSuccess } from '../../../clients/api-client.ts';
 import { patchObject, rejection, retryFor } from '../../../clients/api-retry.ts';
 import { UNINITIALIZED } from '../../../health/schedulable.ts';
+import { listNodes } from '../../../health/state/node-objects.ts';
 import { nameOf } from '../../../kubernetes/manifest.ts';
 import { PATHS } from '../../../kubernetes/objects.ts';
 import { readyApi } from '../../../operation/connections.ts';
@@ -28,13 +29,13 @@ export const updateProviderIds: Task = async ({
     return undefined;
   const client = api ?? (await readyApi(connections, 0).catch(() => undefined));
   if (!client) return undefined;
-  const objects = new Map((await client.list(PATHS.nodes.all, { signal })).map((each) => [nameOf(each), each]));
-  const registered = machines.flatMap(({ name, node: { providerID: wanted } }) => {
-    const [object, facts] = [objects.get(name.toLowerCase()), surveyed.get(name)?.facts];
+  const objects = new Map((await listNodes(client, { signal })).map((each) => [nameOf(each), each]));
+  const registered = machines.flatMap(({ name, nodeName, node: { providerID: wanted } }) => {
+    const [object, facts] = [objects.get(nodeName), surveyed.get(name)?.facts];
     if (!object || !facts) return [];
     const isNew = facts.current === undefined && !facts.transaction && facts.kubelet.active !== 'active';
     const isWaiting = object.spec?.taints?.some(({ key }) => key === UNINITIALIZED) === true;
-    return [{ name, wanted, current: object.spec?.providerID, isNew, isWaiting }];
+    return [{ name, nodeName, wanted, current: object.spec?.providerID, isNew, isWaiting }];
   });
   const running = registered.filter(({ isNew }) => !isNew);
   rejectAll(
@@ -50,7 +51,9 @@ export const updateProviderIds: Task = async ({
     .filter(({ wanted, current, isWaiting }) => !wanted && !current && !isWaiting)
     .map(({ name }) => name);
   const replaced = registered.filter(({ isNew }) => isNew).map(({ name }) => name);
-  const unset = running.flatMap(({ name, wanted, current }) => (wanted && !current ? { name, wanted } : []));
+  const unset = running.flatMap(({ name, nodeName, wanted, current }) =>
+    wanted && !current ? { name, nodeName, wanted } : [],
+  );
   const warning = `${listed(lacking, 5)} registered without a cloud provider, so the cloud controller may not find the machines: set their providerID`;
   return {
     warnings: cluster.hasCloudProvider && lacking.length ? [warning] : [],
@@ -60,8 +63,8 @@ export const updateProviderIds: Task = async ({
     ],
     run: async ({ results }) => {
       for (const name of replaced) await removeNodeObject(client, name, signal);
-      for (const { name, wanted: providerID } of unset) {
-        const path = PATHS.nodes.named(name.toLowerCase());
+      for (const { name, nodeName, wanted: providerID } of unset) {
+        const path = PATHS.nodes.named(nodeName);
         const answer = await patchObject(client, path, { spec: { providerID } }, retryFor(scaled(60), signal));
         if (!isSuccess(answer)) throw rejection(answer, `set the provider ID of the node ${name}`);
         results.objects.push(`Node ${name}`);

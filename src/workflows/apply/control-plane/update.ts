@@ -22,7 +22,7 @@ export function controlPlaneTask(own: Partial<RolloutRequest>): NodesTask {
     planNodes: async (input) => {
       if (!hasChosenControlPlane(input)) return undefined;
       const request = { ...(await rolloutRequestOf(input)), ...own };
-      const controlPlane = await planAll(request, input.connections.observer);
+      const controlPlane = await planAll(request, input.connections.observer, input.state);
       return {
         controlPlane,
         api: await request.api(controlPlane.survey.view),
@@ -45,7 +45,7 @@ export const hasChosenControlPlane = ({ loaded, chosen }: ClusterInput): boolean
   loaded.cluster.controlPlaneNodes.some(({ name }) => chosen.has(name));
 
 async function rolloutRequestOf(input: ClusterInput): Promise<RolloutRequest> {
-  const { loaded, chosen, rendered, connections, generations } = input;
+  const { loaded, chosen, rendered, connections, state, generations } = input;
   const { controlPlane, workers, nodeClients } = connections;
   const { cluster } = loaded;
   const { retired = new Set<Provider>() } = rendered.identities.encryption ?? {};
@@ -64,7 +64,7 @@ async function rolloutRequestOf(input: ClusterInput): Promise<RolloutRequest> {
     retired,
     isStored: stillStored({ nodeClients }, cluster),
     endpointAnswers: () => reachesEndpoint([...nodeClients.values()], cluster.endpoint),
-    api: async ({ readyApis: [node] }) => (node === undefined ? undefined : nodeClients.get(node)?.api()),
+    api: async ({ readyApis: [node] }) => (node === undefined ? undefined : state.nodeClients.get(node)?.api()),
     networking: cluster.networking,
     isOutdated: generations.outdated !== undefined,
   };

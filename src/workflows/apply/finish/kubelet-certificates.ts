@@ -136,7 +136,7 @@ async function awaitCertified(
 ) {
   let left: MissingServingCertificates = new Map();
   const look = async (): Promise<CheckResult> => {
-    left = await findMissingServingCertificates(connections, trustedIn(rendered.identities), signal);
+    left = await findMissingServingCertificates(connections, trustedIn(rendered.identities));
     const pending = [...left].map(([node, why]) => `${node}: ${why}`);
     return [...left.keys()].every((node) => due.has(node)) ? checkResult(pending) : { kind: 'failed', pending };
   };

@@ -1,7 +1,8 @@
 import type { ReadingApi } from '../../../clients/api-client.ts';
 import type { Taint } from '../../../config/cluster.ts';
+import { listNodes } from '../../../health/state/node-objects.ts';
 import { nameOf, readManifest } from '../../../kubernetes/manifest.ts';
-import { type Node, PATHS } from '../../../kubernetes/objects.ts';
+import type { Node } from '../../../kubernetes/objects.ts';
 import { REVISIONS } from '../../../machines/revisions.ts';
 import { readyApi } from '../../../operation/connections.ts';
 import { type Marks, type NodeMarks, nodeMarks, workerMarks } from '../../../render/cluster/object.ts';
@@ -101,7 +102,7 @@ export const setLabelsAndTaints = apiTask(async (input) => {
 /** The Nodes by name. Undefined if the run uses SSH and the API is unavailable. @param seconds to wait for an API server */
 export async function readNodes(input: ApiInput, seconds?: number) {
   const from = async (api: ReadingApi) => {
-    const all = await api.list(PATHS.nodes.all, { signal: input.signal });
+    const all = await listNodes(api, { signal: input.signal });
     return { api, nodes: new Map(all.map((each) => [nameOf(each), each])) };
   };
   if (input.access !== 'ssh') return from(input.api);

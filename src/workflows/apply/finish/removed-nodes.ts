@@ -3,9 +3,10 @@ import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
 import { ETCD_MANIFEST } from '../../../health/managed-node.ts';
 import { etcdSetting, processOf } from '../../../health/process.ts';
 import type { EtcdMemberView } from '../../../health/quorum.ts';
+import { listNodes, readNode } from '../../../health/state/node-objects.ts';
 import { parseEtcdUrl } from '../../../kubernetes/addresses.ts';
 import { nameOf } from '../../../kubernetes/manifest.ts';
-import { type Node, nodeAddresses, PATHS } from '../../../kubernetes/objects.ts';
+import { type Node, nodeAddresses } from '../../../kubernetes/objects.ts';
 import type { NodeAgent } from '../../../machines/agent.ts';
 import { withNodeLocks } from '../../../machines/node-locks.ts';
 import { openAgent } from '../../../machines/open-agent.ts';
@@ -63,7 +64,7 @@ export async function listRemovedNodes(
   former: ReadonlySet<string>,
 ): Promise<readonly string[]> {
   if (!former.size) return [];
-  const nodes = (await api.list(PATHS.nodes.all)).map(nameOf);
+  const nodes = (await listNodes(api)).map(nameOf);
   return [...former].filter((name) => nodes.includes(name.toLowerCase())).sort();
 }
 
@@ -87,7 +88,7 @@ async function removeNodes(context: TaskContext, input: TaskInput & Removal, nod
     await disruptNode({ ...context, gate }, { node: member.name || member.id, begin });
   }
   for (const node of nodes) {
-    const object = await api.get(PATHS.nodes.named(node.toLowerCase())).catch(() => undefined);
+    const object = await readNode(api, node).catch(() => undefined);
     await removeNodeObject(api, node, signal);
     run.note('was drained, and its Node object was deleted', node);
     if (!willReset)

@@ -1,6 +1,6 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
+import { readKubeletLease } from '../../../health/heartbeat.ts';
 import type { ManagedNode } from '../../../health/managed-node.ts';
-import { leaseRenewal } from '../../../health/node-client.ts';
 import { processOf } from '../../../health/process.ts';
 import { nodeNameOf, PATHS } from '../../../kubernetes/objects.ts';
 import { releaseOf } from '../../../kubernetes/version.ts';
@@ -46,8 +46,8 @@ export async function upgradePackages(
   const connections = { ...all, ...(controlPlane && { controlPlane: controlPlane.controlPlane }) };
   const held = await heldBack(await readyApi(connections), changes);
   for (const [node, why] of held) run.warn(`the kubelet of ${node} is not upgraded: ${why}`);
-  const lastHeard = (name: string) => leaseRenewal([...connections.nodeClients.values()], name);
-  const onWorker = { settleMs: SETTLE_MS, isPlaced: false, wasActive: true, lastHeard };
+  const readLease = (name: string) => readKubeletLease([...connections.nodeClients.values()], name);
+  const onWorker = { settleMs: SETTLE_MS, isPlaced: false, wasActive: true, readLease };
   const ready = changes.filter(({ node }) => !held.has(node));
   const tests = createNodeTests(context.change, planPackageTests(ready));
   const steps = ready.map((change) => {

@@ -5,14 +5,13 @@ import { VERSIONS } from '../../../kubernetes/default-versions.ts';
 import { isVersion, minorText, releaseOf, skewOf } from '../../../kubernetes/version.ts';
 import type { InstalledPrograms } from '../../../machines/packages.ts';
 import { type BundledFile, openOfflineBundle } from '../../../offline/bundle.ts';
-import { anyApi } from '../../../operation/connections.ts';
 import { usesContainerd } from '../../../render/machine-options.ts';
 import { nodesToUncordon } from '../../../rollout/drain.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import type { TaskInput } from '../input.ts';
 
 /** Compares the installed packages with the cluster file. `runtimes`: the desired containerd version by node, '' if unknown */
-export async function comparePackages({ connections, machines, signal, loaded: { cluster } }: TaskInput) {
+export async function comparePackages({ read, machines, signal, loaded: { cluster } }: TaskInput) {
   const { packages: settings } = cluster;
   if (!settings) return undefined;
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
@@ -20,7 +19,7 @@ export async function comparePackages({ connections, machines, signal, loaded: {
   const runtimes = new Map<string, string>();
   const reverted = new Set<string>();
   const unheld = new Set<string>();
-  const api = await anyApi(connections);
+  const api = await read.anyApi();
   const cordoned = api ? await nodesToUncordon(api, signal) : new Set<string>();
   const all = await mapConcurrent(machines, async (machine): Promise<readonly PackageChange[]> => {
     const { name: node, packages: installer } = machine;

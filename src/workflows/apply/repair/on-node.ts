@@ -5,6 +5,7 @@ import { deletePods, FLANNEL_PODS } from '../../../health/network/pods.ts';
 import { COMPONENTS_WITH_HEALTH } from '../../../health/node-client.ts';
 import { runtimeOf } from '../../../health/node-state.ts';
 import { SETUP_MS } from '../../../health/status/flannel.ts';
+import { judgeNode } from '../../../health/verdicts/node.ts';
 import { isServing, isTerminating, nodeNameOf } from '../../../kubernetes/objects.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { readyApi } from '../../../operation/connections.ts';
@@ -18,7 +19,7 @@ import { type NodeRepair, type Repair, stageOf, subjectOf, unitOf } from './tabl
 /** Does the repairs of a node, without any check. @returns the pods that the node has spared, because they work again */
 export async function carryOut(
   input: TaskInput,
-  { name, agent }: ManagedNode,
+  { nodeName, agent }: ManagedNode,
   { operations, repairs, pods }: NodeRepair,
   permit: Permit,
 ): Promise<readonly string[]> {
@@ -30,7 +31,7 @@ export async function carryOut(
   const spared = operations.has('restart-kubelet') ? await permit.use(agent).restartProcesses(words) : [];
   if (operations.has('reset-pod-network')) await permit.use(agent).resetPodNetwork();
   if (operations.has('restart-flannel'))
-    await deletePods(permit, await changingApi(input), FLANNEL_PODS, (pod) => nodeNameOf(pod) === name.toLowerCase());
+    await deletePods(permit, await changingApi(input), FLANNEL_PODS, (pod) => nodeNameOf(pod) === nodeName);
   return spared;
 }
 
@@ -66,19 +67,18 @@ export async function restartCheck(input: TaskInput, node: ManagedNode, { repair
   const client = input.connections.nodeClients.get(node.name);
   const components = POD_COMPONENTS.filter((component) => names.includes(component));
   return async (): Promise<CheckResult<Pending>> => {
-    const pending = [...(client ? await failingComponents(client, components) : []), ...(await failingKubelet(node))];
-    if (!pending.length) return { kind: 'good' };
-    const isOwn = (pod: string) => repairs.some((each) => pod === `${subjectOf(each)}-${node.name.toLowerCase()}`);
-    const hasCrashed = (await node.agent.pods()).some(
-      ({ pod, uid, restarts }) => isOwn(pod) && restarts > (before.get(uid) ?? 0) + 1,
-    );
-    return { kind: hasCrashed ? 'failed' : 'pending', pending };
+    const failures = [...(client ? await failingComponents(client, components) : []), ...(await failingKubelet(node))];
+    const runs = failures.length ? await node.agent.pods() : [];
+    const isRepaired = (pod: string) => repairs.some((each) => pod === `${subjectOf(each)}-${node.nodeName}`);
+    // the repair itself is one restart
+    const isCrashLoop = runs.some(({ pod, uid, restarts }) => isRepaired(pod) && restarts > (before.get(uid) ?? 0) + 1);
+    return judgeNode({ failures, isCrashLoop });
   };
 }
 
 /** What flannel sets up is checked only after its pod has been ready for a while. */
-function flannelCheck({ connections, signal }: TaskInput, { name }: ManagedNode) {
-  const query = { labelSelector: FLANNEL_PODS.labelSelector, fieldSelector: `spec.nodeName=${name.toLowerCase()}` };
+function flannelCheck({ connections, signal }: TaskInput, { nodeName }: ManagedNode) {
+  const query = { labelSelector: FLANNEL_PODS.labelSelector, fieldSelector: `spec.nodeName=${nodeName}` };
   let since: number | undefined;
   return async (): Promise<CheckResult<Pending>> => {
     const pods = await (await readyApi(connections)).list(FLANNEL_PODS.path, { query, signal });

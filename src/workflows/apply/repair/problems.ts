@@ -2,9 +2,10 @@ import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
 import type { CauseName } from '../../../health/causes/table.ts';
 import { type NodeState, runtimeOf } from '../../../health/node-state.ts';
 import { statusOf } from '../../../health/status/status-of.ts';
-import { anyApi, readyApi } from '../../../operation/connections.ts';
+import { newClusterState } from '../../../operation/connections.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
+import { valueIfKnown } from '../../../util/fact.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import { type HealthInput, observeHealth } from '../../observe-health.ts';
@@ -24,20 +25,27 @@ const isUrgent = (cause: Problem, all: readonly Problem[]): boolean =>
 export interface Observed {
   readonly problems: readonly Problem[];
   readonly nodes: readonly NodeState[];
+  /** See `ClusterState.listUnknown`. */
+  readonly unknown: readonly string[];
 }
 
-async function observe(input: TaskInput, { api, quick }: Pick<HealthInput, 'api' | 'quick'>): Promise<Observed> {
+async function observe(input: TaskInput, look: Pick<HealthInput, 'state' | 'api' | 'depth'>): Promise<Observed> {
   const { loaded, connections, machines, rendered } = input;
   const isKnown = (name: string) => connections.nodeClients.has(name) || connections.unreachable.has(name);
   const chosen = new Set([
     ...loaded.cluster.controlPlaneNodes.map(({ name }) => name).filter(isKnown),
     ...machines.map(({ name }) => name),
   ]);
-  const observed = await observeHealth({ ...input, chosen, api, quick });
-  return { problems: statusOf(observed, rendered.fileSets, Date.now(), input.retry).problems, nodes: observed.nodes };
+  const observed = await observeHealth({ ...input, ...look, chosen });
+  const { problems } = statusOf(observed, rendered.fileSets, Date.now(), input.retry);
+  return { problems, nodes: observed.nodes, unknown: look.state.listUnknown() };
 }
 
-const findReadyApi = ({ connections }: TaskInput) => readyApi(connections, 0).catch(() => undefined);
+/** Reads everything again, instead of using the state of the plan. */
+async function observeAgain(input: TaskInput, depth: HealthInput['depth']): Promise<Observed> {
+  const state = newClusterState(input.connections);
+  return observe(input, { state, api: valueIfKnown(await state.readyApi(0)), depth });
+}
 
 /** The causes that `apply` must repair or report, each followed by its consequences. */
 export function selectUrgentProblems(problems: readonly Problem[], { withTransient = false } = {}): readonly Problem[] {
@@ -48,13 +56,15 @@ export function selectUrgentProblems(problems: readonly Problem[], { withTransie
 }
 
 /** Also checks the pod network, and looks for causes. */
-export const observeThoroughly = async (input: TaskInput): Promise<Observed> =>
-  observe(input, { api: await findReadyApi(input) });
+export const observeThoroughly = (input: TaskInput): Promise<Observed> => observeAgain(input, 'thorough');
+
+const isHealthy = ({ problems, unknown }: Observed): boolean =>
+  !selectUrgentProblems(problems).length && !unknown.length;
 
 /** A healthy cluster only gets the quick checks. */
 export async function observeQuickly(input: TaskInput): Promise<Observed> {
-  const quick = await observe(input, { api: await findReadyApi(input), quick: { facts: () => undefined } });
-  return selectUrgentProblems(quick.problems).length ? observeThoroughly(input) : quick;
+  const quick = await observeAgain(input, 'quick');
+  return isHealthy(quick) ? quick : observeThoroughly(input);
 }
 
 /** The problems of these nodes and of the control plane, with all checks. */
@@ -78,26 +88,24 @@ async function hasHiddenProblem({ machines, surveyed, read }: TaskInput): Promis
   return missing.some(({ ref }) => ref?.kind === 'Deployment' || ref?.kind === 'DaemonSet');
 }
 
-export interface PlannedHealth {
-  readonly problems: readonly Problem[];
+export interface PlannedHealth extends Pick<Observed, 'problems' | 'unknown'> {
   /** `performance.now()` when they were read. */
   readonly at: number;
 }
 
 export async function observeForPlan(input: TaskInput): Promise<PlannedHealth> {
-  const { controlPlane, connections, surveyed, generations } = input;
+  const { controlPlane, connections, state, generations } = input;
   const at = performance.now();
-  if (generations.outdated || controlPlane?.plan.mode === 'first-boot') return { problems: [], at };
+  if (generations.outdated || controlPlane?.plan.mode === 'first-boot') return { problems: [], unknown: [], at };
   // the API servers have just been checked, which takes long while they fail
-  const api = controlPlane ? input.api : await anyApi(connections);
+  const api = controlPlane ? input.api : await input.read.anyApi();
   const hasFailedApi = controlPlane && controlPlane.survey.view.readyApis.size < connections.controlPlane.length;
-  if (hasFailedApi) return { ...(await observe(input, { api })), at };
-  const [{ problems }, isSuspect] = await Promise.all([
-    observe(input, { api, quick: { facts: (node) => surveyed.get(node)?.facts } }),
+  if (hasFailedApi) return { ...(await observe(input, { state, api, depth: 'thorough' })), at };
+  const [quick, isSuspect] = await Promise.all([
+    observe(input, { state, api, depth: 'quick' }),
     hasHiddenProblem(input),
   ]);
-  if (!isSuspect && !selectUrgentProblems(problems).length) return { problems, at };
-  return { ...(await observe(input, { api })), at };
+  return { ...(isHealthy(quick) && !isSuspect ? quick : await observeThoroughly(input)), at };
 }
 
 /** Milliseconds for which the observations of the plan count as current. */

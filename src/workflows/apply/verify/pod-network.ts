@@ -2,8 +2,8 @@ import {
   type ObjectApi,
   pendingIfSilent,
   type RetryOptions,
-  readObject,
   retryFor,
+  retryingApi,
 } from '../../../clients/api-retry.ts';
 import { watchObjects } from '../../../clients/api-watch.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
@@ -14,7 +14,7 @@ import { observePodNetwork } from '../../../health/network/findings.ts';
 import { DNS_PODS } from '../../../health/network/pods.ts';
 import { withoutPodNetwork } from '../../../health/network/probe.ts';
 import { hasSchedulableNode, isSchedulable } from '../../../health/schedulable.ts';
-import { PATHS } from '../../../kubernetes/objects.ts';
+import { listNodes } from '../../../health/state/node-objects.ts';
 import { type Connections, readyApi } from '../../../operation/connections.ts';
 import { SETTLE_MS } from '../../../rollout/step.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -38,8 +38,7 @@ export async function schedulePodNetworkCheck(api: ObjectApi, retry: RetryOption
 }
 
 async function lacksPodNetwork(api: ObjectApi, retry: RetryOptions): Promise<boolean> {
-  const nodes = await readObject(api, PATHS.nodes.list, 'the nodes', retry);
-  return withoutPodNetwork(nodes?.items ?? []).length > 0;
+  return withoutPodNetwork(await listNodes(retryingApi(api, retry))).length > 0;
 }
 
 /** Waits until the pods of a new cluster can run, and finds out whether there is a node for them. */
@@ -54,7 +53,7 @@ export const awaitFirstPods: Task = (input) => ({
 /** Whether all nodes have taints, also those that are not in the cluster file; false if that is unknown. */
 async function lacksSchedulableNode(cluster: Cluster, connections: Connections): Promise<boolean> {
   if (!cluster.controlPlaneNodes.length || cluster.workers.some(({ taints }) => isSchedulable(taints))) return false;
-  const list = async () => (await readyApi(connections, 0)).list(PATHS.nodes.all, { signal: connections.signal });
+  const list = async () => listNodes(await readyApi(connections, 0), { signal: connections.signal });
   return list().then(
     (nodes) => !hasSchedulableNode(nodes),
     () => false,

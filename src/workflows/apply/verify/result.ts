@@ -54,6 +54,7 @@ async function reportResult(input: TaskInput, context: TaskContext, goal: Goal):
   const problems = await findRemainingProblems(input, context, goal);
   context.results.problems = problems;
   for (const cause of causesIn(problems)) context.run.warn(withSubject(cause), cause.hint);
+  for (const text of (await input.read.health()).unknown) context.run.warn(`not checked: ${text}`);
   await endRepairs(input, context, problems);
   rejectFailedRevisions(input, problems);
   if (!input.skipWorkChecks) rejectStalledRollouts(problems);

@@ -1,4 +1,4 @@
-import { anyApi, type Connections, readyApi } from '../../../operation/connections.ts';
+import { type Connections, readyApi } from '../../../operation/connections.ts';
 import type { Run } from '../../../operation/run.ts';
 import { drainObstacles, uncordonNode } from '../../../rollout/drain.ts';
 import type { Drains } from '../../../rollout/step.ts';
@@ -23,7 +23,7 @@ export const drainForNewPolicies: Task = async (input) => {
   // an interrupted run may have drained them
   const resumed = changing.filter(({ plan }) => plan.unfinished).map(({ node }) => node.name);
   if ((!drained.length && !resumed.length) || !input.loaded.cluster.controlPlaneNodes.length) return undefined;
-  const api = input.controlPlane ? input.api : await anyApi(connections);
+  const api = input.controlPlane ? input.api : await input.read.anyApi();
   if (!api) return { warnings: drained.map((node) => `${node} is not drained, because no API server is ready`) };
   const losses = await mapConcurrent(force ? [] : drained, async (node) =>
     (await drainObstacles(api, node, signal)).losses.map((loss) => `${node}: ${loss}`),

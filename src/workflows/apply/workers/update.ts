@@ -1,6 +1,6 @@
 import { loadUnifiedDiff } from '../../../config/unified-diff.ts';
+import { readKubeletLease } from '../../../health/heartbeat.ts';
 import type { ManagedNode } from '../../../health/managed-node.ts';
-import { leaseRenewal } from '../../../health/node-client.ts';
 import { planWorkers } from '../../../rollout/workers/plan.ts';
 import { rollOutWorkers, type WorkerContext } from '../../../rollout/workers/roll-out.ts';
 import { mapInOrderOf } from '../../../util/order.ts';
@@ -20,7 +20,7 @@ export function workersTask({
       const options = { ...checks, diff: await loadUnifiedDiff(), now: Date.now };
       const { plans, obstacles, unreachable } = await planWorkers(
         connections.workers.filter(({ name }) => chosen.has(name) && !away.has(name)),
-        { ...options, alone: !hasChosenControlPlane(input) },
+        { ...options, state: input.state, alone: !hasChosenControlPlane(input) },
       );
       const claimAndStage = async (node: ManagedNode) => {
         await node.agent.claim(rendered.trust.generations);
@@ -29,7 +29,7 @@ export function workersTask({
       const own = {
         ...options,
         deliver: deliver ?? claimAndStage,
-        lastHeard: (node: string) => leaseRenewal([...connections.nodeClients.values()], node),
+        readLease: (node: string) => readKubeletLease([...connections.nodeClients.values()], node),
         watch: connections.observer.watch,
       };
       return {

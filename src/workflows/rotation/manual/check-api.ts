@@ -23,7 +23,7 @@ import { isoSeconds, listed } from '../../../util/text.ts';
 import { CLUSTER_INFO_PATH } from '../../apply/objects/api-objects.ts';
 import { signingDuration } from '../cas.ts';
 import { caPair, type DirectContext } from '../context.ts';
-import { listForRotation } from '../findings.ts';
+import { listNodesForRotation } from '../findings.ts';
 import { CLOCK_TOLERANCE_MS, isSignedSince, kubeletFinding, lastKubeletCertificates } from '../survey.ts';
 import { isTokenAccepted, keyIdOf, mintToken, resignToken, signedWith } from '../tokens.ts';
 import { bundlesInClusterInfo, ROOT_CA, trustsAll } from '../trust-findings.ts';
@@ -33,7 +33,7 @@ import type { Evidence } from './evidence.ts';
 /** Checks what the API shows of the current phase. @throws ProbeError if it stops responding */
 export async function checkThroughApi(context: DirectContext, evidence: Evidence): Promise<void> {
   const { run, journal, rendered, api } = context;
-  const nodes = await listForRotation({ api, signal: run.signal }, PATHS.nodes.all, 100);
+  const nodes = await listNodesForRotation({ api, signal: run.signal });
   for (const fileSet of rendered.fileSets.slice(0, run.loaded.cluster.controlPlaneNodes.length)) {
     const node = nodes.find((each) => nameOf(each) === fileSet.node.toLowerCase());
     // its mirror pods would show their last state

@@ -1,0 +1,161 @@
+import { type ApiAnswer, type ApiClient, buildApi, isSuccess, reasonOf } from '../../clients/api-client.ts';
+import { ProbeError } from '../../clients/probe-error.ts';
+import type { Lease } from '../../kubernetes/objects.ts';
+import type { NodeFacts } from '../../machines/node-facts.ts';
+import { type Fact, toFact } from '../../util/fact.ts';
+import { listed, oneLine } from '../../util/text.ts';
+import { factsRequest, type ManagedNode } from '../managed-node.ts';
+import type { NodeClient } from '../node-client.ts';
+
+/**
+ * One look at a running cluster, which `status`, a plan, or one poll of a wait shares among all its checks. Each fact is read when it is
+ * first needed, and then kept. Failures are not kept, so that a retry reads again.
+ *
+ * Quorum gates, locks and the second look before a repair never use the state of a plan.
+ */
+export interface ClusterState {
+  /** Their health checks, etcd reports and API reads are part of this state. */
+  readonly nodeClients: ReadonlyMap<string, NodeClient>;
+  /** The first API server that is ready. @param seconds how long to wait for one; see `readyApi` */
+  readyApi(seconds?: number): Promise<Fact<ApiClient>>;
+  readMachine(node: ManagedNode): Promise<Fact<MachineFacts>>;
+  /** What depends on API objects that could not be read, with the reason; empty if all reads have succeeded. */
+  listUnknown(): readonly string[];
+  /** Afterwards, everything is read again, so that a task that runs hours after its plan sees nothing old. */
+  end(): void;
+}
+
+export interface MachineFacts {
+  readonly facts: NodeFacts;
+  /** Time of this machine before and after the node's clock was read; milliseconds since the epoch. */
+  readonly clock: { readonly sent: number; readonly received: number };
+}
+
+/** @param paths more files to check. @throws BootstrapError if the node cannot be read */
+export async function readMachineFacts(node: ManagedNode, paths: readonly string[] = []): Promise<MachineFacts> {
+  const request = factsRequest(node);
+  const sent = Date.now();
+  const facts = await node.agent.facts({ ...request, paths: [...new Set([...request.paths, ...paths])] });
+  return { facts, clock: { sent, received: Date.now() } };
+}
+
+/** The current time by the clock of that machine. */
+export const readClock = ({ facts, clock }: MachineFacts): number => facts.clock + Date.now() - clock.received;
+
+/**
+ * The current time on the machine that has written this Lease. A kubelet signs it with the name of its node, a leader with `HOSTNAME_UUID`.
+ * @returns undefined if that is none of these nodes, or it cannot be read
+ */
+export async function readHolderClock(
+  state: Pick<ClusterState, 'readMachine'>,
+  nodes: readonly ManagedNode[],
+  lease: Lease | undefined,
+): Promise<number | undefined> {
+  const holder = lease?.spec?.holderIdentity?.replace(/_.*/, '').toLowerCase();
+  const named = nodes.filter(({ nodeName }) => nodeName === holder);
+  const machines = await Promise.all((named.length ? named : nodes).map((node) => state.readMachine(node)));
+  const machine = machines
+    .flatMap((each) => (each.isKnown ? [each.value] : []))
+    .find(({ facts }) => named.length > 0 || facts.hostname.toLowerCase() === holder);
+  return machine && readClock(machine);
+}
+
+export interface StateSources {
+  readonly nodeClients: ReadonlyMap<string, NodeClient>;
+  readonly apiThroughWorker: () => Promise<ApiClient>;
+}
+
+/** @param findReadyApi chooses among the clients of the state. It throws a BootstrapError if none is ready */
+export function createClusterState(
+  sources: StateSources,
+  findReadyApi: (sources: StateSources, seconds: number | undefined) => Promise<ApiClient>,
+): ClusterState {
+  const memory = createMemory();
+  const failures = new Map<string, string>();
+  const shareApi = (api: ApiClient) => shareApiReads(api, memory, failures);
+  const shareClient = (client: NodeClient): NodeClient => ({
+    ...client,
+    api: async () => shareApi(await client.api()),
+    health: (component, seconds) =>
+      memory.read(
+        [client.node, component],
+        () => client.health(component, seconds),
+        ({ ok }) => ok,
+      ),
+    etcd: (how) =>
+      memory.read(
+        [client.node, 'etcd', how],
+        () => client.etcd(how),
+        ({ serves }) => serves,
+      ),
+  });
+  const shared: StateSources = {
+    nodeClients: new Map([...sources.nodeClients].map(([name, client]) => [name, shareClient(client)])),
+    apiThroughWorker: async () => shareApi(await sources.apiThroughWorker()),
+  };
+  return {
+    nodeClients: shared.nodeClients,
+    readyApi: (seconds) => toFact(findReadyApi(shared, seconds)),
+    readMachine: (node) => toFact(memory.read([node.name, factsRequest(node)], () => readMachineFacts(node))),
+    listUnknown: () => describeFailures(failures),
+    end: memory.end,
+  };
+}
+
+function describeFailures(failures: ReadonlyMap<string, string>): readonly string[] {
+  const [first] = failures.values();
+  return first === undefined
+    ? []
+    : [`whatever depends on ${listed([...failures.keys()].sort(), 3)}: ${oneLine(first)}`];
+}
+
+interface Memory {
+  /** @param isResult false for a value that reports a failure */
+  read<T>(key: readonly unknown[], read: () => Promise<T>, isResult?: (value: T) => boolean): Promise<T>;
+  end(): void;
+}
+
+function createMemory(): Memory {
+  let results: Map<string, Promise<unknown>> | undefined = new Map();
+  return {
+    async read<T>(parts: readonly unknown[], read: () => Promise<T>, isResult = (_: T) => true) {
+      const key = JSON.stringify(parts);
+      const earlier = results?.get(key);
+      if (earlier) return earlier as Promise<T>;
+      const pending = read();
+      results?.set(key, pending);
+      if (!(await pending.then(isResult, () => false))) results?.delete(key);
+      return pending;
+    },
+    end() {
+      results = undefined;
+    },
+  };
+}
+
+/** The API server only forwards these requests to a kubelet, which has its own checks. */
+const KUBELET_PATH = /\/nodes\/[^/]+\/proxy\/|\/pods\/[^/]+\/log$/;
+
+const isResult = (answer: ApiAnswer): boolean => isSuccess(answer) || answer.status === 404;
+
+/** @param failures gets the reason for each path that has no result */
+function shareApiReads(api: ApiClient, memory: Memory, failures: Map<string, string>): ApiClient {
+  const readAndRecord: ApiClient['request'] = async (method, path, options) => {
+    try {
+      const answer = await api.request(method, path, options);
+      if (isResult(answer)) failures.delete(path);
+      else failures.set(path, `${api.what} responds with ${reasonOf(answer)}`);
+      return answer;
+    } catch (error) {
+      if (error instanceof ProbeError) failures.set(path, error.message);
+      throw error;
+    }
+  };
+  const request: ApiClient['request'] = (method, path, options = {}) => {
+    const { query = {}, metadataOnly = false, lines, fresh } = options;
+    if (method !== 'GET' || lines || fresh) return api.request(method, path, options);
+    const send = path.startsWith('/api') && !KUBELET_PATH.test(path) ? readAndRecord : api.request;
+    return memory.read([api.what, path, query, metadataOnly], () => send(method, path, options), isResult);
+  };
+  return { ...api, ...buildApi(api.what, request) };
+}

@@ -1,0 +1,32 @@
+import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
+import { type Lease, type Node, PATHS } from '../../kubernetes/objects.ts';
+
+/**
+ * The only readers of Nodes and Leases, except for locks and for changes of these objects. With a client of a `ClusterState`, each object
+ * is read once. All of them throw a ProbeError if the API does not return it.
+ */
+
+export const listNodes = (api: Pick<ApiClient, 'list'>, options: CallOptions = {}): Promise<readonly Node[]> =>
+  api.list(PATHS.nodes.all, options);
+
+/** Looks the Node up in the list of all, for callers that need several. @returns undefined if it has not registered */
+export async function findNode(api: Pick<ApiClient, 'list'>, name: string): Promise<Node | undefined> {
+  const nodeName = name.toLowerCase();
+  return (await listNodes(api)).find((node) => nameOf(node) === nodeName);
+}
+
+/** Reads only this Node, so that a wait for it takes no longer in a large cluster. @returns undefined if it has not registered */
+export const readNode = (api: Pick<ApiClient, 'get'>, name: string, options: CallOptions = {}) =>
+  api.get(PATHS.nodes.named(name.toLowerCase()), options);
+
+/** The path of the Lease of a kubelet, or of a leader in this namespace. */
+export const leasePath = (name: string, namespace = 'kube-node-lease') =>
+  PATHS.leases.named(namespace, name.toLowerCase());
+
+/** @param options.namespace by default, that of the kubelets */
+export const readLease = (
+  api: Pick<ApiClient, 'get'>,
+  name: string,
+  { namespace, ...options }: CallOptions & { readonly namespace?: string | undefined } = {},
+): Promise<Lease | undefined> => api.get(leasePath(name, namespace), options);
