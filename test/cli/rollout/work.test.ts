@@ -28,8 +28,17 @@ describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
         },
       });
 
-  test('rolls the first node back if its controller manager could never lead', () => {
+  test('reads each fact once for its plan, and so does `status`', () => {
     apply(0);
+    for (const command of ['plan', 'status']) {
+      const { stderr } = run(given().dir, [command, '--verbose'], { status: 0 });
+      const reads = stderr.match(/(?:the [\w-]+ of \w+: GET|etcd of \w+: POST|\w+: node\.sh facts) \S+/g) ?? [];
+      expect(reads).toContain('the apiserver of cp1: GET /api/v1/nodes?limit=100:');
+      expect(reads.filter((read, i) => reads.indexOf(read) < i)).toEqual([]);
+    }
+  });
+
+  test('rolls the first node back if its controller manager could never lead', () => {
     const before = NODES.map((node) => alive(given(), node).pods['kube-controller-manager']);
     given().clusterFile({ controllerManager: { extraArgs: { 'leader-elect-resource-namespace': 'absent' } } });
     expect(apply(1)).toContain('the namespace absent of its Lease does not exist');
