@@ -1,5 +1,6 @@
 import { relative } from 'node:path';
 import { CommanderError } from 'commander';
+import type { KeyPool } from '../pki/keys.ts';
 import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 import { convertFileError } from '../util/file-error.ts';
 import { logFile } from '../util/log.ts';
@@ -12,7 +13,7 @@ import { program } from './program.ts';
  * Runs a command line. Only this function turns errors into messages and an exit status.
  * @param typed the arguments without the program name
  */
-export async function main(typed: readonly string[]): Promise<void> {
+export async function main(typed: readonly string[], keyPool?: KeyPool): Promise<void> {
   const argv = commandFirst(typed);
   const io = processIo({
     output: (['json', 'yaml'] as const).find((format) => format === readOption(argv, 'o', 'output')[0]),
@@ -28,9 +29,12 @@ export async function main(typed: readonly string[]): Promise<void> {
   process.exitCode = EXIT_STATUS.internal;
   try {
     requireWorkingDirectory();
-    await program((ended) => {
+    const root = program((ended) => {
       status = ended;
-    }, argv[0]).parseAsync(argv, { from: 'user' });
+    }, argv[0]);
+    // commands pass their options on to `workspace`
+    if (keyPool) root.setOptionValue('keyPool', keyPool);
+    await root.parseAsync(argv, { from: 'user' });
   } catch (error) {
     io.progress('');
     status = reportFailure(convertFileError(error), argv, io);

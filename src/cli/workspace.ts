@@ -36,7 +36,8 @@ export function workspace({
   file,
   profile = [],
   trustClusterFile = process.env['BOOTSTRAP_TRUST_CLUSTER_FILE'] === '1',
-}: Pick<CommonOptions, 'dir' | 'file' | 'profile' | 'trustClusterFile'>): Workspace {
+  keyPool,
+}: Pick<CommonOptions, 'dir' | 'file' | 'profile' | 'trustClusterFile'> & Pick<Workspace, 'keyPool'>): Workspace {
   const root = resolve(dir);
   if (isOther(root)) throw new BootstrapError('usage', `--dir ${dir}: is not a directory`);
   const clusterFile = file === undefined ? join(root, 'cluster.yaml') : resolve(file);
@@ -52,7 +53,7 @@ export function workspace({
     { path: builtin, shown: existsSync(join(root, 'profiles')) ? builtin : 'profiles' },
   ];
   checkProfileNames(profile, profileFolders);
-  return { dir: root, clusterFile, show: shownPath, packageDir, profileFolders, trusted: trustClusterFile };
+  return { dir: root, clusterFile, show: shownPath, packageDir, profileFolders, trusted: trustClusterFile, keyPool };
 }
 
 /** What nearly every command needs: output, paths, and a validated cluster. */

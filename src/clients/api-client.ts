@@ -25,8 +25,10 @@ export interface ApiRequest {
   /** Timeout for the entire request; default 15. */
   readonly seconds?: number;
   readonly signal?: AbortSignal | undefined;
-  /** Use a new connection, and never an earlier response. */
+  /** Use a new connection. */
   readonly fresh?: boolean;
+  /** For locks and polls: send it, even if the client of a `ClusterState` has a response already. */
+  readonly readAgain?: boolean;
   /** Request only the metadata of objects; not every server supports this. */
   readonly metadataOnly?: boolean;
   /** Keep only matching lines of a response of any length, such as metrics. The timeout then applies to each piece of it. */
@@ -38,7 +40,7 @@ export interface ApiAnswer extends HttpAnswer {
   readonly body: Json | undefined;
 }
 
-export type CallOptions = Pick<ApiRequest, 'seconds' | 'signal' | 'fresh'>;
+export type CallOptions = Pick<ApiRequest, 'seconds' | 'signal' | 'readAgain'>;
 export type ListOptions = CallOptions & Pick<ApiRequest, 'query' | 'metadataOnly'>;
 
 /** Kubernetes objects as JSON, by their API paths. With a path from `PATHS`, the result has the type of that resource. */

@@ -24,7 +24,7 @@ import { ensurePki, type PkiChange } from '../pki/ensure.ts';
 import { GENERATIONS, noteGeneration, trustOf } from '../pki/generation.ts';
 import { importPki, type PkiSource } from '../pki/import.ts';
 import { type PkiInventory, pkiInventory } from '../pki/inventory.ts';
-import { generateKey } from '../pki/keys.ts';
+import { type generateKey, takeKey } from '../pki/keys.ts';
 import { readLogins } from '../pki/logins.ts';
 import type { Pki } from '../pki/pki.ts';
 import { currentRecord, JOURNAL } from '../pki/rotation/journal.ts';
@@ -181,7 +181,7 @@ export async function renderClusterDirectory(
   const ensured = await ensurePki(inventory, store, {
     now: new Date(),
     randomBytes,
-    generateKey: countedKeys(options.onKey),
+    generateKey: countedKeys(space, options.onKey),
     renewBefore: options.renewBefore,
     renewal: options.renewal,
   });
@@ -296,10 +296,10 @@ function mustBeKept({ directory }: PkiStore, path: string): boolean {
 }
 
 /** Generates keys and reports how many it has generated. */
-export function countedKeys(onKey: RenderDirectoryOptions['onKey']): typeof generateKey {
+export function countedKeys({ keyPool }: Workspace, onKey?: RenderDirectoryOptions['onKey']): typeof generateKey {
   let made = 0;
   return async (algorithm) => {
-    const key = await generateKey(algorithm);
+    const key = await takeKey(keyPool, algorithm);
     onKey?.(++made);
     return key;
   };

@@ -14,6 +14,7 @@ import {
 import { type ProfileFolder, profileNames } from '../config/profiles.ts';
 import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
+import type { KeyPool } from '../pki/keys.ts';
 import { type Addon, addonWarnings } from '../render/cluster/addons.ts';
 import type { RenderedChart } from '../render/cluster/charts.ts';
 import { missingProxy, policiesWithoutEffect } from '../render/cluster/network-addons.ts';
@@ -271,6 +272,7 @@ export interface Workspace {
    * programs on this machine or change it, unless the user allows it on the command line or in the environment.
    */
   readonly trusted: boolean;
+  readonly keyPool?: KeyPool | undefined;
 }
 
 /** Prepares the result of `load` for rendering. @throws BootstrapError with the errors in all templates */

@@ -49,7 +49,7 @@ export async function withObjectLock<T>(
     const path = method === 'POST' ? PATHS.leases.in('kube-system') : PATH;
     const first = preferred;
     return firstAnswer([...(first ? [{ api: async () => first }] : []), ...apis], async (api) => {
-      const answer = await api.request(method, path, { seconds: 5, ...(body && { body }) });
+      const answer = await api.request(method, path, { seconds: 5, readAgain: true, ...(body && { body }) });
       if (isSuccess(answer) || answer.status === 409 || (method === 'GET' && answer.status === 404)) return answer;
       throw apiFailure(api.what, `${method} ${path}`, answer);
     });

@@ -34,6 +34,14 @@ export async function generateKey(algorithm: KeyAlgorithm): Promise<SecretPem> {
   return new SecretPem(String(pair.privateKey.export({ type: isRsa ? 'pkcs1' : 'sec1', format: 'pem' })));
 }
 
+/** Returns a key that was generated in advance, as PEM; undefined if it has none of this kind. Tests pass one, because RSA keys are slow. */
+export type KeyPool = (algorithm: KeyAlgorithm) => string | undefined;
+
+export async function takeKey(pool: KeyPool | undefined, algorithm: KeyAlgorithm): Promise<SecretPem> {
+  const pem = pool?.(algorithm);
+  return pem === undefined ? generateKey(algorithm) : new SecretPem(pem);
+}
+
 /** The SubjectPublicKeyInfo of a public key, in DER. */
 export const publicKeyInfoOf = (key: KeyObject): Buffer => key.export({ type: 'spki', format: 'der' });
 

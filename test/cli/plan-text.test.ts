@@ -8,10 +8,10 @@ import { planText } from '../../src/cli/output/plan-text.ts';
 import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import { ensurePki } from '../../src/pki/ensure.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
-import { generateKey } from '../../src/pki/keys.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
 import { renderCluster } from '../../src/render/render.ts';
 import type { Plan } from '../../src/rollout/plan/types.ts';
+import { generateKey } from '../support/keys.ts';
 import { temporaryDirectory } from '../support/pki-tools.ts';
 import {
   bareNode,

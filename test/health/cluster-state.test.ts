@@ -33,11 +33,21 @@ test('all checks share one list of the Nodes', async () => {
 test('a poll, and a task after its plan, read again', async () => {
   const { state, api, requests } = await observe();
   await readLease(api, 'cp1');
-  await readLease(api, 'cp1', { fresh: true });
+  await readLease(api, 'cp1', { readAgain: true });
   state.end();
   await readLease(api, 'cp1');
   await readLease(api, 'cp1');
   expect(requests).toHaveLength(4);
+});
+
+test('an object is read again after it was changed, but not after a dry run', async () => {
+  const { api, requests } = await observe();
+  for (const query of [{ dryRun: 'All' }, {}]) {
+    await api.get('/api/v1/namespaces/a');
+    await api.request('PATCH', '/api/v1/namespaces/a', { query });
+  }
+  await api.get('/api/v1/namespaces/a');
+  expect(requests.map((each) => each.split(' ')[0])).toEqual(['GET', 'PATCH', 'PATCH', 'GET']);
 });
 
 test('a failed read is unknown until a retry has succeeded', async () => {

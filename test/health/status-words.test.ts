@@ -4,9 +4,9 @@ import { manifestPod } from '../../src/health/manifest.ts';
 import { certificatesSeen } from '../../src/health/node-state.ts';
 import { lastMessage } from '../../src/health/pods/problems.ts';
 import { readManifest } from '../../src/kubernetes/manifest.ts';
-import { generateKey } from '../../src/pki/keys.ts';
 import { issueAuthority } from '../../src/pki/x509.ts';
 import { bytesInWords, listed, oneLine, timeInWords } from '../../src/util/text.ts';
+import { generateKey } from '../support/keys.ts';
 
 // as kube-apiserver 1.36.2, kube-scheduler 1.36.2 and etcd 3.6.8 have written them
 test.each([

@@ -5,10 +5,11 @@ import { beforeAll, describe, expect, test } from 'vitest';
 import { type Certificate, readCertificate } from '../../src/pki/certificate.ts';
 import { type CertificateRequirements, findMismatches, keyMismatch } from '../../src/pki/fit.ts';
 import type { AuthorityEntry, LeafEntry } from '../../src/pki/inventory.ts';
-import { generateKey, privateKey } from '../../src/pki/keys.ts';
+import { privateKey } from '../../src/pki/keys.ts';
 import { PemError } from '../../src/pki/pem-blocks.ts';
 import { issueAuthority, issueLeaf, type Signer } from '../../src/pki/x509.ts';
 import { SecretPem } from '../../src/util/secret.ts';
+import { generateKey } from '../support/keys.ts';
 import { DAY, openssl, temporaryDirectory } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';
 

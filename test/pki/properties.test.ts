@@ -6,11 +6,12 @@ import { addressBytes, canonicalAddress } from '../../src/kubernetes/addresses.t
 import { readCertificate, readCertificates } from '../../src/pki/certificate.ts';
 import { findMismatches } from '../../src/pki/fit.ts';
 import { type LeafEntry, pkiInventory } from '../../src/pki/inventory.ts';
-import { generateKey, privateKey } from '../../src/pki/keys.ts';
+import { privateKey } from '../../src/pki/keys.ts';
 import { PemError, pemBlocks } from '../../src/pki/pem-blocks.ts';
 import { issueAuthority, issueLeaf, type Signer } from '../../src/pki/x509.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import type { SecretPem } from '../../src/util/secret.ts';
+import { generateKey } from '../support/keys.ts';
 import { testCluster } from '../support/pki-clusters.ts';
 import { DAY, openssl } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';

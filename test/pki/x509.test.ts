@@ -4,9 +4,10 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { type Certificate, readCertificate } from '../../src/pki/certificate.ts';
 import type { AuthorityEntry, LeafEntry } from '../../src/pki/inventory.ts';
-import { generateKey, privateKey } from '../../src/pki/keys.ts';
+import { privateKey } from '../../src/pki/keys.ts';
 import { type Issuing, issueAuthority, issueLeaf } from '../../src/pki/x509.ts';
 import { type Pem, SecretPem } from '../../src/util/secret.ts';
+import { generateKey } from '../support/keys.ts';
 import { DAY, openssl, opensslVerify, temporaryDirectory } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';
 

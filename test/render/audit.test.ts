@@ -2,13 +2,13 @@ import { describe, expect, test } from 'vitest';
 import { CIS_CHECKS } from '../../src/kubernetes/cis-checks.ts';
 import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
 import type { NodeFiles } from '../../src/node-files/node-files.ts';
-import { generateKey } from '../../src/pki/keys.ts';
 import type { Authority } from '../../src/pki/pki.ts';
 import { issueAuthority } from '../../src/pki/x509.ts';
 import { type Audited, auditNodeFiles, remedyFor, type Verdict } from '../../src/render/audit.ts';
 import { withNames } from '../../src/render/etcd-user.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
 import { describeDiagnostic } from '../../src/util/errors.ts';
+import { generateKey } from '../support/keys.ts';
 import { contextFor, fakePki } from '../support/render-fixtures.ts';
 import { clusterOf, file, THREE } from '../support/spec.ts';
 

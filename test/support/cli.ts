@@ -6,6 +6,7 @@ import { join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { MessageChannel, receiveMessageOnPort, SHARE_ENV, Worker } from 'node:worker_threads';
 import { onTestFinished, vi } from 'vitest';
+import { keyPool } from './keys.ts';
 
 /** The built program. `npm test` builds it first. */
 export const BOOTSTRAP = fileURLToPath(new URL('../../dist/bootstrap.cjs', import.meta.url));
@@ -102,7 +103,7 @@ export async function bootstrapHere(cwd: string, ...args: readonly string[]): Pr
   const exitCode = process.exitCode;
   process.chdir(cwd);
   try {
-    await main(args);
+    await main(args, keyPool);
     const [stdout = '', stderr = ''] = said;
     const ran = { status: Number(process.exitCode), stdout, stderr };
     return vi.isFakeTimers() ? ran : onAnyDate(ran);

@@ -2,8 +2,8 @@ import { randomBytes } from 'node:crypto';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { pkiInventory } from '../../src/pki/inventory.ts';
-import { generateKey } from '../../src/pki/keys.ts';
 import { issueAuthority } from '../../src/pki/x509.ts';
+import { generateKey } from './keys.ts';
 import { clusterOf } from './spec.ts';
 
 const YEAR_MS = 365 * 86_400_000;

@@ -6,9 +6,9 @@ import { join, relative } from 'node:path';
 import { onTestFinished } from 'vitest';
 import { type EnsuredPki, type EnsureOptions, ensurePki } from '../../src/pki/ensure.ts';
 import type { PkiInventory } from '../../src/pki/inventory.ts';
-import { generateKey } from '../../src/pki/keys.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
 import { BootstrapError, describeDiagnostic } from '../../src/util/errors.ts';
+import { generateKey } from './keys.ts';
 
 const HOUR = 3_600_000;
 export const DAY = 24 * HOUR;

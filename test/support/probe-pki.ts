@@ -1,8 +1,9 @@
 import { randomBytes } from 'node:crypto';
 import { readCertificate } from '../../src/pki/certificate.ts';
-import { generateKey, privateKey } from '../../src/pki/keys.ts';
+import { privateKey } from '../../src/pki/keys.ts';
 import { issueAuthority, issueLeaf } from '../../src/pki/x509.ts';
 import type { SecretPem } from '../../src/util/secret.ts';
+import { generateKey } from './keys.ts';
 
 const DAY = 86_400_000;
 

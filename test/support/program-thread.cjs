@@ -1,8 +1,7 @@
 // Runs the built program for each message from cli.ts, one command line at a time. In JavaScript, because worker threads cannot load TypeScript.
 const { join } = require('node:path');
 const { parentPort, workerData } = require('node:worker_threads');
-
-require('./quick-rsa.cjs');
+const keyPool = require('./key-pool.cjs');
 
 const { program, ended } = workerData;
 const { main } = require(join(program, '../main.cjs'));
@@ -24,7 +23,7 @@ parentPort.on('message', (asked) => {
   process.exitCode = undefined;
   // like a process, this ends when the event loop is empty, not when the command returns
   parentPort.unref();
-  main(asked.args);
+  main(asked.args, keyPool);
 });
 process.on('beforeExit', () => {
   end(process.exitCode, false);

@@ -1,10 +1,11 @@
 import { randomBytes } from 'node:crypto';
 import { readCertificate } from '../../src/pki/certificate.ts';
-import { generateKey, privateKey } from '../../src/pki/keys.ts';
+import { privateKey } from '../../src/pki/keys.ts';
 import type { KeyPair } from '../../src/pki/pki.ts';
 import { issueAuthority, issueLeaf } from '../../src/pki/x509.ts';
 import type { WantedServed } from '../../src/publish/serve/published.ts';
 import { SecretText } from '../../src/util/secret.ts';
+import { generateKey } from './keys.ts';
 
 /** A self-signed certificate for loopback addresses, which is also its own CA. */
 export async function loopbackPair(days = 1): Promise<KeyPair> {

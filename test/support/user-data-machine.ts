@@ -20,7 +20,6 @@ import type { Cluster } from '../../src/config/cluster.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../src/node-files/node-files.ts';
 import { ensurePki } from '../../src/pki/ensure.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
-import { generateKey } from '../../src/pki/keys.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
 import {
   type FirstBootFile,
@@ -32,6 +31,7 @@ import { packPayload } from '../../src/publish/user-data/payload.ts';
 import { type Secrets, type UserDataMachine, withoutSecretFiles } from '../../src/publish/user-data/seal.ts';
 import { renderCluster } from '../../src/render/render.ts';
 import { replay, SYSTEMCTL, showUnit } from '../recorded/recorded.ts';
+import { generateKey } from './keys.ts';
 import { contextFor } from './render-fixtures.ts';
 import { clusterOf, file } from './spec.ts';
 

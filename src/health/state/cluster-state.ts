@@ -112,6 +112,8 @@ function describeFailures(failures: ReadonlyMap<string, string>): readonly strin
 interface Memory {
   /** @param isResult false for a value that reports a failure */
   read<T>(key: readonly unknown[], read: () => Promise<T>, isResult?: (value: T) => boolean): Promise<T>;
+  /** Drops the results whose key has this part. */
+  forget(part: string): void;
   end(): void;
 }
 
@@ -126,6 +128,9 @@ function createMemory(): Memory {
       results?.set(key, pending);
       if (!(await pending.then(isResult, () => false))) results?.delete(key);
       return pending;
+    },
+    forget(part) {
+      for (const key of results?.keys() ?? []) if (key.includes(JSON.stringify(part))) results?.delete(key);
     },
     end() {
       results = undefined;
@@ -152,8 +157,9 @@ function shareApiReads(api: ApiClient, memory: Memory, failures: Map<string, str
     }
   };
   const request: ApiClient['request'] = (method, path, options = {}) => {
-    const { query = {}, metadataOnly = false, lines, fresh } = options;
-    if (method !== 'GET' || lines || fresh) return api.request(method, path, options);
+    const { query = {}, metadataOnly = false, lines, fresh, readAgain } = options;
+    if (method !== 'GET' && !query['dryRun']) memory.forget(path);
+    if (method !== 'GET' || lines || fresh || readAgain) return api.request(method, path, options);
     const send = path.startsWith('/api') && !KUBELET_PATH.test(path) ? readAndRecord : api.request;
     return memory.read([api.what, path, query, metadataOnly], () => send(method, path, options), isResult);
   };

@@ -89,7 +89,7 @@ async function withoutLeader(
     const now = await readLease(input.api, election.name, {
       namespace: election.namespace,
       signal: input.signal,
-      fresh: true,
+      readAgain: true,
     });
     return checkResult(now?.spec?.renewTime === lease?.spec?.renewTime ? ['a renewal'] : []);
   };

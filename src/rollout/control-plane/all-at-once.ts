@@ -40,7 +40,7 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
       const step = { ...staged, permit: withoutGates(exceptionOf(mode)) };
       const { node } = step;
       try {
-        const own = controlPlaneChecks(context.observer, node, false);
+        const own = controlPlaneChecks(context.observer, node, { heartbeat: false });
         const checks: NodeChecks = {
           ...own,
           // at first boot there was no kube-apiserver for the kubelet to connect to

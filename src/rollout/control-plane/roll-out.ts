@@ -165,7 +165,8 @@ async function checkRolledBack(
 ): Promise<void> {
   const returned = nodes.filter(({ plan }) => rolledBack.has(plan.node) && !nodeChanges(plan));
   const isHealthy = async ({ node }: PlannedNode) =>
-    rolledBack.get(node.name) || (await isHealthyAfterRollback(controlPlaneChecks(observer, node, false), signal));
+    rolledBack.get(node.name) ||
+    (await isHealthyAfterRollback(controlPlaneChecks(observer, node, { heartbeat: false }), signal));
   // in parallel: etcd members may need each other
   const seen = await Promise.all(returned.map(async (each) => ({ ...each.plan, healthy: await isHealthy(each) })));
   const unhealthy = seen.filter(({ healthy }) => !healthy);
@@ -226,7 +227,7 @@ async function rollBackOthers(
     if (isSettled) continue;
     await observer.refresh(node);
     // the old pods, not only the old files, must be back before another node is changed
-    const checks = controlPlaneChecks(observer, node, false);
+    const checks = controlPlaneChecks(observer, node, { heartbeat: false });
     const healthy = isRolling ? await isHealthyAfterRollback(checks, signal) : undefined;
     rolledBack.set(name, healthy);
     if (healthy !== undefined) onEvent({ kind: 'rolled-back', node: name, healthy });
@@ -262,7 +263,7 @@ async function commitIfReady(
   const { node, revision } = step;
   const began = performance.now();
   await step.permit.use(node.agent).activate(revision, { kubelet: 'none', confirmSeconds: 0 });
-  const checks = controlPlaneChecks(observer, node, false);
+  const checks = controlPlaneChecks(observer, node, { heartbeat: false });
   const look = () => retryable(node.name, () => checks.isReadyAsBefore(), ['unreachable', 'failed']);
   const onPending = (pending: readonly string[]) => onEvent({ kind: 'readiness', node: node.name, pending });
   if ((await waitFor(look, { seconds: gateSeconds, signal, onPending })).length) return false;

@@ -16,6 +16,7 @@ import {
   type RevisionStep,
   rejectChangedNode,
   revisionChange,
+  type StepExpectations,
 } from '../step.ts';
 import type { NodeStep } from '../take-steps.ts';
 import { addMember, moveMember, promoteWhenReady } from './change-members.ts';
@@ -36,7 +37,11 @@ export interface ControlPlaneStep extends RevisionStep {
 }
 
 /** @param heartbeat after a rollback, the kubelet must connect to the API again */
-export function controlPlaneChecks(observer: Observer, node: ManagedNode, heartbeat: boolean): NodeChecks {
+export function controlPlaneChecks(
+  observer: Observer,
+  node: ManagedNode,
+  { heartbeat }: Pick<StepExpectations, 'heartbeat'>,
+): NodeChecks {
   let found: ManagedNode | undefined;
   return {
     begin: (step) => observer.begin(node, step),
@@ -114,7 +119,7 @@ function memberChecks(
 ): NodeChecks {
   const { observer } = context;
   const { node, plan, minorUpgrade } = step;
-  const own = controlPlaneChecks(observer, node, plan.kubelet !== 'none');
+  const own = controlPlaneChecks(observer, node, { heartbeat: plan.kubelet !== 'none' });
   let learner = step.joining;
   return {
     ...own,

@@ -248,7 +248,10 @@ async function healthChecks(
     const boot = judgeNode({ bootIds, failures: [] });
     if (boot.kind !== 'good') return boot;
     // new checks each time: every pod restarts once, which is not a crash
-    const processes = await (isControlPlane ? controlPlaneChecks(observer, node, false) : onWorker).isReadyAsBefore();
+    const processes = await (isControlPlane
+      ? controlPlaneChecks(observer, node, { heartbeat: false })
+      : onWorker
+    ).isReadyAsBefore();
     if (processes.kind !== 'good') return judgeNode({ failures: processes.pending });
     const object = await toFact(readyApi(connections).then((api) => readNode(api, name)));
     return judgeNode({ failures: [], registration: { object, bootId } });

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import type { Cluster } from '../../config/cluster.ts';
 import { type OutdatedDirectory, trustBundlesOn } from '../../health/generations.ts';
-import { otherPkiHint, rosterOf } from '../../operation/cluster-directory.ts';
+import { countedKeys, otherPkiHint, rosterOf } from '../../operation/cluster-directory.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { findIssuers } from '../../pki/chain.ts';
@@ -10,7 +10,6 @@ import { encryptionSettingsOf } from '../../pki/encryption.ts';
 import { GENERATIONS, generationsText } from '../../pki/generation.ts';
 import { describeIntermediate } from '../../pki/given-authority.ts';
 import { AUTHORITY_PATHS, pkiInventory } from '../../pki/inventory.ts';
-import { generateKey } from '../../pki/keys.ts';
 import {
   beginJournal,
   canRollBack,
@@ -102,7 +101,7 @@ async function prepareJournal(run: RotationRun): Promise<Journal> {
     throw new BootstrapError('usage', message, { hint: otherPkiHint(run.space) ?? '`bootstrap init` creates it' });
   }
   const { subjects, given, isKeyLost } = settings;
-  const sources = { now: new Date(), randomBytes, generateKey };
+  const sources = { now: new Date(), randomBytes, generateKey: countedKeys(run.space) };
   const encryption = subjects.includes('encryption') ? await prepareEncryption(run) : undefined;
   for (const path of await prepareNew(subjects, inventory, store, sources, given, isKeyLost))
     run.note(`created ${store.shown(path)}`);

@@ -32,7 +32,8 @@ describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
     apply(0);
     for (const command of ['plan', 'status']) {
       const { stderr } = run(given().dir, [command, '--verbose'], { status: 0 });
-      const reads = stderr.match(/(?:the [\w-]+ of \w+: GET|etcd of \w+: POST|\w+: node\.sh facts) \S+/g) ?? [];
+      const reads: string[] =
+        stderr.match(/(?:the [\w-]+ of \w+: GET|etcd of \w+: POST|\w+: node\.sh facts) \S+/g) ?? [];
       expect(reads).toContain('the apiserver of cp1: GET /api/v1/nodes?limit=100:');
       expect(reads.filter((read, i) => reads.indexOf(read) < i)).toEqual([]);
     }

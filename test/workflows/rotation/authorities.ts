@@ -1,10 +1,11 @@
 import { randomBytes } from 'node:crypto';
 import { readCertificate } from '../../../src/pki/certificate.ts';
 import type { DistinguishedName } from '../../../src/pki/inventory.ts';
-import { generateKey, privateKey } from '../../../src/pki/keys.ts';
+import { privateKey } from '../../../src/pki/keys.ts';
 import type { AuthorityName, KeyPair } from '../../../src/pki/pki.ts';
 import { issueAuthority, issueLeaf } from '../../../src/pki/x509.ts';
 import type { Pem, SecretPem } from '../../../src/util/secret.ts';
+import { generateKey } from '../../support/keys.ts';
 
 const DAY = 86_400_000;
 const issuing = (days: number) => ({ serial: randomBytes(16), now: new Date(), validity: days * DAY });

@@ -3,7 +3,7 @@ import { inspect } from 'node:util';
 import { describe, expect, test } from 'vitest';
 import type { ApiRequest } from '../../../src/clients/api-client.ts';
 import type { ObjectApi } from '../../../src/clients/api-retry.ts';
-import { generateKey, privateKey, publicKeys, publicPem } from '../../../src/pki/keys.ts';
+import { privateKey, publicKeys, publicPem } from '../../../src/pki/keys.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import {
   isTokenAccepted,
@@ -14,6 +14,7 @@ import {
   surveyTokens,
 } from '../../../src/workflows/rotation/tokens.ts';
 import { listsServer, object } from '../../support/api-lists.ts';
+import { generateKey } from '../../support/keys.ts';
 import { base64 } from './authorities.ts';
 
 const [oldKey, newKey] = await Promise.all([generateKey('RSA-2048'), generateKey('ECDSA-P256')]);

@@ -31,7 +31,7 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
     guardPki(space, cluster, inventory, store, true);
     const done = await makeRequests(inventory, store, {
       now: new Date(),
-      generateKey: countedKeys(keyProgress(io)),
+      generateKey: countedKeys(space, keyProgress(io)),
       renewBefore: within,
       paths: new Set(chosen.map(({ path }) => path)),
       named: names.length > 0,

@@ -54,7 +54,9 @@ export async function upgradePackages(
     const asStarted = connections.controlPlane.find(({ name }) => name === change.node);
     const isOwn = asStarted !== undefined;
     const node = asStarted ?? change.machine;
-    const checks = isOwn ? controlPlaneChecks(context.observer, node, true) : workerChecks(node, onWorker);
+    const checks = isOwn
+      ? controlPlaneChecks(context.observer, node, { heartbeat: true })
+      : workerChecks(node, onWorker);
     const upgrade = { node, change, checks, tests, force, seconds: times.readySeconds, connections };
     // a kubelet of another minor version restarts all static pods, because their hashes change.
     // containerd is replaced below running containers, and a transfer of etcd's leadership can drop a write
