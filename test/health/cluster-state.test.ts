@@ -40,7 +40,7 @@ test('a poll, and a task after its plan, read again', async () => {
   expect(requests).toHaveLength(4);
 });
 
-test('an object is read again after it was changed, but not after a dry run', async () => {
+test('objects are read again after a change, but not after a dry run', async () => {
   const { api, requests } = await observe();
   for (const query of [{ dryRun: 'All' }, {}]) {
     await api.get('/api/v1/namespaces/a');

@@ -158,7 +158,8 @@ function shareApiReads(api: ApiClient, memory: Memory, failures: Map<string, str
   };
   const request: ApiClient['request'] = (method, path, options = {}) => {
     const { query = {}, metadataOnly = false, lines, fresh, readAgain } = options;
-    if (method !== 'GET' && !query['dryRun']) memory.forget(path);
+    // also for the lock of the API objects: what was read before it may have been changed by its previous holder
+    if (method !== 'GET' && !query['dryRun']) memory.forget(api.what);
     if (method !== 'GET' || lines || fresh || readAgain) return api.request(method, path, options);
     const send = path.startsWith('/api') && !KUBELET_PATH.test(path) ? readAndRecord : api.request;
     return memory.read([api.what, path, query, metadataOnly], () => send(method, path, options), isResult);

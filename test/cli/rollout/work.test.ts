@@ -39,6 +39,11 @@ describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
     }
   });
 
+  test('locks the API objects before it compares them', () => {
+    const { stderr } = run(given().dir, ['apply', '--yes', '--verbose'], { status: 0 });
+    expect(/PUT \S+\/leases\/bootstrap|PATCH \S+dryRun/.exec(stderr)?.[0]).toMatch(/^PUT/);
+  });
+
   test('rolls the first node back if its controller manager could never lead', () => {
     const before = NODES.map((node) => alive(given(), node).pods['kube-controller-manager']);
     given().clusterFile({ controllerManager: { extraArgs: { 'leader-elect-resource-namespace': 'absent' } } });

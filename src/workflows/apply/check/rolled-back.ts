@@ -6,9 +6,10 @@ import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import type { ChangingNode, PlanRequest, TaskInput } from '../input.ts';
+import { lockObjects } from '../objects/api-objects.ts';
 import { revertedRuntimes } from '../prepare/package-changes.ts';
 import type { Task, TasksFor } from '../task.ts';
-import { phase } from '../task.ts';
+import { replaceTasks } from '../task.ts';
 
 /** The reasons for a rollback that are not the fault of the revision, with the words that earlier releases record for them. */
 const INTERRUPTIONS: ReadonlyMap<RollbackCode, string> = new Map([
@@ -60,4 +61,4 @@ async function describeRepeatedChange({ surveyed }: TaskInput, { node, plan }: C
 
 /** Makes a command reject a change that was rolled back before, unless the user has passed `--retry`. */
 export const requireRetry = (tasks: TasksFor, { retry }: Pick<PlanRequest, 'retry'>): TasksFor =>
-  retry ? tasks : (cluster) => [phase('check', [rejectRolledBack]), ...tasks(cluster)];
+  retry ? tasks : replaceTasks(tasks, [lockObjects, lockObjects, rejectRolledBack]);
