@@ -317,14 +317,16 @@ async function restoreChosen(
     // restoring only some of the members would create a second cluster
     const names = [...state.begun.keys(), ...(isAnew ? state.holders : [])];
     const nodes = new Set(names.filter((name) => isAnew || !state.damaged.has(name)));
-    const kept = nodes.size ? await restore(run, { ...restored, nodes, isAnew, movedFiles }) : [];
+    const kept = nodes.size ? (await restore(run, { ...restored, nodes, isAnew, movedFiles })).kept : [];
     return { kept: new Map([...kept, ...(state.damaged.size && !isAnew ? await discardDamaged(run, request) : [])]) };
   }
   const outdated = state.kind === 'quorum' ? state.holders.map((name) => [name, OUTDATED] as const) : [];
   const replaced = new Map([...outdated, ...(state.kind === 'unfinished' ? [] : state.damaged)]);
   const kept = replaced.size ? await discardUnlessRestorable(run, request, checked, { replaced, move }) : new Map();
   if (!kept)
-    return { kept: await restore(run, { ...restored, nodes: new Set(replaced.keys()), isAnew: true, movedFiles }) };
+    return {
+      kept: (await restore(run, { ...restored, nodes: new Set(replaced.keys()), isAnew: true, movedFiles })).kept,
+    };
   // workers may have these too
   if (newer) await openPkiStore(space.dir).write([{ path: GENERATIONS, content: generationsText(newer) }]);
   const first = await createEmptyCluster(run, request, snapshot.sha256, unread);

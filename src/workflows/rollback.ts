@@ -4,8 +4,10 @@ import type { NodeSelection } from '../operation/nodes.ts';
 import type { ConnectedCluster } from '../operation/open-cluster.ts';
 import { NO_LOCKS, withChange } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
+import { rejectMovedCluster } from '../rollout/changes/addresses.ts';
 import type { Plan } from '../rollout/plan/types.ts';
 import { describeKeptFiles } from '../rollout/step.ts';
+import { survey } from '../rollout/survey.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { mapInOrderOf } from '../util/order.ts';
 import { withSlowHint } from '../util/timeouts.ts';
@@ -33,6 +35,7 @@ export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirm
 export async function rollback(run: Run, request: RollbackRequest): Promise<Applied> {
   const { space, dryRun } = request;
   const applied = await withChange(run, { ...request, ...(dryRun && { locks: NO_LOCKS }) }, async (opened, change) => {
+    await rejectNewAddresses(opened);
     const { connections, targets } = await run.step('finding previous revisions', () =>
       findTargets(run, request, opened),
     );
@@ -54,6 +57,19 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
   });
   if (!dryRun && !applied.unreached.size) await forgetTargets(space);
   return applied;
+}
+
+/** All stored revisions have the old addresses. @throws BootstrapError `refused` */
+async function rejectNewAddresses({
+  cluster,
+  connections: { controlPlane, observer },
+}: ConnectedCluster): Promise<void> {
+  if (cluster.etcd.kind !== 'local' || !controlPlane.length) return;
+  const all = { controlPlane, nodes: cluster.controlPlaneNodes.map(({ name }) => name), hasOwnEtcd: true };
+  const found = await survey(all, observer);
+  // undoing an unconfirmed revision is right if its new address was a mistake
+  if ([...found.nodes.values()].some(({ facts }) => facts.transaction)) return;
+  await rejectMovedCluster(all, found);
 }
 
 /** @returns also the connections, in which the desired files of the chosen nodes are those of their targets */

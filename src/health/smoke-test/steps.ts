@@ -28,6 +28,8 @@ export interface Outcome {
   readonly text: string;
   /** Set if the control plane has to do this work, not the tested node. */
   readonly component?: 'kube-apiserver' | 'kube-controller-manager' | 'kube-scheduler';
+  /** The API or the node has not responded, so the next attempt may have a different result. */
+  readonly isUnread?: boolean;
   /** The nodes at the other end of a connection that has failed. One of them would have been enough. */
   readonly peers?: readonly string[];
 }

@@ -143,16 +143,18 @@ const KUBELET_PATH = /\/nodes\/[^/]+\/proxy\/|\/pods\/[^/]+\/log$/;
 
 const isResult = (answer: ApiAnswer): boolean => isSuccess(answer) || answer.status === 404;
 
-/** @param failures gets the reason for each path that has no result */
+/** @param failures gets the reason for each read that has no result */
 function shareApiReads(api: ApiClient, memory: Memory, failures: Map<string, string>): ApiClient {
   const readAndRecord: ApiClient['request'] = async (method, path, options) => {
+    const { labelSelector, fieldSelector } = options?.query ?? {};
+    const objects = [path, labelSelector, fieldSelector].filter(Boolean).join(' ');
     try {
       const answer = await api.request(method, path, options);
-      if (isResult(answer)) failures.delete(path);
-      else failures.set(path, `${api.what} responds with ${reasonOf(answer)}`);
+      if (isResult(answer)) failures.delete(objects);
+      else failures.set(objects, `${api.what} responds with ${reasonOf(answer)}`);
       return answer;
     } catch (error) {
-      if (error instanceof ProbeError) failures.set(path, error.message);
+      if (error instanceof ProbeError) failures.set(objects, error.message);
       throw error;
     }
   };

@@ -137,7 +137,8 @@ export async function moveFindings(
   const usable = names.filter((name) => facts.get(name)?.etcdData.length !== 0 && !data?.damaged.has(name));
   if (needsRestore(move, usable))
     return [finding('error', 'cluster-moved', { members: move.members }, { component: 'etcd' })];
-  return move.members.map((each) =>
-    finding('error', 'node-moved', { members: [each] }, { node: each.node, component: 'etcd' }),
-  );
+  // a damaged member is replaced, at its new address
+  return move.members
+    .filter(({ node }) => usable.includes(node))
+    .map((each) => finding('error', 'node-moved', { members: [each] }, { node: each.node, component: 'etcd' }));
 }

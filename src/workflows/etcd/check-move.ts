@@ -1,7 +1,7 @@
 import { endpointStatus, openEtcd } from '../../clients/etcd-client.ts';
 import { readyz } from '../../health/component-health.ts';
 import { apiAt } from '../../health/endpoints/reach.ts';
-import { desiredMember, type Move, moveText, needsRestore } from '../../health/etcd-data/addresses.ts';
+import { desiredMember, type Move, moveText } from '../../health/etcd-data/addresses.ts';
 import { credentials } from '../../health/find-api.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { questionsFor } from '../../health/preflight/probes.ts';
@@ -12,7 +12,7 @@ import type { Reach } from '../../machines/transport.ts';
 import { type Connections, refreshAll } from '../../operation/connections.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import { securePort } from '../../render/view/common.ts';
-import { surveyMove } from '../../rollout/changes/addresses.ts';
+import { lacksQuorumAfter, surveyMove } from '../../rollout/changes/addresses.ts';
 import { rejectAll, rejectionsOf } from '../../rollout/changes/reject-changes.ts';
 import type { ClusterChange, Rejection } from '../../rollout/changes/rejection.ts';
 import { minorSteps } from '../../rollout/changes/releases.ts';
@@ -94,7 +94,7 @@ export async function rejectMovedMembers({ controlPlane, observer }: Connections
   const found = await survey(all, observer);
   const [move, begun] = [await surveyMove(all, found), await readBegunMove(controlPlane, found)];
   if (!move && !begun) return;
-  const command = move && !begun && !needsRestore(move, all.nodes) ? 'apply' : 'recover';
+  const command = move && !begun && !(await lacksQuorumAfter(move, all, found)) ? 'apply' : 'recover';
   throw new BootstrapError('refused', move ? moveText(move) : 'a move to new addresses was interrupted', {
     hint: `run \`bootstrap ${command}\` first`,
   });

@@ -1,5 +1,6 @@
 import { keysBelow } from '../../clients/etcd-client.ts';
 import { type Cluster, nodeNames } from '../../config/cluster.ts';
+import { unlessRejected } from '../../health/addons.ts';
 import type { Copy, IntactData } from '../../health/etcd-data/compare.ts';
 import { nodesIn } from '../../health/etcd-data/contents.ts';
 import { DATABASE, type MemberAccess, readMember } from '../../health/etcd-data/members.ts';
@@ -7,7 +8,9 @@ import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { oneLine } from '../../util/text.ts';
+import { type Instance, instanceOn } from '../backup/instances.ts';
 import { rootOf, servingEtcd } from '../encryption-status.ts';
+import { withSnapshots } from './candidates.ts';
 
 type NodesAt = Pick<IntactData, 'revision' | 'nodes'>;
 
@@ -23,7 +26,7 @@ export const intactIn = (
 ) => copies.flatMap(({ data }): readonly NodesAt[] => (data.kind === 'intact' ? [data] : []));
 
 /** The Nodes in etcd; without a quorum, those in the databases of its members. */
-export async function readCurrentNodes({ cluster, connections }: ConnectedCluster): Promise<readonly NodesAt[]> {
+async function readCurrentNodes({ cluster, connections }: ConnectedCluster): Promise<readonly NodesAt[]> {
   try {
     const keys = await keysBelow(await servingEtcd(connections.nodeClients), `${rootOf(cluster)}/minions/`);
     return [{ revision: Infinity, nodes: nodesIn(keys) }];
@@ -31,6 +34,22 @@ export async function readCurrentNodes({ cluster, connections }: ConnectedCluste
     if (!(error instanceof BootstrapError)) throw error;
     return intactIn(await Promise.all(connections.controlPlane.map((node) => readMember(connections, node))));
   }
+}
+
+/** For `etcd restore`. @param instance that of the snapshot */
+export async function readLostNodes(
+  run: Run,
+  opened: ConnectedCluster,
+  restored: NodesAt,
+  instance: Instance | undefined,
+) {
+  const current = await readCurrentNodes(opened);
+  const own = await instanceOn(opened.connections.controlPlane);
+  const lost = findLostNodes(restored, current);
+  if (current.length && (instance ?? own) === own) return lost;
+  // without a member of the same cluster, only later snapshots show which Nodes have joined since
+  const snapshots = await withSnapshots(run, opened, [], instance ?? own, new Set()).catch(unlessRejected);
+  return [...new Set([...lost, ...findLostNodes(restored, intactIn(snapshots ?? []))])];
 }
 
 /** The Nodes in the data that a restore has replaced. @param kept its directory, by node */

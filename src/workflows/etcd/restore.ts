@@ -30,7 +30,7 @@ import { rejectMovedMembers } from './check-move.ts';
 import { type CheckedSnapshot, noteOf, objectsIn, readSnapshotFile, rejectOtherCluster } from './check-snapshot.ts';
 import { revisionAfterRestore } from './choose-data.ts';
 import { findUnfinishedRestore } from './data-state.ts';
-import { findLostNodes, readCurrentNodes, readKeptNodes, warnOfLostNodes } from './lost-nodes.ts';
+import { findLostNodes, readKeptNodes, readLostNodes, warnOfLostNodes } from './lost-nodes.ts';
 import { commitMovedFiles, installMovedFiles, settleRevision } from './move-files.ts';
 import { RESETTING, resetNetwork, scheduleNetworkReset, VERIFYING, verifyNetwork } from './restored-network.ts';
 import { originOf, sentTo, takenAt, timeInName, trySnapshot } from './snapshot.ts';
@@ -81,16 +81,16 @@ export function restorePointOf(
   };
 }
 
+interface Restored {
+  /** By node: where its previous etcd data was moved. */
+  readonly kept: ReadonlyMap<string, string>;
+  readonly lostNodes: readonly string[];
+}
+
 /** `etcd restore`: like `restore`, and then resets the network of all nodes, which `recover` leaves to its `apply`. */
 export async function restoreCluster(run: Run, request: RestoreRequest): Promise<ReadonlyMap<string, string>> {
   const { space, loaded } = request;
-  let lostNodes: readonly string[] = [];
-  const confirm = (point: RestorePoint) => {
-    lostNodes = point.lostNodes ?? [];
-    return request.confirm(point);
-  };
-  const kept = await restore(run, { ...request, confirm });
-  warnOfLostNodes(run, loaded.cluster, lostNodes);
+  const { kept, lostNodes } = await restore(run, request);
   const machines = new Set(allNodes(loaded.cluster).map(({ name }) => name));
   await withChange(run, { space, loaded, needed: new Set(), machines }, async (opened) => {
     const { unreachable } = opened.connections;
@@ -118,11 +118,10 @@ export async function restoreCluster(run: Run, request: RestoreRequest): Promise
 /**
  * Restores all etcd members from a snapshot. If it is interrupted, the same call resumes it. The caller must hold the lock of the
  * cluster directory.
- * @returns by node: where the previous etcd data was moved
  * @throws BootstrapError `refused` if the snapshot belongs to another cluster; `failed` if it cannot be restored, in which case
  *   nothing was stopped
  */
-export async function restore(run: Run, request: RestoreRequest): Promise<ReadonlyMap<string, string>> {
+export async function restore(run: Run, request: RestoreRequest): Promise<Restored> {
   const { space, loaded, file, movedFiles } = request;
   const { cluster } = loaded;
   const needed = request.nodes ?? new Set(cluster.controlPlaneNodes.map(({ name }) => name));
@@ -138,11 +137,12 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
     const before = await statusesOf(connections);
     const living = before.length ? Math.max(...before.map(({ revision }) => revision)) : undefined;
     const from = request.isAnew ? undefined : findUnfinishedRestore(begun, snapshot.sha256);
+    let lostNodes: readonly string[] = [];
     if (from) run.note(`resuming the restore of ${from.time}`);
     else {
       const canCancel = begun.every((restore) => !begunRestore({ restore }));
       if (movedFiles) await allEnded(nodes.map((node) => settleRevision(node, withoutGates('restore'))));
-      await prepare(run, request, { ...opened, connections }, { snapshot, living, canCancel });
+      lostNodes = await prepare(run, request, { ...opened, connections }, { snapshot, living, canCancel });
     }
     // a resumed restore may have started its members already
     const replaced = new Set(from ? [] : before.map(({ clusterId }) => clusterId));
@@ -160,9 +160,10 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Readon
       // the user may not have seen the prompt of the interrupted run
       if (from || (request.nodes && begun.some((restore) => begunRestore({ restore })))) {
         const contents = await objectsIn(snapshot, space.show(file));
-        warnOfLostNodes(run, cluster, findLostNodes(contents, await readKeptNodes(connections, kept)));
+        lostNodes = findLostNodes(contents, await readKeptNodes(connections, kept));
       }
-      return kept;
+      warnOfLostNodes(run, cluster, lostNodes);
+      return { kept, lostNodes };
     };
     return record(change, { lacksQuorum });
   });
@@ -221,7 +222,9 @@ async function replaceData(
   if (isMove) await allEnded(connections.controlPlane.map(commitMovedFiles));
   const own = await instanceOn(connections.controlPlane);
   // its own snapshots so far are those of an empty cluster
-  if (own !== undefined && beganEmpty(own) && instance !== undefined && instance !== own) {
+  const wasEmpty = own !== undefined && beganEmpty(own) && instance !== undefined && instance !== own;
+  // moved machines may be clones, whose snapshots must not pass for those of the originals
+  if (wasEmpty || isMove) {
     const next = newInstance('recovered', Date.now());
     await Promise.all(agents.map((agent) => agent.setInstance(next)));
   }
@@ -252,17 +255,17 @@ interface Preparing extends Pick<RestorePoint, 'living'> {
   readonly canCancel: boolean;
 }
 
-/** Does everything that is possible while the cluster still runs: verifies the snapshot and copies it to each node. */
+/** Does everything that is possible while the cluster still runs: verifies the snapshot and copies it to each node. @returns the Nodes that it lacks */
 async function prepare(
   run: Run,
   { space, loaded, file, nodes, movedFiles, acceptsUnknown, confirm }: RestoreRequest,
   opened: ConnectedCluster,
   { snapshot, living, canCancel }: Preparing,
-): Promise<void> {
+): Promise<readonly string[]> {
   const { rendered } = opened;
   const { controlPlane, observer } = opened.connections;
   const [first] = controlPlane;
-  if (!first) return;
+  if (!first) return [];
   const members = await Promise.all(
     controlPlane.map(async (node) => ({
       agent: node.agent,
@@ -284,7 +287,7 @@ async function prepare(
   );
   const store = openPkiStore(space.dir);
   await rejectUnread(store, 'the snapshot', undecryptableWith(unread, present), present);
-  const lostNodes = nodes ? [] : findLostNodes(contents, await readCurrentNodes(opened));
+  const lostNodes = nodes ? [] : await readLostNodes(run, opened, contents, originOf(file, note)?.instance);
   await confirm({ ...restorePointOf(space.dir, { file, snapshot, contents }), ...tried, living, lostNodes });
   // kube-apiservers have its key now, but would lose it with the next `apply`
   const leaving = await keepReading(store, unread, present);
@@ -313,6 +316,7 @@ async function prepare(
     if (canCancel) await Promise.allSettled(controlPlane.map(({ agent }) => agent.cancelRestore()));
     throw error;
   }
+  return lostNodes;
 }
 
 /** Like `Promise.all`, but nothing is still running when it fails. */

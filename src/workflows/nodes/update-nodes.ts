@@ -1,3 +1,4 @@
+import { unlessRejected } from '../../health/addons.ts';
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { desiredPods } from '../../health/pods/desired.ts';
 import { readNode } from '../../health/state/node-objects.ts';
@@ -71,10 +72,11 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     if (!request.force) await rejectLossesOn(await readyApi(connections), drained, run.signal);
     await request.confirm(pending);
     const changing = nodes.filter(({ name }) => drained.includes(name));
+    const untouched = pending.filter(({ isCordoned }) => !isCordoned).map(({ node }) => node);
     if (request.skipWorkChecks) await forgetTest(run, await readyApi(connections));
     const tests = request.skipWorkChecks
       ? undefined
-      : await beginUpdateTests(run, maintenance, changing, request.seconds);
+      : await beginUpdateTests(run, maintenance, changing, { readySeconds: request.seconds, untouched });
     const steps = pending.flatMap((due) =>
       nodes
         .filter(({ name }) => name === due.node)
@@ -95,8 +97,15 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
       await takeSteps(others, run.signal);
       await takeSteps(workers, run.signal, atOnce(workers.length, request.maxUnavailable ?? { percent: 10 }));
       await tests?.testAll();
-    }).catch((error: unknown) => {
-      if (!run.signal.aborted) throw error;
+    }).catch(async (error: unknown) => {
+      if (!run.signal.aborted) {
+        // a node that is still cordoned is tested by the next run, which needs the record
+        const cordonedNow = await readyApi(connections, 0)
+          .then((api) => nodesToUncordon(api, run.signal))
+          .catch(unlessRejected);
+        if (cordonedNow?.size === 0) await tests?.abandon();
+        throw error;
+      }
       const hint = 'run the same command again to resume; until then, the node that was being changed stays cordoned';
       throw new BootstrapError('failed', 'interrupted', { hint });
     });

@@ -1,9 +1,10 @@
 import type { ManagedNode } from '../../health/managed-node.ts';
+import { newClusterState } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { observeInstalledCluster } from '../observe-health.ts';
 import type { JudgedCheck } from '../verify/await-verdict.ts';
-import { beginTest, endTest, rejectFailedChange } from '../verify/baseline.ts';
+import { beginTest, endTest, rejectFailedChange, type TestRequest } from '../verify/baseline.ts';
 import { listCandidates } from '../verify/canaries.ts';
 import { explainFailures, testCluster, testNode } from '../verify/change-test.ts';
 import type { TestedCluster } from '../verify/smoke-test.ts';
@@ -15,6 +16,8 @@ export interface UpdateTests {
   testNode(machine: ManagedNode): Promise<void>;
   /** @throws BootstrapError `failed` */
   testAll(): Promise<void>;
+  /** After a different failure, so that a run weeks later is not compared with today. Never throws. */
+  abandon(): Promise<void>;
 }
 
 const HINT =
@@ -25,16 +28,19 @@ export async function beginUpdateTests(
   run: Run,
   cluster: TestedCluster,
   machines: readonly ManagedNode[],
-  readySeconds: number,
+  { readySeconds, untouched }: Pick<TestRequest, 'readySeconds' | 'untouched'>,
 ): Promise<UpdateTests | undefined> {
   const candidates = listCandidates(machines.map((machine) => ({ machine, kind: '' })));
   const test = await run.step('smoke test before the change', async () => {
-    const problems = await observeInstalledCluster(cluster, 'quick');
+    const state = newClusterState(cluster.connections);
+    const problems = await observeInstalledCluster(cluster, 'quick', state);
     return beginTest(run, {
       ...cluster,
       candidates,
       unconfirmed: [],
+      untouched,
       problems,
+      hasUnknown: state.listUnknown().length > 0,
       readySeconds,
       change: 'updates',
       postponed: [],
@@ -43,6 +49,11 @@ export async function beginUpdateTests(
   if (!test) return undefined;
   // one machine may be updated or restarted to repair it
   if (machines.length > 1) await rejectFailedChange(test, HINT);
+  let hasEnded = false;
+  const end = (failures: Parameters<typeof endTest>[1]) => {
+    hasEnded = true;
+    return endTest(test, failures);
+  };
   const reject = async (what: string, failures: readonly JudgedCheck[]) => {
     const lines = [what, ...(await explainFailures(test, failures))];
     throw new BootstrapError('failed', lines.join('\n  '), { hint: HINT });
@@ -55,13 +66,16 @@ export async function beginUpdateTests(
       // the cordon itself can keep CoreDNS from running
       const failures = checks.filter(({ state }) => state === 'failed');
       if (!failures.length) return;
-      await endTest(test, [...test.baseline.failures, ...failures]);
+      await end([...test.baseline.failures, ...failures]);
       await reject(`${name} fails its test, and stays cordoned:`, failures);
     },
     testAll: async () => {
       const failures = await run.step('smoke test after the change', () => testCluster(test, 'end'));
-      await endTest(test, failures);
+      await end(failures);
       if (failures.length) await reject('the cluster fails its test:', failures);
+    },
+    abandon: async () => {
+      if (!hasEnded) await end(test.baseline.failures);
     },
   };
 }

@@ -1,4 +1,5 @@
 import type { ApiClient } from '../../clients/api-client.ts';
+import { retryFor, retryingApi } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { unlessRejected } from '../../health/addons.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
@@ -21,6 +22,7 @@ import {
   deleteObjects,
   findMachine,
   parseTestedNode,
+  RETRY_SECONDS,
   runSmokeTest,
   type SmokeTester,
   type TestedCluster,
@@ -37,22 +39,28 @@ export interface TestRequest extends TestedCluster {
   readonly candidates: readonly (readonly string[])[];
   /** The nodes with an unconfirmed revision, which this run finishes or undoes first. */
   readonly unconfirmed: readonly string[];
+  /** The nodes that no earlier run has given this change. */
+  readonly untouched: readonly string[];
   readonly postponed: readonly Step[];
   /** The user's timeout for a node. */
   readonly readySeconds: number;
   /** The current problems of the cluster. */
   readonly problems: readonly Problem[];
+  /** Some reads have failed, so `problems` may be incomplete. */
+  readonly hasUnknown: boolean;
 }
 
 const NO_RECORD: TestRecord = { change: '', nodes: [], passed: [], broken: [], failures: [] };
 
-/** Only new objects need time. */
-const needsTime = ({ step, waitsFor = step, state }: Check): boolean =>
-  state === 'delayed' || (waitsFor !== 'admission' && WORKLOAD_STEPS.some((each) => each === waitsFor));
+/** Only new objects need time, and reads that have failed. */
+const needsTime = ({ step, waitsFor = step, state, isUnread }: Check): boolean =>
+  state === 'delayed' ||
+  isUnread === true ||
+  (waitsFor !== 'admission' && WORKLOAD_STEPS.some((each) => each === waitsFor));
 
-/** The node is full, under pressure or not ready. */
+/** The node is full, under pressure, not ready, or too slow. */
 const rejectsPods = ({ step, state, node }: Check): boolean =>
-  step === 'start' && state === 'blocked' && node !== undefined;
+  step === 'start' && state !== 'passed' && node !== undefined;
 
 /**
  * Whether a node could show what a change breaks. One that still fails after an earlier change cannot, and that change may be part of
@@ -85,10 +93,13 @@ async function runFirstTests(
   return { nodes: [...tests.keys()], checks: [...endpoint, ...(await Promise.all(tests.values())).flat()] };
 }
 
+/** The node of any key; '' for the control plane as a whole. That of a problem is `code,node,…`, or `node is down`. */
+const parseNode = (key: string): string =>
+  parseTestedNode(key.replace(/ is down$/, ' down')) ?? key.split(',')[1] ?? '';
+
 /** The part of a record that is about these nodes. Pure. @param isSelected gets '' for the control plane as a whole */
 export function selectFromRecord(record: TestRecord, isSelected: (node: string) => boolean): TestRecord {
-  // the key of a problem is `code,node,…`
-  const hasKey = (key: string) => isSelected(parseTestedNode(key) ?? key.split(',')[1] ?? '');
+  const hasKey = (key: string) => isSelected(parseNode(key));
   return {
     ...record,
     nodes: record.nodes.filter(isSelected),
@@ -121,29 +132,35 @@ const joinRecords = (own: TestRecord, other: TestRecord): TestRecord => ({
 /** Combines what works now with what an earlier run has left. Pure. */
 export function mergeBaseline(
   earlier: TestRecord,
-  { unconfirmed, ...now }: Omit<TestRecord, 'passed' | 'failures'> & Pick<TestRequest, 'unconfirmed'>,
+  request: Omit<TestRecord, 'passed' | 'failures'> & Pick<TestRequest, 'unconfirmed' | 'untouched' | 'hasUnknown'>,
   checks: readonly JudgedCheck[],
 ): TestRecord {
+  const { unconfirmed, untouched, hasUnknown, ...now } = request;
+  const isResumed = earlier.change === now.change;
+  // the interrupted run has not caused what has happened there since
+  const isUntouched = (key: string) =>
+    isResumed && untouched.some((node) => node.toLowerCase() === parseNode(key).toLowerCase());
+  const passedEarlier = earlier.passed.filter((key) => !isUntouched(key));
   const passed = checks.filter(({ state }) => state === 'passed').map(({ key }) => key);
   const stillFails = ({ key }: RecordedFailure) =>
-    checks.some((check) => check.key === key) ? !passed.includes(key) : now.broken.includes(key);
+    checks.some((check) => check.key === key) ? !passed.includes(key) : hasUnknown || now.broken.includes(key);
   // a run was killed before it could notice these
-  const unnoticed = checks.filter(({ key, state }) => state === 'failed' && earlier.passed.includes(key));
+  const unnoticed = checks.filter(({ key, state }) => state === 'failed' && passedEarlier.includes(key));
   const failures = [
     ...earlier.failures.filter(stillFails),
     ...unnoticed.map((check) => ({ key: check.key, text: describeCheck(check), change: earlier.change })),
   ];
   // a resumed change is compared with the cluster before its first attempt, and so is a node whose revision is undone
-  const isResumed = earlier.change === now.change;
   const undone = unnoticed.filter(({ node }) => node !== undefined && unconfirmed.includes(node));
-  const passedBefore = isResumed ? earlier.passed : undone.map(({ key }) => key);
-  const broken = now.broken.filter((key) => !isResumed || earlier.broken.includes(key));
+  const passedBefore = isResumed ? passedEarlier : undone.map(({ key }) => key);
+  const broken = now.broken.filter((key) => !isResumed || isUntouched(key) || earlier.broken.includes(key));
   return { ...now, passed: [...new Set([...passed, ...passedBefore])], broken, failures };
 }
 
 async function measureBaseline(run: Run, request: TestRequest): Promise<ChangeTest> {
-  const { space, loaded, rendered, connections, change, postponed, unconfirmed } = request;
-  const api = await readyApi(connections, 0);
+  const { space, loaded, rendered, connections, change, postponed, unconfirmed, untouched, hasUnknown } = request;
+  const ready = await readyApi(connections, RETRY_SECONDS);
+  const api = { ...ready, ...retryingApi(ready, retryFor(RETRY_SECONDS, run.signal)) };
   const [found, program] = await Promise.all([readTestRecord(api), chooseTestProgram(api, loaded.cluster)]);
   // the record tells the next run to look for objects
   await (found ? deleteTestObjects(api) : writeTestRecord(api, NO_RECORD)).catch(ignoreProbeError);
@@ -154,7 +171,7 @@ async function measureBaseline(run: Run, request: TestRequest): Promise<ChangeTe
   const candidates = [...request.candidates, ...earlier.nodes.map((node) => [node])];
   const { nodes, checks } = await runFirstTests(run, tester, { candidates, earlier, seconds });
   const now = { change, nodes, broken: listBroken(request.problems), firstSights: Object.fromEntries(firstSights) };
-  const baseline = mergeBaseline(earlier, { ...now, unconfirmed }, checks);
+  const baseline = mergeBaseline(earlier, { ...now, unconfirmed, untouched, hasUnknown }, checks);
   await writeTestRecord(api, joinRecords(baseline, elsewhere)).catch(ignoreProbeError);
   const changed = {
     nodes: new Set<string>(),

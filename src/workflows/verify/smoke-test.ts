@@ -19,6 +19,8 @@ import { formatHostPort } from '../../kubernetes/addresses.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
+import { scaled } from '../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
 import type { HealthInput } from '../observe-health.ts';
 import { awaitVerdicts, isFailure, type Judge, type JudgedCheck } from './await-verdict.ts';
 import type { Check } from './verdict.ts';
@@ -88,11 +90,20 @@ async function updateProgram({ program, connections, loaded: { cluster } }: Smok
   return api ? chooseTestProgram(api, cluster) : program;
 }
 
+/** Seconds for which a read is repeated, because one failure must not turn the test off. */
+export const RETRY_SECONDS = scaled(10);
+
 /** The machine with its installed files, or why it cannot be read. */
 async function readMachine({ connections }: SmokeTester, node: string): Promise<ManagedNode | string> {
   const machine = findMachine(connections, node);
   if (!machine) return 'this run is not connected to the node';
-  return connections.observer.asFound(machine).catch((error: unknown) => errorTextOn(node, error));
+  let result: ManagedNode | string = '';
+  const look = async () => {
+    result = await connections.observer.asFound(machine).catch((error: unknown) => errorTextOn(node, error));
+    return checkResult(typeof result === 'string' ? [result] : []);
+  };
+  await waitFor(look, { seconds: RETRY_SECONDS, signal: connections.signal });
+  return result;
 }
 
 /** Runs the smoke test on a node, and deletes its objects. It stops after a part that calls for a rollback. @throws only if interrupted */
@@ -107,7 +118,7 @@ export async function runSmokeTest(tester: SmokeTester, judge: Judge, node: stri
       return await test(await connect({ ...tester, program }, machine, name));
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
-      return stopAt(steps, first, { ...failed(error.message), component: 'kube-apiserver' });
+      return stopAt(steps, first, { ...failed(error.message), component: 'kube-apiserver', isUnread: true });
     }
   };
   const checks: JudgedCheck[] = [];

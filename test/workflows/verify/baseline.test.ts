@@ -10,8 +10,16 @@ const start = (state: JudgedCheck['state']) => [
   { key: KEY, step: 'start', node: 'cp1', state, text: 'no' } as JudgedCheck,
 ];
 const killed = { change: 'bad', nodes: ['cp1'], passed: [KEY], broken: ['old'], failures: [] };
+const NOTHING = { ...killed, passed: [] };
 const recorded = { ...killed, change: '', passed: [], failures: [{ key: KEY, text: 'no', change: 'bad' }] };
-const now = (change: string) => ({ change, nodes: ['cp1'], broken: ['old', 'new'], unconfirmed: [] });
+const now = (change: string) => ({
+  change,
+  nodes: ['cp1'],
+  broken: ['old', 'new'],
+  unconfirmed: [],
+  untouched: [],
+  hasUnknown: false,
+});
 
 test('a resumed change is compared with the cluster before its first attempt', () => {
   expect(mergeBaseline(killed, now('bad'), start('failed'))).toMatchObject({ passed: [KEY], broken: ['old'] });
@@ -71,11 +79,27 @@ test('the first worker of each group is changed alone, and the others in paralle
 });
 
 test.each([
-  ['passes', 'passed', recorded, true],
-  ['accepts no pod', 'blocked', { ...killed, passed: [] }, false],
-  ['still has a recorded failure', 'failed', recorded, false],
-  ['was broken by a killed run', 'failed', killed, false],
-  ['fails for a reason that no run has caused', 'failed', { ...killed, passed: [] }, true],
-] as const)('whether a node that %s is enough as a canary', (_, state, earlier, expected) =>
-  expect(canBeCanary(start(state), earlier)).toBe(expected),
+  ['passes', 'start', 'passed', recorded, true],
+  ['accepts no pod', 'start', 'blocked', NOTHING, false],
+  ['starts no pod in time', 'start', 'failed', NOTHING, false],
+  ['still has a recorded failure', 'dns', 'failed', recorded, false],
+  ['was broken by a killed run', 'dns', 'failed', killed, false],
+  ['fails a later step, which no run has caused', 'dns', 'failed', NOTHING, true],
+] as const)('whether a node that %s is enough as a canary', (_, step, state, earlier, expected) =>
+  expect(canBeCanary([{ key: KEY, step, node: 'cp1', state, text: '' }], earlier)).toBe(expected),
 );
+
+test('a resumed change is not blamed for what has happened on a node that it had not reached', () => {
+  const broken = ['service-network,cp1,,', 'cp1 is down', 'service-network,cp2,,'];
+  expect(mergeBaseline(killed, { ...now('bad'), broken, untouched: ['CP1'] }, start('failed'))).toMatchObject({
+    passed: [],
+    failures: [],
+    broken: broken.slice(0, 2),
+  });
+});
+
+test('the recorded failure of a component ends only if all reads have succeeded', () => {
+  const earlier = { ...NOTHING, failures: [{ key: 'node,w1,,', text: 'no', change: 'bad' }] };
+  const count = (hasUnknown: boolean) => mergeBaseline(earlier, { ...now('bad'), hasUnknown }, []).failures.length;
+  expect([count(true), count(false)]).toEqual([1, 0]);
+});

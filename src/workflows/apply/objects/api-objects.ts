@@ -122,9 +122,9 @@ async function isNewCluster(input: ApiInput): Promise<boolean> {
   return !(await readObject(await readyApi(connections), CLUSTER_INFO_PATH, CLUSTER_INFO, retry));
 }
 
-/** The Deployment of CoreDNS is applied by the tasks in coredns.ts. */
+/** They are applied by the tasks in coredns.ts, just before their test: running pods reload the Corefile. */
 export const isCoreDns = ({ kind, name }: Pick<ClusterObject, 'kind' | 'name'>): boolean =>
-  kind === 'Deployment' && name === 'coredns';
+  (kind === 'Deployment' || kind === 'ConfigMap') && name === 'coredns';
 
 export const delivery = (input: ApiInput, objects: readonly ClusterObject[]): PlannedTask<ApiContext> => ({
   when: areObjectsDue,

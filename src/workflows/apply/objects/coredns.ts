@@ -16,16 +16,18 @@ const NETWORK_SECONDS = scaled(60);
 
 const PROXY = 'DaemonSet kube-system/kube-proxy';
 
-const deploymentIn = (input: ApiInput) => input.read.desiredObjects()?.objects.find(isCoreDns);
+const listObjects = (input: ApiInput) => input.read.desiredObjects()?.objects.filter(isCoreDns) ?? [];
+
+const findDeployment = (input: ApiInput) => listObjects(input).find(({ kind }) => kind === 'Deployment');
 
 /**
  * Creates a missing CoreDNS when kube-proxy and flannel work. Without kube-proxy, its first connection to the API would hang for 30 s.
  * Without flannel, its pods would get no network, and the kubelet would try again only after 10 s or more.
  */
 export const createCoreDns = apiTask((input) => {
-  const deployment = deploymentIn(input);
+  const deployment = findDeployment(input);
   if (!deployment) return undefined;
-  const planned = delivery(input, [deployment]);
+  const planned = delivery(input, listObjects(input));
   const run = async (context: ApiContext) => {
     const retry = retryFor(scaled(60), context.signal);
     if (await readObject(await changingApi(input), objectPath(deployment), objectName(deployment), retry)) return;
@@ -53,9 +55,9 @@ export async function awaitNetworkPods(input: ApiInput, { run, signal, readySeco
  * restarts on a node, the node's rules still lead to the old CoreDNS pods.
  */
 export const updateCoreDns = apiTask(async (input) => {
-  const deployment = deploymentIn(input);
+  const deployment = findDeployment(input);
   if (!deployment) return undefined;
-  const planned = delivery(input, [deployment]);
+  const planned = delivery(input, listObjects(input));
   const changes = (await input.read.objectDiff())?.changes ?? [];
   const restarts = (name: string) =>
     changes.some(({ object, fields }) => object === name && fields.some((field) => field.startsWith('spec.template')));

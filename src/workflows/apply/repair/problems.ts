@@ -112,10 +112,11 @@ export async function observeForPlan(input: TaskInput): Promise<PlannedHealth> {
 const CURRENT_MS = 5000;
 
 /** The problems of the plan, and those since then: the confirmation prompt may have waited for hours. */
-export async function currentProblems(input: TaskInput): Promise<readonly Problem[]> {
-  const { problems, at } = await input.read.health();
-  if (performance.now() - at < CURRENT_MS) return problems;
-  return [...problems, ...(await observeQuickly(input)).problems];
+export async function currentProblems(input: TaskInput): Promise<Pick<Observed, 'problems' | 'unknown'>> {
+  const planned = await input.read.health();
+  if (performance.now() - planned.at < CURRENT_MS) return planned;
+  const { problems, unknown } = await observeQuickly(input);
+  return { problems: [...planned.problems, ...problems], unknown };
 }
 
 export const causesIn = (problems: readonly Problem[]): readonly Problem[] =>

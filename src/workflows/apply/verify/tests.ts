@@ -1,10 +1,11 @@
-import { unlessRejected } from '../../../health/addons.ts';
+import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
 import { readTestRecord } from '../../../health/smoke-test/record.ts';
 import { anyApi } from '../../../operation/connections.ts';
 import type { NodeTests } from '../../../rollout/step.ts';
 import { isInProgress } from '../../../rollout/step.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
+import { scaled } from '../../../util/timeouts.ts';
 import { describeChecks } from '../../verify/await-verdict.ts';
 import { beginTest, endTest, forgetTest, rejectFailedChange, type TestRequest } from '../../verify/baseline.ts';
 import { listCandidates } from '../../verify/canaries.ts';
@@ -49,13 +50,15 @@ async function runBaseline(
   { run, times }: TaskContext,
   request: Pick<TestRequest, 'candidates' | 'postponed'>,
 ) {
-  const problems = await currentProblems(input);
+  const { problems, unknown } = await currentProblems(input);
   // without writes, nothing does its work
   if (problems.some(({ cause }) => cause === 'quota-exceeded')) return undefined;
   return beginTest(run, {
     ...input,
     ...request,
     problems,
+    hasUnknown: unknown.length > 0,
+    untouched: input.changing.filter(({ plan }) => !plan.unfinished).map(({ node }) => node.name),
     unconfirmed: input.changing.filter(({ plan }) => isInProgress(plan)).map(({ node }) => node.name),
     change: digestSettings(input),
     readySeconds: times.readySeconds,
@@ -104,7 +107,7 @@ export const testBeforeChange: Task = async (input) => {
 async function resumeTest(input: TaskInput, context: TaskContext) {
   if (!input.loaded.cluster.controlPlaneNodes.length) return undefined;
   const api = input.api && !input.changing.length ? input.api : await anyApi(input.connections);
-  const record = api && (await readTestRecord(api).catch(unlessRejected));
+  const record = api && (await readTestRecord(retryingApi(api, retryFor(scaled(30), context.signal))));
   if (!record) return undefined;
   if (input.skipWorkChecks) return void (await forgetTest(context.run, api));
   return context.run.step('repeating the smoke test', () =>

@@ -85,8 +85,13 @@ async function testNewPod({ api, own, run: { signal } }: PodRollout, pod: Pod): 
   if (!error) return PASSED;
   const text = targetOf(pod) ? `its pod on ${targetOf(pod)}: ${error.why}` : error.why;
   if (error.isStarting || (own.kind === 'Deployment' && NO_PLACE.test(error.why))) return delayed(text);
-  // one crash may be an accident
-  return { ...failed(text), ...(mirrorPodOf(pod).restarts > 1 && { seconds: 0 }) };
+  return failed(text);
+}
+
+/** One crash may be an accident. Later pods get more time, because a reboot of their node also restarts them. */
+async function testCanaryPod(job: PodRollout, pod: Pod): Promise<PodOutcome> {
+  const outcome = await testNewPod(job, pod);
+  return outcome.state === 'failed' && mirrorPodOf(pod).restarts > 1 ? { ...outcome, seconds: 0 } : outcome;
 }
 
 /** Someone may lift their policy or quota in time. */
@@ -115,7 +120,7 @@ async function testFirstPod(job: PodRollout, rollout: Rollout): Promise<PodOutco
     return admission.state === 'passed' ? failed(`it has no new pod${isDaemon ? ` on ${canary}` : ''}`) : admission;
   }
   const placed = pods.filter((pod) => isDaemon || !targetOf(pod) || ready.has(targetOf(pod)));
-  const outcomes = await Promise.all(placed.map((pod) => testNewPod(job, pod)));
+  const outcomes = await Promise.all(placed.map((pod) => testCanaryPod(job, pod)));
   const [first] = outcomes;
   // its old pod is gone, so the node must not be left waiting
   if (isDaemon && ready.has(canary) && first?.state === 'delayed')

@@ -2,7 +2,7 @@ import type { ApiClient } from '../../../../clients/api-client.ts';
 import { retryFor } from '../../../../clients/api-retry.ts';
 import { fixFor } from '../../../../health/causes/network.ts';
 import type { OwnWorkload } from '../../../../health/network/pods.ts';
-import { listReadyNodes, readRollout } from '../../../../health/work/rollout.ts';
+import { listReadyNodes, type Rollout, readRollout } from '../../../../health/work/rollout.ts';
 import { rolloutOf } from '../../../../health/workload-rollout.ts';
 import { isServing, nodeNameOf } from '../../../../kubernetes/objects.ts';
 import { applyOne } from '../../../../rollout/objects/server-side-apply.ts';
@@ -10,6 +10,7 @@ import type { PlanPart } from '../../../../rollout/plan/types.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
 import { listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../../../util/wait.ts';
 import { describeChecks, type JudgedCheck } from '../../../verify/await-verdict.ts';
 import { explainFailures, testNetworkChange } from '../../../verify/change-test.ts';
 import type { WorkloadChange } from '../../change.ts';
@@ -36,14 +37,35 @@ function describeRestarts(planned: readonly PlannedWorkload[]): PlanPart | undef
   return { label: 'restart', rows, summary: restarts.map((name) => `${name} restarts`), restarts, data: {} };
 }
 
+/** Seconds for the pod on a tested node to become ready again, after its kubelet has restarted. */
+const CANARY_SECONDS = scaled(30);
+
+const listServedNodes = (rollout: Rollout): readonly string[] =>
+  [...rollout.current, ...rollout.outdated].filter(isServing).map(nodeNameOf);
+
+/** The first new pod of a DaemonSet should be on a node of the smoke test. @returns undefined if the workload does not exist */
+async function awaitTestedPod(api: ApiClient, { signal }: ApiContext, own: OwnWorkload, tested: readonly string[]) {
+  let rollout: Rollout | undefined;
+  const look = async () => {
+    rollout = await readRollout(api, own);
+    const served = rollout && own.kind === 'DaemonSet' && tested.length ? listServedNodes(rollout) : [];
+    const isAwaited = served.length > 0 && !served.some((node) => tested.includes(node));
+    return checkResult(isAwaited ? [`${own.workload} on ${listed(tested)}`] : []);
+  };
+  await waitFor(look, { seconds: CANARY_SECONDS, signal });
+  return rollout;
+}
+
 /** @returns undefined if it has no pod that could break, or if its users replace its pods themselves */
 async function prepareChange(
   api: ApiClient,
-  { run, change }: ApiContext,
+  context: ApiContext,
   planned: PlannedWorkload,
 ): Promise<WorkloadChange | undefined> {
+  const { run, change } = context;
   const { own, digest, unfinished } = planned;
-  const rollout = await readRollout(api, own);
+  const tested = change.test?.baseline.nodes.map((node) => node.toLowerCase()) ?? [];
+  const rollout = await awaitTestedPod(api, context, own, unfinished ? [] : tested);
   if (!rollout) return undefined;
   const { paused, updateStrategy } = rollout.live.spec ?? {};
   const isManual = paused || updateStrategy?.type === 'OnDelete';
@@ -55,9 +77,7 @@ async function prepareChange(
     return undefined;
   }
   const ready = listReadyNodes(rollout);
-  const serving = [...rollout.current, ...rollout.outdated].filter(isServing).map(nodeNameOf);
-  const workingNodes = new Set([resumed?.canary ?? '', ...serving].filter((node) => ready.has(node)));
-  const tested = change.test?.baseline.nodes.map((node) => node.toLowerCase()) ?? [];
+  const workingNodes = new Set([resumed?.canary ?? '', ...listServedNodes(rollout)].filter((node) => ready.has(node)));
   const canary = [...tested, ...workingNodes].find((node) => workingNodes.has(node));
   if (canary === undefined) return undefined;
   const previous = resumed?.previous ?? (await readPreviousObjects(api, planned));
@@ -117,7 +137,14 @@ async function testFirstPod(input: ApiInput, context: ApiContext, workload: Work
   if (pending?.verdict === 'roll-back') return rejectChange(input, context, workload, [pending]);
   if (pending) return void change.undelivered.push(pending.text);
   const { test } = change;
-  const node = test?.baseline.nodes.find((name) => name.toLowerCase() === workload.canary) ?? test?.baseline.nodes[0];
+  // any node uses the new pod of CoreDNS, but only its own pod of a DaemonSet
+  const node = test?.baseline.nodes.find(
+    (name) => workload.own.kind === 'Deployment' || name.toLowerCase() === workload.canary,
+  );
+  if (test && !node)
+    run.note(
+      `not tested on ${workload.canary}: its new pod of ${workload.own.workload} runs, but the smoke test has not run there before`,
+    );
   const failures = test && node ? await testNetworkChange(test, node) : [];
   if (failures.length) return rejectChange(input, context, workload, failures);
   workload.isTested = true;
