@@ -52,6 +52,9 @@ export interface TestRequest extends TestedCluster {
 
 const NO_RECORD: TestRecord = { change: '', nodes: [], passed: [], broken: [], failures: [] };
 
+/** Enough for a second attempt. More would delay the repair of an API server that is down. */
+const UNREAD_SECONDS = 1;
+
 /** Only new objects need time, and reads that have failed. */
 const needsTime = ({ step, waitsFor = step, state, isUnread }: Check): boolean =>
   state === 'delayed' ||
@@ -80,7 +83,7 @@ async function runFirstTests(
     workedBefore: needsTime(check),
     ...{ isOnChangedNode: false, isPostponed: false, mustPass: false },
   });
-  const judge = { run, limitFor: () => seconds, describe };
+  const judge = { run, limitFor: ({ isUnread }: Check) => (isUnread ? UNREAD_SECONDS : seconds), describe };
   const tests = new Map<string, Promise<readonly JudgedCheck[]>>();
   const findCanary = async (nodes: readonly string[]) => {
     for (const node of nodes)
