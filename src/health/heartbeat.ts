@@ -11,13 +11,13 @@ export const readKubeletLease = (servers: readonly Pick<NodeClient, 'api'>[], no
   toFact(firstAnswer(servers, (api) => readLease(api, node, { seconds: 5 })));
 
 /** The renewals of a Lease since its kubelet was restarted. The first read may still show the last one of the old process. */
-export interface Renewals {
+export interface HeartbeatTracker {
   /** The different times that were read, in their order; '' for a Lease that did not exist. */
   readonly times: ReadonlySet<string>;
   add(lease: LeaseFact): KubeletVerdict;
 }
 
-export function trackRenewals(): Renewals {
+export function trackHeartbeats(): HeartbeatTracker {
   const times = new Set<string>();
   return {
     times,

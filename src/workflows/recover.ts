@@ -25,7 +25,7 @@ import { APPLY } from './apply/phases.ts';
 import { installMissingPackages, installNewPackages, upgradeInstalledPackages } from './apply/prepare/packages.ts';
 import { recordGeneration } from './apply/record/generation.ts';
 import type { Applied } from './apply/run-tasks.ts';
-import { always, replaceTasks, type Task, type TasksFor } from './apply/task.ts';
+import { always, type PhasesForCluster, replaceTasks, type Task } from './apply/task.ts';
 import { awaitFirstPods } from './apply/verify/pod-network.ts';
 import { verifyResult, withVerifiedRepair } from './apply/verify/result.ts';
 import { testAfterChange, testBeforeChange } from './apply/verify/tests.ts';
@@ -366,7 +366,7 @@ function discardUnlessRestorable(
 }
 
 /** Like `apply`, for a new etcd cluster that will get the data of a snapshot. @param sha256 of the snapshot */
-function emptyClusterTasks(sha256: string): TasksFor {
+function emptyClusterTasks(sha256: string): PhasesForCluster {
   // recorded on the nodes until the snapshot is restored
   const awaitRestore: Task = ({ connections }) => ({
     when: always,

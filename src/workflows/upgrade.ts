@@ -17,7 +17,7 @@ import { controlPlaneTask, updateControlPlane } from './apply/control-plane/upda
 import { APPLY } from './apply/phases.ts';
 import { installNewPackages, upgradeInstalledPackages } from './apply/prepare/packages.ts';
 import type { Applied } from './apply/run-tasks.ts';
-import { phase, replaceTasks, type Task, type TasksFor } from './apply/task.ts';
+import { type PhasesForCluster, phase, replaceTasks, type Task } from './apply/task.ts';
 import { applyChange, type Change, type ChangeInput, type CheckedChange, checkChange } from './change-cluster-file.ts';
 
 /** The newest known releases of the minor version in the cluster file and of the next one, if they are newer. */
@@ -173,7 +173,7 @@ function noDowngrade({ from }: EmulationEnd, but: string): BootstrapError {
 export const WITHOUT_PACKAGES = replaceTasks(APPLY, [installNewPackages], [upgradeInstalledPackages]);
 
 /** The tasks of each step of an upgrade: the first step already checks the machines for the last version. */
-export function stepTasks(way: readonly string[], keepsPackages: boolean): TasksFor {
+export function stepTasks(way: readonly string[], keepsPackages: boolean): PhasesForCluster {
   const last = parseVersion(way.at(-1) ?? '');
   const checks = 'error' in last ? checkUpgrade : checkUpgradeTo(last);
   return replaceTasks(keepsPackages ? WITHOUT_PACKAGES : APPLY, [checkUpgrade, checks]);
@@ -201,7 +201,7 @@ const rejectUntriedFinish: Task = ({ loaded }) => ({
 
 /** For a cluster file whose version the user may have edited. Planning throws `EmulationEnds`. */
 const guardEmulation =
-  (tasks: TasksFor): TasksFor =>
+  (tasks: PhasesForCluster): PhasesForCluster =>
   (cluster) => {
     if (cluster.isUpgradeFinished) return [phase('check', [rejectUntriedFinish]), ...tasks(cluster)];
     // a version from a command-line option cannot be kept in the cluster file

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { trackRenewals } from '../../src/health/heartbeat.ts';
+import { trackHeartbeats } from '../../src/health/heartbeat.ts';
 import { type HeartbeatEvidence, hasValidLease, judgeKubelet } from '../../src/health/verdicts/kubelet.ts';
 import { judgeNode, type NodeEvidence } from '../../src/health/verdicts/node.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
@@ -39,7 +39,7 @@ describe('a kubelet', () => {
   });
 
   test('reports after a restart only when its Lease differs from the first one that was read', () => {
-    const { add } = trackRenewals();
+    const { add } = trackHeartbeats();
     const kinds = [unread, renewed(10), renewed(10), unread, renewed(0)].map((lease) => add(lease).kind);
     expect(kinds).toEqual(['unknown', 'awaited', 'awaited', 'unknown', 'reporting']);
   });

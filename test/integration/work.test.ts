@@ -8,7 +8,7 @@ import type { Cluster } from '../../src/config/cluster.ts';
 import { diagnose } from '../../src/health/causes/diagnose.ts';
 import type { ManagedNode } from '../../src/health/managed-node.ts';
 import type { NodeClient } from '../../src/health/node-client.ts';
-import { testSystemPods } from '../../src/health/smoke-test/admission.ts';
+import { testDaemonSetAdmission } from '../../src/health/smoke-test/admission.ts';
 import { deleteTestObjects } from '../../src/health/smoke-test/objects.ts';
 import { generateTestName, testWorkload } from '../../src/health/smoke-test/workload.ts';
 import { checkClusterWork } from '../../src/health/work/work.ts';
@@ -54,7 +54,9 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
     const findings = await checkClusterWork({
       api,
       cluster,
-      controlPlane: [{ name: 'cp1', nodeName: 'cp1', agent: { containerLogs: async () => [] } } as unknown as ManagedNode],
+      controlPlane: [
+        { name: 'cp1', nodeName: 'cp1', agent: { containerLogs: async () => [] } } as unknown as ManagedNode,
+      ],
       state: stateOf(new Map([['cp1', client as unknown as NodeClient]])),
       signal,
     }).finally(() => api.close());
@@ -146,7 +148,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
   }
 
   test('find that the pods of kube-proxy would be rejected', async () => {
-    const admission = async () => (await testSystemPods(connectForTest(), cluster)).text;
+    const admission = async () => (await testDaemonSetAdmission(connectForTest(), cluster)).text;
     expect(await admission()).toBe('');
     const labels = { 'pod-security.kubernetes.io/enforce': 'restricted' };
     await send('PATCH', '/api/v1/namespaces/kube-system', { metadata: { labels } });

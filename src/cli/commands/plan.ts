@@ -17,7 +17,7 @@ import { planCluster } from '../../workflows/apply/apply.ts';
 import { APPLY, frozenTasks } from '../../workflows/apply/phases.ts';
 import { planDigest } from '../../workflows/apply/plan.ts';
 import { planThroughApi } from '../../workflows/apply/plan-through-api.ts';
-import type { TasksFor } from '../../workflows/apply/task.ts';
+import type { PhasesForCluster } from '../../workflows/apply/task.ts';
 import { planKeepingEmulation } from '../../workflows/upgrade.ts';
 import type { PLAN_OPTIONS } from '../definitions/change.ts';
 import type { Parsed } from '../option-table.ts';
@@ -50,7 +50,7 @@ function showPlan(found: Plan, unreached: readonly string[], { io, space }: Pick
   io.result({ ...planData(found), unreached }, () => planText(found, io, space.show(space.clusterFile)));
 }
 
-export const tasksFor = ({ tasks, frozen, allowOlder = false }: ApplyOptions): TasksFor =>
+export const tasksFor = ({ tasks, frozen, allowOlder = false }: ApplyOptions): PhasesForCluster =>
   tasks ?? (frozen ? frozenTasks({ allowOlder }) : APPLY);
 
 /** `plan` for a loaded cluster. */

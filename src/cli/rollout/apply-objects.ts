@@ -5,7 +5,7 @@ import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, secondsText, textsByName } from '../../util/text.ts';
 import { applyOnlyObjects, objectsChange, type PlannedObjects } from '../../workflows/apply/objects-only.ts';
-import type { TasksFor } from '../../workflows/apply/task.ts';
+import type { PhasesForCluster } from '../../workflows/apply/task.ts';
 import type { TextOptions } from '../io.ts';
 import { reportDiagnostics, reportError, wrap } from '../output/format.ts';
 import { objectLines, objectSummaries } from '../output/plan-text.ts';
@@ -14,7 +14,7 @@ import { openCluster } from '../workspace.ts';
 import { type ApplyOptions, bootSeconds, confirm, rejectIfCannotAsk } from './rollout-request.ts';
 
 /** `apply --objects`: connects only to the API, not to machines. */
-export async function objectsAlone(options: ApplyOptions, tasks: TasksFor, planFile?: string): Promise<number> {
+export async function objectsAlone(options: ApplyOptions, tasks: PhasesForCluster, planFile?: string): Promise<number> {
   rejectCombination(options, planFile);
   const { dryRun = false, yes } = options;
   // a dry run does not wait for the API, unless --timeout is set

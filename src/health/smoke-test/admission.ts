@@ -73,7 +73,7 @@ export async function testWorkloadAdmission(input: AdmissionInput, own: OwnWorkl
 }
 
 /** kube-proxy and flannel need privileges that the test pod does not have. @throws ProbeError */
-export async function testSystemPods(input: AdmissionInput, cluster: Cluster): Promise<Outcome> {
+export async function testDaemonSetAdmission(input: AdmissionInput, cluster: Cluster): Promise<Outcome> {
   const daemonSets = ownWorkloads(cluster).filter(({ kind }) => kind === 'DaemonSet');
   const outcomes = await Promise.all(daemonSets.map((own) => testWorkloadAdmission(input, own)));
   return outcomes.find(({ state }) => state !== 'passed') ?? PASSED;

@@ -6,7 +6,7 @@ import type { HttpClient } from '../../clients/https-client.ts';
 import { servedToClients } from '../../health/certificates/served.ts';
 import { healthFailure, kubeletProblem } from '../../health/component-health.ts';
 import { etcdReports } from '../../health/etcd-report.ts';
-import { type Renewals, readKubeletLease, trackRenewals } from '../../health/heartbeat.ts';
+import { type HeartbeatTracker, readKubeletLease, trackHeartbeats } from '../../health/heartbeat.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { type ComponentWithHealth, type EtcdLook, firstAnswer, type NodeClient } from '../../health/node-client.ts';
 import { runtimeOf } from '../../health/node-state.ts';
@@ -123,7 +123,7 @@ interface Memory extends Pick<StepExpectations, 'isFirstBoot'> {
   /** User-defined static pods that must be checked. */
   readonly changed: ReadonlySet<string>;
   /** Undefined if the kubelet is not restarted. */
-  readonly renewals?: Renewals | undefined;
+  readonly renewals?: HeartbeatTracker | undefined;
   /** `performance.now()` at the first of the consecutive checks in which the kubelet was healthy. */
   healthySince?: number | undefined;
   slow?: { readonly at: number; readonly seen: Slow };
@@ -164,7 +164,7 @@ export function liveObserver(
         restarts: restartsIn(await agent.pods()),
         stops,
         changed: new Set(changed),
-        renewals: heartbeat ? trackRenewals() : undefined,
+        renewals: heartbeat ? trackHeartbeats() : undefined,
       });
     },
     learn: (node, manifests) => nodeClientOf(node.name).learn(manifests),

@@ -1,5 +1,5 @@
 import { kubeletProblem } from '../../health/component-health.ts';
-import { type Renewals, trackRenewals } from '../../health/heartbeat.ts';
+import { type HeartbeatTracker, trackHeartbeats } from '../../health/heartbeat.ts';
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { type DesiredPod, desiredPods, kubeletHealthPort } from '../../health/pods/desired.ts';
 import {
@@ -145,7 +145,7 @@ export function workerChecks(
   let step: StepExpectations = { stops: [], changed: [], heartbeat: false };
   let stable: { readonly signature: string; readonly since: number } | undefined;
   let trusted: readonly string[] = [];
-  let renewals: Renewals | undefined;
+  let renewals: HeartbeatTracker | undefined;
   const measureStability = (signature: string): Stability => {
     if (stable?.signature !== signature) stable = { signature, since: performance.now() };
     const kubelet = step.heartbeat ? ['kubelet'] : [];
@@ -156,7 +156,7 @@ export function workerChecks(
     async begin(expectations) {
       step = expectations;
       stable = undefined;
-      renewals = step.heartbeat && (await isReporting(node, readLease)) ? trackRenewals() : undefined;
+      renewals = step.heartbeat && (await isReporting(node, readLease)) ? trackHeartbeats() : undefined;
       if (before || !concernsPods(step)) return;
       const [{ pods }, runs] = await Promise.all([agent.runtimePods(), agent.pods()]);
       before = { pods, runs };

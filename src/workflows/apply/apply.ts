@@ -23,10 +23,10 @@ import type { PlanRequest } from './input.ts';
 import { keepOnlyDifferences } from './phases.ts';
 import { type PlannedTasks, planDigest, planTasks } from './plan.ts';
 import { type Applied, type ApplyRequest, runTasks } from './run-tasks.ts';
-import type { TasksFor } from './task.ts';
+import type { PhasesForCluster } from './task.ts';
 
 export interface PlanClusterRequest extends PlanRequest, NodeSelection {
-  readonly tasks: TasksFor;
+  readonly tasks: PhasesForCluster;
   /** The certificates are rendered in memory, and taken from the nodes if those are newer. */
   readonly frozen?: boolean | undefined;
   /** A previous endpoint that is removed from the certificates. */

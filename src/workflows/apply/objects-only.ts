@@ -15,11 +15,11 @@ import { adaptToApiOnly } from './phases.ts';
 import { planApiTasks } from './plan.ts';
 import { addApiReaders } from './readers.ts';
 import { type ApplyRequest, runChanges, runPreparations } from './run-tasks.ts';
-import type { TasksFor } from './task.ts';
+import type { PhasesForCluster } from './task.ts';
 
 export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'space' | 'loaded' | 'confirm'> {
   /** Only those that need no machine are used. */
-  readonly tasks: TasksFor;
+  readonly tasks: PhasesForCluster;
   readonly dryRun: boolean;
   readonly gate?: string | undefined;
   /** Seconds for an API to become ready and all control-plane nodes to register, and then for each addon; 0 = check only once. */

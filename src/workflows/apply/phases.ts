@@ -19,12 +19,12 @@ import { prepareMachines } from './prepare/phase.ts';
 import { recordIdentity } from './record/phase.ts';
 import { repairNodes } from './repair/phase.ts';
 import type { AnyTask, Phase } from './task.ts';
-import { phase, replaceTasks, type TasksFor } from './task.ts';
+import { type PhasesForCluster, phase, replaceTasks } from './task.ts';
 import { verifyChange } from './verify/phase.ts';
 import { updateWorkers } from './workers/phase.ts';
 
 /** What `apply` does, in this order. */
-export const APPLY: TasksFor = ({ loadBalancer }) => [
+export const APPLY: PhasesForCluster = ({ loadBalancer }) => [
   checkRequest,
   prepareMachines,
   recordIdentity,
@@ -37,7 +37,7 @@ export const APPLY: TasksFor = ({ loadBalancer }) => [
 ];
 
 /** Adds the checks that `apply --objects` and `plan --kubeconfig` need instead of those on the nodes. */
-export function adaptToApiOnly(tasks: TasksFor, cluster: Cluster): readonly Phase[] {
+export function adaptToApiOnly(tasks: PhasesForCluster, cluster: Cluster): readonly Phase[] {
   // kube-vip takes a new address only after it has got its permissions
   const place = hasKubeVip(cluster) ? checkNewEndpoint : prePullImages;
   return replaceTasks(
@@ -48,7 +48,7 @@ export function adaptToApiOnly(tasks: TasksFor, cluster: Cluster): readonly Phas
 }
 
 /** `apply --frozen`, which writes only to those folders of the cluster directory that exist. */
-export function frozenTasks(options: { readonly allowOlder: boolean }): TasksFor {
+export function frozenTasks(options: { readonly allowOlder: boolean }): PhasesForCluster {
   const [commitBefore, commitAfter] = gitCommitTasks(options);
   return replaceTasks(
     APPLY,
@@ -58,7 +58,7 @@ export function frozenTasks(options: { readonly allowOlder: boolean }): TasksFor
   );
 }
 
-const DIFFERENCES: readonly AnyTask[] = [
+const TASKS_SHOWN_IF_OUTDATED: readonly AnyTask[] = [
   applyApiObjects,
   setLabelsAndTaints,
   removeKubeVipObjects,
@@ -73,6 +73,6 @@ export const keepOnlyDifferences = (phases: readonly Phase[]): readonly Phase[] 
   phases.map(({ name, tasks }) =>
     phase(
       name,
-      tasks.filter((task) => 'planNodes' in task || DIFFERENCES.includes(task)),
+      tasks.filter((task) => 'planNodes' in task || TASKS_SHOWN_IF_OUTDATED.includes(task)),
     ),
   );

@@ -46,7 +46,7 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
       const onHidden = (object: string) => void hidden.push(object);
       // missing in git if keys are not encrypted
       const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
-      const leaves = outdated ? undefined : await rejectChanges(nodesSeen, chosen, context);
+      const leaves = outdated ? undefined : await rejectHarmfulChanges(nodesSeen, chosen, context);
       const former = knowsFormer ? removedNodeNames(space, cluster) : leftControlPlane(cluster, context);
       const removed = await listRemovedNodes(api, former);
       const tasks = outdated ? keepOnlyDifferences(APPLY(cluster)) : adaptToApiOnly(APPLY, cluster);
@@ -106,7 +106,7 @@ function nodeFromApi(fileSet: NodeFiles, context: ReaderContext) {
  * Rejects changes that would break a running cluster. @returns the emulation that would end, if `apply` would keep it
  * @throws BootstrapError `refused`
  */
-async function rejectChanges(
+async function rejectHarmfulChanges(
   nodes: readonly SeenNode[],
   chosen: ReadonlySet<string>,
   { view }: ReaderContext,

@@ -92,7 +92,7 @@ async function undoChange(input: TaskInput, context: TaskContext, test: ChangeTe
   if (!hasMore) return describeRetest([], await retest());
   const isLocal = failures.every(({ node, step }) => node !== undefined && (step || !earlier.includes(node)));
   if (isLastStepUndone && isLocal && !(await retest()).length) {
-    if (listUnchanged(input, context).length) await restoreSettings(input, context).catch(unlessRejected);
+    if (listUnchanged(input, context).length) await restoreSettingsObjects(input, context).catch(unlessRejected);
     return describeRetest(earlier.length ? [`not rolled back, because the tests pass: ${earlier.join(', ')}`] : [], []);
   }
   const { lines, isComplete, isRejected } = await rollBackAll(input, context, describeChecks(failures)[0] ?? '');
@@ -128,7 +128,7 @@ async function rollBackAll(input: TaskInput, context: TaskContext, why: string):
   });
   const nodes = await rollBackNodes(input, context, why, revertFirst);
   if (nodes.isRejected) return nodes;
-  if (nodes.isComplete) await restoreSettings(input, context).catch(unlessRejected);
+  if (nodes.isComplete) await restoreSettingsObjects(input, context).catch(unlessRejected);
   // the API may work again
   const lines = [...(first ?? (await workloads())), ...nodes.lines];
   return { lines, isComplete: nodes.isComplete && !context.change.workloads.size };
@@ -209,7 +209,7 @@ export async function readSettings(input: TaskInput, plan: Plan): Promise<readon
   return (await Promise.all(found)).flat();
 }
 
-async function restoreSettings(input: TaskInput, { run, results, change }: TaskContext): Promise<void> {
+async function restoreSettingsObjects(input: TaskInput, { run, results, change }: TaskContext): Promise<void> {
   const objects = change.previousSettings?.filter((each) => results.objects.includes(objectName(each))) ?? [];
   if (objects.length) await deliverObjects(run, await changingApi(input), { objects, nodes: [] });
 }

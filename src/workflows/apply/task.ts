@@ -80,13 +80,16 @@ export interface Phase {
 export const phase = (name: Phase['name'], tasks: readonly AnyTask[]): Phase => ({ name, tasks });
 
 /** The phases of a command, whose order may depend on the cluster. */
-export type TasksFor = (cluster: Cluster) => readonly Phase[];
+export type PhasesForCluster = (cluster: Cluster) => readonly Phase[];
 
 /** The same phases, with a list of tasks in the place of each task. */
 export const mapTasks = (phases: readonly Phase[], replace: (task: AnyTask) => readonly AnyTask[]): readonly Phase[] =>
   phases.map((each) => ({ ...each, tasks: each.tasks.flatMap(replace) }));
 
 /** @param replacements a task, followed by those that replace it */
-export function replaceTasks(list: TasksFor, ...replacements: readonly (readonly AnyTask[])[]): TasksFor {
+export function replaceTasks(
+  list: PhasesForCluster,
+  ...replacements: readonly (readonly AnyTask[])[]
+): PhasesForCluster {
   return (cluster) => mapTasks(list(cluster), (task) => replacements.find(([old]) => old === task)?.slice(1) ?? [task]);
 }

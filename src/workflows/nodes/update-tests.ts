@@ -4,7 +4,7 @@ import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { observeInstalledCluster } from '../observe-health.ts';
 import type { JudgedCheck } from '../verify/await-verdict.ts';
-import { beginTest, endTest, rejectFailedChange, type TestRequest } from '../verify/baseline.ts';
+import { type BaselineRequest, beginTest, endTest, rejectFailedChange } from '../verify/baseline.ts';
 import { listCandidates } from '../verify/canaries.ts';
 import { explainFailures, testCluster, testNode } from '../verify/change-test.ts';
 import type { TestedCluster } from '../verify/smoke-test.ts';
@@ -28,7 +28,7 @@ export async function beginUpdateTests(
   run: Run,
   cluster: TestedCluster,
   machines: readonly ManagedNode[],
-  { readySeconds, untouched }: Pick<TestRequest, 'readySeconds' | 'untouched'>,
+  { readySeconds, untouched }: Pick<BaselineRequest, 'readySeconds' | 'untouched'>,
 ): Promise<UpdateTests | undefined> {
   const candidates = listCandidates(machines.map((machine) => ({ machine, kind: '' })));
   const test = await run.step('smoke test before the change', async () => {

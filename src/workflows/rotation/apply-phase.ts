@@ -20,7 +20,7 @@ import { planTasks } from '../apply/plan.ts';
 import { prePullPodImages } from '../apply/prepare/images.ts';
 import { recordGeneration } from '../apply/record/generation.ts';
 import { runTasks } from '../apply/run-tasks.ts';
-import type { Task, TasksFor } from '../apply/task.ts';
+import type { PhasesForCluster, Task } from '../apply/task.ts';
 import { updateWorkerNodes } from '../apply/workers/update.ts';
 import { uploadDirectoryAfterChange } from '../backup/tasks.ts';
 import { withoutEarlyChecks } from '../desired/kubelet-certificates.ts';
@@ -52,7 +52,7 @@ const rejectDownControlPlane: Task = () => ({
 });
 
 /** What each phase of a rotation does, in this order. */
-const PHASE: ReturnType<TasksFor> = [
+const PHASE: ReturnType<PhasesForCluster> = [
   { name: 'check', tasks: [rejectDownControlPlane] },
   { name: 'prepare', tasks: [prePullPodImages] },
   // before the nodes take snapshots that need the new keys

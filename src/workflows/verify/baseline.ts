@@ -32,7 +32,7 @@ import { type Check, listBroken } from './verdict.ts';
 
 /** Finds out what works before a change, and keeps that in the API until the change has passed its tests. */
 
-export interface TestRequest extends TestedCluster {
+export interface BaselineRequest extends TestedCluster {
   /** A digest of the desired settings. */
   readonly change: string;
   /** See `listCandidates`. */
@@ -56,7 +56,7 @@ const NO_RECORD: TestRecord = { change: '', nodes: [], passed: [], broken: [], f
 const UNREAD_SECONDS = 1;
 
 /** Only new objects need time, and reads that have failed. */
-const needsTime = ({ step, waitsFor = step, state, isUnread }: Check): boolean =>
+const isWorthWaitingFor = ({ step, waitsFor = step, state, isUnread }: Check): boolean =>
   state === 'delayed' ||
   isUnread === true ||
   (waitsFor !== 'admission' && WORKLOAD_STEPS.some((each) => each === waitsFor));
@@ -77,10 +77,10 @@ export function canBeCanary(checks: readonly Check[], earlier: TestRecord): bool
 async function runFirstTests(
   run: Run,
   tester: SmokeTester,
-  { candidates, earlier, seconds }: Pick<TestRequest, 'candidates'> & { earlier: TestRecord; seconds: number },
+  { candidates, earlier, seconds }: Pick<BaselineRequest, 'candidates'> & { earlier: TestRecord; seconds: number },
 ) {
   const describe: Judge['describe'] = (check) => ({
-    workedBefore: needsTime(check),
+    workedBefore: isWorthWaitingFor(check),
     ...{ isOnChangedNode: false, isPostponed: false, mustPass: false },
   });
   const judge = { run, limitFor: ({ isUnread }: Check) => (isUnread ? UNREAD_SECONDS : seconds), describe };
@@ -135,7 +135,7 @@ const joinRecords = (own: TestRecord, other: TestRecord): TestRecord => ({
 /** Combines what works now with what an earlier run has left. Pure. */
 export function mergeBaseline(
   earlier: TestRecord,
-  request: Omit<TestRecord, 'passed' | 'failures'> & Pick<TestRequest, 'unconfirmed' | 'untouched' | 'hasUnknown'>,
+  request: Omit<TestRecord, 'passed' | 'failures'> & Pick<BaselineRequest, 'unconfirmed' | 'untouched' | 'hasUnknown'>,
   checks: readonly JudgedCheck[],
 ): TestRecord {
   const { unconfirmed, untouched, hasUnknown, ...now } = request;
@@ -160,7 +160,7 @@ export function mergeBaseline(
   return { ...now, passed: [...new Set([...passed, ...passedBefore])], broken, failures };
 }
 
-async function measureBaseline(run: Run, request: TestRequest): Promise<ChangeTest> {
+async function measureBaseline(run: Run, request: BaselineRequest): Promise<ChangeTest> {
   const { space, loaded, rendered, connections, change, postponed, unconfirmed, untouched, hasUnknown } = request;
   const ready = await readyApi(connections, RETRY_SECONDS);
   const api = { ...ready, ...retryingApi(ready, retryFor(RETRY_SECONDS, run.signal)) };
@@ -190,7 +190,7 @@ async function measureBaseline(run: Run, request: TestRequest): Promise<ChangeTe
 }
 
 /** @returns undefined if the API does not work, which may be what the change repairs */
-export async function beginTest(run: Run, request: TestRequest): Promise<ChangeTest | undefined> {
+export async function beginTest(run: Run, request: BaselineRequest): Promise<ChangeTest | undefined> {
   try {
     return await measureBaseline(run, request);
   } catch (error) {

@@ -15,7 +15,7 @@ import { scaled } from '../../util/timeouts.ts';
 import { observeInstalledCluster } from '../observe-health.ts';
 import { awaitVerdicts, describeChecks, isFailure, type Judge, type JudgedCheck } from './await-verdict.ts';
 import { findMachine, parseTestedNode, runSmokeTest, type SmokeTester, testEndpoint } from './smoke-test.ts';
-import { type Check, findFailedPeers, findNewFailures, isChanged, toCheck } from './verdict.ts';
+import { type Check, findFailedPeers, findNewFailures, isInScope, toCheck } from './verdict.ts';
 
 /** The tests of one change. Each function here returns the checks that have failed, and changes no node. */
 export interface ChangeTest extends SmokeTester {
@@ -59,7 +59,7 @@ function createJudge(test: ChangeTest, moment: Moment): Judge {
     workedBefore: step ? baseline.passed.includes(key) : !baseline.broken.includes(key),
     // an API server calls webhooks through the pod network
     isOnChangedNode:
-      component === 'kube-apiserver' ? changed.hasApiServer || changed.hasNetwork : isChanged(changed, node),
+      component === 'kube-apiserver' ? changed.hasApiServer || changed.hasNetwork : isInScope(changed, node),
     isPostponed: moment === 'midway' && step !== undefined && postponed.includes(step),
     mustPass: moment === 'end' && baseline.failures.some((each) => each.key === key),
   });
@@ -73,7 +73,7 @@ function createJudge(test: ChangeTest, moment: Moment): Judge {
   return { run, limitFor, describe, readFailedPeers };
 }
 
-const UNKNOWN_KEY = 'unknown';
+const FAILED_READS_KEY = 'unknown';
 
 /** Prints each step that cannot be tested, once. */
 export function reportUntested({ run, reported }: ChangeTest, checks: readonly JudgedCheck[]): void {
@@ -83,7 +83,7 @@ export function reportUntested({ run, reported }: ChangeTest, checks: readonly J
     const titles = [...new Set(same.flatMap(({ step }) => (step ? STEP_TITLES[step] : [])))];
     const nodes = [...new Set(same.flatMap(({ key }) => parseTestedNode(key) ?? []))];
     if (titles.length) run.note(`not tested${nodes.length ? ` on ${listed(nodes)}` : ''}: ${listed(titles)}: ${text}`);
-    if (same.some(({ key }) => key === UNKNOWN_KEY)) run.note(`not tested: ${text}`);
+    if (same.some(({ key }) => key === FAILED_READS_KEY)) run.note(`not tested: ${text}`);
   }
 }
 
@@ -93,7 +93,7 @@ function reportPassed({ run }: ChangeTest, checks: readonly JudgedCheck[]): void
 }
 
 /** Runs tests one at a time, until one calls for a rollback. */
-async function runInOrder(test: ChangeTest, parts: readonly (() => Promise<readonly JudgedCheck[]>)[]) {
+async function runUntilRollback(test: ChangeTest, parts: readonly (() => Promise<readonly JudgedCheck[]>)[]) {
   const failures: JudgedCheck[] = [];
   for (const part of parts) {
     const checks = await part();
@@ -113,7 +113,10 @@ function awaitComponents(test: ChangeTest, judge: Judge, read: (state: ClusterSt
   return awaitVerdicts(judge, async () => {
     const state = newClusterState(test.connections);
     const checks = await read(state);
-    return [...checks, ...state.listUnknown().map((text) => ({ key: UNKNOWN_KEY, node: undefined, ...delayed(text) }))];
+    return [
+      ...checks,
+      ...state.listUnknown().map((text) => ({ key: FAILED_READS_KEY, node: undefined, ...delayed(text) })),
+    ];
   });
 }
 
@@ -134,7 +137,7 @@ async function readNodeProblems(test: ChangeTest, { machine, restarted }: NodeCh
   // the steps of the smoke test fail without it
   if (!api) return [];
   const input = { ...connections, state, cluster: loaded.cluster, api };
-  const earlier = baseline.nodes.filter((name) => name !== machine.name && isChanged(changed, name));
+  const earlier = baseline.nodes.filter((name) => name !== machine.name && isInScope(changed, name));
   const found = await Promise.all([
     checkKubeletWork(input, machine),
     // their machines may have failed since
@@ -171,7 +174,7 @@ export function testNode(test: ChangeTest, change: NodeChange, moment: Moment = 
     await pause(Math.max(0, began + PRESSURE_MS - performance.now()), run.signal);
     return checkComponents();
   };
-  return runInOrder(test, [
+  return runUntilRollback(test, [
     checkComponents,
     ...(isControlPlane ? [() => awaitVerdicts(judge, () => testEndpoint(test))] : []),
     ...(isCanary ? [() => runSmokeTest(test, judge, machine.name)] : []),
@@ -183,7 +186,7 @@ export function testNode(test: ChangeTest, change: NodeChange, moment: Moment = 
 export function testNetworkChange(test: ChangeTest, node: string): Promise<Failures> {
   test.changed.nodes.add(node.toLowerCase());
   test.changed.hasNetwork = true;
-  return runInOrder(test, [() => runSmokeTest(test, createJudge(test, 'midway'), node)]);
+  return runUntilRollback(test, [() => runSmokeTest(test, createJudge(test, 'midway'), node)]);
 }
 
 /** @param awaited the keys of problems that count although they are old */
@@ -195,7 +198,7 @@ function testEverything(test: ChangeTest, judge: Judge, nodes: readonly string[]
       .map((each) => ({ ...toCheck(each), seconds: undefined }));
     return [...findFailedComponents(test, problems).filter(({ key }) => !awaited.includes(key)), ...old];
   };
-  return runInOrder(test, [
+  return runUntilRollback(test, [
     () => awaitVerdicts(judge, () => testEndpoint(test)),
     async () => (await Promise.all(nodes.map((node) => runSmokeTest(test, judge, node)))).flat(),
     () => awaitComponents(test, judge, readComponents),
@@ -207,7 +210,7 @@ export function testCluster(test: ChangeTest, moment: Moment): Promise<Failures>
   const { nodes, failures } = test.baseline;
   const recorded = moment === 'end' ? failures.map(({ key }) => key) : [];
   const due = nodes.filter(
-    (node) => isChanged(test.changed, node) || recorded.some((key) => parseTestedNode(key) === node),
+    (node) => isInScope(test.changed, node) || recorded.some((key) => parseTestedNode(key) === node),
   );
   return testEverything(test, createJudge(test, moment), due, recorded);
 }

@@ -3,7 +3,7 @@ import { unlessRejected } from '../../health/addons.ts';
 import { probeEndpoint } from '../../health/endpoints/reach.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { firstAnswer } from '../../health/node-client.ts';
-import { testSystemPods, testWebhooks } from '../../health/smoke-test/admission.ts';
+import { testDaemonSetAdmission, testWebhooks } from '../../health/smoke-test/admission.ts';
 import { NODE_NETWORK_STEPS, testNodeNetwork } from '../../health/smoke-test/network.ts';
 import { deleteTestObjects, type TestProgram } from '../../health/smoke-test/objects.ts';
 import type { FirstSight } from '../../health/smoke-test/record.ts';
@@ -69,7 +69,7 @@ async function connect(tester: SmokeTester, machine: ManagedNode, name: string):
 }
 
 async function testAdmission(input: WorkloadTestInput): Promise<readonly StepResult[]> {
-  const [systemPods, webhooks] = await Promise.all([testSystemPods(input, input.cluster), testWebhooks(input)]);
+  const [systemPods, webhooks] = await Promise.all([testDaemonSetAdmission(input, input.cluster), testWebhooks(input)]);
   return [
     { step: 'system-pods', ...systemPods, component: 'kube-apiserver' },
     { step: 'webhooks', ...webhooks, component: 'kube-apiserver' },

@@ -49,14 +49,15 @@ export const judgeCheck = (facts: CheckFacts): Verdict =>
   RULES.find(([applies]) => applies(facts))?.[1] ?? 'not-tested';
 
 /** What a run has changed so far. Nodes have their names in the API. */
-export interface Changed {
+export interface ChangeScope {
   readonly nodes: ReadonlySet<string>;
   readonly hasControlPlane: boolean;
   /** The nodes with new eviction thresholds or reservations. Otherwise, pressure comes from users' pods. */
   readonly thresholds: ReadonlySet<string>;
 }
 
-export const isChanged = ({ nodes, hasControlPlane }: Changed, node: string | undefined): boolean =>
+/** @param node undefined for the control plane as a whole */
+export const isInScope = ({ nodes, hasControlPlane }: ChangeScope, node: string | undefined): boolean =>
   node === undefined ? hasControlPlane : nodes.has(node.toLowerCase());
 
 /** A node under pressure accepts no pods. */
@@ -90,18 +91,18 @@ export const toCheck = (problem: Problem): Check => ({
  * The failures of our own components that new settings can explain. Old problems and those of unchanged nodes are left out first, so that
  * they do not hide a new one as its supposed cause.
  */
-export function findNewFailures(problems: readonly Problem[], broken: ReadonlySet<string>, changed: Changed) {
+export function findNewFailures(problems: readonly Problem[], broken: ReadonlySet<string>, changed: ChangeScope) {
   const candidates = problems.filter((problem) => {
     const { key, node, cause } = problem;
     if (broken.has(key) || broken.has(keyOfNode(problem))) return false;
-    return isChanged(cause === 'node-pressure' ? { ...changed, nodes: changed.thresholds } : changed, node);
+    return isInScope(cause === 'node-pressure' ? { ...changed, nodes: changed.thresholds } : changed, node);
   });
   return diagnose(candidates).filter((each) => !each.causedBy && each.isOfSettings && isBreaking(each));
 }
 
 /** The unchanged nodes to which no pod can connect, whatever the run has changed. */
-export function findFailedPeers(problems: readonly Problem[], changed: Changed): ReadonlySet<string> {
-  const isUnchanged = (node: string) => !isChanged(changed, node);
+export function findFailedPeers(problems: readonly Problem[], changed: ChangeScope): ReadonlySet<string> {
+  const isUnchanged = (node: string) => !isInScope(changed, node);
   const suspects = problems.flatMap((problem) => {
     if (problem.cause !== 'packets-lost')
       return stopsNode(problem) || problem.code === 'pod-network' ? (problem.node ?? []) : [];

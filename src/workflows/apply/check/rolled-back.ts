@@ -8,7 +8,7 @@ import { listed } from '../../../util/text.ts';
 import type { ChangingNode, PlanRequest, TaskInput } from '../input.ts';
 import { lockObjects } from '../objects/api-objects.ts';
 import { revertedRuntimes } from '../prepare/package-changes.ts';
-import type { Task, TasksFor } from '../task.ts';
+import type { PhasesForCluster, Task } from '../task.ts';
 import { replaceTasks } from '../task.ts';
 
 /** The reasons for a rollback that are not the fault of the revision, with the words that earlier releases record for them. */
@@ -60,5 +60,5 @@ async function describeRepeatedChange({ surveyed }: TaskInput, { node, plan }: C
 }
 
 /** Makes a command reject a change that was rolled back before, unless the user has passed `--retry`. */
-export const requireRetry = (tasks: TasksFor, { retry }: Pick<PlanRequest, 'retry'>): TasksFor =>
+export const requireRetry = (tasks: PhasesForCluster, { retry }: Pick<PlanRequest, 'retry'>): PhasesForCluster =>
   retry ? tasks : replaceTasks(tasks, [lockObjects, lockObjects, rejectRolledBack]);

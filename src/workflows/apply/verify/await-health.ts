@@ -27,7 +27,7 @@ interface FinalHealth {
 /** Seconds for the consequences of a repaired cause to end, such as a Node that is not ready. */
 const RECOVERY_SECONDS = scaled(40);
 
-const identifyProblem = ({ cause, node, component }: Problem): string => [cause, node, component].join();
+const buildProblemKey = ({ cause, node, component }: Problem): string => [cause, node, component].join();
 
 /** A pod that the kubelet has not reported yet works if its process responds. */
 function findUnhealthy({ machines, connections }: TaskInput, { problems, nodes }: Observed): readonly Problem[] {
@@ -66,20 +66,20 @@ export async function awaitHealth(input: TaskInput, context: TaskContext): Promi
 function mayDisappear({ change }: TaskContext, cause: Problem, firstSeen: Map<string, number>): boolean {
   const attempts = [...change.repairs.results.values()].filter(({ repair }) => repair.problem.key === cause.key);
   if (attempts.some(({ outcome }) => outcome === 'did-not-help' || outcome === 'skipped')) return false;
-  const since = getOrCreate(firstSeen, identifyProblem(cause), () => performance.now());
+  const since = getOrCreate(firstSeen, buildProblemKey(cause), () => performance.now());
   return cause.isTransient || performance.now() - since < RECOVERY_SECONDS * 1000;
 }
 
 /** Waits until the repairs have taken effect. They can uncover further repairs, each of which starts the wait again. */
 export async function awaitRepairs(input: TaskInput, context: TaskContext, goal: Goal): Promise<FinalHealth> {
   const runFollowUps = await finishingRepairs(input, context);
-  const unrepaired = new Set(goal.unrepaired.map(identifyProblem));
+  const unrepaired = new Set(goal.unrepaired.map(buildProblemKey));
   const firstSeen = new Map<string, number>();
   let result: FinalHealth | undefined;
   const findAwaited = async () => {
     const observed = await observeThoroughly(input);
     const problems = selectUrgentProblems(observed.problems, { withTransient: true });
-    const unexpected = problems.filter((each) => !unrepaired.has(identifyProblem(each.causedBy ?? each)));
+    const unexpected = problems.filter((each) => !unrepaired.has(buildProblemKey(each.causedBy ?? each)));
     result = undefined;
     if (await runFollowUps(observed.problems, unexpected)) return [];
     result = { problems, unhealthy: goal.mustBeHealthy ? findUnhealthy(input, observed) : [] };

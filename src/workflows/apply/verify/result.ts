@@ -8,7 +8,7 @@ import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import { endRepairs } from '../repair/follow-ups.ts';
 import { causesIn, observeQuickly, rejectIfDown, selectUrgentProblems } from '../repair/problems.ts';
-import { always, type PlannedTask, replaceTasks, type Task, type TasksFor } from '../task.ts';
+import { always, type PhasesForCluster, type PlannedTask, replaceTasks, type Task } from '../task.ts';
 import type { Goal } from './await-health.ts';
 import { awaitHealth, awaitRepairs } from './await-health.ts';
 
@@ -81,7 +81,8 @@ export const verifyResult: Task = (input) => planResultCheck(input, { mustBeHeal
 /** The same for a command that repairs. */
 export const verifyRepaired: Task = (input) => planResultCheck(input, { mustBeHealthy: true });
 
-export const withVerifiedRepair = (tasks: TasksFor): TasksFor => replaceTasks(tasks, [verifyResult, verifyRepaired]);
+export const withVerifiedRepair = (tasks: PhasesForCluster): PhasesForCluster =>
+  replaceTasks(tasks, [verifyResult, verifyRepaired]);
 
 /** A pipeline that retries must not succeed only because the failed revision could not be rolled back. */
 function rejectFailedRevisions({ surveyed, chosen, changing }: TaskInput, problems: readonly Problem[]): void {

@@ -7,7 +7,7 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { describeChecks } from '../../verify/await-verdict.ts';
-import { beginTest, endTest, forgetTest, rejectFailedChange, type TestRequest } from '../../verify/baseline.ts';
+import { type BaselineRequest, beginTest, endTest, forgetTest, rejectFailedChange } from '../../verify/baseline.ts';
 import { listCandidates } from '../../verify/canaries.ts';
 import { explainFailures, type NodeChange, testCluster, testNode } from '../../verify/change-test.ts';
 import type { Change } from '../change.ts';
@@ -48,7 +48,7 @@ export function createNodeTests(change: Change, nodes: readonly NodeChange[]): N
 async function runBaseline(
   input: TaskInput,
   { run, times }: TaskContext,
-  request: Pick<TestRequest, 'candidates' | 'postponed'>,
+  request: Pick<BaselineRequest, 'candidates' | 'postponed'>,
 ) {
   const { problems, unknown } = await currentProblems(input);
   // without writes, nothing does its work

@@ -23,7 +23,7 @@ import { awaitVerdicts, type JudgedCheck, PATIENCE_SECONDS } from '../../../veri
 import type { Check } from '../../../verify/verdict.ts';
 
 /** Replaces and watches the pods of a workload whose objects have changed. */
-export interface PodRollout {
+export interface PodRolloutInput {
   readonly run: Run;
   readonly api: ApiClient;
   readonly own: OwnWorkload;
@@ -35,14 +35,16 @@ export interface PodRollout {
   readonly readySeconds: number;
 }
 
-/** Seconds after which a DaemonSet that progresses is left to Kubernetes. Also the least time for each of its pods. */
-const ROLLOUT_SECONDS = scaled(90);
+/** Seconds after which a DaemonSet that progresses is left to Kubernetes. */
+const HANDOFF_SECONDS = scaled(90);
+/** Each new pod gets at least this time to start. */
+const MIN_START_SECONDS = scaled(90);
 
 type PodOutcome = Outcome & Pick<Check, 'seconds'>;
 
 /** The time starts again whenever another pod is replaced. @returns the check that ends the wait */
 async function awaitOutcome(
-  job: PodRollout,
+  job: PodRolloutInput,
   judge: (rollout: Rollout) => Promise<PodOutcome>,
 ): Promise<JudgedCheck | undefined> {
   const { run, api, own, readySeconds } = job;
@@ -61,7 +63,7 @@ async function awaitOutcome(
       throw error;
     });
     const { state, text } = outcome;
-    const seconds = state === 'failed' ? PATIENCE_SECONDS : Math.max(ROLLOUT_SECONDS, readySeconds);
+    const seconds = state === 'failed' ? PATIENCE_SECONDS : Math.max(MIN_START_SECONDS, readySeconds);
     return [
       {
         seconds,
@@ -80,7 +82,7 @@ async function awaitOutcome(
 /** Cordons and full nodes are not the fault of the new template. They do not stop the pods of a DaemonSet. */
 const NO_PLACE = /^not scheduled: .*(were unschedulable|Too many pods|Insufficient)/;
 
-async function testNewPod({ api, own, run: { signal } }: PodRollout, pod: Pod): Promise<PodOutcome> {
+async function testNewPod({ api, own, run: { signal } }: PodRolloutInput, pod: Pod): Promise<PodOutcome> {
   const error = await errorOf({ api, signal, settleMs: SETTLE_MS }, pod);
   if (!error) return PASSED;
   const text = targetOf(pod) ? `its pod on ${targetOf(pod)}: ${error.why}` : error.why;
@@ -89,26 +91,26 @@ async function testNewPod({ api, own, run: { signal } }: PodRollout, pod: Pod): 
 }
 
 /** One crash may be an accident. Later pods get more time, because a reboot of their node also restarts them. */
-async function testCanaryPod(job: PodRollout, pod: Pod): Promise<PodOutcome> {
+async function testCanaryPod(job: PodRolloutInput, pod: Pod): Promise<PodOutcome> {
   const outcome = await testNewPod(job, pod);
   return outcome.state === 'failed' && mirrorPodOf(pod).restarts > 1 ? { ...outcome, seconds: 0 } : outcome;
 }
 
 /** Someone may lift their policy or quota in time. */
-async function testAdmission({ api, own, run: { signal } }: PodRollout): Promise<Outcome> {
+async function testAdmission({ api, own, run: { signal } }: PodRolloutInput): Promise<Outcome> {
   const outcome = await testWorkloadAdmission({ api, otherApis: [], signal }, own);
   return outcome.state === 'blocked' ? delayed(outcome.text) : outcome;
 }
 
 /** Only deletes it if its successor would be admitted. */
-async function replacePod(job: PodRollout, pod: Pod): Promise<Outcome> {
+async function replacePod(job: PodRolloutInput, pod: Pod): Promise<Outcome> {
   const admission = await testAdmission(job);
   if (admission.state !== 'passed') return admission;
   if (!isTerminating(pod)) await job.api.delete(PATHS.pods.named(job.own.namespace, nameOf(pod)));
   return delayed(`its old pod on ${targetOf(pod)} is terminating`);
 }
 
-async function testFirstPod(job: PodRollout, rollout: Rollout): Promise<PodOutcome> {
+async function testFirstPod(job: PodRolloutInput, rollout: Rollout): Promise<PodOutcome> {
   const { own, canary } = job;
   const ready = listReadyNodes(rollout);
   const isDaemon = own.kind === 'DaemonSet';
@@ -124,23 +126,23 @@ async function testFirstPod(job: PodRollout, rollout: Rollout): Promise<PodOutco
   const [first] = outcomes;
   // its old pod is gone, so the node must not be left waiting
   if (isDaemon && ready.has(canary) && first?.state === 'delayed')
-    return { ...failed(first.text), seconds: Math.max(ROLLOUT_SECONDS, job.readySeconds) };
+    return { ...failed(first.text), seconds: Math.max(MIN_START_SECONDS, job.readySeconds) };
   const findState = (state: Outcome['state']) => outcomes.find((each) => each.state === state);
   return findState('passed') ?? findState('failed') ?? first ?? delayed('the nodes of its new pods are not ready');
 }
 
 /** Replaces the pod of a DaemonSet on the canary. @returns undefined once a new pod works */
-export const awaitFirstPod = (job: PodRollout) => awaitOutcome(job, (rollout) => testFirstPod(job, rollout));
+export const awaitFirstPod = (job: PodRolloutInput) => awaitOutcome(job, (rollout) => testFirstPod(job, rollout));
 
 /** Replicas that find no node are left to `status`. */
-async function advanceDeployment(rollout: Rollout): Promise<Outcome> {
+async function checkDeploymentRollout(rollout: Rollout): Promise<Outcome> {
   const starting = rollout.current.filter((pod) => listReadyNodes(rollout).has(targetOf(pod)) && !isServing(pod));
   if (listWaitingPods(rollout).length) return delayed('it still has old pods');
   return rollout.current.some(isServing) && !starting.length ? PASSED : delayed('its new pods are not ready');
 }
 
 /** The controller waits for every node whose pod is unavailable, even a dead one. Then the other pods are replaced here, one at a time. */
-async function advanceDaemonSet(job: PodRollout, rollout: Rollout, mayLeave: () => boolean): Promise<PodOutcome> {
+async function advanceDaemonSet(job: PodRolloutInput, rollout: Rollout, mayLeave: () => boolean): Promise<PodOutcome> {
   const { run, own, workingNodes } = job;
   const state = rolloutOf(own.kind, rollout.live);
   if (state.kind === 'good') return PASSED;
@@ -166,8 +168,8 @@ async function advanceDaemonSet(job: PodRollout, rollout: Rollout, mayLeave: () 
 }
 
 /** @returns undefined once all running nodes have the new pods, or will get them without help */
-export function awaitAllPods(job: PodRollout) {
-  if (job.own.kind === 'Deployment') return awaitOutcome(job, advanceDeployment);
+export function awaitAllPods(job: PodRolloutInput) {
+  if (job.own.kind === 'Deployment') return awaitOutcome(job, checkDeploymentRollout);
   const began = performance.now();
   let previous = 0;
   return awaitOutcome(job, (rollout) => {
@@ -175,7 +177,7 @@ export function awaitAllPods(job: PodRollout) {
     const hasProgressed = updated > previous;
     previous = updated;
     // the last test needs the entire network
-    const mayLeave = () => hasProgressed && !job.splitsNetwork && performance.now() - began > ROLLOUT_SECONDS * 1000;
+    const mayLeave = () => hasProgressed && !job.splitsNetwork && performance.now() - began > HANDOFF_SECONDS * 1000;
     return advanceDaemonSet(job, rollout, mayLeave);
   });
 }

@@ -109,7 +109,7 @@ export const recordWorkloads = apiTask(async (input) => {
 });
 
 /** @throws BootstrapError `failed`, after the rollback of this workload */
-async function rejectChange(
+async function rollBackAndFail(
   input: ApiInput,
   context: ApiContext,
   workload: WorkloadChange,
@@ -134,7 +134,7 @@ async function testFirstPod(input: ApiInput, context: ApiContext, workload: Work
   const { run, signal, readySeconds, change } = context;
   const api = await changingApi(input);
   const pending = await awaitFirstPod({ ...workload, run, api, readySeconds });
-  if (pending?.verdict === 'roll-back') return rejectChange(input, context, workload, [pending]);
+  if (pending?.verdict === 'roll-back') return rollBackAndFail(input, context, workload, [pending]);
   if (pending) return void change.undelivered.push(pending.text);
   const { test } = change;
   // any node uses the new pod of CoreDNS, but only its own pod of a DaemonSet
@@ -146,14 +146,14 @@ async function testFirstPod(input: ApiInput, context: ApiContext, workload: Work
       `not tested on ${workload.canary}: its new pod of ${workload.own.workload} runs, but the smoke test has not run there before`,
     );
   const failures = test && node ? await testNetworkChange(test, node) : [];
-  if (failures.length) return rejectChange(input, context, workload, failures);
+  if (failures.length) return rollBackAndFail(input, context, workload, failures);
   workload.isTested = true;
   for (const object of workload.objects.filter(({ kind }) => kind === 'DaemonSet'))
     await applyOne(api, object, false, retryFor(scaled(60), signal));
 }
 
 /** After the objects of this kind have changed. */
-const planFirstPods = (kind: OwnWorkload['kind']) =>
+const createCanaryPodTask = (kind: OwnWorkload['kind']) =>
   apiTask(async (input) => {
     const planned = (await input.read.workloads()).filter(({ own }) => own.kind === kind);
     if (!planned.length) return undefined;
@@ -167,8 +167,8 @@ const planFirstPods = (kind: OwnWorkload['kind']) =>
     return { step: `the first new pod of ${listed(planned.map(({ own }) => own.workload))}`, run };
   });
 
-export const testFirstNetworkPods = planFirstPods('DaemonSet');
-export const testFirstDnsPod = planFirstPods('Deployment');
+export const testFirstNetworkPods = createCanaryPodTask('DaemonSet');
+export const testFirstDnsPod = createCanaryPodTask('Deployment');
 
 /** Waits until the workloads that have passed their tests have replaced their other pods. */
 export const finishRollouts = apiTask(async (input) => {
@@ -178,7 +178,7 @@ export const finishRollouts = apiTask(async (input) => {
     const api = await changingApi(input);
     for (const workload of [...change.workloads.values()].filter(({ isTested }) => isTested)) {
       const pending = await awaitAllPods({ ...workload, run, api, readySeconds });
-      if (pending?.verdict === 'roll-back') await rejectChange(input, context, workload, [pending]);
+      if (pending?.verdict === 'roll-back') await rollBackAndFail(input, context, workload, [pending]);
       if (pending) change.undelivered.push(pending.text);
       else await recordRollout(api, workload.own, undefined);
     }
