@@ -130,6 +130,8 @@ export async function withConnections<T>(
         nodeClients,
         observer: liveObserver(nodeClients, names, cluster.etcd.kind === 'local'),
         apiThroughWorker: async () => {
+          if (!names.length)
+            throw new BootstrapError('unreachable', 'a cluster without control-plane nodes has no API');
           const [worker] = workers.flatMap(({ name }) => transports.get(name) ?? []);
           if (!worker) throw new BootstrapError('unreachable', 'no connected machine can forward requests to the API');
           through ??= apiAt(apiPlace(cluster), (address, port) => worker.forward(address, port), identities);
