@@ -89,7 +89,9 @@ export async function checkGenerations(input: ProgressInput, candidates: readonl
     if (before && !before.waiting) return [];
     await pause(PROGRESS_SECONDS * 1000, input.signal);
     const after = (await leaderQueues(candidates))?.get(controller);
-    const lasting = (await behind({ readAgain: true })).filter((each) => objects.some((old) => uidOf(old) === uidOf(each)));
+    const lasting = (await behind({ readAgain: true })).filter((each) =>
+      objects.some((old) => uidOf(old) === uidOf(each)),
+    );
     if (!lasting.length || (after && after.done !== before?.done)) return [];
     const evidence = { controller, objects: lasting.map((each) => oneLine(`${kind} ${fullName(each)}`)) };
     return [finding('error', 'controller-behind', evidence, { component: 'kube-controller-manager' })];
