@@ -40,7 +40,7 @@ export async function readMachineFacts(node: ManagedNode, paths: readonly string
 }
 
 /** The current time by the clock of that machine. */
-export const readClock = ({ facts, clock }: MachineFacts): number => facts.clock + Date.now() - clock.received;
+const readClock = ({ facts, clock }: MachineFacts): number => facts.clock + Date.now() - clock.received;
 
 /**
  * The current time on the machine that has written this Lease. A kubelet signs it with the name of its node, a leader with `HOSTNAME_UUID`.
