@@ -56,3 +56,5 @@ src/workflows/etcd/data-state.ts:
 src/workflows/verify/verdict.ts:
   both sides of the comparison use this key:
     - "node?.toLowerCase() => node?.toUpperCase()"
+  no node has that name:
+    - '[] => ["Stryker was here"]'
