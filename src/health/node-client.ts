@@ -171,7 +171,7 @@ export async function firstAnswer<T>(
   nodeClients: readonly Pick<NodeClient, 'api'>[],
   ask: (api: ApiClient) => Promise<T>,
 ): Promise<T> {
-  let failure: unknown = new BootstrapError('unreachable', 'there is no API server');
+  let failure: unknown = new BootstrapError('unreachable', 'no API server is connected');
   for (const nodeClient of nodeClients) {
     try {
       return await ask(await nodeClient.api());

@@ -17,7 +17,7 @@ export interface DataVerdict {
 export const NO_DAMAGE: DataVerdict = { damaged: new Map(), confirmed: [], blocked: [], disputed: [] };
 
 /** The alarm CORRUPT does not show who is wrong either: a corrupt leader raises it for a follower (etcd, etcdserver/corrupt.go). */
-const isDisagreement = ({ kind }: Report): boolean => kind === 'disagreement' || kind === 'different';
+export const isDisagreement = ({ kind }: Report): boolean => kind === 'disagreement' || kind === 'different';
 
 export const needsComparison = (reports: ReadonlyMap<string, Report>): boolean =>
   [...reports.values()].some(isDisagreement);

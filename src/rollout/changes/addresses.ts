@@ -1,6 +1,6 @@
 import { type Move, moveText, needsRestore, observeMove } from '../../health/etcd-data/addresses.ts';
 import { reportOf } from '../../health/etcd-data/members.ts';
-import { needsComparison } from '../../health/etcd-data/verdict.ts';
+import { isDisagreement } from '../../health/etcd-data/verdict.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Survey, Surveyed } from '../survey.ts';
 
@@ -13,7 +13,7 @@ export const surveyMove = ({ controlPlane, nodes }: Nodes, found: Survey): Promi
 export async function lacksQuorumAfter(move: Move, { controlPlane, nodes }: Nodes, found: Survey): Promise<boolean> {
   const reports = (await Promise.all(controlPlane.map((node) => reportOf(node, found.view.etcd.members)))).flat();
   // a disagreement does not show which member is wrong
-  const damaged = reports.filter((report) => !needsComparison(new Map([report]))).map(([name]) => name);
+  const damaged = reports.filter(([, report]) => !isDisagreement(report)).map(([name]) => name);
   const usable = nodes.filter((name) => found.nodes.get(name)?.facts.etcdData.length !== 0 && !damaged.includes(name));
   return needsRestore(move, usable);
 }

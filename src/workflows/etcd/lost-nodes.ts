@@ -36,7 +36,7 @@ async function readCurrentNodes({ cluster, connections }: ConnectedCluster): Pro
   }
 }
 
-/** For `etcd restore`. @param instance that of the snapshot */
+/** The Nodes that `etcd restore` would lose. @param instance the instance of the restored snapshot */
 export async function readLostNodes(
   run: Run,
   opened: ConnectedCluster,

@@ -66,8 +66,7 @@ const rejectsPods = ({ step, state, node }: Check): boolean =>
   step === 'start' && state !== 'passed' && node !== undefined;
 
 /**
- * Whether a node could show what a change breaks. One that still fails after an earlier change cannot, and that change may be part of
- * this one. Pure.
+ * Whether a node can show what a change breaks. It cannot if it starts no pod, or still fails a step after an earlier change. Pure.
  */
 export function canBeCanary(checks: readonly Check[], earlier: TestRecord): boolean {
   const recorded = [...earlier.passed, ...earlier.failures.map(({ key }) => key)];
@@ -96,7 +95,7 @@ async function runFirstTests(
   return { nodes: [...tests.keys()], checks: [...endpoint, ...(await Promise.all(tests.values())).flat()] };
 }
 
-/** The node of any key; '' for the control plane as a whole. That of a problem is `code,node,…`, or `node is down`. */
+/** The node of any key; '' for the control plane as a whole. The key of a problem is `code,node,…`, or `node is down`. */
 const parseNode = (key: string): string =>
   parseTestedNode(key.replace(/ is down$/, ' down')) ?? key.split(',')[1] ?? '';
 
