@@ -68,7 +68,7 @@ export async function selectNewest(run: Run, selecting: Selecting): Promise<Sele
   return { checked, source: best.source, others: otherLines(candidates, best.source), lostNodes };
 }
 
-function warnOfBucket(run: Run, best: Candidate, candidates: readonly Candidate[]): void {
+export function warnOfBucket(run: Run, best: Candidate, candidates: readonly Candidate[]): void {
   const denied = candidates.find(isDenied);
   if (denied) run.warn('the bucket cannot be read, and may have newer data', candidateLine(denied));
   const member = newestFirst(candidates).find((each) => each.member !== undefined);
