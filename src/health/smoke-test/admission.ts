@@ -45,7 +45,7 @@ export async function tryToCreate(input: AdmissionInput, path: string, body: Jso
   // a setting would have been noticed while only one API server had it
   const isEverywhere = others.some(Boolean) && others.every((other) => !other || other.status === answer.status);
   const isOverloaded = (answer.status === 429 || answer.status >= 500) && !messageOf(answer).includes('webhook');
-  if (isEverywhere) return isOverloaded ? delayed(outcome.text) : blocked(outcome.text);
+  if (isEverywhere) return isOverloaded ? { ...delayed(outcome.text), isUnread: true } : blocked(outcome.text);
   const stopped = await findWebhooksWithoutServer(api, signal);
   return stopped.some((name) => messageOf(answer).includes(`webhook "${name}"`)) ? blocked(outcome.text) : outcome;
 }

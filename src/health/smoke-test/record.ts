@@ -8,12 +8,12 @@ import { type Finding, finding } from '../causes/table.ts';
 import { annotateRecord, GENERATIONS_PATH } from '../generations.ts';
 
 /** Annotates the ConfigMap `kube-system/bootstrap` while a change has not passed its tests. */
-const ANNOTATION = 'smoke-test';
+export const ANNOTATION = 'smoke-test';
 
 export interface RecordedFailure {
   readonly key: string;
   readonly text: string;
-  /** The digest of the settings that it has followed. */
+  /** The digest of the settings that were being applied when the test failed. */
   readonly change: string;
 }
 

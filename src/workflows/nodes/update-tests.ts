@@ -6,7 +6,7 @@ import { observeInstalledCluster } from '../observe-health.ts';
 import type { JudgedCheck } from '../verify/await-verdict.ts';
 import { type BaselineRequest, beginTest, endTest, rejectFailedChange } from '../verify/baseline.ts';
 import { listCandidates } from '../verify/canaries.ts';
-import { explainFailures, testCluster, testNode } from '../verify/change-test.ts';
+import { explainFailures, rejectUnfinishedTest, testCluster, testNode } from '../verify/change-test.ts';
 import type { TestedCluster } from '../verify/smoke-test.ts';
 
 /** Updates and reboots cannot be rolled back, so a failed test stops the command, and is recorded. */
@@ -71,7 +71,9 @@ export async function beginUpdateTests(
     },
     testAll: async () => {
       const failures = await run.step('smoke test after the change', () => testCluster(test, 'end'));
-      await end(failures);
+      hasEnded = true;
+      rejectUnfinishedTest(failures);
+      await endTest(test, failures);
       if (failures.length) await reject('the cluster fails its test:', failures);
     },
     abandon: async () => {

@@ -17,7 +17,7 @@ import type { Run } from '../../operation/run.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { awaitVerdicts, describeCheck, type Judge, type JudgedCheck, PATIENCE_SECONDS } from './await-verdict.ts';
-import { type ChangeTest, reportUntested } from './change-test.ts';
+import { type ChangeTest, FAILED_READS_KEY, reportUntested } from './change-test.ts';
 import {
   deleteObjects,
   findMachine,
@@ -82,7 +82,8 @@ async function runFirstTests(
     workedBefore: isWorthWaitingFor(check),
     ...{ isOnChangedNode: false, isPostponed: false, mustPass: false },
   });
-  const judge = { run, limitFor: ({ isUnread }: Check) => (isUnread ? UNREAD_SECONDS : seconds), describe };
+  const limitFor = ({ isUnread, state }: Check) => (isUnread && state === 'failed' ? UNREAD_SECONDS : seconds);
+  const judge = { run, limitFor, describe };
   const tests = new Map<string, Promise<readonly JudgedCheck[]>>();
   const findCanary = async (nodes: readonly string[]) => {
     for (const node of nodes)
@@ -172,7 +173,8 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Chan
   const seconds = Math.min(PATIENCE_SECONDS, request.readySeconds);
   const candidates = [...request.candidates, ...earlier.nodes.map((node) => [node])];
   const { nodes, checks } = await runFirstTests(run, tester, { candidates, earlier, seconds });
-  const now = { change, nodes, broken: listBroken(request.problems), firstSights: Object.fromEntries(firstSights) };
+  const broken = [...listBroken(request.problems), ...(hasUnknown ? [FAILED_READS_KEY] : [])];
+  const now = { change, nodes, broken, firstSights: Object.fromEntries(firstSights) };
   const baseline = mergeBaseline(earlier, { ...now, unconfirmed, untouched, hasUnknown }, checks);
   await writeTestRecord(api, joinRecords(baseline, elsewhere)).catch(ignoreProbeError);
   const changed = {

@@ -9,6 +9,7 @@ import { checkClusterWork, checkKubeletWork, checkStandbys } from '../../health/
 import { newClusterState } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { pause } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
 import { requireFact } from '../../util/fact.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
@@ -40,7 +41,7 @@ export interface ChangeTest extends SmokeTester {
   readonly reported: Set<string>;
 }
 
-/** At the `end`, nothing more will change, so recorded failures must pass too. */
+/** At the `end`, nothing more will change, so recorded failures must pass too, and the API must respond. */
 type Moment = 'midway' | 'end';
 
 type Failures = readonly JudgedCheck[];
@@ -55,14 +56,20 @@ const STEPS_WITH_WATCHES: readonly (Step | undefined)[] = ['creation', 'scheduli
 
 function createJudge(test: ChangeTest, moment: Moment): Judge {
   const { run, seconds, baseline, postponed, changed } = test;
-  const describe: Judge['describe'] = ({ key, step, node, component }) => ({
-    workedBefore: step ? baseline.passed.includes(key) : !baseline.broken.includes(key),
-    // an API server calls webhooks through the pod network
-    isOnChangedNode:
-      component === 'kube-apiserver' ? changed.hasApiServer || changed.hasNetwork : isInScope(changed, node),
-    isPostponed: moment === 'midway' && step !== undefined && postponed.includes(step),
-    mustPass: moment === 'end' && baseline.failures.some((each) => each.key === key),
-  });
+  const describe: Judge['describe'] = ({ key, step, node, component, isUnread = false }) => {
+    const workedBefore = step ? baseline.passed.includes(key) : !baseline.broken.includes(key);
+    const isRecorded = baseline.failures.some((each) => each.key === key);
+    // a failed read can hide a new failure, or a recorded one
+    const mayHideFailure = isUnread && (workedBefore || baseline.failures.length > 0);
+    return {
+      workedBefore,
+      // an API server calls webhooks through the pod network
+      isOnChangedNode:
+        component === 'kube-apiserver' ? changed.hasApiServer || changed.hasNetwork : isInScope(changed, node),
+      isPostponed: moment === 'midway' && step !== undefined && postponed.includes(step),
+      mustPass: moment === 'end' && (isRecorded || mayHideFailure),
+    };
+  };
   const limitFor: Judge['limitFor'] = ({ step, waitsFor = step }) =>
     changed.hasApiServer && STEPS_WITH_WATCHES.includes(waitsFor) ? RECONNECT_SECONDS : seconds;
   const readFailedPeers = async () => {
@@ -73,7 +80,7 @@ function createJudge(test: ChangeTest, moment: Moment): Judge {
   return { run, limitFor, describe, readFailedPeers };
 }
 
-const FAILED_READS_KEY = 'unknown';
+export const FAILED_READS_KEY = 'unknown';
 
 /** Prints each step that cannot be tested, once. */
 export function reportUntested({ run, reported }: ChangeTest, checks: readonly JudgedCheck[]): void {
@@ -113,10 +120,8 @@ function awaitComponents(test: ChangeTest, judge: Judge, read: (state: ClusterSt
   return awaitVerdicts(judge, async () => {
     const state = newClusterState(test.connections);
     const checks = await read(state);
-    return [
-      ...checks,
-      ...state.listUnknown().map((text) => ({ key: FAILED_READS_KEY, node: undefined, ...delayed(text) })),
-    ];
+    const failedRead = { key: FAILED_READS_KEY, node: undefined, isUnread: true };
+    return [...checks, ...state.listUnknown().map((text) => ({ ...failedRead, ...delayed(text) }))];
   });
 }
 
@@ -213,6 +218,18 @@ export function testCluster(test: ChangeTest, moment: Moment): Promise<Failures>
     (node) => isInScope(test.changed, node) || recorded.some((key) => parseTestedNode(key) === node),
   );
   return testEverything(test, createJudge(test, moment), due, recorded);
+}
+
+/**
+ * A last test without a result is no success. Call this before the test record is replaced, so that the next run finishes the test.
+ * @throws BootstrapError `failed`
+ */
+export function rejectUnfinishedTest(failures: Failures): void {
+  if (!failures.some(({ isUnread }) => isUnread)) return;
+  const lines = ['the change is installed, but its test could not be finished:', ...describeChecks(failures)];
+  throw new BootstrapError('failed', lines.join('\n  '), {
+    hint: '`bootstrap status` may show the cause. Once the API works, `bootstrap apply` repeats the test',
+  });
 }
 
 /** After a rollback: waits until the checks that have failed pass. */

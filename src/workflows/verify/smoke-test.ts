@@ -133,7 +133,9 @@ export async function runSmokeTest(tester: SmokeTester, judge: Judge, node: stri
   const afterwards = checks.some(isFailure) && (await readMachine(tester, node));
   if (typeof afterwards !== 'string') return checks;
   // the machine has failed, which no setting explains
-  return awaitVerdicts(judge, async () => checks.map((check) => ({ ...check, ...blocked(afterwards) })));
+  return awaitVerdicts(judge, async () =>
+    checks.map((check) => ({ ...check, ...blocked(afterwards), isUnread: false })),
+  );
 }
 
 /** Also works after an interruption, which ends the health checks of the API servers. Never throws. */

@@ -29,7 +29,7 @@ export interface CheckFacts {
   readonly isOnChangedNode: boolean;
   /** It cannot pass until the rest of the change is applied. */
   readonly isPostponed: boolean;
-  /** It is a recorded failure, and the run has nothing more to change. */
+  /** The run has nothing more to change, and the check is a recorded failure or has got no response from the API. */
   readonly mustPass: boolean;
 }
 

@@ -3,11 +3,18 @@ import { finishRollouts } from '../objects/workloads/tasks.ts';
 import type { Phase } from '../task.ts';
 import { awaitFirstPods } from './pod-network.ts';
 import { explainRejectedWrites } from './rejected-writes.ts';
-import { verifyResult } from './result.ts';
+import { finishRepairsBeforeRetest, verifyResult } from './result.ts';
 import { testAfterChange } from './tests.ts';
 /** Exit status 0 means that the change has arrived, and works. */
 export const verifyChange: Phase = {
   name: 'verify',
-  tasks: [finishRollouts, awaitFirstPods, verifyRestoredNetwork, testAfterChange, verifyResult],
+  tasks: [
+    finishRollouts,
+    awaitFirstPods,
+    verifyRestoredNetwork,
+    finishRepairsBeforeRetest,
+    testAfterChange,
+    verifyResult,
+  ],
   onPlanError: explainRejectedWrites,
 };

@@ -1,4 +1,5 @@
 import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
+import { ANNOTATION } from '../../../health/smoke-test/record.ts';
 import { refreshAll } from '../../../operation/connections.ts';
 import { relievesAlarm } from '../../../rollout/changes/quota.ts';
 import { runningWith } from '../../../rollout/changes/running.ts';
@@ -71,6 +72,16 @@ async function planResultCheck(input: TaskInput, { mustBeHealthy }: Pick<Goal, '
     run: (context) => reportResult(input, context, { mustBeHealthy, unrepaired }),
   };
 }
+
+/** The test of an earlier run may need a repair that otherwise comes after it, such as a restart of flannel. */
+export const finishRepairsBeforeRetest: Task = async (input) => {
+  if (!(await input.read.repairs()).length || !(await input.read.annotation(ANNOTATION))) return undefined;
+  const unrepaired = (await input.read.problems()).filter((each) => !isRepairedByPlan(input, each));
+  return {
+    step: 'finishing the repairs',
+    run: (context) => awaitRepairs(input, context, { mustBeHealthy: false, unrepaired }),
+  };
+};
 
 /**
  * The last task: waits until what was repaired works, and reports what still fails. Other problems are only an error if the control plane is

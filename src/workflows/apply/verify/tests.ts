@@ -9,7 +9,13 @@ import { scaled } from '../../../util/timeouts.ts';
 import { describeChecks } from '../../verify/await-verdict.ts';
 import { type BaselineRequest, beginTest, endTest, forgetTest, rejectFailedChange } from '../../verify/baseline.ts';
 import { listCandidates } from '../../verify/canaries.ts';
-import { explainFailures, type NodeChange, testCluster, testNode } from '../../verify/change-test.ts';
+import {
+  explainFailures,
+  type NodeChange,
+  rejectUnfinishedTest,
+  testCluster,
+  testNode,
+} from '../../verify/change-test.ts';
 import type { Change } from '../change.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
@@ -51,7 +57,7 @@ async function runBaseline(
   request: Pick<BaselineRequest, 'candidates' | 'postponed'>,
 ) {
   const { problems, unknown } = await currentProblems(input);
-  // without writes, nothing does its work
+  // etcd rejects writes while it is over its quota, so the smoke test cannot run
   if (problems.some(({ cause }) => cause === 'quota-exceeded')) return undefined;
   return beginTest(run, {
     ...input,
@@ -110,9 +116,12 @@ async function resumeTest(input: TaskInput, context: TaskContext) {
   const record = api && (await readTestRecord(retryingApi(api, retryFor(scaled(30), context.signal))));
   if (!record) return undefined;
   if (input.skipWorkChecks) return void (await forgetTest(context.run, api));
-  return context.run.step('repeating the smoke test', () =>
+  const test = await context.run.step('repeating the smoke test', () =>
     runBaseline(input, context, { candidates: [], postponed: [] }),
   );
+  if (test || !record.failures.length) return test;
+  const message = 'an earlier change has failed its smoke test, and the test cannot run now';
+  throw new BootstrapError('failed', message, { hint: FIX_OR_ACCEPT });
 }
 
 /** After the last change. @throws BootstrapError `failed`; the runner then rolls back */
@@ -129,6 +138,7 @@ export const testAfterChange: Task = (input) => ({
       throw new BootstrapError('failed', await describeBreakage(test, broken));
     }
     change.test = undefined;
+    rejectUnfinishedTest(failures);
     await endTest(test, failures);
     const untested = new Set(test.elsewhere.failures.map(({ text }) => `${text} (this run is not connected there)`));
     if (!failures.length && !untested.size) return;
