@@ -12,7 +12,7 @@ import { inHost } from '../support/rig.ts';
 import { expectNoClientErrors } from '../support/rotation.ts';
 import { withTestClients } from '../support/test-clients.ts';
 
-const RELEASE = '564c1ee7';
+const RELEASE = '9c30d526';
 const SCENARIO = `after ${RELEASE}`;
 
 /** Values that change when a process of the control plane, a kubelet, containerd or any pod restarts. */

@@ -1,4 +1,6 @@
+import { setTimeout } from 'node:timers/promises';
 import { beforeAll, describe, expect, test } from 'vitest';
+import { median } from '../../bench/measure.ts';
 import { bootstrap, earlierRelease } from '../support/bootstrap.ts';
 import { must } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
@@ -15,8 +17,6 @@ const SCENARIO = 'rollout speed';
 const RELEASE = '9c30d526';
 
 async function timeChange(program: typeof bootstrap, field: string): Promise<number> {
-  // files that differ between the versions are not part of the change
-  must(await program(...APPLY));
   incrementField(field);
   const { seconds, stderr } = must(await program(...APPLY));
   expect(stderr).toMatch(/revision \d+ is healthy/);
@@ -24,7 +24,35 @@ async function timeChange(program: typeof bootstrap, field: string): Promise<num
   return seconds;
 }
 
-describe(`a rolling change, in pairs with release ${RELEASE}`, { tags: ['speed'] }, () => {
+/** Clients of a restarted API server back off longer each time, until they have had two quiet minutes (client-go, reflector.go). */
+const BACK_OFF_RESET_MS = 120_000;
+let backOffReset = Promise.resolve();
+
+/** @returns seconds, by the title of each change */
+async function timeChanges(program: typeof bootstrap): Promise<ReadonlyMap<string, number>> {
+  // files that differ between the versions are not part of the change
+  must(await program(...APPLY));
+  await backOffReset;
+  const apiServers = await timeChange(program, 'spec.apiServer.extraArgs.max-mutating-requests-inflight');
+  backOffReset = setTimeout(BACK_OFF_RESET_MS);
+  const began = performance.now();
+  expect(await probeAllNodes()).toBe('');
+  return new Map([
+    ['three API servers', apiServers],
+    ['the same, until the probe has passed', apiServers + (performance.now() - began) / 1000],
+    ['three schedulers', await timeChange(program, 'spec.scheduler.extraArgs.kube-api-burst')],
+    ['the kubelets of two workers', await timeChange(program, 'spec.nodeGroups.workers.kubelet.config.registryBurst')],
+  ]);
+}
+
+async function timeIdleCommand(program: typeof bootstrap, args: readonly string[]): Promise<number> {
+  must(await program(...APPLY));
+  const times: number[] = [];
+  for (let i = 0; i < 3; i++) times.push(must(await program(...args)).seconds);
+  return median(times);
+}
+
+describe(`a running cluster, in pairs with release ${RELEASE}`, { tags: ['speed'] }, () => {
   let earlier: typeof bootstrap;
   beforeAll(() => {
     // otherwise, each switch would restart kube-vip and flannel
@@ -32,24 +60,23 @@ describe(`a rolling change, in pairs with release ${RELEASE}`, { tags: ['speed']
   });
   useRolloutCluster();
 
-  test.each([
-    ['three API servers', 'spec.apiServer.extraArgs.max-mutating-requests-inflight'],
-    ['three schedulers', 'spec.scheduler.extraArgs.kube-api-burst'],
-    ['the kubelets of two workers', 'spec.nodeGroups.workers.kubelet.config.registryBurst'],
-  ])('restarts %s', async (title, field) => {
-    // each version is the first one of a pair
-    for (const pair of [
-      [bootstrap, earlier],
-      [earlier, bootstrap],
-    ]) {
-      let difference = 0;
-      for (const program of pair) {
-        const seconds = await timeChange(program, field);
-        figure(SCENARIO, `${title}: ${program === earlier ? RELEASE : 'this version'}`, seconds, 's');
-        difference += program === earlier ? -seconds : seconds;
-      }
-      figure(SCENARIO, `${title}: slower by`, difference, 's');
+  test.each([[['status']], [['apply', '--yes']]])('runs %j with nothing to do', async (args) => {
+    for (let pair = 0; pair < 3; pair++) {
+      const [before, now] = [await timeIdleCommand(earlier, args), await timeIdleCommand(bootstrap, args)];
+      figure(SCENARIO, `${args[0]}: this version`, now.toFixed(2), 's');
+      figure(SCENARIO, `${args[0]}: this version ÷ ${RELEASE}`, (now / before).toFixed(2), '×');
     }
-    expect(await probeAllNodes()).toBe('');
+    must(await bootstrap('plan'));
+  });
+
+  // each version is the first one of a pair
+  test.each(['first', 'second'])('restarts components, with this version %s', async (place) => {
+    const first = await timeChanges(place === 'first' ? bootstrap : earlier);
+    const second = await timeChanges(place === 'first' ? earlier : bootstrap);
+    const [now, before] = place === 'first' ? [first, second] : [second, first];
+    for (const [title, seconds] of now) {
+      figure(SCENARIO, `${title}: this version`, seconds, 's');
+      figure(SCENARIO, `${title}: slower than ${RELEASE} by`, seconds - (before.get(title) ?? Number.NaN), 's');
+    }
   });
 });
