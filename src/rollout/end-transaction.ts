@@ -5,7 +5,7 @@ import { BootstrapError, errorTextOn } from '../util/errors.ts';
 import { type Pending, pendingText } from '../util/failed-check.ts';
 import { scaled } from '../util/timeouts.ts';
 import { type CheckResult, waitFor } from '../util/wait.ts';
-import type { PermittedStep, RevisionStep, StepContext } from './step.ts';
+import type { RevisionStep, StepContext, StepWithPermit } from './step.ts';
 
 /** Seconds for which a commit or rollback is retried on an unreachable node. */
 const COMMIT_RETRY_SECONDS = scaled(60);
@@ -34,7 +34,7 @@ export async function commitStep(
 /** Commits a revision that is not ready, because there is none to roll back to. */
 export async function keepStep(
   { onEvent }: Pick<StepContext, 'onEvent'>,
-  { node: { name, agent }, plan, revision, permit }: Pick<PermittedStep, 'node' | 'plan' | 'revision' | 'permit'>,
+  { node: { name, agent }, plan, revision, permit }: Pick<StepWithPermit, 'node' | 'plan' | 'revision' | 'permit'>,
   why: readonly Pending[],
 ): Promise<void> {
   onEvent({ kind: 'kept', node: name, why: why.map(pendingText) });

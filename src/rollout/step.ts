@@ -29,12 +29,12 @@ import { changesRuntime, checkRuntime } from './runtime.ts';
 import type { PlannedNode } from './survey.ts';
 
 /** Seconds to wait for an unreachable node, which may have lost power. */
-const UNREACHABLE_SECONDS = 20;
+const RECONNECT_TIMEOUT_SECONDS = 20;
 /** Timeout in seconds for a node to become healthy after a rollback. */
-const ROLLBACK_SECONDS = scaled(120);
+const ROLLBACK_TIMEOUT_SECONDS = scaled(120);
 
 /** Milliseconds for which a restarted kubelet, and new pods on workers or of the pod network, must run without a problem. */
-export const SETTLE_MS = 5000;
+export const MIN_READY_MS = 5000;
 
 /** The update of one node to a revision that is already stored on it. */
 export interface RevisionStep {
@@ -101,7 +101,7 @@ export interface NodeTests {
   onRolledBack(): void;
 }
 
-export interface Drains {
+export interface NodeDrainer {
   evict(node: string, permit: Permit): Promise<void>;
   /** Never throws. */
   uncordon(node: string): Promise<void>;
@@ -122,29 +122,30 @@ export interface StepContext {
   readonly afterActivation?: (node: string, permit: Permit) => Promise<void>;
   readonly tests?: NodeTests | undefined;
   /** Left out without an API. */
-  readonly drains?: Drains | undefined;
+  readonly drains?: NodeDrainer | undefined;
 }
 
-/** For `DisruptiveStep.drain`. `revisionChange` uncordons the node. */
-export const drainOf = ({ drains }: StepContext, { node, plan }: Pick<RevisionStep, 'node' | 'plan'>) =>
+/** For `DisruptiveStep.drain`. `buildRevisionActions` uncordons the node. */
+export const buildDrainAction = ({ drains }: StepContext, { node, plan }: Pick<RevisionStep, 'node' | 'plan'>) =>
   drains && plan.staleState?.drains ? (permit: Permit) => drains.evict(node.name, permit) : undefined;
 
 /** A step that may begin. */
-export type PermittedStep = RevisionStep & { readonly permit: Permit };
+export type StepWithPermit = RevisionStep & { readonly permit: Permit };
 
 /** Activates a revision, and commits it once the node is ready. A failed revision is rolled back if there is a previous one. */
-export function revisionChange(given: StepContext, checks: NodeChecks, step: PermittedStep): StepActions {
-  const confirmSeconds = given.confirmSeconds && given.confirmSeconds + stopSeconds(step);
+export function buildRevisionActions(given: StepContext, checks: NodeChecks, step: StepWithPermit): StepActions {
+  const confirmSeconds = given.confirmSeconds && given.confirmSeconds + getShutdownDelaySeconds(step);
   const context = { ...given, confirmSeconds };
   const { onEvent, signal } = context;
   const { node, revision } = step;
   const began = performance.now();
-  const uncordon = async () => (drainOf(context, step) || step.plan.unfinished) && context.drains?.uncordon(node.name);
+  const uncordon = async () =>
+    (buildDrainAction(context, step) || step.plan.unfinished) && context.drains?.uncordon(node.name);
   return {
     actions: [
-      ...runtimeActions(context, checks, step),
-      ...scopesOf(step).map((scope) => activation(context, checks, step, scope)),
-      ...(context.tests && step.hasBefore ? [testAction(context.tests, node)] : []),
+      ...buildContainerdActions(context, checks, step),
+      ...listRestartScopes(step).map((scope) => buildActivationAction(context, checks, step, scope)),
+      ...(context.tests && step.hasBefore ? [buildTestAction(context.tests, node)] : []),
     ],
     commit: async () => {
       const what = checks.unchecked?.() ?? [];
@@ -166,7 +167,7 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Per
       if (error instanceof BootstrapError && (error.code === 'locked' || error.code === 'refused'))
         return { kind: 'failed', error };
       if (error instanceof BootstrapError && error.code === 'unreachable')
-        return { kind: 'failed', error: unreachableError(step, error, confirmSeconds) };
+        return { kind: 'failed', error: buildUnreachableError(step, error, confirmSeconds) };
       const pending = error instanceof NotReady ? error.pending : [errorCheck(node.name, error)];
       const what = `revision ${revision} does not work on ${node.name}: ${pendingLine(pending)}`;
       const rollback = await rollBackNode(context, checks, step, pending);
@@ -185,21 +186,25 @@ export function revisionChange(given: StepContext, checks: NodeChecks, step: Per
 }
 
 /** Seconds for which a test is repeated while its node cannot be read. */
-const TEST_SECONDS = scaled(420);
+const TEST_TIMEOUT_SECONDS = scaled(420);
 
-export function testAction(tests: NodeTests, node: ManagedNode): Action {
+export function buildTestAction(tests: NodeTests, node: ManagedNode): Action {
   const isReady = async (): Promise<CheckResult<FailedCheck>> => {
     const pending = await tests.test(node.name);
     return pending.length ? { kind: 'failed', pending } : { kind: 'good' };
   };
-  return { isReady, seconds: TEST_SECONDS, monitor: (signal) => node.monitor(UNREACHABLE_SECONDS, signal) };
+  return {
+    isReady,
+    seconds: TEST_TIMEOUT_SECONDS,
+    monitor: (signal) => node.monitor(RECONNECT_TIMEOUT_SECONDS, signal),
+  };
 }
 
-const isOfWork = (pending: readonly Pending[]): boolean =>
+const hasTestFailure = (pending: readonly Pending[]): boolean =>
   pending.some((each) => typeof each !== 'string' && each.code === 'not-working');
 
-/** The processes of such a node serve, so the cluster may depend on them by now. @returns why it keeps its revision */
-async function whyKept(checks: NodeChecks): Promise<string | undefined> {
+/** A node that fails only its tests still serves, so the cluster may depend on it. @returns why a rollback is unsafe */
+async function findRollbackBlocker(checks: NodeChecks): Promise<string | undefined> {
   try {
     await checks.awaitSafe?.();
     return undefined;
@@ -210,11 +215,11 @@ async function whyKept(checks: NodeChecks): Promise<string | undefined> {
 }
 
 /** The additional seconds for `--shutdown-delay-duration` of the old kube-apiserver, or of the new one after an interruption. */
-const stopSeconds = ({ node: { fileSet }, plan: { pods } }: Pick<RevisionStep, 'node' | 'plan'>): number =>
+const getShutdownDelaySeconds = ({ node: { fileSet }, plan: { pods } }: Pick<RevisionStep, 'node' | 'plan'>): number =>
   Math.ceil(Math.max(shutdownDelay(manifestsOf(fileSet)), ...pods.map((pod) => pod.shutdownDelay ?? 0)));
 
 /** The error for a node that became unreachable during its step. */
-function unreachableError(
+function buildUnreachableError(
   { node: { name }, revision }: RevisionStep,
   cause: BootstrapError,
   confirmSeconds: number,
@@ -225,12 +230,12 @@ function unreachableError(
 }
 
 /** Copies the revision to the node. A revision that an earlier run has activated is reused. */
-export async function stageStep<N extends ManagedNode>(
+export async function stageNodeRevision<N extends ManagedNode>(
   { onEvent }: Pick<StepContext, 'onEvent'>,
   { node, plan, facts }: PlannedNode<N>,
   deliver: (node: N) => Promise<number>,
 ): Promise<Omit<RevisionStep, 'hasBefore'>> {
-  const revision = isInProgress(plan) && plan.unfinished ? plan.unfinished.revision : await deliver(node);
+  const revision = hasActivationStarted(plan) && plan.unfinished ? plan.unfinished.revision : await deliver(node);
   onEvent({ kind: 'staged', node: node.name, revision });
   return { node, plan, revision, wasActive: facts.kubelet.active === 'active' };
 }
@@ -241,7 +246,7 @@ export async function replacesExistingFiles(
   what: 'manifest' | 'file',
 ): Promise<boolean> {
   if (plan.currentRevision !== undefined) return true;
-  if (!isInProgress(plan))
+  if (!hasActivationStarted(plan))
     return plan.changes.some(
       ({ effect, before }) => before !== undefined && (what === 'file' || effect.kind === 'manifest'),
     );
@@ -250,7 +255,7 @@ export async function replacesExistingFiles(
 }
 
 /** @throws BootstrapError `refused` if the node has changed since it was planned */
-export function rejectChangedNode({ node, plan }: Pick<RevisionStep, 'node' | 'plan'>, facts: NodeFacts): void {
+export function rejectStaleNodePlan({ node, plan }: Pick<RevisionStep, 'node' | 'plan'>, facts: NodeFacts): void {
   if (observedDigest(facts, node.fileSet) === plan.observed) return;
   const message = `the files of ${node.name} have changed since it was planned`;
   const hint = 'check the node and run the command again: it creates a new plan';
@@ -258,20 +263,20 @@ export function rejectChangedNode({ node, plan }: Pick<RevisionStep, 'node' | 'p
 }
 
 /** Whether an earlier run has activated the revision, or started to. */
-export const isInProgress = ({ unfinished }: NodePlan): boolean =>
+export const hasActivationStarted = ({ unfinished }: NodePlan): boolean =>
   unfinished !== undefined && unfinished.state !== 'preparing';
 
 /** What is replaced: only pods, then the kubelet; or everything at once. */
-type ActionScope = 'pods' | 'kubelet' | 'all';
+type RestartScope = 'pods' | 'kubelet' | 'all';
 
 /**
  * A kubelet that has just started treats the old pods as orphans. It starts changed pods immediately, next to the old ones, and
  * they fail because their ports are in use (observed with 1.36.2). So the kubelet is restarted after the pods are replaced, or
  * after half of the timeout, since the old kubelet may be why they are not ready.
  */
-function scopesOf({ plan, hasBefore }: RevisionStep): readonly ActionScope[] {
+function listRestartScopes({ plan, hasBefore }: RevisionStep): readonly RestartScope[] {
   // pods that only start may depend on pods that the restarted kubelet stops
-  const replacesPods = hasBefore && (isInProgress(plan) || plan.pods.some(({ kind }) => kind !== 'start'));
+  const replacesPods = hasBefore && (hasActivationStarted(plan) || plan.pods.some(({ kind }) => kind !== 'start'));
   const isRestarted = plan.kubelet === 'restart' || plan.kubelet === 'reload';
   // a revision that an earlier run has activated may still need the kubelet restart
   const hasBoth = (isRestarted && plan.pods.length > 0) || plan.unfinished !== undefined;
@@ -279,10 +284,10 @@ function scopesOf({ plan, hasBefore }: RevisionStep): readonly ActionScope[] {
 }
 
 /** If the settings of containerd change: installs them before anything else, restarts it and checks it. */
-export function runtimeActions(
+export function buildContainerdActions(
   { onEvent, readySeconds, confirmSeconds }: StepContext,
   checks: NodeChecks,
-  step: PermittedStep,
+  step: StepWithPermit,
 ): readonly Action[] {
   if (!changesRuntime(step)) return [];
   const { node, plan, revision, permit } = step;
@@ -293,29 +298,29 @@ export function runtimeActions(
         kubelet: plan.kubelet,
         onlyRuntime: true,
         confirmSeconds,
-        ...(await journalOptions(step)),
+        ...(await buildJournalOptions(step)),
       }),
     isRepeatable: true,
     isReady: () => checkRuntime(onEvent, step),
     onReady: async () => onEvent({ kind: 'runtime', node: node.name }),
     seconds: readySeconds,
-    monitor: (signal) => node.monitor(UNREACHABLE_SECONDS, signal),
+    monitor: (signal) => node.monitor(RECONNECT_TIMEOUT_SECONDS, signal),
   };
   return [action];
 }
 
 /** What the node records with the first activation of a revision. */
-async function journalOptions({ node, plan, findGuards }: RevisionStep) {
+async function buildJournalOptions({ node, plan, findGuards }: RevisionStep) {
   const guards = { ...guardRenewals(plan.changes), ...(await findGuards?.()) };
   return { guards, keptPaths: node.keptPaths, ...(plan.staleState && { staleFiles: plan.staleState.files }) };
 }
 
 /** Activates the revision, but does not commit it. The script on the node stops the API server before etcd. */
-export function activation(
+export function buildActivationAction(
   { onEvent, readySeconds, confirmSeconds, afterActivation }: StepContext,
   checks: NodeChecks,
-  step: PermittedStep,
-  scope: ActionScope,
+  step: StepWithPermit,
+  scope: RestartScope,
 ): Action {
   const { node, plan, revision, isLearner, permit } = step;
   const { name, fileSet, agent } = node;
@@ -336,7 +341,7 @@ export function activation(
         later,
         isLearner,
         confirmSeconds,
-        ...(await journalOptions(step)),
+        ...(await buildJournalOptions(step)),
       });
       if (plan.givesUpIdentity) await permit.use(agent).renewKubelet();
       await afterActivation?.(name, permit);
@@ -347,10 +352,10 @@ export function activation(
     },
     isRepeatable: true,
     isReady: () => checks.isReady(),
-    seconds: (later ? readySeconds / 2 : readySeconds) + (scope === 'kubelet' ? 0 : stopSeconds(step)),
+    seconds: (later ? readySeconds / 2 : readySeconds) + (scope === 'kubelet' ? 0 : getShutdownDelaySeconds(step)),
     mayTimeOut: later,
     watch: checks.watch,
-    monitor: (signal) => node.monitor(UNREACHABLE_SECONDS, signal),
+    monitor: (signal) => node.monitor(RECONNECT_TIMEOUT_SECONDS, signal),
   };
 }
 
@@ -361,7 +366,7 @@ export function activation(
 async function rollBackNode(
   context: StepContext,
   checks: NodeChecks,
-  step: PermittedStep,
+  step: StepWithPermit,
   pending: readonly Pending[],
 ): Promise<{ readonly lines: readonly string[]; readonly timedOut?: boolean; readonly hint?: string }> {
   const { onEvent, signal, confirmSeconds } = context;
@@ -377,13 +382,13 @@ async function rollBackNode(
       ],
     };
   try {
-    const kept = isOfWork(pending) ? await whyKept(checks) : undefined;
+    const kept = hasTestFailure(pending) ? await findRollbackBlocker(checks) : undefined;
     // otherwise its timer would roll it back
     if (kept !== undefined) await withRetries(name, () => node.agent.commit(step.revision, 'unproven'));
     const why = kept ?? (await checks.mustKeep?.(pending));
     if (why !== undefined) return { lines: [...words, `${name} was not rolled back: ${why}`] };
     onEvent({ kind: 'rolling-back', node: name, why: pending.map(pendingText) });
-    const code = isOfWork(pending) ? 'not-working' : 'not-ready';
+    const code = hasTestFailure(pending) ? 'not-working' : 'not-ready';
     // again, because the cluster may have changed since the activation
     const guards = await step.findGuards?.();
     const result = await withRetries(name, () =>
@@ -391,7 +396,7 @@ async function rollBackNode(
     );
     if (result.rejection !== undefined) {
       await keepStep(context, step, pending);
-      return { lines: [...words, `${name} was not rolled back: ${result.rejection}`], hint: FIX_FORWARD };
+      return { lines: [...words, `${name} was not rolled back: ${result.rejection}`], hint: FIX_FORWARD_HINT };
     }
     words.push(...describeKeptFiles(name, result.kept));
   } catch (error) {
@@ -409,12 +414,12 @@ async function rollBackNode(
     return { lines: [...words, `${name} has its previous files again, but ${restart}`] };
   }
   return {
-    lines: [...words, healthy ? `${name} was rolled back, and is healthy` : unhealthyAfterRollback(name, signal)],
+    lines: [...words, healthy ? `${name} was rolled back, and is healthy` : describeUnhealthyRollback(name, signal)],
   };
 }
 
 /** The advice if a rollback would do harm. */
-export const FIX_FORWARD =
+export const FIX_FORWARD_HINT =
   'keep that part of the change in cluster.yaml, correct the other settings, and run `bootstrap apply`';
 
 /** Lines about the files that the rollback of a node does not restore. */
@@ -426,8 +431,8 @@ export const describeKeptFiles = (node: string, paths: readonly string[] = []): 
 ];
 
 /** The message for a node that is not healthy after its rollback (`isHealthyAfterRollback`). */
-export function unhealthyAfterRollback(node: string, signal: AbortSignal): string {
-  const when = signal.aborted ? 'when this was interrupted' : `within ${ROLLBACK_SECONDS} s`;
+export function describeUnhealthyRollback(node: string, signal: AbortSignal): string {
+  const when = signal.aborted ? 'when this was interrupted' : `within ${ROLLBACK_TIMEOUT_SECONDS} s`;
   return `${node} was rolled back, but did not become healthy ${when}: \`bootstrap status\` shows more`;
 }
 
@@ -437,7 +442,8 @@ export async function isHealthyAfterRollback(
   signal: AbortSignal,
 ): Promise<boolean> {
   try {
-    return !(await waitFor(() => checks.isReadyAsBefore(), { seconds: ROLLBACK_SECONDS, pauseMs: 500, signal })).length;
+    return !(await waitFor(() => checks.isReadyAsBefore(), { seconds: ROLLBACK_TIMEOUT_SECONDS, pauseMs: 500, signal }))
+      .length;
   } catch {
     // its state is unknown, which is reported as not healthy
     return false;

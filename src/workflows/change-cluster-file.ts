@@ -20,7 +20,7 @@ import { type AtomicFile, makeDirectory, removeFiles, writeFilesAtomic } from '.
 import { BootstrapError, errorText } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
 import { type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
-import type { Applied } from './apply/run-tasks.ts';
+import type { ApplyResult } from './apply/run-tasks.ts';
 import { COPIES, type Entry, podEntriesOf } from './static-pods/entries.ts';
 
 /** The exact content of the cluster file. */
@@ -113,7 +113,7 @@ export const asRead = (text: string): string => text.replace(/^\ufeff/, '').repl
  * Applies the changed cluster. The cluster file is written after the user has confirmed the plan. It is not reverted if `apply`
  * fails, because some nodes may already be updated.
  */
-export async function applyChange(run: Run, request: ApplyClusterRequest, change: CheckedChange): Promise<Applied> {
+export async function applyChange(run: Run, request: ApplyClusterRequest, change: CheckedChange): Promise<ApplyResult> {
   let isWritten = false;
   const onConfirmed = async () => {
     await change.write();

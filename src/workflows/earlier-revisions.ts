@@ -20,13 +20,13 @@ import { planNodeChanges, type SurveyedNode, surveyNode } from '../rollout/surve
 import type { SkipNode } from '../rollout/take-steps.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
-import { rejectMovedRuntime } from './apply/check/runtime-places.ts';
-import { controlPlaneTask, ONLY_FILES } from './apply/control-plane/update.ts';
-import { prePullPodImages } from './apply/prepare/images.ts';
+import { rejectMovedContainerdDirs } from './apply/check/runtime-places.ts';
+import { createControlPlaneTask, FILES_ONLY_OPTIONS } from './apply/control-plane/update.ts';
+import { prePullStaticPodImages } from './apply/prepare/images.ts';
 import type { NodesTask, Phase, Task } from './apply/task.ts';
-import { mapTasks, phase } from './apply/task.ts';
-import { drainForNewPolicies } from './apply/workers/drains.ts';
-import { workersTask } from './apply/workers/update.ts';
+import { definePhase, mapTasks } from './apply/task.ts';
+import { drainForKubeletPolicyChange } from './apply/workers/drains.ts';
+import { createWorkerUpdateTask } from './apply/workers/update.ts';
 import { newestRevision, type RollbackTarget } from './rollback-targets.ts';
 
 /**
@@ -99,15 +99,15 @@ export function rollbackTasks(
 ): readonly Phase[] {
   const deliver = async ({ name }: ManagedNode) => revisionOf(name);
   const nodes = [
-    phase('control-plane', [controlPlaneTask({ ...ONLY_FILES, deliver, rollback })]),
-    phase('workers', [workersTask({ deliver, ...(skip && { skip }) })]),
+    definePhase('control-plane', [createControlPlaneTask({ ...FILES_ONLY_OPTIONS, deliver, rollback })]),
+    definePhase('workers', [createWorkerUpdateTask({ deliver, ...(skip && { skip }) })]),
   ];
   const phases = [
-    phase('check', [rejectExpiredCertificates, rejectMovedRuntime]),
-    phase('prepare', [prePullPodImages]),
-    phase('record', before),
+    definePhase('check', [rejectExpiredCertificates, rejectMovedContainerdDirs]),
+    definePhase('prepare', [prePullStaticPodImages]),
+    definePhase('record', before),
     ...(rollback.order ? nodes.toReversed() : nodes),
-    phase('finish', [drainForNewPolicies]),
+    definePhase('finish', [drainForKubeletPolicyChange]),
   ];
   return mapTasks(phases, (task) => [despiteObstacles(task)]);
 }

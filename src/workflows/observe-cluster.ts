@@ -8,7 +8,7 @@ import { type DirectoryTrust, revisionsWithRemovedTrust } from '../health/genera
 import { observePodNetwork } from '../health/network/findings.ts';
 import { unenforcedPolicies } from '../health/network/policies.ts';
 import { isReached, type NodeState } from '../health/node-state.ts';
-import { checkTestRecord } from '../health/smoke-test/record.ts';
+import { checkRecordedFailures } from '../health/smoke-test/record.ts';
 import type { ClusterObservation } from '../health/status/observe.ts';
 import { nodeThroughApi, servedThroughApi } from '../health/through-api.ts';
 import { checkWorkloads } from '../health/work/workloads.ts';
@@ -31,7 +31,12 @@ import { valueIfKnown } from '../util/fact.ts';
 import { oneLine } from '../util/text.ts';
 import { endpointsOf, reachableAt } from './desired/endpoints.ts';
 import { missingCertificates, SERVING_CERTIFICATE_HINT, withoutEarlyChecks } from './desired/kubelet-certificates.ts';
-import { endpointOf, networkUnchecked, observeHealth, PODS_USE } from './observe-health.ts';
+import {
+  getConfiguredEndpoint,
+  handleNetworkProbeError,
+  observeHealth,
+  POD_NETWORK_CHECK_TEXT,
+} from './observe-health.ts';
 
 /** The observed state of the nodes, and their desired files. */
 type Observed = ClusterObservation & Pick<RenderedDirectory, 'fileSets'>;
@@ -97,7 +102,7 @@ function aboutCluster({ dir }: Workspace, cluster: Cluster) {
       since: journal.records[0]?.begun ?? '',
     },
     certValidity: cluster.pki.certValidityHours * 3.6e6,
-    endpoint: endpointOf(cluster),
+    endpoint: getConfiguredEndpoint(cluster),
     members: cluster.controlPlaneNodes.map(({ name }) => name),
   };
 }
@@ -135,18 +140,18 @@ export function observeThroughApi(
           ? { kind: members.length ? 'external' : 'none' }
           : { kind: 'pods', ready: states.filter(isUp).map(({ node }) => node) },
       ...(looks.length && { looks: [{ from: undefined, tries: looks.length, failed: looks.filter(({ ok }) => !ok) }] }),
-      podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(networkUnchecked),
+      podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(handleNetworkProbeError),
       findings: [
         ...(await addonFindings(api, cluster)),
         ...(await checkAggregatedApis(api, run.signal)),
-        ...((await checkTestRecord(api).catch(ignoreProbeError)) ?? []),
+        ...((await checkRecordedFailures(api).catch(ignoreProbeError)) ?? []),
         ...((await checkWorkloads({ cluster, api, signal: run.signal }).catch(ignoreProbeError)) ?? []),
       ],
       unchecked: [
         ...unseen,
         'files, revisions, clocks and disks of the nodes, and the status of etcd members',
         'whether the API accepts writes, and whether the scheduler and the controllers do their work',
-        `${PODS_USE}: only the nodes can check that`,
+        `${POD_NETWORK_CHECK_TEXT}: only the nodes can check that`,
       ],
       fileSets,
     };

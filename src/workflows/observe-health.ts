@@ -71,12 +71,14 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
   const objects = first ? objectsOf(loaded, input.rendered).objects : [];
   const [etcd, looks, podNetwork, flannel, writes, work = [], ofApi = [], seen] = await Promise.all([
     observeEtcd(cluster, machines, nodeClients),
-    api && probesOf(input),
-    api && observePodNetwork({ cluster, api, signal }, isQuick ? [] : reached).catch(networkUnchecked),
-    api && readyFlannel(api, cluster, signal),
+    api && runEndpointProbes(input),
+    api && observePodNetwork({ cluster, api, signal }, isQuick ? [] : reached).catch(handleNetworkProbeError),
+    api && readFlannelReadyTimes(api, cluster, signal),
     api && first && checkWrites(api, first.name, signal),
     api && first && checkClusterWork({ cluster, api, objects, controlPlane, state, signal }),
-    api && !isQuick ? Promise.all([checkAggregatedApis(api, signal), missingObjects(objects, api, signal)]) : undefined,
+    api && !isQuick
+      ? Promise.all([checkAggregatedApis(api, signal), findMissingObjects(objects, api, signal)])
+      : undefined,
     readNodeStates(
       wanted.map(({ name }) => name),
       { reached, unreachable, signal },
@@ -98,8 +100,8 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
   const members = cluster.controlPlaneNodes.map(({ name }) => name);
   const [data, changed = [], balancerError] = await Promise.all([
     isQuick ? undefined : observeDamage(connections, members, etcd, nodes),
-    api && hasSymptoms && !isQuick ? changedObjects(objects, api, signal) : undefined,
-    isEndpointFailing && !isQuick ? errorOfBalancer(cluster, connections) : undefined,
+    api && hasSymptoms && !isQuick ? findDriftedObjects(objects, api, signal) : undefined,
+    isEndpointFailing && !isQuick ? readLoadBalancerError(cluster, connections) : undefined,
   ]);
   const moved = data ? await moveFindings(controlPlane, members, etcd, { nodes, data }) : [];
   const unread = nodes
@@ -108,7 +110,7 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
   return {
     name: cluster.name,
     kubernetesVersion: cluster.version.text,
-    endpoint: endpointOf(cluster),
+    endpoint: getConfiguredEndpoint(cluster),
     members,
     kubeconfig: space.show(join(space.dir, 'admin.conf')),
     ...{ cluster, nodes, etcd, ...(data && { data }), podNetwork, flannel, balancerError },
@@ -123,7 +125,7 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
 }
 
 /** The problems of the connected nodes with the files that they have now, whether these are the desired ones or not. */
-export async function observeInstalledCluster(
+export async function findClusterProblems(
   input: Pick<HealthInput, 'space' | 'loaded' | 'rendered' | 'connections'>,
   depth: HealthInput['depth'],
   state = newClusterState(input.connections),
@@ -149,17 +151,17 @@ export async function observeInstalledCluster(
   return statusOf(observed, [], Date.now()).problems;
 }
 
-export const endpointOf = (cluster: Cluster): string | undefined =>
+export const getConfiguredEndpoint = (cluster: Cluster): string | undefined =>
   cluster.controlPlaneNodes.length ? cluster.endpoint && apiEndpoint(cluster) : undefined;
 
-export function networkUnchecked(error: unknown): PodNetwork {
+export function handleNetworkProbeError(error: unknown): PodNetwork {
   if (!(error instanceof ProbeError)) throw error;
-  return { nodes: [], findings: [], unchecked: [`${PODS_USE}: ${oneLine(error.message)}`] };
+  return { nodes: [], findings: [], unchecked: [`${POD_NETWORK_CHECK_TEXT}: ${oneLine(error.message)}`] };
 }
 
-export const PODS_USE = 'whether pods can use cluster DNS, Services and the pod network';
+export const POD_NETWORK_CHECK_TEXT = 'whether pods can use cluster DNS, Services and the pod network';
 
-async function probesOf({
+async function runEndpointProbes({
   loaded,
   connections: { nodeClients, signal },
   rendered,
@@ -178,7 +180,7 @@ async function probesOf({
   return probeEndpoint(endpoint, [here, ...machines], tries, rendered.identities, signal);
 }
 
-async function readyFlannel(
+async function readFlannelReadyTimes(
   api: ApiClient,
   { networking }: Cluster,
   signal: AbortSignal,
@@ -193,13 +195,16 @@ async function readyFlannel(
   );
 }
 
-async function errorOfBalancer(cluster: Cluster, { controlPlane: [node] }: Connections): Promise<string | undefined> {
+async function readLoadBalancerError(
+  cluster: Cluster,
+  { controlPlane: [node] }: Connections,
+): Promise<string | undefined> {
   const holder = holderOf(cluster);
   return holder && node && lastMessage(await node.agent.logs(holder, 20, 'fatal').catch(() => ''));
 }
 
 /** What needs an object, by a part of its name or namespace. */
-const USERS: readonly (readonly [RegExp, readonly Part[]])[] = [
+const DEPENDENTS_BY_OBJECT_NAME: readonly (readonly [RegExp, readonly Part[]])[] = [
   [/coredns|kube-dns/, ['dns']],
   [/kube-proxy|node-proxier/, ['services', 'dns', 'workloads']],
   [/flannel/, ['pod-network', 'services', 'dns', 'workloads']],
@@ -207,18 +212,20 @@ const USERS: readonly (readonly [RegExp, readonly Part[]])[] = [
   [/cluster-admins/, ['admins']],
 ];
 
-const NO_USERS: readonly Part[] = [];
+const NO_DEPENDENTS: readonly Part[] = [];
 
-const usersOf = (object: ClusterObject): readonly Part[] =>
-  USERS.find(([words]) => words.test(`${object.namespace}/${object.name}`))?.[1] ?? NO_USERS;
+const listObjectDependents = (object: ClusterObject): readonly Part[] =>
+  DEPENDENTS_BY_OBJECT_NAME.find(([words]) => words.test(`${object.namespace}/${object.name}`))?.[1] ?? NO_DEPENDENTS;
 
-const byUsers = (objects: readonly ClusterObject[]) =>
-  [...groupByKey(objects.map((object) => [usersOf(object), objectName(object)]))].map(([users, names]) => ({
-    users,
-    objects: names,
-  }));
+const groupObjectsByDependents = (objects: readonly ClusterObject[]) =>
+  [...groupByKey(objects.map((object) => [listObjectDependents(object), objectName(object)]))].map(
+    ([users, names]) => ({
+      users,
+      objects: names,
+    }),
+  );
 
-async function missingObjects(
+async function findMissingObjects(
   objects: readonly ClusterObject[],
   api: ApiClient,
   signal: AbortSignal,
@@ -235,18 +242,18 @@ async function missingObjects(
     return (await Promise.all(missing)).flat();
   };
   const missing = (await mapConcurrent([...collections], missingIn).catch(ignoreProbeError)) ?? [];
-  return byUsers(missing.flat()).map((evidence) =>
+  return groupObjectsByDependents(missing.flat()).map((evidence) =>
     finding(evidence.users.length ? 'error' : 'warning', 'objects-missing', evidence),
   );
 }
 
 /** Objects that differ from the cluster file. `apply` keeps the fields that another client has set. */
-async function changedObjects(
+async function findDriftedObjects(
   objects: readonly ClusterObject[],
   api: ApiClient,
   signal: AbortSignal,
 ): Promise<readonly Finding[]> {
-  const needed = objects.filter((object) => usersOf(object).length);
+  const needed = objects.filter((object) => listObjectDependents(object).length);
   const diffs = await mapConcurrent(needed, async (object) => ({
     object,
     ...(await diffObject(api, object, retryFor(0, signal)).catch(unlessRejected)),
@@ -259,7 +266,7 @@ async function changedObjects(
     .filter(({ kept = [] }) => kept.some(({ isProtected, manager }) => !isProtected && manager !== 'kubeadm'))
     .map(({ object }) => object);
   return [
-    ...byUsers(changed).map((evidence) => finding('warning', 'objects-changed', evidence)),
+    ...groupObjectsByDependents(changed).map((evidence) => finding('warning', 'objects-changed', evidence)),
     ...edited.map((object) => {
       const { kind, namespace, name } = object;
       return finding('warning', 'objects-edited', {
@@ -267,7 +274,7 @@ async function changedObjects(
         namespace,
         name,
         objects: [objectName(object)],
-        users: usersOf(object),
+        users: listObjectDependents(object),
       });
     }),
   ];

@@ -17,17 +17,17 @@ import { BootstrapError } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { listed } from '../util/text.ts';
 import { type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
-import { startEarlyObjects } from './apply/control-plane/early-objects.ts';
-import { controlPlaneTask, updateControlPlane } from './apply/control-plane/update.ts';
-import { rejectSkippedCharts } from './apply/finish/addons.ts';
+import { startCreatingObjects } from './apply/control-plane/early-objects.ts';
+import { createControlPlaneTask, updateControlPlane } from './apply/control-plane/update.ts';
+import { failIfChartsSkipped } from './apply/finish/addons.ts';
 import { createCoreDns, updateCoreDns } from './apply/objects/coredns.ts';
 import { APPLY } from './apply/phases.ts';
 import { installMissingPackages, installNewPackages, upgradeInstalledPackages } from './apply/prepare/packages.ts';
 import { recordGeneration } from './apply/record/generation.ts';
-import type { Applied } from './apply/run-tasks.ts';
-import { always, type PhasesForCluster, replaceTasks, type Task } from './apply/task.ts';
-import { awaitFirstPods } from './apply/verify/pod-network.ts';
-import { verifyResult, withVerifiedRepair } from './apply/verify/result.ts';
+import type { ApplyResult } from './apply/run-tasks.ts';
+import { alwaysRun, type PhaseListBuilder, replaceTasks, type Task } from './apply/task.ts';
+import { awaitClusterReadyForPods } from './apply/verify/pod-network.ts';
+import { requireHealthyResult, verifyResult } from './apply/verify/result.ts';
 import { testAfterChange, testBeforeChange } from './apply/verify/tests.ts';
 import { isS3Url, listBackups, noSnapshotAt, snapshotsAt } from './backup/bucket.ts';
 import { choiceLines, type Instance, instanceIn } from './backup/instances.ts';
@@ -82,11 +82,11 @@ type Kept = ReadonlyMap<string, string>;
  * @throws BootstrapError `refused` if unreachable machines may have the missing data, or if the given snapshot would not be restored;
  *   `failed` if the control plane is not healthy in the end
  */
-export async function recover(run: Run, asked: RecoverRequest): Promise<Applied> {
+export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyResult> {
   // a restart that has not helped without a quorum may help now
   const request = { ...asked, retry: true };
   const { space, loaded, from } = request;
-  const finish = () => applyCluster(run, { ...request, tasks: withVerifiedRepair(request.tasks) });
+  const finish = () => applyCluster(run, { ...request, tasks: requireHealthyResult(request.tasks) });
   if (loaded.cluster.etcd.kind === 'external') {
     if (from === undefined) return finish();
     throw new BootstrapError('usage', '--from: the etcd of this cluster is external', {
@@ -305,7 +305,7 @@ async function restoreChosen(
   request: RecoverRequest,
   { state, move }: Found & { readonly state: Lost },
   checked: CheckedSnapshot,
-): Promise<{ kept: Kept; first?: Applied }> {
+): Promise<{ kept: Kept; first?: ApplyResult }> {
   const { space, loaded } = request;
   const { file, snapshot, unread, newer } = checked;
   const restored = { space, loaded, file, snapshot, acceptsUnknown: false, confirm: async () => {} };
@@ -366,10 +366,10 @@ function discardUnlessRestorable(
 }
 
 /** Like `apply`, for a new etcd cluster that will get the data of a snapshot. @param sha256 of the snapshot */
-function emptyClusterTasks(sha256: string): PhasesForCluster {
+function emptyClusterTasks(sha256: string): PhaseListBuilder {
   // recorded on the nodes until the snapshot is restored
   const awaitRestore: Task = ({ connections }) => ({
-    when: always,
+    when: alwaysRun,
     run: () =>
       Promise.all(connections.controlPlane.map(({ agent }) => agent.awaitRestore(sha256, timeInName(Date.now())))),
   });
@@ -381,17 +381,17 @@ function emptyClusterTasks(sha256: string): PhasesForCluster {
     [installNewPackages, installMissingPackages],
     [recordInstance, instanceTask('recovered')],
     [recordGeneration, awaitRestore, recordGeneration],
-    [updateControlPlane, controlPlaneTask({ createsNewEtcd: true })],
+    [updateControlPlane, createControlPlaneTask({ createsNewEtcd: true })],
     [upgradeInstalledPackages],
     // the data is restored first
-    [startEarlyObjects],
+    [startCreatingObjects],
     [createCoreDns],
     [updateCoreDns],
-    [awaitFirstPods],
+    [awaitClusterReadyForPods],
     [testBeforeChange],
     [testAfterChange],
     [verifyResult],
-    [rejectSkippedCharts],
+    [failIfChartsSkipped],
   );
 }
 

@@ -13,7 +13,7 @@ import { BootstrapError, errorText, isTimeout } from '../util/errors.ts';
 import { below, textAt } from '../util/json.ts';
 import { count, listed } from '../util/text.ts';
 import { withSlowHint } from '../util/timeouts.ts';
-import { desiredAddons } from './apply/finish/addons.ts';
+import { loadDesiredAddons } from './apply/finish/addons.ts';
 import { objectsOf } from './desired/objects.ts';
 import { onOneNode, withOpenedSnapshot } from './etcd/open-snapshot.ts';
 
@@ -124,7 +124,7 @@ async function tryAddons(
   signal: AbortSignal,
 ): Promise<RehearsalCheck> {
   const builtin = objectsOf(loaded, rendered).objects;
-  const { files, charts } = await desiredAddons(loaded, builtin);
+  const { files, charts } = await loadDesiredAddons(loaded, builtin);
   const find = openDiscovery(api);
   const objects = [...builtin, ...files.flatMap((file) => file.objects)].map((object) => async () => {
     const found = await resolveObject(object, find);

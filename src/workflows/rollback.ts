@@ -12,10 +12,10 @@ import { BootstrapError } from '../util/errors.ts';
 import { mapInOrderOf } from '../util/order.ts';
 import { withSlowHint } from '../util/timeouts.ts';
 import { planTasks } from './apply/plan.ts';
-import { type Applied, type ApplyRequest, runTasks } from './apply/run-tasks.ts';
+import { type ApplyRequest, type ApplyResult, runTasks } from './apply/run-tasks.ts';
 import type { Task } from './apply/task.ts';
-import { phase } from './apply/task.ts';
-import { verifyRepaired } from './apply/verify/result.ts';
+import { definePhase } from './apply/task.ts';
+import { verifyClusterHealthy } from './apply/verify/result.ts';
 import { testAfterChange } from './apply/verify/tests.ts';
 import { earlierNode, rollbackTasks } from './earlier-revisions.ts';
 import { forgetTargets, newestRevision, type RollbackTarget, readTargets, saveTargets } from './rollback-targets.ts';
@@ -25,14 +25,14 @@ export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirm
   readonly to: number | undefined;
   readonly dryRun: boolean;
   /** @param targets node name → the revision it is rolled back to */
-  readonly show: (plan: Plan, unreached: Applied['unreached'], targets: ReadonlyMap<string, number>) => void;
+  readonly show: (plan: Plan, unreached: ApplyResult['unreached'], targets: ReadonlyMap<string, number>) => void;
 }
 
 /**
  * Rolls nodes back to revisions that are stored on them. API objects are not changed. The caller must hold the lock of the
  * cluster directory.
  */
-export async function rollback(run: Run, request: RollbackRequest): Promise<Applied> {
+export async function rollback(run: Run, request: RollbackRequest): Promise<ApplyResult> {
   const { space, dryRun } = request;
   const applied = await withChange(run, { ...request, ...(dryRun && { locks: NO_LOCKS }) }, async (opened, change) => {
     await rejectNewAddresses(opened);
@@ -45,7 +45,7 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
     });
     const tasks = [
       ...rollbackTasks((node) => targets.get(node)?.revision ?? 0, [rememberTargets]),
-      phase('verify', [testAfterChange, verifyRepaired]),
+      definePhase('verify', [testAfterChange, verifyClusterHealthy]),
     ];
     const revisions = new Map([...targets].map(([node, { revision }]) => [node, revision]));
     const show: ApplyRequest['show'] = (plan, unreached) => request.show(plan, unreached, revisions);

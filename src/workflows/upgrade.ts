@@ -12,12 +12,12 @@ import type { Plan } from '../rollout/plan/types.ts';
 import { BootstrapError, describeOrigin } from '../util/errors.ts';
 import { isoSeconds, listed } from '../util/text.ts';
 import { type ApplyClusterRequest, applyCluster, type PlanClusterRequest, planCluster } from './apply/apply.ts';
-import { checkUpgrade, checkUpgradeTo } from './apply/check/upgrade-checks.ts';
-import { controlPlaneTask, updateControlPlane } from './apply/control-plane/update.ts';
+import { checkUpgrade, createUpgradeCheck } from './apply/check/upgrade-checks.ts';
+import { createControlPlaneTask, updateControlPlane } from './apply/control-plane/update.ts';
 import { APPLY } from './apply/phases.ts';
 import { installNewPackages, upgradeInstalledPackages } from './apply/prepare/packages.ts';
-import type { Applied } from './apply/run-tasks.ts';
-import { type PhasesForCluster, phase, replaceTasks, type Task } from './apply/task.ts';
+import type { ApplyResult } from './apply/run-tasks.ts';
+import { definePhase, type PhaseListBuilder, replaceTasks, type Task } from './apply/task.ts';
 import { applyChange, type Change, type ChangeInput, type CheckedChange, checkChange } from './change-cluster-file.ts';
 
 /** The newest known releases of the minor version in the cluster file and of the next one, if they are newer. */
@@ -173,9 +173,9 @@ function noDowngrade({ from }: EmulationEnd, but: string): BootstrapError {
 export const WITHOUT_PACKAGES = replaceTasks(APPLY, [installNewPackages], [upgradeInstalledPackages]);
 
 /** The tasks of each step of an upgrade: the first step already checks the machines for the last version. */
-export function stepTasks(way: readonly string[], keepsPackages: boolean): PhasesForCluster {
+export function stepTasks(way: readonly string[], keepsPackages: boolean): PhaseListBuilder {
   const last = parseVersion(way.at(-1) ?? '');
-  const checks = 'error' in last ? checkUpgrade : checkUpgradeTo(last);
+  const checks = 'error' in last ? checkUpgrade : createUpgradeCheck(last);
   return replaceTasks(keepsPackages ? WITHOUT_PACKAGES : APPLY, [checkUpgrade, checks]);
 }
 
@@ -189,7 +189,7 @@ class EmulationEnds extends Error {
   }
 }
 
-const updateUnlessEmulationEnds = controlPlaneTask({
+const updateUnlessEmulationEnds = createControlPlaneTask({
   onEmulationEnd: (end) => {
     throw new EmulationEnds(end);
   },
@@ -201,9 +201,9 @@ const rejectUntriedFinish: Task = ({ loaded }) => ({
 
 /** For a cluster file whose version the user may have edited. Planning throws `EmulationEnds`. */
 const guardEmulation =
-  (tasks: PhasesForCluster): PhasesForCluster =>
+  (tasks: PhaseListBuilder): PhaseListBuilder =>
   (cluster) => {
-    if (cluster.isUpgradeFinished) return [phase('check', [rejectUntriedFinish]), ...tasks(cluster)];
+    if (cluster.isUpgradeFinished) return [definePhase('check', [rejectUntriedFinish]), ...tasks(cluster)];
     // a version from a command-line option cannot be kept in the cluster file
     return (versionOption(cluster) ? tasks : replaceTasks(tasks, [updateControlPlane, updateUnlessEmulationEnds]))(
       cluster,
@@ -224,7 +224,7 @@ export async function applyKeepingEmulation(
   run: Run,
   request: ApplyClusterRequest,
   options: ClusterOptions,
-): Promise<Applied> {
+): Promise<ApplyResult> {
   try {
     return await applyCluster(run, { ...request, tasks: guardEmulation(request.tasks) });
   } catch (error) {
@@ -256,7 +256,7 @@ export async function planKeepingEmulation(
 }
 
 /** Applies `--finish`. */
-export function applyFinish(run: Run, request: ApplyClusterRequest, change: CheckedChange): Promise<Applied> {
+export function applyFinish(run: Run, request: ApplyClusterRequest, change: CheckedChange): Promise<ApplyResult> {
   const check = rejectUntried(change.loaded.cluster, 'run `bootstrap apply` first');
   return applyChange(run, { ...request, check, command: FINISH }, change);
 }

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { trackHeartbeats } from '../../src/health/heartbeat.ts';
-import { type HeartbeatEvidence, hasValidLease, judgeKubelet } from '../../src/health/verdicts/kubelet.ts';
-import { judgeNode, type NodeEvidence } from '../../src/health/verdicts/node.ts';
+import { type HeartbeatFacts, hasValidLease, judgeKubelet } from '../../src/health/verdicts/kubelet.ts';
+import { judgeNode, type NodeHealthFacts } from '../../src/health/verdicts/node.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import { known } from '../../src/util/fact.ts';
 import { pendingText } from '../../src/util/failed-check.ts';
@@ -13,7 +13,7 @@ const renewed = (seconds: number, spec = {}) => known({ spec: { renewTime: ago(s
 const unread = { isKnown: false, error: new BootstrapError('unreachable', 'no response') } as const;
 
 describe('a kubelet', () => {
-  test.each<[string, HeartbeatEvidence, string, boolean]>([
+  test.each<[string, HeartbeatFacts, string, boolean]>([
     ['has just renewed its Lease', { lease: renewed(20), clock }, 'reporting', true],
     ['has missed a renewal', { lease: renewed(21), clock }, 'late', true],
     ['has a Lease that is about to expire', { lease: renewed(40), clock }, 'late', true],
@@ -56,7 +56,7 @@ describe('a node', () => {
   const NO_RENEWAL = 'kubelet: has not renewed its Lease since its restart';
   const NOT_READY = 'the kubelet has not reported to the API that the node is ready';
 
-  test.each<[string, Partial<NodeEvidence>]>([
+  test.each<[string, Partial<NodeHealthFacts>]>([
     ['its processes work', {}],
     ['it has a new boot ID', { bootIds: { before: 'a', now: 'b' } }],
     ['its kubelet reports again', { heartbeat: { kind: 'reporting' }, stability: stable(5000, 'kubelet') }],
@@ -64,7 +64,7 @@ describe('a node', () => {
     ['its Node is ready since the reboot', { registration: object('True', 'new') }],
   ])('is back if %s', (_, evidence) => expect(judgeNode({ failures: [], ...evidence })).toEqual({ kind: 'good' }));
 
-  test.each<[string, Partial<NodeEvidence>, string[]]>([
+  test.each<[string, Partial<NodeHealthFacts>, string[]]>([
     ['it has its old boot ID', { bootIds: { before: 'a', now: 'a' } }, ['the machine has not restarted yet']],
     ['a pod is down', { failures: down('etcd'), stability: stable(0, 'etcd') }, ['etcd: is down']],
     ['its kubelet is down', { failures: down('kubelet'), heartbeat: awaited }, ['kubelet: is down']],

@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test } from 'vitest';
-import { movedPlaces } from '../../src/workflows/apply/check/runtime-places.ts';
+import { findMovedContainerdDirs } from '../../src/workflows/apply/check/runtime-places.ts';
 import { fakeContainerd } from '../support/containerd.ts';
 import { file, makeBox, nodeFiles } from '../support/node-box.ts';
 import { running } from '../support/worker-fixtures.ts';
@@ -28,7 +28,7 @@ async function rejected(settings: string, { installed = '', hasPods = true } = {
     ...box.agent(),
     runtimePods: async () => ({ source: 'crictl' as const, pods: hasPods ? [pod] : [] }),
   };
-  const found = await movedPlaces({ name: 'w1', agent, fileSet: nodeFiles([file(SETTINGS, settings)]) });
+  const found = await findMovedContainerdDirs({ name: 'w1', agent, fileSet: nodeFiles([file(SETTINGS, settings)]) });
   return found.map(({ what }) => what);
 }
 

@@ -14,10 +14,10 @@ import { shellQuoted } from '../../util/posix-quote.ts';
 import { count } from '../../util/text.ts';
 import type { PlanClusterRequest } from '../../workflows/apply/apply.ts';
 import { planCluster } from '../../workflows/apply/apply.ts';
-import { APPLY, frozenTasks } from '../../workflows/apply/phases.ts';
-import { planDigest } from '../../workflows/apply/plan.ts';
+import { APPLY, buildFrozenApplyPhases } from '../../workflows/apply/phases.ts';
+import { computePlanDigest } from '../../workflows/apply/plan.ts';
 import { planThroughApi } from '../../workflows/apply/plan-through-api.ts';
-import type { PhasesForCluster } from '../../workflows/apply/task.ts';
+import type { PhaseListBuilder } from '../../workflows/apply/task.ts';
 import { planKeepingEmulation } from '../../workflows/upgrade.ts';
 import type { PLAN_OPTIONS } from '../definitions/change.ts';
 import type { Parsed } from '../option-table.ts';
@@ -50,8 +50,8 @@ function showPlan(found: Plan, unreached: readonly string[], { io, space }: Pick
   io.result({ ...planData(found), unreached }, () => planText(found, io, space.show(space.clusterFile)));
 }
 
-export const tasksFor = ({ tasks, frozen, allowOlder = false }: ApplyOptions): PhasesForCluster =>
-  tasks ?? (frozen ? frozenTasks({ allowOlder }) : APPLY);
+export const tasksFor = ({ tasks, frozen, allowOlder = false }: ApplyOptions): PhaseListBuilder =>
+  tasks ?? (frozen ? buildFrozenApplyPhases({ allowOlder }) : APPLY);
 
 /** `plan` for a loaded cluster. */
 export async function planOpened(opened: OpenedCluster, options: PlanOptions, workflow = planCluster): Promise<number> {
@@ -71,7 +71,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, wo
   const found = await withRun(io, { command: 'bootstrap plan' }, (run) => workflow(run, request));
   if (out !== undefined) {
     if (!found.isComplete) throw cannotKeep();
-    const clusterDigest = planDigest(loaded, found.input.rendered.fileSets);
+    const clusterDigest = computePlanDigest(loaded, found.input.rendered.fileSets);
     const origin = { clusterDigest, at: new Date().toISOString(), by: thisUser() };
     await writeFileAtomic(resolve(out), planDocument(found.plan, origin), 0o600);
     io.note(`saved to ${out}; \`bootstrap apply ${out}\` applies exactly this plan, or fails if anything has changed`);

@@ -4,15 +4,15 @@ import { podNetworkHint } from '../../health/causes/network.ts';
 import { allPlans } from '../../rollout/plan/has-changes.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
-import { repairData, resultTexts } from '../../workflows/apply/repair/results.ts';
-import type { Applied } from '../../workflows/apply/run-tasks.ts';
+import { describeRepairResults, serializeRepair } from '../../workflows/apply/repair/results.ts';
+import type { ApplyResult } from '../../workflows/apply/run-tasks.ts';
 import type { Data } from '../io.ts';
 import type { OpenedCluster } from '../workspace.ts';
 import { machinesIn } from './format.ts';
 import { remainingProblems } from './problem-text.ts';
 
 /** The result of `apply` and of repairs, and the next steps for a new cluster. */
-export function appliedText(applied: Applied, opened: OpenedCluster): string {
+export function appliedText(applied: ApplyResult, opened: OpenedCluster): string {
   return [
     `${changesText(applied, opened)}${remainingProblems(applied.problems)}`,
     ...keptLines(applied.kept ?? new Map()),
@@ -20,13 +20,13 @@ export function appliedText(applied: Applied, opened: OpenedCluster): string {
 }
 
 function changesText(
-  { plan, revisions, objects, lacksPodNetwork, restored, repairs }: Applied,
+  { plan, revisions, objects, lacksPodNetwork, restored, repairs }: ApplyResult,
   { io: { quiet, clusterFlags }, space, cluster }: OpenedCluster,
 ): string {
   const nodes = [...revisions];
   const others = [
     ...(restored ? [`restored ${space.show(restored)}`] : []),
-    ...resultTexts(repairs),
+    ...describeRepairResults(repairs),
     ...plan.parts.flatMap(({ done = [] }) => done),
   ];
   if (!nodes.length && !objects.length && !others.length) {
@@ -62,7 +62,16 @@ export function revisionsText(revisions: readonly (readonly [node: string, revis
     .join(', ');
 }
 
-export function appliedData({ plan, revisions, objects, unreached, restored, kept, repairs, problems = [] }: Applied): {
+export function appliedData({
+  plan,
+  revisions,
+  objects,
+  unreached,
+  restored,
+  kept,
+  repairs,
+  problems = [],
+}: ApplyResult): {
   readonly [key: string]: Data;
 } {
   return {
@@ -75,7 +84,7 @@ export function appliedData({ plan, revisions, objects, unreached, restored, kep
     objects,
     unreached: [...unreached.keys()],
     problems: problemsData(problems),
-    ...(repairs && { repairs: repairs.map(({ repair, outcome }) => ({ ...repairData(repair), outcome })) }),
+    ...(repairs && { repairs: repairs.map(({ repair, outcome }) => ({ ...serializeRepair(repair), outcome })) }),
     ...(restored && { restored }),
     ...(kept && { kept: Object.fromEntries(kept) }),
   };

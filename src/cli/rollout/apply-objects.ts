@@ -4,8 +4,8 @@ import { objectData } from '../../rollout/plan/plan-data.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, secondsText, textsByName } from '../../util/text.ts';
-import { applyOnlyObjects, objectsChange, type PlannedObjects } from '../../workflows/apply/objects-only.ts';
-import type { PhasesForCluster } from '../../workflows/apply/task.ts';
+import { applyOnlyObjects, hasObjectChanges, type ObjectsPlan } from '../../workflows/apply/objects-only.ts';
+import type { PhaseListBuilder } from '../../workflows/apply/task.ts';
 import type { TextOptions } from '../io.ts';
 import { reportDiagnostics, reportError, wrap } from '../output/format.ts';
 import { objectLines, objectSummaries } from '../output/plan-text.ts';
@@ -14,7 +14,7 @@ import { openCluster } from '../workspace.ts';
 import { type ApplyOptions, bootSeconds, confirm, rejectIfCannotAsk } from './rollout-request.ts';
 
 /** `apply --objects`: connects only to the API, not to machines. */
-export async function objectsAlone(options: ApplyOptions, tasks: PhasesForCluster, planFile?: string): Promise<number> {
+export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilder, planFile?: string): Promise<number> {
   rejectCombination(options, planFile);
   const { dryRun = false, yes } = options;
   // a dry run does not wait for the API, unless --timeout is set
@@ -47,7 +47,7 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhasesForCluste
     }),
   );
   const { name } = cluster;
-  const isChange = objectsChange(planned);
+  const isChange = hasObjectChanges(planned);
   if (dryRun || !isChange) {
     const data = dryRun ? plannedData(name, planned) : { cluster: name, ...applied };
     io.result(data, () => plannedText(planned, io));
@@ -72,7 +72,7 @@ function rejectCombination({ node, confirmTimeout, dropEndpoint }: ApplyOptions,
   if (confirmTimeout !== undefined) throw clash('--confirm-timeout', 'no node is changed');
 }
 
-export function plannedText({ changes, unregistered }: PlannedObjects, io: TextOptions): string {
+export function plannedText({ changes, unregistered }: ObjectsPlan, io: TextOptions): string {
   const missing = `${unregistered.join(', ')}: not registered yet; labels and taints are set afterwards`;
   const rows = [
     ...objectLines(changes, io.color),
@@ -86,10 +86,10 @@ export function plannedText({ changes, unregistered }: PlannedObjects, io: TextO
   return [...(io.quiet || !rows.length ? [] : [rows.join('\n')]), last].join('\n\n');
 }
 
-function plannedData(cluster: string, planned: PlannedObjects): JsonMap {
+function plannedData(cluster: string, planned: ObjectsPlan): JsonMap {
   return {
     cluster,
-    changes: objectsChange(planned),
+    changes: hasObjectChanges(planned),
     objects: planned.changes.map(objectData),
     unregistered: planned.unregistered,
   };

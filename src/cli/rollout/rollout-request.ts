@@ -9,7 +9,7 @@ import type { MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import type { ApplyRequest } from '../../workflows/apply/run-tasks.ts';
-import type { PhasesForCluster } from '../../workflows/apply/task.ts';
+import type { PhaseListBuilder } from '../../workflows/apply/task.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { APPLY_OPTIONS } from '../definitions/change.ts';
 import type { Io } from '../io.ts';
@@ -72,7 +72,7 @@ export type ApplyOptions = RolloutOptions &
   Parsed<typeof APPLY_OPTIONS> & {
     readonly renewal?: Renewal | undefined;
     /** Default: all tasks. */
-    readonly tasks?: PhasesForCluster | undefined;
+    readonly tasks?: PhaseListBuilder | undefined;
     /** Another step follows, which prints the result of the command. */
     readonly isStep?: boolean;
   };

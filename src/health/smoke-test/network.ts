@@ -11,8 +11,8 @@ import type { ManagedNode } from '../managed-node.ts';
 import { readNetworkInput } from '../network/findings.ts';
 import { checkNetwork, dnsAddressOf, type NetworkInput, type NodeNetwork } from '../network/probe.ts';
 import { kubeletConfigIn } from '../pods/desired.ts';
-import { NAMESPACE, OWN_DOMAIN, POD_PORT, SERVICE_PORT } from './objects.ts';
-import { blocked, failed, type Outcome, PASSED, type StepResult, stopAt } from './steps.ts';
+import { NAMESPACE, POD_PORT, SERVICE_PORT, TEST_DNS_DOMAIN } from './objects.ts';
+import { blockedOutcome, failedOutcome, PASSED, type StepResult, stopAtStep, type TestOutcome } from './steps.ts';
 
 export interface NetworkTestInput {
   readonly cluster: Cluster;
@@ -33,11 +33,11 @@ function findDnsError(result: ProbeOutcome, address: string): string {
 }
 
 /** DNS is not to blame if nodes that have failed or are cordoned have left it without a place to run. */
-function judgeDnsFailure({ cluster, dnsPods, objects }: NetworkInput, text: string): Outcome {
+function judgeDnsFailure({ cluster, dnsPods, objects }: NetworkInput, text: string): TestOutcome {
   const ready = new Set(objects.filter(isReady).map(nameOf));
   const peers = dnsPods.map(nodeNameOf).filter((node) => ready.has(node));
-  if (!cluster.dns.disabled && !peers.length) return blocked('CoreDNS has no pod on a node that is ready');
-  return { ...failed(text), peers };
+  if (!cluster.dns.disabled && !peers.length) return blockedOutcome('CoreDNS has no pod on a node that is ready');
+  return { ...failedOutcome(text), peers };
 }
 
 /**
@@ -50,7 +50,7 @@ export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service:
   const domain = textAt(kubeletConfigIn(machine.fileSet), 'clusterDomain') || cluster.networking.dnsDomain;
   const buildQuery = (zone: string) => dnsQuery(`${nameOf(service)}.${NAMESPACE}.svc.${zone}`, familyOf(address));
   const toPod = { protocol: 'udp', address: pod.status?.podIP ?? '', port: POD_PORT } as const;
-  const ownQuery = buildQuery(OWN_DOMAIN);
+  const ownQuery = buildQuery(TEST_DNS_DOMAIN);
   const overTcp = Buffer.concat([Buffer.from([0, ownQuery.length]), ownQuery]);
   const targets = [
     { ...toPod, request: ownQuery },
@@ -58,27 +58,28 @@ export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service:
     { protocol: 'tcp', address, port: SERVICE_PORT, request: overTcp },
   ] as const;
   const [fromApi, fromDns, viaService] = (await machine.probe(targets, [uidOf(pod)])) ?? [];
-  if (!fromApi || !fromDns || !viaService) return stopAt(POD_NETWORK_STEPS, 'token', blocked('the node has no bash'));
+  if (!fromApi || !fromDns || !viaService)
+    return stopAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome('the node has no bash'));
   const [tokenError, dnsError] = [findDnsError(fromApi, address), findDnsError(fromDns, address)];
   const dnsText = `cluster DNS does not work at ${dnsAddressOf(machine)} for ${domain}: ${dnsError}`;
   // a pod reaches itself through a Service only in hairpin mode, which other pods do not need
   const connection = viaService.fromNode ?? viaService;
   return [
-    { step: 'token', ...(tokenError ? failed(`the pod cannot read from the API (${tokenError})`) : PASSED) },
+    { step: 'token', ...(tokenError ? failedOutcome(`the pod cannot read from the API (${tokenError})`) : PASSED) },
     { step: 'dns', ...(dnsError ? judgeDnsFailure(await readNetworkInput(input), dnsText) : PASSED) },
-    { step: 'service', ...('error' in connection ? failed(connection.error) : PASSED) },
+    { step: 'service', ...('error' in connection ? failedOutcome(connection.error) : PASSED) },
   ] satisfies StepResult[];
 }
 
 export const NODE_NETWORK_STEPS = ['dns-service', 'api-service', 'pod-network'] as const;
 
 /** One other node that responds is enough, because any other node may have failed. Pure. */
-function judgePeers({ node, pods, onlySmall = [] }: NodeNetwork): Outcome {
+function judgePeerConnections({ node, pods, onlySmall = [] }: NodeNetwork): TestOutcome {
   const peers = [...pods].filter(([name]) => name !== node.toLowerCase());
   if (!peers.length || peers.some(([name, error]) => !error && !onlySmall.includes(name))) return PASSED;
   const names = peers.map(([name]) => name);
   const error = peers[0]?.[1] || 'only small packets pass';
-  return { ...failed(`packets between nodes are lost: ${listed(names)} (${error})`), peers: names };
+  return { ...failedOutcome(`packets between nodes are lost: ${listed(names)} (${error})`), peers: names };
 }
 
 /** The connections that need no new object, so they are also tested if a policy denies the test pod. @throws ProbeError */
@@ -86,10 +87,10 @@ export async function testNodeNetwork(input: NetworkTestInput): Promise<readonly
   const cluster = await readNetworkInput(input);
   const { nodes, unchecked } = await checkNetwork(cluster, [input.machine]);
   const [network] = nodes;
-  const unknown = blocked(unchecked.join('; ') || 'the node has not registered');
-  if (!network) return stopAt(NODE_NETWORK_STEPS, 'dns-service', unknown);
+  const unknown = blockedOutcome(unchecked.join('; ') || 'the node has not registered');
+  if (!network) return stopAtStep(NODE_NETWORK_STEPS, 'dns-service', unknown);
   const { dns, dnsAddress, api } = network;
-  const judge = (error: string | undefined, failure: Outcome) => {
+  const judge = (error: string | undefined, failure: TestOutcome) => {
     if (error === undefined) return unknown;
     return error ? failure : PASSED;
   };
@@ -98,7 +99,7 @@ export async function testNodeNetwork(input: NetworkTestInput): Promise<readonly
       step: 'dns-service',
       ...judge(dns, judgeDnsFailure(cluster, `cluster DNS does not work at ${dnsAddress}: ${dns}`)),
     },
-    { step: 'api-service', ...judge(api, failed(`it does not respond to pods: ${api}`)) },
-    { step: 'pod-network', ...judgePeers(network) },
+    { step: 'api-service', ...judge(api, failedOutcome(`it does not respond to pods: ${api}`)) },
+    { step: 'pod-network', ...judgePeerConnections(network) },
   ];
 }

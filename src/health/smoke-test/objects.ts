@@ -7,19 +7,19 @@ import type { JsonMap } from '../../util/json.ts';
 
 /** A namespace of its own could not be deleted while any aggregated API is down. */
 export const NAMESPACE = 'kube-system';
-export const APP = 'bootstrap-smoke-test';
+export const TEST_APP_NAME = 'bootstrap-smoke-test';
 export const POD_PORT = 1053;
 export const SERVICE_PORT = 80;
 /** The pod answers for this domain from what it reads with its own token. */
-export const OWN_DOMAIN = 'smoke.test';
+export const TEST_DNS_DOMAIN = 'smoke.test';
 
 const [APP_LABEL, INSTANCE_LABEL] = ['app.kubernetes.io/name', 'app.kubernetes.io/instance'];
-const PRIORITY_CLASSES = '/apis/scheduling.k8s.io/v1/priorityclasses';
+const PRIORITY_CLASSES_PATH = '/apis/scheduling.k8s.io/v1/priorityclasses';
 
-export const selectInstance = (name: string) => ({ labelSelector: `${INSTANCE_LABEL}=${name}` });
+export const buildInstanceSelector = (name: string) => ({ labelSelector: `${INSTANCE_LABEL}=${name}` });
 
 /** What the test pod runs. CoreDNS is a server and a client of both the API and DNS. `pause` can only show that a pod starts. */
-export interface TestProgram extends Pick<NonNullable<Pod['spec']>, 'serviceAccountName' | 'imagePullSecrets'> {
+export interface TestPodImage extends Pick<NonNullable<Pod['spec']>, 'serviceAccountName' | 'imagePullSecrets'> {
   readonly kind: 'coredns' | 'pause';
   readonly image: string;
 }
@@ -27,15 +27,16 @@ export interface TestProgram extends Pick<NonNullable<Pod['spec']>, 'serviceAcco
 interface TestWorkload {
   readonly name: string;
   readonly node: Node;
-  readonly program: TestProgram;
+  readonly program: TestPodImage;
   /** The API server of the node, which has issued the pod's token. */
   readonly apiServer: HostPort | undefined;
 }
 
-const CORDON = 'node.kubernetes.io/unschedulable';
+const CORDON_TAINT_KEY = 'node.kubernetes.io/unschedulable';
 
 /** The taints that Kubernetes sets for a condition of the node. The kubelet would reject or evict a pod that tolerates them. */
-const isConditionTaint = ({ key = '' }: NodeTaint): boolean => key.startsWith('node.kubernetes.io/') && key !== CORDON;
+const isConditionTaint = ({ key = '' }: NodeTaint): boolean =>
+  key.startsWith('node.kubernetes.io/') && key !== CORDON_TAINT_KEY;
 
 function buildContainer({ program, apiServer }: TestWorkload): JsonMap {
   const env = apiServer && [
@@ -63,7 +64,7 @@ function buildContainer({ program, apiServer }: TestWorkload): JsonMap {
 export function buildPodTemplate(workload: TestWorkload) {
   const { name, node, program } = workload;
   const taints = (node.spec?.taints ?? []).filter((taint) => !isConditionTaint(taint));
-  const tolerated = new Set([CORDON, ...taints.map(({ key = '' }) => key)]);
+  const tolerated = new Set([CORDON_TAINT_KEY, ...taints.map(({ key = '' }) => key)]);
   const nodeSelectorTerms = [{ matchFields: [{ key: 'metadata.name', operator: 'In', values: [nameOf(node)] }] }];
   const spec = {
     containers: [buildContainer(workload)],
@@ -77,12 +78,12 @@ export function buildPodTemplate(workload: TestWorkload) {
     // its object disappears at once, even if the kubelet is broken
     terminationGracePeriodSeconds: 0,
   };
-  return { metadata: { labels: { [APP_LABEL]: APP, [INSTANCE_LABEL]: name } }, spec };
+  return { metadata: { labels: { [APP_LABEL]: TEST_APP_NAME, [INSTANCE_LABEL]: name } }, spec };
 }
 
 const buildCorefile = (name: string): string => `.:${POD_PORT} {
   errors
-  kubernetes ${OWN_DOMAIN} {
+  kubernetes ${TEST_DNS_DOMAIN} {
     labels ${INSTANCE_LABEL}=${name}
     noendpoints
   }
@@ -103,7 +104,7 @@ export function buildObjects(workload: TestWorkload): readonly (readonly [path: 
   const template = { ...pod, spec: { ...pod.spec, priorityClassName: name } };
   return [
     // only a class can keep a pod from evicting others
-    [PRIORITY_CLASSES, build('scheduling.k8s.io/v1', 'PriorityClass', { value: 0, preemptionPolicy: 'Never' })],
+    [PRIORITY_CLASSES_PATH, build('scheduling.k8s.io/v1', 'PriorityClass', { value: 0, preemptionPolicy: 'Never' })],
     [PATHS.configMaps.in(NAMESPACE), build('v1', 'ConfigMap', { data: { Corefile: buildCorefile(name) } })],
     [PATHS.services.in(NAMESPACE), build('v1', 'Service', { spec: service })],
     [
@@ -117,12 +118,12 @@ export function buildObjects(workload: TestWorkload): readonly (readonly [path: 
 const DELETION_ORDER = [
   [PATHS.deployments, PATHS.replicaSets, PATHS.pods].map((paths) => paths.in(NAMESPACE)),
   [PATHS.services, PATHS.endpointSlices].map((paths) => paths.in(NAMESPACE)),
-  [PATHS.configMaps.in(NAMESPACE), PRIORITY_CLASSES],
+  [PATHS.configMaps.in(NAMESPACE), PRIORITY_CLASSES_PATH],
 ];
 
 /** Deletes the objects of one test, or of all. @throws ProbeError */
 export async function deleteTestObjects(api: ApiClient, name?: string): Promise<void> {
-  const query = name ? selectInstance(name) : { labelSelector: `${APP_LABEL}=${APP}` };
+  const query = name ? buildInstanceSelector(name) : { labelSelector: `${APP_LABEL}=${TEST_APP_NAME}` };
   await mapConcurrent(DELETION_ORDER, async (paths: readonly string[]) => {
     for (const path of paths) {
       const objects = await api.list(path, { query, metadataOnly: true });

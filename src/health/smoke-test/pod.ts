@@ -6,17 +6,17 @@ import { below } from '../../util/json.ts';
 import { oneLine } from '../../util/text.ts';
 import { errorOf, newestWarning } from '../network/pods.ts';
 import { type AdmissionInput, judgeRejection } from './admission.ts';
-import type { FirstSight } from './record.ts';
-import { blocked, failed, type Outcome, PASSED } from './steps.ts';
+import type { NodeBaseline } from './record.ts';
+import { blockedOutcome, failedOutcome, PASSED, type TestOutcome } from './steps.ts';
 
 /** Why a Deployment has no pod. Pure. */
-export function judgeMissingPod({ status }: Deployment): Outcome {
+export function judgeMissingPod({ status }: Deployment): TestOutcome {
   const rejection = status?.conditions?.find(
     ({ type, reason }) => type === 'ReplicaFailure' || reason === 'ReplicaSetCreateError',
   );
   if (rejection) return { ...judgeRejection(rejection.message ?? ''), component: 'kube-controller-manager' };
   const controller = status?.observedGeneration ? 'replicaset' : 'deployment';
-  return { ...failed(`the ${controller} controller has not acted`), component: 'kube-controller-manager' };
+  return { ...failedOutcome(`the ${controller} controller has not acted`), component: 'kube-controller-manager' };
 }
 
 const NOT_READY_TAINT = /^node\.kubernetes\.io\/(not-ready|unreachable|network-unavailable)$/;
@@ -25,29 +25,29 @@ const NOT_READY_TAINT = /^node\.kubernetes\.io\/(not-ready|unreachable|network-u
  * Users can fill a node, put it under pressure or taint it at any time. Pure.
  * @param before the node before the change
  */
-export function judgeScheduling(pod: Pod, node: Node, before: FirstSight): Outcome {
+export function judgeScheduling(pod: Pod, node: Node, before: NodeBaseline): TestOutcome {
   if (nodeNameOf(pod)) return PASSED;
   const decision = conditionOf(pod, 'PodScheduled');
-  if (!decision) return { ...failed('the scheduler has made no decision'), component: 'kube-scheduler' };
+  if (!decision) return { ...failedOutcome('the scheduler has made no decision'), component: 'kube-scheduler' };
   const text = oneLine((decision.message ?? '').replace(/ (no new claims|preemption:).*/, ''), 400);
   const taints = (node.spec?.taints ?? []).filter(
     ({ key, effect }) => effect !== 'PreferNoSchedule' && !pod.spec?.tolerations?.some((each) => each.key === key),
   );
-  if (taints.some(({ key = '' }) => !NOT_READY_TAINT.test(key))) return blocked(text);
+  if (taints.some(({ key = '' }) => !NOT_READY_TAINT.test(key))) return blockedOutcome(text);
   const lacking = [...text.matchAll(/(?:Insufficient|Too many) (cpu|memory|pods)/g)].map(
     ([, resource = '']) => resource,
   );
   const hasShrunk = (resource: string) =>
     (compareQuantities(node.status?.allocatable?.[resource], below(before.allocatable, resource)) ?? 0) < 0;
-  return lacking.length && !lacking.some(hasShrunk) ? blocked(text) : failed(text);
+  return lacking.length && !lacking.some(hasShrunk) ? blockedOutcome(text) : failedOutcome(text);
 }
 
 /** Whether its container runs, with an address. */
-export async function testPodStart(input: AdmissionInput, pod: Pod): Promise<Outcome> {
+export async function testPodStart(input: AdmissionInput, pod: Pod): Promise<TestOutcome> {
   if (isReady(pod) && pod.status?.podIP) return PASSED;
-  if (isFinished(pod)) return failed(`the kubelet has rejected it: ${oneLine(pod.status?.message ?? '', 400)}`);
+  if (isFinished(pod)) return failedOutcome(`the kubelet has rejected it: ${oneLine(pod.status?.message ?? '', 400)}`);
   const error = await errorOf(input, pod);
-  if (error && !error.isStarting) return failed(error.why);
+  if (error && !error.isStarting) return failedOutcome(error.why);
   const warning = await newestWarning(input, pod);
-  return failed(warning.replaceAll(nameOf(pod), 'test') || 'its container is not running');
+  return failedOutcome(warning.replaceAll(nameOf(pod), 'test') || 'its container is not running');
 }

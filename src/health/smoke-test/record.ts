@@ -8,7 +8,7 @@ import { type Finding, finding } from '../causes/table.ts';
 import { annotateRecord, GENERATIONS_PATH } from '../generations.ts';
 
 /** Annotates the ConfigMap `kube-system/bootstrap` while a change has not passed its tests. */
-export const ANNOTATION = 'smoke-test';
+export const RECORD_ANNOTATION = 'smoke-test';
 
 export interface RecordedFailure {
   readonly key: string;
@@ -18,7 +18,7 @@ export interface RecordedFailure {
 }
 
 /** What the first test on a node has seen. Later tests compare with it, to tell the effects of the change from those of users. */
-export interface FirstSight {
+export interface NodeBaseline {
   allocatable?: Json;
   isReady?: boolean;
   hasNetworkPolicy?: boolean;
@@ -36,11 +36,11 @@ export interface TestRecord {
   readonly broken: readonly string[];
   readonly failures: readonly RecordedFailure[];
   /** By node. */
-  readonly firstSights?: Readonly<Record<string, FirstSight>>;
+  readonly firstSights?: Readonly<Record<string, NodeBaseline>>;
 }
 
 export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | undefined {
-  const text = configMap?.metadata?.annotations?.[`bootstrap/${ANNOTATION}`];
+  const text = configMap?.metadata?.annotations?.[`bootstrap/${RECORD_ANNOTATION}`];
   if (text === undefined) return undefined;
   const data = parseJson(text);
   const readTexts = (field: string) => listAt(data, field).map(String);
@@ -51,7 +51,7 @@ export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | 
   });
   const sights = below(data, 'firstSights');
   return {
-    ...(isMap(sights) && Object.values(sights).every(isMap) && { firstSights: sights as Record<string, FirstSight> }),
+    ...(isMap(sights) && Object.values(sights).every(isMap) && { firstSights: sights as Record<string, NodeBaseline> }),
     change: textAt(data, 'change'),
     nodes: readTexts('nodes'),
     passed: readTexts('passed'),
@@ -66,11 +66,11 @@ export const readTestRecord = async (api: Pick<ReadingApi, 'get'>): Promise<Test
 
 /** @param record undefined removes it. @throws ProbeError */
 export async function writeTestRecord(api: ObjectApi, record: TestRecord | undefined): Promise<void> {
-  await annotateRecord(api, ANNOTATION, record && jsonText(record), retryFor(10));
+  await annotateRecord(api, RECORD_ANNOTATION, record && jsonText(record), retryFor(10));
 }
 
 /** @throws ProbeError */
-export async function checkTestRecord(api: Pick<ReadingApi, 'get'>): Promise<readonly Finding[]> {
+export async function checkRecordedFailures(api: Pick<ReadingApi, 'get'>): Promise<readonly Finding[]> {
   const failures = (await readTestRecord(api))?.failures.map(({ text }) => text) ?? [];
   return failures.length ? [finding('error', 'test-failed', { failures: [...new Set(failures)] })] : [];
 }

@@ -18,7 +18,7 @@ export const STEP_TITLES = {
 
 export type Step = keyof typeof STEP_TITLES;
 
-export interface Outcome {
+export interface TestOutcome {
   /**
    * `failed` includes "not yet". `blocked`: something outside of the cluster file prevents the check, such as a quota. `delayed`: the
    * same, but it may end soon.
@@ -34,19 +34,19 @@ export interface Outcome {
   readonly peers?: readonly string[];
 }
 
-export interface StepResult extends Outcome {
+export interface StepResult extends TestOutcome {
   readonly step: Step;
   /** The earlier step that has not passed. The outcome is that of the earlier step. */
   readonly waitsFor?: Step;
 }
 
-export const PASSED: Outcome = { state: 'passed', text: '' };
-export const failed = (text: string): Outcome => ({ state: 'failed', text });
-export const blocked = (text: string): Outcome => ({ state: 'blocked', text });
-export const delayed = (text: string): Outcome => ({ state: 'delayed', text });
+export const PASSED: TestOutcome = { state: 'passed', text: '' };
+export const failedOutcome = (text: string): TestOutcome => ({ state: 'failed', text });
+export const blockedOutcome = (text: string): TestOutcome => ({ state: 'blocked', text });
+export const delayedOutcome = (text: string): TestOutcome => ({ state: 'delayed', text });
 
 /** The results of steps that need each other, of which `stuck` is the first that has not passed. */
-export function stopAt(steps: readonly Step[], stuck: Step, outcome: Outcome): readonly StepResult[] {
+export function stopAtStep(steps: readonly Step[], stuck: Step, outcome: TestOutcome): readonly StepResult[] {
   const index = steps.indexOf(stuck);
   return [
     ...steps.slice(0, index).map((step) => ({ step, ...PASSED })),

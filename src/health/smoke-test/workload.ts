@@ -20,18 +20,34 @@ import { DNS_PODS } from '../network/pods.ts';
 import { podTraffic } from '../network/traffic.ts';
 import { lastMessage } from '../pods/problems.ts';
 import { readNode } from '../state/node-objects.ts';
-import { type AdmissionInput, testPodAdmission, tryToCreate } from './admission.ts';
+import { type AdmissionInput, testPodAdmission, tryCreateObject } from './admission.ts';
 import { type NetworkTestInput, POD_NETWORK_STEPS, testPodNetwork } from './network.ts';
-import { APP, buildObjects, buildPodTemplate, NAMESPACE, selectInstance, type TestProgram } from './objects.ts';
+import {
+  buildInstanceSelector,
+  buildObjects,
+  buildPodTemplate,
+  NAMESPACE,
+  TEST_APP_NAME,
+  type TestPodImage,
+} from './objects.ts';
 import { judgeMissingPod, judgeScheduling, testPodStart } from './pod.ts';
-import type { FirstSight } from './record.ts';
-import { blocked, delayed, failed, type Outcome, PASSED, type Step, type StepResult, stopAt } from './steps.ts';
+import type { NodeBaseline } from './record.ts';
+import {
+  blockedOutcome,
+  delayedOutcome,
+  failedOutcome,
+  PASSED,
+  type Step,
+  type StepResult,
+  stopAtStep,
+  type TestOutcome,
+} from './steps.ts';
 
-const START_STEPS = ['admission', 'creation', 'scheduling', 'start'] as const;
-export const WORKLOAD_STEPS: readonly Step[] = [...START_STEPS, 'log', ...POD_NETWORK_STEPS];
+const POD_START_STEPS = ['admission', 'creation', 'scheduling', 'start'] as const;
+export const WORKLOAD_STEPS: readonly Step[] = [...POD_START_STEPS, 'log', ...POD_NETWORK_STEPS];
 
 /** The image of a CoreDNS pod that works, because the change may bring a broken one. */
-export async function chooseTestProgram(api: ApiClient, cluster: Cluster): Promise<TestProgram> {
+export async function chooseTestImage(api: ApiClient, cluster: Cluster): Promise<TestPodImage> {
   const pause = { kind: 'pause', image: pauseImage(cluster) } as const;
   if (cluster.dns.disabled) return pause;
   const pods = await api
@@ -43,24 +59,24 @@ export async function chooseTestProgram(api: ApiClient, cluster: Cluster): Promi
 }
 
 export interface WorkloadTestInput extends AdmissionInput, NetworkTestInput {
-  /** Of the objects. */
+  /** The name of all objects of this test. */
   readonly name: string;
-  readonly program: TestProgram;
+  readonly program: TestPodImage;
   readonly apiServer: HostPort | undefined;
-  readonly first: FirstSight;
+  readonly first: NodeBaseline;
   /** Called before the objects are created. */
   readonly onCreate: () => void;
 }
 
-export const generateTestName = (): string => `${APP}-${randomBytes(4).toString('hex')}`;
+export const generateTestName = (): string => `${TEST_APP_NAME}-${randomBytes(4).toString('hex')}`;
 
-async function createWorkload(input: WorkloadTestInput, node: Node): Promise<Outcome> {
+async function createWorkload(input: WorkloadTestInput, node: Node): Promise<TestOutcome> {
   // the controller that creates the real pod may use a different API server
   const admission = await testPodAdmission(input, NAMESPACE, buildPodTemplate({ ...input, node }));
   if (admission.state !== 'passed') return admission;
   input.onCreate();
   for (const [path, object] of buildObjects({ ...input, node })) {
-    const outcome = await tryToCreate(input, path, object);
+    const outcome = await tryCreateObject(input, path, object);
     if (outcome.state !== 'passed') return outcome;
   }
   return PASSED;
@@ -72,13 +88,13 @@ async function createWorkload(input: WorkloadTestInput, node: Node): Promise<Out
  */
 export async function testWorkload(input: WorkloadTestInput): Promise<readonly StepResult[]> {
   const { api, name, machine, first, signal } = input;
-  const stop = (step: Step, outcome: Outcome) => stopAt(WORKLOAD_STEPS, step, outcome);
+  const stop = (step: Step, outcome: TestOutcome) => stopAtStep(WORKLOAD_STEPS, step, outcome);
   const [node, deployment, pods] = await Promise.all([
     readNode(api, machine.nodeName, { signal }),
     api.get(PATHS.deployments.named(NAMESPACE, name), { signal }),
-    api.list(PATHS.pods.in(NAMESPACE), { query: selectInstance(name), signal }),
+    api.list(PATHS.pods.in(NAMESPACE), { query: buildInstanceSelector(name), signal }),
   ]);
-  if (!node) return stop('admission', blocked('the node has not registered'));
+  if (!node) return stop('admission', blockedOutcome('the node has not registered'));
   first.isReady ??= isReady(node);
   first.allocatable ??= node.status?.allocatable ?? {};
   const admission = deployment ? PASSED : await createWorkload(input, node);
@@ -86,12 +102,15 @@ export async function testWorkload(input: WorkloadTestInput): Promise<readonly S
   const pod = pods.find((each) => !isFinished(each)) ?? pods[0];
   if (!pod) return stop('creation', judgeMissingPod(deployment ?? {}));
   if (!first.isReady && !isReady(node))
-    return stop('scheduling', blocked(`the node is not ready: ${oneLine(conditionOf(node, 'Ready')?.message ?? '')}`));
+    return stop(
+      'scheduling',
+      blockedOutcome(`the node is not ready: ${oneLine(conditionOf(node, 'Ready')?.message ?? '')}`),
+    );
   const scheduling = judgeScheduling(pod, node, first);
   if (scheduling.state !== 'passed') return stop('scheduling', scheduling);
   const start = await testPodStart(input, pod);
   if (start.state !== 'passed') return stop('start', start);
-  return [...START_STEPS.map((step) => ({ step, ...PASSED })), ...(await testRunningPod(input, pod))];
+  return [...POD_START_STEPS.map((step) => ({ step, ...PASSED })), ...(await testRunningPod(input, pod))];
 }
 
 async function testRunningPod(input: WorkloadTestInput, pod: Pod): Promise<readonly StepResult[]> {
@@ -108,14 +127,15 @@ async function readLog({ api, signal }: WorkloadTestInput, pod: Pod) {
   const request = { query: { container: 'test', tailLines: 20 }, seconds: 10, signal };
   const answer = await api.request('GET', path, request).catch(ignoreProbeError);
   if (answer && isSuccess(answer)) return { outcome: PASSED, text: answer.text };
-  return { outcome: failed(answer ? oneLine(messageOf(answer), 400) : 'no response'), text: '' };
+  return { outcome: failedOutcome(answer ? oneLine(messageOf(answer), 400) : 'no response'), text: '' };
 }
 
 async function testConnections(input: WorkloadTestInput, pod: Pod): Promise<readonly StepResult[]> {
   const { api, name, machine, program, first, signal } = input;
-  if (program.kind === 'pause') return stopAt(POD_NETWORK_STEPS, 'token', blocked('no built-in CoreDNS runs'));
+  if (program.kind === 'pause')
+    return stopAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome('no built-in CoreDNS runs'));
   const service = await api.get(PATHS.services.named(NAMESPACE, name), { signal });
-  if (!service) return stopAt(POD_NETWORK_STEPS, 'token', blocked('another client has deleted the Service'));
+  if (!service) return stopAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome('another client has deleted the Service'));
   const results = await testPodNetwork(input, pod, service);
   if (first.hasNetworkPolicy !== undefined && results.every(({ state }) => state !== 'failed')) return results;
   const traffic = podTraffic(api, signal);
@@ -123,5 +143,5 @@ async function testConnections(input: WorkloadTestInput, pod: Pod): Promise<read
   first.hasNetworkPolicy ??= policy !== '';
   // only a NetworkPolicy that was added after the first test can explain a failure
   if (!policy || first.hasNetworkPolicy) return results;
-  return results.map((each) => (each.state === 'failed' ? { ...each, ...delayed(policy) } : each));
+  return results.map((each) => (each.state === 'failed' ? { ...each, ...delayedOutcome(policy) } : each));
 }

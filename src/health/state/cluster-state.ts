@@ -40,13 +40,13 @@ export async function readMachineFacts(node: ManagedNode, paths: readonly string
 }
 
 /** The current time by the clock of that machine. */
-const readClock = ({ facts, clock }: MachineFacts): number => facts.clock + Date.now() - clock.received;
+const estimateMachineTime = ({ facts, clock }: MachineFacts): number => facts.clock + Date.now() - clock.received;
 
 /**
  * The current time on the machine that has written this Lease. A kubelet signs it with the name of its node, a leader with `HOSTNAME_UUID`.
  * @returns undefined if that is none of these nodes, or it cannot be read
  */
-export async function readHolderClock(
+export async function readLeaseHolderTime(
   state: Pick<ClusterState, 'readMachine'>,
   nodes: readonly ManagedNode[],
   lease: Lease | undefined,
@@ -57,22 +57,22 @@ export async function readHolderClock(
   const machine = machines
     .flatMap((each) => (each.isKnown ? [each.value] : []))
     .find(({ facts }) => named.length > 0 || facts.hostname.toLowerCase() === holder);
-  return machine && readClock(machine);
+  return machine && estimateMachineTime(machine);
 }
 
-export interface StateSources {
+export interface ClusterClients {
   readonly nodeClients: ReadonlyMap<string, NodeClient>;
   readonly apiThroughWorker: () => Promise<ApiClient>;
 }
 
 /** @param findReadyApi chooses among the clients of the state. It throws a BootstrapError if none is ready */
 export function createClusterState(
-  sources: StateSources,
-  findReadyApi: (sources: StateSources, seconds: number | undefined) => Promise<ApiClient>,
+  sources: ClusterClients,
+  findReadyApi: (sources: ClusterClients, seconds: number | undefined) => Promise<ApiClient>,
 ): ClusterState {
-  const memory = createMemory();
+  const memory = createReadCache();
   const failures = new Map<string, string>();
-  const shareApi = (api: ApiClient) => shareApiReads(api, memory, failures);
+  const shareApi = (api: ApiClient) => cacheApiReads(api, memory, failures);
   const shareClient = (client: NodeClient): NodeClient => ({
     ...client,
     api: async () => shareApi(await client.api()),
@@ -89,7 +89,7 @@ export function createClusterState(
         ({ serves }) => serves,
       ),
   });
-  const shared: StateSources = {
+  const shared: ClusterClients = {
     nodeClients: new Map([...sources.nodeClients].map(([name, client]) => [name, shareClient(client)])),
     apiThroughWorker: async () => shareApi(await sources.apiThroughWorker()),
   };
@@ -97,19 +97,19 @@ export function createClusterState(
     nodeClients: shared.nodeClients,
     readyApi: (seconds) => toFact(findReadyApi(shared, seconds)),
     readMachine: (node) => toFact(memory.read([node.name, factsRequest(node)], () => readMachineFacts(node))),
-    listUnknown: () => describeFailures(failures),
+    listUnknown: () => describeFailedReads(failures),
     end: memory.end,
   };
 }
 
-function describeFailures(failures: ReadonlyMap<string, string>): readonly string[] {
+function describeFailedReads(failures: ReadonlyMap<string, string>): readonly string[] {
   const [first] = failures.values();
   return first === undefined
     ? []
     : [`whatever depends on ${listed([...failures.keys()].sort(), 3)}: ${oneLine(first)}`];
 }
 
-interface Memory {
+interface ReadCache {
   /** @param isResult false for a value that reports a failure */
   read<T>(key: readonly unknown[], read: () => Promise<T>, isResult?: (value: T) => boolean): Promise<T>;
   /** Drops the results whose key has this part. */
@@ -117,7 +117,7 @@ interface Memory {
   end(): void;
 }
 
-function createMemory(): Memory {
+function createReadCache(): ReadCache {
   let results: Map<string, Promise<unknown>> | undefined = new Map();
   return {
     async read<T>(parts: readonly unknown[], read: () => Promise<T>, isResult = (_: T) => true) {
@@ -139,18 +139,18 @@ function createMemory(): Memory {
 }
 
 /** The API server only forwards these requests to a kubelet, which has its own checks. */
-const KUBELET_PATH = /\/nodes\/[^/]+\/proxy\/|\/pods\/[^/]+\/log$/;
+const KUBELET_PROXY_PATTERN = /\/nodes\/[^/]+\/proxy\/|\/pods\/[^/]+\/log$/;
 
-const isResult = (answer: ApiAnswer): boolean => isSuccess(answer) || answer.status === 404;
+const isCacheableResponse = (answer: ApiAnswer): boolean => isSuccess(answer) || answer.status === 404;
 
 /** @param failures gets the reason for each read that has no result */
-function shareApiReads(api: ApiClient, memory: Memory, failures: Map<string, string>): ApiClient {
+function cacheApiReads(api: ApiClient, memory: ReadCache, failures: Map<string, string>): ApiClient {
   const readAndRecord: ApiClient['request'] = async (method, path, options) => {
     const { labelSelector, fieldSelector } = options?.query ?? {};
     const objects = [path, labelSelector, fieldSelector].filter(Boolean).join(' ');
     try {
       const answer = await api.request(method, path, options);
-      if (isResult(answer)) failures.delete(objects);
+      if (isCacheableResponse(answer)) failures.delete(objects);
       else failures.set(objects, `${api.what} responds with ${reasonOf(answer)}`);
       return answer;
     } catch (error) {
@@ -160,11 +160,11 @@ function shareApiReads(api: ApiClient, memory: Memory, failures: Map<string, str
   };
   const request: ApiClient['request'] = (method, path, options = {}) => {
     const { query = {}, metadataOnly = false, lines, fresh, readAgain } = options;
-    // also for the lock of the API objects: what was read before it may have been changed by its previous holder
+    // taking the lock of the API objects is a write too, and its previous holder may have changed objects
     if (method !== 'GET' && !query['dryRun']) memory.forget(api.what);
     if (method !== 'GET' || lines || fresh || readAgain) return api.request(method, path, options);
-    const send = path.startsWith('/api') && !KUBELET_PATH.test(path) ? readAndRecord : api.request;
-    return memory.read([api.what, path, query, metadataOnly], () => send(method, path, options), isResult);
+    const send = path.startsWith('/api') && !KUBELET_PROXY_PATTERN.test(path) ? readAndRecord : api.request;
+    return memory.read([api.what, path, query, metadataOnly], () => send(method, path, options), isCacheableResponse);
   };
   return { ...api, ...buildApi(api.what, request) };
 }

@@ -6,7 +6,7 @@ import type { Fact } from '../../util/fact.ts';
  * same rules apply to the Lease of a leader.
  */
 
-export interface HeartbeatEvidence {
+export interface HeartbeatFacts {
   readonly lease: Fact<Lease | undefined>;
   /** Its `renewTime` in an earlier read; '' if it did not exist then. */
   readonly earlierRenewal?: string | undefined;
@@ -27,20 +27,20 @@ export type KubeletVerdict =
   | { readonly kind: 'unknown'; readonly reason: string };
 
 /** Milliseconds in which a kubelet renews its Lease twice, by default. */
-const TWO_RENEWALS_MS = 20_000;
-const DEFAULT_DURATION_SECONDS = 40;
+const LEASE_LATE_AFTER_MS = 20_000;
+const DEFAULT_LEASE_SECONDS = 40;
 
 /** Pure. */
-export function judgeKubelet({ lease, earlierRenewal, clock, maxAgeMs = Infinity }: HeartbeatEvidence): KubeletVerdict {
+export function judgeKubelet({ lease, earlierRenewal, clock, maxAgeMs = Infinity }: HeartbeatFacts): KubeletVerdict {
   if (!lease.isKnown) return { kind: 'unknown', reason: lease.error.message };
-  const { renewTime, leaseDurationSeconds = DEFAULT_DURATION_SECONDS } = lease.value?.spec ?? {};
+  const { renewTime, leaseDurationSeconds = DEFAULT_LEASE_SECONDS } = lease.value?.spec ?? {};
   if (!renewTime) return { kind: 'no-lease' };
   if (earlierRenewal !== undefined && renewTime !== earlierRenewal) return { kind: 'reporting' };
   if (clock === undefined) return { kind: 'awaited' };
   const ageMs = clock - Date.parse(renewTime);
   if (ageMs > leaseDurationSeconds * 1000) return { kind: 'silent', ageMs };
   if (ageMs > maxAgeMs) return { kind: 'awaited' };
-  return { kind: ageMs > TWO_RENEWALS_MS ? 'late' : 'reporting' };
+  return { kind: ageMs > LEASE_LATE_AFTER_MS ? 'late' : 'reporting' };
 }
 
 export const hasValidLease = ({ kind }: KubeletVerdict): boolean => kind === 'reporting' || kind === 'late';

@@ -5,7 +5,7 @@ import { type CheckResult, checkResult } from '../../util/wait.ts';
 import type { KubeletVerdict } from './kubelet.ts';
 
 /** Is this node back, after a new revision, new packages, a repair or a reboot? Each caller leaves out what its step has not disturbed. */
-export interface NodeEvidence {
+export interface NodeHealthFacts {
   /** If the machine must restart. */
   readonly bootIds?: { readonly before: string; readonly now: string } | undefined;
   /** The kubelet, the container runtime and the static pods that do not work as desired. */
@@ -15,12 +15,12 @@ export interface NodeEvidence {
   /** If the kubelet was restarted: whether it has reported since. */
   readonly heartbeat?: KubeletVerdict | undefined;
   /** If processes were restarted, because they can still exit shortly after their first health check. */
-  readonly stability?: Stability | undefined;
+  readonly stability?: ComponentUptime | undefined;
   /** If pods will be scheduled there next: its Node, and the current boot ID of its machine. */
   readonly registration?: { readonly object: Fact<Node | undefined>; readonly bootId: string } | undefined;
 }
 
-export interface Stability {
+export interface ComponentUptime {
   readonly components: readonly string[];
   /** For how long they have run without a problem. */
   readonly ms: number;
@@ -28,7 +28,7 @@ export interface Stability {
 }
 
 /** @returns `good` if the node is back, `failed` if waiting will not help. Pure. */
-export function judgeNode(evidence: NodeEvidence): CheckResult<FailedCheck> {
+export function judgeNode(evidence: NodeHealthFacts): CheckResult<FailedCheck> {
   const { bootIds, failures, isCrashLoop, heartbeat, stability, registration } = evidence;
   if (bootIds && bootIds.now === bootIds.before)
     return checkResult([{ code: 'starting', text: 'the machine has not restarted yet' }]);
@@ -36,7 +36,7 @@ export function judgeNode(evidence: NodeEvidence): CheckResult<FailedCheck> {
   if (isBlamed('kubelet', failures)) return checkResult(failures);
   const pending = [...checkHeartbeat(heartbeat), ...failures];
   if (pending.length) return checkResult(pending);
-  return checkResult([...checkStability(stability), ...checkRegistration(registration)]);
+  return checkResult([...checkMinimumUptime(stability), ...checkRegistration(registration)]);
 }
 
 function checkHeartbeat(heartbeat: KubeletVerdict | undefined): readonly FailedCheck[] {
@@ -46,7 +46,7 @@ function checkHeartbeat(heartbeat: KubeletVerdict | undefined): readonly FailedC
   return blame('kubelet', { code: 'no-heartbeat', text: 'has not renewed its Lease since its restart' });
 }
 
-function checkStability(stability: Stability | undefined): readonly FailedCheck[] {
+function checkMinimumUptime(stability: ComponentUptime | undefined): readonly FailedCheck[] {
   if (!stability || stability.ms >= stability.requiredMs) return [];
   const seconds = Math.ceil(stability.requiredMs / 1000);
   return stability.components.flatMap((component) => {
@@ -55,7 +55,7 @@ function checkStability(stability: Stability | undefined): readonly FailedCheck[
   });
 }
 
-function checkRegistration(registration: NodeEvidence['registration']): readonly FailedCheck[] {
+function checkRegistration(registration: NodeHealthFacts['registration']): readonly FailedCheck[] {
   if (!registration) return [];
   const { object, bootId } = registration;
   if (!object.isKnown) return [{ code: 'unchecked', text: object.error.message, timedOut: object.error.timedOut }];

@@ -5,7 +5,7 @@ import { runAction, withoutGates } from '../disrupt-node.ts';
 import { commitStep } from '../end-transaction.ts';
 import { lastLogLines } from '../failure-logs.ts';
 import type { Mode } from '../plan/types.ts';
-import { activation, type NodeChecks, type RevisionStep, runtimeActions } from '../step.ts';
+import { buildActivationAction, buildContainerdActions, type NodeChecks, type RevisionStep } from '../step.ts';
 import { interrupted } from '../take-steps.ts';
 import type { ApplyContext } from './observer.ts';
 import { controlPlaneChecks } from './steps.ts';
@@ -51,12 +51,15 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
             return seen.kind === 'pending' && isLost ? { ...seen, kind: 'failed' } : seen;
           },
         };
-        for (const action of runtimeActions(withoutRollback, checks, step)) {
+        for (const action of buildContainerdActions(withoutRollback, checks, step)) {
           const pending = await runAction(context, node.name, action);
           if (pending.length)
             throw new BootstrapError('failed', pendingLine(pending), { timedOut: anyTimedOut(pending) });
         }
-        return { step, pending: await runAction(context, node.name, activation(withoutRollback, checks, step, 'all')) };
+        return {
+          step,
+          pending: await runAction(context, node.name, buildActivationAction(withoutRollback, checks, step, 'all')),
+        };
       } catch (error) {
         // otherwise the others might wait for this one forever
         isLost = true;

@@ -38,7 +38,7 @@ import { blame, type FailedCheck } from '../../util/failed-check.ts';
 import { listed } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import type { Watch } from '../../util/wait.ts';
-import { SETTLE_MS, type StepContext, type StepExpectations } from '../step.ts';
+import { MIN_READY_MS, type StepContext, type StepExpectations } from '../step.ts';
 import { type CheckFailure, checkReadiness, type ReadinessInput } from './readiness.ts';
 
 /** The current state of the control plane. */
@@ -413,7 +413,7 @@ async function observeKubelet(
   if (heartbeat.kind === 'no-lease') return { kubelet };
   // two renewals show that it has run long enough, also if its health was checked late
   if (renewals.times.size > 2) return { kubelet, heartbeat };
-  return { kubelet, heartbeat, stability: { components: ['kubelet'], ms: now - since, requiredMs: SETTLE_MS } };
+  return { kubelet, heartbeat, stability: { components: ['kubelet'], ms: now - since, requiredMs: MIN_READY_MS } };
 }
 
 async function kubeletsOf(api: ApiClient): Promise<ReadonlyMap<string, string>> {

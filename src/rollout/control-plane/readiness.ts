@@ -1,7 +1,7 @@
 import type { DesiredPod } from '../../health/pods/desired.ts';
 import type { MirrorPod } from '../../health/pods/mirror-pod.ts';
 import { judgePod, type PodVerdict } from '../../health/pods/verdict.ts';
-import { judgeNode, type NodeEvidence } from '../../health/verdicts/node.ts';
+import { judgeNode, type NodeHealthFacts } from '../../health/verdicts/node.ts';
 import { blame, type FailedCheck, isBlamed, type Pending, pendingText } from '../../util/failed-check.ts';
 import { count } from '../../util/text.ts';
 import type { CheckResult } from '../../util/wait.ts';
@@ -9,7 +9,7 @@ import type { CheckResult } from '../../util/wait.ts';
 /** The result of a check: undefined if it passed, otherwise what is wrong. */
 export type CheckFailure = Pending | undefined;
 
-export interface ReadinessInput extends Pick<NodeEvidence, 'heartbeat' | 'stability'> {
+export interface ReadinessInput extends Pick<NodeHealthFacts, 'heartbeat' | 'stability'> {
   readonly kubelet: CheckFailure;
   readonly runtime: CheckFailure;
   /** By mirror pod name: the container runtime's error that prevents the pod from running. */
@@ -35,10 +35,12 @@ export interface ReadinessInput extends Pick<NodeEvidence, 'heartbeat' | 'stabil
  */
 export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> {
   const { apiServer, mirrors, startErrors, heartbeat, stability } = input;
-  const judged = input.pods.map((pod): Judged => ({ ...judgePod(pod, input), ...pod, mirror: mirrors?.get(pod.name) }));
+  const judged = input.pods.map(
+    (pod): StaticPodStatus => ({ ...judgePod(pod, input), ...pod, mirror: mirrors?.get(pod.name) }),
+  );
   // a pod that was restarted during the step and is healthy now has not failed
   const crashing = judged.filter(({ crashes }) => crashes > 0);
-  const told = judged.filter((pod) => !crashing.includes(pod) && (apiServer === undefined || isNews(pod)));
+  const told = judged.filter((pod) => !crashing.includes(pod) && (apiServer === undefined || isNewApiServerPod(pod)));
   // the reason why a pod does not run is more useful than a failed connection to it
   const reasons = new Map(judged.flatMap(({ component, name }) => [[component, startErrors.get(name)] as const]));
   const lacks = (component: string, failure: CheckFailure) => {
@@ -48,7 +50,9 @@ export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> 
   const ofPods = [
     ...lacks('etcd', input.etcd),
     ...lacks('kube-apiserver', apiServer),
-    ...told.flatMap((pod) => lacks(pod.component, lackOf(pod, isHealthy(input, pod.component)))),
+    ...told.flatMap((pod) =>
+      lacks(pod.component, explainUnreadyMirrorPod(pod, { answers: isComponentHealthy(input, pod.component) })),
+    ),
     ...input.lingering.flatMap((name) =>
       blame(name, { code: 'lingering', text: 'the pod is still there, but its manifest is gone' }),
     ),
@@ -58,7 +62,7 @@ export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> 
   const own = [
     ...blame('kubelet', input.kubelet),
     ...blame('container runtime', input.runtime),
-    ...crashing.map((pod) => crashOf(pod, apiServer, startErrors.get(pod.name))),
+    ...crashing.map((pod) => describePodCrash(pod, apiServer, startErrors.get(pod.name))),
     // several checks of a pod can have the same start error
     ...new Map(ofPods.map((check) => [pendingText(check), check])).values(),
   ];
@@ -67,18 +71,18 @@ export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> 
   return judgeNode({ failures, isCrashLoop: judged.some(({ hasFailed }) => hasFailed), heartbeat, stability });
 }
 
-interface Judged extends Pick<PodVerdict, 'state' | 'isOld' | 'crashes' | 'hasFailed'> {
+interface StaticPodStatus extends Pick<PodVerdict, 'state' | 'isOld' | 'crashes' | 'hasFailed'> {
   readonly component: string;
   readonly name: string;
   readonly mirror: MirrorPod | undefined;
 }
 
 /** While its kube-apiserver is down, the kubelet cannot update the status of pods. Only kube-apiserver's new mirror pod is reliable. */
-const isNews = ({ component, mirror, isOld }: Judged): boolean =>
+const isNewApiServerPod = ({ component, mirror, isOld }: StaticPodStatus): boolean =>
   component === 'kube-apiserver' && mirror !== undefined && !isOld;
 
-function crashOf(
-  { component, crashes, mirror }: Judged,
+function describePodCrash(
+  { component, crashes, mirror }: StaticPodStatus,
   apiServer: CheckFailure,
   why: string | undefined,
 ): FailedCheck {
@@ -88,7 +92,7 @@ function crashOf(
 }
 
 /** Whether the component responded to its own health check successfully. */
-function isHealthy(input: ReadinessInput, component: string): boolean {
+function isComponentHealthy(input: ReadinessInput, component: string): boolean {
   const asked = new Map([
     ['etcd', input.etcd],
     ['kube-apiserver', input.apiServer],
@@ -102,7 +106,10 @@ function isHealthy(input: ReadinessInput, component: string): boolean {
  * @param answers its own health check passes. If the pod became ready before the kubelet had synced it, the API shows that only a
  *   minute later (`Container readiness changed before pod has synced`)
  */
-function lackOf({ state, isOld, mirror }: Judged, answers: boolean): CheckFailure {
+function explainUnreadyMirrorPod(
+  { state, isOld, mirror }: StaticPodStatus,
+  { answers }: { answers: boolean },
+): CheckFailure {
   if (state === 'unknown') return { code: 'unchecked', text: 'no apiserver can be asked for its mirror pod' };
   if (!mirror) return { code: 'starting', text: 'has no mirror pod until the next sync of the kubelet' };
   if (isOld) return { code: 'old-pod', text: 'the pod is still the old one' };

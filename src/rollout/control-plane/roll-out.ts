@@ -17,12 +17,12 @@ import { observedDigest } from '../plan/plan-document.ts';
 import type { Plan } from '../plan/types.ts';
 import { isRenewal } from '../renewed-files.ts';
 import {
+  describeUnhealthyRollback,
   isHealthyAfterRollback,
-  type PermittedStep,
   type RevisionStep,
   replacesExistingFiles,
-  stageStep,
-  unhealthyAfterRollback,
+  type StepWithPermit,
+  stageNodeRevision,
 } from '../step.ts';
 import { currentRevisionFiles, type PlannedNode, survey } from '../survey.ts';
 import { interrupted, takeSteps } from '../take-steps.ts';
@@ -77,7 +77,7 @@ async function stageRevisions(
   const steps = await Promise.all(
     wanted.map(async (planned, i): Promise<ControlPlaneStep> => {
       const { name } = planned.node;
-      const staged = await stageStep(context, planned, request.deliver);
+      const staged = await stageNodeRevision(context, planned, request.deliver);
       const hasBefore =
         (await replacesExistingFiles(staged, 'manifest')) &&
         !onlyReplacesExpired(planned) &&
@@ -171,7 +171,7 @@ async function checkRolledBack(
   const seen = await Promise.all(returned.map(async (each) => ({ ...each.plan, healthy: await isHealthy(each) })));
   const unhealthy = seen.filter(({ healthy }) => !healthy);
   if (unhealthy.length)
-    throw new BootstrapError('failed', unhealthy.map(({ node }) => unhealthyAfterRollback(node, signal)).join('\n'));
+    throw new BootstrapError('failed', unhealthy.map(({ node }) => describeUnhealthyRollback(node, signal)).join('\n'));
   const seconds = (performance.now() - began) / 1000;
   for (const { node, currentRevision: revision } of seen)
     if (revision !== undefined) onEvent({ kind: 'committed', node, revision, seconds });
@@ -257,7 +257,7 @@ async function inspectUnwanted(
  */
 async function commitIfReady(
   context: ApplyContext,
-  step: Pick<PermittedStep, 'node' | 'revision' | 'permit'>,
+  step: Pick<StepWithPermit, 'node' | 'revision' | 'permit'>,
 ): Promise<boolean> {
   const { observer, gateSeconds, signal, onEvent } = context;
   const { node, revision } = step;

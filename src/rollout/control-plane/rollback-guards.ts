@@ -3,12 +3,12 @@ import { loadOwnKeys } from '../changes/own-keys.ts';
 import type { ClusterChange } from '../changes/rejection.ts';
 import { judgeRollback } from '../changes/rollback.ts';
 import { type Running, runningWith } from '../changes/running.ts';
-import { isInProgress } from '../step.ts';
+import { hasActivationStarted } from '../step.ts';
 import { currentRevisionFiles, type PlannedNode } from '../survey.ts';
 
 /** What a node runs after the rollback of its step. A revision that was never confirmed is rolled back to the current revision. */
 export async function readRollbackTarget(planned: PlannedNode): Promise<Running> {
-  const fileSet = isInProgress(planned.plan) ? await currentRevisionFiles(planned) : undefined;
+  const fileSet = hasActivationStarted(planned.plan) ? await currentRevisionFiles(planned) : undefined;
   if (!fileSet) return planned.running;
   return loadOwnKeys(runningWith(fileSet), { agent: planned.node.agent, fileSet, revisions: planned.facts.revisions });
 }

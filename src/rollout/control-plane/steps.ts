@@ -9,14 +9,14 @@ import { keepStep } from '../end-transaction.ts';
 import { STOPS_BEFORE } from '../plan/make-plan.ts';
 import type { FileChange } from '../plan/types.ts';
 import {
-  drainOf,
-  isInProgress,
+  buildDrainAction,
+  buildRevisionActions,
+  hasActivationStarted,
   type NodeChecks,
-  type PermittedStep,
   type RevisionStep,
-  rejectChangedNode,
-  revisionChange,
+  rejectStaleNodePlan,
   type StepExpectations,
+  type StepWithPermit,
 } from '../step.ts';
 import type { NodeStep } from '../take-steps.ts';
 import { addMember, moveMember, promoteWhenReady } from './change-members.ts';
@@ -71,7 +71,7 @@ export function rollingSteps(
   return steps.map((step, i) => {
     const { node, plan, hasBefore, minorUpgrade, joining, isStuck, raisesQuota } = step;
     // because there was no quorum to lose
-    const begun = steps.slice(i + 1).filter((each) => isInProgress(each.plan));
+    const begun = steps.slice(i + 1).filter((each) => hasActivationStarted(each.plan));
     const startedTogether = new Set(begun.map((each) => each.node.name));
     const gates = { controlPlane, nodes, keepsMembers, raisesQuota, startedTogether };
     const isMade = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
@@ -87,7 +87,7 @@ export function rollingSteps(
       // no automatic rollback to a revision that can no longer start
       const confirmSeconds = hasBefore && !minorUpgrade?.isLast ? context.confirmSeconds : 0;
       const awaitSafe = () => passGates(context, node.name, { ...gates, keepsMembers: true });
-      return revisionChange(
+      return buildRevisionActions(
         { ...context, confirmSeconds },
         { ...checks, awaitSafe },
         { ...step, permit, isLearner: joining !== undefined },
@@ -103,8 +103,8 @@ export function rollingSteps(
         stopsEtcd: !joining && etcd !== undefined && etcd.kind !== 'start',
       },
       isMade,
-      drain: drainOf(context, step),
-      verify: async () => rejectChangedNode(step, await node.agent.facts(factsRequest(node))),
+      drain: buildDrainAction(context, step),
+      verify: async () => rejectStaleNodePlan(step, await node.agent.facts(factsRequest(node))),
       begin,
     };
     return { node: node.name, take: () => disruptNode(context, disruption) };
@@ -114,7 +114,7 @@ export function rollingSteps(
 /** Readiness checks that also promote a learner, and keep an etcd version that cannot be downgraded. */
 function memberChecks(
   context: ApplyContext,
-  step: ControlPlaneStep & PermittedStep,
+  step: ControlPlaneStep & StepWithPermit,
   beforeRollback: () => Promise<void>,
 ): NodeChecks {
   const { observer } = context;

@@ -10,7 +10,7 @@ import {
   type PodVerdict,
 } from '../../health/pods/verdict.ts';
 import { hasValidLease, judgeKubelet } from '../../health/verdicts/kubelet.ts';
-import { judgeNode, type Stability } from '../../health/verdicts/node.ts';
+import { type ComponentUptime, judgeNode } from '../../health/verdicts/node.ts';
 import type { PodRun } from '../../machines/agent.ts';
 import type { RuntimePod, RuntimePods } from '../../machines/runtime-pods.ts';
 import { foundFile, makeNodeFiles } from '../../node-files/node-files.ts';
@@ -22,7 +22,7 @@ import type { CheckFailure } from '../control-plane/readiness.ts';
 import type { NodeChecks, StepExpectations } from '../step.ts';
 import type { WorkerContext } from './roll-out.ts';
 
-export interface WorkerPodsSeen {
+export interface WorkerPodsInput {
   readonly kubelet: CheckFailure;
   /** The pods that the step starts or replaces. */
   readonly pods: readonly DesiredPod[];
@@ -40,7 +40,7 @@ export interface WorkerPodsSeen {
  * @returns `pending`: the failed checks. `signature` changes whenever a container is
  *   restarted. `unchecked`: what could not be checked and is assumed to work
  */
-export function checkWorkerPods(seen: WorkerPodsSeen) {
+export function checkWorkerPods(seen: WorkerPodsInput) {
   const { kubelet, pods, stops, runtime } = seen;
   // the same pod may also come from a URL
   const judged = pods.map((pod) => ({ pod, verdict: judgePod(pod, { ...seen, via: 'file' }) }));
@@ -50,9 +50,9 @@ export function checkWorkerPods(seen: WorkerPodsSeen) {
     pending: [
       ...blame('kubelet', kubelet),
       ...judged.flatMap(({ pod, verdict }) =>
-        lacksOf(pod, verdict, runtime).flatMap((lack) => blame(pod.component, lack)),
+        explainUnreadyPod(pod, verdict, runtime).flatMap((lack) => blame(pod.component, lack)),
       ),
-      ...lingering(seen).flatMap((name) =>
+      ...listLingeringPods(seen).flatMap((name) =>
         blame(name, { code: 'lingering', text: 'the pod still runs, although its manifest was removed' }),
       ),
     ],
@@ -63,7 +63,7 @@ export function checkWorkerPods(seen: WorkerPodsSeen) {
     unchecked: [
       ...judged.flatMap(({ pod: { component }, verdict }) => {
         if (isBlind) return [`${component}: it has written a log, but could not be checked (${why})`];
-        const containers = trusted(verdict, runtime).map(({ name }) => name);
+        const containers = listUncheckedContainers(verdict, runtime).map(({ name }) => name);
         return containers.map(
           (name) => `${component}: the pod runs, but its container ${name} could not be checked (${why})`,
         );
@@ -74,10 +74,10 @@ export function checkWorkerPods(seen: WorkerPodsSeen) {
 }
 
 /** Cgroups show that a pod runs, but not always which of its containers. */
-const trusted = ({ lacking }: PodVerdict, { source }: RuntimePods): PodVerdict['lacking'] =>
+const listUncheckedContainers = ({ lacking }: PodVerdict, { source }: RuntimePods): PodVerdict['lacking'] =>
   source === 'cgroup' ? lacking.filter(({ state }) => state === 'unknown') : [];
 
-const LACKS = {
+const CONTAINER_STATE_TEXTS = {
   missing: 'does not exist yet',
   created: 'has not started yet',
   exited: 'has exited',
@@ -85,7 +85,11 @@ const LACKS = {
 } as const;
 
 /** Why a pod is not ready. */
-function lacksOf({ containers }: DesiredPod, verdict: PodVerdict, runtime: RuntimePods): readonly FailedCheck[] {
+function explainUnreadyPod(
+  { containers }: DesiredPod,
+  verdict: PodVerdict,
+  runtime: RuntimePods,
+): readonly FailedCheck[] {
   const { state, isOld, hasOther, hasFailed, crashes, pod, lacking } = verdict;
   if (isOld || (state === 'absent' && hasOther)) return [{ code: 'old-pod', text: 'the pod is still the old one' }];
   if (runtime.source === 'none') {
@@ -94,13 +98,13 @@ function lacksOf({ containers }: DesiredPod, verdict: PodVerdict, runtime: Runti
     return hasFailed ? [{ code: 'crashing', text: `crashes (${count(crashes, 'restart')})` }] : [];
   }
   if (!pod) return [{ code: 'starting', text: 'does not run yet' }];
-  const onTrust = trusted(verdict, runtime);
+  const onTrust = listUncheckedContainers(verdict, runtime);
   return [
     ...(pod.ready ? [] : [{ code: 'starting', text: 'its sandbox is not up yet' } as const]),
     ...lacking
       .filter((each) => !onTrust.includes(each))
       .map(({ name, state: is, restarts }): FailedCheck => {
-        if (!restarts) return { code: 'starting', text: `its container ${name} ${LACKS[is]}` };
+        if (!restarts) return { code: 'starting', text: `its container ${name} ${CONTAINER_STATE_TEXTS[is]}` };
         const isOnly = containers.length === 1 && containers.includes(name);
         return {
           code: 'crashing',
@@ -112,7 +116,7 @@ function lacksOf({ containers }: DesiredPod, verdict: PodVerdict, runtime: Runti
 }
 
 /** Pods that must disappear but still run. If their source is unknown, only pods that existed before the step count. */
-function lingering({ stops, runtime, before }: WorkerPodsSeen): readonly string[] {
+function listLingeringPods({ stops, runtime, before }: WorkerPodsInput): readonly string[] {
   const isMeant = ({ configSource, uid }: RuntimePod) =>
     configSource === 'file' || (configSource === undefined && before.pods.some((pod) => pod.uid === uid));
   return stops.filter((name) => instancesOf(runtime, name).some((pod) => hasRunningContainer(pod) && isMeant(pod)));
@@ -127,15 +131,15 @@ interface WorkerCheckOptions {
   readonly readLease?: WorkerContext['readLease'];
 }
 
-const NOTHING: PodsBefore = { pods: [], runs: [] };
-const UNASKED: RuntimePods = { source: 'crictl', pods: [] };
+const NO_PREVIOUS_PODS: PodsBefore = { pods: [], runs: [] };
+const NO_RUNTIME_PODS: RuntimePods = { source: 'crictl', pods: [] };
 
 /**
  * The readiness checks for workers and nodes without an API. The kubelet must be healthy, started pods must run, and removed pods
  * must be gone, in two checks without a restart in between. A kubelet that sent heartbeats before must do so again after its
  * restart.
  */
-export function workerChecks(
+export function createWorkerChecks(
   node: ManagedNode,
   { settleMs, isPlaced, wasActive, readLease }: WorkerCheckOptions,
 ): NodeChecks {
@@ -146,7 +150,7 @@ export function workerChecks(
   let stable: { readonly signature: string; readonly since: number } | undefined;
   let trusted: readonly string[] = [];
   let renewals: HeartbeatTracker | undefined;
-  const measureStability = (signature: string): Stability => {
+  const measureStability = (signature: string): ComponentUptime => {
     if (stable?.signature !== signature) stable = { signature, since: performance.now() };
     const kubelet = step.heartbeat ? ['kubelet'] : [];
     const components = step.changed.length ? step.changed : kubelet;
@@ -156,24 +160,24 @@ export function workerChecks(
     async begin(expectations) {
       step = expectations;
       stable = undefined;
-      renewals = step.heartbeat && (await isReporting(node, readLease)) ? trackHeartbeats() : undefined;
-      if (before || !concernsPods(step)) return;
+      renewals = step.heartbeat && (await hasKubeletHeartbeat(node, readLease)) ? trackHeartbeats() : undefined;
+      if (before || !hasPodChanges(step)) return;
       const [{ pods }, runs] = await Promise.all([agent.runtimePods(), agent.pods()]);
       before = { pods, runs };
     },
     async isReady() {
       const { changed, stops } = step;
-      // first, before the new kubelet renews its Lease: the second time is ten seconds later
+      // read the Lease first: if the new kubelet's first renewal is missed, the next one takes ten seconds
       const heartbeat = readLease && renewals?.add(await readLease(name));
       const kubelet = await kubeletProblem(node, kubeletHealthPort(fileSet));
-      const runtime = concernsPods(step) ? await agent.runtimePods() : UNASKED;
+      const runtime = hasPodChanges(step) ? await agent.runtimePods() : NO_RUNTIME_PODS;
       const { pending, hasFailed, signature, unchecked } = checkWorkerPods({
         kubelet,
         pods: desiredPods(fileSet).filter(({ component }) => changed.includes(component)),
         stops,
         runtime,
         runs: runtime.source === 'none' ? await agent.pods() : [],
-        before: (isPlaced ? undefined : before) ?? NOTHING,
+        before: (isPlaced ? undefined : before) ?? NO_PREVIOUS_PODS,
       });
       trusted = unchecked;
       if (pending.length) stable = undefined;
@@ -183,7 +187,7 @@ export function workerChecks(
     unchecked: () => trusted,
     async isReadyAsBefore() {
       if (!wasActive) return { kind: 'good' };
-      const kubelet = await kubeletProblem(node, await healthPortThere(node));
+      const kubelet = await kubeletProblem(node, await readKubeletHealthPort(node));
       const runtime = await agent.runtimePods();
       // the pods that ran before an earlier run activated its revision are unknown
       const known = runtime.source === 'none' || isPlaced ? [] : (before?.pods ?? []);
@@ -203,17 +207,17 @@ export function workerChecks(
 }
 
 /** A worker may be standalone, or cut off from the API already. Then a step cannot expect heartbeats from it. */
-async function isReporting(node: ManagedNode, readLease: WorkerContext['readLease']): Promise<boolean> {
+async function hasKubeletHeartbeat(node: ManagedNode, readLease: WorkerContext['readLease']): Promise<boolean> {
   const lease = await readLease?.(node.name);
   if (!lease?.isKnown) return false;
   const { clock } = await node.agent.facts(factsRequest(node));
   return hasValidLease(judgeKubelet({ lease, clock }));
 }
 
-const concernsPods = ({ changed, stops }: StepExpectations): boolean => changed.length + stops.length > 0;
+const hasPodChanges = ({ changed, stops }: StepExpectations): boolean => changed.length + stops.length > 0;
 
 /** The port of the kubelet's health check, according to the current files on the node. */
-async function healthPortThere({ agent, name }: ManagedNode): Promise<number | undefined> {
+async function readKubeletHealthPort({ agent, name }: ManagedNode): Promise<number | undefined> {
   const found = await agent.read([KUBELET_CONFIG, KUBELET_DROP_IN]);
   const files = [...found].map(([path, content]) => foundFile(path, content, { kind: 'kubelet' }));
   return kubeletHealthPort(makeNodeFiles(name, [], files));

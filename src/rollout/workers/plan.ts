@@ -8,7 +8,7 @@ import { otherNode, otherRuntime } from '../changes/node.ts';
 import { type Running, runningWith } from '../changes/running.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
 import type { NodePlan } from '../plan/types.ts';
-import { isInProgress } from '../step.ts';
+import { hasActivationStarted } from '../step.ts';
 import { findBlockers, type PlannedNode, planNodeChanges, surveyNode } from '../survey.ts';
 import { runOrSkip, type SkipNode } from '../take-steps.ts';
 
@@ -50,7 +50,7 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
   );
   const plans = found
     .flatMap((each) => each ?? [])
-    .sort((a, b) => Number(isInProgress(b.plan)) - Number(isInProgress(a.plan)));
+    .sort((a, b) => Number(hasActivationStarted(b.plan)) - Number(hasActivationStarted(a.plan)));
   const obstacles = skip ? [] : plans.flatMap((each) => obstaclesOf(each).map((what) => `${each.node.name}: ${what}`));
   return { plans, obstacles, unreachable };
 }

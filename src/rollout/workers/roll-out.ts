@@ -15,19 +15,19 @@ import { rollBackUnwanted } from '../end-transaction.ts';
 import { blamedPods } from '../failure-logs.ts';
 import { nodeChanges, restartsRuntime, startingPods, unconfirmedIn } from '../plan/has-changes.ts';
 import {
-  drainOf,
+  buildDrainAction,
+  buildRevisionActions,
+  describeUnhealthyRollback,
+  hasActivationStarted,
   isHealthyAfterRollback,
-  isInProgress,
-  rejectChangedNode,
+  MIN_READY_MS,
+  rejectStaleNodePlan,
   replacesExistingFiles,
-  revisionChange,
-  SETTLE_MS,
   type StepContext,
-  stageStep,
-  unhealthyAfterRollback,
+  stageNodeRevision,
 } from '../step.ts';
 import { runOrSkip, type StepOutcome, takeSteps } from '../take-steps.ts';
-import { workerChecks } from './check-pods.ts';
+import { createWorkerChecks } from './check-pods.ts';
 import { atOnce, type MaxUnavailable, planWorker, type WorkerPlan, type WorkerPlanOptions } from './plan.ts';
 
 /** What all steps on workers of one run share. */
@@ -85,38 +85,38 @@ async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<Step
   await rejectLossOfAccess(due);
   return disruptNode(context, {
     node: due.node.name,
-    drain: drainOf(context, due),
+    drain: buildDrainAction(context, due),
     begin: (permit) => stageRevision(context, due, permit),
   });
 }
 
 async function stageRevision(context: WorkerContext, due: WorkerPlan, permit: Permit): Promise<StepActions> {
   const { node, plan } = due;
-  const staged = await stageStep(context, due, context.deliver);
+  const staged = await stageNodeRevision(context, due, context.deliver);
   const hasBefore = await replacesExistingFiles(staged, 'file');
   const [readySeconds, confirmSeconds] = hasBefore
     ? [context.readySeconds, context.confirmSeconds]
     : [context.bootSeconds, 0];
-  const settleMs = Math.min(context.settleMs ?? SETTLE_MS, (readySeconds * 1000) / 4);
+  const settleMs = Math.min(context.settleMs ?? MIN_READY_MS, (readySeconds * 1000) / 4);
   const { wasActive } = staged;
   const { readLease } = context;
-  const checks = workerChecks(node, { settleMs, isPlaced: isInProgress(plan), wasActive, readLease });
+  const checks = createWorkerChecks(node, { settleMs, isPlaced: hasActivationStarted(plan), wasActive, readLease });
   const complaints = (pending: readonly Pending[]) => whyNotRunning(node, pending);
   const all = { ...checks, complaints, watch: context.watch?.(node.name) };
-  return revisionChange({ ...context, readySeconds, confirmSeconds }, all, { ...staged, hasBefore, permit });
+  return buildRevisionActions({ ...context, readySeconds, confirmSeconds }, all, { ...staged, hasBefore, permit });
 }
 
 /** Settles an unfinished revision that is no longer desired. @returns what remains to be done; undefined if nothing does */
 async function settled(context: WorkerContext, planned: WorkerPlan): Promise<WorkerPlan | undefined> {
   const { node } = planned;
   const facts = await node.agent.facts(factsRequest(node));
-  rejectChangedNode(planned, facts);
+  rejectStaleNodePlan(planned, facts);
   const transaction = unconfirmedIn(facts);
   if (!transaction || transaction.digest === node.digest) return planned;
   const why = `revision ${transaction.to} was never confirmed and is no longer desired`;
   const began = performance.now();
   const { readLease } = context;
-  const checks = workerChecks(node, { settleMs: SETTLE_MS, isPlaced: true, wasActive: true, readLease });
+  const checks = createWorkerChecks(node, { settleMs: MIN_READY_MS, isPlaced: true, wasActive: true, readLease });
   const rollBack = async (permit: Permit) => {
     context.onEvent({ kind: 'rolling-back', node: node.name, why: [why] });
     await checks.begin({ stops: [], changed: startingPods(planned.plan), heartbeat: planned.plan.kubelet !== 'none' });
@@ -130,7 +130,7 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
     facts.kubelet.active !== 'active' ||
     (await isHealthyAfterRollback({ isReadyAsBefore: checks.isReady }, context.signal));
   context.onEvent({ kind: 'rolled-back', node: node.name, healthy });
-  if (!healthy) throw new BootstrapError('failed', unhealthyAfterRollback(node.name, context.signal));
+  if (!healthy) throw new BootstrapError('failed', describeUnhealthyRollback(node.name, context.signal));
   const { current: revision } = fresh.facts;
   const seconds = (performance.now() - began) / 1000;
   if (revision !== undefined) context.onEvent({ kind: 'committed', node: node.name, revision, seconds });

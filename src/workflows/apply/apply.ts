@@ -18,15 +18,15 @@ import { count } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import { type DesiredState, resolveEndpoints, withNewerCertificates } from '../desired/endpoints.ts';
 import { withoutEarlyChecks } from '../desired/kubelet-certificates.ts';
-import { warnOfUncertified } from './finish/kubelet-certificates.ts';
+import { warnOfMissingServingCerts } from './finish/kubelet-certificates.ts';
 import type { PlanRequest } from './input.ts';
-import { keepOnlyDifferences } from './phases.ts';
-import { type PlannedTasks, planDigest, planTasks } from './plan.ts';
-import { type Applied, type ApplyRequest, runTasks } from './run-tasks.ts';
-import type { PhasesForCluster } from './task.ts';
+import { keepOnlyDiffTasks } from './phases.ts';
+import { computePlanDigest, type PlanWithTasks, planTasks } from './plan.ts';
+import { type ApplyRequest, type ApplyResult, runTasks } from './run-tasks.ts';
+import type { PhaseListBuilder } from './task.ts';
 
 export interface PlanClusterRequest extends PlanRequest, NodeSelection {
-  readonly tasks: PhasesForCluster;
+  readonly tasks: PhaseListBuilder;
   /** The certificates are rendered in memory, and taken from the nodes if those are newer. */
   readonly frozen?: boolean | undefined;
   /** A previous endpoint that is removed from the certificates. */
@@ -44,28 +44,28 @@ export interface ApplyClusterRequest extends ApplyRequest, PlanClusterRequest {
 }
 
 /** Applies the cluster file. The caller holds the lock of the cluster directory. */
-export async function applyCluster(run: Run, request: ApplyClusterRequest): Promise<Applied> {
+export async function applyCluster(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
   const { space, loaded, kept, frozen = false, onKey, renewal } = request;
   const rendering = { onKey, renewal, dryRun: frozen };
   const onRendered = (rendered: RenderedDirectory) => {
-    if (frozen) rejectUnsaved(rendered);
+    if (frozen) rejectUnsavedPkiFiles(rendered);
     request.showRendered(rendered);
     return rendered;
   };
   const check: ApplyRequest['check'] = (plan, final) => {
     if (!kept) return request.check?.(plan, final);
-    rejectOutdatedPlan(kept, plan, planDigest(loaded, final.fileSets));
+    rejectOutdatedPlan(kept, plan, computePlanDigest(loaded, final.fileSets));
     for (const { node, cause } of repairsNoLongerDue(kept.plan, plan))
       run.note(`the repair of \`${cause}\` is dropped: the problem is gone, or has changed`, node);
   };
-  if (kept) await rejectNewKeys(space, loaded, rendering);
+  if (kept) await rejectUnplannedPkiChanges(space, loaded, rendering);
   return withChange(run, { ...request, rendering, onRendered }, async (opened, change) => {
     const renderWith = async (known: RenderDirectoryOptions) => {
-      if (kept) await rejectNewKeys(space, loaded, { ...rendering, ...known });
+      if (kept) await rejectUnplannedPkiChanges(space, loaded, { ...rendering, ...known });
       return onRendered(await opened.renderWith(known));
     };
     const state = newClusterState(opened.connections);
-    const desired = await desiredState(run, request, { ...opened, renderWith }, state);
+    const desired = await resolveDesiredState(run, request, { ...opened, renderWith }, state);
     // a saved plan has no repair that had failed before
     return runTasks(
       run,
@@ -81,7 +81,7 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
  * Plans what `apply` would do, without changing anything.
  * @returns also `isComplete`: false if the plan needs endpoints or certificates that are only on the nodes
  */
-export function planCluster(run: Run, request: PlanClusterRequest): Promise<PlannedTasks & { isComplete: boolean }> {
+export function planCluster(run: Run, request: PlanClusterRequest): Promise<PlanWithTasks & { isComplete: boolean }> {
   const { warn } = run;
   const rendering = { dryRun: true, renewal: request.renewal };
   return withCluster(run, { ...request, rendering, onRendered: request.showRendered }, async (opened) => {
@@ -91,23 +91,24 @@ export function planCluster(run: Run, request: PlanClusterRequest): Promise<Plan
     const state = newClusterState(connections);
     const desired: DesiredState = outdated
       ? { rendered, connections, endpoints: undefined }
-      : await desiredState(run, request, opened, state);
-    const tasks = outdated ? keepOnlyDifferences(request.tasks(cluster)) : request.tasks(cluster);
+      : await resolveDesiredState(run, request, opened, state);
+    const tasks = outdated ? keepOnlyDiffTasks(request.tasks(cluster)) : request.tasks(cluster);
     const planned = await planTasks(run, { ...request, ...desired, generations, state }, tasks);
     if (request.kept)
-      rejectOutdatedPlan(request.kept, planned.plan, planDigest(opened.loaded, desired.rendered.fileSets));
+      rejectOutdatedPlan(request.kept, planned.plan, computePlanDigest(opened.loaded, desired.rendered.fileSets));
     for (const [node, error] of connections.unreachable)
       if (!planned.input.unreached.has(node))
         warn(`${node}: ${errorTextOn(node, error)}`, withSlowHint(error.timedOut));
     for (const obstacle of [...planned.obstacles, ...planned.failedChecks]) warn(obstacle);
     const failing = planned.plan.problems.filter(({ causedBy }) => !causedBy).length;
     if (failing) warn(`the cluster has ${count(failing, 'problem')} that this plan does not repair`);
-    if (desired.unverified && !planChanges(planned.plan)) warnOfUncertified(run, desired.unverified.uncertified);
+    if (desired.unverified && !planChanges(planned.plan))
+      warnOfMissingServingCerts(run, desired.unverified.uncertified);
     return { ...planned, isComplete: desired.rendered === rendered };
   });
 }
 
-async function desiredState(
+async function resolveDesiredState(
   run: Run,
   { chosen, dropEndpoint: drop, frozen }: PlanClusterRequest,
   opened: ConnectedCluster,
@@ -124,8 +125,12 @@ function rejectOutdatedPlan({ file, plan }: NonNullable<ApplyClusterRequest['kep
   throw new BootstrapError('refused', message, { hint: 'run `bootstrap plan` again' });
 }
 
-/** A saved plan does not include certificates that would be issued only now. */
-async function rejectNewKeys(space: Workspace, loaded: CheckedCluster, options: RenderDirectoryOptions): Promise<void> {
+/** Rejects a saved plan if applying it would issue certificates that the plan did not show. */
+async function rejectUnplannedPkiChanges(
+  space: Workspace,
+  loaded: CheckedCluster,
+  options: RenderDirectoryOptions,
+): Promise<void> {
   const [first] = (await renderClusterDirectory(space, loaded, { ...options, dryRun: true })).pki;
   if (!first) return;
   const message = `the plan is out of date: ${first.path} would be reissued`;
@@ -133,16 +138,16 @@ async function rejectNewKeys(space: Workspace, loaded: CheckedCluster, options: 
 }
 
 /** Maximum number of files in a message. */
-const MOST_FILES = 12;
+const MAX_LISTED_FILES = 12;
 
 /**
  * For `--frozen`: without these files, the next run could not manage the cluster any more.
  * @throws BootstrapError `refused` if files in `pki/` are missing or out of date
  */
-function rejectUnsaved({ unsaved }: RenderedDirectory): void {
+function rejectUnsavedPkiFiles({ unsaved }: RenderedDirectory): void {
   if (!unsaved.length) return;
-  const more = unsaved.length > MOST_FILES ? [`and ${unsaved.length - MOST_FILES} more`] : [];
-  const files = [...unsaved.slice(0, MOST_FILES), ...more];
+  const more = unsaved.length > MAX_LISTED_FILES ? [`and ${unsaved.length - MAX_LISTED_FILES} more`] : [];
+  const files = [...unsaved.slice(0, MAX_LISTED_FILES), ...more];
   const message = ['--frozen: these files must be created or updated first:', ...files].join('\n  ');
   throw new BootstrapError('refused', message, { hint: 'run `bootstrap render`, and commit cluster.yaml and pki/' });
 }

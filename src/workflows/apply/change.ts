@@ -1,12 +1,12 @@
 import type { OwnWorkload } from '../../health/network/pods.ts';
 import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
 import { below, isMap, withEntries } from '../../util/json.ts';
-import type { JudgedCheck } from '../verify/await-verdict.ts';
-import type { ChangeTest } from '../verify/change-test.ts';
-import type { PlannedWorkload, UnfinishedRollout } from './objects/workloads/plan.ts';
+import type { CheckWithVerdict } from '../verify/await-verdict.ts';
+import type { TestSession } from '../verify/change-test.ts';
+import type { UnfinishedRollout, WorkloadPlan } from './objects/workloads/plan.ts';
 import type { RepairLog } from './repair/run.ts';
 
-export interface WorkloadChange extends PlannedWorkload, UnfinishedRollout {
+export interface WorkloadChange extends WorkloadPlan, UnfinishedRollout {
   /** The nodes on which it worked before. */
   readonly workingNodes: ReadonlySet<string>;
   /** Its first new pod has passed. */
@@ -14,7 +14,7 @@ export interface WorkloadChange extends PlannedWorkload, UnfinishedRollout {
 }
 
 /** What a run has done so far. Tasks fill it in for later tasks, and for the rollback. */
-export interface Change {
+export interface ChangeProgress {
   /** The confirmed revisions by node, in their order. Without those of `runMore`, which has its own history entry. */
   readonly revisions: Map<string, number>;
   readonly repairs: RepairLog;
@@ -24,9 +24,9 @@ export interface Change {
   /** The releases that were skipped, because Helm is not installed. */
   readonly skippedCharts: Set<string>;
   /** Undefined before the first test, and in a run without tests. */
-  test?: ChangeTest | undefined;
+  test?: TestSession | undefined;
   /** The checks that call for a rollback. */
-  readonly failures: JudgedCheck[];
+  readonly failures: CheckWithVerdict[];
   /** Whether the node or workload with these failures was rolled back; undefined if the last test has found them. */
   isLastStepUndone?: boolean;
   /** The workloads that worked, and that this run changes; without those that it has rolled back. */
@@ -38,7 +38,7 @@ export interface Change {
   previousSettings?: readonly ClusterObject[];
 }
 
-export const startChange = (): Change => ({
+export const createChangeProgress = (): ChangeProgress => ({
   revisions: new Map(),
   repairs: { planned: [], results: new Map(), refusals: new Map() },
   skippedCharts: new Set(),
@@ -49,7 +49,7 @@ export const startChange = (): Change => ({
 });
 
 /** Keeps a DaemonSet from replacing any pod itself, until its first new pod has passed. */
-export function holdUntested({ workloads }: Change, object: ClusterObject): ClusterObject {
+export function pauseUntestedDaemonSet({ workloads }: ChangeProgress, object: ClusterObject): ClusterObject {
   const change = [...workloads.values()].find(({ own }) => objectName(own) === objectName(object));
   const spec = below(object.data, 'spec');
   if (!change || change.isTested || object.kind !== 'DaemonSet' || !isMap(spec)) return object;

@@ -5,7 +5,7 @@ import type { ApplyObjectsOptions } from '../../rollout/objects/apply-objects.ts
 import type { Plan } from '../../rollout/plan/types.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
 import type { MissingServingCertificates } from '../desired/kubelet-certificates.ts';
-import type { Change } from './change.ts';
+import type { ChangeProgress } from './change.ts';
 import type { RepairResult } from './repair/results.ts';
 import type { Phase } from './task.ts';
 
@@ -29,11 +29,11 @@ export interface TaskResults {
 }
 
 /** The context for running an `ApiTask`. */
-export interface ApiContext extends Pick<ApplyContext, 'signal' | 'readySeconds' | 'gate'> {
+export interface ApiTaskContext extends Pick<ApplyContext, 'signal' | 'readySeconds' | 'gate'> {
   readonly run: Run;
   readonly plan: Plan;
   readonly results: TaskResults;
-  readonly change: Change;
+  readonly change: ChangeProgress;
   /** How to wait for control-plane nodes to register. With it, nodes that do not are reported, and the run continues. */
   readonly registration?: Pick<ApplyObjectsOptions, 'registerRetry' | 'onWaiting'> & {
     readonly onTimeout: (nodes: readonly string[]) => void;
@@ -41,7 +41,7 @@ export interface ApiContext extends Pick<ApplyContext, 'signal' | 'readySeconds'
 }
 
 /** The context for running a task. */
-export interface TaskContext extends ApplyContext, ApiContext {
+export interface TaskContext extends ApplyContext, ApiTaskContext {
   readonly times: RolloutTimes;
   /** Plans, shows and runs more tasks, which could not be planned before. The user is not asked again. */
   readonly runMore: (

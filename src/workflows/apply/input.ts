@@ -14,7 +14,7 @@ import type { SurveyedNode } from '../../rollout/survey.ts';
 import type { WorkerPlan } from '../../rollout/workers/plan.ts';
 import type { BootstrapError } from '../../util/errors.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
-import type { ApiReaders, Readers } from './readers.ts';
+import type { ApiReaders, ClusterReaders } from './readers.ts';
 
 export interface PlanRequest {
   readonly space: Workspace;
@@ -30,7 +30,7 @@ export interface PlanRequest {
 }
 
 /** The input for planning a `NodesTask`. */
-export interface ClusterInput extends PlanRequest, DesiredState, Pick<Run, 'signal' | 'warn'> {
+export interface NodesTaskInput extends PlanRequest, DesiredState, Pick<Run, 'signal' | 'warn'> {
   readonly generations: Generations;
   /** What the plan has read. It ends with the plan. */
   readonly state: ClusterState;
@@ -48,15 +48,15 @@ export interface NodePlans {
   readonly unreached: ReadonlyMap<string, BootstrapError>;
 }
 
-export interface ChangingNode extends Pick<SurveyedNode, 'running'> {
+export interface NodeToUpdate extends Pick<SurveyedNode, 'running'> {
   readonly node: ManagedNode;
   readonly plan: NodePlan;
 }
 
 /** The input for planning an `ApiTask`. */
-export type ApiInput = ApiAccess & { readonly read: ApiReaders };
+export type ApiTaskInput = BaseApiTaskInput & { readonly read: ApiReaders };
 
-export type ApiAccess = Pick<ClusterInput, 'space' | 'loaded' | 'chosen' | 'signal' | 'warn' | 'objectLock'> &
+export type BaseApiTaskInput = Pick<NodesTaskInput, 'space' | 'loaded' | 'chosen' | 'signal' | 'warn' | 'objectLock'> &
   Partial<Pick<NodePlans, 'controlPlane' | 'workers'>> & {
     readonly rendered: Pick<RenderedDirectory, 'identities' | 'trust'>;
   } & (
@@ -66,13 +66,13 @@ export type ApiAccess = Pick<ClusterInput, 'space' | 'loaded' | 'chosen' | 'sign
   );
 
 /** The input for planning a `Task`. */
-export interface TaskInput extends ClusterInput, NodePlans {
+export interface TaskInput extends NodesTaskInput, NodePlans {
   readonly access: 'ssh';
   /** Chosen machines that are connected. */
   readonly machines: readonly ManagedNode[];
   /** The names of those that have never been nodes. */
   readonly newMachines: ReadonlySet<string>;
-  readonly read: Readers;
-  readonly changing: readonly ChangingNode[];
+  readonly read: ClusterReaders;
+  readonly changing: readonly NodeToUpdate[];
   readonly surveyed: ReadonlyMap<string, SurveyedNode>;
 }

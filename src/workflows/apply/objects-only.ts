@@ -8,30 +8,30 @@ import { keptWarning } from '../../rollout/objects/apply-objects.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { startChange } from './change.ts';
-import type { ApiContext } from './context.ts';
-import { rejectObstacles } from './obstacles.ts';
-import { adaptToApiOnly } from './phases.ts';
+import { createChangeProgress } from './change.ts';
+import type { ApiTaskContext } from './context.ts';
+import { rejectBlockedPlan } from './obstacles.ts';
+import { buildApiOnlyPhases } from './phases.ts';
 import { planApiTasks } from './plan.ts';
 import { addApiReaders } from './readers.ts';
-import { type ApplyRequest, runChanges, runPreparations } from './run-tasks.ts';
-import type { PhasesForCluster } from './task.ts';
+import { type ApplyRequest, runChangeTasks, runPreparationTasks } from './run-tasks.ts';
+import type { PhaseListBuilder } from './task.ts';
 
 export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'space' | 'loaded' | 'confirm'> {
   /** Only those that need no machine are used. */
-  readonly tasks: PhasesForCluster;
+  readonly tasks: PhaseListBuilder;
   readonly dryRun: boolean;
   readonly gate?: string | undefined;
   /** Seconds for an API to become ready and all control-plane nodes to register, and then for each addon; 0 = check only once. */
   readonly seconds: number;
   readonly showRendered: (rendered: RenderedDirectory) => void;
-  readonly show: (planned: PlannedObjects) => void;
+  readonly show: (planned: ObjectsPlan) => void;
   /** @throws to stop waiting */
   readonly waitingForApi: (seen: readonly SeenApi[], secondsLeft: number) => void;
   readonly waitingForNodes: (nodes: readonly string[]) => void;
 }
 
-export interface PlannedObjects {
+export interface ObjectsPlan {
   readonly changes: readonly ObjectChange[];
   /** Control-plane nodes that have not registered yet. They get their labels and taints afterwards. */
   readonly unregistered: readonly string[];
@@ -54,26 +54,26 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     const common = { space, loaded, rendered, signal, warn, ...(!dryRun && { objectLock }) };
     const input = addApiReaders({ ...common, access: 'api', api, chosen: new Set() });
     const { plan, tasks } = await run.step('comparing the API objects', () =>
-      planApiTasks(input, adaptToApiOnly(request.tasks, loaded.cluster)),
+      planApiTasks(input, buildApiOnlyPhases(request.tasks, loaded.cluster)),
     );
     for (const warning of plan.warnings) warn(warning);
     for (const note of plan.notes ?? []) run.note(note);
     const { kept = [], unregistered: missing = [] } = (await input.read.objectDiff()) ?? {};
     const planned = { changes: plan.objects ?? [], unregistered: missing };
-    const isChange = objectsChange(planned);
+    const isChange = hasObjectChanges(planned);
     if (dryRun || !isChange) run.onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
     if (dryRun) return { planned, objects: [], unregistered: planned.unregistered };
     for (const { check } of tasks) check?.(plan);
     if (isChange) {
       request.show(planned);
-      rejectObstacles(tasks);
+      rejectBlockedPlan(tasks);
       await request.confirm();
     }
     const [objects, unregistered]: [string[], string[]] = [[], []];
-    const context: ApiContext = {
+    const context: ApiTaskContext = {
       ...{ run, signal, plan, readySeconds: seconds, gate: request.gate },
       results: { revisions: new Map(), objects, approved: [] },
-      change: startChange(),
+      change: createChangeProgress(),
       registration: {
         registerRetry,
         onWaiting: request.waitingForNodes,
@@ -86,8 +86,8 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     };
     const details = { changes: () => ({ objects: objects.length }), onFailure };
     try {
-      await runPreparations(tasks, context);
-      await (isChange ? record(() => runChanges(tasks, context), details) : runChanges(tasks, context));
+      await runPreparationTasks(tasks, context);
+      await (isChange ? record(() => runChangeTasks(tasks, context), details) : runChangeTasks(tasks, context));
     } catch (error) {
       const hint = 'applied objects are kept; run the same command again to resume';
       throw signal.aborted ? new BootstrapError('failed', 'interrupted', { hint }) : error;
@@ -98,5 +98,5 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   });
 }
 
-export const objectsChange = ({ changes, unregistered }: PlannedObjects): boolean =>
+export const hasObjectChanges = ({ changes, unregistered }: ObjectsPlan): boolean =>
   changes.length + unregistered.length > 0;

@@ -2,8 +2,8 @@ import { BootstrapError } from '../../util/errors.ts';
 import type { PlanEntry } from './task.ts';
 
 /** @throws BootstrapError `refused` with everything that prevents the change */
-export function rejectObstacles(tasks: readonly PlanEntry[]): void {
-  const { obstacles, failedChecks } = collectObstacles(tasks);
+export function rejectBlockedPlan(tasks: readonly PlanEntry[]): void {
+  const { obstacles, failedChecks } = collectPlanBlockers(tasks);
   const all = [...obstacles, ...failedChecks];
   if (!all.length) return;
   const hint = obstacles.length ? {} : { hint: '`bootstrap apply --force` ignores them' };
@@ -14,7 +14,7 @@ export function rejectObstacles(tasks: readonly PlanEntry[]): void {
   );
 }
 
-export const collectObstacles = (tasks: readonly PlanEntry[]) => ({
+export const collectPlanBlockers = (tasks: readonly PlanEntry[]) => ({
   obstacles: tasks.flatMap((task) => task.obstacles ?? []),
   failedChecks: tasks.flatMap((task) => task.failedChecks ?? []),
 });

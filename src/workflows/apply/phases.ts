@@ -1,78 +1,78 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { hasKubeVip } from '../../config/cluster.ts';
 import { rejectChangedNetworks } from './check/networks.ts';
-import { checkRequest } from './check/phase.ts';
-import { rollOutControlPlane } from './control-plane/phase.ts';
-import { takeEtcdSnapshot, takeSnapshotIntoVolume } from './control-plane/snapshot.ts';
+import { CHECK_PHASE } from './check/phase.ts';
+import { CONTROL_PLANE_PHASE } from './control-plane/phase.ts';
+import { takeEtcdSnapshot, takeSnapshotIfDirExists } from './control-plane/snapshot.ts';
 import { installAddons } from './finish/addons.ts';
-import { approveKubelets } from './finish/kubelet-certificates.ts';
+import { showAndApproveKubeletCsrs } from './finish/kubelet-certificates.ts';
 import { setLabelsAndTaints } from './finish/node-marks.ts';
-import { finishChange } from './finish/phase.ts';
-import { publishPods, publishPodsIntoVolume } from './finish/published-pods.ts';
+import { FINISH_PHASE } from './finish/phase.ts';
+import { publishPodsToExistingDir, publishStaticPods } from './finish/published-pods.ts';
 import { applyApiObjects, lockObjects } from './objects/api-objects.ts';
-import { checkNewEndpoint, checkNewEndpointFromHere } from './objects/endpoints.ts';
+import { checkNewEndpoint, checkNewEndpointLocally } from './objects/endpoints.ts';
 import { removeKubeVipObjects } from './objects/kube-vip.ts';
-import { updateObjects } from './objects/phase.ts';
-import { gitCommitTasks } from './prepare/commit.ts';
+import { OBJECTS_PHASE } from './objects/phase.ts';
+import { createGitCommitTasks } from './prepare/commit.ts';
 import { prePullImages } from './prepare/images.ts';
-import { prepareMachines } from './prepare/phase.ts';
-import { recordIdentity } from './record/phase.ts';
-import { repairNodes } from './repair/phase.ts';
+import { PREPARE_PHASE } from './prepare/phase.ts';
+import { RECORD_PHASE } from './record/phase.ts';
+import { REPAIR_PHASE } from './repair/phase.ts';
 import type { AnyTask, Phase } from './task.ts';
-import { type PhasesForCluster, phase, replaceTasks } from './task.ts';
-import { verifyChange } from './verify/phase.ts';
-import { updateWorkers } from './workers/phase.ts';
+import { definePhase, type PhaseListBuilder, replaceTasks } from './task.ts';
+import { VERIFY_PHASE } from './verify/phase.ts';
+import { WORKERS_PHASE } from './workers/phase.ts';
 
 /** What `apply` does, in this order. */
-export const APPLY: PhasesForCluster = ({ loadBalancer }) => [
-  checkRequest,
-  prepareMachines,
-  recordIdentity,
-  repairNodes,
-  rollOutControlPlane,
+export const APPLY: PhaseListBuilder = ({ loadBalancer }) => [
+  CHECK_PHASE,
+  PREPARE_PHASE,
+  RECORD_PHASE,
+  REPAIR_PHASE,
+  CONTROL_PLANE_PHASE,
   // kube-proxy needs the load balancer of its machine before its configuration changes
-  ...(loadBalancer.type === 'local' ? [updateWorkers, updateObjects] : [updateObjects, updateWorkers]),
-  finishChange,
-  verifyChange,
+  ...(loadBalancer.type === 'local' ? [WORKERS_PHASE, OBJECTS_PHASE] : [OBJECTS_PHASE, WORKERS_PHASE]),
+  FINISH_PHASE,
+  VERIFY_PHASE,
 ];
 
 /** Adds the checks that `apply --objects` and `plan --kubeconfig` need instead of those on the nodes. */
-export function adaptToApiOnly(tasks: PhasesForCluster, cluster: Cluster): readonly Phase[] {
+export function buildApiOnlyPhases(tasks: PhaseListBuilder, cluster: Cluster): readonly Phase[] {
   // kube-vip takes a new address only after it has got its permissions
   const place = hasKubeVip(cluster) ? checkNewEndpoint : prePullImages;
   return replaceTasks(
     tasks,
     [lockObjects, lockObjects, rejectChangedNetworks],
-    [place, checkNewEndpointFromHere],
+    [place, checkNewEndpointLocally],
   )(cluster);
 }
 
 /** `apply --frozen`, which writes only to those folders of the cluster directory that exist. */
-export function frozenTasks(options: { readonly allowOlder: boolean }): PhasesForCluster {
-  const [commitBefore, commitAfter] = gitCommitTasks(options);
+export function buildFrozenApplyPhases(options: { readonly allowOlder: boolean }): PhaseListBuilder {
+  const [commitBefore, commitAfter] = createGitCommitTasks(options);
   return replaceTasks(
     APPLY,
     [prePullImages, prePullImages, commitBefore],
-    [takeEtcdSnapshot, takeSnapshotIntoVolume],
-    [publishPods, publishPodsIntoVolume, commitAfter],
+    [takeEtcdSnapshot, takeSnapshotIfDirExists],
+    [publishStaticPods, publishPodsToExistingDir, commitAfter],
   );
 }
 
-const TASKS_SHOWN_IF_OUTDATED: readonly AnyTask[] = [
+const DIFF_TASKS: readonly AnyTask[] = [
   applyApiObjects,
   setLabelsAndTaints,
   removeKubeVipObjects,
   installAddons,
-  approveKubelets,
-  publishPods,
-  publishPodsIntoVolume,
+  showAndApproveKubeletCsrs,
+  publishStaticPods,
+  publishPodsToExistingDir,
 ];
 
 /** With an outdated cluster directory, `plan` shows only the differences of the nodes and of these tasks. */
-export const keepOnlyDifferences = (phases: readonly Phase[]): readonly Phase[] =>
+export const keepOnlyDiffTasks = (phases: readonly Phase[]): readonly Phase[] =>
   phases.map(({ name, tasks }) =>
-    phase(
+    definePhase(
       name,
-      tasks.filter((task) => 'planNodes' in task || TASKS_SHOWN_IF_OUTDATED.includes(task)),
+      tasks.filter((task) => 'planNodes' in task || DIFF_TASKS.includes(task)),
     ),
   );

@@ -24,8 +24,8 @@ import { stateOf } from '../../rollout/plan/file-changes.ts';
 import { planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { listed } from '../../util/text.ts';
-import { listRemovedNodes, removalPart } from './finish/removed-nodes.ts';
-import { APPLY, adaptToApiOnly, keepOnlyDifferences } from './phases.ts';
+import { describeNodeRemovals, listRemovedNodes } from './finish/removed-nodes.ts';
+import { APPLY, buildApiOnlyPhases, keepOnlyDiffTasks } from './phases.ts';
 import { planApiTasks } from './plan.ts';
 import { addApiReaders } from './readers.ts';
 
@@ -37,19 +37,19 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
     run.step('comparing the cluster with the cluster file', async (): Promise<Plan> => {
       const { api, fileSets, outdated } = context;
       const diff = await loadUnifiedDiff();
-      const reissued = certificateChanges(input, context);
-      const nodesSeen = fileSets.map((fileSet) => nodeFromApi(fileSet, context));
+      const reissued = findCertificateRenewals(input, context);
+      const nodesSeen = fileSets.map((fileSet) => buildNodeApiView(fileSet, context));
       const plans = nodesSeen
         .filter(({ wanted }) => chosen.has(wanted.node))
-        .map((seen) => planSeen(seen, reissued, diff));
+        .map((seen) => planNodeFromApi(seen, reissued, diff));
       const hidden: string[] = [];
       const onHidden = (object: string) => void hidden.push(object);
       // missing in git if keys are not encrypted
       const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
       const leaves = outdated ? undefined : await rejectHarmfulChanges(nodesSeen, chosen, context);
-      const former = knowsFormer ? removedNodeNames(space, cluster) : leftControlPlane(cluster, context);
+      const former = knowsFormer ? removedNodeNames(space, cluster) : findRemovedControlPlaneNodes(cluster, context);
       const removed = await listRemovedNodes(api, former);
-      const tasks = outdated ? keepOnlyDifferences(APPLY(cluster)) : adaptToApiOnly(APPLY, cluster);
+      const tasks = outdated ? keepOnlyDiffTasks(APPLY(cluster)) : buildApiOnlyPhases(APPLY, cluster);
       const { signal, warn } = run;
       const access = { access: 'read-only', api, onHidden } as const;
       const { plan } = await planApiTasks(
@@ -62,10 +62,10 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
         nodes: plans.filter(isControlPlaneNode),
         workers: plans.filter((plan) => !isControlPlaneNode(plan)),
         outdated,
-        parts: [...plan.parts, ...(removed.length ? [removalPart(removed)] : [])],
+        parts: [...plan.parts, ...(removed.length ? [describeNodeRemovals(removed)] : [])],
         unchecked: [
           ...context.unseen,
-          `${NO_POD}${fileSets.some(({ node }) => context.isRendered(node)) ? ': compared with the last rendered files in nodes/' : ''}`,
+          `${UNCHECKED_FILES_TEXT}${fileSets.some(({ node }) => context.isRendered(node)) ? ': compared with the last rendered files in nodes/' : ''}`,
           ...(knowsFormer ? [] : ['which workers would be removed: only a directory with pki/ lists previous workers']),
           ...(cluster.charts.length
             ? ['the objects of charts, and releases that were removed or changed by hand']
@@ -81,25 +81,25 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
 }
 
 /** Control-plane nodes that bootstrap has set up and that are no longer in the cluster file. */
-function leftControlPlane(cluster: Cluster, { view }: ReaderContext): ReadonlySet<string> {
+function findRemovedControlPlaneNodes(cluster: Cluster, { view }: ReaderContext): ReadonlySet<string> {
   const wanted = new Set(allNodes(cluster).map(({ name }) => name.toLowerCase()));
   const ours = [...view.pods.values()].filter((pod) => pod.metadata?.annotations?.[INPUTS_DIGEST]);
   return new Set(ours.map(nodeNameOf).filter((name) => name && !wanted.has(name)));
 }
 
-const NO_POD = 'files that no control-plane pod shows, such as kubelet configurations';
+const UNCHECKED_FILES_TEXT = 'files that no control-plane pod shows, such as kubelet configurations';
 
-type Reissued = ReadonlyMap<string, FileChange['certificates']>;
+type CertificateRenewals = ReadonlyMap<string, FileChange['certificates']>;
 
-type SeenNode = ReturnType<typeof nodeFromApi>;
+type NodeApiView = ReturnType<typeof buildNodeApiView>;
 
-function nodeFromApi(fileSet: NodeFiles, context: ReaderContext) {
+function buildNodeApiView(fileSet: NodeFiles, context: ReaderContext) {
   const { contact, contents: manifests, health } = nodeThroughApi(context.view, fileSet);
   const isKnown = contact.kind === 'api' && contact.isKnown;
   const wanted = keepingFirstFlags(fileSet, manifests.get(ETCD_MANIFEST));
   const isReady = health['kube-apiserver']?.ok === true;
   // `isKnown`: the API has a Node with this name; `files`: the current ones, as far as they are known
-  return { wanted, isKnown, files: isKnown ? filesSeen(wanted, manifests, context) : [], isReady };
+  return { wanted, isKnown, files: isKnown ? inferCurrentFiles(wanted, manifests, context) : [], isReady };
 }
 
 /**
@@ -107,7 +107,7 @@ function nodeFromApi(fileSet: NodeFiles, context: ReaderContext) {
  * @throws BootstrapError `refused`
  */
 async function rejectHarmfulChanges(
-  nodes: readonly SeenNode[],
+  nodes: readonly NodeApiView[],
   chosen: ReadonlySet<string>,
   { view }: ReaderContext,
 ): Promise<EmulationEnd | undefined> {
@@ -134,9 +134,19 @@ async function rejectHarmfulChanges(
   return leaves;
 }
 
-function planSeen({ wanted, isKnown, files }: SeenNode, reissued: Reissued, diff: UnifiedDiff): NodePlan {
+function planNodeFromApi(
+  { wanted, isKnown, files }: NodeApiView,
+  reissued: CertificateRenewals,
+  diff: UnifiedDiff,
+): NodePlan {
   const contents = new Map(files.map(({ path, content }) => [path, content]));
-  const plan = planNode({ fileSet: wanted, facts: factsOf(files, isKnown), contents, now: Date.now(), diff });
+  const plan = planNode({
+    fileSet: wanted,
+    facts: inferNodeFacts(files, { isKnown }),
+    contents,
+    now: Date.now(),
+    diff,
+  });
   const certificates = wanted.files.flatMap((file): readonly FileChange[] => {
     const change = isKnown && file.content.length ? reissued.get(file.content.toString()) : undefined;
     if (!change) return [];
@@ -149,7 +159,7 @@ function planSeen({ wanted, isKnown, files }: SeenNode, reissued: Reissued, diff
 }
 
 /** The files of an existing node: manifests according to its pods, others as last rendered, or assumed to be the desired ones. */
-function filesSeen(
+function inferCurrentFiles(
   { node, files }: NodeFiles,
   manifests: ReadonlyMap<string, Buffer>,
   { rendered, isRendered }: ReaderContext,
@@ -169,7 +179,7 @@ function filesSeen(
 }
 
 /** The facts of a node with these files. The state of its kubelet and other files in the manifests directory are unknown. */
-function factsOf(files: readonly NodeFile[], isKnown: boolean): PlanFacts {
+function inferNodeFacts(files: readonly NodeFile[], { isKnown }: { isKnown: boolean }): PlanFacts {
   return {
     kubelet: { active: 'unknown', enabled: 'unknown' },
     files: new Map(files.map((file) => [file.path, { type: 'file', ...stateOf(file) }])),
@@ -181,7 +191,10 @@ function factsOf(files: readonly NodeFile[], isKnown: boolean): PlanFacts {
 }
 
 /** Which certificates would be issued again because they expire soon or no longer match the cluster file. */
-function certificateChanges({ space, loaded: { cluster } }: ReaderInput, { store }: ReaderContext): Reissued {
+function findCertificateRenewals(
+  { space, loaded: { cluster } }: ReaderInput,
+  { store }: ReaderContext,
+): CertificateRenewals {
   const inventory = inventoryOf(space, cluster);
   const now = new Date();
   const { certificates } = listPki(inventory, store, { now });

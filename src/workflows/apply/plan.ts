@@ -11,16 +11,16 @@ import type { Plan } from '../../rollout/plan/types.ts';
 import { jsonText } from '../../util/json.ts';
 import { inOrderOf, mapInOrderOf } from '../../util/order.ts';
 import type { TaskContext } from './context.ts';
-import type { ApiInput, ClusterInput, NodePlans, TaskInput } from './input.ts';
-import { collectObstacles } from './obstacles.ts';
-import { addReaders } from './readers.ts';
+import type { ApiTaskInput, NodePlans, NodesTaskInput, TaskInput } from './input.ts';
+import { collectPlanBlockers } from './obstacles.ts';
+import { addClusterReaders } from './readers.ts';
 import type { AnyTask, NodesTask, Phase, PlanEntry } from './task.ts';
 import { isApiTask, type PlannedTask } from './task.ts';
 
 export type TaskInPhase<Context = TaskContext> = PlannedTask<Context> & { readonly phase: Phase['name'] };
 
 /** A plan, and the tasks that carry it out. */
-export interface PlannedTasks {
+export interface PlanWithTasks {
   readonly plan: Plan;
   readonly input: TaskInput;
   readonly tasks: readonly TaskInPhase[];
@@ -35,19 +35,19 @@ export interface PlannedTasks {
  */
 export function planTasks(
   { step, signal, warn }: Run,
-  input: Omit<ClusterInput, 'signal' | 'warn' | 'state'> & { readonly state?: ClusterState | undefined },
+  input: Omit<NodesTaskInput, 'signal' | 'warn' | 'state'> & { readonly state?: ClusterState | undefined },
   phases: readonly Phase[],
-): Promise<PlannedTasks> {
+): Promise<PlanWithTasks> {
   const { state = newClusterState(input.connections) } = input;
   const plan = () => planPhases({ ...input, state, signal, warn }, phases).finally(state.end);
   return step('comparing the nodes with their desired files', plan);
 }
 
-async function planPhases(cluster: ClusterInput, phases: readonly Phase[]): Promise<PlannedTasks> {
+async function planPhases(cluster: NodesTaskInput, phases: readonly Phase[]): Promise<PlanWithTasks> {
   const { nodes, nodeTasks } = await planNodeTasks(cluster, phases);
   const input = buildTaskInput(cluster, nodes);
   const onPlanError = phases.find((each) => each.onPlanError)?.onPlanError;
-  const tasks = await planInOrder(phases, async (task) => {
+  const tasks = await planTasksInOrder(phases, async (task) => {
     if ('planNodes' in task) return nodeTasks.get(task);
     try {
       return await task(input);
@@ -56,10 +56,10 @@ async function planPhases(cluster: ClusterInput, phases: readonly Phase[]): Prom
       return onPlanError(input, task, error);
     }
   });
-  return { plan: addEntries(buildNodesPlan(input), tasks), input, tasks, ...collectObstacles(tasks) };
+  return { plan: addPlanEntries(buildNodesPlan(input), tasks), input, tasks, ...collectPlanBlockers(tasks) };
 }
 
-async function planNodeTasks(cluster: ClusterInput, phases: readonly Phase[]) {
+async function planNodeTasks(cluster: NodesTaskInput, phases: readonly Phase[]) {
   const nodeTasks = new Map<NodesTask, PlannedTask | undefined>();
   let nodes: NodePlans = { controlPlane: undefined, api: undefined, workers: [], unreached: new Map() };
   for (const task of phases.flatMap(({ tasks }) => tasks).filter((each) => 'planNodes' in each)) {
@@ -71,7 +71,7 @@ async function planNodeTasks(cluster: ClusterInput, phases: readonly Phase[]) {
   return { nodes, nodeTasks };
 }
 
-async function planInOrder<Context>(
+async function planTasksInOrder<Context>(
   phases: readonly Phase[],
   planTask: (task: AnyTask) => Promise<PlannedTask<Context> | undefined>,
 ) {
@@ -98,12 +98,12 @@ function buildNodesPlan({ controlPlane, workers, loaded, connections, generation
 }
 
 /** Like `planTasks`, for the tasks of a list that need only the API. */
-export async function planApiTasks(input: ApiInput, phases: readonly Phase[]) {
-  const tasks = await planInOrder(phases, async (task) => (isApiTask(task) ? task(input) : undefined));
-  return { tasks, plan: addEntries(emptyPlan(input.loaded.cluster.name), tasks) };
+export async function planApiTasks(input: ApiTaskInput, phases: readonly Phase[]) {
+  const tasks = await planTasksInOrder(phases, async (task) => (isApiTask(task) ? task(input) : undefined));
+  return { tasks, plan: addPlanEntries(emptyPlan(input.loaded.cluster.name), tasks) };
 }
 
-function addEntries(plan: Plan, tasks: readonly PlanEntry[]): Plan {
+function addPlanEntries(plan: Plan, tasks: readonly PlanEntry[]): Plan {
   const objects = tasks.map(({ objects = [] }) => objects);
   return {
     ...plan,
@@ -115,7 +115,7 @@ function addEntries(plan: Plan, tasks: readonly PlanEntry[]): Plan {
   };
 }
 
-function buildTaskInput(cluster: ClusterInput, { controlPlane, api, workers, unreached }: NodePlans): TaskInput {
+function buildTaskInput(cluster: NodesTaskInput, { controlPlane, api, workers, unreached }: NodePlans): TaskInput {
   const { connections, chosen } = cluster;
   const planned = inOrderOf(connections.names, [...(controlPlane?.nodes ?? []), ...workers], ({ node }) => node.name);
   const connected = [...connections.controlPlane, ...connections.workers];
@@ -125,7 +125,7 @@ function buildTaskInput(cluster: ClusterInput, { controlPlane, api, workers, unr
     ...workers.map((each) => [each.node.name, each] as const),
   ]);
   const unprovisioned = [...surveyed].filter(([name, { facts }]) => chosen.has(name) && isUnprovisioned(facts));
-  return addReaders({
+  return addClusterReaders({
     ...cluster,
     ...{ access: 'ssh', controlPlane, api, workers, unreached, machines, surveyed },
     changing: planned.filter(({ plan }) => nodeChanges(plan)),
@@ -134,7 +134,7 @@ function buildTaskInput(cluster: ClusterInput, { controlPlane, api, workers, unr
 }
 
 /** SHA-256 (hex) of all desired files and of the cluster settings after profiles and options. */
-export function planDigest(
+export function computePlanDigest(
   { cluster, addons, charts }: Pick<CheckedCluster, 'cluster' | 'addons' | 'charts'>,
   fileSets: readonly NodeFiles[],
 ): string {

@@ -7,15 +7,15 @@ import type { ClusterObjects } from '../../render/cluster/object.ts';
 import { once } from '../../util/cache.ts';
 import { textAt } from '../../util/json.ts';
 import { compareAddons } from './finish/addons.ts';
-import { planMarks } from './finish/node-marks.ts';
-import type { ApiAccess, ApiInput, TaskInput } from './input.ts';
+import { planLabelsAndTaints } from './finish/node-marks.ts';
+import type { ApiTaskInput, BaseApiTaskInput, TaskInput } from './input.ts';
 import { buildDesiredObjects, compareObjects } from './objects/api-objects.ts';
-import type { PlannedWorkload } from './objects/workloads/plan.ts';
+import type { WorkloadPlan } from './objects/workloads/plan.ts';
 import { planWorkloads } from './objects/workloads/plan.ts';
 import { comparePackages } from './prepare/package-changes.ts';
-import { findClosedFirewalls } from './repair/firewalld.ts';
-import type { PlannedHealth } from './repair/problems.ts';
-import { observeForPlan, selectUrgentProblems } from './repair/problems.ts';
+import { findMissingFirewallRules } from './repair/firewalld.ts';
+import type { HealthAtPlanTime } from './repair/problems.ts';
+import { checkHealthForPlan, selectUrgentProblems } from './repair/problems.ts';
 import type { Repair } from './repair/table.ts';
 import { planRepairs } from './repair/tasks.ts';
 /** What several tasks need for their plans. Each function reads the cluster when it is first called, and only once for each plan. */
@@ -25,24 +25,24 @@ export interface ApiReaders {
   objectDiff(): ReturnType<typeof compareObjects>;
   /** An annotation of the ConfigMap `kube-system/bootstrap`, without `bootstrap/`; '' if it is not set, or unknown. */
   annotation(name: string): Promise<string>;
-  workloads(): Promise<readonly PlannedWorkload[]>;
+  workloads(): Promise<readonly WorkloadPlan[]>;
   addons(): ReturnType<typeof compareAddons>;
-  marks(): ReturnType<typeof planMarks>;
+  marks(): ReturnType<typeof planLabelsAndTaints>;
 }
 
 /** The same for tasks that have machines. */
-export interface Readers extends ApiReaders {
+export interface ClusterReaders extends ApiReaders {
   /** Also for a run without control-plane nodes; undefined if no API server is ready. */
   anyApi(): Promise<ApiClient | undefined>;
   packages(): ReturnType<typeof comparePackages>;
-  closedFirewalls(): ReturnType<typeof findClosedFirewalls>;
-  health(): Promise<PlannedHealth>;
+  closedFirewalls(): ReturnType<typeof findMissingFirewallRules>;
+  health(): Promise<HealthAtPlanTime>;
   /** Those of `health` that `apply` must repair or report. */
   problems(): Promise<readonly Problem[]>;
   repairs(): Promise<readonly Repair[]>;
 }
 
-function createApiReaders(getInput: () => ApiInput): ApiReaders {
+function createApiReaders(getInput: () => ApiTaskInput): ApiReaders {
   const readRecord = once(async () => getInput().api?.get(GENERATIONS_PATH).catch(unlessRejected));
   return {
     desiredObjects: once(() => buildDesiredObjects(getInput())),
@@ -50,22 +50,22 @@ function createApiReaders(getInput: () => ApiInput): ApiReaders {
     annotation: async (name) => textAt(await readRecord(), 'metadata', 'annotations', `bootstrap/${name}`),
     workloads: once(() => planWorkloads(getInput())),
     addons: once(() => compareAddons(getInput())),
-    marks: once(() => planMarks(getInput())),
+    marks: once(() => planLabelsAndTaints(getInput())),
   };
 }
 
-export function addApiReaders(given: ApiAccess): ApiInput {
-  const input: ApiInput = { ...given, read: createApiReaders(() => input) };
+export function addApiReaders(given: BaseApiTaskInput): ApiTaskInput {
+  const input: ApiTaskInput = { ...given, read: createApiReaders(() => input) };
   return input;
 }
 
-export function addReaders(given: Omit<TaskInput, 'read'>): TaskInput {
-  const read: Readers = {
+export function addClusterReaders(given: Omit<TaskInput, 'read'>): TaskInput {
+  const read: ClusterReaders = {
     ...createApiReaders(() => input),
     anyApi: once(async () => input.api ?? anyApi(input.connections, input.state)),
     packages: once(() => comparePackages(input)),
-    closedFirewalls: once(() => findClosedFirewalls(input)),
-    health: once(() => observeForPlan(input)),
+    closedFirewalls: once(() => findMissingFirewallRules(input)),
+    health: once(() => checkHealthForPlan(input)),
     problems: async () => selectUrgentProblems((await read.health()).problems),
     repairs: once(() => planRepairs(input)),
   };

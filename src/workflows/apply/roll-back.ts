@@ -4,35 +4,35 @@ import { type ClusterObject, objectName, objectPath } from '../../render/cluster
 import { RejectedChange } from '../../rollout/changes/reject-changes.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { findRenewedPaths, isOnlyRenewal } from '../../rollout/renewals.ts';
-import { describeKeptFiles, FIX_FORWARD } from '../../rollout/step.ts';
+import { describeKeptFiles, FIX_FORWARD_HINT } from '../../rollout/step.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { below, withEntries } from '../../util/json.ts';
 import { inOrderOf } from '../../util/order.ts';
 import { listed } from '../../util/text.ts';
 import { earlierNode, keepNewKeys, rollbackTasks } from '../earlier-revisions.ts';
-import { describeChecks, type JudgedCheck } from '../verify/await-verdict.ts';
-import { endTest } from '../verify/baseline.ts';
-import { type ChangeTest, explainFailures, testAgain, testCluster } from '../verify/change-test.ts';
+import { type CheckWithVerdict, describeChecks } from '../verify/await-verdict.ts';
+import { endTestSession } from '../verify/baseline.ts';
+import { explainFailures, retestAfterRollback, type TestSession, testCluster } from '../verify/change-test.ts';
 import type { TaskContext } from './context.ts';
-import type { ChangingNode, TaskInput } from './input.ts';
-import { changingApi, deliverObjects } from './objects/api-objects.ts';
+import type { NodeToUpdate, TaskInput } from './input.ts';
+import { applyAndReportObjects, lockApiForWrites } from './objects/api-objects.ts';
 import { rollBackWorkloads } from './objects/workloads/roll-back.ts';
 import type { Task } from './task.ts';
-import { getsNewSettings, SETTINGS_OBJECTS } from './verify/test-plan.ts';
+import { hasSettingsChange, SETTINGS_CONFIG_MAPS } from './verify/test-plan.ts';
 
-const CORRECT = 'correct cluster.yaml and run `bootstrap apply` again';
+const FIX_CONFIG_HINT = 'correct cluster.yaml and run `bootstrap apply` again';
 
-export const FIX_OR_ACCEPT =
+export const FAILED_TEST_HINT =
   '`bootstrap status` may show the cause. `bootstrap apply` fails until the test passes, or until you add --skip-work-checks';
 
-export async function describeBreakage(test: ChangeTest, failures: readonly JudgedCheck[]): Promise<string> {
+export async function describeRegressions(test: TestSession, failures: readonly CheckWithVerdict[]): Promise<string> {
   return ['the change has broken what worked before:', ...(await explainFailures(test, failures))].join('\n  ');
 }
 
 /** The nodes that this run has changed and confirmed, the last one first. */
-function listChangedNodes({ changing }: TaskInput, { results }: TaskContext): readonly ChangingNode[] {
-  const committed = changing.filter((each) => getsNewSettings(each) && results.revisions.has(each.node.name));
+function listChangedNodes({ changing }: TaskInput, { results }: TaskContext): readonly NodeToUpdate[] {
+  const committed = changing.filter((each) => hasSettingsChange(each) && results.revisions.has(each.node.name));
   return inOrderOf(results.revisions.keys(), committed, ({ node }) => node.name).toReversed();
 }
 
@@ -41,7 +41,7 @@ function listChangedNodes({ changing }: TaskInput, { results }: TaskContext): re
  * record, so that the next one finishes the tests.
  * @throws BootstrapError that replaces `error`, if a test has failed
  */
-export async function settleFailure(input: TaskInput, context: TaskContext, error: unknown): Promise<void> {
+export async function handleApplyFailure(input: TaskInput, context: TaskContext, error: unknown): Promise<void> {
   const { run, change, signal } = context;
   const { test, failures } = change;
   if (!test || signal.aborted || !(error instanceof BootstrapError)) return;
@@ -51,59 +51,60 @@ export async function settleFailure(input: TaskInput, context: TaskContext, erro
   if (!failures.length && hasChanged) {
     // the earlier nodes may be the cause of the error
     failures.push(...(await run.step('testing the changed nodes', () => testCluster(test, 'midway'))));
-    if (failures.length) lines.push(await describeBreakage(test, failures));
+    if (failures.length) lines.push(await describeRegressions(test, failures));
     else if (test.postponed.length) return;
     delete change.isLastStepUndone;
   }
-  if (!failures.length) return endTest(test, test.baseline.failures);
-  const result = await undoChange(input, context, test);
+  if (!failures.length) return endTestSession(test, test.baseline.failures);
+  const result = await rollBackAndRetest(input, context, test);
   const older = test.baseline.failures.filter(({ key }) => !failures.some((each) => each.key === key));
-  await endTest(test, [...older, ...result.remaining]);
-  const hint = result.hint ?? error.hint ?? CORRECT;
+  await endTestSession(test, [...older, ...result.remaining]);
+  const hint = result.hint ?? error.hint ?? FIX_CONFIG_HINT;
   throw new BootstrapError('failed', [...lines, ...result.lines].join('\n'), { hint, cause: error });
 }
 
-interface Undone {
+interface RetestResult {
   readonly lines: readonly string[];
-  readonly remaining: readonly JudgedCheck[];
+  readonly remaining: readonly CheckWithVerdict[];
   readonly hint?: string | undefined;
 }
 
-const describeRetest = (lines: readonly string[], remaining: readonly JudgedCheck[]): Undone => {
+const describeRetest = (lines: readonly string[], remaining: readonly CheckWithVerdict[]): RetestResult => {
   if (!remaining.length) return { lines: [...lines, 'this works again'], remaining };
   const text = `the rollback has not helped, so the cause may lie elsewhere: ${describeChecks(remaining)[0]}`;
-  return { lines: [...lines, text], remaining, hint: FIX_OR_ACCEPT };
+  return { lines: [...lines, text], remaining, hint: FAILED_TEST_HINT };
 };
 
 /** The node or workload whose test has failed was rolled back first. The others keep the change if only that one was broken. */
-async function undoChange(input: TaskInput, context: TaskContext, test: ChangeTest): Promise<Undone> {
+async function rollBackAndRetest(input: TaskInput, context: TaskContext, test: TestSession): Promise<RetestResult> {
   const { run, change } = context;
   const { failures, isLastStepUndone, workloads } = change;
   if (isLastStepUndone === false) return { lines: [], remaining: failures };
-  const retest = () => run.step('testing again', () => testAgain(test, failures));
+  const retest = () => run.step('testing again', () => retestAfterRollback(test, failures));
   const earlier = listChangedNodes(input, context).map(({ node }) => node.name);
   const hasMore = earlier.length > 0 || workloads.size > 0;
   if (!hasMore && !isLastStepUndone)
     return {
       lines: ['packages that have passed their test are not rolled back'],
       remaining: failures,
-      hint: FIX_OR_ACCEPT,
+      hint: FAILED_TEST_HINT,
     };
   if (!hasMore) return describeRetest([], await retest());
   const isLocal = failures.every(({ node, step }) => node !== undefined && (step || !earlier.includes(node)));
   if (isLastStepUndone && isLocal && !(await retest()).length) {
-    if (listUnchanged(input, context).length) await restoreSettingsObjects(input, context).catch(unlessRejected);
+    if (listNodesNotYetUpdated(input, context).length)
+      await restoreSettingsConfigMaps(input, context).catch(unlessRejected);
     return describeRetest(earlier.length ? [`not rolled back, because the tests pass: ${earlier.join(', ')}`] : [], []);
   }
   const { lines, isComplete, isRejected } = await rollBackAll(input, context, describeChecks(failures)[0] ?? '');
   if (isComplete) return describeRetest(lines, await retest());
-  return { lines, remaining: failures, hint: isRejected ? FIX_FORWARD : FIX_OR_ACCEPT };
+  return { lines, remaining: failures, hint: isRejected ? FIX_FORWARD_HINT : FAILED_TEST_HINT };
 }
 
-const listUnchanged = ({ changing }: TaskInput, { results }: TaskContext) =>
+const listNodesNotYetUpdated = ({ changing }: TaskInput, { results }: TaskContext) =>
   changing.filter(({ node }) => !results.revisions.has(node.name));
 
-interface Rollback {
+interface RollbackSummary {
   /** What has happened, or why it has not. */
   readonly lines: readonly string[];
   readonly isComplete: boolean;
@@ -116,7 +117,7 @@ interface Rollback {
  * checks before each. A run does this once.
  * @param why the evidence, which the nodes record
  */
-async function rollBackAll(input: TaskInput, context: TaskContext, why: string): Promise<Rollback> {
+async function rollBackAll(input: TaskInput, context: TaskContext, why: string): Promise<RollbackSummary> {
   const workloads = () => rollBackWorkloads(input, context, [...context.change.workloads.values()]);
   let first: readonly string[] | undefined;
   // after the guards, and before the API servers, because kube-proxy must not be newer than these
@@ -128,13 +129,18 @@ async function rollBackAll(input: TaskInput, context: TaskContext, why: string):
   });
   const nodes = await rollBackNodes(input, context, why, revertFirst);
   if (nodes.isRejected) return nodes;
-  if (nodes.isComplete) await restoreSettingsObjects(input, context).catch(unlessRejected);
+  if (nodes.isComplete) await restoreSettingsConfigMaps(input, context).catch(unlessRejected);
   // the API may work again
   const lines = [...(first ?? (await workloads())), ...nodes.lines];
   return { lines, isComplete: nodes.isComplete && !context.change.workloads.size };
 }
 
-async function rollBackNodes(input: TaskInput, context: TaskContext, why: string, before: Task): Promise<Rollback> {
+async function rollBackNodes(
+  input: TaskInput,
+  context: TaskContext,
+  why: string,
+  before: Task,
+): Promise<RollbackSummary> {
   const { run, signal, runMore } = context;
   const due = listChangedNodes(input, context).filter(
     ({ plan: { changes } }) => !isOnlyRenewal(changes, findRenewedPaths(changes, 'after')),
@@ -151,7 +157,7 @@ async function rollBackNodes(input: TaskInput, context: TaskContext, why: string
   // a worker must not keep the control plane from its rollback
   const failed = new Map<string, string>();
   try {
-    const earlier = async <Node extends ChangingNode['node']>(node: Node): Promise<Node> => {
+    const earlier = async <Node extends NodeToUpdate['node']>(node: Node): Promise<Node> => {
       if (!targets.has(node.name)) return node;
       const found = await earlierNode(node, rendered, ({ current }) => {
         committed.set(node.name, current);
@@ -198,9 +204,9 @@ async function rollBackNodes(input: TaskInput, context: TaskContext, why: string
   return { lines, isComplete: !failed.size };
 }
 
-/** The `SETTINGS_OBJECTS` that the plan changes, with their current data. */
-export async function readSettings(input: TaskInput, plan: Plan): Promise<readonly ClusterObject[]> {
-  const changed = SETTINGS_OBJECTS.filter((name) => plan.objects?.some(({ object }) => object === name));
+/** The `SETTINGS_CONFIG_MAPS` that the plan changes, with their current data. */
+export async function readSettingsConfigMaps(input: TaskInput, plan: Plan): Promise<readonly ClusterObject[]> {
+  const changed = SETTINGS_CONFIG_MAPS.filter((name) => plan.objects?.some(({ object }) => object === name));
   const objects = input.read.desiredObjects()?.objects.filter((each) => changed.includes(objectName(each))) ?? [];
   const found = objects.map(async (object) => {
     const data = below(await input.api?.get(objectPath(object)).catch(unlessRejected), 'data');
@@ -209,7 +215,7 @@ export async function readSettings(input: TaskInput, plan: Plan): Promise<readon
   return (await Promise.all(found)).flat();
 }
 
-async function restoreSettingsObjects(input: TaskInput, { run, results, change }: TaskContext): Promise<void> {
+async function restoreSettingsConfigMaps(input: TaskInput, { run, results, change }: TaskContext): Promise<void> {
   const objects = change.previousSettings?.filter((each) => results.objects.includes(objectName(each))) ?? [];
-  if (objects.length) await deliverObjects(run, await changingApi(input), { objects, nodes: [] });
+  if (objects.length) await applyAndReportObjects(run, await lockApiForWrites(input), { objects, nodes: [] });
 }

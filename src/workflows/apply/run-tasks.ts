@@ -7,14 +7,14 @@ import { allPlans, planChanges, processChanges } from '../../rollout/plan/has-ch
 import type { Plan } from '../../rollout/plan/types.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
-import { startChange } from './change.ts';
-import type { ApiContext, TaskContext, TaskResults } from './context.ts';
+import { createChangeProgress } from './change.ts';
+import type { ApiTaskContext, TaskContext, TaskResults } from './context.ts';
 import type { NodePlans, PlanRequest } from './input.ts';
-import { rejectObstacles } from './obstacles.ts';
+import { rejectBlockedPlan } from './obstacles.ts';
 import type { TaskInPhase } from './plan.ts';
-import { type PlannedTasks, planTasks } from './plan.ts';
-import { restartedIn } from './repair/results.ts';
-import { settleFailure } from './roll-back.ts';
+import { type PlanWithTasks, planTasks } from './plan.ts';
+import { listRestartedComponents } from './repair/results.ts';
+import { handleApplyFailure } from './roll-back.ts';
 import type { Phase, PlannedTask } from './task.ts';
 
 /** What is changed, and who decides on it. */
@@ -34,7 +34,7 @@ export interface ApplyRequest extends PlanRequest {
   readonly onConfirmed?: () => Promise<void>;
 }
 
-export interface Applied extends Readonly<TaskResults>, Pick<NodePlans, 'unreached'> {
+export interface ApplyResult extends Readonly<TaskResults>, Pick<NodePlans, 'unreached'> {
   readonly plan: Plan;
   /** The snapshot that was restored before. */
   readonly restored?: string;
@@ -49,7 +49,7 @@ export async function runTasks(
   opened: OpenedChange,
   desired: DesiredState,
   phases: readonly Phase[],
-): Promise<Applied> {
+): Promise<ApplyResult> {
   const { generations, objectLock } = opened;
   const planned = await planTasks(run, { ...request, ...desired, generations, objectLock }, phases);
   const { plan, input, tasks } = planned;
@@ -57,12 +57,12 @@ export async function runTasks(
 
   const context = addNodeHooks(createContext(run, request, opened, planned), tasks);
   const prepare = async () => {
-    await runPreparations(tasks, context);
+    await runPreparationTasks(tasks, context);
     await request.onConfirmed?.();
   };
   const change = () =>
-    runChanges(tasks, context).catch(async (error: unknown) => {
-      await settleFailure(input, context, error);
+    runChangeTasks(tasks, context).catch(async (error: unknown) => {
+      await handleApplyFailure(input, context, error);
       throw error;
     });
   const details = {
@@ -82,11 +82,11 @@ function createContext(
   run: Run,
   request: ApplyRequest,
   opened: OpenedChange,
-  { plan, input }: PlannedTasks,
+  { plan, input }: PlanWithTasks,
 ): TaskContext {
   const { space, loaded, chosen, show, force, times } = request;
   const results: TaskResults = { revisions: new Map(), objects: [], approved: [] };
-  const change = startChange();
+  const change = createChangeProgress();
   return {
     ...{ run, signal: run.signal, times, plan, results, change },
     observer: input.connections.observer,
@@ -115,10 +115,13 @@ function addNodeHooks(context: TaskContext, tasks: readonly PlannedTask[]): Task
   return Object.assign({}, context, ...hooks, { afterActivation });
 }
 
-const isPreparation = ({ phase }: TaskInPhase<never>): boolean => phase === 'check' || phase === 'prepare';
+const isPreparationTask = ({ phase }: TaskInPhase<never>): boolean => phase === 'check' || phase === 'prepare';
 
 /** Runs those tasks that are due. */
-async function runInOrder<Context extends ApiContext>(tasks: readonly PlannedTask<Context>[], context: Context) {
+async function runTasksInOrder<Context extends ApiTaskContext>(
+  tasks: readonly PlannedTask<Context>[],
+  context: Context,
+) {
   const due = tasks.filter(({ when = planChanges }) => when(context.plan));
   let outcome: 'done' | 'failed' = 'failed';
   try {
@@ -132,12 +135,17 @@ async function runInOrder<Context extends ApiContext>(tasks: readonly PlannedTas
   }
 }
 
-export const runPreparations = <Context extends ApiContext>(tasks: readonly TaskInPhase<Context>[], context: Context) =>
-  runInOrder(tasks.filter(isPreparation), context);
+export const runPreparationTasks = <Context extends ApiTaskContext>(
+  tasks: readonly TaskInPhase<Context>[],
+  context: Context,
+) => runTasksInOrder(tasks.filter(isPreparationTask), context);
 
-export const runChanges = <Context extends ApiContext>(tasks: readonly TaskInPhase<Context>[], context: Context) =>
-  runInOrder(
-    tasks.filter((task) => !isPreparation(task)),
+export const runChangeTasks = <Context extends ApiTaskContext>(
+  tasks: readonly TaskInPhase<Context>[],
+  context: Context,
+) =>
+  runTasksInOrder(
+    tasks.filter((task) => !isPreparationTask(task)),
     context,
   );
 
@@ -148,18 +156,18 @@ function summarizeChanges({ plan, change, results }: TaskContext) {
     .filter(({ kind }) => kind === 'restart');
   return {
     revisions: Object.fromEntries(mapInOrderOf(plan.fileOrder, change.revisions)),
-    restarted: [...new Set([...restarts.map(({ what }) => what), ...restartedIn(results.repairs)])],
+    restarted: [...new Set([...restarts.map(({ what }) => what), ...listRestartedComponents(results.repairs)])],
     objects: results.objects.length,
   };
 }
 
 /** @throws BootstrapError `refused` with everything that prevents the change, and the errors of `request` */
-async function confirmPlan(request: ApplyRequest, planned: PlannedTasks): Promise<void> {
+async function confirmPlan(request: ApplyRequest, planned: PlanWithTasks): Promise<void> {
   const { plan, input } = planned;
   request.check?.(plan, input.rendered);
   for (const { check } of planned.tasks) check?.(plan);
   if (!planChanges(plan)) return;
   request.show(plan, input.unreached);
-  rejectObstacles(planned.tasks);
+  rejectBlockedPlan(planned.tasks);
   await request.confirm();
 }

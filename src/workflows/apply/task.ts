@@ -1,11 +1,11 @@
 import type { Cluster } from '../../config/cluster.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
 import type { ObjectChange, Plan, PlanPart } from '../../rollout/plan/types.ts';
-import type { ApiContext, TaskContext } from './context.ts';
-import type { ApiInput, ClusterInput, NodePlans, TaskInput } from './input.ts';
+import type { ApiTaskContext, TaskContext } from './context.ts';
+import type { ApiTaskInput, NodePlans, NodesTaskInput, TaskInput } from './input.ts';
 
 /** One step of a command. It finds out what has to be done, and changes nothing itself. @returns undefined if there is nothing to do */
-export type Task = (input: TaskInput) => MaybePlanned | Promise<MaybePlanned>;
+export type Task = (input: TaskInput) => OptionalPlannedTask | Promise<OptionalPlannedTask>;
 
 export interface PlannedTask<Context = TaskContext> extends PlanEntry {
   /** Shown while it runs. Undefined if it takes no time, or shows its own progress. */
@@ -40,22 +40,24 @@ export interface PlanEntry {
 }
 
 /** For `PlannedTask.when`. */
-export const always = (): boolean => true;
+export const alwaysRun = (): boolean => true;
 
-type MaybePlanned<Context = TaskContext> = PlannedTask<Context> | undefined;
+type OptionalPlannedTask<Context = TaskContext> = PlannedTask<Context> | undefined;
 
-type ApiPlanner = (input: ApiInput) => MaybePlanned<ApiContext> | Promise<MaybePlanned<ApiContext>>;
+type ApiTaskPlanner = (
+  input: ApiTaskInput,
+) => OptionalPlannedTask<ApiTaskContext> | Promise<OptionalPlannedTask<ApiTaskContext>>;
 
 /** A task that needs no machine. `apply --objects` and `plan --kubeconfig` run only these. */
-export type ApiTask = ApiPlanner & { readonly needsOnlyApi: true };
+export type ApiTask = ApiTaskPlanner & { readonly needsOnlyApi: true };
 
-export const apiTask = (plan: ApiPlanner): ApiTask => Object.assign(plan, { needsOnlyApi: true as const });
+export const defineApiTask = (plan: ApiTaskPlanner): ApiTask => Object.assign(plan, { needsOnlyApi: true as const });
 
 export const isApiTask = (task: AnyTask): task is ApiTask => 'needsOnlyApi' in task;
 
 /** A task that installs revisions. It runs at its place in the list, but is planned first: the other tasks depend on its plan. */
 export interface NodesTask {
-  readonly planNodes: (input: ClusterInput) => Promise<(PlannedTask & Partial<NodePlans>) | undefined>;
+  readonly planNodes: (input: NodesTaskInput) => Promise<(PlannedTask & Partial<NodePlans>) | undefined>;
 }
 
 export type AnyTask = Task | NodesTask;
@@ -77,10 +79,10 @@ export interface Phase {
   readonly onPlanError?: (input: TaskInput, task: Task, error: unknown) => Promise<PlannedTask>;
 }
 
-export const phase = (name: Phase['name'], tasks: readonly AnyTask[]): Phase => ({ name, tasks });
+export const definePhase = (name: Phase['name'], tasks: readonly AnyTask[]): Phase => ({ name, tasks });
 
 /** The phases of a command, whose order may depend on the cluster. */
-export type PhasesForCluster = (cluster: Cluster) => readonly Phase[];
+export type PhaseListBuilder = (cluster: Cluster) => readonly Phase[];
 
 /** The same phases, with a list of tasks in the place of each task. */
 export const mapTasks = (phases: readonly Phase[], replace: (task: AnyTask) => readonly AnyTask[]): readonly Phase[] =>
@@ -88,8 +90,8 @@ export const mapTasks = (phases: readonly Phase[], replace: (task: AnyTask) => r
 
 /** @param replacements a task, followed by those that replace it */
 export function replaceTasks(
-  list: PhasesForCluster,
+  list: PhaseListBuilder,
   ...replacements: readonly (readonly AnyTask[])[]
-): PhasesForCluster {
+): PhaseListBuilder {
   return (cluster) => mapTasks(list(cluster), (task) => replacements.find(([old]) => old === task)?.slice(1) ?? [task]);
 }

@@ -11,7 +11,7 @@ import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
 import { scaled, withSlowHint } from '../../util/timeouts.ts';
 import type { TaskContext } from '../apply/context.ts';
 import type { TaskInput } from '../apply/input.ts';
-import { always, type PlannedTask, type Task } from '../apply/task.ts';
+import { alwaysRun, type PlannedTask, type Task } from '../apply/task.ts';
 import { instanceIn, newInstance } from './instances.ts';
 import { listOwnSnapshots } from './list-snapshots.ts';
 import { recordsOn, upload, uploadDirectory } from './upload-directory.ts';
@@ -98,7 +98,7 @@ export const instanceTask =
       const lacking = connections.controlPlane.filter(({ name }) => facts.get(name)?.instance !== instance);
       if (instance) await Promise.all(lacking.map(({ agent }) => agent.setInstance(instance)));
     };
-    return { when: always, run };
+    return { when: alwaysRun, run };
   };
 
 export const recordInstance = instanceTask('created');
@@ -135,7 +135,7 @@ function planUpload(input: TaskInput): PlannedTask | undefined {
     change.hasUploadedDirectory = true;
     await uploadDirectory(run, input);
   };
-  return { step: 'uploading the cluster directory', when: always, run };
+  return { step: 'uploading the cluster directory', when: alwaysRun, run };
 }
 
 /** Runs after the nodes have accepted the cluster file, so that one that does not work stays out of the bucket. */

@@ -22,15 +22,15 @@ import { listed } from '../../util/text.ts';
 import { rejectPartialFirstBoot } from '../apply/check/first-boot.ts';
 import { takeEtcdSnapshot } from '../apply/control-plane/snapshot.ts';
 import { updateControlPlaneFiles } from '../apply/control-plane/update.ts';
-import { approveRenewals } from '../apply/finish/kubelet-certificates.ts';
+import { approveKubeletCsrs } from '../apply/finish/kubelet-certificates.ts';
 import { planRevisionDeletion } from '../apply/finish/old-revisions.ts';
 import { renewServerCertificate } from '../apply/finish/published-pods.ts';
-import { prePullPodImages } from '../apply/prepare/images.ts';
+import { prePullStaticPodImages } from '../apply/prepare/images.ts';
 import { recordGeneration } from '../apply/record/generation.ts';
-import { type Applied, type ApplyRequest, runTasks } from '../apply/run-tasks.ts';
+import { type ApplyRequest, type ApplyResult, runTasks } from '../apply/run-tasks.ts';
 import type { Phase, Task } from '../apply/task.ts';
-import { phase } from '../apply/task.ts';
-import { workersTask } from '../apply/workers/update.ts';
+import { definePhase } from '../apply/task.ts';
+import { createWorkerUpdateTask } from '../apply/workers/update.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 
 interface RenewalRequest extends ClusterDirectory, Pick<RenderDirectoryOptions, 'dryRun' | 'onKey'> {
@@ -51,7 +51,7 @@ interface RolloutOfRenewal extends RenewalRequest, Omit<ApplyRequest, 'check' | 
   readonly showRenewed: (renewed: RenderedDirectory) => void;
 }
 
-export interface AppliedRenewal extends Applied {
+export interface AppliedRenewal extends ApplyResult {
   readonly renewed: RenderedDirectory;
   /** Nodes on which `bootstrap apply` would change more than certificates. */
   readonly pending: readonly string[];
@@ -61,16 +61,16 @@ export interface AppliedRenewal extends Applied {
 
 /** The container runtime of a worker is left to the health checks of that worker, whose images do not change. */
 const prePullControlPlaneImages: Task = (input) =>
-  prePullPodImages({ ...input, changing: input.controlPlane?.nodes ?? [] });
+  prePullStaticPodImages({ ...input, changing: input.controlPlane?.nodes ?? [] });
 
 /** What `certs renew --apply` does, in this order. */
 const renewalTasks = (skip: SkipNode): readonly Phase[] => [
-  phase('check', [() => ({ check: rejectOtherChanges }), rejectPartialFirstBoot]),
-  phase('prepare', [prePullControlPlaneImages]),
-  phase('record', [recordGeneration]),
-  phase('control-plane', [takeEtcdSnapshot, updateControlPlaneFiles]),
-  phase('workers', [workersTask({ skip, findObstacles: describeOtherChanges })]),
-  phase('finish', [(input) => planRevisionDeletion(input, skip), renewServerCertificate, approveRenewals]),
+  definePhase('check', [() => ({ check: rejectOtherChanges }), rejectPartialFirstBoot]),
+  definePhase('prepare', [prePullControlPlaneImages]),
+  definePhase('record', [recordGeneration]),
+  definePhase('control-plane', [takeEtcdSnapshot, updateControlPlaneFiles]),
+  definePhase('workers', [createWorkerUpdateTask({ skip, findObstacles: describeOtherChanges })]),
+  definePhase('finish', [(input) => planRevisionDeletion(input, skip), renewServerCertificate, approveKubeletCsrs]),
 ];
 
 /**

@@ -25,12 +25,12 @@ import { emitYaml } from '../../util/yaml-emit.ts';
 import { rejectPartialFirstBoot } from '../apply/check/first-boot.ts';
 import type { TaskContext } from '../apply/context.ts';
 import { updateControlPlaneFiles } from '../apply/control-plane/update.ts';
-import { approveRenewals } from '../apply/finish/kubelet-certificates.ts';
+import { approveKubeletCsrs } from '../apply/finish/kubelet-certificates.ts';
 import type { TaskInput } from '../apply/input.ts';
-import { changingApi, deliverObjects } from '../apply/objects/api-objects.ts';
-import { prePullPodImages } from '../apply/prepare/images.ts';
-import { type Applied, type ApplyRequest, runTasks } from '../apply/run-tasks.ts';
-import { always, type PlannedTask, phase } from '../apply/task.ts';
+import { applyAndReportObjects, lockApiForWrites } from '../apply/objects/api-objects.ts';
+import { prePullStaticPodImages } from '../apply/prepare/images.ts';
+import { type ApplyRequest, type ApplyResult, runTasks } from '../apply/run-tasks.ts';
+import { alwaysRun, definePhase, type PlannedTask } from '../apply/task.ts';
 import { updateWorkerNodes } from '../apply/workers/update.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 import { withoutEarlyChecks } from '../desired/kubelet-certificates.ts';
@@ -45,7 +45,7 @@ interface ExportRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed'> {
  * reverts it.
  * @throws BootstrapError `refused` in the middle of an upgrade or rotation, and with settings that kubeadm would break
  */
-export function exportToKubeadm(run: Run, request: ExportRequest): Promise<Applied> {
+export function exportToKubeadm(run: Run, request: ExportRequest): Promise<ApplyResult> {
   const { space, loaded, chosen, onKey } = request;
   const onRendered = ({ identities }: RenderedDirectory) => rejectUnsupported(loaded.cluster, identities);
   const opening = { space, loaded, needed: chosen, machines: chosen, rendering: { onKey }, onRendered };
@@ -59,27 +59,27 @@ export function exportToKubeadm(run: Run, request: ExportRequest): Promise<Appli
 
 /** What `export kubeadm` does, in this order. */
 const EXPORT = [
-  phase('check', [rejectPartialFirstBoot]),
-  phase('prepare', [prePullPodImages]),
-  phase('control-plane', [updateControlPlaneFiles]),
-  phase('workers', [updateWorkerNodes]),
-  phase('finish', [approveRenewals, kubeadmObjects]),
+  definePhase('check', [rejectPartialFirstBoot]),
+  definePhase('prepare', [prePullStaticPodImages]),
+  definePhase('control-plane', [updateControlPlaneFiles]),
+  definePhase('workers', [updateWorkerNodes]),
+  definePhase('finish', [approveKubeletCsrs, kubeadmObjects]),
 ];
 
 /** What kubeadm reads in the API. */
 function kubeadmObjects(input: TaskInput): PlannedTask {
   const { loaded, rendered } = input;
   const run = async ({ run, results }: TaskContext) => {
-    const api = await changingApi(input);
+    const api = await lockApiForWrites(input);
     for (const { name, kubelet } of allNodes(loaded.cluster)) {
       const annotations = { 'kubeadm.alpha.kubernetes.io/cri-socket': kubelet.criSocket };
       await patchObject(api, PATHS.nodes.named(name), { metadata: { annotations } }, retryFor(30, run.signal));
     }
     const configs = objectsOf(loaded, rendered).objects.filter(({ name }) => name === 'kubeadm-config');
     const objects = configs.map((each) => completeConfig(each, loaded));
-    results.objects.push(...(await deliverObjects(run, api, { objects, nodes: [] })).changed);
+    results.objects.push(...(await applyAndReportObjects(run, api, { objects, nodes: [] })).changed);
   };
-  return { step: 'kubeadm-config', when: always, run };
+  return { step: 'kubeadm-config', when: alwaysRun, run };
 }
 
 function rejectUnsupported({ upgradedFrom, leastPrivilege }: Cluster, { authorities }: Pki): void {

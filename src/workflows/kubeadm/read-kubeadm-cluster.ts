@@ -54,7 +54,7 @@ export async function readManagedCluster(
   const ask = async () => {
     const proxy = unusedProxy(readKubeconfig(kubeconfig, space.show(kubeconfig)).reach.host);
     if (proxy) run.warn(proxy);
-    return queryCluster(run, space, kubeconfig, (api) => restoreFiles(api, space, dryRun));
+    return queryCluster(run, space, kubeconfig, (api) => restoreFiles(api, space, { dryRun }));
   };
   const { text: applied, written } = await ask().catch((error: unknown) => {
     // the keys are on the nodes

@@ -7,7 +7,7 @@ import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import { type DisruptiveStep, disruptNode, only } from '../../rollout/disrupt-node.ts';
 import { rejectLossesOn, rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
 import { drainAndReport } from '../apply/finish/removed-nodes.ts';
-import type { TestedCluster } from '../verify/smoke-test.ts';
+import type { ClusterUnderTest } from '../verify/smoke-test.ts';
 
 export interface MaintenanceRequest extends ClusterDirectory {
   readonly nodes: readonly string[];
@@ -68,7 +68,7 @@ export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force
 type Change = Pick<DisruptiveStep, 'drain' | 'begin'>;
 
 /** A cluster that is opened for the maintenance of machines. */
-export interface Maintenance extends TestedCluster {
+export interface Maintenance extends ClusterUnderTest {
   readonly record: RecordChange;
   /** `disruptNode` for a node of this cluster. @param isAllowed the user's `--gate` program has already agreed */
   readonly disrupt: (node: string, change: Change, isAllowed?: boolean) => Promise<unknown>;

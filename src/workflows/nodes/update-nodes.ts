@@ -11,7 +11,7 @@ import { controlPlaneChecks } from '../../rollout/control-plane/steps.ts';
 import { type DisruptiveStep, NotReady, type StepActions } from '../../rollout/disrupt-node.ts';
 import { nodesToUncordon, rejectLossesOn, uncordonNode } from '../../rollout/drain.ts';
 import { type StepOutcome, takeSteps } from '../../rollout/take-steps.ts';
-import { workerChecks } from '../../rollout/workers/check-pods.ts';
+import { createWorkerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce, type MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
@@ -20,7 +20,7 @@ import { anyTimedOut, type Pending } from '../../util/failed-check.ts';
 import { count, secondsText } from '../../util/text.ts';
 import type { CheckResult } from '../../util/wait.ts';
 import { drainAndReport } from '../apply/finish/removed-nodes.ts';
-import { forgetTest } from '../verify/baseline.ts';
+import { discardTestRecord } from '../verify/baseline.ts';
 import { type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
 import { beginUpdateTests, type UpdateTests } from './update-tests.ts';
 
@@ -73,7 +73,7 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     await request.confirm(pending);
     const changing = nodes.filter(({ name }) => drained.includes(name));
     const untouched = pending.filter(({ isCordoned }) => !isCordoned).map(({ node }) => node);
-    if (request.skipWorkChecks) await forgetTest(run, await readyApi(connections));
+    if (request.skipWorkChecks) await discardTestRecord(run, await readyApi(connections));
     const tests = request.skipWorkChecks
       ? undefined
       : await beginUpdateTests(run, maintenance, changing, { readySeconds: request.seconds, untouched });
@@ -247,7 +247,7 @@ async function healthChecks(
   const { observer, controlPlane } = connections;
   const { name, agent, fileSet } = node;
   const wasActive = before.kubelet.active === 'active';
-  const onWorker = workerChecks(node, { settleMs: 0, isPlaced: false, wasActive });
+  const onWorker = createWorkerChecks(node, { settleMs: 0, isPlaced: false, wasActive });
   const isControlPlane = controlPlane.includes(node);
   const pods = desiredPods(fileSet).map(({ component }) => component);
   if (!isControlPlane) await onWorker.begin({ stops: [], changed: pods, heartbeat: false });

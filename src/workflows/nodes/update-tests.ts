@@ -2,12 +2,12 @@ import type { ManagedNode } from '../../health/managed-node.ts';
 import { newClusterState } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { observeInstalledCluster } from '../observe-health.ts';
-import type { JudgedCheck } from '../verify/await-verdict.ts';
-import { type BaselineRequest, beginTest, endTest, rejectFailedChange } from '../verify/baseline.ts';
-import { listCandidates } from '../verify/canaries.ts';
+import { findClusterProblems } from '../observe-health.ts';
+import type { CheckWithVerdict } from '../verify/await-verdict.ts';
+import { type BaselineRequest, beginTestSession, endTestSession, rejectFailedChange } from '../verify/baseline.ts';
+import { listCanaryCandidates } from '../verify/canaries.ts';
 import { explainFailures, rejectUnfinishedTest, testCluster, testNode } from '../verify/change-test.ts';
-import type { TestedCluster } from '../verify/smoke-test.ts';
+import type { ClusterUnderTest } from '../verify/smoke-test.ts';
 
 /** Updates and reboots cannot be rolled back, so a failed test stops the command, and is recorded. */
 export interface UpdateTests {
@@ -26,15 +26,15 @@ const HINT =
 /** Finds out what works before these machines change. @returns undefined if the API does not work */
 export async function beginUpdateTests(
   run: Run,
-  cluster: TestedCluster,
+  cluster: ClusterUnderTest,
   machines: readonly ManagedNode[],
   { readySeconds, untouched }: Pick<BaselineRequest, 'readySeconds' | 'untouched'>,
 ): Promise<UpdateTests | undefined> {
-  const candidates = listCandidates(machines.map((machine) => ({ machine, kind: '' })));
+  const candidates = listCanaryCandidates(machines.map((machine) => ({ machine, kind: '' })));
   const test = await run.step('smoke test before the change', async () => {
     const state = newClusterState(cluster.connections);
-    const problems = await observeInstalledCluster(cluster, 'quick', state);
-    return beginTest(run, {
+    const problems = await findClusterProblems(cluster, 'quick', state);
+    return beginTestSession(run, {
       ...cluster,
       candidates,
       unconfirmed: [],
@@ -50,11 +50,11 @@ export async function beginUpdateTests(
   // one machine may be updated or restarted to repair it
   if (machines.length > 1) await rejectFailedChange(test, HINT);
   let hasEnded = false;
-  const end = (failures: Parameters<typeof endTest>[1]) => {
+  const end = (failures: Parameters<typeof endTestSession>[1]) => {
     hasEnded = true;
-    return endTest(test, failures);
+    return endTestSession(test, failures);
   };
-  const reject = async (what: string, failures: readonly JudgedCheck[]) => {
+  const reject = async (what: string, failures: readonly CheckWithVerdict[]) => {
     const lines = [what, ...(await explainFailures(test, failures))];
     throw new BootstrapError('failed', lines.join('\n  '), { hint: HINT });
   };
@@ -73,7 +73,7 @@ export async function beginUpdateTests(
       const failures = await run.step('smoke test after the change', () => testCluster(test, 'end'));
       hasEnded = true;
       rejectUnfinishedTest(failures);
-      await endTest(test, failures);
+      await endTestSession(test, failures);
       if (failures.length) await reject('the cluster fails its test:', failures);
     },
     abandon: async () => {

@@ -14,13 +14,13 @@ import { takeEtcdSnapshot } from '../apply/control-plane/snapshot.ts';
 import { updateControlPlane, updateControlPlaneFiles } from '../apply/control-plane/update.ts';
 import { deleteUntrustedRevisions } from '../apply/finish/old-revisions.ts';
 import { renewServerCertificate } from '../apply/finish/published-pods.ts';
-import { storeDirectoryInApi } from '../apply/finish/stored-directory.ts';
+import { storeDirectoryInSecret } from '../apply/finish/stored-directory.ts';
 import { applyTrustObjects } from '../apply/objects/api-objects.ts';
 import { planTasks } from '../apply/plan.ts';
-import { prePullPodImages } from '../apply/prepare/images.ts';
+import { prePullStaticPodImages } from '../apply/prepare/images.ts';
 import { recordGeneration } from '../apply/record/generation.ts';
 import { runTasks } from '../apply/run-tasks.ts';
-import type { PhasesForCluster, Task } from '../apply/task.ts';
+import type { PhaseListBuilder, Task } from '../apply/task.ts';
 import { updateWorkerNodes } from '../apply/workers/update.ts';
 import { uploadDirectoryAfterChange } from '../backup/tasks.ts';
 import { withoutEarlyChecks } from '../desired/kubelet-certificates.ts';
@@ -52,15 +52,15 @@ const rejectDownControlPlane: Task = () => ({
 });
 
 /** What each phase of a rotation does, in this order. */
-const PHASE: ReturnType<PhasesForCluster> = [
+const PHASE: ReturnType<PhaseListBuilder> = [
   { name: 'check', tasks: [rejectDownControlPlane] },
-  { name: 'prepare', tasks: [prePullPodImages] },
+  { name: 'prepare', tasks: [prePullStaticPodImages] },
   // before the nodes take snapshots that need the new keys
   { name: 'record', tasks: [uploadDirectoryAfterChange, recordGeneration] },
   { name: 'control-plane', tasks: [takeEtcdSnapshot, updateControlPlaneFiles] },
   { name: 'objects', tasks: [applyTrustObjects] },
   { name: 'workers', tasks: [updateWorkerNodes] },
-  { name: 'finish', tasks: [deleteUntrustedRevisions, renewServerCertificate, storeDirectoryInApi] },
+  { name: 'finish', tasks: [deleteUntrustedRevisions, renewServerCertificate, storeDirectoryInSecret] },
 ];
 
 /**

@@ -7,12 +7,12 @@ import { checkResult, waitFor } from '../../util/wait.ts';
 import { blockIfPeersFailed, type Check, type CheckFacts, judgeCheck, type Verdict } from './verdict.ts';
 
 /** Seconds for which a check must fail. An election takes 15 s, and a node that has failed is marked after 50 s. */
-export const PATIENCE_SECONDS = scaled(60);
+export const FAILURE_GRACE_SECONDS = scaled(60);
 
 /** Milliseconds between two reports of what is awaited. */
-const REPORT_MS = 15_000;
+const PROGRESS_INTERVAL_MS = 15_000;
 
-export interface Judge {
+export interface VerdictOptions {
   readonly run: Pick<Run, 'signal' | 'onEvent'>;
   /** Seconds for which a check may fail, unless it has its own limit. */
   readonly limitFor: (check: Check) => number;
@@ -21,9 +21,9 @@ export interface Judge {
   readonly readFailedPeers?: () => Promise<ReadonlySet<string>>;
 }
 
-export type JudgedCheck = Check & { readonly verdict: Verdict };
+export type CheckWithVerdict = Check & { readonly verdict: Verdict };
 
-export const isFailure = ({ verdict }: JudgedCheck): boolean => verdict === 'roll-back' || verdict === 'fail';
+export const isFailure = ({ verdict }: CheckWithVerdict): boolean => verdict === 'roll-back' || verdict === 'fail';
 
 /** `w1: start of a new pod: its container is not running`. */
 export function describeCheck({ node, step, waitsFor = step, text }: Check): string {
@@ -33,7 +33,7 @@ export function describeCheck({ node, step, waitsFor = step, text }: Check): str
 export const describeChecks = (checks: readonly Check[]): readonly string[] => [...new Set(checks.map(describeCheck))];
 
 /** Repeats checks until one of them calls for a rollback, or none is worth waiting for. @throws only if interrupted, or errors of `read` */
-export async function awaitVerdicts(judge: Judge, read: () => Promise<readonly Check[]>) {
+export async function awaitVerdicts(judge: VerdictOptions, read: () => Promise<readonly Check[]>) {
   const judged = await repeatChecks(judge, read);
   const suspects = judged.filter(({ verdict, peers }) => verdict === 'roll-back' && peers?.length);
   if (!suspects.length || !judge.readFailedPeers) return judged;
@@ -44,13 +44,13 @@ export async function awaitVerdicts(judge: Judge, read: () => Promise<readonly C
 }
 
 async function repeatChecks(
-  { run, limitFor, describe }: Judge,
+  { run, limitFor, describe }: VerdictOptions,
   read: () => Promise<readonly Check[]>,
-): Promise<readonly JudgedCheck[]> {
+): Promise<readonly CheckWithVerdict[]> {
   /** By check: since when it has been in each state. */
   const clocks = new Map<string, Map<string, number>>();
-  let judged: readonly JudgedCheck[] = [];
-  const judge = (check: Check): JudgedCheck => {
+  let judged: readonly CheckWithVerdict[] = [];
+  const judge = (check: Check): CheckWithVerdict => {
     const { key, state, waitsFor } = check;
     // once is not enough: a container runs for a moment between two crashes
     if (state === 'passed' && judged.some((last) => last.key === key && last.state === 'passed')) clocks.delete(key);
@@ -65,7 +65,7 @@ async function repeatChecks(
     judged = (await read()).map(judge);
     if (judged.some(({ verdict }) => verdict === 'roll-back')) return checkResult([]);
     const pending = describeChecks(judged.filter(({ verdict }) => verdict === 'wait'));
-    if (pending.length && performance.now() - reportedAt > REPORT_MS) {
+    if (pending.length && performance.now() - reportedAt > PROGRESS_INTERVAL_MS) {
       reportedAt = performance.now();
       run.onEvent({ kind: 'progress', text: `not working yet: ${oneLine(pending[0] ?? '')}` });
     }

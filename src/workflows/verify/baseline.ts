@@ -11,31 +11,37 @@ import {
   writeTestRecord,
 } from '../../health/smoke-test/record.ts';
 import type { Step } from '../../health/smoke-test/steps.ts';
-import { chooseTestProgram, WORKLOAD_STEPS } from '../../health/smoke-test/workload.ts';
+import { chooseTestImage, WORKLOAD_STEPS } from '../../health/smoke-test/workload.ts';
 import { readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
-import { awaitVerdicts, describeCheck, type Judge, type JudgedCheck, PATIENCE_SECONDS } from './await-verdict.ts';
-import { type ChangeTest, FAILED_READS_KEY, reportUntested } from './change-test.ts';
 import {
-  deleteObjects,
+  awaitVerdicts,
+  type CheckWithVerdict,
+  describeCheck,
+  FAILURE_GRACE_SECONDS,
+  type VerdictOptions,
+} from './await-verdict.ts';
+import { FAILED_READS_KEY, reportUntested, type TestSession } from './change-test.ts';
+import {
+  type ClusterUnderTest,
+  cleanUpTestObjects,
   findMachine,
-  parseTestedNode,
-  RETRY_SECONDS,
+  parseNodeFromStepKey,
+  READ_RETRY_TIMEOUT_SECONDS,
   runSmokeTest,
-  type SmokeTester,
-  type TestedCluster,
+  type SmokeTestContext,
   testEndpoint,
 } from './smoke-test.ts';
-import { type Check, listBroken } from './verdict.ts';
+import { type Check, listFailureKeys } from './verdict.ts';
 
 /** Finds out what works before a change, and keeps that in the API until the change has passed its tests. */
 
-export interface BaselineRequest extends TestedCluster {
+export interface BaselineRequest extends ClusterUnderTest {
   /** A digest of the desired settings. */
   readonly change: string;
-  /** See `listCandidates`. */
+  /** See `listCanaryCandidates`. */
   readonly candidates: readonly (readonly string[])[];
   /** The nodes with an unconfirmed revision, which this run finishes or undoes first. */
   readonly unconfirmed: readonly string[];
@@ -50,19 +56,19 @@ export interface BaselineRequest extends TestedCluster {
   readonly hasUnknown: boolean;
 }
 
-const NO_RECORD: TestRecord = { change: '', nodes: [], passed: [], broken: [], failures: [] };
+const EMPTY_TEST_RECORD: TestRecord = { change: '', nodes: [], passed: [], broken: [], failures: [] };
 
 /** Enough for a second attempt. More would delay the repair of an API server that is down. */
-const UNREAD_SECONDS = 1;
+const FAILED_READ_GRACE_SECONDS = 1;
 
 /** Only new objects need time, and reads that have failed. */
-const isWorthWaitingFor = ({ step, waitsFor = step, state, isUnread }: Check): boolean =>
+const shouldRetryCheck = ({ step, waitsFor = step, state, isUnread }: Check): boolean =>
   state === 'delayed' ||
   isUnread === true ||
   (waitsFor !== 'admission' && WORKLOAD_STEPS.some((each) => each === waitsFor));
 
 /** The node is full, under pressure, not ready, or too slow. */
-const rejectsPods = ({ step, state, node }: Check): boolean =>
+const isPodStartFailure = ({ step, state, node }: Check): boolean =>
   step === 'start' && state !== 'passed' && node !== undefined;
 
 /**
@@ -70,21 +76,24 @@ const rejectsPods = ({ step, state, node }: Check): boolean =>
  */
 export function canBeCanary(checks: readonly Check[], earlier: TestRecord): boolean {
   const recorded = [...earlier.passed, ...earlier.failures.map(({ key }) => key)];
-  return !checks.some((check) => rejectsPods(check) || (check.state === 'failed' && recorded.includes(check.key)));
+  return !checks.some(
+    (check) => isPodStartFailure(check) || (check.state === 'failed' && recorded.includes(check.key)),
+  );
 }
 
-async function runFirstTests(
+async function runBaselineChecks(
   run: Run,
-  tester: SmokeTester,
+  tester: SmokeTestContext,
   { candidates, earlier, seconds }: Pick<BaselineRequest, 'candidates'> & { earlier: TestRecord; seconds: number },
 ) {
-  const describe: Judge['describe'] = (check) => ({
-    workedBefore: isWorthWaitingFor(check),
+  const describe: VerdictOptions['describe'] = (check) => ({
+    workedBefore: shouldRetryCheck(check),
     ...{ isOnChangedNode: false, isPostponed: false, mustPass: false },
   });
-  const limitFor = ({ isUnread, state }: Check) => (isUnread && state === 'failed' ? UNREAD_SECONDS : seconds);
+  const limitFor = ({ isUnread, state }: Check) =>
+    isUnread && state === 'failed' ? FAILED_READ_GRACE_SECONDS : seconds;
   const judge = { run, limitFor, describe };
-  const tests = new Map<string, Promise<readonly JudgedCheck[]>>();
+  const tests = new Map<string, Promise<readonly CheckWithVerdict[]>>();
   const findCanary = async (nodes: readonly string[]) => {
     for (const node of nodes)
       if (canBeCanary(await getOrCreate(tests, node, () => runSmokeTest(tester, judge, node)), earlier)) return;
@@ -97,12 +106,12 @@ async function runFirstTests(
 }
 
 /** The node of any key; '' for the control plane as a whole. The key of a problem is `code,node,…`, or `node is down`. */
-const parseNode = (key: string): string =>
-  parseTestedNode(key.replace(/ is down$/, ' down')) ?? key.split(',')[1] ?? '';
+const parseNodeFromKey = (key: string): string =>
+  parseNodeFromStepKey(key.replace(/ is down$/, ' down')) ?? key.split(',')[1] ?? '';
 
 /** The part of a record that is about these nodes. Pure. @param isSelected gets '' for the control plane as a whole */
-export function selectFromRecord(record: TestRecord, isSelected: (node: string) => boolean): TestRecord {
-  const hasKey = (key: string) => isSelected(parseNode(key));
+export function filterRecordByNode(record: TestRecord, isSelected: (node: string) => boolean): TestRecord {
+  const hasKey = (key: string) => isSelected(parseNodeFromKey(key));
   return {
     ...record,
     nodes: record.nodes.filter(isSelected),
@@ -113,18 +122,18 @@ export function selectFromRecord(record: TestRecord, isSelected: (node: string) 
 }
 
 /** What this run can test, and what it leaves to a run with other nodes. Nodes that have left the cluster file are dropped. */
-function splitRecord(record: TestRecord, { connections }: TestedCluster) {
+function splitRecordByReachability(record: TestRecord, { connections }: ClusterUnderTest) {
   const isConnected = (node: string) =>
     node ? findMachine(connections, node) !== undefined : connections.nodeClients.size > 0;
   const isListed = (node: string) =>
     ['', ...connections.names].some((name) => name.toLowerCase() === node.toLowerCase());
   return {
-    earlier: selectFromRecord(record, isConnected),
-    elsewhere: selectFromRecord(record, (node) => isListed(node) && !isConnected(node)),
+    earlier: filterRecordByNode(record, isConnected),
+    elsewhere: filterRecordByNode(record, (node) => isListed(node) && !isConnected(node)),
   };
 }
 
-const joinRecords = (own: TestRecord, other: TestRecord): TestRecord => ({
+const mergeTestRecords = (own: TestRecord, other: TestRecord): TestRecord => ({
   ...own,
   nodes: [...own.nodes, ...other.nodes],
   passed: [...own.passed, ...other.passed],
@@ -136,13 +145,13 @@ const joinRecords = (own: TestRecord, other: TestRecord): TestRecord => ({
 export function mergeBaseline(
   earlier: TestRecord,
   request: Omit<TestRecord, 'passed' | 'failures'> & Pick<BaselineRequest, 'unconfirmed' | 'untouched' | 'hasUnknown'>,
-  checks: readonly JudgedCheck[],
+  checks: readonly CheckWithVerdict[],
 ): TestRecord {
   const { unconfirmed, untouched, hasUnknown, ...now } = request;
   const isResumed = earlier.change === now.change;
   // the interrupted run has not caused what has happened there since
   const isUntouched = (key: string) =>
-    isResumed && untouched.some((node) => node.toLowerCase() === parseNode(key).toLowerCase());
+    isResumed && untouched.some((node) => node.toLowerCase() === parseNodeFromKey(key).toLowerCase());
   const passedEarlier = earlier.passed.filter((key) => !isUntouched(key));
   const passed = checks.filter(({ state }) => state === 'passed').map(({ key }) => key);
   const stillFails = ({ key }: RecordedFailure) =>
@@ -160,23 +169,23 @@ export function mergeBaseline(
   return { ...now, passed: [...new Set([...passed, ...passedBefore])], broken, failures };
 }
 
-async function measureBaseline(run: Run, request: BaselineRequest): Promise<ChangeTest> {
+async function measureBaseline(run: Run, request: BaselineRequest): Promise<TestSession> {
   const { space, loaded, rendered, connections, change, postponed, unconfirmed, untouched, hasUnknown } = request;
-  const ready = await readyApi(connections, RETRY_SECONDS);
-  const api = { ...ready, ...retryingApi(ready, retryFor(RETRY_SECONDS, run.signal)) };
-  const [found, program] = await Promise.all([readTestRecord(api), chooseTestProgram(api, loaded.cluster)]);
+  const ready = await readyApi(connections, READ_RETRY_TIMEOUT_SECONDS);
+  const api = { ...ready, ...retryingApi(ready, retryFor(READ_RETRY_TIMEOUT_SECONDS, run.signal)) };
+  const [found, program] = await Promise.all([readTestRecord(api), chooseTestImage(api, loaded.cluster)]);
   // the record tells the next run to look for objects
-  await (found ? deleteTestObjects(api) : writeTestRecord(api, NO_RECORD)).catch(ignoreProbeError);
-  const { earlier, elsewhere } = splitRecord(found ?? NO_RECORD, request);
+  await (found ? deleteTestObjects(api) : writeTestRecord(api, EMPTY_TEST_RECORD)).catch(ignoreProbeError);
+  const { earlier, elsewhere } = splitRecordByReachability(found ?? EMPTY_TEST_RECORD, request);
   const firstSights = new Map(Object.entries(earlier.firstSights ?? {}));
-  const tester: SmokeTester = { space, loaded, rendered, connections, program, firstSights, undeleted: new Set() };
-  const seconds = Math.min(PATIENCE_SECONDS, request.readySeconds);
+  const tester: SmokeTestContext = { space, loaded, rendered, connections, program, firstSights, undeleted: new Set() };
+  const seconds = Math.min(FAILURE_GRACE_SECONDS, request.readySeconds);
   const candidates = [...request.candidates, ...earlier.nodes.map((node) => [node])];
-  const { nodes, checks } = await runFirstTests(run, tester, { candidates, earlier, seconds });
-  const broken = [...listBroken(request.problems), ...(hasUnknown ? [FAILED_READS_KEY] : [])];
+  const { nodes, checks } = await runBaselineChecks(run, tester, { candidates, earlier, seconds });
+  const broken = [...listFailureKeys(request.problems), ...(hasUnknown ? [FAILED_READS_KEY] : [])];
   const now = { change, nodes, broken, firstSights: Object.fromEntries(firstSights) };
   const baseline = mergeBaseline(earlier, { ...now, unconfirmed, untouched, hasUnknown }, checks);
-  await writeTestRecord(api, joinRecords(baseline, elsewhere)).catch(ignoreProbeError);
+  await writeTestRecord(api, mergeTestRecords(baseline, elsewhere)).catch(ignoreProbeError);
   const changed = {
     nodes: new Set<string>(),
     thresholds: new Set<string>(),
@@ -184,14 +193,14 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Chan
     hasApiServer: false,
     hasNetwork: false,
   };
-  const test: ChangeTest = { ...tester, run, seconds, baseline, elsewhere, postponed, changed, reported: new Set() };
+  const test: TestSession = { ...tester, run, seconds, baseline, elsewhere, postponed, changed, reported: new Set() };
   const unrecorded = checks.filter(({ key }) => !baseline.failures.some((each) => each.key === key));
   reportUntested(test, unrecorded);
   return test;
 }
 
 /** @returns undefined if the API does not work, which may be what the change repairs */
-export async function beginTest(run: Run, request: BaselineRequest): Promise<ChangeTest | undefined> {
+export async function beginTestSession(run: Run, request: BaselineRequest): Promise<TestSession | undefined> {
   try {
     return await measureBaseline(run, request);
   } catch (error) {
@@ -202,7 +211,10 @@ export async function beginTest(run: Run, request: BaselineRequest): Promise<Cha
 }
 
 /** Replaces the record with the failures that remain, or removes it. Never throws. */
-export async function endTest(test: ChangeTest, remaining: readonly (Check | RecordedFailure)[]): Promise<void> {
+export async function endTestSession(
+  test: TestSession,
+  remaining: readonly (Check | RecordedFailure)[],
+): Promise<void> {
   const { run, connections, baseline, undeleted } = test;
   const toFailure = (each: Check | RecordedFailure): RecordedFailure => {
     if ('change' in each) return each;
@@ -210,10 +222,10 @@ export async function endTest(test: ChangeTest, remaining: readonly (Check | Rec
     return { key: each.key, text: describeCheck(each), change };
   };
   const failures = [...new Map(remaining.map((each) => [each.key, toFailure(each)])).values()];
-  for (const name of undeleted) await deleteObjects(test, name);
-  const nodes = [...new Set(failures.flatMap(({ key }) => parseTestedNode(key) ?? []))];
+  for (const name of undeleted) await cleanUpTestObjects(test, name);
+  const nodes = [...new Set(failures.flatMap(({ key }) => parseNodeFromStepKey(key) ?? []))];
   try {
-    const record = joinRecords({ ...NO_RECORD, nodes, failures }, test.elsewhere);
+    const record = mergeTestRecords({ ...EMPTY_TEST_RECORD, nodes, failures }, test.elsewhere);
     const isNeeded = record.failures.length + record.passed.length + undeleted.size > 0;
     await writeTestRecord(await readyApi(connections, 0), isNeeded ? record : undefined);
   } catch (error) {
@@ -222,7 +234,7 @@ export async function endTest(test: ChangeTest, remaining: readonly (Check | Rec
 }
 
 /** For the option that turns the test off: otherwise, an intended failure would fail all later runs. */
-export async function forgetTest(run: Run, api: ApiClient): Promise<void> {
+export async function discardTestRecord(run: Run, api: ApiClient): Promise<void> {
   const record = await readTestRecord(api).catch(unlessRejected);
   if (!record) return;
   await deleteTestObjects(api).catch(unlessRejected);
@@ -234,11 +246,11 @@ export async function forgetTest(run: Run, api: ApiClient): Promise<void> {
  * A pipeline that retries must not take a change that has failed to more nodes. An interrupted run may continue, because it rolls back.
  * @throws BootstrapError `failed`
  */
-export async function rejectFailedChange(test: ChangeTest, hint: string): Promise<void> {
+export async function rejectFailedChange(test: TestSession, hint: string): Promise<void> {
   const { failures, change, passed } = test.baseline;
   const own = failures.filter((each) => each.change === change && !passed.includes(each.key));
   if (!own.length) return;
-  await endTest(test, failures);
+  await endTestSession(test, failures);
   const lines = [
     'this change still fails its test, so no further node gets it:',
     ...new Set(own.map(({ text }) => text)),

@@ -7,7 +7,7 @@ const MAX_CANDIDATES = 3;
  * The candidates for the smoke test among the control-plane nodes, and in each group of workers. The first one that accepts a pod gets it.
  * @param changes in the order of the rollout. Nodes with a different `kind` of change do not vouch for each other
  */
-export function listCandidates(
+export function listCanaryCandidates(
   changes: readonly { readonly machine: ManagedNode; readonly kind: string }[],
 ): readonly (readonly string[])[] {
   const groups = groupByKey(

@@ -3,7 +3,7 @@ import { diagnose, type Problem, withSubject } from '../../health/causes/diagnos
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { fatalMessage } from '../../health/pods/problems.ts';
 import type { TestRecord } from '../../health/smoke-test/record.ts';
-import { delayed, STEP_TITLES, type Step } from '../../health/smoke-test/steps.ts';
+import { delayedOutcome, STEP_TITLES, type Step } from '../../health/smoke-test/steps.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { checkClusterWork, checkKubeletWork, checkStandbys } from '../../health/work/work.ts';
 import { newClusterState } from '../../operation/connections.ts';
@@ -13,13 +13,19 @@ import { BootstrapError } from '../../util/errors.ts';
 import { requireFact } from '../../util/fact.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
-import { observeInstalledCluster } from '../observe-health.ts';
-import { awaitVerdicts, describeChecks, isFailure, type Judge, type JudgedCheck } from './await-verdict.ts';
-import { findMachine, parseTestedNode, runSmokeTest, type SmokeTester, testEndpoint } from './smoke-test.ts';
-import { type Check, findFailedPeers, findNewFailures, isInScope, toCheck } from './verdict.ts';
+import { findClusterProblems } from '../observe-health.ts';
+import {
+  awaitVerdicts,
+  type CheckWithVerdict,
+  describeChecks,
+  isFailure,
+  type VerdictOptions,
+} from './await-verdict.ts';
+import { findMachine, parseNodeFromStepKey, runSmokeTest, type SmokeTestContext, testEndpoint } from './smoke-test.ts';
+import { type Check, convertProblemToCheck, findFailedPeers, findNewFailures, isInChangeScope } from './verdict.ts';
 
 /** The tests of one change. Each function here returns the checks that have failed, and changes no node. */
-export interface ChangeTest extends SmokeTester {
+export interface TestSession extends SmokeTestContext {
   readonly run: Run;
   /** How long a check must fail. */
   readonly seconds: number;
@@ -42,21 +48,21 @@ export interface ChangeTest extends SmokeTester {
 }
 
 /** At the `end`, nothing more will change, so recorded failures must pass too, and the API must respond. */
-type Moment = 'midway' | 'end';
+type RolloutStage = 'midway' | 'end';
 
-type Failures = readonly JudgedCheck[];
+type Failures = readonly CheckWithVerdict[];
 
 /**
  * After an API server has restarted, its clients back off for up to a minute before they watch again, and once more before they list
  * (client-go, reflector.go). A scheduler of 1.34.3 has made no decision for 85 s.
  */
-const RECONNECT_SECONDS = scaled(150);
+const WATCH_RECONNECT_SECONDS = scaled(150);
 
-const STEPS_WITH_WATCHES: readonly (Step | undefined)[] = ['creation', 'scheduling', 'start', 'dns', 'service'];
+const WATCH_DEPENDENT_STEPS: readonly (Step | undefined)[] = ['creation', 'scheduling', 'start', 'dns', 'service'];
 
-function createJudge(test: ChangeTest, moment: Moment): Judge {
+function buildVerdictOptions(test: TestSession, moment: RolloutStage): VerdictOptions {
   const { run, seconds, baseline, postponed, changed } = test;
-  const describe: Judge['describe'] = ({ key, step, node, component, isUnread = false }) => {
+  const describe: VerdictOptions['describe'] = ({ key, step, node, component, isUnread = false }) => {
     const workedBefore = step ? baseline.passed.includes(key) : !baseline.broken.includes(key);
     const isRecorded = baseline.failures.some((each) => each.key === key);
     // a failed read can hide a new failure, or a recorded one
@@ -65,16 +71,16 @@ function createJudge(test: ChangeTest, moment: Moment): Judge {
       workedBefore,
       // an API server calls webhooks through the pod network
       isOnChangedNode:
-        component === 'kube-apiserver' ? changed.hasApiServer || changed.hasNetwork : isInScope(changed, node),
+        component === 'kube-apiserver' ? changed.hasApiServer || changed.hasNetwork : isInChangeScope(changed, node),
       isPostponed: moment === 'midway' && step !== undefined && postponed.includes(step),
       mustPass: moment === 'end' && (isRecorded || mayHideFailure),
     };
   };
-  const limitFor: Judge['limitFor'] = ({ step, waitsFor = step }) =>
-    changed.hasApiServer && STEPS_WITH_WATCHES.includes(waitsFor) ? RECONNECT_SECONDS : seconds;
+  const limitFor: VerdictOptions['limitFor'] = ({ step, waitsFor = step }) =>
+    changed.hasApiServer && WATCH_DEPENDENT_STEPS.includes(waitsFor) ? WATCH_RECONNECT_SECONDS : seconds;
   const readFailedPeers = async () => {
     // a new kube-proxy, flannel or CoreDNS may have reached any node
-    const problems = changed.hasNetwork ? [] : await observeInstalledCluster(test, 'thorough').catch(unlessRejected);
+    const problems = changed.hasNetwork ? [] : await findClusterProblems(test, 'thorough').catch(unlessRejected);
     return findFailedPeers(problems ?? [], changed);
   };
   return { run, limitFor, describe, readFailedPeers };
@@ -83,25 +89,28 @@ function createJudge(test: ChangeTest, moment: Moment): Judge {
 export const FAILED_READS_KEY = 'unknown';
 
 /** Prints each step that cannot be tested, once. */
-export function reportUntested({ run, reported }: ChangeTest, checks: readonly JudgedCheck[]): void {
+export function reportUntested({ run, reported }: TestSession, checks: readonly CheckWithVerdict[]): void {
   const untested = checks.filter(({ verdict, key }) => verdict === 'not-tested' && !reported.has(key));
   for (const { key } of untested) reported.add(key);
   for (const [text, same] of groupByKey(untested.map((check) => [check.text, check]))) {
     const titles = [...new Set(same.flatMap(({ step }) => (step ? STEP_TITLES[step] : [])))];
-    const nodes = [...new Set(same.flatMap(({ key }) => parseTestedNode(key) ?? []))];
+    const nodes = [...new Set(same.flatMap(({ key }) => parseNodeFromStepKey(key) ?? []))];
     if (titles.length) run.note(`not tested${nodes.length ? ` on ${listed(nodes)}` : ''}: ${listed(titles)}: ${text}`);
     if (same.some(({ key }) => key === FAILED_READS_KEY)) run.note(`not tested: ${text}`);
   }
 }
 
-function reportPassed({ run }: ChangeTest, checks: readonly JudgedCheck[]): void {
-  for (const [node, own] of groupByKey(checks.map((check) => [parseTestedNode(check.key), check])))
+function reportPassed({ run }: TestSession, checks: readonly CheckWithVerdict[]): void {
+  for (const [node, own] of groupByKey(checks.map((check) => [parseNodeFromStepKey(check.key), check])))
     if (node && own.every(({ state }) => state === 'passed')) run.note('has passed the smoke test', node);
 }
 
 /** Runs tests one at a time, until one calls for a rollback. */
-async function runUntilRollback(test: ChangeTest, parts: readonly (() => Promise<readonly JudgedCheck[]>)[]) {
-  const failures: JudgedCheck[] = [];
+async function runTestsUntilRegression(
+  test: TestSession,
+  parts: readonly (() => Promise<readonly CheckWithVerdict[]>)[],
+) {
+  const failures: CheckWithVerdict[] = [];
   for (const part of parts) {
     const checks = await part();
     failures.push(...checks.filter(isFailure));
@@ -112,16 +121,20 @@ async function runUntilRollback(test: ChangeTest, parts: readonly (() => Promise
   return failures;
 }
 
-const findFailedComponents = ({ baseline, changed }: ChangeTest, problems: readonly Problem[]): readonly Check[] =>
-  findNewFailures(problems, new Set(baseline.broken), changed).map(toCheck);
+const findFailedComponents = ({ baseline, changed }: TestSession, problems: readonly Problem[]): readonly Check[] =>
+  findNewFailures(problems, new Set(baseline.broken), changed).map(convertProblemToCheck);
 
 /** Takes a new state for each poll. A read that fails is repeated, so that it does not pass for a healthy result. */
-function awaitComponents(test: ChangeTest, judge: Judge, read: (state: ClusterState) => Promise<readonly Check[]>) {
+function awaitComponentChecks(
+  test: TestSession,
+  judge: VerdictOptions,
+  read: (state: ClusterState) => Promise<readonly Check[]>,
+) {
   return awaitVerdicts(judge, async () => {
     const state = newClusterState(test.connections);
     const checks = await read(state);
     const failedRead = { key: FAILED_READS_KEY, node: undefined, isUnread: true };
-    return [...checks, ...state.listUnknown().map((text) => ({ ...failedRead, ...delayed(text) }))];
+    return [...checks, ...state.listUnknown().map((text) => ({ ...failedRead, ...delayedOutcome(text) }))];
   });
 }
 
@@ -134,7 +147,7 @@ export interface NodeChange {
 }
 
 /** Reads only this node, the canaries before it and the leaders, so that a node takes no longer in a large cluster. */
-async function readNodeProblems(test: ChangeTest, { machine, restarted }: NodeChange, state: ClusterState) {
+async function readNodeProblems(test: TestSession, { machine, restarted }: NodeChange, state: ClusterState) {
   const { loaded, connections, baseline, changed } = test;
   const api = await (state.nodeClients.get(machine.name)?.api() ?? state.readyApi(0).then(requireFact)).catch(
     unlessRejected,
@@ -142,7 +155,7 @@ async function readNodeProblems(test: ChangeTest, { machine, restarted }: NodeCh
   // the steps of the smoke test fail without it
   if (!api) return [];
   const input = { ...connections, state, cluster: loaded.cluster, api };
-  const earlier = baseline.nodes.filter((name) => name !== machine.name && isInScope(changed, name));
+  const earlier = baseline.nodes.filter((name) => name !== machine.name && isInChangeScope(changed, name));
   const found = await Promise.all([
     checkKubeletWork(input, machine),
     // their machines may have failed since
@@ -156,10 +169,10 @@ async function readNodeProblems(test: ChangeTest, { machine, restarted }: NodeCh
 }
 
 /** Milliseconds until a restarted kubelet reports pressure: it checks its thresholds, and updates its Node, every ten seconds. */
-const PRESSURE_MS = 20_000;
+const NODE_PRESSURE_DELAY_MS = 20_000;
 
 /** Tests a node that has passed its health checks. @throws BootstrapError if it is unreachable */
-export function testNode(test: ChangeTest, change: NodeChange, moment: Moment = 'midway'): Promise<Failures> {
+export function testNode(test: TestSession, change: NodeChange, moment: RolloutStage = 'midway'): Promise<Failures> {
   const { machine, restarted, hasNewThresholds } = change;
   const isCanary = test.baseline.nodes.includes(machine.name);
   const { run, changed } = test;
@@ -168,18 +181,18 @@ export function testNode(test: ChangeTest, change: NodeChange, moment: Moment = 
   if (hasNewThresholds) changed.thresholds.add(machine.nodeName);
   changed.hasControlPlane ||= isControlPlane;
   changed.hasApiServer ||= restarted.includes('kube-apiserver');
-  const judge = createJudge(test, moment);
+  const judge = buildVerdictOptions(test, moment);
   const began = performance.now();
   const checkComponents = () =>
-    awaitComponents(test, judge, async (state) =>
+    awaitComponentChecks(test, judge, async (state) =>
       findFailedComponents(test, await readNodeProblems(test, change, state)),
     );
   const watchPressure = async () => {
     run.waiting(`${machine.name}: watching for pressure with its new eviction thresholds`);
-    await pause(Math.max(0, began + PRESSURE_MS - performance.now()), run.signal);
+    await pause(Math.max(0, began + NODE_PRESSURE_DELAY_MS - performance.now()), run.signal);
     return checkComponents();
   };
-  return runUntilRollback(test, [
+  return runTestsUntilRegression(test, [
     checkComponents,
     ...(isControlPlane ? [() => awaitVerdicts(judge, () => testEndpoint(test))] : []),
     ...(isCanary ? [() => runSmokeTest(test, judge, machine.name)] : []),
@@ -188,36 +201,36 @@ export function testNode(test: ChangeTest, change: NodeChange, moment: Moment = 
 }
 
 /** Tests the node that is the first to use a new kube-proxy, flannel or CoreDNS. */
-export function testNetworkChange(test: ChangeTest, node: string): Promise<Failures> {
+export function testNetworkChange(test: TestSession, node: string): Promise<Failures> {
   test.changed.nodes.add(node.toLowerCase());
   test.changed.hasNetwork = true;
-  return runUntilRollback(test, [() => runSmokeTest(test, createJudge(test, 'midway'), node)]);
+  return runTestsUntilRegression(test, [() => runSmokeTest(test, buildVerdictOptions(test, 'midway'), node)]);
 }
 
 /** @param awaited the keys of problems that count although they are old */
-function testEverything(test: ChangeTest, judge: Judge, nodes: readonly string[], awaited: readonly string[]) {
+function runAllTests(test: TestSession, judge: VerdictOptions, nodes: readonly string[], awaited: readonly string[]) {
   const readComponents = async (state: ClusterState) => {
-    const problems = await observeInstalledCluster(test, 'quick', state);
+    const problems = await findClusterProblems(test, 'quick', state);
     const old = problems
       .filter(({ key }) => awaited.includes(key))
-      .map((each) => ({ ...toCheck(each), seconds: undefined }));
+      .map((each) => ({ ...convertProblemToCheck(each), seconds: undefined }));
     return [...findFailedComponents(test, problems).filter(({ key }) => !awaited.includes(key)), ...old];
   };
-  return runUntilRollback(test, [
+  return runTestsUntilRegression(test, [
     () => awaitVerdicts(judge, () => testEndpoint(test)),
     async () => (await Promise.all(nodes.map((node) => runSmokeTest(test, judge, node)))).flat(),
-    () => awaitComponents(test, judge, readComponents),
+    () => awaitComponentChecks(test, judge, readComponents),
   ]);
 }
 
 /** Tests all that has changed. */
-export function testCluster(test: ChangeTest, moment: Moment): Promise<Failures> {
+export function testCluster(test: TestSession, moment: RolloutStage): Promise<Failures> {
   const { nodes, failures } = test.baseline;
   const recorded = moment === 'end' ? failures.map(({ key }) => key) : [];
   const due = nodes.filter(
-    (node) => isInScope(test.changed, node) || recorded.some((key) => parseTestedNode(key) === node),
+    (node) => isInChangeScope(test.changed, node) || recorded.some((key) => parseNodeFromStepKey(key) === node),
   );
-  return testEverything(test, createJudge(test, moment), due, recorded);
+  return runAllTests(test, buildVerdictOptions(test, moment), due, recorded);
 }
 
 /**
@@ -233,22 +246,22 @@ export function rejectUnfinishedTest(failures: Failures): void {
 }
 
 /** After a rollback: waits until the checks that have failed pass. */
-export function testAgain(test: ChangeTest, failures: Failures): Promise<Failures> {
+export function retestAfterRollback(test: TestSession, failures: Failures): Promise<Failures> {
   const keys = failures.map(({ key }) => key);
-  const describe: Judge['describe'] = ({ key }) => ({
+  const describe: VerdictOptions['describe'] = ({ key }) => ({
     mustPass: keys.includes(key),
     isPostponed: !keys.includes(key),
     ...{ workedBefore: false, isOnChangedNode: false },
   });
-  const nodes = new Set(keys.flatMap((key) => parseTestedNode(key) ?? []));
-  return testEverything(test, { ...createJudge(test, 'end'), describe }, [...nodes], keys);
+  const nodes = new Set(keys.flatMap((key) => parseNodeFromStepKey(key) ?? []));
+  return runAllTests(test, { ...buildVerdictOptions(test, 'end'), describe }, [...nodes], keys);
 }
 
 /** The failures as lines, followed by what `status` and the logs of the components show about them. Never throws. */
-export async function explainFailures(test: ChangeTest, failures: Failures): Promise<readonly string[]> {
+export async function explainFailures(test: TestSession, failures: Failures): Promise<readonly string[]> {
   const { connections, baseline } = test;
   if (!failures.some(({ step }) => step)) return describeChecks(failures);
-  const problems = (await observeInstalledCluster(test, 'thorough').catch(unlessRejected)) ?? [];
+  const problems = (await findClusterProblems(test, 'thorough').catch(unlessRejected)) ?? [];
   const causes = problems.filter(
     ({ causedBy, severity, key }) => !causedBy && severity === 'error' && !baseline.broken.includes(key),
   );

@@ -5,11 +5,18 @@ import type { ManagedNode } from '../../health/managed-node.ts';
 import { firstAnswer } from '../../health/node-client.ts';
 import { testDaemonSetAdmission, testWebhooks } from '../../health/smoke-test/admission.ts';
 import { NODE_NETWORK_STEPS, testNodeNetwork } from '../../health/smoke-test/network.ts';
-import { deleteTestObjects, type TestProgram } from '../../health/smoke-test/objects.ts';
-import type { FirstSight } from '../../health/smoke-test/record.ts';
-import { blocked, failed, PASSED, type Step, type StepResult, stopAt } from '../../health/smoke-test/steps.ts';
+import { deleteTestObjects, type TestPodImage } from '../../health/smoke-test/objects.ts';
+import type { NodeBaseline } from '../../health/smoke-test/record.ts';
 import {
-  chooseTestProgram,
+  blockedOutcome,
+  failedOutcome,
+  PASSED,
+  type Step,
+  type StepResult,
+  stopAtStep,
+} from '../../health/smoke-test/steps.ts';
+import {
+  chooseTestImage,
   generateTestName,
   testWorkload,
   WORKLOAD_STEPS,
@@ -22,16 +29,16 @@ import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import type { HealthInput } from '../observe-health.ts';
-import { awaitVerdicts, isFailure, type Judge, type JudgedCheck } from './await-verdict.ts';
+import { awaitVerdicts, type CheckWithVerdict, isFailure, type VerdictOptions } from './await-verdict.ts';
 import type { Check } from './verdict.ts';
 
-export type TestedCluster = Pick<HealthInput, 'space' | 'loaded' | 'rendered' | 'connections'>;
+export type ClusterUnderTest = Pick<HealthInput, 'space' | 'loaded' | 'rendered' | 'connections'>;
 
 /** What the smoke tests of one run share. */
-export interface SmokeTester extends TestedCluster {
-  readonly program: TestProgram;
+export interface SmokeTestContext extends ClusterUnderTest {
+  readonly program: TestPodImage;
   /** By node. */
-  readonly firstSights: Map<string, FirstSight>;
+  readonly firstSights: Map<string, NodeBaseline>;
   /** The names of tests whose objects may exist. */
   readonly undeleted: Set<string>;
 }
@@ -42,21 +49,25 @@ export const findMachine = ({ controlPlane, workers }: Connections, node: string
   [...controlPlane, ...workers].find(({ nodeName }) => nodeName === node.toLowerCase());
 
 /** The API server of the node, or any other for a worker. @throws BootstrapError */
-const openApiOf = (connections: Connections, node: string): Promise<ApiClient> =>
+const openNodeApiClient = (connections: Connections, node: string): Promise<ApiClient> =>
   connections.nodeClients.get(node)?.api() ?? readyApi(connections, 0);
 
-const toChecks = (node: string, results: readonly StepResult[]): readonly Check[] =>
+const convertResultsToChecks = (node: string, results: readonly StepResult[]): readonly Check[] =>
   results.map((result) => ({ ...result, key: `${node} ${result.step}`, node: result.component ? undefined : node }));
 
 /** The node of a step's key; undefined for other checks. */
-export const parseTestedNode = (key: string): string | undefined => /^([\w.-]+) [a-z-]+$/.exec(key)?.[1];
+export const parseNodeFromStepKey = (key: string): string | undefined => /^([\w.-]+) [a-z-]+$/.exec(key)?.[1];
 
-async function connect(tester: SmokeTester, machine: ManagedNode, name: string): Promise<WorkloadTestInput> {
+async function buildWorkloadTestInput(
+  tester: SmokeTestContext,
+  machine: ManagedNode,
+  name: string,
+): Promise<WorkloadTestInput> {
   const { connections, loaded, program, firstSights, undeleted } = tester;
   const { nodeClients, signal } = connections;
   const others = [...nodeClients.values()].filter(({ node }) => node !== machine.name);
   const otherApis = await Promise.all(others.map((client) => client.api().catch(unlessRejected)));
-  const api = await openApiOf(connections, machine.name);
+  const api = await openNodeApiClient(connections, machine.name);
   const own = nodeClients.get(machine.name)?.endpoints().apiServer;
   return {
     ...{ cluster: loaded.cluster, machine, name, api, signal },
@@ -77,24 +88,28 @@ async function testAdmission(input: WorkloadTestInput): Promise<readonly StepRes
 }
 
 /** Each part is repeated until it has a verdict. The last one connects from the pod of the one before. */
-const PARTS = [
+const SMOKE_TEST_STAGES = [
   { steps: ADMISSION_STEPS, test: testAdmission },
   { steps: WORKLOAD_STEPS, test: testWorkload },
   { steps: NODE_NETWORK_STEPS, test: testNodeNetwork },
 ];
 
 /** The change may have repaired CoreDNS. */
-async function updateProgram({ program, connections, loaded: { cluster } }: SmokeTester): Promise<TestProgram> {
+async function refreshTestImage({
+  program,
+  connections,
+  loaded: { cluster },
+}: SmokeTestContext): Promise<TestPodImage> {
   if (program.kind === 'coredns' || cluster.dns.disabled) return program;
   const api = await readyApi(connections, 0).catch(unlessRejected);
-  return api ? chooseTestProgram(api, cluster) : program;
+  return api ? chooseTestImage(api, cluster) : program;
 }
 
 /** Seconds for which a read is repeated, because one failure must not turn the test off. */
-export const RETRY_SECONDS = scaled(10);
+export const READ_RETRY_TIMEOUT_SECONDS = scaled(10);
 
 /** The machine with its installed files, or why it cannot be read. */
-async function readMachine({ connections }: SmokeTester, node: string): Promise<ManagedNode | string> {
+async function readMachine({ connections }: SmokeTestContext, node: string): Promise<ManagedNode | string> {
   const machine = findMachine(connections, node);
   if (!machine) return 'this run is not connected to the node';
   let result: ManagedNode | string = '';
@@ -102,44 +117,48 @@ async function readMachine({ connections }: SmokeTester, node: string): Promise<
     result = await connections.observer.asFound(machine).catch((error: unknown) => errorTextOn(node, error));
     return checkResult(typeof result === 'string' ? [result] : []);
   };
-  await waitFor(look, { seconds: RETRY_SECONDS, signal: connections.signal });
+  await waitFor(look, { seconds: READ_RETRY_TIMEOUT_SECONDS, signal: connections.signal });
   return result;
 }
 
 /** Runs the smoke test on a node, and deletes its objects. It stops after a part that calls for a rollback. @throws only if interrupted */
-export async function runSmokeTest(tester: SmokeTester, judge: Judge, node: string): Promise<readonly JudgedCheck[]> {
+export async function runSmokeTest(
+  tester: SmokeTestContext,
+  judge: VerdictOptions,
+  node: string,
+): Promise<readonly CheckWithVerdict[]> {
   const name = generateTestName();
   const machine = await readMachine(tester, node);
-  const program = await updateProgram(tester);
-  const readPart = async ({ steps, test }: (typeof PARTS)[number]) => {
+  const program = await refreshTestImage(tester);
+  const readPart = async ({ steps, test }: (typeof SMOKE_TEST_STAGES)[number]) => {
     const first = steps[0] as Step;
-    if (typeof machine === 'string') return stopAt(steps, first, blocked(machine));
+    if (typeof machine === 'string') return stopAtStep(steps, first, blockedOutcome(machine));
     try {
-      return await test(await connect({ ...tester, program }, machine, name));
+      return await test(await buildWorkloadTestInput({ ...tester, program }, machine, name));
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
-      return stopAt(steps, first, { ...failed(error.message), component: 'kube-apiserver', isUnread: true });
+      return stopAtStep(steps, first, { ...failedOutcome(error.message), component: 'kube-apiserver', isUnread: true });
     }
   };
-  const checks: JudgedCheck[] = [];
+  const checks: CheckWithVerdict[] = [];
   try {
-    for (const part of PARTS) {
-      checks.push(...(await awaitVerdicts(judge, async () => toChecks(node, await readPart(part)))));
+    for (const part of SMOKE_TEST_STAGES) {
+      checks.push(...(await awaitVerdicts(judge, async () => convertResultsToChecks(node, await readPart(part)))));
       if (checks.some(({ verdict }) => verdict === 'roll-back')) break;
     }
   } finally {
-    await deleteObjects(tester, name);
+    await cleanUpTestObjects(tester, name);
   }
   const afterwards = checks.some(isFailure) && (await readMachine(tester, node));
   if (typeof afterwards !== 'string') return checks;
   // the machine has failed, which no setting explains
   return awaitVerdicts(judge, async () =>
-    checks.map((check) => ({ ...check, ...blocked(afterwards), isUnread: false })),
+    checks.map((check) => ({ ...check, ...blockedOutcome(afterwards), isUnread: false })),
   );
 }
 
 /** Also works after an interruption, which ends the health checks of the API servers. Never throws. */
-export async function deleteObjects({ connections, undeleted }: SmokeTester, name: string): Promise<void> {
+export async function cleanUpTestObjects({ connections, undeleted }: SmokeTestContext, name: string): Promise<void> {
   const { nodeClients, apiThroughWorker } = connections;
   const servers = nodeClients.size ? [...nodeClients.values()] : [{ api: apiThroughWorker }];
   if (!undeleted.has(name)) return;
@@ -147,7 +166,7 @@ export async function deleteObjects({ connections, undeleted }: SmokeTester, nam
 }
 
 /** Passes if one control-plane node, or this machine, reaches a ready API server through the endpoint. */
-export async function testEndpoint({ loaded, connections, rendered }: TestedCluster): Promise<readonly Check[]> {
+export async function testEndpoint({ loaded, connections, rendered }: ClusterUnderTest): Promise<readonly Check[]> {
   const { endpoint } = loaded.cluster;
   if (!endpoint || !connections.nodeClients.size) return [];
   const nodes = [...connections.nodeClients].map(([name, client]) => ({
@@ -162,5 +181,5 @@ export async function testEndpoint({ loaded, connections, rendered }: TestedClus
     if (probes.some((probe) => !probe.failed.length)) return [{ ...check, ...PASSED }];
     error ||= probes[0]?.failed[0]?.seen ?? '';
   }
-  return [{ ...check, ...failed(`no machine can connect to ${formatHostPort(endpoint)}: ${error}`) }];
+  return [{ ...check, ...failedOutcome(`no machine can connect to ${formatHostPort(endpoint)}: ${error}`) }];
 }

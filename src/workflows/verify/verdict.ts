@@ -1,12 +1,12 @@
 import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
-import { blocked, type Outcome, type Step } from '../../health/smoke-test/steps.ts';
+import { blockedOutcome, type Step, type TestOutcome } from '../../health/smoke-test/steps.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 
 /** Decides whether a change is rolled back. Everything here is pure. */
 
 /** The result of a step of the smoke test, or a problem of one of our own components. */
-export interface Check extends Outcome {
+export interface Check extends TestOutcome {
   /** The same before and after the change, and in later runs. */
   readonly key: string;
   /** Undefined for the problem of a component. */
@@ -36,7 +36,7 @@ export interface CheckFacts {
 export type Verdict = 'continue' | 'wait' | 'not-tested' | 'fail' | 'roll-back';
 
 /** The first row that applies decides. */
-const RULES: readonly (readonly [applies: (facts: CheckFacts) => boolean, verdict: Verdict])[] = [
+const VERDICT_RULES: readonly (readonly [applies: (facts: CheckFacts) => boolean, verdict: Verdict])[] = [
   [({ state }) => state === 'passed', 'continue'],
   [({ isPostponed }) => isPostponed, 'continue'],
   [({ workedBefore, mustPass }) => !workedBefore && !mustPass, 'not-tested'],
@@ -46,7 +46,7 @@ const RULES: readonly (readonly [applies: (facts: CheckFacts) => boolean, verdic
 ];
 
 export const judgeCheck = (facts: CheckFacts): Verdict =>
-  RULES.find(([applies]) => applies(facts))?.[1] ?? 'not-tested';
+  VERDICT_RULES.find(([applies]) => applies(facts))?.[1] ?? 'not-tested';
 
 /** What a run has changed so far. Nodes have their names in the API. */
 export interface ChangeScope {
@@ -57,34 +57,34 @@ export interface ChangeScope {
 }
 
 /** @param node undefined for the control plane as a whole */
-export const isInScope = ({ nodes, hasControlPlane }: ChangeScope, node: string | undefined): boolean =>
+export const isInChangeScope = ({ nodes, hasControlPlane }: ChangeScope, node: string | undefined): boolean =>
   node === undefined ? hasControlPlane : nodes.has(node.toLowerCase());
 
 /** A node under pressure accepts no pods. */
-const isBreaking = ({ severity, cause }: Problem): boolean => severity === 'error' || cause === 'node-pressure';
+const isSevereProblem = ({ severity, cause }: Problem): boolean => severity === 'error' || cause === 'node-pressure';
 
-const keyOfNode = ({ node }: Problem): string => `${node?.toLowerCase()} is down`;
+const buildNodeDownKey = ({ node }: Problem): string => `${node?.toLowerCase()} is down`;
 
-const stopsNode = ({ severity, code, component, node }: Problem): boolean =>
-  severity === 'error' && node !== undefined && (component === 'kubelet' || NODE_CODES.includes(code));
+const isNodeDownProblem = ({ severity, code, component, node }: Problem): boolean =>
+  severity === 'error' && node !== undefined && (component === 'kubelet' || NODE_DOWN_CODES.includes(code));
 
-const NODE_CODES: readonly Problem['code'][] = ['unreachable', 'node'];
+const NODE_DOWN_CODES: readonly Problem['code'][] = ['unreachable', 'node'];
 
 /** The keys of what does not work before a change. */
-export const listBroken = (problems: readonly Problem[]): readonly string[] => [
-  ...problems.filter(isBreaking).map(({ key }) => key),
-  ...problems.filter(stopsNode).map(keyOfNode),
+export const listFailureKeys = (problems: readonly Problem[]): readonly string[] => [
+  ...problems.filter(isSevereProblem).map(({ key }) => key),
+  ...problems.filter(isNodeDownProblem).map(buildNodeDownKey),
 ];
 
-/** No restart causes such a problem, but a second API server may not have seen a new binding yet. */
-const CERTAIN_SECONDS = scaled(2);
+/** For problems that a restart cannot explain. Another API server may need a moment to see a new binding. */
+const HARD_FAILURE_GRACE_SECONDS = scaled(2);
 
-export const toCheck = (problem: Problem): Check => ({
+export const convertProblemToCheck = (problem: Problem): Check => ({
   key: problem.key,
   node: problem.node,
   state: problem.isTransient ? 'delayed' : 'failed',
   text: withSubject(problem),
-  seconds: problem.isCertain ? CERTAIN_SECONDS : undefined,
+  seconds: problem.isCertain ? HARD_FAILURE_GRACE_SECONDS : undefined,
 });
 
 /**
@@ -94,18 +94,18 @@ export const toCheck = (problem: Problem): Check => ({
 export function findNewFailures(problems: readonly Problem[], broken: ReadonlySet<string>, changed: ChangeScope) {
   const candidates = problems.filter((problem) => {
     const { key, node, cause } = problem;
-    if (broken.has(key) || broken.has(keyOfNode(problem))) return false;
-    return isInScope(cause === 'node-pressure' ? { ...changed, nodes: changed.thresholds } : changed, node);
+    if (broken.has(key) || broken.has(buildNodeDownKey(problem))) return false;
+    return isInChangeScope(cause === 'node-pressure' ? { ...changed, nodes: changed.thresholds } : changed, node);
   });
-  return diagnose(candidates).filter((each) => !each.causedBy && each.isOfSettings && isBreaking(each));
+  return diagnose(candidates).filter((each) => !each.causedBy && each.isOfSettings && isSevereProblem(each));
 }
 
 /** The unchanged nodes to which no pod can connect, whatever the run has changed. */
 export function findFailedPeers(problems: readonly Problem[], changed: ChangeScope): ReadonlySet<string> {
-  const isUnchanged = (node: string) => !isInScope(changed, node);
+  const isUnchanged = (node: string) => !isInChangeScope(changed, node);
   const suspects = problems.flatMap((problem) => {
     if (problem.cause !== 'packets-lost')
-      return stopsNode(problem) || problem.code === 'pod-network' ? (problem.node ?? []) : [];
+      return isNodeDownProblem(problem) || problem.code === 'pod-network' ? (problem.node ?? []) : [];
     // a loss to or from a changed node does not show which end has failed
     const losses = problem.evidence.losses.filter(({ from }) => isUnchanged(from)).flatMap(({ to }) => to);
     return [...losses, problem.causedBy?.node ?? []].flat();
@@ -119,6 +119,6 @@ export function blockIfPeersFailed(check: Check, failedPeers: ReadonlySet<string
   if (!peers.length || !peers.every((peer) => failedPeers.has(peer))) return check;
   return {
     ...check,
-    ...blocked(`the pod network has failed on ${listed([...new Set(peers)])}, which has not changed`),
+    ...blockedOutcome(`the pod network has failed on ${listed([...new Set(peers)])}, which has not changed`),
   };
 }

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import { desiredPods } from '../../../src/health/pods/desired.ts';
 import type { RuntimePod } from '../../../src/machines/runtime-pods.ts';
-import { checkWorkerPods, type WorkerPodsSeen } from '../../../src/rollout/workers/check-pods.ts';
+import { checkWorkerPods, type WorkerPodsInput } from '../../../src/rollout/workers/check-pods.ts';
 import { pendingText } from '../../../src/util/failed-check.ts';
 import { bundleOf, hex, running, webFile } from '../../support/worker-fixtures.ts';
 
@@ -20,7 +20,7 @@ const pod = (image: string, more: Partial<RuntimePod> = {}): RuntimePod => ({
   ...more,
 });
 
-const judged = (pods: readonly RuntimePod[], more: Partial<WorkerPodsSeen> = {}) => {
+const judged = (pods: readonly RuntimePod[], more: Partial<WorkerPodsInput> = {}) => {
   const verdict = checkWorkerPods({
     kubelet: undefined,
     pods: [WEB],

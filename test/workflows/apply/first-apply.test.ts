@@ -7,11 +7,11 @@ import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
 import { type Connections, readyApi } from '../../../src/operation/connections.ts';
 import { startRun } from '../../../src/operation/run.ts';
 import { type JsonMap, textAt } from '../../../src/util/json.ts';
-import { startChange } from '../../../src/workflows/apply/change.ts';
+import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
 import type { TaskContext } from '../../../src/workflows/apply/context.ts';
 import type { TaskInput } from '../../../src/workflows/apply/input.ts';
 import { applyTrustObjects } from '../../../src/workflows/apply/objects/api-objects.ts';
-import { addReaders } from '../../../src/workflows/apply/readers.ts';
+import { addClusterReaders } from '../../../src/workflows/apply/readers.ts';
 import { bootstrapHere, clusterDir } from '../../support/cli.ts';
 import { file, THREE } from '../../support/spec.ts';
 
@@ -61,10 +61,10 @@ async function requestsCheck(existing: readonly string[]): Promise<boolean> {
     controlPlane: { plan: { mode: 'rolling' } },
   } as unknown as TaskInput;
   const run = startRun('bootstrap apply', { signal, onEvent: () => {} });
-  await (await applyTrustObjects(addReaders(input)))?.run?.({
+  await (await applyTrustObjects(addClusterReaders(input)))?.run?.({
     run,
     signal,
-    change: startChange(),
+    change: createChangeProgress(),
     results: { objects: [] },
   } as unknown as TaskContext);
   return mark !== '';

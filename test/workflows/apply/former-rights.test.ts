@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { retryFor } from '../../../src/clients/api-retry.ts';
-import { formerRights, removeFormerRights } from '../../../src/workflows/apply/objects/kube-vip.ts';
+import { deleteKubeVipRoleBinding, planRoleBindingDeletion } from '../../../src/workflows/apply/objects/kube-vip.ts';
 import { objectsServer } from '../../support/objects-server.ts';
 
 const PATH = '/apis/rbac.authorization.k8s.io/v1/namespaces/kube-system/rolebindings/kube-vip';
@@ -8,9 +8,9 @@ const bindingOf = (name: string) => ({ metadata: { name: 'kube-vip' }, subjects:
 
 test('the permission of kube-vip is removed if another load balancer holds the address', async () => {
   const { api, stored, put } = await objectsServer();
-  expect(await formerRights(api)).toEqual([]);
+  expect(await planRoleBindingDeletion(api)).toEqual([]);
   put(PATH, bindingOf('bootstrap:kube-vip:cp3'));
-  const planned = await formerRights(api);
+  const planned = await planRoleBindingDeletion(api);
   expect(planned).toEqual([
     {
       kind: 'delete',
@@ -19,14 +19,14 @@ test('the permission of kube-vip is removed if another load balancer holds the a
       fields: [],
     },
   ]);
-  expect(await removeFormerRights(api, [], retryFor(0))).toEqual([]);
+  expect(await deleteKubeVipRoleBinding(api, [], retryFor(0))).toEqual([]);
   expect(stored.has(PATH)).toBe(true);
-  expect(await removeFormerRights(api, planned, retryFor(0))).toEqual(['RoleBinding kube-system/kube-vip']);
+  expect(await deleteKubeVipRoleBinding(api, planned, retryFor(0))).toEqual(['RoleBinding kube-system/kube-vip']);
   expect(stored.has(PATH)).toBe(false);
 });
 
 test('the permission of a kube-vip from another installer is kept', async () => {
   const { api, put } = await objectsServer();
   put(PATH, bindingOf('system:serviceaccount:kube-system:kube-vip'));
-  expect(await formerRights(api)).toEqual([]);
+  expect(await planRoleBindingDeletion(api)).toEqual([]);
 });

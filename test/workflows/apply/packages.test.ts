@@ -3,11 +3,11 @@ import type { ApiClient } from '../../../src/clients/api-client.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
 import type { Connections } from '../../../src/operation/connections.ts';
 import type { Run } from '../../../src/operation/run.ts';
-import { startChange } from '../../../src/workflows/apply/change.ts';
+import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
 import type { TaskContext } from '../../../src/workflows/apply/context.ts';
 import type { TaskInput } from '../../../src/workflows/apply/input.ts';
 import { installNewPackages, upgradeInstalledPackages } from '../../../src/workflows/apply/prepare/packages.ts';
-import { addReaders } from '../../../src/workflows/apply/readers.ts';
+import { addClusterReaders } from '../../../src/workflows/apply/readers.ts';
 import { bundleOf, fakeHost } from '../../support/worker-fixtures.ts';
 
 test('a kubelet is upgraded to another minor version only after its node was drained, even if an earlier run was interrupted', async () => {
@@ -66,10 +66,10 @@ test('a kubelet is upgraded to another minor version only after its node was dra
 
   const upgrade = async (signal: AbortSignal) => {
     const found = { loaded: { cluster }, connections, machines: [worker], signal: new AbortController().signal };
-    const input = addReaders(found as unknown as TaskInput);
+    const input = addClusterReaders(found as unknown as TaskInput);
     const task = await installNewPackages(input);
     const run = { signal, who: 'me', note: () => {}, warn: () => {}, waiting: () => {} } as unknown as Run;
-    const context = { run, signal, change: startChange(), times: { readySeconds: 0.1 } } as TaskContext;
+    const context = { run, signal, change: createChangeProgress(), times: { readySeconds: 0.1 } } as TaskContext;
     return { task, said: await (await upgradeInstalledPackages(input))?.run?.(context).then(() => 'done', String) };
   };
   expect((await upgrade(interrupted.signal)).said).toContain('interrupted');

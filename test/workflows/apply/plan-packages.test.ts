@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 import type { Cluster } from '../../../src/config/cluster.ts';
 import { isVersion, parseVersion } from '../../../src/kubernetes/version.ts';
-import { needsContainerd, wantedKubelet } from '../../../src/workflows/apply/prepare/package-changes.ts';
-import { containerdWarnings } from '../../../src/workflows/apply/prepare/packages.ts';
+import { chooseKubeletVersion, shouldInstallContainerd } from '../../../src/workflows/apply/prepare/package-changes.ts';
+import { listContainerdWarnings } from '../../../src/workflows/apply/prepare/packages.ts';
 import { clusterOf, file } from '../../support/spec.ts';
 
 const release = (text: string) => {
@@ -13,7 +13,7 @@ const release = (text: string) => {
 
 test('a kubelet has the version of the control plane, and is not upgraded while a downgrade is possible', () => {
   const wanted = (now: string, version: string, from?: string) =>
-    wantedKubelet(
+    chooseKubeletVersion(
       { version: release(version), upgradedFrom: from === undefined ? undefined : release(from) } as Cluster,
       now,
     );
@@ -34,7 +34,7 @@ test('a version may be incomplete', () => {
 
 test('nodes with the same unsupported containerd share a warning', () => {
   const versions = Object.entries({ cp1: '1.7.24~ds1', cp2: '2.2.1', cp3: '1.7.24~ds1', cp4: '' });
-  expect(containerdWarnings({ version: release('v1.36.6'), bundle: undefined }, versions)).toEqual([
+  expect(listContainerdWarnings({ version: release('v1.36.6'), bundle: undefined }, versions)).toEqual([
     expect.stringMatching(/^cp1 and cp3: containerd 1\.7\.24~ds1 is not supported with Kubernetes 1\.36: install 2\.2/),
   ]);
 });
@@ -59,7 +59,9 @@ test.each([
     stale: new Set([]),
     platform: '',
   };
-  expect(cluster.packages && needsContainerd(cluster, cluster.packages, installed, false)).toBe(expected);
+  expect(cluster.packages && shouldInstallContainerd(cluster, cluster.packages, installed, { isBundled: false })).toBe(
+    expected,
+  );
 });
 
 test.each([
@@ -76,5 +78,7 @@ test.each([
     stale: new Set([]),
     platform: '',
   };
-  expect(cluster.packages && needsContainerd(cluster, cluster.packages, installed, false)).toBe(expected);
+  expect(cluster.packages && shouldInstallContainerd(cluster, cluster.packages, installed, { isBundled: false })).toBe(
+    expected,
+  );
 });

@@ -3,13 +3,13 @@ import { CAUSES, type Finding, finding } from '../../../src/health/causes/table.
 import { NO_CONTAINERS } from '../../../src/health/containers.ts';
 import type { NodePlan } from '../../../src/rollout/plan/types.ts';
 import {
-  byNode,
-  idOf,
-  lastingOverload,
-  REPAIRS,
-  repairsFor,
-  stageOf,
-  subjectOf,
+  chooseRepairs,
+  getRepairId,
+  getRepairStage,
+  getRepairTarget,
+  groupRepairsByNode,
+  listUnresolvedOverloads,
+  REPAIR_DEFINITIONS,
 } from '../../../src/workflows/apply/repair/table.ts';
 import { CHANGE, planNothing } from '../../support/control-plane-fixtures.ts';
 import { BLOCKED, FREED, FROZEN, FULL, problemsOf } from '../../support/incident-fixtures.ts';
@@ -17,13 +17,13 @@ import { CONTROL_PLANE, FOUND, problemsIn, WORKERS } from '../../support/repair-
 import { wellCluster } from '../../support/status-fixtures.ts';
 
 const NODES = [...CONTROL_PLANE, ...WORKERS];
-const repairsOf = (...findings: readonly Finding[]) => repairsFor(problemsIn(findings), NODES);
+const repairsOf = (...findings: readonly Finding[]) => chooseRepairs(problemsIn(findings), NODES);
 
 /** `etcd?etcd`: only if etcd is still down. */
 const outline = (...findings: readonly Finding[]) =>
-  byNode(repairsOf(...findings)).map(({ node, repairs, operations, pods, needsGates }) =>
+  groupRepairsByNode(repairsOf(...findings)).map(({ node, repairs, operations, pods, needsGates }) =>
     [
-      `${node} ${repairs.map((each) => `${stageOf(each)}/${subjectOf(each)}`).join(' ')}:`,
+      `${node} ${repairs.map((each) => `${getRepairStage(each)}/${getRepairTarget(each)}`).join(' ')}:`,
       ...operations,
       ...pods.map(({ pod, ifDown }) => (ifDown ? `${pod}?${ifDown}` : pod)),
       ...(needsGates ? ['(gates)'] : []),
@@ -100,7 +100,7 @@ describe('the repair', () => {
       FOUND.hangs('cp2', 'kube-controller-manager'),
       FOUND['back-off']('cp3'),
     ];
-    const order = (repairs: ReturnType<typeof repairsOf>) => byNode(repairs).map(({ node }) => node);
+    const order = (repairs: ReturnType<typeof repairsOf>) => groupRepairsByNode(repairs).map(({ node }) => node);
     const byName = repairsOf(...findings).toSorted((a, b) => a.node.localeCompare(b.node));
     expect(order(byName)).toEqual(['cp3', 'cp2', 'cp1']);
     expect(order(byName.toReversed())).toEqual(['cp3', 'cp2', 'cp1']);
@@ -108,7 +108,7 @@ describe('the repair', () => {
 
   test('of a frozen process is not that of one that hangs', () => {
     const ids = [FOUND.frozen, FOUND.hangs, FOUND['back-off'], FOUND.crashes].flatMap((found) =>
-      repairsOf(found('cp1', 'etcd')).map(idOf),
+      repairsOf(found('cp1', 'etcd')).map(getRepairId),
     );
     expect(ids.map((id) => ids.indexOf(id))).toEqual([0, 1, 2, 2]);
   });
@@ -122,7 +122,7 @@ describe('the repair', () => {
     [FOUND['not-started']('cp1'), { running: new Set(['etcd']) }, true],
   ])('remains only while the processes of the node call for it (%#)', (found, containers, expected) => {
     const remains = repairsOf(found).map((each) =>
-      REPAIRS[each.action].remains?.(each, { ...NO_CONTAINERS, ...containers }),
+      REPAIR_DEFINITIONS[each.action].remains?.(each, { ...NO_CONTAINERS, ...containers }),
     );
     expect(remains).toEqual([expected]);
   });
@@ -137,9 +137,9 @@ describe('`apply`', () => {
     ['restarts nothing while the disk is full', FULL, []],
     ['restarts nothing behind a firewall', BLOCKED, []],
     ['restarts nothing in a healthy cluster', wellCluster(), []],
-  ])('%s', (_, observed, expected) => expect(actions(repairsFor(problemsOf(observed), NODES))).toEqual(expected));
+  ])('%s', (_, observed, expected) => expect(actions(chooseRepairs(problemsOf(observed), NODES))).toEqual(expected));
 
-  test('repairs only the selected nodes', () => expect(repairsFor(problemsOf(FROZEN), ['cp1', 'cp2'])).toEqual([]));
+  test('repairs only the selected nodes', () => expect(chooseRepairs(problemsOf(FROZEN), ['cp1', 'cp2'])).toEqual([]));
 
   const POD = { pod: 'etcd', kind: 'restart', why: [] } as const;
   test.each<[string, Finding, Partial<NodePlan>, number]>([
@@ -157,7 +157,7 @@ describe('`apply`', () => {
     ['a restart of the kubelet, for etcd', FOUND['back-off']('cp1'), { kubelet: 'restart' }, 1],
     ['a restart of the kubelet, for a frozen pod', FOUND.frozen('cp1', 'haproxy'), { kubelet: 'restart' }, 1],
   ])('leaves a repair to a change that makes it: %s', (_, found, plan, left) =>
-    expect(repairsFor(problemsIn([found]), NODES, (node) => ({ ...planNothing(node), ...plan }))).toHaveLength(left),
+    expect(chooseRepairs(problemsIn([found]), NODES, (node) => ({ ...planNothing(node), ...plan }))).toHaveLength(left),
   );
 
   const slow = (component: string) => finding('error', 'slow', { detail: 'timeout' }, { node: 'cp3', component });
@@ -193,9 +193,9 @@ describe('`apply`', () => {
   ])('counts an API server that was slow in the plan, or not, if %s', (_, node, pod, isRepaired, left) => {
     const planned = problemsIn([slow('kube-apiserver')]);
     const repaired = isRepaired ? planned.map(({ key }) => key) : [];
-    expect(lastingOverload(planned, repaired, [{ node, pods: [{ pod, kind: 'restart', why: [] }] }])).toHaveLength(
-      left,
-    );
+    expect(
+      listUnresolvedOverloads(planned, repaired, [{ node, pods: [{ pod, kind: 'restart', why: [] }] }]),
+    ).toHaveLength(left);
   });
 });
 
@@ -226,7 +226,7 @@ describe('`status`', () => {
       }));
       const problems = problemsIn([found('cp1')], { failedRepairs });
       expect(problems.map(({ hint }) => hint.includes('bootstrap apply'))).toEqual([false]);
-      expect(repairsFor(problems, NODES)).toEqual([]);
+      expect(chooseRepairs(problems, NODES)).toEqual([]);
     },
   );
 
@@ -237,7 +237,7 @@ describe('`status`', () => {
         problem: problem.key,
         at: '',
       }));
-      return repairsFor(problemsIn([found('w1'), found('w2')], { failedRepairs }), NODES).map(({ node }) => node);
+      return chooseRepairs(problemsIn([found('w1'), found('w2')], { failedRepairs }), NODES).map(({ node }) => node);
     };
     expect([left(FOUND['forwarding-off']), left(FOUND['runtime-stopped'])]).toEqual([[], ['w2']]);
   });

@@ -1,13 +1,13 @@
 import { describe, expect, test } from 'vitest';
 import type { Finding } from '../../../src/health/causes/table.ts';
-import { startChange } from '../../../src/workflows/apply/change.ts';
+import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
 import type { TaskContext } from '../../../src/workflows/apply/context.ts';
-import { evictionOf } from '../../../src/workflows/apply/finish/evicting-taints.ts';
+import { predictEviction } from '../../../src/workflows/apply/finish/evicting-taints.ts';
 import type { TaskInput } from '../../../src/workflows/apply/input.ts';
 import { wasCordoned } from '../../../src/workflows/apply/repair/cordons.ts';
-import { resultTexts } from '../../../src/workflows/apply/repair/results.ts';
-import { repair } from '../../../src/workflows/apply/repair/run.ts';
-import { repairsFor } from '../../../src/workflows/apply/repair/table.ts';
+import { describeRepairResults } from '../../../src/workflows/apply/repair/results.ts';
+import { runRepairs } from '../../../src/workflows/apply/repair/run.ts';
+import { chooseRepairs } from '../../../src/workflows/apply/repair/table.ts';
 import { fakeCluster } from '../../support/control-plane-fixtures.ts';
 import { CONTROL_PLANE, FOUND, problemsIn, WORKERS } from '../../support/repair-fixtures.ts';
 
@@ -46,12 +46,12 @@ function clusterWith(planned: readonly Finding[], gate?: string) {
     run,
     times,
     results: {},
-    change: startChange(),
+    change: createChangeProgress(),
   } as unknown as TaskContext;
   const look = async () => problemsIn(state.found);
   const apply = async () => {
-    await repair({ input, context, look }, repairsFor(problemsIn(planned), NODES));
-    return { acts: acts(), result: resultTexts(context.results.repairs) };
+    await runRepairs({ input, context, look }, chooseRepairs(problemsIn(planned), NODES));
+    return { acts: acts(), result: describeRepairResults(context.results.repairs) };
   };
   const acts = () => calls.filter((call) => ACTS.test(call)).map((call) => call.trim());
   const refusals = () => [...context.change.repairs.refusals.values()].map(({ message }) => message);
@@ -163,6 +163,6 @@ test.each([
   [[{ operator: 'Exists' }], undefined],
 ])('a new taint evicts a pod with the tolerations %j: %s', (tolerations, when) =>
   expect(
-    evictionOf({ spec: { containers: [], tolerations } }, [{ key: 'gpu', value: 'a100', effect: 'NoExecute' }]),
+    predictEviction({ spec: { containers: [], tolerations } }, [{ key: 'gpu', value: 'a100', effect: 'NoExecute' }]),
   ).toBe(when),
 );

@@ -1,13 +1,13 @@
 import { expect, test } from 'vitest';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import { takeSteps } from '../../../src/rollout/take-steps.ts';
-import type { JudgedCheck } from '../../../src/workflows/verify/await-verdict.ts';
-import { canBeCanary, mergeBaseline, selectFromRecord } from '../../../src/workflows/verify/baseline.ts';
-import { listCandidates } from '../../../src/workflows/verify/canaries.ts';
+import type { CheckWithVerdict } from '../../../src/workflows/verify/await-verdict.ts';
+import { canBeCanary, filterRecordByNode, mergeBaseline } from '../../../src/workflows/verify/baseline.ts';
+import { listCanaryCandidates } from '../../../src/workflows/verify/canaries.ts';
 
 const KEY = 'cp1 start';
-const start = (state: JudgedCheck['state']) => [
-  { key: KEY, step: 'start', node: 'cp1', state, text: 'no' } as JudgedCheck,
+const start = (state: CheckWithVerdict['state']) => [
+  { key: KEY, step: 'start', node: 'cp1', state, text: 'no' } as CheckWithVerdict,
 ];
 const killed = { change: 'bad', nodes: ['cp1'], passed: [KEY], broken: ['old'], failures: [] };
 const NOTHING = { ...killed, passed: [] };
@@ -40,7 +40,7 @@ test('a different change is blamed on a node whose unconfirmed revision is undon
 test('a run with other nodes leaves the record of a worker alone', () => {
   const failures = ['w1 dns', 'node,w1,,', 'endpoint', KEY].map((key) => ({ key, text: '', change: '' }));
   const record = { ...killed, nodes: ['cp1', 'w1'], passed: [KEY, 'w1 start'], failures };
-  expect(selectFromRecord(record, (node) => node === 'w1')).toMatchObject({
+  expect(filterRecordByNode(record, (node) => node === 'w1')).toMatchObject({
     nodes: ['w1'],
     passed: ['w1 start'],
     failures: failures.slice(0, 2),
@@ -63,7 +63,7 @@ test('the first worker of each group is changed alone, and the others in paralle
   const machines = ['a1', 'a2', 'a3', 'b1', 'b2'].map(
     (name) => ({ name, node: { role: 'worker', group: name[0] } }) as ManagedNode,
   );
-  const canaries = listCandidates(machines.map((machine) => ({ machine, kind: '' }))).map(([first]) => first);
+  const canaries = listCanaryCandidates(machines.map((machine) => ({ machine, kind: '' }))).map(([first]) => first);
   const events: string[] = [];
   const steps = machines.map(({ name }) => ({
     node: name,

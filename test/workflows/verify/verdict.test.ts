@@ -4,11 +4,11 @@ import { type Finding, finding } from '../../../src/health/causes/table.ts';
 import {
   blockIfPeersFailed,
   type CheckFacts,
+  convertProblemToCheck,
   findFailedPeers,
   findNewFailures,
   judgeCheck,
-  listBroken,
-  toCheck,
+  listFailureKeys,
   type Verdict,
 } from '../../../src/workflows/verify/verdict.ts';
 
@@ -118,7 +118,7 @@ describe('a change is blamed', () => {
     ["not for a user's pod that waits", 'cp1', [], [waitingPod], []],
   ])('%s', (_, node, before, now, expected) => {
     const changed = { nodes: new Set([node]), hasControlPlane: node === 'cp1', thresholds: new Set(['w2']) };
-    const found = findNewFailures(diagnose(now), new Set(listBroken(diagnose(before))), changed);
+    const found = findNewFailures(diagnose(now), new Set(listFailureKeys(diagnose(before))), changed);
     expect(found.map(({ cause }) => cause)).toEqual(expected);
   });
 });
@@ -127,7 +127,7 @@ test.each([
   ['a crash gets the usual time', crash('cp1'), { state: 'failed', seconds: undefined, text: 'cp1 etcd: exit 1' }],
   ['missing rights count after 2 s', noRights('a'), { state: 'failed', seconds: 2 }],
   ['a Lease that is about to expire only delays', noLeader(true), { state: 'delayed' }],
-])('%s', (_, found, expected) => expect(diagnose([found]).map(toCheck)).toMatchObject([expected]));
+])('%s', (_, found, expected) => expect(diagnose([found]).map(convertProblemToCheck)).toMatchObject([expected]));
 
 describe('a failed connection from the changed node cp1', () => {
   const noRoutes = (node: string) =>

@@ -4,9 +4,9 @@ import type { ClusterDirectory } from '../../../operation/cluster-directory.ts';
 import type { Run } from '../../../operation/run.ts';
 import { BootstrapError, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
 import { count, listed } from '../../../util/text.ts';
-import { deleteRemovedNodes, removalTask } from '../../../workflows/apply/finish/removed-nodes.ts';
+import { createNodeRemovalTask, deleteRemovedNodes } from '../../../workflows/apply/finish/removed-nodes.ts';
 import { replaceTasks } from '../../../workflows/apply/task.ts';
-import { withVerifiedRepair } from '../../../workflows/apply/verify/result.ts';
+import { requireHealthyResult } from '../../../workflows/apply/verify/result.ts';
 import { applyChange, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
 import { discardDamaged } from '../../../workflows/etcd/rebuild-members.ts';
 import { addNodes, removeNodes, replaceNode, restOfRemoval } from '../../../workflows/nodes/change-nodes.ts';
@@ -95,7 +95,7 @@ export async function replace(options: ReplaceOptions, name = ''): Promise<numbe
   }
   const status = await changeFile(options, 'nodes replace', decide, async (run, request, change) => {
     const kept = await discard(run, request, change.isEdit);
-    const applied = await showing(options)(run, { ...request, tasks: withVerifiedRepair(request.tasks) }, change);
+    const applied = await showing(options)(run, { ...request, tasks: requireHealthyResult(request.tasks) }, change);
     return kept?.size ? { ...applied, kept } : applied;
   });
   return status || (options.dryRun && isDamaged ? EXIT_STATUS.difference : 0);
@@ -109,7 +109,10 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
   const carryOut: typeof applyChange = async (run, request, change) => {
     const { space, loaded } = request;
     if (willReset) await awaitMachines(run, targets, options);
-    const tasks = replaceTasks(request.tasks, [deleteRemovedNodes, removalTask({ removed: targets, willReset })]);
+    const tasks = replaceTasks(request.tasks, [
+      deleteRemovedNodes,
+      createNodeRemovalTask({ removed: targets, willReset }),
+    ]);
     const applied = await showing(options)(run, { ...request, force, tasks }, change);
     if (!willReset) return applied;
     const consent = consentFor(space, { ...loaded.cluster, workers: targets }, new Set(names), options.yes);

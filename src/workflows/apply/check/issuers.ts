@@ -14,10 +14,17 @@ import type { Task } from '../task.ts';
  * Checks that each control-plane node can reach the OIDC issuers. A running kube-apiserver ignores a changed authentication file while
  * one of its issuers does not respond. On a new node, it starts anyway: the issuer may run in this cluster.
  */
-export const checkIssuers: Task = async ({ loaded: { cluster }, connections, changing, surveyed, force, signal }) => {
+export const checkOidcIssuers: Task = async ({
+  loaded: { cluster },
+  connections,
+  changing,
+  surveyed,
+  force,
+  signal,
+}) => {
   const checks = [...connections.nodeClients].flatMap(([node, client]) =>
     cluster.access.oidc.map(async (issuer) => {
-      const why = await discoveryFailure(client, issuer, signal);
+      const why = await findOidcDiscoveryError(client, issuer, signal);
       const changes = changing.find((each) => each.node.name === node)?.plan.changes ?? [];
       const isChanged = changes.some(({ path }) => path === AUTHENTICATION_CONFIG) && surveyed.get(node)?.facts.current;
       return why
@@ -33,7 +40,7 @@ export const checkIssuers: Task = async ({ loaded: { cluster }, connections, cha
 };
 
 /** https://openid.net/specs/openid-connect-discovery-1_0.html, section 4. @returns undefined if it works */
-async function discoveryFailure(node: Pick<NodeClient, 'reach'>, { url, ca }: Issuer, signal: AbortSignal) {
+async function findOidcDiscoveryError(node: Pick<NodeClient, 'reach'>, { url, ca }: Issuer, signal: AbortSignal) {
   const { host, hostname, port, pathname } = new URL(url);
   const address = hostname.replace(/^\[|\]$/g, '');
   try {

@@ -6,10 +6,10 @@ import {
   serviceRangeWarnings,
 } from '../../../rollout/changes/network.ts';
 import { rejectAll } from '../../../rollout/changes/reject-changes.ts';
-import { apiTask } from '../task.ts';
+import { defineApiTask } from '../task.ts';
 
 /** Rejects changes of the cluster's networks. With SSH, the plan of the control-plane nodes does that, also without an API. */
-export const rejectChangedNetworks = apiTask(async (input) => {
+export const rejectChangedNetworks = defineApiTask(async (input) => {
   if (!input.api) return undefined;
   const { networking, loadBalancer } = input.loaded.cluster;
   // no node gets an HAProxy in this run
@@ -22,7 +22,7 @@ export const rejectChangedNetworks = apiTask(async (input) => {
 });
 
 /** Warns of IP ranges that the cluster has not adopted, also if there is nothing to do. */
-export const warnOfUnadoptedRanges = apiTask(async ({ access, api, loaded: { cluster }, warn }) => {
+export const warnOfCidrMismatch = defineApiTask(async ({ access, api, loaded: { cluster }, warn }) => {
   if (!api) return undefined;
   // readers may not list ServiceCIDRs
   const checks = [podRangeWarnings, ...(access === 'read-only' ? [] : [serviceRangeWarnings])];

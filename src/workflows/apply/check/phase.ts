@@ -1,21 +1,21 @@
 import { checkForEarlierCluster } from '../../backup/tasks.ts';
 import { checkMirrors, runPreflightChecks } from '../../preflight.ts';
 import { lockObjects } from '../objects/api-objects.ts';
-import { phase } from '../task.ts';
+import { definePhase } from '../task.ts';
 import { rejectPartialFirstBoot } from './first-boot.ts';
-import { checkIssuers } from './issuers.ts';
-import { warnOfUnadoptedRanges } from './networks.ts';
-import { rejectMovedRuntime } from './runtime-places.ts';
+import { checkOidcIssuers } from './issuers.ts';
+import { warnOfCidrMismatch } from './networks.ts';
+import { rejectMovedContainerdDirs } from './runtime-places.ts';
 import { checkUpgrade } from './upgrade-checks.ts';
 /** Rejects what cannot work. */
-export const checkRequest = phase('check', [
+export const CHECK_PHASE = definePhase('check', [
   lockObjects,
-  warnOfUnadoptedRanges,
+  warnOfCidrMismatch,
   rejectPartialFirstBoot,
   checkForEarlierCluster,
   runPreflightChecks,
   checkUpgrade,
   checkMirrors,
-  rejectMovedRuntime,
-  checkIssuers,
+  rejectMovedContainerdDirs,
+  checkOidcIssuers,
 ]);

@@ -5,14 +5,14 @@ import { isRenewal, userPaths } from '../../../rollout/renewed-files.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
-import type { ChangingNode, PlanRequest, TaskInput } from '../input.ts';
+import type { NodeToUpdate, PlanRequest, TaskInput } from '../input.ts';
 import { lockObjects } from '../objects/api-objects.ts';
-import { revertedRuntimes } from '../prepare/package-changes.ts';
-import type { PhasesForCluster, Task } from '../task.ts';
+import { listContainerdRollbackNodes } from '../prepare/package-changes.ts';
+import type { PhaseListBuilder, Task } from '../task.ts';
 import { replaceTasks } from '../task.ts';
 
 /** The reasons for a rollback that are not the fault of the revision, with the words that earlier releases record for them. */
-const INTERRUPTIONS: ReadonlyMap<RollbackCode, string> = new Map([
+const INTERRUPTION_REASONS: ReadonlyMap<RollbackCode, string> = new Map([
   ['not-confirmed', 'it was not confirmed'],
   ['node-stopped', 'the node stopped'],
   ['etcd-data-missing', 'the etcd data is missing'],
@@ -20,20 +20,20 @@ const INTERRUPTIONS: ReadonlyMap<RollbackCode, string> = new Map([
 ]);
 
 /** Records of earlier releases have no code. */
-const isInterruptionInOldRecord = (why: string): boolean =>
-  [...INTERRUPTIONS.values()].some((words) => why.startsWith(words));
+const isLegacyInterruptionText = (why: string): boolean =>
+  [...INTERRUPTION_REASONS.values()].some((words) => why.startsWith(words));
 
 /** Whether the revision may work, although it was rolled back. */
 export const wasInterrupted = ({ code, why }: Pick<Reverted, 'code' | 'why'>): boolean =>
-  code ? INTERRUPTIONS.has(code) : isInterruptionInOldRecord(why);
+  code ? INTERRUPTION_REASONS.has(code) : isLegacyInterruptionText(why);
 
 /** A pipeline that retries would otherwise break the same node again each time. */
-const rejectRolledBack: Task = async (input) => {
+const rejectRolledBackChange: Task = async (input) => {
   const repeated = await mapConcurrent(input.changing, (each) => describeRepeatedChange(input, each), MACHINES_AT_ONCE);
   const workloads = (await input.read.workloads())
     .filter(({ wasRolledBack }) => wasRolledBack)
     .map(({ own }) => own.workload);
-  const runtimes = await revertedRuntimes(input);
+  const runtimes = await listContainerdRollbackNodes(input);
   const hint = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
   const check = () => {
     if (workloads.length)
@@ -49,7 +49,7 @@ const rejectRolledBack: Task = async (input) => {
 };
 
 /** Undefined unless the node would get the settings that it has rolled back last, even with renewed certificates. */
-async function describeRepeatedChange({ surveyed }: TaskInput, { node, plan }: ChangingNode) {
+async function describeRepeatedChange({ surveyed }: TaskInput, { node, plan }: NodeToUpdate) {
   const { reverted, revisions = [] } = surveyed.get(node.name)?.facts ?? {};
   if (!reverted || wasInterrupted(reverted)) return undefined;
   const message = `${node.name} has rolled back the same change at ${reverted.at}: ${reverted.why}`;
@@ -60,5 +60,7 @@ async function describeRepeatedChange({ surveyed }: TaskInput, { node, plan }: C
 }
 
 /** Makes a command reject a change that was rolled back before, unless the user has passed `--retry`. */
-export const requireRetry = (tasks: PhasesForCluster, { retry }: Pick<PlanRequest, 'retry'>): PhasesForCluster =>
-  retry ? tasks : replaceTasks(tasks, [lockObjects, lockObjects, rejectRolledBack]);
+export const requireRetryAfterRollback = (
+  tasks: PhaseListBuilder,
+  { retry }: Pick<PlanRequest, 'retry'>,
+): PhaseListBuilder => (retry ? tasks : replaceTasks(tasks, [lockObjects, lockObjects, rejectRolledBackChange]));

@@ -10,20 +10,20 @@ import { type Json, textAt } from '../../../util/json.ts';
 import type { Task } from '../task.ts';
 
 /** The settings that tell containerd where its containers are, by their key. */
-const PLACES = {
+const CONTAINERD_DIR_SETTINGS = {
   root: ['root'],
   state: ['state'],
   root_path: ['plugins', 'io.containerd.snapshotter.v1.overlayfs', 'root_path'],
 } as const;
 
 /** Rejects settings with which containerd would forget its containers. They would keep running next to new ones, also after a rollback. */
-export const rejectMovedRuntime: Task = async ({ changing }) => {
+export const rejectMovedContainerdDirs: Task = async ({ changing }) => {
   const restarting = changing.filter(({ plan }) => restartsRuntime(plan));
-  rejectAll((await mapConcurrent(restarting, ({ node }) => movedPlaces(node))).flat());
+  rejectAll((await mapConcurrent(restarting, ({ node }) => findMovedContainerdDirs(node))).flat());
   return undefined;
 };
 
-export async function movedPlaces({
+export async function findMovedContainerdDirs({
   name,
   agent,
   fileSet,
@@ -34,7 +34,7 @@ export async function movedPlaces({
   const records = await agent.runtimePlaces();
   const found = (word: string, key: string) => records(word).findLast(([each]) => each === key)?.[1];
   const plain = (path = '') => path.replace(/^\/var\/run\//, '/run/').replace(/\/+$/, '');
-  const moves = Object.entries(PLACES).flatMap(([key, path]) => {
+  const moves = Object.entries(CONTAINERD_DIR_SETTINGS).flatMap(([key, path]) => {
     const own = settings.map((each) => textAt(each, ...path)).findLast(Boolean);
     // a removed setting returns to that of the machine
     if (own === undefined && found('changed', key) === undefined) return [];

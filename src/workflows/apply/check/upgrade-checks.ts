@@ -4,15 +4,15 @@ import { findingLines, upgradeProblems } from '../../../health/preflight/checks.
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { inspectAll } from '../../preflight.ts';
 import type { TaskInput } from '../input.ts';
-import { rejectObstacles } from '../obstacles.ts';
-import { needsContainerd } from '../prepare/package-changes.ts';
+import { rejectBlockedPlan } from '../obstacles.ts';
+import { shouldInstallContainerd } from '../prepare/package-changes.ts';
 import type { PlannedTask, Task } from '../task.ts';
 
 /**
  * Checks the machines for a new minor version. Their kubelets get it only after `upgrade --finish`, when it cannot be undone.
  * @param later the last version of an upgrade in several steps, if this is an earlier step
  */
-export const checkUpgradeTo =
+export const createUpgradeCheck =
   (later?: Cluster['version']): Task =>
   (input) => {
     const { cluster } = input.loaded;
@@ -24,13 +24,13 @@ export const checkUpgradeTo =
     return checkMachines(isAhead ? { ...cluster, version: later } : cluster, { ...input, machines });
   };
 
-export const checkUpgrade = checkUpgradeTo();
+export const checkUpgrade = createUpgradeCheck();
 
 async function checkMachines(cluster: Cluster, { machines, signal, force }: TaskInput): Promise<PlannedTask> {
-  const { failed, reports } = await inspectAll(machines, onlyItself, signal);
+  const { failed, reports } = await inspectAll(machines, buildLocalCheckOptions, signal);
   const { failing, unsupported } = upgradeProblems(cluster, reports);
   const staying = await mapConcurrent(unsupported, async (each) =>
-    (await getsNewestContainerd(
+    (await willUpgradeContainerd(
       cluster,
       machines.find(({ name }) => name === each.node),
     ))
@@ -43,18 +43,20 @@ async function checkMachines(cluster: Cluster, { machines, signal, force }: Task
     ...(force ? [] : doubts.map((line) => `${line} (--force ignores this)`)),
   ];
   // also if this step changes nothing: the next one would renew certificates in the cluster directory
-  return { obstacles, warnings: force ? doubts : [], check: () => rejectObstacles([{ obstacles }]) };
+  return { obstacles, warnings: force ? doubts : [], check: () => rejectBlockedPlan([{ obstacles }]) };
 }
 
 /** Whether spec.packages replaces containerd in this upgrade, although it sets no version. */
-async function getsNewestContainerd(cluster: Cluster, machine: ManagedNode | undefined): Promise<boolean> {
+async function willUpgradeContainerd(cluster: Cluster, machine: ManagedNode | undefined): Promise<boolean> {
   const { packages, bundle } = cluster;
   if (!packages || packages.containerdVersion || !machine?.packages) return false;
-  return needsContainerd(cluster, packages, await machine.packages.installed(), bundle !== undefined);
+  return shouldInstallContainerd(cluster, packages, await machine.packages.installed(), {
+    isBundled: bundle !== undefined,
+  });
 }
 
 /** Without connections to other nodes, and without the disk test, which would disturb etcd. */
-const onlyItself = ({ kubelet: { criSocket } }: ClusterNode) => ({
+const buildLocalCheckOptions = ({ kubelet: { criSocket } }: ClusterNode) => ({
   criSocket,
   name: undefined,
   ports: [],

@@ -2,13 +2,13 @@ import { readyApi } from '../../../operation/connections.ts';
 import { errorText } from '../../../util/errors.ts';
 import { log } from '../../../util/log.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
-import type { ApiContext } from '../context.ts';
+import type { ApiTaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import { applyApiObjects, CLUSTER_INFO_PATH } from '../objects/api-objects.ts';
 import { awaitNetworkPods, createCoreDns } from '../objects/coredns.ts';
 import { applyKubeVipObjects } from '../objects/kube-vip.ts';
 import type { ApiTask, Task } from '../task.ts';
-import { reachesEndpoint } from './update.ts';
+import { canReachEndpoint } from './update.ts';
 
 /**
  * In a new cluster, the API objects are created as soon as an API server is ready, so that kube-proxy, flannel and CoreDNS start while the
@@ -18,7 +18,7 @@ import { reachesEndpoint } from './update.ts';
 const isFirstBoot = ({ controlPlane }: TaskInput): boolean => controlPlane?.plan.mode === 'first-boot';
 
 /** Before the control-plane nodes. */
-export const startEarlyObjects: Task = (input) => {
+export const startCreatingObjects: Task = (input) => {
   if (!isFirstBoot(input)) return undefined;
   // `due` ends the waits, but lets changes finish
   const [due, ended] = [new AbortController(), new AbortController()];
@@ -27,7 +27,7 @@ export const startEarlyObjects: Task = (input) => {
     run: async (context) => {
       const signal = AbortSignal.any([context.signal, ended.signal]);
       // the progress line belongs to the nodes
-      const run: ApiContext['run'] = { ...context.run, signal, waiting: () => {}, step: (_, work) => work() };
+      const run: ApiTaskContext['run'] = { ...context.run, signal, waiting: () => {}, step: (_, work) => work() };
       done = createObjects(input, { ...context, signal, run }, due.signal).catch((error: unknown) =>
         log('debug', `the API objects are created later: ${errorText(error)}`),
       );
@@ -44,10 +44,10 @@ export const startEarlyObjects: Task = (input) => {
 };
 
 /** After the control-plane nodes. */
-export const finishEarlyObjects: Task = (input) =>
+export const finishCreatingObjects: Task = (input) =>
   isFirstBoot(input) ? { step: 'API objects', run: async ({ change }) => change.finishEarlyObjects?.() } : undefined;
 
-async function createObjects(input: TaskInput, context: ApiContext, due: AbortSignal): Promise<void> {
+async function createObjects(input: TaskInput, context: ApiTaskContext, due: AbortSignal): Promise<void> {
   const { connections, loaded } = input;
   const clients = [...connections.nodeClients.values()];
   const signal = AbortSignal.any([context.signal, due]);
@@ -61,7 +61,7 @@ async function createObjects(input: TaskInput, context: ApiContext, due: AbortSi
   await runTask(applyKubeVipObjects);
   // flannel exits if it cannot connect there
   const { endpoint } = loaded.cluster;
-  if (endpoint) await until('the endpoint', () => reachesEndpoint(clients, endpoint));
+  if (endpoint) await until('the endpoint', () => canReachEndpoint(clients, endpoint));
   await runTask(applyApiObjects);
   if (!(await awaitNetworkPods(input, { ...context, signal })).length) await runTask(createCoreDns);
 }

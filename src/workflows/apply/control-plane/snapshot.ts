@@ -11,7 +11,7 @@ export function takeEtcdSnapshot(input: TaskInput): PlannedTask | undefined {
 }
 
 /** Like `takeEtcdSnapshot`, but does not create the folder. */
-export const takeSnapshotIntoVolume: Task = (input) => {
+export const takeSnapshotIfDirExists: Task = (input) => {
   const folder = join(input.space.dir, SNAPSHOT_FOLDERS[0]);
   const planned = takeEtcdSnapshot(input);
   if (!planned || existsSync(folder)) return planned;

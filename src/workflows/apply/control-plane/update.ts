@@ -9,7 +9,7 @@ import { planAll, type RolloutRequest } from '../../../rollout/control-plane/pla
 import { rollOutPlan } from '../../../rollout/control-plane/roll-out.ts';
 import { thisUser } from '../../../util/lock.ts';
 import { stillStored } from '../../encryption-status.ts';
-import type { ClusterInput } from '../input.ts';
+import type { NodesTaskInput } from '../input.ts';
 import type { NodesTask } from '../task.ts';
 
 /** Copies the rendered files to the node as its next revision. */
@@ -17,11 +17,11 @@ export const stageDesiredFiles = ({ agent, fileSet, digest }: ManagedNode): Prom
   agent.stage(fileSet, digest, thisUser());
 
 /** Updates the control-plane nodes and the etcd members. @param own what differs from `apply` */
-export function controlPlaneTask(own: Partial<RolloutRequest>): NodesTask {
+export function createControlPlaneTask(own: Partial<RolloutRequest>): NodesTask {
   return {
     planNodes: async (input) => {
-      if (!hasChosenControlPlane(input)) return undefined;
-      const request = { ...(await rolloutRequestOf(input)), ...own };
+      if (!isControlPlaneSelected(input)) return undefined;
+      const request = { ...(await buildRolloutRequest(input)), ...own };
       const controlPlane = await planAll(request, input.connections.observer, input.state);
       return {
         controlPlane,
@@ -34,17 +34,17 @@ export function controlPlaneTask(own: Partial<RolloutRequest>): NodesTask {
   };
 }
 
-export const updateControlPlane = controlPlaneTask({});
+export const updateControlPlane = createControlPlaneTask({});
 
 /** For changes that take their files from the nodes: the etcd members and the network stay as they are. */
-export const ONLY_FILES: Partial<RolloutRequest> = { keepsMembers: true, networking: undefined };
+export const FILES_ONLY_OPTIONS: Partial<RolloutRequest> = { keepsMembers: true, networking: undefined };
 
-export const updateControlPlaneFiles = controlPlaneTask(ONLY_FILES);
+export const updateControlPlaneFiles = createControlPlaneTask(FILES_ONLY_OPTIONS);
 
-export const hasChosenControlPlane = ({ loaded, chosen }: ClusterInput): boolean =>
+export const isControlPlaneSelected = ({ loaded, chosen }: NodesTaskInput): boolean =>
   loaded.cluster.controlPlaneNodes.some(({ name }) => chosen.has(name));
 
-async function rolloutRequestOf(input: ClusterInput): Promise<RolloutRequest> {
+async function buildRolloutRequest(input: NodesTaskInput): Promise<RolloutRequest> {
   const { loaded, chosen, rendered, connections, state, generations } = input;
   const { controlPlane, workers, nodeClients } = connections;
   const { cluster } = loaded;
@@ -63,7 +63,7 @@ async function rolloutRequestOf(input: ClusterInput): Promise<RolloutRequest> {
     served: [...controlPlane, ...workers].map(({ name }) => name).filter((name) => chosen.has(name)),
     retired,
     isStored: stillStored({ nodeClients }, cluster),
-    endpointAnswers: () => reachesEndpoint([...nodeClients.values()], cluster.endpoint),
+    endpointAnswers: () => canReachEndpoint([...nodeClients.values()], cluster.endpoint),
     api: async ({ readyApis: [node] }) => (node === undefined ? undefined : state.nodeClients.get(node)?.api()),
     networking: cluster.networking,
     isOutdated: generations.outdated !== undefined,
@@ -71,7 +71,7 @@ async function rolloutRequestOf(input: ClusterInput): Promise<RolloutRequest> {
 }
 
 /** Whether a control-plane node can connect to the endpoint with TLS. */
-export async function reachesEndpoint(
+export async function canReachEndpoint(
   nodeClients: readonly NodeClient[],
   endpoint: Cluster['endpoint'],
 ): Promise<boolean> {

@@ -22,26 +22,26 @@ import {
 } from '../../../rollout/objects/plan-addons.ts';
 import { BootstrapError, describeDiagnostic } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
-import type { ApiContext } from '../context.ts';
-import type { ApiInput } from '../input.ts';
-import { areObjectsDue, changingApi } from '../objects/api-objects.ts';
-import { always, apiTask } from '../task.ts';
+import type { ApiTaskContext } from '../context.ts';
+import type { ApiTaskInput } from '../input.ts';
+import { lockApiForWrites, shouldApplyObjects } from '../objects/api-objects.ts';
+import { alwaysRun, defineApiTask } from '../task.ts';
 
 /** The files and charts to apply. @throws BootstrapError if one cannot be used */
-export async function desiredAddons(loaded: OwnAddons, builtin: readonly ClusterObject[]) {
+export async function loadDesiredAddons(loaded: OwnAddons, builtin: readonly ClusterObject[]) {
   rejectLocked(loaded);
   const [files = [], charts] = [loaded.addons(), await loaded.renderCharts()];
   rejectSharedObjects(files, charts, builtin);
   return { files, charts };
 }
 
-interface PlannedAddons {
+interface AddonsComparison {
   readonly desired: DesiredAddons;
   /** Undefined without an API server that responds. */
   readonly plan: AddonsPlan | undefined;
 }
 
-export async function compareAddons(input: ApiInput): Promise<PlannedAddons | undefined> {
+export async function compareAddons(input: ApiTaskInput): Promise<AddonsComparison | undefined> {
   const builtin = input.read.desiredObjects()?.objects;
   if (!builtin || input.access === 'read-only') return undefined;
   const { api, loaded } = input;
@@ -50,19 +50,19 @@ export async function compareAddons(input: ApiInput): Promise<PlannedAddons | un
     if (!warned.has(what)) input.warn(what, hint);
     warned.add(what);
   };
-  const desired = { ...(await desiredAddons(loaded, builtin)), prunes: loaded.prunes, warn };
+  const desired = { ...(await loadDesiredAddons(loaded, builtin)), prunes: loaded.prunes, warn };
   for (const diagnostic of addonWarnings(desired.files)) warn(describeDiagnostic(diagnostic));
   const objects = [...builtin, ...[...desired.files, ...desired.charts].flatMap((each) => each.objects)];
   for (const { message, hint } of policiesWithoutEffect(loaded.cluster, objects)) warn(message, hint);
   const unchecked = desired.charts.filter(({ lacksHelm }) => lacksHelm).map(({ release }) => release);
   if (unchecked.length)
     warn(`not checked, because helm is not installed: the objects of the charts ${listed(unchecked, 5)}`, INSTALL_HELM);
-  if (!api) checkWithoutApi(desired, input.controlPlane?.plan.mode === 'first-boot');
+  if (!api) checkChartsOffline(desired, { isNewCluster: input.controlPlane?.plan.mode === 'first-boot' });
   return { desired, plan: api && (await planAddons(api, desired, builtin)) };
 }
 
 /** The charts of an existing cluster must not prevent the repair of its control plane. */
-function checkWithoutApi(desired: DesiredAddons, isNewCluster: boolean): void {
+function checkChartsOffline(desired: DesiredAddons, { isNewCluster }: { isNewCluster: boolean }): void {
   const { charts, warn } = desired;
   for (const chart of charts.filter(({ lacksHelm }) => !lacksHelm)) {
     if (chart.failure && isNewCluster && !chart.needsCluster) throw chart.failure;
@@ -71,7 +71,7 @@ function checkWithoutApi(desired: DesiredAddons, isNewCluster: boolean): void {
   }
 }
 
-export const installAddons = apiTask(async (input) => {
+export const installAddons = defineApiTask(async (input) => {
   if (input.access === 'read-only') {
     const builtin = input.read.desiredObjects()?.objects ?? [];
     rejectSharedObjects(input.loaded.addons(), [], builtin);
@@ -84,42 +84,42 @@ export const installAddons = apiTask(async (input) => {
   return {
     step: 'addons',
     objects: plan?.changes ?? [],
-    when: (whole) => plan?.isInventoryOutdated === true || (hasWork && areObjectsDue(whole)),
+    when: (whole) => plan?.isInventoryOutdated === true || (hasWork && shouldApplyObjects(whole)),
     run: async (context) => {
-      const run = await startAddons(input, context, planned);
-      if (areObjectsDue(context.plan)) await applyAddons(run);
+      const run = await prepareAddonInstall(input, context, planned);
+      if (shouldApplyObjects(context.plan)) await applyAddons(run);
     },
   };
 });
 
 /** Workers need the pod network, and it needs the current API endpoint. Its changes are in the plan of `installAddons`. */
-export const installCilium = apiTask(async (input) => {
+export const installCilium = defineApiTask(async (input) => {
   const planned = input.loaded.cluster.networking.plugin === 'cilium' ? await input.read.addons() : undefined;
   if (!planned) return undefined;
   return {
     step: 'Cilium',
-    when: areObjectsDue,
-    run: async (context) => applyCilium(await startAddons(input, context, planned)),
+    when: shouldApplyObjects,
+    run: async (context) => applyCilium(await prepareAddonInstall(input, context, planned)),
   };
 });
 
 /** Fails if a chart has changed and Helm is missing, after the tasks that do not need it. */
-export const rejectSkippedCharts = apiTask(() => {
-  const run = async ({ change: { skippedCharts: skipped } }: ApiContext) => {
+export const failIfChartsSkipped = defineApiTask(() => {
+  const run = async ({ change: { skippedCharts: skipped } }: ApiTaskContext) => {
     if (!skipped.size) return;
     const message = `helm is not installed, so everything was applied except ${listed([...skipped], 5)}`;
     throw new BootstrapError('failed', message, { hint: INSTALL_HELM });
   };
-  return { when: always, run };
+  return { when: alwaysRun, run };
 });
 
 /** Locks the objects, and brings the inventory up to date. */
-async function startAddons(
-  input: ApiInput,
-  { run: { onEvent, waiting }, signal, results, change, readySeconds: seconds }: ApiContext,
-  { desired, plan }: PlannedAddons,
+async function prepareAddonInstall(
+  input: ApiTaskInput,
+  { run: { onEvent, waiting }, signal, results, change, readySeconds: seconds }: ApiTaskContext,
+  { desired, plan }: AddonsComparison,
 ): Promise<AddonsRun> {
-  const api = await changingApi(input);
+  const api = await lockApiForWrites(input);
   const { inventory, isOutdated } = await currentInventory(api, desired);
   const run: AddonsRun = {
     ...desired,

@@ -12,25 +12,28 @@ import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count, listed, secondsText } from '../../../util/text.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
-import type { ApiContext } from '../context.ts';
-import type { ApiInput } from '../input.ts';
-import { apiTask } from '../task.ts';
+import type { ApiTaskContext } from '../context.ts';
+import type { ApiTaskInput } from '../input.ts';
+import { defineApiTask } from '../task.ts';
 import { readNodes } from './node-marks.ts';
 
 /** When these taints evict a pod: now, after its `tolerationSeconds`, or never. Static pods tolerate all. Pure. */
-export function evictionOf(pod: Pod, taints: readonly NodeTaint[]): 'now' | 'later' | undefined {
+export function predictEviction(pod: Pod, taints: readonly NodeTaint[]): 'now' | 'later' | undefined {
   if (isMirrorPod(pod) || isFinished(pod)) return undefined;
   const used = taints.map((taint) => pod.spec?.tolerations?.find((each) => tolerates(each, taint)));
   if (used.includes(undefined)) return 'now';
   return used.some((each) => each?.tolerationSeconds !== undefined) ? 'later' : undefined;
 }
 
-interface Eviction {
+interface NodeTaintChange {
   readonly marks: NodeMarks;
   readonly taints: readonly NodeTaint[];
 }
 
-async function evictions(input: ApiInput, nodes: ReadonlyMap<string, Node> | undefined): Promise<readonly Eviction[]> {
+async function listNewNoExecuteTaints(
+  input: ApiTaskInput,
+  nodes: ReadonlyMap<string, Node> | undefined,
+): Promise<readonly NodeTaintChange[]> {
   const { ofControlPlane, ofWorkers } = await input.read.marks();
   return [...ofControlPlane, ...ofWorkers.map(({ marks }) => marks)].flatMap((marks) => {
     const node = nodes?.get(marks.node);
@@ -41,18 +44,18 @@ async function evictions(input: ApiInput, nodes: ReadonlyMap<string, Node> | und
   });
 }
 
-const evictedOn = async (api: ReadingApi, { marks, taints }: Eviction, signal: AbortSignal) =>
-  (await listPodsOn(api, marks.node, signal)).flatMap((pod) => evictionOf(pod, taints) ?? []);
+const predictNodeEvictions = async (api: ReadingApi, { marks, taints }: NodeTaintChange, signal: AbortSignal) =>
+  (await listPodsOn(api, marks.node, signal)).flatMap((pod) => predictEviction(pod, taints) ?? []);
 
 /** Adds new NoExecute taints, to one node at a time. The tasks before it have left them out. */
-export const addEvictingTaints = apiTask(async (input) => {
+export const addNoExecuteTaints = defineApiTask(async (input) => {
   const { ofControlPlane, ofWorkers, nodes } = await input.read.marks();
   const all = [...ofControlPlane, ...ofWorkers.map(({ marks }) => marks)];
   if (!all.some(({ always }) => always.taints.some(({ effect }) => effect === 'NoExecute'))) return undefined;
-  const planned = await evictions(input, nodes);
+  const planned = await listNewNoExecuteTaints(input, nodes);
   const { api } = (planned.length > 0 && (await readNodes(input, 0))) || {};
   const warnings = await mapConcurrent(planned, async (each) => {
-    const evicted = api && (await evictedOn(api, each, input.signal).catch(unlessRejected));
+    const evicted = api && (await predictNodeEvictions(api, each, input.signal).catch(unlessRejected));
     const pods = evicted ? count(evicted.length, 'pod') : 'the pods that do not tolerate it';
     return `${each.marks.node}: the new taint ${listed(each.taints.map(taintText))} evicts ${pods}, regardless of PodDisruptionBudgets`;
   });
@@ -61,20 +64,20 @@ export const addEvictingTaints = apiTask(async (input) => {
 
 /** @param planned undefined if the plan was made without the API */
 async function addTaints(
-  input: ApiInput,
-  context: ApiContext,
-  planned: readonly Eviction[] | undefined,
+  input: ApiTaskInput,
+  context: ApiTaskContext,
+  planned: readonly NodeTaintChange[] | undefined,
 ): Promise<void> {
   const { run, signal, results, readySeconds: seconds } = context;
   const { api, nodes } = (await readNodes(input)) ?? {};
   if (!api) return;
-  const taint = async (each: Eviction, permit: Permit) => {
+  const taint = async (each: NodeTaintChange, permit: Permit) => {
     const { node } = each.marks;
     if ((await markNode(api, each.marks, retryFor(60, signal), permit)) !== 'changed') return;
     if (!results.objects.includes(`Node ${node}`)) results.objects.push(`Node ${node}`);
     run.note(`has the taint ${listed(each.taints.map(taintText))} now`, node);
     const look = async () => {
-      const left = (await evictedOn(api, each, signal)).filter((when) => when === 'now').length;
+      const left = (await predictNodeEvictions(api, each, signal)).filter((when) => when === 'now').length;
       return checkResult(left ? [count(left, 'pod')] : []);
     };
     const onPending = ([pods]: readonly string[]) => run.waiting(`${node}: waiting for ${pods} to be evicted`);
@@ -86,10 +89,10 @@ async function addTaints(
       hint: 'run the same command again to go on with the next node',
     });
   };
-  const found = await evictions(input, nodes);
-  const isShown = ({ marks }: Eviction) => planned?.some((each) => each.marks === marks) === true;
-  const isHarmless = async (each: Eviction) => !(await evictedOn(api, each, signal)).length;
-  const due: Eviction[] = [];
+  const found = await listNewNoExecuteTaints(input, nodes);
+  const isShown = ({ marks }: NodeTaintChange) => planned?.some((each) => each.marks === marks) === true;
+  const isHarmless = async (each: NodeTaintChange) => !(await predictNodeEvictions(api, each, signal)).length;
+  const due: NodeTaintChange[] = [];
   for (const each of found)
     if (isShown(each) || (await isHarmless(each))) due.push(each);
     else
@@ -97,7 +100,7 @@ async function addTaints(
         `${each.marks.node} did not get its new taint, which evicts pods`,
         'run `bootstrap apply` again: its plan shows how many',
       );
-  const step = (each: Eviction) => ({ node: each.marks.node, begin: only((permit) => taint(each, permit)) });
+  const step = (each: NodeTaintChange) => ({ node: each.marks.node, begin: only((permit) => taint(each, permit)) });
   const steps = due
     .map(step)
     .map((each) => ({ node: each.node, take: () => disruptNode({ ...run, gate: context.gate }, each) }));

@@ -25,37 +25,37 @@ import {
 import type { TaskContext } from '../context.ts';
 import { updateControlPlane } from '../control-plane/update.ts';
 import type { TaskInput } from '../input.ts';
-import { prePullPodImages } from '../prepare/images.ts';
-import { always, type PlannedTask, phase, type Task } from '../task.ts';
+import { prePullStaticPodImages } from '../prepare/images.ts';
+import { alwaysRun, definePhase, type PlannedTask, type Task } from '../task.ts';
 
 /** Lets the API servers verify the certificates of kubelets, once all nodes have one. */
-export const verifyKubelets: Task = (input) => {
+export const enableKubeletTlsVerification: Task = (input) => {
   const { unverified } = input;
   if (!unverified) return undefined;
   const what =
     'kube-apiserver will restart again to verify kubelet certificates, once all nodes have one from the cluster CA';
   return {
     warnings: [`${what}; nodes without one: ${[...unverified.uncertified.keys()].join(', ')}`],
-    when: always,
+    when: alwaysRun,
     run: async ({ run, plan, results, runMore }) => {
       const due = new Set([...results.revisions.keys(), ...results.approved]);
-      const wait = () => awaitCertified(run, input, due);
-      // without a confirmed change, the next plan shows that kube-apiservers can start to verify them
+      const wait = () => awaitServingCertificates(run, input, due);
+      // if the plan was empty, the user has confirmed nothing, so the next plan enables the verification
       results.uncertified = planChanges(plan)
         ? await run.step('checking the certificates of kubelets', wait)
         : unverified.uncertified;
-      warnOfUncertified(run, results.uncertified);
+      warnOfMissingServingCerts(run, results.uncertified);
       if (!results.uncertified.size)
         await runMore(unverified.later, [
-          phase('prepare', [prePullPodImages]),
-          phase('control-plane', [updateControlPlane]),
+          definePhase('prepare', [prePullStaticPodImages]),
+          definePhase('control-plane', [updateControlPlane]),
         ]);
     },
   };
 };
 
 /** Warns about nodes that prevent the verification of kubelet certificates. */
-export function warnOfUncertified({ warn }: Pick<Run, 'warn'>, uncertified: MissingServingCertificates): void {
+export function warnOfMissingServingCerts({ warn }: Pick<Run, 'warn'>, uncertified: MissingServingCertificates): void {
   const nodes = [...uncertified].map(([node, why]) => `${node}: ${why}`);
   if (!nodes.length) return;
   const what = 'kube-apiserver does not verify kubelet certificates yet, because not all nodes have one';
@@ -63,7 +63,7 @@ export function warnOfUncertified({ warn }: Pick<Run, 'warn'>, uncertified: Miss
 }
 
 /** The serving certificates that kubelets have requested. Workers with `serverTLSBootstrap` do so regardless of the cluster file. */
-export async function awaitedCertificates(
+export async function listPendingKubeletCsrs(
   api: ApiClient,
   cluster: Cluster,
   pki: Pki,
@@ -76,20 +76,20 @@ export async function awaitedCertificates(
 }
 
 /** Approves the serving certificates that kubelets request, without showing them in the plan. */
-export function approveRenewals(input: TaskInput): PlannedTask | undefined {
+export function approveKubeletCsrs(input: TaskInput): PlannedTask | undefined {
   const { cluster } = input.loaded;
   if (!input.connections.controlPlane.length) return undefined;
   return {
     step: 'approving certificates of kubelets',
     when: ({ objects = [] }) => cluster.common.kubelet.serverCertificates || objects.some((each) => each.isApproval),
-    run: (context) => approveCertificates(context, input),
+    run: (context) => approveValidCsrs(context, input),
   };
 }
 
-/** Like `approveRenewals`, and the plan shows the requests that exist already. */
-export const approveKubelets: Task = async (input) => {
+/** Like `approveKubeletCsrs`, and the plan shows the requests that exist already. */
+export const showAndApproveKubeletCsrs: Task = async (input) => {
   const { api, loaded, rendered } = input;
-  const requests = api ? await awaitedCertificates(api, loaded.cluster, rendered.identities) : [];
+  const requests = api ? await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities) : [];
   const objects = requests
     .filter(({ problem }) => problem === undefined)
     .map(
@@ -101,15 +101,15 @@ export const approveKubelets: Task = async (input) => {
         isApproval: true,
       }),
     );
-  return { ...approveRenewals(input), objects };
+  return { ...approveKubeletCsrs(input), objects };
 };
 
 /** Approves valid certificate requests of kubelets and warns about the others. */
-async function approveCertificates({ run, results }: TaskContext, { loaded, connections, rendered }: TaskInput) {
+async function approveValidCsrs({ run, results }: TaskContext, { loaded, connections, rendered }: TaskInput) {
   const { onEvent, signal, warn } = run;
   const api = await anyApi(connections);
   if (!api) return;
-  const requests = await awaitedCertificates(api, loaded.cluster, rendered.identities);
+  const requests = await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities);
   const approved = requests.filter(({ problem }) => problem === undefined);
   for (const request of approved) {
     await approve(api, request, { signal });
@@ -126,10 +126,10 @@ async function approveCertificates({ run, results }: TaskContext, { loaded, conn
 }
 
 /** Timeout in seconds for a kubelet to serve a new certificate. */
-const SHOWN_SECONDS = scaled(30);
+const SERVING_CERT_TIMEOUT_SECONDS = scaled(30);
 
 /** @param due nodes that have just received a certificate, or are about to. @returns nodes without one */
-async function awaitCertified(
+async function awaitServingCertificates(
   { signal, waiting }: Run,
   { connections, rendered }: TaskInput,
   due: ReadonlySet<string>,
@@ -140,6 +140,6 @@ async function awaitCertified(
     const pending = [...left].map(([node, why]) => `${node}: ${why}`);
     return [...left.keys()].every((node) => due.has(node)) ? checkResult(pending) : { kind: 'failed', pending };
   };
-  await waitFor(look, { seconds: SHOWN_SECONDS, signal, onPending: ([first = '']) => waiting(first) });
+  await waitFor(look, { seconds: SERVING_CERT_TIMEOUT_SECONDS, signal, onPending: ([first = '']) => waiting(first) });
   return left;
 }

@@ -14,22 +14,22 @@ import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { isMap, type Json, listAt, sameJson } from '../../../util/json.ts';
 import { groupByKey, listed } from '../../../util/text.ts';
-import type { ApiContext } from '../context.ts';
-import type { ApiInput } from '../input.ts';
-import { deliverObjects } from '../objects/api-objects.ts';
-import { always, apiTask } from '../task.ts';
+import type { ApiTaskContext } from '../context.ts';
+import type { ApiTaskInput } from '../input.ts';
+import { applyAndReportObjects } from '../objects/api-objects.ts';
+import { alwaysRun, defineApiTask } from '../task.ts';
 
-const hasAny = ({ labels, taints }: Marks): boolean => Object.keys(labels).length + taints.length > 0;
+const hasLabelsOrTaints = ({ labels, taints }: Marks): boolean => Object.keys(labels).length + taints.length > 0;
 
 /** The labels and taints of the chosen nodes, and the Nodes as they are during the plan. */
-export async function planMarks(input: ApiInput) {
+export async function planLabelsAndTaints(input: ApiTaskInput) {
   const { loaded, workers = [] } = input;
   const { cluster } = loaded;
   const isChosen = (name: string) =>
     cluster.controlPlaneNodes.length > 0 && (input.access === 'api' || input.chosen.has(name));
   const plans = new Map(workers.map((each) => [each.node.name, each]));
   const chosen = cluster.workers.filter(({ name }) => isChosen(name));
-  const ofControlPlane = nodeMarks(cluster).filter(({ node, always }) => isChosen(node) && hasAny(always));
+  const ofControlPlane = nodeMarks(cluster).filter(({ node, always }) => isChosen(node) && hasLabelsOrTaints(always));
   const { nodes } = ((chosen.length > 0 || ofControlPlane.length > 0) && (await readNodes(input, 0))) || {};
   const ofWorkers = await mapConcurrent(chosen, async (node) => {
     const worker = plans.get(node.name);
@@ -38,11 +38,11 @@ export async function planMarks(input: ApiInput) {
     const isStarting = worker?.plan.kubelet === 'start';
     const registers = nodes ? !nodes.has(own.node) : worker?.plan.currentRevision === undefined;
     const registered =
-      worker && (registers && isStarting ? node.taints : await registeredTaints(worker, nodes?.get(own.node)));
+      worker && (registers && isStarting ? node.taints : await readRegistrationTaints(worker, nodes?.get(own.node)));
     const marks: NodeMarks = {
       ...own,
       registered: registered ?? 'unknown',
-      ...(worker && { previous: removedMarks(worker) }),
+      ...(worker && { previous: findRemovedLabelsAndTaints(worker) }),
     };
     return { marks, isStarting, changes: worker !== undefined && nodeChanges(worker.plan) };
   });
@@ -50,7 +50,10 @@ export async function planMarks(input: ApiInput) {
 }
 
 /** `w1, w2: the taint a:NoExecute was removed …` */
-function removedNotes(all: readonly NodeMarks[], nodes: ReadonlyMap<string, Node> | undefined): readonly string[] {
+function describeSkippedTaints(
+  all: readonly NodeMarks[],
+  nodes: ReadonlyMap<string, Node> | undefined,
+): readonly string[] {
   const nodesByTaint = (kind: 'removed' | 'unknown') => [
     ...groupByKey(
       all.flatMap((marks) => {
@@ -74,12 +77,12 @@ function removedNotes(all: readonly NodeMarks[], nodes: ReadonlyMap<string, Node
  * Sets and removes the labels and taints of workers: a kubelet sets them only when it registers. Those of control-plane nodes are
  * among the API objects; this task only adds their record if it is missing, which plans do not show.
  */
-export const setLabelsAndTaints = apiTask(async (input) => {
+export const setLabelsAndTaints = defineApiTask(async (input) => {
   const { ofWorkers, ofControlPlane, nodes } = await input.read.marks();
   if (!ofWorkers.length && !ofControlPlane.length) return undefined;
 
   // with control-plane nodes, the plan shows that the API is unavailable
-  if (!nodes && !input.controlPlane && ofWorkers.some(({ marks }) => hasAny(marks.always)))
+  if (!nodes && !input.controlPlane && ofWorkers.some(({ marks }) => hasLabelsOrTaints(marks.always)))
     input.warn('the labels and taints of workers were not checked, because the API is unavailable');
   const compare = (marks: NodeMarks) => {
     const node = nodes?.get(marks.node);
@@ -87,20 +90,20 @@ export const setLabelsAndTaints = apiTask(async (input) => {
   };
   const isDue = ({ marks, isStarting, changes }: (typeof ofWorkers)[number]) =>
     compare(marks)?.patch !== undefined ||
-    (isStarting && hasAny(marks.always)) ||
-    (!nodes && changes && [marks.always, marks.previous].some((each) => each && hasAny(each)));
+    (isStarting && hasLabelsOrTaints(marks.always)) ||
+    (!nodes && changes && [marks.always, marks.previous].some((each) => each && hasLabelsOrTaints(each)));
   const due = [
     ...ofWorkers.filter(isDue).map(({ marks }) => marks),
     ...ofControlPlane.filter((marks) => compare(marks)?.patch && !compare(marks)?.change),
   ];
-  const notes = removedNotes([...ofControlPlane, ...ofWorkers.map(({ marks }) => marks)], nodes);
+  const notes = describeSkippedTaints([...ofControlPlane, ...ofWorkers.map(({ marks }) => marks)], nodes);
   if (!due.length) return { notes };
   const objects = ofWorkers.flatMap(({ marks }) => compare(marks)?.change ?? []);
-  return { objects, notes, when: always, run: (context) => setMarks(context, input, due) };
+  return { objects, notes, when: alwaysRun, run: (context) => patchLabelsAndTaints(context, input, due) };
 });
 
 /** The Nodes by name. Undefined if the run uses SSH and the API is unavailable. @param seconds to wait for an API server */
-export async function readNodes(input: ApiInput, seconds?: number) {
+export async function readNodes(input: ApiTaskInput, seconds?: number) {
   const from = async (api: ReadingApi) => {
     const all = await listNodes(api, { signal: input.signal });
     return { api, nodes: new Map(all.map((each) => [nameOf(each), each])) };
@@ -115,7 +118,11 @@ export async function readNodes(input: ApiInput, seconds?: number) {
 }
 
 /** Workers can be set up while the API is unavailable, so a Node that cannot be changed yet causes only a warning. */
-async function setMarks({ run, results }: ApiContext, input: ApiInput, nodes: readonly NodeMarks[]) {
+async function patchLabelsAndTaints(
+  { run, results }: ApiTaskContext,
+  input: ApiTaskInput,
+  nodes: readonly NodeMarks[],
+) {
   const { api } = (await readNodes(input)) ?? {};
   const warn = (names: readonly string[], why: string) =>
     run.warn(`the labels and taints of ${listed(names, 5)} were not set: ${why}`, 'run `bootstrap apply` again later');
@@ -125,22 +132,22 @@ async function setMarks({ run, results }: ApiContext, input: ApiInput, nodes: re
       'the API is unavailable',
     );
   const onWaiting = (names: readonly string[]) => run.waiting(`waiting for ${listed(names, 5)} to register`);
-  const { changed, unregistered } = await deliverObjects(run, api, { objects: [], nodes }, { onWaiting });
+  const { changed, unregistered } = await applyAndReportObjects(run, api, { objects: [], nodes }, { onWaiting });
   results.objects.push(...changed);
   if (unregistered.length) warn(unregistered, 'the kubelet has not registered');
 }
 
-const taintsIn = (config: Buffer) => listAt(readManifest(config), 'registerWithTaints');
+const parseKubeletTaints = (config: Buffer) => listAt(readManifest(config), 'registerWithTaints');
 
 /** For a Node without a record: the taints that the settings of its kubelet have had ever since it has registered, before this run. */
-async function registeredTaints(worker: WorkerPlan, object: Node | undefined): Promise<readonly Taint[]> {
+async function readRegistrationTaints(worker: WorkerPlan, object: Node | undefined): Promise<readonly Taint[]> {
   const { node, contents, plan, facts } = worker;
   // a file that does not change was not read
   const isSame = !plan.changes.some(({ path, rewritten }) => path === KUBELET_CONFIG && rewritten);
   const config = isSame
     ? node.fileSet.files.find(({ path }) => path === KUBELET_CONFIG)?.content
     : contents.get(KUBELET_CONFIG);
-  const taints = (config ? taintsIn(config) : []).filter(isMap);
+  const taints = (config ? parseKubeletTaints(config) : []).filter(isMap);
   if (!taints.length || (object && hasRecord(object))) return [];
   const created = Date.parse(object?.metadata?.creationTimestamp ?? '');
   const earlier = facts.revisions.filter(({ number }) => number < (facts.current ?? 0));
@@ -149,14 +156,14 @@ async function registeredTaints(worker: WorkerPlan, object: Node | undefined): P
   const paths = earlier.flatMap(({ number }) =>
     number >= first ? `${REVISIONS}/${number}/files${KUBELET_CONFIG}` : [],
   );
-  const configs = paths.length ? [...(await node.agent.read(paths)).values()].map(taintsIn) : [];
+  const configs = paths.length ? [...(await node.agent.read(paths)).values()].map(parseKubeletTaints) : [];
   return taints.filter((taint) =>
     configs.every((all) => all.some((each) => sameJson(each, taint))),
   ) as unknown as Taint[];
 }
 
 /** What the plan removes from the kubelet's settings. Older versions of bootstrap, and user-data, leave no record on the Node. */
-function removedMarks({ node: { fileSet }, contents }: WorkerPlan): Marks {
+function findRemovedLabelsAndTaints({ node: { fileSet }, contents }: WorkerPlan): Marks {
   const removed = (path: string, read: (content: Buffer) => readonly Json[]) => {
     const [before, after] = [contents.get(path), fileSet.files.find((file) => file.path === path)?.content];
     if (!before || !after || before.equals(after)) return [];
@@ -166,6 +173,6 @@ function removedMarks({ node: { fileSet }, contents }: WorkerPlan): Marks {
   const labelsIn = (unit: Buffer) => /--node-labels=([^\s"]+)/.exec(unit.toString())?.[1]?.split(',') ?? [];
   return {
     labels: Object.fromEntries(removed(KUBELET_DROP_IN, labelsIn).map((label) => String(label).split('='))),
-    taints: removed(KUBELET_CONFIG, taintsIn).filter(isMap) as unknown as readonly Taint[],
+    taints: removed(KUBELET_CONFIG, parseKubeletTaints).filter(isMap) as unknown as readonly Taint[],
   };
 }

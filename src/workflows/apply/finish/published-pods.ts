@@ -3,32 +3,32 @@ import { describePodChanges, planServeFolder, servedData, serveFolder } from '..
 import { BootstrapError } from '../../../util/errors.ts';
 import { count, textsByName } from '../../../util/text.ts';
 import type { TaskInput } from '../input.ts';
-import { always, type PlannedTask, type Task } from '../task.ts';
+import { alwaysRun, type PlannedTask, type Task } from '../task.ts';
 
 /** Publishes static pods for the kubelets that poll `bootstrap serve`. */
-export const publishPods: Task = (found) => publish(found, found.chosen);
+export const publishStaticPods: Task = (found) => planPodPublishing(found, found.chosen);
 
 /** Only renews the certificate of `bootstrap serve`. */
-export const renewServerCertificate: Task = (found) => publish(found, new Set());
+export const renewServerCertificate: Task = (found) => planPodPublishing(found, new Set());
 
-/** Like `publishPods`, but does not create the folder. */
-export const publishPodsIntoVolume: Task = (input) => {
+/** Like `publishStaticPods`, but does not create the folder. */
+export const publishPodsToExistingDir: Task = (input) => {
   const { space, loaded } = input;
   const root = serveFolder(input);
-  if (!loaded.cluster.serve || existsSync(root)) return publish(input, input.chosen);
+  if (!loaded.cluster.serve || existsSync(root)) return planPodPublishing(input, input.chosen);
   const hint = 'mount the directory from which `bootstrap serve` serves static pods there';
   throw new BootstrapError('refused', `--frozen: ${space.show(root)} does not exist`, { hint });
 };
 
 /** @param chosen nodes whose pods may change */
-function publish(input: TaskInput, chosen: ReadonlySet<string>): PlannedTask {
+function planPodPublishing(input: TaskInput, chosen: ReadonlySet<string>): PlannedTask {
   const { changes, warnings, publish: write } = planServeFolder(input, chosen);
   const rows = changes.map(
     (change) => [`${describePodChanges(change)}, when the kubelet next loads its URL`, change.node] as const,
   );
   return {
     // the certificate of the server may have changed
-    when: always,
+    when: alwaysRun,
     warnings,
     ...(changes.length && {
       part: {

@@ -24,7 +24,7 @@ import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
-interface Removal {
+interface NodeRemovalOptions {
   /** Nodes that were just removed from the cluster file, with their SSH settings. */
   readonly removed: readonly ClusterNode[];
   /** Their machines are reset afterwards. */
@@ -32,8 +32,8 @@ interface Removal {
 }
 
 /** Removes nodes that are no longer in the cluster file: drains them, removes their etcd members, deletes their Node objects. */
-export const removalTask =
-  (removal: Removal): Task =>
+export const createNodeRemovalTask =
+  (removal: NodeRemovalOptions): Task =>
   async (input) => {
     const { api, controlPlane, loaded, chosen, rendered } = input;
     const isWhole = allNodes(loaded.cluster).every(({ name }) => chosen.has(name));
@@ -41,18 +41,18 @@ export const removalTask =
     if (!names.length && !controlPlane?.members.leaving.length) return undefined;
     return {
       step: 'removing nodes from the cluster',
-      ...(names.length && { part: removalPart(names) }),
+      ...(names.length && { part: describeNodeRemovals(names) }),
       run: (context) => removeNodes(context, { ...input, ...removal }, names),
     };
   };
 
-export const deleteRemovedNodes = removalTask({ removed: [], willReset: false });
+export const deleteRemovedNodes = createNodeRemovalTask({ removed: [], willReset: false });
 
-const REMOVAL = 'which is not in the cluster file: its pods are evicted, and its Node object is deleted';
+const NODE_REMOVAL_TEXT = 'which is not in the cluster file: its pods are evicted, and its Node object is deleted';
 
-export const removalPart = (nodes: readonly string[]): PlanPart => ({
+export const describeNodeRemovals = (nodes: readonly string[]): PlanPart => ({
   label: 'removes',
-  rows: nodes.map((node) => `${node}, ${REMOVAL}`),
+  rows: nodes.map((node) => `${node}, ${NODE_REMOVAL_TEXT}`),
   summary: nodes.map((node) => `${node} is removed from the cluster`),
   done: `${nodes.join(', ')} ${nodes.length === 1 ? 'is' : 'are'} removed from the cluster`,
   data: { departs: nodes },
@@ -68,7 +68,11 @@ export async function listRemovedNodes(
   return [...former].filter((name) => nodes.includes(name.toLowerCase())).sort();
 }
 
-async function removeNodes(context: TaskContext, input: TaskInput & Removal, nodes: readonly string[]): Promise<void> {
+async function removeNodes(
+  context: TaskContext,
+  input: TaskInput & NodeRemovalOptions,
+  nodes: readonly string[],
+): Promise<void> {
   const { run, times } = context;
   const { connections, controlPlane, force = false, loaded, willReset } = input;
   const { signal } = run;
@@ -92,19 +96,23 @@ async function removeNodes(context: TaskContext, input: TaskInput & Removal, nod
     await removeNodeObject(api, node, signal);
     run.note('was drained, and its Node object was deleted', node);
     if (!willReset)
-      run.warn(...cleanupWarning(node, object, loaded.cluster.loadBalancer.type === 'haproxy-keepalived'));
+      run.warn(
+        ...buildCleanupWarning(node, object, {
+          hasKeepalived: loaded.cluster.loadBalancer.type === 'haproxy-keepalived',
+        }),
+      );
   }
 }
 
 /** Removes an etcd member, after the API server that uses it has left service. A machine that cannot be reached does not prevent that. */
 async function removeMember(
   context: TaskContext,
-  input: TaskInput & Removal,
+  input: TaskInput & NodeRemovalOptions,
   member: EtcdMemberView,
   permit: Permit,
 ): Promise<void> {
   const { run } = context;
-  const node = member.healthy ? machineOf(input, member) : undefined;
+  const node = member.healthy ? findEtcdMemberNode(input, member) : undefined;
   if (!node) return removeEtcdMember(context, member);
   const { name } = node;
   const cluster = { ...input.loaded.cluster, nodes: [], workers: [node] };
@@ -112,7 +120,7 @@ async function removeMember(
   await withTransports(run, wanted, async (transports, unreachable) => {
     const transport = unreachable.has(name) ? undefined : transports.get(name);
     const agent = transport && openAgent(transport, { packageDir: input.space.packageDir, signal: run.signal });
-    if (!agent || !(await runsMember(agent, member))) {
+    if (!agent || !(await isEtcdMemberHost(agent, member))) {
       const what = `${name} cannot be reached at ${node.ssh.host}, so requests to its API server fail until load balancers notice that it has no etcd`;
       run.warn(what, '`bootstrap nodes remove` connects with the SSH settings of the removed node');
       return removeEtcdMember(context, member);
@@ -129,7 +137,10 @@ async function removeMember(
 }
 
 /** If the settings of a removed node are no longer known, it is reached like the first node, at the address of its member. */
-function machineOf({ removed, loaded }: TaskInput & Removal, { name, peerUrls: [url = ''] }: EtcdMemberView) {
+function findEtcdMemberNode(
+  { removed, loaded }: TaskInput & NodeRemovalOptions,
+  { name, peerUrls: [url = ''] }: EtcdMemberView,
+) {
   const [first] = loaded.cluster.controlPlaneNodes;
   const host = parseEtcdUrl(url)?.host;
   const isIts = (node: ClusterNode) => node.name === name || node.addresses.some((address) => address === host);
@@ -137,7 +148,7 @@ function machineOf({ removed, loaded }: TaskInput & Removal, { name, peerUrls: [
   return removed.find(isIts) ?? { ...first, name, transport: 'ssh' as const, ssh: { ...first.ssh, host } };
 }
 
-async function runsMember(agent: NodeAgent, { peerUrls }: EtcdMemberView): Promise<boolean> {
+async function isEtcdMemberHost(agent: NodeAgent, { peerUrls }: EtcdMemberView): Promise<boolean> {
   const files = await agent.read([ETCD_MANIFEST]).catch(() => undefined);
   const process = processOf(String(files?.get(ETCD_MANIFEST) ?? ''), 'etcd');
   const own = typeof process === 'string' ? undefined : etcdSetting(process, 'initial-advertise-peer-urls');
@@ -163,10 +174,10 @@ export function drainAndReport(
 }
 
 /** A warning about what a removed machine may still do, and how to reset it. @param object its Node, if the API had one */
-export function cleanupWarning(
+export function buildCleanupWarning(
   node: string,
   object: Node | undefined,
-  hasKeepalived: boolean,
+  { hasKeepalived }: { hasKeepalived: boolean },
 ): readonly [what: string, hint: string] {
   const [address] = nodeAddresses(object, 'InternalIP');
   const mayTake = hasKeepalived && CONTROL_PLANE_LABEL in (object?.metadata?.labels ?? {});

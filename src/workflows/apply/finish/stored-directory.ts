@@ -14,32 +14,32 @@ import { log } from '../../../util/log.ts';
 import { holdsKey } from '../../../util/secret.ts';
 import { packFiles, unpackFiles } from '../../../util/tar.ts';
 import { CLUSTER_FILE, isOwn, ownFiles } from '../../backup/directory-files.ts';
-import { always, type Task } from '../task.ts';
+import { alwaysRun, type Task } from '../task.ts';
 
 /** A Secret, because the cluster file can contain passwords. */
-const OBJECT = { apiVersion: 'v1', kind: 'Secret', namespace: 'kube-system', name: 'bootstrap-directory' } as const;
-const PATH: ApiPath<ConfigMap> = objectPath(OBJECT);
-const KEY = 'directory.tar.gz';
+const SECRET_REF = { apiVersion: 'v1', kind: 'Secret', namespace: 'kube-system', name: 'bootstrap-directory' } as const;
+const SECRET_PATH: ApiPath<ConfigMap> = objectPath(SECRET_REF);
+const SECRET_DATA_KEY = 'directory.tar.gz';
 
 /** Maximum size of a Secret (pkg/apis/core: MaxSecretSize). */
-const MOST_BYTES = 1024 * 1024;
+const MAX_SECRET_BYTES = 1024 * 1024;
 
 /** Stores the user's files of the cluster directory in the API, from which `init --from-cluster` restores them. */
-export const storeDirectoryInApi: Task = ({ space, loaded: { cluster }, connections }) => {
+export const storeDirectoryInSecret: Task = ({ space, loaded: { cluster }, connections }) => {
   if (!cluster.controlPlaneNodes.length) return undefined;
   const run = async () => {
-    const files = ownFiles(space, cluster, MOST_BYTES);
+    const files = ownFiles(space, cluster, MAX_SECRET_BYTES);
     const all = gzipSync(await packFiles(files));
-    const packed = all.length < MOST_BYTES ? all : gzipSync(await packFiles(files.slice(0, 1)));
-    const { apiVersion, kind, ...metadata } = OBJECT;
-    const object = { apiVersion, kind, metadata, data: { [KEY]: packed.toString('base64') } };
-    const store = (api: ApiClient) => api.apply(PATH, object, 'bootstrap-directory');
+    const packed = all.length < MAX_SECRET_BYTES ? all : gzipSync(await packFiles(files.slice(0, 1)));
+    const { apiVersion, kind, ...metadata } = SECRET_REF;
+    const object = { apiVersion, kind, metadata, data: { [SECRET_DATA_KEY]: packed.toString('base64') } };
+    const store = (api: ApiClient) => api.apply(SECRET_PATH, object, 'bootstrap-directory');
     // the error of the API could quote the content
     await firstAnswer(apisOf(connections), store).catch(() =>
       log('info', 'the cluster file was not stored in the API'),
     );
   };
-  return { when: always, run };
+  return { when: alwaysRun, run };
 };
 
 /**
@@ -49,12 +49,14 @@ export const storeDirectoryInApi: Task = ({ space, loaded: { cluster }, connecti
 export async function restoreFiles(
   api: Pick<ApiClient, 'get'>,
   { dir, show }: Pick<Workspace, 'dir' | 'show'>,
-  dryRun: boolean,
+  { dryRun }: { dryRun: boolean },
 ): Promise<{ readonly text: string | undefined; readonly written: readonly string[] }> {
-  const stored = (await api.get(PATH))?.data?.[KEY] ?? '';
+  const stored = (await api.get(SECRET_PATH))?.data?.[SECRET_DATA_KEY] ?? '';
   if (!stored) return { text: undefined, written: [] };
   const written: string[] = [];
-  const files = await unpackFiles(gunzipSync(Buffer.from(stored, 'base64'), { maxOutputLength: 64 * MOST_BYTES }));
+  const files = await unpackFiles(
+    gunzipSync(Buffer.from(stored, 'base64'), { maxOutputLength: 64 * MAX_SECRET_BYTES }),
+  );
   for (const [name, content] of files) {
     const path = join(dir, name);
     if (!isOwn(name) || pathBelow(dir, path) === undefined || existsSync(path)) continue;

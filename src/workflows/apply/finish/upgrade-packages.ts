@@ -14,9 +14,9 @@ import { controlPlaneChecks } from '../../../rollout/control-plane/steps.ts';
 import { type Action, disruptNode, NotReady, runAction, type StepActions } from '../../../rollout/disrupt-node.ts';
 import { uncordonNode } from '../../../rollout/drain.ts';
 import { lastLogLines } from '../../../rollout/failure-logs.ts';
-import { type NodeChecks, type NodeTests, SETTLE_MS, testAction } from '../../../rollout/step.ts';
+import { buildTestAction, MIN_READY_MS, type NodeChecks, type NodeTests } from '../../../rollout/step.ts';
 import { takeSteps } from '../../../rollout/take-steps.ts';
-import { workerChecks } from '../../../rollout/workers/check-pods.ts';
+import { createWorkerChecks } from '../../../rollout/workers/check-pods.ts';
 import { atOnce } from '../../../rollout/workers/plan.ts';
 import { BootstrapError, errorTextOn } from '../../../util/errors.ts';
 import { anyTimedOut, pendingLine } from '../../../util/failed-check.ts';
@@ -26,7 +26,7 @@ import { scaled } from '../../../util/timeouts.ts';
 import { checkResult } from '../../../util/wait.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
-import type { PackageChange, ProgramChange } from '../prepare/package-changes.ts';
+import type { PackageChange, PackageVersionChange } from '../prepare/package-changes.ts';
 import { planPackageTests } from '../verify/test-plan.ts';
 import { createNodeTests } from '../verify/tests.ts';
 import { drainAndReport } from './removed-nodes.ts';
@@ -44,10 +44,10 @@ export async function upgradePackages(
   const fleet = { controlPlane: all.controlPlane, nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name) };
   // with the flags that their etcd members were started with
   const connections = { ...all, ...(controlPlane && { controlPlane: controlPlane.controlPlane }) };
-  const held = await heldBack(await readyApi(connections), changes);
+  const held = await findBlockedKubeletUpgrades(await readyApi(connections), changes);
   for (const [node, why] of held) run.warn(`the kubelet of ${node} is not upgraded: ${why}`);
   const readLease = (name: string) => readKubeletLease([...connections.nodeClients.values()], name);
-  const onWorker = { settleMs: SETTLE_MS, isPlaced: false, wasActive: true, readLease };
+  const onWorker = { settleMs: MIN_READY_MS, isPlaced: false, wasActive: true, readLease };
   const ready = changes.filter(({ node }) => !held.has(node));
   const tests = createNodeTests(context.change, planPackageTests(ready));
   const steps = ready.map((change) => {
@@ -56,13 +56,13 @@ export async function upgradePackages(
     const node = asStarted ?? change.machine;
     const checks = isOwn
       ? controlPlaneChecks(context.observer, node, { heartbeat: true })
-      : workerChecks(node, onWorker);
+      : createWorkerChecks(node, onWorker);
     const upgrade = { node, change, checks, tests, force, seconds: times.readySeconds, connections };
     // a kubelet of another minor version restarts all static pods, because their hashes change.
     // containerd is replaced below running containers, and a transfer of etcd's leadership can drop a write
     const stopsEtcd = change.programs.some(({ program }) => program === 'kubelet');
     const role = isOwn ? { ...fleet, context, stopsEtcd } : undefined;
-    const begin = async (permit: Permit) => packageChange(run, { ...upgrade, permit });
+    const begin = async (permit: Permit) => buildUpgradeActions(run, { ...upgrade, permit });
     const work = () => disruptNode(context, { node: node.name, controlPlane: role, begin });
     return {
       isOwn,
@@ -81,7 +81,7 @@ export async function upgradePackages(
 }
 
 /** A kubelet must not be newer than any kube-apiserver. @returns the nodes that must wait, with the reason */
-export async function heldBack(
+export async function findBlockedKubeletUpgrades(
   api: ApiClient,
   changes: readonly PackageChange[],
 ): Promise<ReadonlyMap<string, string>> {
@@ -114,11 +114,12 @@ interface NodeUpgrade {
 }
 
 /** Drains the node if necessary, installs one program after the other, and uncordons it. */
-function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
+function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
   const { node, change, connections, seconds, force, permit } = upgrade;
   const { name, packages } = node;
   const uncordon = async () => uncordonNode(await readyApi(connections), name, new AbortController().signal);
-  const versionOf = async ({ program, to }: ProgramChange) => (await packages?.installed())?.versions[program] ?? to;
+  const versionOf = async ({ program, to }: PackageVersionChange) =>
+    (await packages?.installed())?.versions[program] ?? to;
   const draining: Action = {
     run: async () => {
       await drainAndReport(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
@@ -127,13 +128,13 @@ function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
     isReady: async () => checkResult([]),
     seconds,
   };
-  let installing: ProgramChange | undefined;
+  let installing: PackageVersionChange | undefined;
   let began = 0;
   const holdErrors: string[] = [];
   const installs = change.programs.map((each): Action => {
     const { program, from, to } = each;
     return {
-      ...programAction(upgrade, each),
+      ...buildReadinessAction(upgrade, each),
       run: async () => {
         [installing, began] = [each, performance.now()];
         run.waiting(`${name}: installing ${program} ${to}`);
@@ -152,7 +153,7 @@ function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
     if (!installing) return new BootstrapError('failed', `${name} does not become healthy: ${message}`, { timedOut });
     const what = `${name} does not become healthy with ${installing.program} ${await versionOf(installing)}: ${message}`;
     const logs = await lastLogLines(node, pending);
-    const rollback = await rollBackProgram(run, upgrade, installing);
+    const rollback = await rollBackPackage(run, upgrade, installing);
     const text = [what, logs, rollback.text, ...holdErrors].filter(Boolean).join('\n');
     return new BootstrapError('failed', text, { timedOut: timedOut || rollback.timedOut });
   };
@@ -160,9 +161,9 @@ function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
     // without a program, an earlier run was interrupted before the node was healthy
     actions: [
       ...(change.drains ? [draining] : []),
-      ...(installs.length ? installs : [programAction(upgrade)]).flatMap((action) => [
+      ...(installs.length ? installs : [buildReadinessAction(upgrade)]).flatMap((action) => [
         action,
-        testAction(upgrade.tests, node),
+        buildTestAction(upgrade.tests, node),
       ]),
     ],
     commit: async () => {
@@ -182,13 +183,17 @@ function packageChange(run: Run, upgrade: NodeUpgrade): StepActions {
 }
 
 /** The checks around a change of a program. */
-function programAction(
+function buildReadinessAction(
   { node: { agent, fileSet }, checks, seconds, permit }: NodeUpgrade,
-  change?: ProgramChange,
+  change?: PackageVersionChange,
 ): Action {
   const isOwn = (path: string) => fileSet.files.some((file) => file.path === path);
   return {
-    without: { agent, permit, manifests: change && replacesPods(change) ? COMPONENT_MANIFESTS.filter(isOwn) : [] },
+    without: {
+      agent,
+      permit,
+      manifests: change && willRecreateStaticPods(change) ? COMPONENT_MANIFESTS.filter(isOwn) : [],
+    },
     before: () => checks.begin({ stops: [], changed: [], heartbeat: change?.program === 'kubelet' }),
     isReady: checks.isReady,
     watch: checks.watch,
@@ -201,19 +206,19 @@ function programAction(
  * pods while the old ones still use their ports. With equal versions, an earlier run has installed the package, but the old kubelet
  * still runs.
  */
-const replacesPods = ({ program, from, to }: ProgramChange): boolean =>
+const willRecreateStaticPods = ({ program, from, to }: PackageVersionChange): boolean =>
   program === 'kubelet' && (from === to || releaseOf(from)?.minor !== releaseOf(to)?.minor);
 
 /** Timeout in seconds for a node to become healthy with its previous version. */
-const ROLLBACK_SECONDS = scaled(120);
+const ROLLBACK_TIMEOUT_SECONDS = scaled(120);
 
 /** Reinstalls the previous version, even if the user has interrupted the run. @returns the result as text, and whether something timed out */
-async function rollBackProgram({ onEvent }: Run, upgrade: NodeUpgrade, change: ProgramChange) {
+async function rollBackPackage({ onEvent }: Run, upgrade: NodeUpgrade, change: PackageVersionChange) {
   const { program, from } = change;
   const { name, packages } = upgrade.node;
   const run = async () => packages && upgrade.permit.use(packages).back(program);
   try {
-    const action = { ...programAction(upgrade, change), run, seconds: ROLLBACK_SECONDS };
+    const action = { ...buildReadinessAction(upgrade, change), run, seconds: ROLLBACK_TIMEOUT_SECONDS };
     const left = await runAction({ onEvent, signal: new AbortController().signal }, name, action);
     upgrade.tests.onRolledBack();
     const state = left.length ? `but the node is not healthy: ${pendingLine(left)}` : 'and the node is healthy';

@@ -20,18 +20,18 @@ import { nodeChanges } from '../../../rollout/plan/has-changes.ts';
 import type { ObjectChange, Plan } from '../../../rollout/plan/types.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { objectsOf } from '../../desired/objects.ts';
-import { holdUntested } from '../change.ts';
-import type { ApiContext } from '../context.ts';
-import type { ApiInput } from '../input.ts';
-import { always, apiTask, type PlannedTask, type Task } from '../task.ts';
+import { pauseUntestedDaemonSet } from '../change.ts';
+import type { ApiTaskContext } from '../context.ts';
+import type { ApiTaskInput } from '../input.ts';
+import { alwaysRun, defineApiTask, type PlannedTask, type Task } from '../task.ts';
 import { schedulePodNetworkCheck } from '../verify/pod-network.ts';
 
-export function buildDesiredObjects({ access, controlPlane, loaded, rendered }: ApiInput) {
+export function buildDesiredObjects({ access, controlPlane, loaded, rendered }: ApiTaskInput) {
   return access !== 'ssh' || controlPlane ? objectsOf(loaded, rendered) : undefined;
 }
 
 /** Undefined without an API server that responds. */
-export async function compareObjects(input: ApiInput) {
+export async function compareObjects(input: ApiTaskInput) {
   const desired = input.read.desiredObjects();
   const options = {
     ...(input.access === 'read-only' && { onHidden: input.onHidden }),
@@ -43,32 +43,32 @@ export async function compareObjects(input: ApiInput) {
 
 /**
  * Locks the API objects before they are compared, so that no other run changes them between the plan and the end of this one. If the API
- * accepts no writes, which may be what this run repairs, `changingApi` locks them later.
+ * accepts no writes, which may be what this run repairs, `lockApiForWrites` locks them later.
  */
-export const lockObjects = apiTask(async (input) => {
+export const lockObjects = defineApiTask(async (input) => {
   if (input.access === 'read-only' || !input.api || !input.read.desiredObjects()) return undefined;
   await input.objectLock?.hold(input.api, 0).catch(ignoreProbeError);
   return undefined;
 });
 
 /** The API for changes of objects, with their lock. @throws BootstrapError `locked`; `unreachable` */
-export async function changingApi(input: ApiInput): Promise<LockedApi> {
+export async function lockApiForWrites(input: ApiTaskInput): Promise<LockedApi> {
   if (input.access === 'read-only' || !input.objectLock) throw new Error('a plan changes API objects');
   return lockedApi(input.objectLock, input.access === 'ssh' ? await readyApi(input.connections) : input.api);
 }
 
 /** Not if nothing differs, or if no API server responds and no control-plane node changes. */
-export const areObjectsDue = ({ objects, nodes }: Plan): boolean =>
+export const shouldApplyObjects = ({ objects, nodes }: Plan): boolean =>
   objects ? objects.length > 0 : nodes.some(nodeChanges);
 
-/** Everything that the cluster needs in the API. The plan includes the changes of `markControlPlaneNodes` and of CoreDNS. */
-export const applyApiObjects = apiTask(async (input) => {
+/** Everything that the cluster needs in the API. The plan includes the changes of `labelAndTaintControlPlane` and of CoreDNS. */
+export const applyApiObjects = defineApiTask(async (input) => {
   const desired = input.read.desiredObjects();
   return desired && planObjects(input, { ...desired, nodes: [] }, (await input.read.objectDiff())?.changes);
 });
 
 /** Waits until the control-plane nodes have registered, and sets their labels and taints. */
-export const markControlPlaneNodes = apiTask(async (input) => {
+export const labelAndTaintControlPlane = defineApiTask(async (input) => {
   const [desired, diff] = [input.read.desiredObjects(), await input.read.objectDiff()];
   if (!desired) return undefined;
   const off = (input.controlPlane?.nodes ?? []).filter(
@@ -78,8 +78,8 @@ export const markControlPlaneNodes = apiTask(async (input) => {
     !diff?.unregistered.includes(node) || !off.some((each) => each.node.name === node);
   return {
     step: 'labels of the control-plane nodes',
-    when: input.access === 'api' && diff?.unregistered.length ? always : areObjectsDue,
-    run: (context) => deliver(context, input, { objects: [], nodes: desired.nodes.filter(willRegister) }),
+    when: input.access === 'api' && diff?.unregistered.length ? alwaysRun : shouldApplyObjects,
+    run: (context) => applyObjectsWithLock(context, input, { objects: [], nodes: desired.nodes.filter(willRegister) }),
   };
 });
 
@@ -92,29 +92,32 @@ export const applyTrustObjects: Task = async (input) => {
 };
 
 function planObjects(
-  input: ApiInput,
+  input: ApiTaskInput,
   desired: ClusterObjects,
   changes?: readonly ObjectChange[],
-): PlannedTask<ApiContext> {
+): PlannedTask<ApiTaskContext> {
   const objects = desired.objects.filter((each) => !isCoreDns(each));
-  const run = async (context: ApiContext) => {
+  const run = async (context: ApiTaskContext) => {
     const isNew = await isNewCluster(input);
     // the mark is stored in this object. It is set before the others exist, so that it outlasts a failure of any later step
     const first = objects.filter((each) => isNew && objectPath(each) === GENERATIONS_PATH);
     if (isNew) {
-      await deliver(context, input, { objects: first, nodes: [] });
-      await schedulePodNetworkCheck(await changingApi(input), retryFor(scaled(60), context.signal));
+      await applyObjectsWithLock(context, input, { objects: first, nodes: [] });
+      await schedulePodNetworkCheck(await lockApiForWrites(input), retryFor(scaled(60), context.signal));
     }
-    await deliver(context, input, { ...desired, objects: objects.filter((each) => !first.includes(each)) });
+    await applyObjectsWithLock(context, input, {
+      ...desired,
+      objects: objects.filter((each) => !first.includes(each)),
+    });
   };
-  return { step: 'API objects', objects: changes ?? 'unknown', when: areObjectsDue, run };
+  return { step: 'API objects', objects: changes ?? 'unknown', when: shouldApplyObjects, run };
 }
 
 /** Every cluster has it, including those of kubeadm. */
 export const CLUSTER_INFO_PATH = PATHS.configMaps.named('kube-public', 'cluster-info');
 
 /** Whether this is the first `apply` over SSH, or the first one has ended before it created the API objects. */
-async function isNewCluster(input: ApiInput): Promise<boolean> {
+async function isNewCluster(input: ApiTaskInput): Promise<boolean> {
   if (input.access !== 'ssh') return false;
   const { controlPlane, connections } = input;
   if (controlPlane?.plan.mode === 'first-boot') return true;
@@ -126,21 +129,33 @@ async function isNewCluster(input: ApiInput): Promise<boolean> {
 export const isCoreDns = ({ kind, name }: Pick<ClusterObject, 'kind' | 'name'>): boolean =>
   (kind === 'Deployment' || kind === 'ConfigMap') && name === 'coredns';
 
-export const delivery = (input: ApiInput, objects: readonly ClusterObject[]): PlannedTask<ApiContext> => ({
-  when: areObjectsDue,
-  run: (context) => deliver(context, input, { objects, nodes: [] }),
+export const createApplyObjectsTask = (
+  input: ApiTaskInput,
+  objects: readonly ClusterObject[],
+): PlannedTask<ApiTaskContext> => ({
+  when: shouldApplyObjects,
+  run: (context) => applyObjectsWithLock(context, input, { objects, nodes: [] }),
 });
 
-async function deliver({ run, results, registration, change }: ApiContext, input: ApiInput, given: ClusterObjects) {
-  const desired = { ...given, objects: given.objects.map((object) => holdUntested(change, object)) };
-  const { changed, unregistered } = await deliverObjects(run, await changingApi(input), desired, registration);
+async function applyObjectsWithLock(
+  { run, results, registration, change }: ApiTaskContext,
+  input: ApiTaskInput,
+  given: ClusterObjects,
+) {
+  const desired = { ...given, objects: given.objects.map((object) => pauseUntestedDaemonSet(change, object)) };
+  const { changed, unregistered } = await applyAndReportObjects(
+    run,
+    await lockApiForWrites(input),
+    desired,
+    registration,
+  );
   results.objects.push(...changed);
   if (!unregistered.length) return;
   if (!registration) throw notRegistered(unregistered, REGISTER_SECONDS);
   registration.onTimeout(unregistered);
 }
 
-export async function deliverObjects(
+export async function applyAndReportObjects(
   { onEvent, signal }: Pick<Run, 'onEvent' | 'signal'>,
   api: ObjectApi,
   desired: ClusterObjects,

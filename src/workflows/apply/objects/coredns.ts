@@ -6,31 +6,31 @@ import { objectName, objectPath } from '../../../render/cluster/object.ts';
 import type { Pending } from '../../../util/failed-check.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
-import type { ApiContext } from '../context.ts';
-import type { ApiInput } from '../input.ts';
-import { apiTask } from '../task.ts';
-import { changingApi, delivery, isCoreDns } from './api-objects.ts';
+import type { ApiTaskContext } from '../context.ts';
+import type { ApiTaskInput } from '../input.ts';
+import { defineApiTask } from '../task.ts';
+import { createApplyObjectsTask, isCoreDns, lockApiForWrites } from './api-objects.ts';
 
 /** Seconds after which CoreDNS is created or updated anyway. */
-const NETWORK_SECONDS = scaled(60);
+const NETWORK_TIMEOUT_SECONDS = scaled(60);
 
-const PROXY = 'DaemonSet kube-system/kube-proxy';
+const KUBE_PROXY_OBJECT_NAME = 'DaemonSet kube-system/kube-proxy';
 
-const listObjects = (input: ApiInput) => input.read.desiredObjects()?.objects.filter(isCoreDns) ?? [];
+const listCoreDnsObjects = (input: ApiTaskInput) => input.read.desiredObjects()?.objects.filter(isCoreDns) ?? [];
 
-const findDeployment = (input: ApiInput) => listObjects(input).find(({ kind }) => kind === 'Deployment');
+const findDeployment = (input: ApiTaskInput) => listCoreDnsObjects(input).find(({ kind }) => kind === 'Deployment');
 
 /**
  * Creates a missing CoreDNS when kube-proxy and flannel work. Without kube-proxy, its first connection to the API would hang for 30 s.
  * Without flannel, its pods would get no network, and the kubelet would try again only after 10 s or more.
  */
-export const createCoreDns = apiTask((input) => {
+export const createCoreDns = defineApiTask((input) => {
   const deployment = findDeployment(input);
   if (!deployment) return undefined;
-  const planned = delivery(input, listObjects(input));
-  const run = async (context: ApiContext) => {
+  const planned = createApplyObjectsTask(input, listCoreDnsObjects(input));
+  const run = async (context: ApiTaskContext) => {
     const retry = retryFor(scaled(60), context.signal);
-    if (await readObject(await changingApi(input), objectPath(deployment), objectName(deployment), retry)) return;
+    if (await readObject(await lockApiForWrites(input), objectPath(deployment), objectName(deployment), retry)) return;
     await context.run.step('waiting for the network that CoreDNS needs', () => awaitNetworkPods(input, context));
     await planned.run?.(context);
   };
@@ -38,10 +38,10 @@ export const createCoreDns = apiTask((input) => {
 });
 
 /** @returns the pods that are still starting after the timeout */
-export async function awaitNetworkPods(input: ApiInput, { run, signal, readySeconds }: ApiContext) {
-  const request = { cluster: input.loaded.cluster, api: await changingApi(input), signal };
+export async function awaitNetworkPods(input: ApiTaskInput, { run, signal, readySeconds }: ApiTaskContext) {
+  const request = { cluster: input.loaded.cluster, api: await lockApiForWrites(input), signal };
   return waitFor<Pending>(() => startingNetworkPods(request).then(checkResult).catch(pendingIfSilent), {
-    seconds: Math.min(NETWORK_SECONDS, readySeconds),
+    seconds: Math.min(NETWORK_TIMEOUT_SECONDS, readySeconds),
     signal,
     pauseMs: 500,
     watch: watchObjects(request.api, [PROXY_PODS, FLANNEL_PODS]),
@@ -54,26 +54,26 @@ export async function awaitNetworkPods(input: ApiInput, { run, signal, readySeco
  * After the workers: new CoreDNS pods get the name servers of the kubelet that starts them. Also after the rollout of kube-proxy: while that
  * restarts on a node, the node's rules still lead to the old CoreDNS pods.
  */
-export const updateCoreDns = apiTask(async (input) => {
+export const updateCoreDns = defineApiTask(async (input) => {
   const deployment = findDeployment(input);
   if (!deployment) return undefined;
-  const planned = delivery(input, listObjects(input));
+  const planned = createApplyObjectsTask(input, listCoreDnsObjects(input));
   const changes = (await input.read.objectDiff())?.changes ?? [];
   const restarts = (name: string) =>
     changes.some(({ object, fields }) => object === name && fields.some((field) => field.startsWith('spec.template')));
-  if (!restarts(objectName(deployment)) || !restarts(PROXY)) return planned;
-  const run = async (context: ApiContext) => {
+  if (!restarts(objectName(deployment)) || !restarts(KUBE_PROXY_OBJECT_NAME)) return planned;
+  const run = async (context: ApiTaskContext) => {
     await context.run.step('waiting for the rollout of kube-proxy', () => awaitProxyRollout(input, context));
     await planned.run?.(context);
   };
   return { ...planned, run };
 });
 
-async function awaitProxyRollout(input: ApiInput, { run, signal, readySeconds }: ApiContext): Promise<void> {
-  const api = await changingApi(input);
+async function awaitProxyRollout(input: ApiTaskInput, { run, signal, readySeconds }: ApiTaskContext): Promise<void> {
+  const api = await lockApiForWrites(input);
   const look = async () => rolloutOf('DaemonSet', await api.get(PROXY_DAEMON_SET, { signal }));
   await waitFor<Pending>(() => look().catch(pendingIfSilent), {
-    seconds: Math.min(NETWORK_SECONDS, readySeconds),
+    seconds: Math.min(NETWORK_TIMEOUT_SECONDS, readySeconds),
     signal,
     pauseMs: 500,
     onPending: ([first]) => run.waiting(`CoreDNS waits for kube-proxy: ${first}`),

@@ -7,10 +7,10 @@ import { apiPlace } from '../../../render/view/common.ts';
 import type { ObjectChange } from '../../../rollout/plan/types.ts';
 import { pause } from '../../../util/concurrency.ts';
 import { scaled } from '../../../util/timeouts.ts';
-import { apiTask, type Task } from '../task.ts';
+import { defineApiTask, type Task } from '../task.ts';
 
 /** Timeout in seconds for a control-plane node to take over the virtual IP address. */
-const ADDRESS_SECONDS = scaled(60);
+const VIP_TIMEOUT_SECONDS = scaled(60);
 
 /** Checks the new endpoint before clients are configured to use it. */
 export const checkNewEndpoint: Task = ({ endpoints, loaded: { cluster }, rendered, connections, signal }) =>
@@ -18,7 +18,7 @@ export const checkNewEndpoint: Task = ({ endpoints, loaded: { cluster }, rendere
     ? {
         step: 'connecting to the new endpoint',
         run: () => {
-          const seconds = holdsAddress(cluster) ? ADDRESS_SECONDS : undefined;
+          const seconds = holdsAddress(cluster) ? VIP_TIMEOUT_SECONDS : undefined;
           const { nodeClients } = connections;
           return rejectUnreachableEndpoint(apiPlace(cluster), nodeClients, rendered.identities, signal, seconds);
         },
@@ -26,10 +26,10 @@ export const checkNewEndpoint: Task = ({ endpoints, loaded: { cluster }, rendere
     : undefined;
 
 /** Milliseconds for a control-plane node to take over the virtual IP address after kube-vip has got its permissions. */
-const HOLD_MS = 15_000;
+const VIP_TAKEOVER_DELAY_MS = 15_000;
 
 /** Like `checkNewEndpoint` without SSH: checks it from this machine. */
-export const checkNewEndpointFromHere = apiTask(async (input) => {
+export const checkNewEndpointLocally = defineApiTask(async (input) => {
   if (input.access !== 'api') return undefined;
   const { cluster } = input.loaded;
   const isMoving = ({ kind, object, fields }: ObjectChange) =>
@@ -41,14 +41,14 @@ export const checkNewEndpointFromHere = apiTask(async (input) => {
         fields.some((field) => field.includes('kubeconfig.conf'))));
   if (!(await input.read.objectDiff())?.changes.some(isMoving)) return undefined;
   const run = async () => {
-    if (hasKubeVip(cluster)) await pause(HOLD_MS, input.signal);
+    if (hasKubeVip(cluster)) await pause(VIP_TAKEOVER_DELAY_MS, input.signal);
     await rejectUnknownEndpoint(cluster, input.signal);
   };
   return { step: 'connecting to the new endpoint', run };
 });
 
 /** Waits until a control-plane node holds the virtual IP address: kube-vip needs its API objects first, keepalived a few seconds. */
-export const awaitSharedAddress: Task = ({ loaded: { cluster }, rendered, connections, signal }) =>
+export const awaitVirtualIp: Task = ({ loaded: { cluster }, rendered, connections, signal }) =>
   holdsAddress(cluster)
     ? {
         step: 'waiting for the address of the API',
@@ -56,7 +56,7 @@ export const awaitSharedAddress: Task = ({ loaded: { cluster }, rendered, connec
           if (!results.objects.length) return;
           const { nodeClients } = connections;
           const place = apiPlace(cluster);
-          const [why] = await endpointFailure(place, nodeClients, rendered.identities, signal, ADDRESS_SECONDS);
+          const [why] = await endpointFailure(place, nodeClients, rendered.identities, signal, VIP_TIMEOUT_SECONDS);
           if (why === undefined) return;
           run.warn(
             `the API does not respond at ${formatHostPort(place)} yet: ${why}`,

@@ -7,14 +7,16 @@ import { kubeVipRights } from '../../../render/kube-vip.ts';
 import { deletionOf } from '../../../rollout/objects/diff-objects.ts';
 import type { ObjectChange } from '../../../rollout/plan/types.ts';
 import { scaled } from '../../../util/timeouts.ts';
-import type { ApiContext } from '../context.ts';
-import { apiTask, type Task } from '../task.ts';
-import { changingApi, delivery } from './api-objects.ts';
+import type { ApiTaskContext } from '../context.ts';
+import { defineApiTask, type Task } from '../task.ts';
+import { createApplyObjectsTask, lockApiForWrites } from './api-objects.ts';
 
 /** kube-vip needs these objects before it can take the address of the API. */
-export const applyKubeVipObjects = apiTask((input) => {
+export const applyKubeVipObjects = defineApiTask((input) => {
   const desired = hasKubeVip(input.loaded.cluster) ? input.read.desiredObjects() : undefined;
-  return desired && { step: 'API objects for kube-vip', ...delivery(input, kubeVipRights(desired.objects)) };
+  return (
+    desired && { step: 'API objects for kube-vip', ...createApplyObjectsTask(input, kubeVipRights(desired.objects)) }
+  );
 });
 
 /**
@@ -25,11 +27,11 @@ export const allowKubeVipServices: Task = (input) => {
   const all =
     input.api && input.loaded.cluster.loadBalancer.services ? input.read.desiredObjects()?.objects : undefined;
   const objects = all?.filter(({ kind, name }) => name.includes('kube-vip') && kind !== 'RoleBinding');
-  return objects && delivery(input, objects);
+  return objects && createApplyObjectsTask(input, objects);
 };
 
 /** Removes the permissions of kube-vip when the cluster no longer uses it. */
-export const removeKubeVipObjects = apiTask(async (input) => {
+export const removeKubeVipObjects = defineApiTask(async (input) => {
   const {
     api,
     loaded: { cluster },
@@ -37,39 +39,39 @@ export const removeKubeVipObjects = apiTask(async (input) => {
   } = input;
   // nodes that are not updated may still need them
   if (!api || hasKubeVip(cluster) || !cluster.controlPlaneNodes.every(({ name }) => chosen.has(name))) return undefined;
-  const objects = await formerRights(api);
+  const objects = await planRoleBindingDeletion(api);
   if (!objects.length) return undefined;
-  const run = async ({ results, signal }: ApiContext) => {
+  const run = async ({ results, signal }: ApiTaskContext) => {
     const retry = retryFor(scaled(60), signal);
-    results.objects.push(...(await removeFormerRights(await changingApi(input), objects, retry)));
+    results.objects.push(...(await deleteKubeVipRoleBinding(await lockApiForWrites(input), objects, retry)));
   };
   return { objects, run };
 });
 
-const BINDING_REF = { kind: 'RoleBinding', namespace: 'kube-system', name: 'kube-vip' };
+const ROLE_BINDING_REF = { kind: 'RoleBinding', namespace: 'kube-system', name: 'kube-vip' };
 
-const PATH = PATHS.roleBindings.named(BINDING_REF.namespace, BINDING_REF.name);
+const ROLE_BINDING_PATH = PATHS.roleBindings.named(ROLE_BINDING_REF.namespace, ROLE_BINDING_REF.name);
 
-const BINDING = objectName(BINDING_REF);
+const ROLE_BINDING_NAME = objectName(ROLE_BINDING_REF);
 
 /**
  * If kube-vip no longer holds the virtual IP address, its permission must be removed. Otherwise a machine that was offline would
  * start its old kube-vip and take over the address.
  */
-export async function formerRights(api: ObjectApi): Promise<readonly ObjectChange[]> {
-  const binding = await readObject(api, PATH, BINDING, retryFor(10));
+export async function planRoleBindingDeletion(api: ObjectApi): Promise<readonly ObjectChange[]> {
+  const binding = await readObject(api, ROLE_BINDING_PATH, ROLE_BINDING_NAME, retryFor(10));
   // other installers create their own kube-vip objects
   const isOurs = binding?.subjects?.some(({ name }) => name?.startsWith(KUBE_VIP_USERS));
-  return isOurs ? [deletionOf(BINDING_REF)] : [];
+  return isOurs ? [deletionOf(ROLE_BINDING_REF)] : [];
 }
 
 /** Deletes the RoleBinding if the plan says so. @returns what was deleted */
-export async function removeFormerRights(
+export async function deleteKubeVipRoleBinding(
   api: ObjectApi,
   planned: readonly ObjectChange[],
   retry: RetryOptions,
 ): Promise<readonly string[]> {
-  if (!planned.some(({ kind, object }) => kind === 'delete' && object === BINDING)) return [];
-  await deleteObject(api, PATH, BINDING, retry);
-  return [BINDING];
+  if (!planned.some(({ kind, object }) => kind === 'delete' && object === ROLE_BINDING_NAME)) return [];
+  await deleteObject(api, ROLE_BINDING_PATH, ROLE_BINDING_NAME, retry);
+  return [ROLE_BINDING_NAME];
 }

@@ -1,23 +1,23 @@
 import { installCilium } from '../finish/addons.ts';
-import { phase } from '../task.ts';
-import { applyApiObjects, markControlPlaneNodes } from './api-objects.ts';
+import { definePhase } from '../task.ts';
+import { applyApiObjects, labelAndTaintControlPlane } from './api-objects.ts';
 import { createCoreDns } from './coredns.ts';
-import { awaitSharedAddress, checkNewEndpoint } from './endpoints.ts';
+import { awaitVirtualIp, checkNewEndpoint } from './endpoints.ts';
 import { applyKubeVipObjects, removeKubeVipObjects } from './kube-vip.ts';
-import { repairRestoredTrust } from './restored-trust.ts';
-import { recordWorkloads, testFirstNetworkPods } from './workloads/tasks.ts';
+import { restartPodsWithOldCa } from './restored-trust.ts';
+import { saveWorkloadsForRollback, testNetworkCanaryPods } from './workloads/tasks.ts';
 /** Applies the API objects that nodes and pods need. */
-export const updateObjects = phase('objects', [
+export const OBJECTS_PHASE = definePhase('objects', [
   applyKubeVipObjects,
-  repairRestoredTrust,
+  restartPodsWithOldCa,
   checkNewEndpoint,
-  recordWorkloads,
+  saveWorkloadsForRollback,
   applyApiObjects,
-  testFirstNetworkPods,
+  testNetworkCanaryPods,
   // before a missing node is awaited
   createCoreDns,
-  markControlPlaneNodes,
+  labelAndTaintControlPlane,
   removeKubeVipObjects,
-  awaitSharedAddress,
+  awaitVirtualIp,
   installCilium,
 ]);

@@ -17,7 +17,7 @@ import { CLUSTER_INFO_PATH } from './api-objects.ts';
  * After the restore of a snapshot from before a CA rotation, pods can start with the old kube-root-ca.crt before it is replaced, and
  * most never read it again. This runs before cluster-info is updated, which is how it knows.
  */
-export const repairRestoredTrust: Task = async (input) => {
+export const restartPodsWithOldCa: Task = async (input) => {
   const { api, changing, rendered, connections } = input;
   if (
     !api ||
@@ -51,7 +51,7 @@ export const repairRestoredTrust: Task = async (input) => {
 };
 
 /** Pods read the CA only at startup, and reject the API servers once it has expired. After the workers, whose kubelets must work again. */
-export const restartAfterExpiredCa: Task = (input) => {
+export const restartPodsAfterCaExpiry: Task = (input) => {
   if (!input.changing.some(({ node }) => input.surveyed.get(node.name)?.expired.authorities?.includes('kubernetes')))
     return undefined;
   const run = async ({ run }: TaskContext) => {

@@ -14,13 +14,13 @@ import { changesRuntime, IS_DENIED, startingImages } from '../../../rollout/runt
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { bytesInWords, count, textsByName } from '../../../util/text.ts';
-import type { ChangingNode, TaskInput } from '../input.ts';
+import type { NodeToUpdate, TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
-import { lacksKubeletOrRuntime } from './package-changes.ts';
+import { isKubeletOrRuntimeMissing } from './package-changes.ts';
 
 /** The machines that run no pods yet. */
-async function listIdleMachines({ newMachines, read }: TaskInput): Promise<ReadonlySet<string>> {
-  const incomplete = (await read.packages())?.changes.filter(lacksKubeletOrRuntime) ?? [];
+async function listMachinesWithoutPods({ newMachines, read }: TaskInput): Promise<ReadonlySet<string>> {
+  const incomplete = (await read.packages())?.changes.filter(isKubeletOrRuntimeMissing) ?? [];
   return new Set([...newMachines, ...incomplete.map(({ node }) => node)]);
 }
 
@@ -28,12 +28,12 @@ async function listIdleMachines({ newMachines, read }: TaskInput): Promise<Reado
 export const prePullImages: Task = async (input) => {
   const { cluster, context } = input.loaded;
   const addons = await addonsOnNodes(input.loaded);
-  const isNew = await listIdleMachines(input);
+  const isNew = await listMachinesWithoutPods(input);
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
   const needed = imagesByNode(usedImages(cluster, context, addons), bundle);
   // without Helm, any image of the bundle may belong to a chart, and must stay pinned
   const unknown = addons.some((each) => 'lacksHelm' in each) ? [...(bundle?.images.keys() ?? [])] : [];
-  return planImages(input, needed, isNew, bundle, (node) => [...new Set([...needed(node), ...unknown])]);
+  return planImagePulls(input, needed, isNew, bundle, (node) => [...new Set([...needed(node), ...unknown])]);
 };
 
 /**
@@ -43,19 +43,19 @@ export const prePullImages: Task = async (input) => {
 export const pullNetworkImages: Task = async (input) => {
   const { changing } = input;
   const { cluster, context } = input.loaded;
-  const isNew = await listIdleMachines(input);
+  const isNew = await listMachinesWithoutPods(input);
   const machines = changing.filter(({ node }) => isNew.has(node.name));
   if (!machines.length || !hasApi(cluster)) return undefined;
   const objects = workloads(cluster, context);
   const isControlPlane = (name: string) => cluster.controlPlaneNodes.some((each) => each.name === name);
-  const pull = ({ node: { name, agent, node } }: ChangingNode) => {
+  const pull = ({ node: { name, agent, node } }: NodeToUpdate) => {
     // a new cluster starts its Deployments before the workers have joined
     const own = objects.filter(({ kind }) => kind === 'DaemonSet' || isControlPlane(name));
     const images = [...new Set(own.flatMap(({ data }) => imagesIn(data)))];
     return images.length ? agent.pull(images, node.kubelet.criSocket).catch(() => undefined) : undefined;
   };
   // these pull after their files are installed: containerd may need its new settings, and the control plane should start first
-  const isLater = (each: ChangingNode) => changesRuntime(each) || isControlPlane(each.node.name);
+  const isLater = (each: NodeToUpdate) => changesRuntime(each) || isControlPlane(each.node.name);
   const later = new Map(machines.filter(isLater).map((each) => [each.node.name, each]));
   const now = machines.filter((each) => !isLater(each));
   return {
@@ -70,13 +70,13 @@ export const pullNetworkImages: Task = async (input) => {
 };
 
 /** For changes that keep the manifests of the nodes, whose images may differ from those of the cluster file. */
-export const prePullPodImages: Task = (input) => {
+export const prePullStaticPodImages: Task = (input) => {
   const byNode = new Map(input.changing.map((each) => [each.node.name, startingImages(each).map(fullImageName)]));
-  return planImages(input, (node) => byNode.get(node) ?? [], new Set(), undefined);
+  return planImagePulls(input, (node) => byNode.get(node) ?? [], new Set(), undefined);
 };
 
 /** @param isNew machines that run no pods yet. @param pinned images that the kubelet must not delete */
-async function planImages(
+async function planImagePulls(
   { changing, machines, loaded }: TaskInput,
   needed: (node: string) => readonly string[],
   isNew: ReadonlySet<string>,
@@ -93,7 +93,7 @@ async function planImages(
   return {
     step: 'pulling images',
     obstacles: looks.flatMap(({ node, look: { problem } }) =>
-      problem === undefined || isNew.has(node.name) ? [] : [silentRuntime(node, problem)],
+      problem === undefined || isNew.has(node.name) ? [] : [describeUnresponsiveRuntime(node, problem)],
     ),
     warnings: findingLines(looks.flatMap(({ node, look }) => unavailableImages(node.name, look, bundle))),
     ...(copies.length && {
@@ -130,7 +130,7 @@ export async function ensureImages(run: Run, cluster: Cluster, node: ManagedNode
   await copyImages(run, bundle, { node, look, copied }, () => []);
   const { missing, problem } = await node.agent.pull(images, criSocket);
   const [first] = [...missing].map(([image, why]) => `${node.name}: ${image} is missing and cannot be pulled: ${why}`);
-  if (first ?? problem) throw new BootstrapError('refused', first ?? silentRuntime(node, problem ?? ''));
+  if (first ?? problem) throw new BootstrapError('refused', first ?? describeUnresponsiveRuntime(node, problem ?? ''));
 }
 
 /** Copies images to a node and imports them. */
@@ -158,7 +158,7 @@ async function copyImages(
  * @throws BootstrapError `refused` with each image that cannot be pulled, and each container runtime that does not respond
  */
 export async function pullImages(
-  machines: readonly Pick<ChangingNode, 'node' | 'plan'>[],
+  machines: readonly Pick<NodeToUpdate, 'node' | 'plan'>[],
   warn: (text: string) => void,
 ): Promise<void> {
   const problems = machines.map(async (machine): Promise<readonly { text: string; image?: string }[]> => {
@@ -166,7 +166,7 @@ export async function pullImages(
     const images = startingImages(machine);
     if (!images.length) return [];
     const { missing, problem } = await agent.pull(images, node.kubelet.criSocket);
-    if (problem !== undefined) return [{ text: silentRuntime(machine.node, problem) }];
+    if (problem !== undefined) return [{ text: describeUnresponsiveRuntime(machine.node, problem) }];
     return [...missing].flatMap(([image, why]) => {
       const text = `${name}: ${image} is missing and cannot be pulled: ${why}`;
       if (!IS_DENIED.test(why)) return [{ text, image }];
@@ -185,5 +185,5 @@ export async function pullImages(
   throw new BootstrapError('refused', ['pods could not start, so nothing was changed', ...lines].join('\n'), { hint });
 }
 
-const silentRuntime = ({ name, node }: ManagedNode, problem: string): string =>
+const describeUnresponsiveRuntime = ({ name, node }: ManagedNode, problem: string): string =>
   `${name}: the container runtime does not respond at ${node.kubelet.criSocket}: ${problem}`;

@@ -36,33 +36,35 @@ export async function comparePackages({ read, machines, signal, loaded: { cluste
         );
       return [];
     }
-    const programs = programChanges(cluster, settings, machine, installed, files.length > 0);
+    const programs = listVersionChanges(cluster, settings, machine, installed, { isBundled: files.length > 0 });
     const isCordoned = cordoned.has(node.toLowerCase());
     if (!programs.length && !isCordoned) return [];
     const runtime = programs.find(({ program }) => program === 'containerd')?.to ?? installed.versions.containerd;
     if (programs.some(({ program, to }) => program === 'containerd' && to === installed.revertedContainerd))
       reverted.add(node);
     if (usesContainerd(machine.node)) runtimes.set(node, runtime);
-    return [{ node, machine, programs, drains: settings.drain && programs.some(isOtherMinor), isCordoned, files }];
+    return [
+      { node, machine, programs, drains: settings.drain && programs.some(isKubeletMinorChange), isCordoned, files },
+    ];
   });
   const obstacles = machines.flatMap(({ name }) => lacking.get(name) ?? []);
   return { changes: all.flat(), settings, obstacles, runtimes, reverted, unheld, api };
 }
 
 /** The nodes that have rolled back the change of containerd that is planned for them. */
-export const revertedRuntimes = async (input: TaskInput): Promise<readonly string[]> => {
+export const listContainerdRollbackNodes = async (input: TaskInput): Promise<readonly string[]> => {
   const { reverted } = (await input.read.packages()) ?? {};
   return input.machines.map(({ name }) => name).filter((name) => reverted?.has(name));
 };
 
 /** A version change of a program on a machine. */
-export type ProgramChange = ReturnType<typeof programChanges>[number];
+export type PackageVersionChange = ReturnType<typeof listVersionChanges>[number];
 
 /** Changes of the kubelet and container runtime on a node (spec.packages). */
 export interface PackageChange {
   readonly node: string;
   readonly machine: ManagedNode;
-  readonly programs: readonly ProgramChange[];
+  readonly programs: readonly PackageVersionChange[];
   /** Its pods are evicted before the change. */
   readonly drains: boolean;
   /** An interrupted run has left the node cordoned: it is uncordoned at the end. */
@@ -72,21 +74,22 @@ export interface PackageChange {
 }
 
 /** Whether the machine lacks one of the two programs. It runs no pods, so it can be changed first and without risk. */
-export const lacksKubeletOrRuntime = ({ programs }: PackageChange): boolean => programs.some(({ from }) => from === '');
+export const isKubeletOrRuntimeMissing = ({ programs }: PackageChange): boolean =>
+  programs.some(({ from }) => from === '');
 
-function programChanges(
+function listVersionChanges(
   cluster: Pick<Cluster, 'version' | 'upgradedFrom'>,
   settings: PackageSettings,
   machine: ManagedNode,
   installed: InstalledPrograms,
-  isBundled: boolean,
+  { isBundled }: { isBundled: boolean },
 ) {
   const { versions, stale } = installed;
   const { kubelet, containerd } = versions;
-  const wanted = wantedKubelet(cluster, kubelet);
+  const wanted = chooseKubeletVersion(cluster, kubelet);
   // `from`: '' if it is not installed; `to`: '' = the node chooses; both without `v`
   return [
-    ...(usesContainerd(machine.node) && needsContainerd(cluster, settings, installed, isBundled)
+    ...(usesContainerd(machine.node) && shouldInstallContainerd(cluster, settings, installed, { isBundled })
       ? [{ program: 'containerd' as const, from: containerd, to: settings.containerdVersion }]
       : []),
     ...(wanted !== kubelet || stale.has('kubelet') ? [{ program: 'kubelet' as const, from: kubelet, to: wanted }] : []),
@@ -94,11 +97,11 @@ function programChanges(
 }
 
 /** Whether containerd must be installed or replaced. @param isBundled its package comes from a bundle, which has only one version */
-export function needsContainerd(
+export function shouldInstallContainerd(
   { version }: Pick<Cluster, 'version'>,
   { containerd: origin, containerdVersion: wanted }: PackageSettings,
   { versions: { containerd: now, kubelet }, containerdPackage }: InstalledPrograms,
-  isBundled: boolean,
+  { isBundled }: { isBundled: boolean },
 ): boolean {
   // the package version may be more detailed than the program's
   if (!now || (!isVersion(now, wanted) && !isVersion(wanted, now))) return true;
@@ -116,7 +119,7 @@ export function needsContainerd(
  * While a downgrade to the previous minor version is possible, kubelets keep that version or their current one: Kubernetes does
  * not support kubelets that are newer than a kube-apiserver.
  */
-export function wantedKubelet(
+export function chooseKubeletVersion(
   { version, upgradedFrom }: Pick<Cluster, 'version' | 'upgradedFrom'>,
   now: string,
 ): string {
@@ -128,7 +131,7 @@ export function wantedKubelet(
 }
 
 /** Kubernetes supports a minor upgrade of the kubelet only on drained nodes. */
-function isOtherMinor({ program, from, to }: ProgramChange): boolean {
+function isKubeletMinorChange({ program, from, to }: PackageVersionChange): boolean {
   const [before, after] = [releaseOf(from), releaseOf(to)];
   return program === 'kubelet' && before !== undefined && after !== undefined && minorText(before) !== minorText(after);
 }

@@ -10,31 +10,31 @@ import { drainObstacles } from '../../../rollout/drain.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { bytesInWords, count, groupByKey, listed, textsByName } from '../../../util/text.ts';
-import { heldBack, upgradePackages } from '../finish/upgrade-packages.ts';
+import { findBlockedKubeletUpgrades, upgradePackages } from '../finish/upgrade-packages.ts';
 import type { TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
-import { lacksKubeletOrRuntime, type PackageChange } from './package-changes.ts';
+import { isKubeletOrRuntimeMissing, type PackageChange } from './package-changes.ts';
 
 /** Downloads kubelets and container runtimes (spec.packages), and installs them on machines that lack one of the two. */
 export const installNewPackages: Task = (input) => planDownloads(input, () => true);
 
 /** Like `installNewPackages`, but only for machines that lack one of the two. */
-export const installMissingPackages: Task = (input) => planDownloads(input, lacksKubeletOrRuntime);
+export const installMissingPackages: Task = (input) => planDownloads(input, isKubeletOrRuntimeMissing);
 
 /** Upgrades the packages that `installNewPackages` has downloaded. */
 export const upgradeInstalledPackages: Task = async (input) => {
-  const changes = (await input.read.packages())?.changes.filter((change) => !lacksKubeletOrRuntime(change));
+  const changes = (await input.read.packages())?.changes.filter((change) => !isKubeletOrRuntimeMissing(change));
   if (!changes?.length) return undefined;
   return {
     step: 'kubelets and container runtimes',
     run: async (context) => {
       await upgradePackages(context, input, changes);
-      await deleteCopies(changes);
+      await deleteCopiedPackages(changes);
     },
   };
 };
 
-const deleteCopies = (changes: readonly PackageChange[]) =>
+const deleteCopiedPackages = (changes: readonly PackageChange[]) =>
   mapConcurrent(changes, async ({ machine, files }) => files.length && machine.packages?.clear());
 
 async function planDownloads(
@@ -65,16 +65,16 @@ async function planDownloads(
     ],
     warnings: [
       ...drained.flatMap(({ node, held }) => held.map((what) => `${node} ${why}, and just now ${what}`)),
-      ...containerdWarnings(
+      ...listContainerdWarnings(
         cluster,
         changes.map(({ node }) => [node, runtimes.get(node) ?? '']),
       ),
-      ...moveWarnings(changes, expected),
+      ...checkContainerdUpgradePaths(changes, expected),
     ],
     step: 'kubelets and container runtimes',
     part: {
       label: 'packages',
-      rows: textsByName(changes.map((change) => [changeText(change, expected(change)), change.node])),
+      rows: textsByName(changes.map((change) => [describePackageChange(change, expected(change)), change.node])),
       summary: [`packages on ${count(changes.length, 'node')}`],
       done: `packages installed on ${changes.map(({ node }) => node).join(', ')}`,
       data: {
@@ -84,18 +84,18 @@ async function planDownloads(
     run: async ({ run }) => {
       await preparePackages(run, input, settings, changes);
       // the plan could not know which version the repositories of these machines have
-      const unknown = changes.filter((change) => lacksKubeletOrRuntime(change) && runtimes.get(change.node) === '');
+      const unknown = changes.filter((change) => isKubeletOrRuntimeMissing(change) && runtimes.get(change.node) === '');
       const versions = await mapConcurrent(unknown, async ({ node, machine }) => {
         const installed = await machine.packages?.installed();
         return [node, installed?.versions.containerd ?? ''] as const;
       });
-      for (const warning of containerdWarnings(cluster, versions)) run.warn(warning);
+      for (const warning of listContainerdWarnings(cluster, versions)) run.warn(warning);
     },
   };
 }
 
 /** A warning for each containerd version that does not support the cluster's Kubernetes version, with its nodes. */
-export function containerdWarnings(
+export function listContainerdWarnings(
   cluster: Pick<Cluster, 'version' | 'bundle'>,
   versions: readonly (readonly [node: string, version: string])[],
 ): readonly string[] {
@@ -106,7 +106,10 @@ export function containerdWarnings(
 }
 
 /** @param chosen the version of containerd that a node gets if the cluster file sets none */
-function moveWarnings(changes: readonly PackageChange[], chosen: (change: PackageChange) => string): readonly string[] {
+function checkContainerdUpgradePaths(
+  changes: readonly PackageChange[],
+  chosen: (change: PackageChange) => string,
+): readonly string[] {
   const found = changes.flatMap((change) => {
     const { from = '', to = '' } = change.programs.find(({ program }) => program === 'containerd') ?? {};
     const why = unsupportedMove(from, to || chosen(change));
@@ -116,7 +119,7 @@ function moveWarnings(changes: readonly PackageChange[], chosen: (change: Packag
 }
 
 /** `kubelet 1.35.6 → 1.36.6, after draining`. */
-function changeText({ programs, drains, isCordoned }: PackageChange, containerd: string): string {
+function describePackageChange({ programs, drains, isCordoned }: PackageChange, containerd: string): string {
   const each = programs.map(({ program, from, to }) => {
     if (!from) return `${program}${to && ` ${to}`} installed`;
     return from === to
@@ -137,10 +140,10 @@ async function preparePackages(
   packages: PackageSettings,
   changes: readonly PackageChange[],
 ): Promise<void> {
-  const bare = changes.filter(lacksKubeletOrRuntime);
+  const bare = changes.filter(isKubeletOrRuntimeMissing);
   // if control-plane nodes change too, they are upgraded first
   if (bare.length && !connections.controlPlane.length) {
-    const [held] = await heldBack(await readyApi(connections), bare);
+    const [held] = await findBlockedKubeletUpgrades(await readyApi(connections), bare);
     if (held)
       throw new BootstrapError('refused', `${held[0]}: ${held[1]}`, { hint: 'first `bootstrap apply` without --node' });
   }
@@ -168,7 +171,7 @@ async function preparePackages(
         'to choose a version, set spec.packages.containerd.version',
       );
   const moved = changes.filter(({ node }) => others.has(node));
-  for (const warning of moveWarnings(moved, ({ node }) => others.get(node) ?? '')) run.warn(warning);
+  for (const warning of checkContainerdUpgradePaths(moved, ({ node }) => others.get(node) ?? '')) run.warn(warning);
 
   // the control-plane nodes are already locked
   const hosts = bare.map(({ machine }) => machine).filter((machine) => !connections.controlPlane.includes(machine));
@@ -182,5 +185,5 @@ async function preparePackages(
       run.note(`has ${programs.map(({ program }) => program).join(' and ')} now`, node.name);
     }),
   );
-  await deleteCopies(bare);
+  await deleteCopiedPackages(bare);
 }

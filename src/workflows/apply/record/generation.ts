@@ -1,5 +1,5 @@
 import { isUpToDate } from '../../../health/generations.ts';
-import { always, type Task } from '../task.ts';
+import { alwaysRun, type Task } from '../task.ts';
 
 /** Records the cluster's generation on the control-plane nodes: afterwards, older copies of the cluster directory are rejected. */
 export const recordGeneration: Task = ({ connections, rendered: { trust }, generations: { records } }) => {
@@ -9,7 +9,7 @@ export const recordGeneration: Task = ({ connections, rendered: { trust }, gener
   });
   return {
     step: 'recording the generation on the nodes',
-    when: always,
+    when: alwaysRun,
     run: () => Promise.all(behind.map(({ agent }) => agent.claim(trust.generations))),
   };
 };

@@ -9,16 +9,16 @@ import { pause } from '../../../util/concurrency.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
-import { registering } from './follow-ups.ts';
+import { listNodesToReregister } from './follow-ups.ts';
 
 /** The events with which a kubelet reports that its Node was cordoned or uncordoned. */
 const CORDON_EVENTS: Readonly<Record<string, boolean>> = { NodeNotSchedulable: true, NodeSchedulable: false };
 
 /** Milliseconds for which the history counts: an uncordon with kubectl is not in it. */
-const HISTORY_MS = 24 * 3600_000;
+const MAX_HISTORY_AGE_MS = 24 * 3600_000;
 
 /** Seconds for a kubelet that has just restarted to register. */
-const REGISTER_SECONDS = 10;
+const REGISTER_TIMEOUT_SECONDS = 10;
 
 /** Whether the last thing that is known of a Node is that it was cordoned. Events expire after an hour. Pure. */
 export function wasCordoned(
@@ -27,7 +27,7 @@ export function wasCordoned(
   history: readonly HistoryEntry[],
   now: number,
 ): boolean {
-  const recent = history.filter(({ begun }) => now - Date.parse(begun) < HISTORY_MS);
+  const recent = history.filter(({ begun }) => now - Date.parse(begun) < MAX_HISTORY_AGE_MS);
   const known = [
     ...events.map(({ reason = '', lastTimestamp = '' }) => ({ at: lastTimestamp, is: CORDON_EVENTS[reason] })),
     ...recent.map(({ begun, cordoned }) => ({ at: begun, is: cordoned?.[node.toLowerCase()] })),
@@ -35,7 +35,7 @@ export function wasCordoned(
   return known.toSorted((a, b) => Date.parse(a.at) - Date.parse(b.at)).at(-1)?.is === true;
 }
 
-async function readCordoned(api: ApiClient, nodes: readonly string[]): Promise<readonly string[]> {
+async function findPreviouslyCordonedNodes(api: ApiClient, nodes: readonly string[]): Promise<readonly string[]> {
   const history = historyIn(await api.get(GENERATIONS_PATH).catch(unlessRejected));
   const found = nodes.map(async (node) => {
     const query = { fieldSelector: `involvedObject.kind=Node,involvedObject.name=${node.toLowerCase()}` };
@@ -46,7 +46,7 @@ async function readCordoned(api: ApiClient, nodes: readonly string[]): Promise<r
 }
 
 /** Cordons these Nodes as soon as they exist. */
-function watchFor({ connections }: TaskInput, { run }: TaskContext, nodes: readonly string[]) {
+function cordonOnRegistration({ connections }: TaskInput, { run }: TaskContext, nodes: readonly string[]) {
   const left = new Set(nodes);
   const ended = new AbortController();
   const tryAll = async () => {
@@ -64,7 +64,7 @@ function watchFor({ connections }: TaskInput, { run }: TaskContext, nodes: reado
     // after an interruption, no request is possible
     await Promise.race([
       loop,
-      pause(REGISTER_SECONDS * 1000, AbortSignal.any([run.signal, ended.signal])).catch(() => {}),
+      pause(REGISTER_TIMEOUT_SECONDS * 1000, AbortSignal.any([run.signal, ended.signal])).catch(() => {}),
     ]);
     ended.abort();
     await loop;
@@ -78,10 +78,10 @@ function watchFor({ connections }: TaskInput, { run }: TaskContext, nodes: reado
 }
 
 /** A Node that registers again is schedulable. Its kubelet may start in any later task, so this runs in the background. */
-export const keepCordons: Task = async (input) => {
-  const missing = await registering(input);
+export const restoreCordons: Task = async (input) => {
+  const missing = await listNodesToReregister(input);
   const api = missing.length ? await anyApi(input.connections) : undefined;
-  const nodes = api ? await readCordoned(api, missing) : [];
+  const nodes = api ? await findPreviouslyCordonedNodes(api, missing) : [];
   let stop = async () => {};
   if (!nodes.length) return undefined;
   return {
@@ -90,7 +90,7 @@ export const keepCordons: Task = async (input) => {
         `${node} was cordoned, and is cordoned again when it registers; \`bootstrap nodes uncordon ${node}\` undoes that`,
     ),
     run: async (context) => {
-      stop = watchFor(input, context, nodes);
+      stop = cordonOnRegistration(input, context, nodes);
     },
     cleanUp: () => stop(),
   };

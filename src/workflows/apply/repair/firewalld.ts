@@ -6,7 +6,7 @@ import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
 /** The machines whose firewalld lacks rules for this cluster (spec.packages.openFirewalld). */
-export async function findClosedFirewalls({ machines, loaded: { cluster } }: TaskInput) {
+export async function findMissingFirewallRules({ machines, loaded: { cluster } }: TaskInput) {
   const compare = async ({ name, node, firewalld }: (typeof machines)[number]) => {
     if (!firewalld) return [];
     const rules = firewalldArguments(cluster, node);
@@ -17,7 +17,7 @@ export async function findClosedFirewalls({ machines, loaded: { cluster } }: Tas
       const left = await firewalld.missing(rules);
       if (!left.length) return;
       const hint = '`journalctl -u firewalld` there shows why';
-      throw new BootstrapError('failed', `firewalld does not ${rulesText(left)}`, { node: name, hint });
+      throw new BootstrapError('failed', `firewalld does not ${describeRules(left)}`, { node: name, hint });
     };
     return missing.length ? [{ name, missing, open }] : [];
   };
@@ -32,7 +32,7 @@ export const addFirewalldRules: Task = async (input) => {
     step: 'opening firewalld',
     part: {
       label: 'firewall',
-      rows: textsByName(closed.map(({ name, missing }) => [rulesText(missing), name])),
+      rows: textsByName(closed.map(({ name, missing }) => [describeRules(missing), name])),
       summary: [`firewalld on ${count(closed.length, 'node')}`],
       done: `firewalld opened on ${listed(closed.map(({ name }) => name))}`,
       data: { firewalld: closed.map(({ name, missing }) => ({ node: name, rules: missing })) },
@@ -42,5 +42,5 @@ export const addFirewalldRules: Task = async (input) => {
 };
 
 /** `open 8472/udp, trust 10.244.0.0/16`. */
-const rulesText = (rules: readonly string[]): string =>
+const describeRules = (rules: readonly string[]): string =>
   rules.map((rule) => rule.replace('source=', 'trust ').replace(/^\w+=/, 'open ')).join(', ');

@@ -9,31 +9,31 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
-import { changingApi, deliverObjects } from '../objects/api-objects.ts';
-import { withOutcome } from './results.ts';
-import { repair, repairRun, stillDue } from './run.ts';
-import { idOf, lastingOverload, type Repair, repairsFor, stageOf } from './table.ts';
+import { applyAndReportObjects, lockApiForWrites } from '../objects/api-objects.ts';
+import { filterRepairsByOutcome } from './results.ts';
+import { createRepairContext, dropObsoleteRepairs, runRepairs } from './run.ts';
+import { chooseRepairs, getRepairId, getRepairStage, listUnresolvedOverloads, type Repair } from './table.ts';
 
 /** The chosen nodes whose Node is missing, and registers during this run. */
-export const registering = async (input: TaskInput): Promise<readonly string[]> =>
+export const listNodesToReregister = async (input: TaskInput): Promise<readonly string[]> =>
   (await input.read.problems()).flatMap(({ cause, node = '', causedBy, isAttempted }) =>
     cause === 'node-missing' && input.chosen.has(node) && (causedBy?.isAttempted ?? isAttempted) ? node : [],
   );
 
-const repairedKeys = (context: TaskContext): readonly string[] =>
-  withOutcome(context.change.repairs.results.values(), 'helped').map(({ problem }) => problem.key);
+const listRepairedProblemKeys = (context: TaskContext): readonly string[] =>
+  filterRepairsByOutcome(context.change.repairs.results.values(), 'helped').map(({ problem }) => problem.key);
 
 /**
  * Does the repairs that need the API, or whose problems only become visible after the others.
  * @returns a function that takes the current problems, does each repair once, and returns whether it has done any
  */
-export async function finishingRepairs(input: TaskInput, context: TaskContext) {
-  const registered = await registering(input);
+export async function prepareFollowUpRepairs(input: TaskInput, context: TaskContext) {
+  const registered = await listNodesToReregister(input);
   const marks = input.read.desiredObjects()?.nodes.filter(({ node }) => registered.includes(node)) ?? [];
   if (marks.length)
-    await deliverObjects(
+    await applyAndReportObjects(
       context.run,
-      await changingApi(input),
+      await lockApiForWrites(input),
       { objects: [], nodes: marks },
       { registerRetry: retryFor(scaled(30), context.signal) },
     );
@@ -41,36 +41,36 @@ export async function finishingRepairs(input: TaskInput, context: TaskContext) {
   const names = input.machines.map(({ name }) => name);
   const isAllowed = (each: Repair) =>
     each.isFollowUp ||
-    (stageOf(each) === 'network'
+    (getRepairStage(each) === 'network'
       ? registered.includes(each.node) ||
-        planned.some((other) => other.node === each.node && stageOf(other) === 'network')
-      : planned.some((other) => idOf(other) === idOf(each)));
-  const isOpen = (each: Repair) => !results.has(idOf(each));
-  const slow = lastingOverload(
+        planned.some((other) => other.node === each.node && getRepairStage(other) === 'network')
+      : planned.some((other) => getRepairId(other) === getRepairId(each)));
+  const isOpen = (each: Repair) => !results.has(getRepairId(each));
+  const slow = listUnresolvedOverloads(
     (await input.read.health()).problems,
-    repairedKeys(context),
+    listRepairedProblemKeys(context),
     input.changing.map(({ plan }) => plan),
   );
   const restarted = new Set<string>();
   return async (all: readonly Problem[], own: readonly Problem[]): Promise<boolean> => {
-    const found = repairsFor([...all, ...slow], names).filter(
+    const found = chooseRepairs([...all, ...slow], names).filter(
       (each) => own.includes(each.problem) && isAllowed(each) && isOpen(each),
     );
     const [first] = found;
-    const due = found.filter((each) => first && stageOf(each) === stageOf(first));
-    await repair(repairRun(input, context), due, all);
+    const due = found.filter((each) => first && getRepairStage(each) === getRepairStage(first));
+    await runRepairs(createRepairContext(input, context), due, all);
     if (due.length) return true;
-    for (const pods of crashedWorkloads(input.loaded.cluster, own))
+    for (const pods of listCrashedWorkloads(input.loaded.cluster, own))
       if (input.controlPlane && !restarted.has(pods.labelSelector)) {
         restarted.add(pods.labelSelector);
-        await restartCrashed(input, context, pods);
+        await restartCrashedPods(input, context, pods);
       }
     return false;
   };
 }
 
 /** The built-in workloads that fail. */
-function crashedWorkloads({ dns, proxy, networking }: Cluster, problems: readonly Problem[]) {
+function listCrashedWorkloads({ dns, proxy, networking }: Cluster, problems: readonly Problem[]) {
   const fails = (workload: string) => problems.some((each) => each.crashedWorkload === workload && !each.isTransient);
   return [
     ...(!dns.disabled && fails('CoreDNS') ? [DNS_PODS] : []),
@@ -80,8 +80,8 @@ function crashedWorkloads({ dns, proxy, networking }: Cluster, problems: readonl
 }
 
 /** Deletes the pods that have crashed and serve nothing. A new pod starts without the kubelet's back-off. */
-async function restartCrashed(input: TaskInput, context: TaskContext, pods: typeof DNS_PODS): Promise<void> {
-  const api = await changingApi(input);
+async function restartCrashedPods(input: TaskInput, context: TaskContext, pods: typeof DNS_PODS): Promise<void> {
+  const api = await lockApiForWrites(input);
   const hasCrashed = (pod: Pod) => !mirrorPodOf(pod).ready && mirrorPodOf(pod).restarts > 0;
   const found = await api.list(pods.path, { query: { labelSelector: pods.labelSelector } });
   for (const node of new Set(found.filter(hasCrashed).map(nodeNameOf))) {
@@ -95,29 +95,34 @@ async function restartCrashed(input: TaskInput, context: TaskContext, pods: type
  * @param problems those that are left
  * @throws BootstrapError `refused` if a repair of the plan is still needed, but was not safe
  */
-export async function endRepairs(input: TaskInput, context: TaskContext, problems: readonly Problem[]): Promise<void> {
+export async function finalizeRepairs(
+  input: TaskInput,
+  context: TaskContext,
+  problems: readonly Problem[],
+): Promise<void> {
   const { planned, results, refusals } = context.change.repairs;
   const isLeft = (key: string) => problems.some((each) => each.key === key);
   const settled = [...results.values()].map(({ repair }) => repair.problem.key);
   const unused = planned.filter(({ problem }) => !settled.includes(problem.key));
-  stillDue(repairRun(input, context), unused, problems);
+  dropObsoleteRepairs(createRepairContext(input, context), unused, problems);
   const seen = await input.read.health();
-  const repaired = repairedKeys(context);
-  const failedOn = withOutcome(results.values(), 'did-not-help').map(({ node }) => node);
+  const repaired = listRepairedProblemKeys(context);
+  const failedOn = filterRepairsByOutcome(results.values(), 'did-not-help').map(({ node }) => node);
   for (const { name, agent } of input.machines) {
     const recorded = input.surveyed.get(name)?.facts.failedRepairs ?? [];
     const kept = recorded.filter(
       ({ problem }) => seen.problems.some(({ key }) => key === problem) && !repaired.includes(problem),
     );
-    if (kept.length < recorded.length && !failedOn.includes(name)) await agent.noteRepairs(kept).catch(unlessOfNode);
+    if (kept.length < recorded.length && !failedOn.includes(name))
+      await agent.noteRepairs(kept).catch(ignoreBootstrapError);
   }
   for (const each of planned) {
-    const refusal = refusals.get(idOf(each));
+    const refusal = refusals.get(getRepairId(each));
     if (refusal && isLeft(each.problem.key)) throw refusal;
   }
 }
 
 /** The next run deletes the record. */
-function unlessOfNode(error: unknown): void {
+function ignoreBootstrapError(error: unknown): void {
   if (!(error instanceof BootstrapError)) throw error;
 }

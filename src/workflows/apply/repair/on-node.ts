@@ -13,17 +13,17 @@ import { POD_COMPONENTS } from '../../../render/layout.ts';
 import type { Pending } from '../../../util/failed-check.ts';
 import { type CheckResult, checkResult, waitFor } from '../../../util/wait.ts';
 import type { TaskInput } from '../input.ts';
-import { changingApi } from '../objects/api-objects.ts';
-import { type NodeRepair, type Repair, stageOf, subjectOf, unitOf } from './table.ts';
+import { lockApiForWrites } from '../objects/api-objects.ts';
+import { getRepairStage, getRepairTarget, getSystemdUnit, type NodeRepair, type Repair } from './table.ts';
 
 /** Does the repairs of a node, without any check. @returns the pods that the node has spared, because they work again */
-export async function carryOut(
+export async function runRepairOperations(
   input: TaskInput,
   { nodeName, agent }: ManagedNode,
   { operations, repairs, pods }: NodeRepair,
   permit: Permit,
 ): Promise<readonly string[]> {
-  const [unit = ''] = repairs.filter((each) => stageOf(each) === 'runtime').map(unitOf);
+  const [unit = ''] = repairs.filter((each) => getRepairStage(each) === 'runtime').map(getSystemdUnit);
   if (operations.has('start-runtime')) await agent.startRuntime(unit);
   if (operations.has('restart-runtime')) await permit.use(agent).restartRuntime(unit);
   if (operations.has('renew-kubelet')) await permit.use(agent).renewKubelet();
@@ -31,22 +31,22 @@ export async function carryOut(
   const spared = operations.has('restart-kubelet') ? await permit.use(agent).restartProcesses(words) : [];
   if (operations.has('reset-pod-network')) await permit.use(agent).resetPodNetwork();
   if (operations.has('restart-flannel'))
-    await deletePods(permit, await changingApi(input), FLANNEL_PODS, (pod) => nodeNameOf(pod) === nodeName);
+    await deletePods(permit, await lockApiForWrites(input), FLANNEL_PODS, (pod) => nodeNameOf(pod) === nodeName);
   return spared;
 }
 
 /** Whether a process that did not respond in time does so within these seconds, with any result. Then it is only busy. */
-export async function responds(
+export async function isProcessResponsive(
   { connections }: TaskInput,
   node: ManagedNode,
   repair: Repair,
   options: { readonly seconds: number; readonly signal: AbortSignal },
 ): Promise<boolean> {
   const client = connections.nodeClients.get(node.name);
-  const subject = subjectOf(repair);
+  const subject = getRepairTarget(repair);
   const served = COMPONENTS_WITH_HEALTH.find((each) => each === subject);
   const isSilent = async (): Promise<boolean> => {
-    if (stageOf(repair) === 'runtime') return (await runtimeOf(node)).problem !== undefined;
+    if (getRepairStage(repair) === 'runtime') return (await runtimeOf(node)).problem !== undefined;
     if (served) return (await client?.health(served, options.seconds))?.problem === 'timeout';
     if (subject === 'etcd') return !(await client?.etcd('answers'))?.status;
     if (subject === 'kubelet') return (await failingKubelet(node)).some(({ timedOut }) => timedOut);
@@ -57,19 +57,19 @@ export async function responds(
 }
 
 /** Records the state of the node before its repair. @returns a check of what has restarted, which fails if that crashes again */
-export async function restartCheck(input: TaskInput, node: ManagedNode, { repairs, pods }: NodeRepair) {
-  const stages = repairs.map(stageOf);
-  if (stages.includes('network')) return flannelCheck(input, node);
+export async function createPostRestartCheck(input: TaskInput, node: ManagedNode, { repairs, pods }: NodeRepair) {
+  const stages = repairs.map(getRepairStage);
+  if (stages.includes('network')) return createFlannelCheck(input, node);
   if (stages.includes('runtime'))
     return async (): Promise<CheckResult<Pending>> => checkResult([(await runtimeOf(node)).problem ?? []].flat());
   const before = new Map((await node.agent.pods()).map(({ uid, restarts }) => [uid, restarts]));
-  const names = [...pods.map(({ pod }) => pod), ...repairs.map(subjectOf)];
+  const names = [...pods.map(({ pod }) => pod), ...repairs.map(getRepairTarget)];
   const client = input.connections.nodeClients.get(node.name);
   const components = POD_COMPONENTS.filter((component) => names.includes(component));
   return async (): Promise<CheckResult<Pending>> => {
     const failures = [...(client ? await failingComponents(client, components) : []), ...(await failingKubelet(node))];
     const runs = failures.length ? await node.agent.pods() : [];
-    const isRepaired = (pod: string) => repairs.some((each) => pod === `${subjectOf(each)}-${node.nodeName}`);
+    const isRepaired = (pod: string) => repairs.some((each) => pod === `${getRepairTarget(each)}-${node.nodeName}`);
     // the repair itself is one restart
     const isCrashLoop = runs.some(({ pod, uid, restarts }) => isRepaired(pod) && restarts > (before.get(uid) ?? 0) + 1);
     return judgeNode({ failures, isCrashLoop });
@@ -77,7 +77,7 @@ export async function restartCheck(input: TaskInput, node: ManagedNode, { repair
 }
 
 /** What flannel sets up is checked only after its pod has been ready for a while. */
-function flannelCheck({ connections, signal }: TaskInput, { nodeName }: ManagedNode) {
+function createFlannelCheck({ connections, signal }: TaskInput, { nodeName }: ManagedNode) {
   const query = { labelSelector: FLANNEL_PODS.labelSelector, fieldSelector: `spec.nodeName=${nodeName}` };
   let since: number | undefined;
   return async (): Promise<CheckResult<Pending>> => {

@@ -13,23 +13,31 @@ import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 
 /** The plan and its warnings report them. */
-const IN_PLAN: readonly CauseName[] = ['nothing-applied', 'never-applied', 'first-revision-failed', 'stray'];
+const CAUSES_SHOWN_IN_PLAN: readonly CauseName[] = [
+  'nothing-applied',
+  'never-applied',
+  'first-revision-failed',
+  'stray',
+];
 
 /** Whether `apply` must repair a cause, or report it. The other warnings are left to `status`. */
 const isUrgent = (cause: Problem, all: readonly Problem[]): boolean =>
-  IN_PLAN.includes(cause.cause)
+  CAUSES_SHOWN_IN_PLAN.includes(cause.cause)
     ? cause.cause === 'stray' && all.some(({ causedBy }) => causedBy === cause)
     : cause.severity === 'error' || cause.hasFailedRepair || (cause.action !== undefined && cause.action !== 'plan');
 
 /** All problems, by the checks of `status`. */
-export interface Observed {
+export interface HealthReport {
   readonly problems: readonly Problem[];
   readonly nodes: readonly NodeState[];
   /** See `ClusterState.listUnknown`. */
   readonly unknown: readonly string[];
 }
 
-async function observe(input: TaskInput, look: Pick<HealthInput, 'state' | 'api' | 'depth'>): Promise<Observed> {
+async function readHealthReport(
+  input: TaskInput,
+  look: Pick<HealthInput, 'state' | 'api' | 'depth'>,
+): Promise<HealthReport> {
   const { loaded, connections, machines, rendered } = input;
   const isKnown = (name: string) => connections.nodeClients.has(name) || connections.unreachable.has(name);
   const chosen = new Set([
@@ -42,9 +50,9 @@ async function observe(input: TaskInput, look: Pick<HealthInput, 'state' | 'api'
 }
 
 /** Reads everything again, instead of using the state of the plan. */
-async function observeAgain(input: TaskInput, depth: HealthInput['depth']): Promise<Observed> {
+async function readFreshHealthReport(input: TaskInput, depth: HealthInput['depth']): Promise<HealthReport> {
   const state = newClusterState(input.connections);
-  return observe(input, { state, api: valueIfKnown(await state.readyApi(0)), depth });
+  return readHealthReport(input, { state, api: valueIfKnown(await state.readyApi(0)), depth });
 }
 
 /** The causes that `apply` must repair or report, each followed by its consequences. */
@@ -56,26 +64,26 @@ export function selectUrgentProblems(problems: readonly Problem[], { withTransie
 }
 
 /** Also checks the pod network, and looks for causes. */
-export const observeThoroughly = (input: TaskInput): Promise<Observed> => observeAgain(input, 'thorough');
+export const runFullHealthCheck = (input: TaskInput): Promise<HealthReport> => readFreshHealthReport(input, 'thorough');
 
-const isHealthy = ({ problems, unknown }: Observed): boolean =>
+const isHealthy = ({ problems, unknown }: HealthReport): boolean =>
   !selectUrgentProblems(problems).length && !unknown.length;
 
 /** A healthy cluster only gets the quick checks. */
-export async function observeQuickly(input: TaskInput): Promise<Observed> {
-  const quick = await observeAgain(input, 'quick');
-  return isHealthy(quick) ? quick : observeThoroughly(input);
+export async function runQuickHealthCheck(input: TaskInput): Promise<HealthReport> {
+  const quick = await readFreshHealthReport(input, 'quick');
+  return isHealthy(quick) ? quick : runFullHealthCheck(input);
 }
 
 /** The problems of these nodes and of the control plane, with all checks. */
-export async function problemsOn(input: TaskInput, nodes: readonly string[]): Promise<readonly Problem[]> {
+export async function findProblemsOnNodes(input: TaskInput, nodes: readonly string[]): Promise<readonly Problem[]> {
   const isSelected = ({ name }: { readonly name: string }) => nodes.includes(name);
   const connections = { ...input.connections, workers: input.connections.workers.filter(isSelected) };
-  return (await observeThoroughly({ ...input, connections, machines: input.machines.filter(isSelected) })).problems;
+  return (await runFullHealthCheck({ ...input, connections, machines: input.machines.filter(isSelected) })).problems;
 }
 
 /** Whether something is wrong that the quick checks do not see. */
-async function hasHiddenProblem({ machines, surveyed, read }: TaskInput): Promise<boolean> {
+async function needsFullHealthCheck({ machines, surveyed, read }: TaskInput): Promise<boolean> {
   if ([...surveyed.values()].some(({ facts }) => facts.failedRepairs)) return true;
   const running = machines.filter(({ name }) => surveyed.get(name)?.facts.current !== undefined);
   const [diff, runtimes] = await Promise.all([
@@ -88,45 +96,45 @@ async function hasHiddenProblem({ machines, surveyed, read }: TaskInput): Promis
   return missing.some(({ ref }) => ref?.kind === 'Deployment' || ref?.kind === 'DaemonSet');
 }
 
-export interface PlannedHealth extends Pick<Observed, 'problems' | 'unknown'> {
+export interface HealthAtPlanTime extends Pick<HealthReport, 'problems' | 'unknown'> {
   /** `performance.now()` when they were read. */
   readonly at: number;
 }
 
-export async function observeForPlan(input: TaskInput): Promise<PlannedHealth> {
+export async function checkHealthForPlan(input: TaskInput): Promise<HealthAtPlanTime> {
   const { controlPlane, connections, state, generations } = input;
   const at = performance.now();
   if (generations.outdated || controlPlane?.plan.mode === 'first-boot') return { problems: [], unknown: [], at };
   // the API servers have just been checked, which takes long while they fail
   const api = controlPlane ? input.api : await input.read.anyApi();
   const hasFailedApi = controlPlane && controlPlane.survey.view.readyApis.size < connections.controlPlane.length;
-  if (hasFailedApi) return { ...(await observe(input, { state, api, depth: 'thorough' })), at };
+  if (hasFailedApi) return { ...(await readHealthReport(input, { state, api, depth: 'thorough' })), at };
   const [quick, isSuspect] = await Promise.all([
-    observe(input, { state, api, depth: 'quick' }),
-    hasHiddenProblem(input),
+    readHealthReport(input, { state, api, depth: 'quick' }),
+    needsFullHealthCheck(input),
   ]);
-  return { ...(isHealthy(quick) && !isSuspect ? quick : await observeThoroughly(input)), at };
+  return { ...(isHealthy(quick) && !isSuspect ? quick : await runFullHealthCheck(input)), at };
 }
 
 /** Milliseconds for which the observations of the plan count as current. */
-const CURRENT_MS = 5000;
+const HEALTH_REPORT_MAX_AGE_MS = 5000;
 
 /** The problems of the plan, and those since then: the confirmation prompt may have waited for hours. */
-export async function currentProblems(input: TaskInput): Promise<Pick<Observed, 'problems' | 'unknown'>> {
+export async function readCurrentProblems(input: TaskInput): Promise<Pick<HealthReport, 'problems' | 'unknown'>> {
   const planned = await input.read.health();
-  if (performance.now() - planned.at < CURRENT_MS) return planned;
-  const { problems, unknown } = await observeQuickly(input);
+  if (performance.now() - planned.at < HEALTH_REPORT_MAX_AGE_MS) return planned;
+  const { problems, unknown } = await runQuickHealthCheck(input);
   return { problems: [...planned.problems, ...problems], unknown };
 }
 
-export const causesIn = (problems: readonly Problem[]): readonly Problem[] =>
+export const selectRootCauses = (problems: readonly Problem[]): readonly Problem[] =>
   problems.filter(({ causedBy }) => !causedBy);
 
 /** Seconds for an election, or for an API server that has lost its etcd member for a moment. */
-const RETURN_SECONDS = 15;
+const API_RECOVERY_TIMEOUT_SECONDS = 15;
 
 /** @throws BootstrapError `failed` with the causes and their repairs, if etcd has no quorum or no API server is ready */
-export async function rejectIfDown(input: TaskInput, { signal, times }: TaskContext): Promise<void> {
+export async function failIfControlPlaneDown(input: TaskInput, { signal, times }: TaskContext): Promise<void> {
   const { cluster } = input.loaded;
   const { observer, nodeClients } = input.connections;
   // an unreachable node may have both
@@ -137,9 +145,12 @@ export async function rejectIfDown(input: TaskInput, { signal, times }: TaskCont
     return checkResult(!hasQuorum ? ['etcd has no quorum'] : readyApis.size ? [] : ['no API server is ready']);
   };
   if (!nodeClients.size || !isComplete) return;
-  const [down] = await waitFor(look, { seconds: Math.min(scaled(RETURN_SECONDS), times.readySeconds), signal });
+  const [down] = await waitFor(look, {
+    seconds: Math.min(scaled(API_RECOVERY_TIMEOUT_SECONDS), times.readySeconds),
+    signal,
+  });
   if (down === undefined) return;
-  const lines = causesIn(selectUrgentProblems((await observeThoroughly(input)).problems)).flatMap((each) => [
+  const lines = selectRootCauses(selectUrgentProblems((await runFullHealthCheck(input)).problems)).flatMap((each) => [
     `  ${withSubject(each)}`,
     `    what to do: ${each.hint}`,
   ]);

@@ -15,19 +15,29 @@ import { scaled } from '../../../util/timeouts.ts';
 import { type CheckResult, checkResult } from '../../../util/wait.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
-import { carryOut, responds, restartCheck } from './on-node.ts';
-import { problemsOn } from './problems.ts';
-import { isOnlyStart, type Outcome, type RepairResult, withOutcome } from './results.ts';
-import { byNode, idOf, isDown, type NodeRepair, onNode, REPAIRS, type Repair, repairsFor, subjectOf } from './table.ts';
+import { createPostRestartCheck, isProcessResponsive, runRepairOperations } from './on-node.ts';
+import { findProblemsOnNodes } from './problems.ts';
+import { filterRepairsByOutcome, isRuntimeStart, type RepairOutcome, type RepairResult } from './results.ts';
+import {
+  buildNodeRepair,
+  chooseRepairs,
+  getRepairId,
+  getRepairTarget,
+  groupRepairsByNode,
+  isProcessDown,
+  type NodeRepair,
+  REPAIR_DEFINITIONS,
+  type Repair,
+} from './table.ts';
 
 /** Seconds for a restarted process to become healthy. */
-export const REPAIR_SECONDS = scaled(90);
+export const REPAIR_TIMEOUT_SECONDS = scaled(90);
 /** Seconds in which a process that did not respond can show that it was only busy. */
-const PATIENCE_SECONDS = scaled(30);
-/** The same for one that is frozen: tools that limit its CPU stop it again and again. */
-const THAW_SECONDS = scaled(10);
+const SLOW_PROCESS_GRACE_SECONDS = scaled(30);
+/** Seconds for a frozen process to resume: CPU limiters pause and resume processes repeatedly. */
+const FROZEN_PROCESS_GRACE_SECONDS = scaled(10);
 /** Milliseconds for which an observation counts as made just now. */
-const JUST_NOW_MS = 1000;
+const OBSERVATION_MAX_AGE_MS = 1000;
 
 /** The repairs of one run. */
 export interface RepairLog {
@@ -39,41 +49,50 @@ export interface RepairLog {
 }
 
 /** What a repair needs of the run. `look` observes the problems of these nodes and of the control plane. */
-interface RepairRun {
+interface RepairContext {
   readonly input: TaskInput;
   readonly context: TaskContext;
   readonly look: (nodes: readonly string[]) => Promise<readonly Problem[]>;
 }
 
-export const repairRun = (input: TaskInput, context: TaskContext): RepairRun => ({
+export const createRepairContext = (input: TaskInput, context: TaskContext): RepairContext => ({
   ...{ input, context },
-  look: (nodes) => problemsOn(input, nodes),
+  look: (nodes) => findProblemsOnNodes(input, nodes),
 });
 
-function settle({ context }: RepairRun, repairs: readonly Repair[], outcome: Outcome, why?: string): void {
+function recordRepairOutcome(
+  { context }: RepairContext,
+  repairs: readonly Repair[],
+  outcome: RepairOutcome,
+  why?: string,
+): void {
   const { results, refusals } = context.change.repairs;
   for (const repair of repairs) {
-    results.set(idOf(repair), { repair, outcome });
-    refusals.delete(idOf(repair));
-    if (why !== undefined) context.run.note(`${subjectOf(repair)} is not restarted: ${why}`, repair.node);
+    results.set(getRepairId(repair), { repair, outcome });
+    refusals.delete(getRepairId(repair));
+    if (why !== undefined) context.run.note(`${getRepairTarget(repair)} is not restarted: ${why}`, repair.node);
   }
   context.results.repairs = [...results.values()];
 }
 
 /** Drops the repairs that these problems no longer call for. @returns the others, with their current problems */
-export function stillDue(run: RepairRun, repairs: readonly Repair[], problems: readonly Problem[]): readonly Repair[] {
-  const now = repairsFor(problems, [...new Set(repairs.map(({ node }) => node))]);
+export function dropObsoleteRepairs(
+  run: RepairContext,
+  repairs: readonly Repair[],
+  problems: readonly Problem[],
+): readonly Repair[] {
+  const now = chooseRepairs(problems, [...new Set(repairs.map(({ node }) => node))]);
   return repairs.flatMap((planned) => {
-    const same = now.find((each) => idOf(each) === idOf(planned));
+    const same = now.find((each) => getRepairId(each) === getRepairId(planned));
     if (same) return same;
     const other = problems.find(({ key, isTransient }) => key === planned.problem.key && !isTransient);
     const why = other ? `the problem has changed (${withSubject(other.causedBy ?? other)})` : 'the problem is gone';
-    settle(run, [planned], 'dropped', why);
+    recordRepairOutcome(run, [planned], 'dropped', why);
     return [];
   });
 }
 
-const machineOf = ({ machines }: TaskInput, name: string): ManagedNode =>
+const getMachineByName = ({ machines }: TaskInput, name: string): ManagedNode =>
   machines.find((each) => each.name === name) as ManagedNode;
 
 /**
@@ -81,19 +100,23 @@ const machineOf = ({ machines }: TaskInput, name: string): ManagedNode =>
  * @param known problems that were just observed
  * @throws BootstrapError if `--gate` fails. If the cluster cannot do without a node, that is recorded in the `RepairLog`
  */
-export async function repair(run: RepairRun, wanted: readonly Repair[], known?: readonly Problem[]): Promise<void> {
+export async function runRepairs(
+  run: RepairContext,
+  wanted: readonly Repair[],
+  known?: readonly Problem[],
+): Promise<void> {
   if (!wanted.length) return;
   const { input, context } = run;
   const { gate, maxUnavailable } = context.times;
   const problems = known ?? (await run.look(wanted.map(({ node }) => node)));
   const at = performance.now();
-  const all = byNode(stillDue(run, wanted, problems));
+  const all = groupRepairsByNode(dropObsoleteRepairs(run, wanted, problems));
   const isControlPlane = ({ node }: NodeRepair) => input.connections.nodeClients.has(node);
   const stepOf = (each: NodeRepair, work: () => Promise<unknown>) => ({
     node: each.node,
     take: async () => {
       // the control-plane nodes are already locked
-      await withNodeLocks(isControlPlane(each) ? [] : [machineOf(input, each.node)], context.run.who, work);
+      await withNodeLocks(isControlPlane(each) ? [] : [getMachineByName(input, each.node)], context.run.who, work);
       return { kind: 'done' } as const;
     },
   });
@@ -101,23 +124,25 @@ export async function repair(run: RepairRun, wanted: readonly Repair[], known?: 
   // without a quorum, no member becomes healthy before another one has started
   const lacksQuorum = problems.some(({ code, severity }) => code === 'etcd-quorum' && severity === 'error');
   const isStart = (each: NodeRepair) =>
-    each.repairs.every(isOnlyStart) || (lacksQuorum && isControlPlane(each) && each.repairs.every(isDown));
-  const worthwhile = async ({ node, repairs }: NodeRepair) => onNode(node, await worthTrying(run, repairs));
+    each.repairs.every(isRuntimeStart) || (lacksQuorum && isControlPlane(each) && each.repairs.every(isProcessDown));
+  const worthwhile = async ({ node, repairs }: NodeRepair) =>
+    buildNodeRepair(node, await selectRepairsToTry(run, repairs));
   const starts = await Promise.all(all.filter(isStart).map(worthwhile));
-  const begun: Begun[] = [];
-  const start = async (each: NodeRepair) => begun.push(...(await begin(run, each, problems, () => gate === undefined)));
+  const begun: RepairAttempt[] = [];
+  const start = async (each: NodeRepair) =>
+    begun.push(...(await startNodeRepair(run, each, problems, () => gate === undefined)));
   const most = gate ? 1 : maxUnavailable ? atOnce(starts.length, maxUnavailable) : MACHINES_AT_ONCE;
   const startSteps = starts.map((each) => stepOf(each, () => start(each)));
   await takeSteps(startSteps, context.signal, most);
-  await mapConcurrent(begun, (each) => confirm(run, each), MACHINES_AT_ONCE);
+  await mapConcurrent(begun, (each) => verifyRepairAttempt(run, each), MACHINES_AT_ONCE);
 
   const restart = async (each: NodeRepair) => {
     const own = await worthwhile(each);
     // the node itself checks that a process is still frozen
     const isCurrent = () =>
       gate === undefined &&
-      (performance.now() - at < JUST_NOW_MS || own.repairs.every(({ state }) => state === 'frozen'));
-    for (const made of await begin(run, own, problems, isCurrent)) await confirm(run, made);
+      (performance.now() - at < OBSERVATION_MAX_AGE_MS || own.repairs.every(({ state }) => state === 'frozen'));
+    for (const made of await startNodeRepair(run, own, problems, isCurrent)) await verifyRepairAttempt(run, made);
   };
   const restarts = all.filter((each) => !isStart(each));
   const steps = (some: readonly NodeRepair[]) => some.map((each) => stepOf(each, () => restart(each)));
@@ -127,86 +152,93 @@ export async function repair(run: RepairRun, wanted: readonly Repair[], known?: 
 }
 
 /** Leaves out what has not helped on another node, and processes that respond after all. */
-async function worthTrying(run: RepairRun, repairs: readonly Repair[]): Promise<readonly Repair[]> {
+async function selectRepairsToTry(run: RepairContext, repairs: readonly Repair[]): Promise<readonly Repair[]> {
   const { input, context } = run;
-  const failed = withOutcome(context.change.repairs.results.values(), 'did-not-help');
+  const failed = filterRepairsByOutcome(context.change.repairs.results.values(), 'did-not-help');
   const kept = repairs.map(async (each): Promise<readonly Repair[]> => {
     const { node, state, problem } = each;
     const isSame = ({ cause, component }: Problem) => cause === problem.cause && component === problem.component;
-    const other = isDown(each) ? undefined : failed.find((tried) => isSame(tried.problem))?.node;
+    const other = isProcessDown(each) ? undefined : failed.find((tried) => isSame(tried.problem))?.node;
     if (other !== undefined) {
-      settle(run, [each], 'skipped', `that has not helped on ${other}`);
+      recordRepairOutcome(run, [each], 'skipped', `that has not helped on ${other}`);
       return [];
     }
     if (state !== 'silent' && state !== 'frozen') return [each];
-    const seconds = Math.min(state === 'frozen' ? THAW_SECONDS : PATIENCE_SECONDS, context.times.readySeconds);
+    const seconds = Math.min(
+      state === 'frozen' ? FROZEN_PROCESS_GRACE_SECONDS : SLOW_PROCESS_GRACE_SECONDS,
+      context.times.readySeconds,
+    );
     const options = { seconds, signal: context.signal };
-    context.run.waiting(`waiting ${secondsText(options.seconds)} for ${subjectOf(each)} on ${node} to respond`);
-    if (!(await responds(input, machineOf(input, node), each, options))) return [each];
-    settle(run, [each], 'dropped', 'it no longer hangs, or was only slow');
+    context.run.waiting(`waiting ${secondsText(options.seconds)} for ${getRepairTarget(each)} on ${node} to respond`);
+    if (!(await isProcessResponsive(input, getMachineByName(input, node), each, options))) return [each];
+    recordRepairOutcome(run, [each], 'dropped', 'it no longer hangs, or was only slow');
     return [];
   });
   const left = (await Promise.all(kept)).flat();
   const isOfDropped = ({ problem }: Repair) =>
     repairs.some((each) => each.problem === problem.causedBy && !left.includes(each));
-  settle(run, left.filter(isOfDropped), 'dropped');
+  recordRepairOutcome(run, left.filter(isOfDropped), 'dropped');
   return left.filter((each) => !isOfDropped(each));
 }
 
 /** Repairs that were made on a node, and the check of what has restarted. */
-interface Begun extends Pick<NodeRepair, 'node' | 'repairs'> {
+interface RepairAttempt extends Pick<NodeRepair, 'node' | 'repairs'> {
   readonly isReady: () => Promise<CheckResult<Pending>>;
 }
 
 /** Passes the gates, looks again, and acts. @returns nothing if it has not acted */
-async function begin(
-  run: RepairRun,
+async function startNodeRepair(
+  run: RepairContext,
   planned: NodeRepair,
   known: readonly Problem[],
   isCurrent: () => boolean,
-): Promise<readonly Begun[]> {
+): Promise<readonly RepairAttempt[]> {
   const { input, context } = run;
   const { node } = planned;
   if (!planned.repairs.length) return [];
-  const machine = machineOf(input, node);
+  const machine = getMachineByName(input, node);
   let [own, problems] = [planned, known];
   const lookAgain = async () => {
     problems = await run.look([node]);
-    own = onNode(node, stillDue(run, own.repairs, problems));
+    own = buildNodeRepair(node, dropObsoleteRepairs(run, own.repairs, problems));
     return own.repairs.length > 0;
   };
   let isUnsafe = false;
   const passGate = () =>
-    passGates(context, node, gatesOf(input, own, problems)).catch((error: unknown) => {
+    passGates(context, node, buildSafetyCheckOptions(input, own, problems)).catch((error: unknown) => {
       isUnsafe = true;
       throw error;
     });
   const stopsEtcd = planned.operations.has('restart-runtime') || planned.pods.some(({ pod }) => pod === 'etcd');
   const hasGates = planned.needsGates && input.connections.nodeClients.has(node);
-  const begun: Begun[] = [];
+  const begun: RepairAttempt[] = [];
   const act = async (permit: Permit) => {
-    const isReady = await restartCheck(input, machine, own);
-    const repairs = noteMade(run, own, await carryOut(input, machine, own, permit));
+    const isReady = await createPostRestartCheck(input, machine, own);
+    const repairs = recordPerformedRepairs(run, own, await runRepairOperations(input, machine, own, permit));
     if (repairs.length) begun.push({ node, repairs, isReady });
   };
   const step: DisruptiveStep = {
     node,
     controlPlane: hasGates ? { context, stopsEtcd, passGate } : undefined,
     isNeeded: async () => isCurrent() || lookAgain(),
-    begin: only((permit) => act(permit).catch((error: unknown) => afterError(run, own, error))),
+    begin: only((permit) => act(permit).catch((error: unknown) => handleRepairError(run, own, error))),
   };
   try {
     await disruptNode(context, step);
   } catch (error) {
     if (!isUnsafe || !(error instanceof BootstrapError) || error.code !== 'refused') throw error;
     await lookAgain();
-    settle(run, own.repairs, 'skipped');
-    for (const each of own.repairs) context.change.repairs.refusals.set(idOf(each), error);
+    recordRepairOutcome(run, own.repairs, 'skipped');
+    for (const each of own.repairs) context.change.repairs.refusals.set(getRepairId(each), error);
   }
   return begun;
 }
 
-function gatesOf({ connections, loaded }: TaskInput, { node, pods }: NodeRepair, problems: readonly Problem[]) {
+function buildSafetyCheckOptions(
+  { connections, loaded }: TaskInput,
+  { node, pods }: NodeRepair,
+  problems: readonly Problem[],
+) {
   const hasStaleMount = (name: string | undefined) =>
     problems.some((each) => each.node === name && each.component === 'etcd' && each.repair?.isStuck);
   const failing = problems.filter(({ code, component }) => component === 'etcd' || code === 'unreachable');
@@ -221,25 +253,29 @@ function gatesOf({ connections, loaded }: TaskInput, { node, pods }: NodeRepair,
 }
 
 /** @param spared pods that were found working at the last moment. @returns the repairs that were made */
-function noteMade(run: RepairRun, { node, repairs }: NodeRepair, spared: readonly string[]): readonly Repair[] {
-  const isSpared = (each: Repair) => each.state === 'frozen' && spared.includes(subjectOf(each));
-  settle(run, repairs.filter(isSpared), 'dropped', 'it is no longer frozen');
+function recordPerformedRepairs(
+  run: RepairContext,
+  { node, repairs }: NodeRepair,
+  spared: readonly string[],
+): readonly Repair[] {
+  const isSpared = (each: Repair) => each.state === 'frozen' && spared.includes(getRepairTarget(each));
+  recordRepairOutcome(run, repairs.filter(isSpared), 'dropped', 'it is no longer frozen');
   const made = repairs.filter((each) => !isSpared(each));
   // until `confirm` has seen the result: the history must list it also after an interruption
-  settle(run, made, 'helped');
-  const verb = made.every(isOnlyStart) ? 'started' : 'restarted';
-  if (made.length) run.context.run.note(`${listed([...new Set(made.map(subjectOf))], 5)} ${verb}`, node);
+  recordRepairOutcome(run, made, 'helped');
+  const verb = made.every(isRuntimeStart) ? 'started' : 'restarted';
+  if (made.length) run.context.run.note(`${listed([...new Set(made.map(getRepairTarget))], 5)} ${verb}`, node);
   return made;
 }
 
 /** A repair that fails must not prevent the other changes. */
-async function afterError(run: RepairRun, { node, repairs }: NodeRepair, error: unknown): Promise<void> {
+async function handleRepairError(run: RepairContext, { node, repairs }: NodeRepair, error: unknown): Promise<void> {
   if (run.context.signal.aborted || !(error instanceof BootstrapError) || error.code !== 'failed') throw error;
-  await noteFailed(run, node, repairs, `${node} could not be repaired: ${errorTextOn(node, error)}`);
+  await recordFailedRepairs(run, node, repairs, `${node} could not be repaired: ${errorTextOn(node, error)}`);
 }
 
 /** Waits until the restarted processes are healthy, and the problem has disappeared. */
-async function confirm(run: RepairRun, { node, repairs, isReady }: Begun): Promise<void> {
+async function verifyRepairAttempt(run: RepairContext, { node, repairs, isReady }: RepairAttempt): Promise<void> {
   const { context } = run;
   let problems: readonly Problem[] = [];
   const isBack =
@@ -253,22 +289,32 @@ async function confirm(run: RepairRun, { node, repairs, isReady }: Begun): Promi
     const left = problems.filter((each) => repairs.some((repair) => isBack(repair)(each)));
     return checkResult(left.map(({ what }) => what));
   };
-  const seconds = Math.min(REPAIR_SECONDS, context.times.readySeconds);
+  const seconds = Math.min(REPAIR_TIMEOUT_SECONDS, context.times.readySeconds);
   if (!(await runAction(context, node, { isReady: check, seconds })).length) return;
   problems = await run.look([node]);
   // a process that was down may now fail because of something else: that is left to the last task
   const fails = (repair: Repair) => (each: Problem) =>
     isBack(repair)(each) || (each.key === repair.problem.key && !each.causedBy);
-  const failed = repairs.filter((repair) => !isDown(repair) || problems.some(fails(repair)));
+  const failed = repairs.filter((repair) => !isProcessDown(repair) || problems.some(fails(repair)));
   if (failed.length)
-    await noteFailed(run, node, failed, `${node}: the restart of ${listed(failed.map(subjectOf))} has not helped`);
+    await recordFailedRepairs(
+      run,
+      node,
+      failed,
+      `${node}: the restart of ${listed(failed.map(getRepairTarget))} has not helped`,
+    );
 }
 
-async function noteFailed(run: RepairRun, node: string, repairs: readonly Repair[], what: string): Promise<void> {
+async function recordFailedRepairs(
+  run: RepairContext,
+  node: string,
+  repairs: readonly Repair[],
+  what: string,
+): Promise<void> {
   const { input, context } = run;
-  settle(run, repairs, 'did-not-help');
+  recordRepairOutcome(run, repairs, 'did-not-help');
   context.run.warn(what, '`bootstrap apply` does not repeat it, unless you add --retry');
-  const machine = machineOf(input, node);
+  const machine = getMachineByName(input, node);
   const added = repairs.map(({ action, problem }) => ({ action, problem: problem.key, at: isoSeconds(Date.now()) }));
   try {
     const { failedRepairs = [] } = await machine.agent.facts(factsRequest(machine));
@@ -281,18 +327,23 @@ async function noteFailed(run: RepairRun, node: string, repairs: readonly Repair
 }
 
 /** Does repairs within the step of a node that has just got its files. That step has passed the gates, and checks the result. */
-export async function repairWithinStep(run: RepairRun, node: string, wanted: readonly Repair[], permit: Permit) {
+export async function repairDuringNodeUpdate(
+  run: RepairContext,
+  node: string,
+  wanted: readonly Repair[],
+  permit: Permit,
+) {
   if (!wanted.length) return;
-  const machine = machineOf(run.input, node);
+  const machine = getMachineByName(run.input, node);
   const containers = await readContainers(machine);
-  const remains = (each: Repair) => REPAIRS[each.action].remains?.(each, containers) !== false;
+  const remains = (each: Repair) => REPAIR_DEFINITIONS[each.action].remains?.(each, containers) !== false;
   const { results } = run.context.change.repairs;
-  settle(
+  recordRepairOutcome(
     run,
-    wanted.filter((each) => !remains(each) && !results.has(idOf(each))),
+    wanted.filter((each) => !remains(each) && !results.has(getRepairId(each))),
     'dropped',
     'the problem is gone',
   );
-  const own = onNode(node, wanted.filter(remains));
-  if (own.repairs.length) noteMade(run, own, await carryOut(run.input, machine, own, permit));
+  const own = buildNodeRepair(node, wanted.filter(remains));
+  if (own.repairs.length) recordPerformedRepairs(run, own, await runRepairOperations(run.input, machine, own, permit));
 }

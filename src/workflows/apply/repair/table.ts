@@ -11,10 +11,10 @@ export interface Repair extends RepairKind {
 }
 
 /** The order of the repairs in a run: images need the runtime, and flannel needs the API. */
-export type Stage = 'runtime' | 'processes' | 'network';
+export type RepairStage = 'runtime' | 'processes' | 'network';
 
 /** What happens on a node, in this order. */
-type Operation =
+type RepairOperation =
   | 'start-runtime'
   | 'restart-runtime'
   | 'renew-kubelet'
@@ -22,48 +22,50 @@ type Operation =
   | 'reset-pod-network'
   | 'restart-flannel';
 
-interface RepairRow {
-  readonly stage: Stage;
+interface RepairDefinition {
+  readonly stage: RepairStage;
   /** What starts or restarts. */
   readonly subject: (repair: Repair) => string;
-  readonly operations: (repair: Repair) => readonly Operation[];
+  readonly operations: (repair: Repair) => readonly RepairOperation[];
   /** The static pods that are terminated while the kubelet restarts. */
   readonly terminates?: (repair: Repair) => readonly string[];
   /** Whether it is still needed, as far as the processes of the node show. Default: yes. */
   readonly remains?: (repair: Repair, containers: Containers) => boolean;
 }
 
-export const unitOf = ({ problem: { evidence } }: Repair): string => (evidence as { readonly unit: string }).unit;
+export const getSystemdUnit = ({ problem: { evidence } }: Repair): string =>
+  (evidence as { readonly unit: string }).unit;
 
-const componentOf = ({ problem }: Repair): string => problem.component ?? '';
+const getFailingComponent = ({ problem }: Repair): string => problem.component ?? '';
 
 /** A new kubelet creates the mirror pod before it starts etcd, and an API server without etcd blocks that for minutes. */
-const blocking = (repair: Repair): readonly string[] => (componentOf(repair) === 'etcd' ? ['kube-apiserver'] : []);
+const listPodsBlockingRestart = (repair: Repair): readonly string[] =>
+  getFailingComponent(repair) === 'etcd' ? ['kube-apiserver'] : [];
 
-export const REPAIRS: Readonly<Record<Exclude<RepairAction, 'plan'>, RepairRow>> = {
+export const REPAIR_DEFINITIONS: Readonly<Record<Exclude<RepairAction, 'plan'>, RepairDefinition>> = {
   'start-runtime': {
     stage: 'runtime',
-    subject: unitOf,
+    subject: getSystemdUnit,
     operations: ({ state }) => [state === 'stopped' ? 'start-runtime' : 'restart-runtime'],
   },
   'restart-process': {
     stage: 'processes',
-    subject: componentOf,
+    subject: getFailingComponent,
     operations: () => ['restart-kubelet'],
     terminates: (repair) => [
-      componentOf(repair),
-      ...blocking(repair),
-      ...(componentOf(repair) === 'etcd' && repair.problem.severity === 'warning' ? ['kube-vip'] : []),
+      getFailingComponent(repair),
+      ...listPodsBlockingRestart(repair),
+      ...(getFailingComponent(repair) === 'etcd' && repair.problem.severity === 'warning' ? ['kube-vip'] : []),
     ],
     remains: (repair, { frozen, staleMounts }) =>
-      frozen.has(componentOf(repair)) || staleMounts.has(componentOf(repair)),
+      frozen.has(getFailingComponent(repair)) || staleMounts.has(getFailingComponent(repair)),
   },
   'restart-kubelet': {
     stage: 'processes',
-    subject: (repair) => (repair.state === 'stopped' ? componentOf(repair) : 'kubelet'),
+    subject: (repair) => (repair.state === 'stopped' ? getFailingComponent(repair) : 'kubelet'),
     operations: () => ['restart-kubelet'],
-    terminates: (repair) => (repair.state === 'stopped' ? blocking(repair) : []),
-    remains: (repair, { running }) => repair.state !== 'stopped' || !running.has(componentOf(repair)),
+    terminates: (repair) => (repair.state === 'stopped' ? listPodsBlockingRestart(repair) : []),
+    remains: (repair, { running }) => repair.state !== 'stopped' || !running.has(getFailingComponent(repair)),
   },
   'renew-kubelet': { stage: 'processes', subject: () => 'kubelet', operations: () => ['renew-kubelet'] },
   'restart-flannel': {
@@ -73,17 +75,17 @@ export const REPAIRS: Readonly<Record<Exclude<RepairAction, 'plan'>, RepairRow>>
   },
 };
 
-export const stageOf = ({ action }: Repair): Stage => REPAIRS[action].stage;
-export const subjectOf = (repair: Repair): string => REPAIRS[repair.action].subject(repair);
+export const getRepairStage = ({ action }: Repair): RepairStage => REPAIR_DEFINITIONS[action].stage;
+export const getRepairTarget = (repair: Repair): string => REPAIR_DEFINITIONS[repair.action].subject(repair);
 
-/** The same in two observations. A repair that needs other checks is a different one. */
-export const idOf = ({ action, state, problem }: Repair): string => [action, state, problem.key].join();
+/** Identifies a repair across health checks. It includes the state of the process, which decides the safety checks. */
+export const getRepairId = ({ action, state, problem }: Repair): string => [action, state, problem.key].join();
 
 /** Whether it stops nothing that responds: the process has exited, or is frozen. */
-export const isDown = ({ state }: Pick<Repair, 'state'>): boolean => state === 'stopped' || state === 'frozen';
+export const isProcessDown = ({ state }: Pick<Repair, 'state'>): boolean => state === 'stopped' || state === 'frozen';
 
 /** The repairs of these problems on the chosen nodes. Pure. @param planOf undefined if the node does not change */
-export function repairsFor(
+export function chooseRepairs(
   problems: readonly Problem[],
   nodes: readonly string[],
   planOf: (node: string) => NodePlan | undefined = () => undefined,
@@ -100,7 +102,7 @@ export function repairsFor(
     // a restart adds load, and they recover when the API server does
     if (isOverloaded && repair.followsOverload && component !== 'etcd') return [];
     const plan = planOf(node);
-    return plan && isDoneBy(plan, repair, component) ? [] : [{ ...repair, node, problem }];
+    return plan && isRepairCoveredByPlan(plan, repair, component) ? [] : [{ ...repair, node, problem }];
   });
 }
 
@@ -109,7 +111,7 @@ export function repairsFor(
  * of that component has ended it.
  * @param repaired the keys of the problems that a repair has ended
  */
-export const lastingOverload = (
+export const listUnresolvedOverloads = (
   planned: readonly Problem[],
   repaired: readonly string[],
   changed: readonly Pick<NodePlan, 'node' | 'pods'>[],
@@ -122,7 +124,7 @@ export const lastingOverload = (
   );
 
 /** A new manifest is a new pod, with new mounts and without a back-off. */
-function isDoneBy(
+function isRepairCoveredByPlan(
   { changes, pods, kubelet }: NodePlan,
   { action }: RepairKind,
   component: string | undefined,
@@ -134,7 +136,7 @@ function isDoneBy(
 }
 
 /** The API address and the API server leave service before the etcd member that they need. */
-const STOP_ORDER = [
+const POD_STOP_ORDER = [
   'kube-vip',
   'keepalived',
   'haproxy',
@@ -148,32 +150,32 @@ const STOP_ORDER = [
 export interface NodeRepair {
   readonly node: string;
   readonly repairs: readonly Repair[];
-  readonly operations: ReadonlySet<Operation>;
+  readonly operations: ReadonlySet<RepairOperation>;
   /** In the order in which they are terminated. `ifDown`: only if that pod is still frozen or has no process. */
   readonly pods: readonly { readonly pod: string; readonly ifDown?: string }[];
   /** It restarts something that the control plane may still need. */
   readonly needsGates: boolean;
 }
 
-export function onNode(node: string, repairs: readonly Repair[]): NodeRepair {
-  const pods = STOP_ORDER.flatMap((pod) => {
-    const reasons = repairs.filter((each) => REPAIRS[each.action].terminates?.(each).includes(pod));
+export function buildNodeRepair(node: string, repairs: readonly Repair[]): NodeRepair {
+  const pods = POD_STOP_ORDER.flatMap((pod) => {
+    const reasons = repairs.filter((each) => REPAIR_DEFINITIONS[each.action].terminates?.(each).includes(pod));
     const [first] = reasons;
     if (!first) return [];
-    return reasons.every(isDown) ? { pod, ifDown: componentOf(first) } : { pod };
+    return reasons.every(isProcessDown) ? { pod, ifDown: getFailingComponent(first) } : { pod };
   });
   return {
     ...{ node, repairs, pods },
-    operations: new Set(repairs.flatMap((each) => REPAIRS[each.action].operations(each))),
-    needsGates: repairs.some((each) => !isDown(each) && stageOf(each) !== 'network'),
+    operations: new Set(repairs.flatMap((each) => REPAIR_DEFINITIONS[each.action].operations(each))),
+    needsGates: repairs.some((each) => !isProcessDown(each) && getRepairStage(each) !== 'network'),
   };
 }
 
 /** What is down comes first, then what hangs: the gates of the others may depend on it. */
-export function byNode(repairs: readonly Repair[]): readonly NodeRepair[] {
+export function groupRepairsByNode(repairs: readonly Repair[]): readonly NodeRepair[] {
   const rank = ({ needsGates, repairs: own }: NodeRepair) =>
     needsGates ? (own.every(({ state }) => state === 'working') ? 2 : 1) : 0;
   return [...groupByKey(repairs.map((each) => [each.node, each]))]
-    .map(([node, own]) => onNode(node, own))
+    .map(([node, own]) => buildNodeRepair(node, own))
     .toSorted((a, b) => rank(a) - rank(b));
 }

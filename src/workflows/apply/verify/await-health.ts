@@ -5,12 +5,12 @@ import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
-import { finishingRepairs } from '../repair/follow-ups.ts';
-import type { Observed } from '../repair/problems.ts';
-import { causesIn, observeQuickly, observeThoroughly, selectUrgentProblems } from '../repair/problems.ts';
-import { REPAIR_SECONDS } from '../repair/run.ts';
+import { prepareFollowUpRepairs } from '../repair/follow-ups.ts';
+import type { HealthReport } from '../repair/problems.ts';
+import { runFullHealthCheck, runQuickHealthCheck, selectRootCauses, selectUrgentProblems } from '../repair/problems.ts';
+import { REPAIR_TIMEOUT_SECONDS } from '../repair/run.ts';
 /** What must be true at the end of a run. */
-export interface Goal {
+export interface HealthGoal {
   /** The chosen nodes and the leaders must work, also if they did not before. */
   readonly mustBeHealthy: boolean;
   /** The problems that the plan does not repair. */
@@ -20,17 +20,20 @@ export interface Goal {
 interface FinalHealth {
   /** Causes, each followed by its consequences. */
   readonly problems: readonly Problem[];
-  /** What violates `Goal.mustBeHealthy`. */
+  /** What violates `HealthGoal.mustBeHealthy`. */
   readonly unhealthy: readonly Problem[];
 }
 
 /** Seconds for the consequences of a repaired cause to end, such as a Node that is not ready. */
-const RECOVERY_SECONDS = scaled(40);
+const RECOVERY_TIMEOUT_SECONDS = scaled(40);
 
 const buildProblemKey = ({ cause, node, component }: Problem): string => [cause, node, component].join();
 
 /** A pod that the kubelet has not reported yet works if its process responds. */
-function findUnhealthy({ machines, connections }: TaskInput, { problems, nodes }: Observed): readonly Problem[] {
+function findHealthFailures(
+  { machines, connections }: TaskInput,
+  { problems, nodes }: HealthReport,
+): readonly Problem[] {
   return problems.filter(({ node, component, code, severity, cause }) => {
     const isChosen = machines.some(({ name }) =>
       node === undefined ? connections.nodeClients.has(name) : name === node,
@@ -44,7 +47,7 @@ function findUnhealthy({ machines, connections }: TaskInput, { problems, nodes }
 
 function pollProblems({ run, signal, times }: TaskContext, findAwaited: () => Promise<readonly Problem[]>) {
   return waitFor(async () => checkResult((await findAwaited()).map(withSubject)), {
-    seconds: Math.min(REPAIR_SECONDS, times.readySeconds),
+    seconds: Math.min(REPAIR_TIMEOUT_SECONDS, times.readySeconds),
     signal,
     pauseMs: 2000,
     onPending: ([first = '']) => run.waiting(`not working yet: ${first}`),
@@ -55,35 +58,38 @@ function pollProblems({ run, signal, times }: TaskContext, findAwaited: () => Pr
 export async function awaitHealth(input: TaskInput, context: TaskContext): Promise<FinalHealth> {
   let result: FinalHealth = { problems: [], unhealthy: [] };
   await pollProblems(context, async () => {
-    const observed = await observeQuickly(input);
-    result = { problems: selectUrgentProblems(observed.problems), unhealthy: findUnhealthy(input, observed) };
+    const observed = await runQuickHealthCheck(input);
+    result = { problems: selectUrgentProblems(observed.problems), unhealthy: findHealthFailures(input, observed) };
     return result.unhealthy;
   });
   return result;
 }
 
 /** @param firstSeen `performance.now()` for each cause; it is filled in */
-function mayDisappear({ change }: TaskContext, cause: Problem, firstSeen: Map<string, number>): boolean {
+function mayBeTransient({ change }: TaskContext, cause: Problem, firstSeen: Map<string, number>): boolean {
   const attempts = [...change.repairs.results.values()].filter(({ repair }) => repair.problem.key === cause.key);
   if (attempts.some(({ outcome }) => outcome === 'did-not-help' || outcome === 'skipped')) return false;
   const since = getOrCreate(firstSeen, buildProblemKey(cause), () => performance.now());
-  return cause.isTransient || performance.now() - since < RECOVERY_SECONDS * 1000;
+  return cause.isTransient || performance.now() - since < RECOVERY_TIMEOUT_SECONDS * 1000;
 }
 
 /** Waits until the repairs have taken effect. They can uncover further repairs, each of which starts the wait again. */
-export async function awaitRepairs(input: TaskInput, context: TaskContext, goal: Goal): Promise<FinalHealth> {
-  const runFollowUps = await finishingRepairs(input, context);
+export async function awaitRepairs(input: TaskInput, context: TaskContext, goal: HealthGoal): Promise<FinalHealth> {
+  const runFollowUps = await prepareFollowUpRepairs(input, context);
   const unrepaired = new Set(goal.unrepaired.map(buildProblemKey));
   const firstSeen = new Map<string, number>();
   let result: FinalHealth | undefined;
   const findAwaited = async () => {
-    const observed = await observeThoroughly(input);
+    const observed = await runFullHealthCheck(input);
     const problems = selectUrgentProblems(observed.problems, { withTransient: true });
     const unexpected = problems.filter((each) => !unrepaired.has(buildProblemKey(each.causedBy ?? each)));
     result = undefined;
     if (await runFollowUps(observed.problems, unexpected)) return [];
-    result = { problems, unhealthy: goal.mustBeHealthy ? findUnhealthy(input, observed) : [] };
-    return [...causesIn(unexpected).filter((cause) => mayDisappear(context, cause, firstSeen)), ...result.unhealthy];
+    result = { problems, unhealthy: goal.mustBeHealthy ? findHealthFailures(input, observed) : [] };
+    return [
+      ...selectRootCauses(unexpected).filter((cause) => mayBeTransient(context, cause, firstSeen)),
+      ...result.unhealthy,
+    ];
   };
   while (!result) await pollProblems(context, findAwaited);
   return result;

@@ -1,16 +1,16 @@
 import { verifyRestoredNetwork } from '../../etcd/restored-network.ts';
 import { finishRollouts } from '../objects/workloads/tasks.ts';
 import type { Phase } from '../task.ts';
-import { awaitFirstPods } from './pod-network.ts';
+import { awaitClusterReadyForPods } from './pod-network.ts';
 import { explainRejectedWrites } from './rejected-writes.ts';
 import { finishRepairsBeforeRetest, verifyResult } from './result.ts';
 import { testAfterChange } from './tests.ts';
 /** Exit status 0 means that the change has arrived, and works. */
-export const verifyChange: Phase = {
+export const VERIFY_PHASE: Phase = {
   name: 'verify',
   tasks: [
     finishRollouts,
-    awaitFirstPods,
+    awaitClusterReadyForPods,
     verifyRestoredNetwork,
     finishRepairsBeforeRetest,
     testAfterChange,

@@ -16,7 +16,7 @@ import { withoutPodNetwork } from '../../../health/network/probe.ts';
 import { hasSchedulableNode, isSchedulable } from '../../../health/schedulable.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
 import { type Connections, readyApi } from '../../../operation/connections.ts';
-import { SETTLE_MS } from '../../../rollout/step.ts';
+import { MIN_READY_MS } from '../../../rollout/step.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingText } from '../../../util/failed-check.ts';
 import { count } from '../../../util/text.ts';
@@ -24,34 +24,34 @@ import { scaled } from '../../../util/timeouts.ts';
 import { type CheckResult, waitFor } from '../../../util/wait.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
-import { always, type Task } from '../task.ts';
+import { alwaysRun, type Task } from '../task.ts';
 
 /** Seconds after which errors that need a user's action stop the wait. Crashed containers get a few restarts. */
-const GIVE_UP_SECONDS = scaled(120);
+const ERROR_GRACE_SECONDS = scaled(120);
 
 /** Annotates the ConfigMap `kube-system/bootstrap` until pods can use a new cluster: the next `apply` continues to wait. */
-const PENDING = 'pod-network';
+const PENDING_CHECK_ANNOTATION = 'pod-network';
 
 /** Makes every `apply` check the pod network, until the check has passed. */
 export async function schedulePodNetworkCheck(api: ObjectApi, retry: RetryOptions): Promise<void> {
-  await annotateRecord(api, PENDING, 'pending', retry);
+  await annotateRecord(api, PENDING_CHECK_ANNOTATION, 'pending', retry);
 }
 
-async function lacksPodNetwork(api: ObjectApi, retry: RetryOptions): Promise<boolean> {
+async function isPodNetworkMissing(api: ObjectApi, retry: RetryOptions): Promise<boolean> {
   return withoutPodNetwork(await listNodes(retryingApi(api, retry))).length > 0;
 }
 
 /** Waits until the pods of a new cluster can run, and finds out whether there is a node for them. */
-export const awaitFirstPods: Task = (input) => ({
-  when: always,
+export const awaitClusterReadyForPods: Task = (input) => ({
+  when: alwaysRun,
   run: async (context) => {
     context.results.lacksPodNetwork = await awaitPodNetwork(context, input);
-    context.results.lacksSchedulableNode = await lacksSchedulableNode(input.loaded.cluster, input.connections);
+    context.results.lacksSchedulableNode = await hasNoSchedulableNode(input.loaded.cluster, input.connections);
   },
 });
 
 /** Whether all nodes have taints, also those that are not in the cluster file; false if that is unknown. */
-async function lacksSchedulableNode(cluster: Cluster, connections: Connections): Promise<boolean> {
+async function hasNoSchedulableNode(cluster: Cluster, connections: Connections): Promise<boolean> {
   if (!cluster.controlPlaneNodes.length || cluster.workers.some(({ taints }) => isSchedulable(taints))) return false;
   const list = async () => listNodes(await readyApi(connections, 0), { signal: connections.signal });
   return list().then(
@@ -77,22 +77,22 @@ async function awaitPodNetwork(
     if (isFirstBoot || run.signal.aborted) throw error;
   });
   if (!api) return false;
-  const isDue = isFirstBoot || (await recordAnnotation(api, PENDING, retry).catch(ignoreProbeError));
+  const isDue = isFirstBoot || (await recordAnnotation(api, PENDING_CHECK_ANNOTATION, retry).catch(ignoreProbeError));
   if (!isDue) return false;
   // a network that the user installs later is checked by `status`
   const isLater = cluster.networking.plugin === 'none' && !loaded.addons()?.length && !cluster.charts.length;
-  if (isLater && (await lacksPodNetwork(api, retry))) {
-    await annotateRecord(api, PENDING, undefined, retry);
+  if (isLater && (await isPodNetworkMissing(api, retry))) {
+    await annotateRecord(api, PENDING_CHECK_ANNOTATION, undefined, retry);
     return true;
   }
   let problems: readonly Problem[] = [];
   const since = new Map<string, number>();
   const look = async (): Promise<CheckResult<Pending>> => {
     const nodes = [...connections.controlPlane, ...connections.workers];
-    const request = { cluster, api, settleMs: SETTLE_MS, signal: run.signal };
+    const request = { cluster, api, settleMs: MIN_READY_MS, signal: run.signal };
     const found = await observePodNetwork(request, nodes).catch(pendingIfSilent);
     if ('kind' in found) return found;
-    // each on its own: one that follows from a pod that is starting may last
+    // diagnose each finding separately, so that a starting pod does not make a permanent error look transient
     problems = found.findings.filter(({ severity }) => severity === 'error').flatMap((each) => diagnose([each]));
     if (!problems.length) {
       if (found.unchecked.length) run.warn(`not checked: ${found.unchecked.join('; ')}`);
@@ -101,7 +101,7 @@ async function awaitPodNetwork(
     const lasting = problems.filter(({ isTransient }) => !isTransient).map(({ code, node = '' }) => `${code} ${node}`);
     for (const key of since.keys()) if (!lasting.includes(key)) since.delete(key);
     for (const key of lasting) since.set(key, since.get(key) ?? performance.now());
-    const isOver = [...since.values()].some((time) => performance.now() - time > GIVE_UP_SECONDS * 1000);
+    const isOver = [...since.values()].some((time) => performance.now() - time > ERROR_GRACE_SECONDS * 1000);
     return { kind: isOver ? 'failed' : 'pending', pending: problems.map(withSubject) };
   };
   let said = '';
@@ -128,7 +128,7 @@ async function awaitPodNetwork(
       const hint = 'fix this, then run `bootstrap apply` again: it repeats the check';
       throw new BootstrapError('failed', message, { hint, timedOut: anyTimedOut(pending) });
     }
-    await annotateRecord(api, PENDING, undefined, retry);
+    await annotateRecord(api, PENDING_CHECK_ANNOTATION, undefined, retry);
   });
   return false;
 }

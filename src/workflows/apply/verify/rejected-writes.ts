@@ -1,6 +1,6 @@
 import { BootstrapError } from '../../../util/errors.ts';
 import type { TaskInput } from '../input.ts';
-import { always, isApiTask, type PlannedTask, type Task } from '../task.ts';
+import { alwaysRun, isApiTask, type PlannedTask, type Task } from '../task.ts';
 
 /**
  * Replaces a task that could not plan itself because the API rejects writes, so that nodes are still repaired: a webhook may need them.
@@ -20,7 +20,7 @@ export async function explainRejectedWrites(input: TaskInput, task: Task, error:
   const hint = `the repairs of the nodes may have fixed that: run \`bootstrap apply\` again. Otherwise, ${rejection.hint}`;
   return {
     objects: 'unknown',
-    when: always,
+    when: alwaysRun,
     run: () => Promise.reject(new BootstrapError('failed', message, { hint })),
   };
 }

@@ -1,5 +1,5 @@
 import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
-import { ANNOTATION } from '../../../health/smoke-test/record.ts';
+import { RECORD_ANNOTATION } from '../../../health/smoke-test/record.ts';
 import { refreshAll } from '../../../operation/connections.ts';
 import { relievesAlarm } from '../../../rollout/changes/quota.ts';
 import { runningWith } from '../../../rollout/changes/running.ts';
@@ -7,25 +7,30 @@ import { planChanges } from '../../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
-import { endRepairs } from '../repair/follow-ups.ts';
-import { causesIn, observeQuickly, rejectIfDown, selectUrgentProblems } from '../repair/problems.ts';
-import { always, type PhasesForCluster, type PlannedTask, replaceTasks, type Task } from '../task.ts';
-import type { Goal } from './await-health.ts';
+import { finalizeRepairs } from '../repair/follow-ups.ts';
+import {
+  failIfControlPlaneDown,
+  runQuickHealthCheck,
+  selectRootCauses,
+  selectUrgentProblems,
+} from '../repair/problems.ts';
+import { alwaysRun, type PhaseListBuilder, type PlannedTask, replaceTasks, type Task } from '../task.ts';
+import type { HealthGoal } from './await-health.ts';
 import { awaitHealth, awaitRepairs } from './await-health.ts';
 
-const raisesQuota = ({ controlPlane }: TaskInput): boolean =>
+const willRaiseEtcdQuota = ({ controlPlane }: TaskInput): boolean =>
   controlPlane?.nodes.some((node) =>
     relievesAlarm(controlPlane.survey.view.etcd, node.running, runningWith(node.node.fileSet)),
   ) === true;
 
 function isRepairedByPlan(input: TaskInput, problem: Problem): boolean {
   const { action, node, cause } = problem.causedBy ?? problem;
-  if (cause === 'quota-exceeded') return raisesQuota(input);
+  if (cause === 'quota-exceeded') return willRaiseEtcdQuota(input);
   return action !== undefined && (node === undefined || input.chosen.has(node));
 }
 
 /** A change would fail on these nodes, and be blamed for it. */
-function findObstacles({ changing }: TaskInput, problems: readonly Problem[]): readonly string[] {
+function findRolloutBlockers({ changing }: TaskInput, problems: readonly Problem[]): readonly string[] {
   const lost = problems.filter(
     ({ cause, node }) => cause === 'runtime-lost' && changing.some((each) => each.node.name === node),
   );
@@ -33,14 +38,18 @@ function findObstacles({ changing }: TaskInput, problems: readonly Problem[]): r
 }
 
 /** The problems at the end. A run that has changed nothing observes nothing again, unless it has repeated a test. */
-async function findRemainingProblems(input: TaskInput, context: TaskContext, goal: Goal): Promise<readonly Problem[]> {
+async function findRemainingProblems(
+  input: TaskInput,
+  context: TaskContext,
+  goal: HealthGoal,
+): Promise<readonly Problem[]> {
   const before = await input.read.problems();
   const hasChanged = planChanges(context.plan);
-  if (hasChanged || before.length) await rejectIfDown(input, context);
+  if (hasChanged || before.length) await failIfControlPlaneDown(input, context);
   const hasRepaired = hasChanged && before.length > 0;
   if (!hasRepaired && !goal.mustBeHealthy) {
     if (!before.some(({ code }) => code === 'smoke-test')) return before;
-    return selectUrgentProblems((await observeQuickly(input)).problems);
+    return selectUrgentProblems((await runQuickHealthCheck(input)).problems);
   }
   if (goal.mustBeHealthy) await refreshAll(input.connections);
   const { problems, unhealthy } = await (hasRepaired
@@ -50,32 +59,35 @@ async function findRemainingProblems(input: TaskInput, context: TaskContext, goa
   return problems;
 }
 
-async function reportResult(input: TaskInput, context: TaskContext, goal: Goal): Promise<void> {
+async function reportResult(input: TaskInput, context: TaskContext, goal: HealthGoal): Promise<void> {
   if (context.plan.mode === 'first-boot' && !goal.mustBeHealthy) return;
   const problems = await findRemainingProblems(input, context, goal);
   context.results.problems = problems;
-  for (const cause of causesIn(problems)) context.run.warn(withSubject(cause), cause.hint);
+  for (const cause of selectRootCauses(problems)) context.run.warn(withSubject(cause), cause.hint);
   for (const text of (await input.read.health()).unknown) context.run.warn(`not checked: ${text}`);
-  await endRepairs(input, context, problems);
+  await finalizeRepairs(input, context, problems);
   rejectFailedRevisions(input, problems);
   if (!input.skipWorkChecks) rejectStalledRollouts(problems);
 }
 
-async function planResultCheck(input: TaskInput, { mustBeHealthy }: Pick<Goal, 'mustBeHealthy'>): Promise<PlannedTask> {
+async function planResultCheck(
+  input: TaskInput,
+  { mustBeHealthy }: Pick<HealthGoal, 'mustBeHealthy'>,
+): Promise<PlannedTask> {
   const before = await input.read.problems();
   const unrepaired = before.filter((each) => !isRepairedByPlan(input, each));
   return {
     ...((mustBeHealthy || before.length > 0) && { step: 'checking the result' }),
     problems: unrepaired,
-    obstacles: findObstacles(input, before),
-    when: always,
+    obstacles: findRolloutBlockers(input, before),
+    when: alwaysRun,
     run: (context) => reportResult(input, context, { mustBeHealthy, unrepaired }),
   };
 }
 
 /** The test of an earlier run may need a repair that otherwise comes after it, such as a restart of flannel. */
 export const finishRepairsBeforeRetest: Task = async (input) => {
-  if (!(await input.read.repairs()).length || !(await input.read.annotation(ANNOTATION))) return undefined;
+  if (!(await input.read.repairs()).length || !(await input.read.annotation(RECORD_ANNOTATION))) return undefined;
   const unrepaired = (await input.read.problems()).filter((each) => !isRepairedByPlan(input, each));
   return {
     step: 'finishing the repairs',
@@ -90,14 +102,14 @@ export const finishRepairsBeforeRetest: Task = async (input) => {
 export const verifyResult: Task = (input) => planResultCheck(input, { mustBeHealthy: false });
 
 /** The same for a command that repairs. */
-export const verifyRepaired: Task = (input) => planResultCheck(input, { mustBeHealthy: true });
+export const verifyClusterHealthy: Task = (input) => planResultCheck(input, { mustBeHealthy: true });
 
-export const withVerifiedRepair = (tasks: PhasesForCluster): PhasesForCluster =>
-  replaceTasks(tasks, [verifyResult, verifyRepaired]);
+export const requireHealthyResult = (tasks: PhaseListBuilder): PhaseListBuilder =>
+  replaceTasks(tasks, [verifyResult, verifyClusterHealthy]);
 
 /** A pipeline that retries must not succeed only because the failed revision could not be rolled back. */
 function rejectFailedRevisions({ surveyed, chosen, changing }: TaskInput, problems: readonly Problem[]): void {
-  const failing = causesIn(problems).filter(({ node = '', component, severity }) => {
+  const failing = selectRootCauses(problems).filter(({ node = '', component, severity }) => {
     if (severity !== 'error' || !component || !chosen.has(node)) return false;
     if (changing.some((each) => each.node.name === node)) return false;
     const facts = surveyed.get(node)?.facts;

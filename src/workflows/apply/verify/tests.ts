@@ -2,13 +2,19 @@ import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
 import { readTestRecord } from '../../../health/smoke-test/record.ts';
 import { anyApi } from '../../../operation/connections.ts';
 import type { NodeTests } from '../../../rollout/step.ts';
-import { isInProgress } from '../../../rollout/step.ts';
+import { hasActivationStarted } from '../../../rollout/step.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { describeChecks } from '../../verify/await-verdict.ts';
-import { type BaselineRequest, beginTest, endTest, forgetTest, rejectFailedChange } from '../../verify/baseline.ts';
-import { listCandidates } from '../../verify/canaries.ts';
+import {
+  type BaselineRequest,
+  beginTestSession,
+  discardTestRecord,
+  endTestSession,
+  rejectFailedChange,
+} from '../../verify/baseline.ts';
+import { listCanaryCandidates } from '../../verify/canaries.ts';
 import {
   explainFailures,
   type NodeChange,
@@ -16,15 +22,15 @@ import {
   testCluster,
   testNode,
 } from '../../verify/change-test.ts';
-import type { Change } from '../change.ts';
+import type { ChangeProgress } from '../change.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
-import { lacksKubeletOrRuntime } from '../prepare/package-changes.ts';
-import { currentProblems } from '../repair/problems.ts';
-import { describeBreakage, FIX_OR_ACCEPT, readSettings } from '../roll-back.ts';
-import { always, type Task } from '../task.ts';
+import { isKubeletOrRuntimeMissing } from '../prepare/package-changes.ts';
+import { readCurrentProblems } from '../repair/problems.ts';
+import { describeRegressions, FAILED_TEST_HINT, readSettingsConfigMaps } from '../roll-back.ts';
+import { alwaysRun, type Task } from '../task.ts';
 import {
-  digestSettings,
+  computeSettingsDigest,
   listPostponedSteps,
   planPackageTests,
   planRevisionTests,
@@ -32,7 +38,7 @@ import {
 } from './test-plan.ts';
 
 /** Tests each of these nodes before its change is confirmed. */
-export function createNodeTests(change: Change, nodes: readonly NodeChange[]): NodeTests {
+export function createNodeTests(change: ChangeProgress, nodes: readonly NodeChange[]): NodeTests {
   const byName = new Map(nodes.map((each) => [each.machine.name, each]));
   return {
     isCanary: (name) => byName.has(name) && change.test?.baseline.nodes.includes(name) === true,
@@ -51,22 +57,22 @@ export function createNodeTests(change: Change, nodes: readonly NodeChange[]): N
   };
 }
 
-async function runBaseline(
+async function runBaselineTest(
   input: TaskInput,
   { run, times }: TaskContext,
   request: Pick<BaselineRequest, 'candidates' | 'postponed'>,
 ) {
-  const { problems, unknown } = await currentProblems(input);
+  const { problems, unknown } = await readCurrentProblems(input);
   // etcd rejects writes while it is over its quota, so the smoke test cannot run
   if (problems.some(({ cause }) => cause === 'quota-exceeded')) return undefined;
-  return beginTest(run, {
+  return beginTestSession(run, {
     ...input,
     ...request,
     problems,
     hasUnknown: unknown.length > 0,
     untouched: input.changing.filter(({ plan }) => !plan.unfinished).map(({ node }) => node.name),
-    unconfirmed: input.changing.filter(({ plan }) => isInProgress(plan)).map(({ node }) => node.name),
-    change: digestSettings(input),
+    unconfirmed: input.changing.filter(({ plan }) => hasActivationStarted(plan)).map(({ node }) => node.name),
+    change: computeSettingsDigest(input),
     readySeconds: times.readySeconds,
   });
 }
@@ -81,9 +87,9 @@ function hasRunningApi({ api, controlPlane, loaded }: TaskInput): boolean {
 export const testBeforeChange: Task = async (input) => {
   if (input.skipWorkChecks || !hasRunningApi(input)) return undefined;
   const workloads = await input.read.workloads();
-  const upgrades = (await input.read.packages())?.changes.filter((each) => !lacksKubeletOrRuntime(each)) ?? [];
+  const upgrades = (await input.read.packages())?.changes.filter((each) => !isKubeletOrRuntimeMissing(each)) ?? [];
   const revisions = planRevisionTests(input);
-  const candidates = listCandidates([
+  const candidates = listCanaryCandidates([
     ...(workloads.length ? planWorkloadTests(input) : []),
     ...revisions,
     ...planPackageTests(upgrades),
@@ -92,14 +98,14 @@ export const testBeforeChange: Task = async (input) => {
   if (!nodes.length) return undefined;
   const run = async (context: TaskContext) => {
     const { plan, change } = context;
-    const test = await runBaseline(input, context, {
+    const test = await runBaselineTest(input, context, {
       candidates,
       postponed: listPostponedSteps(input, plan, workloads),
     });
     if (!test) return;
     if (!input.retry) await rejectFailedChange(test, 'correct cluster.yaml, or add --retry to continue anyway');
     change.test = test;
-    change.previousSettings = await readSettings(input, plan);
+    change.previousSettings = await readSettingsConfigMaps(input, plan);
   };
   return {
     step: 'smoke test before the change',
@@ -115,18 +121,18 @@ async function resumeTest(input: TaskInput, context: TaskContext) {
   const api = input.api && !input.changing.length ? input.api : await anyApi(input.connections);
   const record = api && (await readTestRecord(retryingApi(api, retryFor(scaled(30), context.signal))));
   if (!record) return undefined;
-  if (input.skipWorkChecks) return void (await forgetTest(context.run, api));
+  if (input.skipWorkChecks) return void (await discardTestRecord(context.run, api));
   const test = await context.run.step('repeating the smoke test', () =>
-    runBaseline(input, context, { candidates: [], postponed: [] }),
+    runBaselineTest(input, context, { candidates: [], postponed: [] }),
   );
   if (test || !record.failures.length) return test;
   const message = 'an earlier change has failed its smoke test, and the test cannot run now';
-  throw new BootstrapError('failed', message, { hint: FIX_OR_ACCEPT });
+  throw new BootstrapError('failed', message, { hint: FAILED_TEST_HINT });
 }
 
 /** After the last change. @throws BootstrapError `failed`; the runner then rolls back */
 export const testAfterChange: Task = (input) => ({
-  when: always,
+  when: alwaysRun,
   run: async (context) => {
     const { run, change } = context;
     const test = change.test ?? (await resumeTest(input, context));
@@ -135,14 +141,14 @@ export const testAfterChange: Task = (input) => ({
     const broken = failures.filter(({ verdict }) => verdict === 'roll-back');
     if (broken.length) {
       change.failures.push(...broken);
-      throw new BootstrapError('failed', await describeBreakage(test, broken));
+      throw new BootstrapError('failed', await describeRegressions(test, broken));
     }
     change.test = undefined;
     rejectUnfinishedTest(failures);
-    await endTest(test, failures);
+    await endTestSession(test, failures);
     const untested = new Set(test.elsewhere.failures.map(({ text }) => `${text} (this run is not connected there)`));
     if (!failures.length && !untested.size) return;
     const lines = ['this has failed since an earlier change:', ...describeChecks(failures), ...untested];
-    throw new BootstrapError('failed', lines.join('\n  '), { hint: FIX_OR_ACCEPT });
+    throw new BootstrapError('failed', lines.join('\n  '), { hint: FAILED_TEST_HINT });
   },
 });

@@ -1,14 +1,14 @@
 import { type Connections, readyApi } from '../../../operation/connections.ts';
 import type { Run } from '../../../operation/run.ts';
 import { drainObstacles, uncordonNode } from '../../../rollout/drain.ts';
-import type { Drains } from '../../../rollout/step.ts';
+import type { NodeDrainer } from '../../../rollout/step.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
 import { drainAndReport } from '../finish/removed-nodes.ts';
 import type { Task } from '../task.ts';
 
 /** It also runs after an interruption, and does not hide the result of the change. */
-async function uncordon(run: Run, connections: Connections, node: string): Promise<void> {
+async function uncordonOrWarn(run: Run, connections: Connections, node: string): Promise<void> {
   try {
     await uncordonNode(await readyApi(connections), node, new AbortController().signal);
   } catch (error) {
@@ -17,7 +17,7 @@ async function uncordon(run: Run, connections: Connections, node: string): Promi
 }
 
 /** Drains the nodes whose kubelet gets a different CPU or memory manager policy: running pods keep what the old one has assigned. */
-export const drainForNewPolicies: Task = async (input) => {
+export const drainForKubeletPolicyChange: Task = async (input) => {
   const { changing, connections, force = false, signal } = input;
   const drained = changing.filter(({ plan }) => plan.staleState?.drains).map(({ node }) => node.name);
   // an interrupted run may have drained them
@@ -37,19 +37,19 @@ export const drainForNewPolicies: Task = async (input) => {
       });
     },
     warnings: losses.flat(),
-    onNodes: ({ run, times }): { drains: Drains } => ({
+    onNodes: ({ run, times }): { drains: NodeDrainer } => ({
       drains: {
         evict: async (node, permit) => {
           const options = { permit, seconds: times.readySeconds, force, forAWhile: true };
           await drainAndReport(run, await readyApi(connections), node, options);
           run.note('is drained', node);
         },
-        uncordon: (node) => uncordon(run, connections, node),
+        uncordon: (node) => uncordonOrWarn(run, connections, node),
       },
     }),
     // if their revision is no longer desired, they have no step
     run: async ({ run }) => {
-      for (const node of resumed) await uncordon(run, connections, node);
+      for (const node of resumed) await uncordonOrWarn(run, connections, node);
     },
   };
 };

@@ -1,5 +1,5 @@
-import { phase } from '../task.ts';
-import { drainForNewPolicies } from './drains.ts';
+import { definePhase } from '../task.ts';
+import { drainForKubeletPolicyChange } from './drains.ts';
 import { updateWorkerNodes } from './update.ts';
 /** Installs the new revisions of the workers. */
-export const updateWorkers = phase('workers', [updateWorkerNodes, drainForNewPolicies]);
+export const WORKERS_PHASE = definePhase('workers', [updateWorkerNodes, drainForKubeletPolicyChange]);

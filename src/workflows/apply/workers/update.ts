@@ -4,11 +4,11 @@ import type { ManagedNode } from '../../../health/managed-node.ts';
 import { planWorkers } from '../../../rollout/workers/plan.ts';
 import { rollOutWorkers, type WorkerContext } from '../../../rollout/workers/roll-out.ts';
 import { mapInOrderOf } from '../../../util/order.ts';
-import { hasChosenControlPlane, stageDesiredFiles } from '../control-plane/update.ts';
+import { isControlPlaneSelected, stageDesiredFiles } from '../control-plane/update.ts';
 import type { NodesTask } from '../task.ts';
 
 /** Updates the workers. By default, their next revisions are made of the rendered files. */
-export function workersTask({
+export function createWorkerUpdateTask({
   deliver,
   ...checks
 }: Partial<Pick<WorkerContext, 'deliver' | 'skip' | 'findObstacles'>>): NodesTask {
@@ -20,7 +20,7 @@ export function workersTask({
       const options = { ...checks, diff: await loadUnifiedDiff(), now: Date.now };
       const { plans, obstacles, unreachable } = await planWorkers(
         connections.workers.filter(({ name }) => chosen.has(name) && !away.has(name)),
-        { ...options, state: input.state, alone: !hasChosenControlPlane(input) },
+        { ...options, state: input.state, alone: !isControlPlaneSelected(input) },
       );
       const claimAndStage = async (node: ManagedNode) => {
         await node.agent.claim(rendered.trust.generations);
@@ -44,4 +44,4 @@ export function workersTask({
   };
 }
 
-export const updateWorkerNodes = workersTask({});
+export const updateWorkerNodes = createWorkerUpdateTask({});

@@ -4,10 +4,10 @@ import { type OwnWorkload, ownWorkloads } from '../../../../health/network/pods.
 import { type ClusterObject, objectName } from '../../../../render/cluster/object.ts';
 import { below, isMap, type JsonMap, jsonText, listAt, parseJson, textAt } from '../../../../util/json.ts';
 import { sha256 } from '../../../../util/sha256.ts';
-import type { ApiInput } from '../../input.ts';
+import type { ApiTaskInput } from '../../input.ts';
 
 /** A change of kube-proxy, flannel or CoreDNS that replaces their pods. */
-export interface PlannedWorkload {
+export interface WorkloadPlan {
   readonly own: OwnWorkload;
   /** The desired ConfigMap, and the DaemonSet or Deployment. */
   readonly objects: readonly ClusterObject[];
@@ -21,7 +21,7 @@ export interface PlannedWorkload {
   readonly unfinished: UnfinishedRollout | undefined;
 }
 
-export interface UnfinishedRollout extends Pick<PlannedWorkload, 'digest' | 'needsRestart' | 'splitsNetwork'> {
+export interface UnfinishedRollout extends Pick<WorkloadPlan, 'digest' | 'needsRestart' | 'splitsNetwork'> {
   /** The node that gets the first new pod. */
   readonly canary: string;
   /** The objects that a rollback applies. */
@@ -29,12 +29,12 @@ export interface UnfinishedRollout extends Pick<PlannedWorkload, 'digest' | 'nee
 }
 
 /** These annotate the ConfigMap `kube-system/bootstrap`. This one has the digests of the changes that were rolled back last. */
-export const REVERTED = 'reverted';
-const nameAnnotation = ({ name }: OwnWorkload): string => `rollout-${name}`;
+export const REVERTED_ANNOTATION = 'reverted';
+const getRolloutAnnotationKey = ({ name }: OwnWorkload): string => `rollout-${name}`;
 
 /** @param rollout undefined when it has ended. @throws ProbeError */
 export async function recordRollout(api: ObjectApi, own: OwnWorkload, rollout: UnfinishedRollout | undefined) {
-  await annotateRecord(api, nameAnnotation(own), rollout && jsonText(rollout));
+  await annotateRecord(api, getRolloutAnnotationKey(own), rollout && jsonText(rollout));
 }
 
 function parseRollout(text: string): UnfinishedRollout | undefined {
@@ -50,12 +50,12 @@ function parseRollout(text: string): UnfinishedRollout | undefined {
 }
 
 /** The existing workloads whose pods the plan replaces. */
-export async function planWorkloads(input: ApiInput): Promise<readonly PlannedWorkload[]> {
+export async function planWorkloads(input: ApiTaskInput): Promise<readonly WorkloadPlan[]> {
   const { changes } = (await input.read.objectDiff().catch(() => undefined)) ?? {};
   if (!changes) return [];
   const workloads = ownWorkloads(input.loaded.cluster);
-  const reverted = await input.read.annotation(REVERTED);
-  const records = await Promise.all(workloads.map((own) => input.read.annotation(nameAnnotation(own))));
+  const reverted = await input.read.annotation(REVERTED_ANNOTATION);
+  const records = await Promise.all(workloads.map((own) => input.read.annotation(getRolloutAnnotationKey(own))));
   const changesField = (object: string, start: string) =>
     changes.some((each) => each.object === object && each.fields.some((field) => field.startsWith(start)));
   return workloads.flatMap((own, i) => {

@@ -3,7 +3,13 @@ import { ProbeError } from '../../../../clients/probe-error.ts';
 import { errorOf, MAX_PODS, type OwnWorkload } from '../../../../health/network/pods.ts';
 import { mirrorPodOf } from '../../../../health/pods/mirror-pod.ts';
 import { testWorkloadAdmission } from '../../../../health/smoke-test/admission.ts';
-import { blocked, delayed, failed, type Outcome, PASSED } from '../../../../health/smoke-test/steps.ts';
+import {
+  blockedOutcome,
+  delayedOutcome,
+  failedOutcome,
+  PASSED,
+  type TestOutcome,
+} from '../../../../health/smoke-test/steps.ts';
 import {
   listBlockingNodes,
   listReadyNodes,
@@ -16,10 +22,10 @@ import { isObserved, rolloutOf } from '../../../../health/workload-rollout.ts';
 import { nameOf } from '../../../../kubernetes/manifest.ts';
 import { isServing, isTerminating, PATHS, type Pod } from '../../../../kubernetes/objects.ts';
 import type { Run } from '../../../../operation/run.ts';
-import { SETTLE_MS } from '../../../../rollout/step.ts';
+import { MIN_READY_MS } from '../../../../rollout/step.ts';
 import { listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';
-import { awaitVerdicts, type JudgedCheck, PATIENCE_SECONDS } from '../../../verify/await-verdict.ts';
+import { awaitVerdicts, type CheckWithVerdict, FAILURE_GRACE_SECONDS } from '../../../verify/await-verdict.ts';
 import type { Check } from '../../../verify/verdict.ts';
 
 /** Replaces and watches the pods of a workload whose objects have changed. */
@@ -36,34 +42,34 @@ export interface PodRolloutInput {
 }
 
 /** Seconds after which a DaemonSet that progresses is left to Kubernetes. */
-const HANDOFF_SECONDS = scaled(90);
+const DAEMON_SET_WATCH_SECONDS = scaled(90);
 /** Each new pod gets at least this time to start. */
-const MIN_START_SECONDS = scaled(90);
+const MIN_START_TIMEOUT_SECONDS = scaled(90);
 
-type PodOutcome = Outcome & Pick<Check, 'seconds'>;
+type PodOutcome = TestOutcome & Pick<Check, 'seconds'>;
 
 /** The time starts again whenever another pod is replaced. @returns the check that ends the wait */
-async function awaitOutcome(
+async function awaitRolloutOutcome(
   job: PodRolloutInput,
   judge: (rollout: Rollout) => Promise<PodOutcome>,
-): Promise<JudgedCheck | undefined> {
+): Promise<CheckWithVerdict | undefined> {
   const { run, api, own, readySeconds } = job;
   let progress = 0;
   const readOutcome = async (): Promise<PodOutcome> => {
     const rollout = await readRollout(api, own);
-    if (!rollout) return blocked('another client has deleted it');
+    if (!rollout) return blockedOutcome('another client has deleted it');
     progress = Math.max(progress, rollout.live.status?.updatedNumberScheduled ?? 0);
     return isObserved(rollout.live)
       ? judge(rollout)
-      : { ...delayed('its controller has not acted'), seconds: PATIENCE_SECONDS };
+      : { ...delayedOutcome('its controller has not acted'), seconds: FAILURE_GRACE_SECONDS };
   };
   const read = async (): Promise<readonly Check[]> => {
     const outcome = await readOutcome().catch((error: unknown) => {
-      if (error instanceof ProbeError) return delayed(error.message);
+      if (error instanceof ProbeError) return delayedOutcome(error.message);
       throw error;
     });
     const { state, text } = outcome;
-    const seconds = state === 'failed' ? PATIENCE_SECONDS : Math.max(MIN_START_SECONDS, readySeconds);
+    const seconds = state === 'failed' ? FAILURE_GRACE_SECONDS : Math.max(MIN_START_TIMEOUT_SECONDS, readySeconds);
     return [
       {
         seconds,
@@ -75,19 +81,20 @@ async function awaitOutcome(
     ];
   };
   const facts = { workedBefore: true, isOnChangedNode: true, isPostponed: false, mustPass: true };
-  const [check] = await awaitVerdicts({ run, limitFor: () => PATIENCE_SECONDS, describe: () => facts }, read);
+  const [check] = await awaitVerdicts({ run, limitFor: () => FAILURE_GRACE_SECONDS, describe: () => facts }, read);
   return check?.state === 'passed' ? undefined : check;
 }
 
 /** Cordons and full nodes are not the fault of the new template. They do not stop the pods of a DaemonSet. */
-const NO_PLACE = /^not scheduled: .*(were unschedulable|Too many pods|Insufficient)/;
+const UNSCHEDULABLE_PATTERN = /^not scheduled: .*(were unschedulable|Too many pods|Insufficient)/;
 
 async function testNewPod({ api, own, run: { signal } }: PodRolloutInput, pod: Pod): Promise<PodOutcome> {
-  const error = await errorOf({ api, signal, settleMs: SETTLE_MS }, pod);
+  const error = await errorOf({ api, signal, settleMs: MIN_READY_MS }, pod);
   if (!error) return PASSED;
   const text = targetOf(pod) ? `its pod on ${targetOf(pod)}: ${error.why}` : error.why;
-  if (error.isStarting || (own.kind === 'Deployment' && NO_PLACE.test(error.why))) return delayed(text);
-  return failed(text);
+  if (error.isStarting || (own.kind === 'Deployment' && UNSCHEDULABLE_PATTERN.test(error.why)))
+    return delayedOutcome(text);
+  return failedOutcome(text);
 }
 
 /** One crash may be an accident. Later pods get more time, because a reboot of their node also restarts them. */
@@ -97,20 +104,20 @@ async function testCanaryPod(job: PodRolloutInput, pod: Pod): Promise<PodOutcome
 }
 
 /** Someone may lift their policy or quota in time. */
-async function testAdmission({ api, own, run: { signal } }: PodRolloutInput): Promise<Outcome> {
+async function testAdmission({ api, own, run: { signal } }: PodRolloutInput): Promise<TestOutcome> {
   const outcome = await testWorkloadAdmission({ api, otherApis: [], signal }, own);
-  return outcome.state === 'blocked' ? delayed(outcome.text) : outcome;
+  return outcome.state === 'blocked' ? delayedOutcome(outcome.text) : outcome;
 }
 
 /** Only deletes it if its successor would be admitted. */
-async function replacePod(job: PodRolloutInput, pod: Pod): Promise<Outcome> {
+async function replacePod(job: PodRolloutInput, pod: Pod): Promise<TestOutcome> {
   const admission = await testAdmission(job);
   if (admission.state !== 'passed') return admission;
   if (!isTerminating(pod)) await job.api.delete(PATHS.pods.named(job.own.namespace, nameOf(pod)));
-  return delayed(`its old pod on ${targetOf(pod)} is terminating`);
+  return delayedOutcome(`its old pod on ${targetOf(pod)} is terminating`);
 }
 
-async function testFirstPod(job: PodRolloutInput, rollout: Rollout): Promise<PodOutcome> {
+async function advanceCanaryRollout(job: PodRolloutInput, rollout: Rollout): Promise<PodOutcome> {
   const { own, canary } = job;
   const ready = listReadyNodes(rollout);
   const isDaemon = own.kind === 'DaemonSet';
@@ -119,30 +126,39 @@ async function testFirstPod(job: PodRolloutInput, rollout: Rollout): Promise<Pod
   const pods = rollout.current.filter((pod) => !isTerminating(pod) && (!isDaemon || targetOf(pod) === canary));
   if (!pods.length) {
     const admission = await testAdmission(job);
-    return admission.state === 'passed' ? failed(`it has no new pod${isDaemon ? ` on ${canary}` : ''}`) : admission;
+    return admission.state === 'passed'
+      ? failedOutcome(`it has no new pod${isDaemon ? ` on ${canary}` : ''}`)
+      : admission;
   }
   const placed = pods.filter((pod) => isDaemon || !targetOf(pod) || ready.has(targetOf(pod)));
   const outcomes = await Promise.all(placed.map((pod) => testCanaryPod(job, pod)));
   const [first] = outcomes;
   // its old pod is gone, so the node must not be left waiting
   if (isDaemon && ready.has(canary) && first?.state === 'delayed')
-    return { ...failed(first.text), seconds: Math.max(MIN_START_SECONDS, job.readySeconds) };
-  const findState = (state: Outcome['state']) => outcomes.find((each) => each.state === state);
-  return findState('passed') ?? findState('failed') ?? first ?? delayed('the nodes of its new pods are not ready');
+    return { ...failedOutcome(first.text), seconds: Math.max(MIN_START_TIMEOUT_SECONDS, job.readySeconds) };
+  const findState = (state: TestOutcome['state']) => outcomes.find((each) => each.state === state);
+  return (
+    findState('passed') ?? findState('failed') ?? first ?? delayedOutcome('the nodes of its new pods are not ready')
+  );
 }
 
 /** Replaces the pod of a DaemonSet on the canary. @returns undefined once a new pod works */
-export const awaitFirstPod = (job: PodRolloutInput) => awaitOutcome(job, (rollout) => testFirstPod(job, rollout));
+export const awaitCanaryPod = (job: PodRolloutInput) =>
+  awaitRolloutOutcome(job, (rollout) => advanceCanaryRollout(job, rollout));
 
 /** Replicas that find no node are left to `status`. */
-async function checkDeploymentRollout(rollout: Rollout): Promise<Outcome> {
+async function checkDeploymentRollout(rollout: Rollout): Promise<TestOutcome> {
   const starting = rollout.current.filter((pod) => listReadyNodes(rollout).has(targetOf(pod)) && !isServing(pod));
-  if (listWaitingPods(rollout).length) return delayed('it still has old pods');
-  return rollout.current.some(isServing) && !starting.length ? PASSED : delayed('its new pods are not ready');
+  if (listWaitingPods(rollout).length) return delayedOutcome('it still has old pods');
+  return rollout.current.some(isServing) && !starting.length ? PASSED : delayedOutcome('its new pods are not ready');
 }
 
 /** The controller waits for every node whose pod is unavailable, even a dead one. Then the other pods are replaced here, one at a time. */
-async function advanceDaemonSet(job: PodRolloutInput, rollout: Rollout, mayLeave: () => boolean): Promise<PodOutcome> {
+async function advanceDaemonSetRollout(
+  job: PodRolloutInput,
+  rollout: Rollout,
+  mayLeave: () => boolean,
+): Promise<PodOutcome> {
   const { run, own, workingNodes } = job;
   const state = rolloutOf(own.kind, rollout.live);
   if (state.kind === 'good') return PASSED;
@@ -159,8 +175,8 @@ async function advanceDaemonSet(job: PodRolloutInput, rollout: Rollout, mayLeave
   }
   const served = new Set([...rollout.current, ...rollout.outdated].filter(isServing).map(targetOf));
   const unserved = [...running].filter((node) => !served.has(node));
-  if (unserved.length) return delayed(`it waits for its pod on ${listed(unserved)}`);
-  if (!blocking.length) return delayed(`it ${state.pending[0]}`);
+  if (unserved.length) return delayedOutcome(`it waits for its pod on ${listed(unserved)}`);
+  if (!blocking.length) return delayedOutcome(`it ${state.pending[0]}`);
   const [next] = listWaitingPods(rollout);
   if (next) return replacePod(job, next);
   run.warn(`${own.workload} was updated on all running nodes, but not on ${listed(blocking, 5)}`);
@@ -169,15 +185,16 @@ async function advanceDaemonSet(job: PodRolloutInput, rollout: Rollout, mayLeave
 
 /** @returns undefined once all running nodes have the new pods, or will get them without help */
 export function awaitAllPods(job: PodRolloutInput) {
-  if (job.own.kind === 'Deployment') return awaitOutcome(job, checkDeploymentRollout);
+  if (job.own.kind === 'Deployment') return awaitRolloutOutcome(job, checkDeploymentRollout);
   const began = performance.now();
   let previous = 0;
-  return awaitOutcome(job, (rollout) => {
+  return awaitRolloutOutcome(job, (rollout) => {
     const updated = rollout.live.status?.updatedNumberScheduled ?? 0;
     const hasProgressed = updated > previous;
     previous = updated;
     // the last test needs the entire network
-    const mayLeave = () => hasProgressed && !job.splitsNetwork && performance.now() - began > HANDOFF_SECONDS * 1000;
-    return advanceDaemonSet(job, rollout, mayLeave);
+    const mayLeave = () =>
+      hasProgressed && !job.splitsNetwork && performance.now() - began > DAEMON_SET_WATCH_SECONDS * 1000;
+    return advanceDaemonSetRollout(job, rollout, mayLeave);
   });
 }

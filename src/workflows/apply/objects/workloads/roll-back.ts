@@ -11,10 +11,10 @@ import { below, isMap, type JsonMap, jsonText, parseJson, textAt, withEntries } 
 import { isoSeconds, listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';
 import type { WorkloadChange } from '../../change.ts';
-import type { ApiContext } from '../../context.ts';
-import type { ApiInput } from '../../input.ts';
-import { changingApi } from '../api-objects.ts';
-import { type PlannedWorkload, REVERTED, recordRollout } from './plan.ts';
+import type { ApiTaskContext } from '../../context.ts';
+import type { ApiTaskInput } from '../../input.ts';
+import { lockApiForWrites } from '../api-objects.ts';
+import { REVERTED_ANNOTATION, recordRollout, type WorkloadPlan } from './plan.ts';
 import { awaitAllPods } from './pods.ts';
 
 /** As `kubectl rollout restart` does it. */
@@ -40,14 +40,18 @@ async function restoreObjects(
 }
 
 /** Restores the previous versions of these workloads, and removes them from the run's change. @returns what has happened, as lines */
-export async function rollBackWorkloads(input: ApiInput, context: ApiContext, changes: readonly WorkloadChange[]) {
+export async function rollBackWorkloads(
+  input: ApiTaskInput,
+  context: ApiTaskContext,
+  changes: readonly WorkloadChange[],
+) {
   if (!changes.length) return [];
   const { run, signal, change } = context;
   const names = listed(changes.map(({ own }) => own.workload));
   try {
-    const api = await changingApi(input);
+    const api = await lockApiForWrites(input);
     change.revertedDigests.push(...changes.map(({ digest }) => digest));
-    await annotateRecord(api, REVERTED, change.revertedDigests.join()).catch(unlessRejected);
+    await annotateRecord(api, REVERTED_ANNOTATION, change.revertedDigests.join()).catch(unlessRejected);
     for (const each of changes) {
       await restoreObjects(api, each, signal);
       await recordRollout(api, each.own, undefined);
@@ -66,21 +70,21 @@ export async function rollBackWorkloads(input: ApiInput, context: ApiContext, ch
 /** The desired objects with their current data or pod template. @throws ProbeError */
 export async function readPreviousObjects(
   api: ApiClient,
-  { objects, needsRestart }: PlannedWorkload,
+  { objects, needsRestart }: WorkloadPlan,
 ): Promise<readonly JsonMap[]> {
   const found = objects.map(async (object) => {
     const [old, spec] = [await api.get(objectPath(object)), below(object.data, 'spec')];
     if (!old || (isMap(spec) && needsRestart)) return [];
     const fields = isMap(spec)
-      ? { spec: withEntries(spec, { template: withoutRestart(below(old, 'spec', 'template')) }) }
-      : { data: withVxlanPort(below(old, 'data'), object.data) };
+      ? { spec: withEntries(spec, { template: removeRestartAnnotation(below(old, 'spec', 'template')) }) }
+      : { data: addDefaultVxlanPort(below(old, 'data'), object.data) };
     return [withEntries(object.data, fields)];
   });
   return (await Promise.all(found)).flat();
 }
 
 /** That annotation belongs to whoever has restarted the pods. */
-function withoutRestart(template: ReturnType<typeof below>) {
+function removeRestartAnnotation(template: ReturnType<typeof below>) {
   const [metadata, annotations] = [below(template, 'metadata'), below(template, 'metadata', 'annotations')];
   if (!isMap(template) || !isMap(metadata) || !isMap(annotations)) return template;
   const kept = withEntries(annotations, { 'kubectl.kubernetes.io/restartedAt': undefined });
@@ -88,7 +92,7 @@ function withoutRestart(template: ReturnType<typeof below>) {
 }
 
 /** Without a port in its configuration, flannel would keep the device with the new one. */
-function withVxlanPort(data: ReturnType<typeof below>, desired: JsonMap) {
+function addDefaultVxlanPort(data: ReturnType<typeof below>, desired: JsonMap) {
   const [old, next] = [data, below(desired, 'data')].map((each) => parseJson(textAt(each, 'net-conf.json')));
   const backend = below(old, 'Backend');
   if (!isMap(data) || !isMap(old) || !isMap(backend) || backend['Port'] || !below(next, 'Backend', 'Port')) return data;

@@ -11,20 +11,20 @@ import { BootstrapError } from '../../../../util/errors.ts';
 import { listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../../util/wait.ts';
-import { describeChecks, type JudgedCheck } from '../../../verify/await-verdict.ts';
+import { type CheckWithVerdict, describeChecks } from '../../../verify/await-verdict.ts';
 import { explainFailures, testNetworkChange } from '../../../verify/change-test.ts';
 import type { WorkloadChange } from '../../change.ts';
-import type { ApiContext } from '../../context.ts';
-import type { ApiInput } from '../../input.ts';
-import { apiTask } from '../../task.ts';
-import { changingApi } from '../api-objects.ts';
-import { type PlannedWorkload, recordRollout } from './plan.ts';
-import { awaitAllPods, awaitFirstPod } from './pods.ts';
+import type { ApiTaskContext } from '../../context.ts';
+import type { ApiTaskInput } from '../../input.ts';
+import { defineApiTask } from '../../task.ts';
+import { lockApiForWrites } from '../api-objects.ts';
+import { recordRollout, type WorkloadPlan } from './plan.ts';
+import { awaitAllPods, awaitCanaryPod } from './pods.ts';
 import { readPreviousObjects, restartPods, rollBackWorkloads } from './roll-back.ts';
 
 /** Changes of kube-proxy, flannel and CoreDNS are tested with their first new pod, and rolled back if that fails. */
 
-function describeRestarts(planned: readonly PlannedWorkload[]): PlanPart | undefined {
+function describeRestarts(planned: readonly WorkloadPlan[]): PlanPart | undefined {
   const resumed = planned.filter(({ digest, unfinished }) => unfinished?.digest === digest);
   const shown = planned.filter((each) => each.needsRestart || resumed.includes(each));
   if (!shown.length) return undefined;
@@ -38,38 +38,43 @@ function describeRestarts(planned: readonly PlannedWorkload[]): PlanPart | undef
 }
 
 /** Seconds for the pod on a tested node to become ready again, after its kubelet has restarted. */
-const CANARY_SECONDS = scaled(30);
+const CANARY_TIMEOUT_SECONDS = scaled(30);
 
-const listServedNodes = (rollout: Rollout): readonly string[] =>
+const listNodesWithReadyPod = (rollout: Rollout): readonly string[] =>
   [...rollout.current, ...rollout.outdated].filter(isServing).map(nodeNameOf);
 
 /** The first new pod of a DaemonSet should be on a node of the smoke test. @returns undefined if the workload does not exist */
-async function awaitTestedPod(api: ApiClient, { signal }: ApiContext, own: OwnWorkload, tested: readonly string[]) {
+async function awaitPodOnTestNode(
+  api: ApiClient,
+  { signal }: ApiTaskContext,
+  own: OwnWorkload,
+  tested: readonly string[],
+) {
   let rollout: Rollout | undefined;
   const look = async () => {
     rollout = await readRollout(api, own);
-    const served = rollout && own.kind === 'DaemonSet' && tested.length ? listServedNodes(rollout) : [];
+    const served = rollout && own.kind === 'DaemonSet' && tested.length ? listNodesWithReadyPod(rollout) : [];
     const isAwaited = served.length > 0 && !served.some((node) => tested.includes(node));
     return checkResult(isAwaited ? [`${own.workload} on ${listed(tested)}`] : []);
   };
-  await waitFor(look, { seconds: CANARY_SECONDS, signal });
+  await waitFor(look, { seconds: CANARY_TIMEOUT_SECONDS, signal });
   return rollout;
 }
 
 /** @returns undefined if it has no pod that could break, or if its users replace its pods themselves */
-async function prepareChange(
+async function prepareWorkloadChange(
   api: ApiClient,
-  context: ApiContext,
-  planned: PlannedWorkload,
+  context: ApiTaskContext,
+  planned: WorkloadPlan,
 ): Promise<WorkloadChange | undefined> {
   const { run, change } = context;
   const { own, digest, unfinished } = planned;
   const tested = change.test?.baseline.nodes.map((node) => node.toLowerCase()) ?? [];
-  const rollout = await awaitTestedPod(api, context, own, unfinished ? [] : tested);
+  const rollout = await awaitPodOnTestNode(api, context, own, unfinished ? [] : tested);
   if (!rollout) return undefined;
   const { paused, updateStrategy } = rollout.live.spec ?? {};
   const isManual = paused || updateStrategy?.type === 'OnDelete';
-  // an untested change that was held back is nothing to return to
+  // if an earlier run has paused an untested change, keep that run's rollback target
   const resumed = unfinished?.digest === digest || isManual ? unfinished : undefined;
   const state = rolloutOf(own.kind, rollout.live);
   if (isManual && !resumed && state.kind !== 'good') {
@@ -77,7 +82,9 @@ async function prepareChange(
     return undefined;
   }
   const ready = listReadyNodes(rollout);
-  const workingNodes = new Set([resumed?.canary ?? '', ...listServedNodes(rollout)].filter((node) => ready.has(node)));
+  const workingNodes = new Set(
+    [resumed?.canary ?? '', ...listNodesWithReadyPod(rollout)].filter((node) => ready.has(node)),
+  );
   const canary = [...tested, ...workingNodes].find((node) => workingNodes.has(node));
   if (canary === undefined) return undefined;
   const previous = resumed?.previous ?? (await readPreviousObjects(api, planned));
@@ -85,14 +92,14 @@ async function prepareChange(
 }
 
 /** Before the API objects change: keeps their previous versions, also for a run that resumes this one. */
-export const recordWorkloads = apiTask(async (input) => {
+export const saveWorkloadsForRollback = defineApiTask(async (input) => {
   const planned = await input.read.workloads();
   if (!planned.length) return undefined;
-  const run = async (context: ApiContext) => {
-    const api = await changingApi(input);
+  const run = async (context: ApiTaskContext) => {
+    const api = await lockApiForWrites(input);
     for (const each of planned) {
       const { own, digest, needsRestart, splitsNetwork } = each;
-      const change = await prepareChange(api, context, each);
+      const change = await prepareWorkloadChange(api, context, each);
       const record = change && {
         digest,
         needsRestart,
@@ -110,10 +117,10 @@ export const recordWorkloads = apiTask(async (input) => {
 
 /** @throws BootstrapError `failed`, after the rollback of this workload */
 async function rollBackAndFail(
-  input: ApiInput,
-  context: ApiContext,
+  input: ApiTaskInput,
+  context: ApiTaskContext,
   workload: WorkloadChange,
-  failures: readonly JudgedCheck[],
+  failures: readonly CheckWithVerdict[],
 ): Promise<never> {
   const { change } = context;
   const evidence = change.test ? await explainFailures(change.test, failures) : describeChecks(failures);
@@ -130,10 +137,14 @@ async function rollBackAndFail(
   throw new BootstrapError('failed', message.join('\n'), { hint });
 }
 
-async function testFirstPod(input: ApiInput, context: ApiContext, workload: WorkloadChange): Promise<void> {
+async function testCanaryOrRollBack(
+  input: ApiTaskInput,
+  context: ApiTaskContext,
+  workload: WorkloadChange,
+): Promise<void> {
   const { run, signal, readySeconds, change } = context;
-  const api = await changingApi(input);
-  const pending = await awaitFirstPod({ ...workload, run, api, readySeconds });
+  const api = await lockApiForWrites(input);
+  const pending = await awaitCanaryPod({ ...workload, run, api, readySeconds });
   if (pending?.verdict === 'roll-back') return rollBackAndFail(input, context, workload, [pending]);
   if (pending) return void change.undelivered.push(pending.text);
   const { test } = change;
@@ -154,28 +165,28 @@ async function testFirstPod(input: ApiInput, context: ApiContext, workload: Work
 
 /** After the objects of this kind have changed. */
 const createCanaryPodTask = (kind: OwnWorkload['kind']) =>
-  apiTask(async (input) => {
+  defineApiTask(async (input) => {
     const planned = (await input.read.workloads()).filter(({ own }) => own.kind === kind);
     if (!planned.length) return undefined;
-    const run = async (context: ApiContext) => {
+    const run = async (context: ApiTaskContext) => {
       for (const { own, needsRestart } of planned) {
-        if (needsRestart) await restartPods(await changingApi(input), own, context.signal);
+        if (needsRestart) await restartPods(await lockApiForWrites(input), own, context.signal);
         const workload = context.change.workloads.get(own);
-        if (workload) await testFirstPod(input, context, workload);
+        if (workload) await testCanaryOrRollBack(input, context, workload);
       }
     };
     return { step: `the first new pod of ${listed(planned.map(({ own }) => own.workload))}`, run };
   });
 
-export const testFirstNetworkPods = createCanaryPodTask('DaemonSet');
-export const testFirstDnsPod = createCanaryPodTask('Deployment');
+export const testNetworkCanaryPods = createCanaryPodTask('DaemonSet');
+export const testCoreDnsCanaryPod = createCanaryPodTask('Deployment');
 
 /** Waits until the workloads that have passed their tests have replaced their other pods. */
-export const finishRollouts = apiTask(async (input) => {
+export const finishRollouts = defineApiTask(async (input) => {
   if (!(await input.read.workloads()).length) return undefined;
-  const finishAll = async (context: ApiContext) => {
+  const finishAll = async (context: ApiTaskContext) => {
     const { run, readySeconds, change } = context;
-    const api = await changingApi(input);
+    const api = await lockApiForWrites(input);
     for (const workload of [...change.workloads.values()].filter(({ isTested }) => isTested)) {
       const pending = await awaitAllPods({ ...workload, run, api, readySeconds });
       if (pending?.verdict === 'roll-back') await rollBackAndFail(input, context, workload, [pending]);
