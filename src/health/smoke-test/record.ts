@@ -13,7 +13,7 @@ export const RECORD_ANNOTATION = 'smoke-test';
 export interface RecordedFailure {
   readonly key: string;
   readonly text: string;
-  /** The digest of the settings that were being applied when the test failed. */
+  /** The digest of the settings that were being applied when the test failed; '' if no change is blamed. */
   readonly change: string;
 }
 

@@ -30,7 +30,7 @@ export interface PlanRequest {
 }
 
 /** The input for planning a `NodesTask`. */
-export interface NodesTaskInput extends PlanRequest, DesiredState, Pick<Run, 'signal' | 'warn'> {
+export interface NodePlanningInput extends PlanRequest, DesiredState, Pick<Run, 'signal' | 'warn'> {
   readonly generations: Generations;
   /** What the plan has read. It ends with the plan. */
   readonly state: ClusterState;
@@ -56,7 +56,10 @@ export interface NodeToUpdate extends Pick<SurveyedNode, 'running'> {
 /** The input for planning an `ApiTask`. */
 export type ApiTaskInput = BaseApiTaskInput & { readonly read: ApiReaders };
 
-export type BaseApiTaskInput = Pick<NodesTaskInput, 'space' | 'loaded' | 'chosen' | 'signal' | 'warn' | 'objectLock'> &
+export type BaseApiTaskInput = Pick<
+  NodePlanningInput,
+  'space' | 'loaded' | 'chosen' | 'signal' | 'warn' | 'objectLock'
+> &
   Partial<Pick<NodePlans, 'controlPlane' | 'workers'>> & {
     readonly rendered: Pick<RenderedDirectory, 'identities' | 'trust'>;
   } & (
@@ -66,7 +69,7 @@ export type BaseApiTaskInput = Pick<NodesTaskInput, 'space' | 'loaded' | 'chosen
   );
 
 /** The input for planning a `Task`. */
-export interface TaskInput extends NodesTaskInput, NodePlans {
+export interface TaskInput extends NodePlanningInput, NodePlans {
   readonly access: 'ssh';
   /** Chosen machines that are connected. */
   readonly machines: readonly ManagedNode[];

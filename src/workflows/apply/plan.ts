@@ -11,7 +11,7 @@ import type { Plan } from '../../rollout/plan/types.ts';
 import { jsonText } from '../../util/json.ts';
 import { inOrderOf, mapInOrderOf } from '../../util/order.ts';
 import type { TaskContext } from './context.ts';
-import type { ApiTaskInput, NodePlans, NodesTaskInput, TaskInput } from './input.ts';
+import type { ApiTaskInput, NodePlanningInput, NodePlans, TaskInput } from './input.ts';
 import { collectPlanBlockers } from './obstacles.ts';
 import { addClusterReaders } from './readers.ts';
 import type { AnyTask, NodesTask, Phase, PlanEntry } from './task.ts';
@@ -35,7 +35,7 @@ export interface PlanWithTasks {
  */
 export function planTasks(
   { step, signal, warn }: Run,
-  input: Omit<NodesTaskInput, 'signal' | 'warn' | 'state'> & { readonly state?: ClusterState | undefined },
+  input: Omit<NodePlanningInput, 'signal' | 'warn' | 'state'> & { readonly state?: ClusterState | undefined },
   phases: readonly Phase[],
 ): Promise<PlanWithTasks> {
   const { state = newClusterState(input.connections) } = input;
@@ -43,7 +43,7 @@ export function planTasks(
   return step('comparing the nodes with their desired files', plan);
 }
 
-async function planPhases(cluster: NodesTaskInput, phases: readonly Phase[]): Promise<PlanWithTasks> {
+async function planPhases(cluster: NodePlanningInput, phases: readonly Phase[]): Promise<PlanWithTasks> {
   const { nodes, nodeTasks } = await planNodeTasks(cluster, phases);
   const input = buildTaskInput(cluster, nodes);
   const onPlanError = phases.find((each) => each.onPlanError)?.onPlanError;
@@ -59,7 +59,7 @@ async function planPhases(cluster: NodesTaskInput, phases: readonly Phase[]): Pr
   return { plan: addPlanEntries(buildNodesPlan(input), tasks), input, tasks, ...collectPlanBlockers(tasks) };
 }
 
-async function planNodeTasks(cluster: NodesTaskInput, phases: readonly Phase[]) {
+async function planNodeTasks(cluster: NodePlanningInput, phases: readonly Phase[]) {
   const nodeTasks = new Map<NodesTask, PlannedTask | undefined>();
   let nodes: NodePlans = { controlPlane: undefined, api: undefined, workers: [], unreached: new Map() };
   for (const task of phases.flatMap(({ tasks }) => tasks).filter((each) => 'planNodes' in each)) {
@@ -115,7 +115,7 @@ function addPlanEntries(plan: Plan, tasks: readonly PlanEntry[]): Plan {
   };
 }
 
-function buildTaskInput(cluster: NodesTaskInput, { controlPlane, api, workers, unreached }: NodePlans): TaskInput {
+function buildTaskInput(cluster: NodePlanningInput, { controlPlane, api, workers, unreached }: NodePlans): TaskInput {
   const { connections, chosen } = cluster;
   const planned = inOrderOf(connections.names, [...(controlPlane?.nodes ?? []), ...workers], ({ node }) => node.name);
   const connected = [...connections.controlPlane, ...connections.workers];

@@ -15,7 +15,7 @@ import { planWorkloads } from './objects/workloads/plan.ts';
 import { comparePackages } from './prepare/package-changes.ts';
 import { findMissingFirewallRules } from './repair/firewalld.ts';
 import type { HealthAtPlanTime } from './repair/problems.ts';
-import { checkHealthForPlan, selectUrgentProblems } from './repair/problems.ts';
+import { checkHealthForPlan, selectProblemsToReport } from './repair/problems.ts';
 import type { Repair } from './repair/table.ts';
 import { planRepairs } from './repair/tasks.ts';
 /** What several tasks need for their plans. Each function reads the cluster when it is first called, and only once for each plan. */
@@ -66,7 +66,7 @@ export function addClusterReaders(given: Omit<TaskInput, 'read'>): TaskInput {
     packages: once(() => comparePackages(input)),
     closedFirewalls: once(() => findMissingFirewallRules(input)),
     health: once(() => checkHealthForPlan(input)),
-    problems: async () => selectUrgentProblems((await read.health()).problems),
+    problems: async () => selectProblemsToReport((await read.health()).problems),
     repairs: once(() => planRepairs(input)),
   };
   const input: TaskInput = { ...given, read };

@@ -52,9 +52,10 @@ export async function handleApplyFailure(input: TaskInput, context: TaskContext,
     // the earlier nodes may be the cause of the error
     failures.push(...(await run.step('testing the changed nodes', () => testCluster(test, 'midway'))));
     if (failures.length) lines.push(await describeRegressions(test, failures));
-    else if (test.postponed.length) return;
     delete change.isLastStepUndone;
   }
+  // the run that finishes the change needs the record for these steps
+  if (!failures.length && test.postponed.length) return;
   if (!failures.length) return endTestSession(test, test.baseline.failures);
   const result = await rollBackAndRetest(input, context, test);
   const older = test.baseline.failures.filter(({ key }) => !failures.some((each) => each.key === key));

@@ -2,7 +2,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
 import type { ObjectChange, Plan, PlanPart } from '../../rollout/plan/types.ts';
 import type { ApiTaskContext, TaskContext } from './context.ts';
-import type { ApiTaskInput, NodePlans, NodesTaskInput, TaskInput } from './input.ts';
+import type { ApiTaskInput, NodePlanningInput, NodePlans, TaskInput } from './input.ts';
 
 /** One step of a command. It finds out what has to be done, and changes nothing itself. @returns undefined if there is nothing to do */
 export type Task = (input: TaskInput) => OptionalPlannedTask | Promise<OptionalPlannedTask>;
@@ -57,7 +57,7 @@ export const isApiTask = (task: AnyTask): task is ApiTask => 'needsOnlyApi' in t
 
 /** A task that installs revisions. It runs at its place in the list, but is planned first: the other tasks depend on its plan. */
 export interface NodesTask {
-  readonly planNodes: (input: NodesTaskInput) => Promise<(PlannedTask & Partial<NodePlans>) | undefined>;
+  readonly planNodes: (input: NodePlanningInput) => Promise<(PlannedTask & Partial<NodePlans>) | undefined>;
 }
 
 export type AnyTask = Task | NodesTask;

@@ -22,7 +22,7 @@ import type { CheckResult } from '../../util/wait.ts';
 import { drainAndReport } from '../apply/finish/removed-nodes.ts';
 import { discardTestRecord } from '../verify/baseline.ts';
 import { type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
-import { beginUpdateTests, type UpdateTests } from './update-tests.ts';
+import { beginUpdateTests, hasOpenUpdateTest, type UpdateTests } from './update-tests.ts';
 
 export interface UpdateRequest extends MaintenanceRequest {
   readonly installsUpdates: boolean;
@@ -67,16 +67,20 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     );
     const pending = found.filter(({ packages, reboots, isCordoned }) => packages.length || reboots || isCordoned);
     const restarted: string[] = [];
-    if (request.dryRun || !pending.length) return { pending, restarted };
+    if (request.dryRun) return { pending, restarted };
+    const beginTests = async (changing: readonly ManagedNode[]) => {
+      if (request.skipWorkChecks) return void (await discardTestRecord(run, await readyApi(connections)));
+      const untouched = pending.filter(({ isCordoned }) => !isCordoned).map(({ node }) => node);
+      return beginUpdateTests(run, maintenance, changing, { readySeconds: request.seconds, untouched });
+    };
+    if (!pending.length) {
+      if (await hasOpenUpdateTest(await readyApi(connections))) await (await beginTests([]))?.testAll();
+      return { pending, restarted };
+    }
     const drained = pending.map(({ node }) => node);
     if (!request.force) await rejectLossesOn(await readyApi(connections), drained, run.signal);
     await request.confirm(pending);
-    const changing = nodes.filter(({ name }) => drained.includes(name));
-    const untouched = pending.filter(({ isCordoned }) => !isCordoned).map(({ node }) => node);
-    if (request.skipWorkChecks) await discardTestRecord(run, await readyApi(connections));
-    const tests = request.skipWorkChecks
-      ? undefined
-      : await beginUpdateTests(run, maintenance, changing, { readySeconds: request.seconds, untouched });
+    const tests = await beginTests(nodes.filter(({ name }) => drained.includes(name)));
     const steps = pending.flatMap((due) =>
       nodes
         .filter(({ name }) => name === due.node)

@@ -1,4 +1,6 @@
+import type { ApiClient } from '../../clients/api-client.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
+import { readTestRecord } from '../../health/smoke-test/record.ts';
 import { newClusterState } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -20,8 +22,17 @@ export interface UpdateTests {
   abandon(): Promise<void>;
 }
 
+/** Stands for the digest of the settings in the test record. */
+const UPDATES_CHANGE = 'updates';
+
 const HINT =
   'updates cannot be rolled back. Repair the machine and run the same command again, or add --skip-work-checks';
+
+/** Whether the last test of an earlier update has failed, or was interrupted. @throws ProbeError */
+export async function hasOpenUpdateTest(api: ApiClient): Promise<boolean> {
+  const record = await readTestRecord(api);
+  return record !== undefined && [record, ...record.failures].some(({ change }) => change === UPDATES_CHANGE);
+}
 
 /** Finds out what works before these machines change. @returns undefined if the API does not work */
 export async function beginUpdateTests(
@@ -42,13 +53,13 @@ export async function beginUpdateTests(
       problems,
       hasUnknown: state.listUnknown().length > 0,
       readySeconds,
-      change: 'updates',
+      change: UPDATES_CHANGE,
       postponed: [],
     });
   });
   if (!test) return undefined;
   // one machine may be updated or restarted to repair it
-  if (machines.length > 1) await rejectFailedChange(test, HINT);
+  if (machines.length > 1) await rejectFailedChange(test, HINT, { isFinishing: untouched.length < machines.length });
   let hasEnded = false;
   const end = (failures: Parameters<typeof endTestSession>[1]) => {
     hasEnded = true;

@@ -12,7 +12,7 @@ import { nodeChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts
 import { BootstrapError } from '../../util/errors.ts';
 import { takeEtcdSnapshot } from '../apply/control-plane/snapshot.ts';
 import { updateControlPlane, updateControlPlaneFiles } from '../apply/control-plane/update.ts';
-import { deleteUntrustedRevisions } from '../apply/finish/old-revisions.ts';
+import { deleteRevisionsWithOldKeys } from '../apply/finish/old-revisions.ts';
 import { renewServerCertificate } from '../apply/finish/published-pods.ts';
 import { storeDirectoryInSecret } from '../apply/finish/stored-directory.ts';
 import { applyTrustObjects } from '../apply/objects/api-objects.ts';
@@ -60,7 +60,7 @@ const PHASE: ReturnType<PhaseListBuilder> = [
   { name: 'control-plane', tasks: [takeEtcdSnapshot, updateControlPlaneFiles] },
   { name: 'objects', tasks: [applyTrustObjects] },
   { name: 'workers', tasks: [updateWorkerNodes] },
-  { name: 'finish', tasks: [deleteUntrustedRevisions, renewServerCertificate, storeDirectoryInSecret] },
+  { name: 'finish', tasks: [deleteRevisionsWithOldKeys, renewServerCertificate, storeDirectoryInSecret] },
 ];
 
 /**

@@ -25,6 +25,15 @@ import {
 } from './await-verdict.ts';
 import { FAILED_READS_KEY, reportUntested, type TestSession } from './change-test.ts';
 import {
+  filterRecordByNode,
+  findFailuresSince,
+  listBlockingFailures,
+  mergeBaseline,
+  mergeTestRecords,
+  type ResumeOptions,
+  type RunStartFacts,
+} from './earlier-runs.ts';
+import {
   type ClusterUnderTest,
   cleanUpTestObjects,
   findMachine,
@@ -38,27 +47,21 @@ import { type Check, listFailureKeys } from './verdict.ts';
 
 /** Finds out what works before a change, and keeps that in the API until the change has passed its tests. */
 
-export interface BaselineRequest extends ClusterUnderTest {
+export interface BaselineRequest extends ClusterUnderTest, RunStartFacts {
   /** A digest of the desired settings. */
   readonly change: string;
   /** See `listCanaryCandidates`. */
   readonly candidates: readonly (readonly string[])[];
-  /** The nodes with an unconfirmed revision, which this run finishes or undoes first. */
-  readonly unconfirmed: readonly string[];
-  /** The nodes that no earlier run has given this change. */
-  readonly untouched: readonly string[];
   readonly postponed: readonly Step[];
   /** The user's timeout for a node. */
   readonly readySeconds: number;
   /** The current problems of the cluster. */
   readonly problems: readonly Problem[];
-  /** Some reads have failed, so `problems` may be incomplete. */
-  readonly hasUnknown: boolean;
 }
 
 const EMPTY_TEST_RECORD: TestRecord = { change: '', nodes: [], passed: [], broken: [], failures: [] };
 
-/** Enough for a second attempt. More would delay the repair of an API server that is down. */
+/** While a component fails, a read only gets a second attempt. More would delay the repair of an API server that is down. */
 const FAILED_READ_GRACE_SECONDS = 1;
 
 /** Only new objects need time, and reads that have failed. */
@@ -72,26 +75,30 @@ const isPodStartFailure = ({ step, state, node }: Check): boolean =>
   step === 'start' && state !== 'passed' && node !== undefined;
 
 /**
- * Whether a node can show what a change breaks. It cannot if it starts no pod, or still fails a step after an earlier change. Pure.
+ * Whether a node can show what a change breaks. It cannot if its test gets no response, if it starts no pod, or if it
+ * still fails a step after an earlier change. Pure.
  */
 export function canBeCanary(checks: readonly Check[], earlier: TestRecord): boolean {
   const recorded = [...earlier.passed, ...earlier.failures.map(({ key }) => key)];
   return !checks.some(
-    (check) => isPodStartFailure(check) || (check.state === 'failed' && recorded.includes(check.key)),
+    (check) => check.isUnread || isPodStartFailure(check) || (check.state === 'failed' && recorded.includes(check.key)),
   );
 }
 
 async function runBaselineChecks(
   run: Run,
   tester: SmokeTestContext,
-  { candidates, earlier, seconds }: Pick<BaselineRequest, 'candidates'> & { earlier: TestRecord; seconds: number },
+  request: Pick<BaselineRequest, 'candidates' | 'problems'> & { earlier: TestRecord; seconds: number },
 ) {
+  const { candidates, problems, earlier, seconds } = request;
+  const readSeconds = problems.some(({ component }) => component)
+    ? FAILED_READ_GRACE_SECONDS
+    : READ_RETRY_TIMEOUT_SECONDS;
   const describe: VerdictOptions['describe'] = (check) => ({
     workedBefore: shouldRetryCheck(check),
     ...{ isOnChangedNode: false, isPostponed: false, mustPass: false },
   });
-  const limitFor = ({ isUnread, state }: Check) =>
-    isUnread && state === 'failed' ? FAILED_READ_GRACE_SECONDS : seconds;
+  const limitFor = ({ isUnread, state }: Check) => (isUnread && state === 'failed' ? readSeconds : seconds);
   const judge = { run, limitFor, describe };
   const tests = new Map<string, Promise<readonly CheckWithVerdict[]>>();
   const findCanary = async (nodes: readonly string[]) => {
@@ -103,22 +110,6 @@ async function runBaselineChecks(
     ...candidates.map(findCanary),
   ]);
   return { nodes: [...tests.keys()], checks: [...endpoint, ...(await Promise.all(tests.values())).flat()] };
-}
-
-/** The node of any key; '' for the control plane as a whole. The key of a problem is `code,node,…`, or `node is down`. */
-const parseNodeFromKey = (key: string): string =>
-  parseNodeFromStepKey(key.replace(/ is down$/, ' down')) ?? key.split(',')[1] ?? '';
-
-/** The part of a record that is about these nodes. Pure. @param isSelected gets '' for the control plane as a whole */
-export function filterRecordByNode(record: TestRecord, isSelected: (node: string) => boolean): TestRecord {
-  const hasKey = (key: string) => isSelected(parseNodeFromKey(key));
-  return {
-    ...record,
-    nodes: record.nodes.filter(isSelected),
-    passed: record.passed.filter(hasKey),
-    failures: record.failures.filter(({ key }) => hasKey(key)),
-    firstSights: Object.fromEntries(Object.entries(record.firstSights ?? {}).filter(([node]) => isSelected(node))),
-  };
 }
 
 /** What this run can test, and what it leaves to a run with other nodes. Nodes that have left the cluster file are dropped. */
@@ -133,42 +124,6 @@ function splitRecordByReachability(record: TestRecord, { connections }: ClusterU
   };
 }
 
-const mergeTestRecords = (own: TestRecord, other: TestRecord): TestRecord => ({
-  ...own,
-  nodes: [...own.nodes, ...other.nodes],
-  passed: [...own.passed, ...other.passed],
-  failures: [...own.failures, ...other.failures],
-  firstSights: { ...own.firstSights, ...other.firstSights },
-});
-
-/** Combines what works now with what an earlier run has left. Pure. */
-export function mergeBaseline(
-  earlier: TestRecord,
-  request: Omit<TestRecord, 'passed' | 'failures'> & Pick<BaselineRequest, 'unconfirmed' | 'untouched' | 'hasUnknown'>,
-  checks: readonly CheckWithVerdict[],
-): TestRecord {
-  const { unconfirmed, untouched, hasUnknown, ...now } = request;
-  const isResumed = earlier.change === now.change;
-  // the interrupted run has not caused what has happened there since
-  const isUntouched = (key: string) =>
-    isResumed && untouched.some((node) => node.toLowerCase() === parseNodeFromKey(key).toLowerCase());
-  const passedEarlier = earlier.passed.filter((key) => !isUntouched(key));
-  const passed = checks.filter(({ state }) => state === 'passed').map(({ key }) => key);
-  const stillFails = ({ key }: RecordedFailure) =>
-    checks.some((check) => check.key === key) ? !passed.includes(key) : hasUnknown || now.broken.includes(key);
-  // a run was killed before it could notice these
-  const unnoticed = checks.filter(({ key, state }) => state === 'failed' && passedEarlier.includes(key));
-  const failures = [
-    ...earlier.failures.filter(stillFails),
-    ...unnoticed.map((check) => ({ key: check.key, text: describeCheck(check), change: earlier.change })),
-  ];
-  // a resumed change is compared with the cluster before its first attempt, and so is a node whose revision is undone
-  const undone = unnoticed.filter(({ node }) => node !== undefined && unconfirmed.includes(node));
-  const passedBefore = isResumed ? passedEarlier : undone.map(({ key }) => key);
-  const broken = now.broken.filter((key) => !isResumed || isUntouched(key) || earlier.broken.includes(key));
-  return { ...now, passed: [...new Set([...passed, ...passedBefore])], broken, failures };
-}
-
 async function measureBaseline(run: Run, request: BaselineRequest): Promise<TestSession> {
   const { space, loaded, rendered, connections, change, postponed, unconfirmed, untouched, hasUnknown } = request;
   const ready = await readyApi(connections, READ_RETRY_TIMEOUT_SECONDS);
@@ -181,10 +136,11 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
   const tester: SmokeTestContext = { space, loaded, rendered, connections, program, firstSights, undeleted: new Set() };
   const seconds = Math.min(FAILURE_GRACE_SECONDS, request.readySeconds);
   const candidates = [...request.candidates, ...earlier.nodes.map((node) => [node])];
-  const { nodes, checks } = await runBaselineChecks(run, tester, { candidates, earlier, seconds });
+  const { nodes, checks } = await runBaselineChecks(run, tester, { ...request, candidates, earlier, seconds });
   const broken = [...listFailureKeys(request.problems), ...(hasUnknown ? [FAILED_READS_KEY] : [])];
   const now = { change, nodes, broken, firstSights: Object.fromEntries(firstSights) };
-  const baseline = mergeBaseline(earlier, { ...now, unconfirmed, untouched, hasUnknown }, checks);
+  const components = findFailuresSince(earlier, request.problems);
+  const baseline = mergeBaseline(earlier, { ...now, unconfirmed, untouched, hasUnknown }, [...checks, ...components]);
   await writeTestRecord(api, mergeTestRecords(baseline, elsewhere)).catch(ignoreProbeError);
   const changed = {
     nodes: new Set<string>(),
@@ -242,15 +198,11 @@ export async function discardTestRecord(run: Run, api: ApiClient): Promise<void>
   for (const text of new Set(record.failures.map((each) => each.text))) run.warn(`this failure is accepted: ${text}`);
 }
 
-/**
- * A pipeline that retries must not take a change that has failed to more nodes. An interrupted run may continue, because it rolls back.
- * @throws BootstrapError `failed`
- */
-export async function rejectFailedChange(test: TestSession, hint: string): Promise<void> {
-  const { failures, change, passed } = test.baseline;
-  const own = failures.filter((each) => each.change === change && !passed.includes(each.key));
+/** A pipeline that retries must not take a change that has failed to more nodes. @throws BootstrapError `failed` */
+export async function rejectFailedChange(test: TestSession, hint: string, options: ResumeOptions): Promise<void> {
+  const own = listBlockingFailures(test, options);
   if (!own.length) return;
-  await endTestSession(test, failures);
+  await endTestSession(test, test.baseline.failures);
   const lines = [
     'this change still fails its test, so no further node gets it:',
     ...new Set(own.map(({ text }) => text)),

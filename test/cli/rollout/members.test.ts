@@ -1,4 +1,3 @@
-import { spawnSync } from 'node:child_process';
 import { existsSync, renameSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -6,6 +5,7 @@ import { describe, expect, test } from 'vitest';
 import { seededRandom } from '../../support/random.ts';
 import { needTool } from '../../support/tools.ts';
 import { begin, parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
+import { runEtcdctl } from '../../world/etcdctl.ts';
 import { listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
 
@@ -21,18 +21,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const left = given().names.filter((name) => !names.includes(name));
       given().clusterFile({ nodes: Object.fromEntries(left.map((name) => [name, null])) });
     };
-    const etcdctl = (...args: readonly string[]): string => {
-      const pki = join(given().dir, 'pki');
-      const client = join(pki, 'nodes/cp1/etcd/healthcheck-client');
-      const trust = ['--cacert', join(pki, 'etcd/ca.crt'), '--cert', `${client}.crt`, '--key', `${client}.key`];
-      const asked = spawnSync(
-        'etcdctl',
-        ['--endpoints', `https://127.0.0.1:${given().ports('cp1').etcdClient}`, ...trust, ...args],
-        { encoding: 'utf8', env: { ...process.env, ETCDCTL_API: '3' } },
-      );
-      expect(asked.status, asked.stderr).toBe(0);
-      return asked.stdout;
-    };
+    const etcdctl = (...args: readonly string[]) => runEtcdctl(given(), ...args);
     const starts = (node: string) => given().node(node).pods()['etcd']?.starts;
 
     test('a cluster grows from one node to three despite an interruption, and the existing etcd member keeps running', async () => {

@@ -1,13 +1,14 @@
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
 import { begin, run, sharedWorld } from '../../world/commands.ts';
+import { runEtcdctl } from '../../world/etcdctl.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 90 s
+// @module-tag slow: 150 s
 
 const APPLY = ['apply', '--yes', '--timeout', '15s'];
 
-describe.runIf(HAS_TOOLS)('if Services stop working during a change', { timeout: TIMEOUT_MS }, () => {
+describe.runIf(HAS_TOOLS)('if a change fails its test', { timeout: TIMEOUT_MS }, () => {
   const given = sharedWorld(1);
   const node = () => given().node('cp1');
   const command = (status: number, ...args: readonly string[]) => run(given().dir, args, { status });
@@ -44,5 +45,42 @@ describe.runIf(HAS_TOOLS)('if Services stop working during a change', { timeout:
     expect(status, stderr).toBe(0);
     expect(hasSetting(124)).toBe(true);
     command(0, 'status');
+  });
+
+  test('a run whose last test cannot read the API fails, until a later run finishes the test', async () => {
+    // a value that cannot be decoded fails every list of events
+    const key = '/registry/events/default/damaged';
+    const applying = await beginChange(125);
+    runEtcdctl(given(), 'put', key, 'x');
+    const { status, stderr } = await applying.ended;
+    expect(status, stderr).toBe(1);
+    expect(stderr).toContain('its test could not be finished');
+    expect(hasSetting(125)).toBe(true);
+    command(1, 'apply', '--yes', '--timeout', '1s');
+    runEtcdctl(given(), 'del', key);
+    command(0, ...APPLY);
+  });
+
+  const disableController = (flags = {}) =>
+    given().clusterFile({ controllerManager: { extraArgs: { controllers: '*,-endpointslice', ...flags } } });
+  const isControllerDisabled = () =>
+    node().manifests()['kube-controller-manager.yaml']?.includes('-endpointslice') === true;
+
+  test('it is rolled back although the kubelet was stopped before', async () => {
+    await node().ssh('systemctl stop kubelet');
+    disableController();
+    expect(command(1, 'apply', '--yes').stderr).toContain('disables the endpointslice controller: rolling back');
+    expect(isControllerDisabled()).toBe(false);
+  });
+
+  test('it is rolled back although its first run was killed, and the cluster file has changed again', async () => {
+    disableController({ v: 1 });
+    const applying = begin(given().dir, APPLY);
+    await eventually('the change is installed', () => /files? installed/.test(applying.said()));
+    applying.child.kill('SIGKILL');
+    await applying.ended;
+    disableController({ v: 2 });
+    expect(command(1, 'apply', '--yes').stderr).toContain('disables the endpointslice controller: rolling back');
+    expect(isControllerDisabled()).toBe(false);
   });
 });

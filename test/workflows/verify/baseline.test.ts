@@ -1,9 +1,17 @@
 import { expect, test } from 'vitest';
+import { diagnose } from '../../../src/health/causes/diagnose.ts';
+import { finding } from '../../../src/health/causes/table.ts';
 import type { ManagedNode } from '../../../src/health/managed-node.ts';
 import { takeSteps } from '../../../src/rollout/take-steps.ts';
 import type { CheckWithVerdict } from '../../../src/workflows/verify/await-verdict.ts';
-import { canBeCanary, filterRecordByNode, mergeBaseline } from '../../../src/workflows/verify/baseline.ts';
+import { canBeCanary } from '../../../src/workflows/verify/baseline.ts';
 import { listCanaryCandidates } from '../../../src/workflows/verify/canaries.ts';
+import {
+  filterRecordByNode,
+  findFailuresSince,
+  listBlockingFailures,
+  mergeBaseline,
+} from '../../../src/workflows/verify/earlier-runs.ts';
 
 const KEY = 'cp1 start';
 const start = (state: CheckWithVerdict['state']) => [
@@ -102,4 +110,43 @@ test('the recorded failure of a component ends only if all reads have succeeded'
   const earlier = { ...NOTHING, failures: [{ key: 'node,w1,,', text: 'no', change: 'bad' }] };
   const count = (hasUnknown: boolean) => mergeBaseline(earlier, { ...now('bad'), hasUnknown }, []).failures.length;
   expect([count(true), count(false)]).toEqual([1, 0]);
+});
+
+test('a node whose test has got no response is not enough as a canary', () => {
+  const check = { key: KEY, step: 'start', node: undefined, state: 'failed', text: '', isUnread: true } as const;
+  expect(canBeCanary([check], NOTHING)).toBe(false);
+});
+
+test('what an unconfirmed revision has broken does not excuse a different change', () => {
+  const request = { ...now('other'), broken: ['work,cp1,,', 'work,cp2,,'], unconfirmed: ['cp1'] };
+  expect(mergeBaseline(killed, request, []).broken).toEqual(['work,cp2,,']);
+  expect(mergeBaseline(recorded, request, []).broken).toEqual(request.broken);
+});
+
+test('a component of a canary that has failed since a killed run must recover, but does not stop the change', () => {
+  const crash = (node: string) => finding('error', 'crashes', { detail: '' }, { node, component: 'kube-scheduler' });
+  const problems = diagnose([crash('cp1'), crash('cp2')]);
+  expect(mergeBaseline(killed, now('bad'), findFailuresSince(killed, problems)).failures).toMatchObject([
+    { text: expect.stringContaining('cp1 kube-scheduler'), change: '' },
+  ]);
+  expect(findFailuresSince(recorded, problems)).toEqual([]);
+});
+
+test('a resumed test must get a response from an overloaded API', () => {
+  const checks = start('delayed').map((check) => ({ ...check, isUnread: true }));
+  expect(mergeBaseline(killed, now('bad'), checks).failures).toMatchObject([{ key: KEY, change: '' }]);
+});
+
+test.each([
+  ['was recorded', { earlier: recorded, isFinishing: true }, 1],
+  ['was recorded for a different change', { earlier: recorded, change: 'fix' }, 0],
+  ['is on a node that this run has not selected', { earlier: NOTHING, elsewhere: recorded }, 1],
+  ['has appeared after a run was killed between two nodes', {}, 1],
+  ['may end with the interrupted step', { isFinishing: true }, 0],
+  ['is expected until the change is complete', { postponed: ['start'] }, 0],
+] as const)('whether a failure that %s keeps the change from further nodes', (_, differences, count) => {
+  const usual = { earlier: killed, change: 'bad', elsewhere: NOTHING, postponed: [], isFinishing: false };
+  const given = { ...usual, ...differences };
+  const baseline = mergeBaseline(given.earlier, now(given.change), start('failed'));
+  expect(listBlockingFailures({ ...given, baseline }, given)).toHaveLength(count);
 });

@@ -67,6 +67,12 @@ const fullDisk = finding('error', 'disk-full', { path: '/', users: ['etcd'], fre
 const noBinding = finding('warning', 'binding-missing', { name: 'a', subject: '', exists: false });
 const noSandbox = finding('error', 'no-sandbox', { why: 'too many requests', isStarting: false }, { node: 'w1' });
 const waitingPod = finding('error', 'pods-unscheduled', { pods: ['default/a'] }, { component: 'kube-scheduler' });
+const noController = finding(
+  'error',
+  'work-disabled',
+  { what: '', setting: '' },
+  { node: 'cp1', component: 'kube-controller-manager' },
+);
 const lostWorkers = finding('error', 'node-silent', { error: '' });
 
 describe('a change is blamed', () => {
@@ -98,6 +104,13 @@ describe('a change is blamed', () => {
     ['not on a node whose kubelet was down', 'w1', [crash('W1', 'kubelet')], [silent('w1')], []],
     ['not on a node that was unreachable', 'w1', [unreachable('w1')], [silent('w1')], []],
     ['not on a node that was silent', 'cp1', [silent('cp1')], [crash('cp1')], []],
+    [
+      'for a disabled controller, although its node was silent',
+      'cp1',
+      [silent('cp1')],
+      [noController],
+      ['work-disabled'],
+    ],
     ['although another node was down', 'w1', [unreachable('w2')], [unreachable('w2'), silent('w1')], ['node-silent']],
     ['for pressure after new thresholds', 'w2', [], [pressure('w2')], ['node-pressure']],
     ['not for pressure after other settings', 'w1', [], [pressure('w1')], []],

@@ -9,7 +9,7 @@ import { planAll, type RolloutRequest } from '../../../rollout/control-plane/pla
 import { rollOutPlan } from '../../../rollout/control-plane/roll-out.ts';
 import { thisUser } from '../../../util/lock.ts';
 import { stillStored } from '../../encryption-status.ts';
-import type { NodesTaskInput } from '../input.ts';
+import type { NodePlanningInput } from '../input.ts';
 import type { NodesTask } from '../task.ts';
 
 /** Copies the rendered files to the node as its next revision. */
@@ -41,10 +41,10 @@ export const FILES_ONLY_OPTIONS: Partial<RolloutRequest> = { keepsMembers: true,
 
 export const updateControlPlaneFiles = createControlPlaneTask(FILES_ONLY_OPTIONS);
 
-export const isControlPlaneSelected = ({ loaded, chosen }: NodesTaskInput): boolean =>
+export const isControlPlaneSelected = ({ loaded, chosen }: NodePlanningInput): boolean =>
   loaded.cluster.controlPlaneNodes.some(({ name }) => chosen.has(name));
 
-async function buildRolloutRequest(input: NodesTaskInput): Promise<RolloutRequest> {
+async function buildRolloutRequest(input: NodePlanningInput): Promise<RolloutRequest> {
   const { loaded, chosen, rendered, connections, state, generations } = input;
   const { controlPlane, workers, nodeClients } = connections;
   const { cluster } = loaded;

@@ -8,7 +8,7 @@ import type { TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
 
 /** Deletes revisions that contain a CA or key that is no longer trusted. */
-export const deleteUntrustedRevisions: Task = (input) => planRevisionDeletion(input);
+export const deleteRevisionsWithOldKeys: Task = (input) => planRevisionDeletion(input);
 
 /** @param skip called for each worker on which the deletion fails; without it, the task fails */
 export function planRevisionDeletion(

@@ -9,7 +9,7 @@ import { failIfChartsSkipped, installAddons } from './addons.ts';
 import { addNoExecuteTaints } from './evicting-taints.ts';
 import { enableKubeletTlsVerification, showAndApproveKubeletCsrs } from './kubelet-certificates.ts';
 import { setLabelsAndTaints } from './node-marks.ts';
-import { deleteUntrustedRevisions } from './old-revisions.ts';
+import { deleteRevisionsWithOldKeys } from './old-revisions.ts';
 import { publishStaticPods } from './published-pods.ts';
 import { deleteRemovedNodes } from './removed-nodes.ts';
 import { storeDirectoryInSecret } from './stored-directory.ts';
@@ -23,7 +23,7 @@ export const FINISH_PHASE = definePhase('finish', [
   restartPodsAfterCaExpiry,
   upgradeInstalledPackages,
   deleteRemovedNodes,
-  deleteUntrustedRevisions,
+  deleteRevisionsWithOldKeys,
   publishStaticPods,
   storeDirectoryInSecret,
   uploadDirectoryAfterChange,

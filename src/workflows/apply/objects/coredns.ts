@@ -18,14 +18,15 @@ const KUBE_PROXY_OBJECT_NAME = 'DaemonSet kube-system/kube-proxy';
 
 const listCoreDnsObjects = (input: ApiTaskInput) => input.read.desiredObjects()?.objects.filter(isCoreDns) ?? [];
 
-const findDeployment = (input: ApiTaskInput) => listCoreDnsObjects(input).find(({ kind }) => kind === 'Deployment');
+const findCoreDnsDeployment = (input: ApiTaskInput) =>
+  listCoreDnsObjects(input).find(({ kind }) => kind === 'Deployment');
 
 /**
  * Creates a missing CoreDNS when kube-proxy and flannel work. Without kube-proxy, its first connection to the API would hang for 30 s.
  * Without flannel, its pods would get no network, and the kubelet would try again only after 10 s or more.
  */
 export const createCoreDns = defineApiTask((input) => {
-  const deployment = findDeployment(input);
+  const deployment = findCoreDnsDeployment(input);
   if (!deployment) return undefined;
   const planned = createApplyObjectsTask(input, listCoreDnsObjects(input));
   const run = async (context: ApiTaskContext) => {
@@ -55,7 +56,7 @@ export async function awaitNetworkPods(input: ApiTaskInput, { run, signal, ready
  * restarts on a node, the node's rules still lead to the old CoreDNS pods.
  */
 export const updateCoreDns = defineApiTask(async (input) => {
-  const deployment = findDeployment(input);
+  const deployment = findCoreDnsDeployment(input);
   if (!deployment) return undefined;
   const planned = createApplyObjectsTask(input, listCoreDnsObjects(input));
   const changes = (await input.read.objectDiff())?.changes ?? [];

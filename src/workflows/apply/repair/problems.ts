@@ -21,7 +21,7 @@ const CAUSES_SHOWN_IN_PLAN: readonly CauseName[] = [
 ];
 
 /** Whether `apply` must repair a cause, or report it. The other warnings are left to `status`. */
-const isUrgent = (cause: Problem, all: readonly Problem[]): boolean =>
+const mustBeReported = (cause: Problem, all: readonly Problem[]): boolean =>
   CAUSES_SHOWN_IN_PLAN.includes(cause.cause)
     ? cause.cause === 'stray' && all.some(({ causedBy }) => causedBy === cause)
     : cause.severity === 'error' || cause.hasFailedRepair || (cause.action !== undefined && cause.action !== 'plan');
@@ -56,10 +56,13 @@ async function readFreshHealthReport(input: TaskInput, depth: HealthInput['depth
 }
 
 /** The causes that `apply` must repair or report, each followed by its consequences. */
-export function selectUrgentProblems(problems: readonly Problem[], { withTransient = false } = {}): readonly Problem[] {
+export function selectProblemsToReport(
+  problems: readonly Problem[],
+  { withTransient = false } = {},
+): readonly Problem[] {
   return problems.filter((each) => {
     const cause = each.causedBy ?? each;
-    return isUrgent(cause, problems) || (withTransient && cause.isTransient);
+    return mustBeReported(cause, problems) || (withTransient && cause.isTransient);
   });
 }
 
@@ -67,7 +70,7 @@ export function selectUrgentProblems(problems: readonly Problem[], { withTransie
 export const runFullHealthCheck = (input: TaskInput): Promise<HealthReport> => readFreshHealthReport(input, 'thorough');
 
 const isHealthy = ({ problems, unknown }: HealthReport): boolean =>
-  !selectUrgentProblems(problems).length && !unknown.length;
+  !selectProblemsToReport(problems).length && !unknown.length;
 
 /** A healthy cluster only gets the quick checks. */
 export async function runQuickHealthCheck(input: TaskInput): Promise<HealthReport> {
@@ -150,7 +153,7 @@ export async function failIfControlPlaneDown(input: TaskInput, { signal, times }
     signal,
   });
   if (down === undefined) return;
-  const lines = selectRootCauses(selectUrgentProblems((await runFullHealthCheck(input)).problems)).flatMap((each) => [
+  const lines = selectRootCauses(selectProblemsToReport((await runFullHealthCheck(input)).problems)).flatMap((each) => [
     `  ${withSubject(each)}`,
     `    what to do: ${each.hint}`,
   ]);

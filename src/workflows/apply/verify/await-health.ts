@@ -7,7 +7,12 @@ import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import { prepareFollowUpRepairs } from '../repair/follow-ups.ts';
 import type { HealthReport } from '../repair/problems.ts';
-import { runFullHealthCheck, runQuickHealthCheck, selectRootCauses, selectUrgentProblems } from '../repair/problems.ts';
+import {
+  runFullHealthCheck,
+  runQuickHealthCheck,
+  selectProblemsToReport,
+  selectRootCauses,
+} from '../repair/problems.ts';
 import { REPAIR_TIMEOUT_SECONDS } from '../repair/run.ts';
 /** What must be true at the end of a run. */
 export interface HealthGoal {
@@ -30,7 +35,7 @@ const RECOVERY_TIMEOUT_SECONDS = scaled(40);
 const buildProblemKey = ({ cause, node, component }: Problem): string => [cause, node, component].join();
 
 /** A pod that the kubelet has not reported yet works if its process responds. */
-function findHealthFailures(
+function findUnhealthyComponents(
   { machines, connections }: TaskInput,
   { problems, nodes }: HealthReport,
 ): readonly Problem[] {
@@ -59,7 +64,10 @@ export async function awaitHealth(input: TaskInput, context: TaskContext): Promi
   let result: FinalHealth = { problems: [], unhealthy: [] };
   await pollProblems(context, async () => {
     const observed = await runQuickHealthCheck(input);
-    result = { problems: selectUrgentProblems(observed.problems), unhealthy: findHealthFailures(input, observed) };
+    result = {
+      problems: selectProblemsToReport(observed.problems),
+      unhealthy: findUnhealthyComponents(input, observed),
+    };
     return result.unhealthy;
   });
   return result;
@@ -81,11 +89,11 @@ export async function awaitRepairs(input: TaskInput, context: TaskContext, goal:
   let result: FinalHealth | undefined;
   const findAwaited = async () => {
     const observed = await runFullHealthCheck(input);
-    const problems = selectUrgentProblems(observed.problems, { withTransient: true });
+    const problems = selectProblemsToReport(observed.problems, { withTransient: true });
     const unexpected = problems.filter((each) => !unrepaired.has(buildProblemKey(each.causedBy ?? each)));
     result = undefined;
     if (await runFollowUps(observed.problems, unexpected)) return [];
-    result = { problems, unhealthy: goal.mustBeHealthy ? findHealthFailures(input, observed) : [] };
+    result = { problems, unhealthy: goal.mustBeHealthy ? findUnhealthyComponents(input, observed) : [] };
     return [
       ...selectRootCauses(unexpected).filter((cause) => mayBeTransient(context, cause, firstSeen)),
       ...result.unhealthy,

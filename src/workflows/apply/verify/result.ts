@@ -11,8 +11,8 @@ import { finalizeRepairs } from '../repair/follow-ups.ts';
 import {
   failIfControlPlaneDown,
   runQuickHealthCheck,
+  selectProblemsToReport,
   selectRootCauses,
-  selectUrgentProblems,
 } from '../repair/problems.ts';
 import { alwaysRun, type PhaseListBuilder, type PlannedTask, replaceTasks, type Task } from '../task.ts';
 import type { HealthGoal } from './await-health.ts';
@@ -49,7 +49,7 @@ async function findRemainingProblems(
   const hasRepaired = hasChanged && before.length > 0;
   if (!hasRepaired && !goal.mustBeHealthy) {
     if (!before.some(({ code }) => code === 'smoke-test')) return before;
-    return selectUrgentProblems((await runQuickHealthCheck(input)).problems);
+    return selectProblemsToReport((await runQuickHealthCheck(input)).problems);
   }
   if (goal.mustBeHealthy) await refreshAll(input.connections);
   const { problems, unhealthy } = await (hasRepaired

@@ -26,7 +26,7 @@ import type { ChangeProgress } from '../change.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import { isKubeletOrRuntimeMissing } from '../prepare/package-changes.ts';
-import { readCurrentProblems } from '../repair/problems.ts';
+import { readCurrentProblems, runQuickHealthCheck } from '../repair/problems.ts';
 import { describeRegressions, FAILED_TEST_HINT, readSettingsConfigMaps } from '../roll-back.ts';
 import { alwaysRun, type Task } from '../task.ts';
 import {
@@ -59,10 +59,12 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly NodeChan
 
 async function runBaselineTest(
   input: TaskInput,
-  { run, times }: TaskContext,
+  { run, times, change }: TaskContext,
   request: Pick<BaselineRequest, 'candidates' | 'postponed'>,
 ) {
-  const { problems, unknown } = await readCurrentProblems(input);
+  // what this run has fixed must not excuse a later failure
+  const hasActed = change.repairs.results.size > 0 || change.revisions.size > 0;
+  const { problems, unknown } = await (hasActed ? runQuickHealthCheck(input) : readCurrentProblems(input));
   // etcd rejects writes while it is over its quota, so the smoke test cannot run
   if (problems.some(({ cause }) => cause === 'quota-exceeded')) return undefined;
   return beginTestSession(run, {
@@ -103,7 +105,10 @@ export const testBeforeChange: Task = async (input) => {
       postponed: listPostponedSteps(input, plan, workloads),
     });
     if (!test) return;
-    if (!input.retry) await rejectFailedChange(test, 'correct cluster.yaml, or add --retry to continue anyway');
+    const isInterrupted = [...input.changing.map((each) => each.plan), ...workloads].some((each) => each.unfinished);
+    const options = { isFinishing: isInterrupted || !input.changing.length };
+    if (!input.retry)
+      await rejectFailedChange(test, 'correct cluster.yaml, or add --retry to continue anyway', options);
     change.test = test;
     change.previousSettings = await readSettingsConfigMaps(input, plan);
   };
@@ -125,8 +130,8 @@ async function resumeTest(input: TaskInput, context: TaskContext) {
   const test = await context.run.step('repeating the smoke test', () =>
     runBaselineTest(input, context, { candidates: [], postponed: [] }),
   );
-  if (test || !record.failures.length) return test;
-  const message = 'an earlier change has failed its smoke test, and the test cannot run now';
+  if (test || record.failures.length + record.passed.length === 0) return test;
+  const message = 'an earlier change has not passed its smoke test, and the test cannot run now';
   throw new BootstrapError('failed', message, { hint: FAILED_TEST_HINT });
 }
 
