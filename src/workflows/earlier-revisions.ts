@@ -23,8 +23,8 @@ import { listed } from '../util/text.ts';
 import { rejectMovedContainerdDirs } from './apply/check/runtime-places.ts';
 import { createControlPlaneTask, FILES_ONLY_OPTIONS } from './apply/control-plane/update.ts';
 import { prePullStaticPodImages } from './apply/prepare/images.ts';
-import type { NodesTask, Phase, Task } from './apply/task.ts';
-import { definePhase, mapTasks } from './apply/task.ts';
+import type { NodeUpdateTask, Phase, Task } from './apply/task.ts';
+import { definePhase, flatMapTasks } from './apply/task.ts';
 import { drainForKubeletPolicyChange } from './apply/workers/drains.ts';
 import { createWorkerUpdateTask } from './apply/workers/update.ts';
 import { newestRevision, type RollbackTarget } from './rollback-targets.ts';
@@ -109,10 +109,10 @@ export function rollbackTasks(
     ...(rollback.order ? nodes.toReversed() : nodes),
     definePhase('finish', [drainForKubeletPolicyChange]),
   ];
-  return mapTasks(phases, (task) => [despiteObstacles(task)]);
+  return flatMapTasks(phases, (task) => [despiteObstacles(task)]);
 }
 
-function despiteObstacles(task: Task | NodesTask): Task | NodesTask {
+function despiteObstacles(task: Task | NodeUpdateTask): Task | NodeUpdateTask {
   const clear = <T>(planned: T | undefined) => planned && { ...planned, obstacles: [] };
   return typeof task === 'function'
     ? async (input) => clear(await task(input))

@@ -8,7 +8,7 @@ import { type DirectoryTrust, revisionsWithRemovedTrust } from '../health/genera
 import { observePodNetwork } from '../health/network/findings.ts';
 import { unenforcedPolicies } from '../health/network/policies.ts';
 import { isReached, type NodeState } from '../health/node-state.ts';
-import { checkRecordedFailures } from '../health/smoke-test/record.ts';
+import { findRecordedTestFailures } from '../health/smoke-test/record.ts';
 import type { ClusterObservation } from '../health/status/observe.ts';
 import { nodeThroughApi, servedThroughApi } from '../health/through-api.ts';
 import { checkWorkloads } from '../health/work/workloads.ts';
@@ -144,7 +144,7 @@ export function observeThroughApi(
       findings: [
         ...(await addonFindings(api, cluster)),
         ...(await checkAggregatedApis(api, run.signal)),
-        ...((await checkRecordedFailures(api).catch(ignoreProbeError)) ?? []),
+        ...((await findRecordedTestFailures(api).catch(ignoreProbeError)) ?? []),
         ...((await checkWorkloads({ cluster, api, signal: run.signal }).catch(ignoreProbeError)) ?? []),
       ],
       unchecked: [

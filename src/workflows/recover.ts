@@ -22,12 +22,16 @@ import { createControlPlaneTask, updateControlPlane } from './apply/control-plan
 import { failIfChartsSkipped } from './apply/finish/addons.ts';
 import { createCoreDns, updateCoreDns } from './apply/objects/coredns.ts';
 import { APPLY } from './apply/phases.ts';
-import { installMissingPackages, installNewPackages, upgradeInstalledPackages } from './apply/prepare/packages.ts';
+import {
+  downloadAndInstallPackages,
+  installPackagesOnlyIfMissing,
+  upgradeInstalledPackages,
+} from './apply/prepare/packages.ts';
 import { recordGeneration } from './apply/record/generation.ts';
 import type { ApplyResult } from './apply/run-tasks.ts';
 import { alwaysRun, type PhaseListBuilder, replaceTasks, type Task } from './apply/task.ts';
 import { awaitClusterReadyForPods } from './apply/verify/pod-network.ts';
-import { requireHealthyResult, verifyResult } from './apply/verify/result.ts';
+import { checkRemainingProblems, requireHealthyClusterAtEnd } from './apply/verify/result.ts';
 import { testAfterChange, testBeforeChange } from './apply/verify/tests.ts';
 import { isS3Url, listBackups, noSnapshotAt, snapshotsAt } from './backup/bucket.ts';
 import { choiceLines, type Instance, instanceIn } from './backup/instances.ts';
@@ -86,7 +90,7 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyRes
   // a restart that has not helped without a quorum may help now
   const request = { ...asked, retry: true };
   const { space, loaded, from } = request;
-  const finish = () => applyCluster(run, { ...request, tasks: requireHealthyResult(request.tasks) });
+  const finish = () => applyCluster(run, { ...request, tasks: requireHealthyClusterAtEnd(request.tasks) });
   if (loaded.cluster.etcd.kind === 'external') {
     if (from === undefined) return finish();
     throw new BootstrapError('usage', '--from: the etcd of this cluster is external', {
@@ -378,7 +382,7 @@ function emptyClusterTasks(sha256: string): PhaseListBuilder {
     [runPreflightChecks, (input) => preflightTask(input, true)],
     [testBucket, (input) => planBucketTest(input, true)],
     [checkForEarlierCluster],
-    [installNewPackages, installMissingPackages],
+    [downloadAndInstallPackages, installPackagesOnlyIfMissing],
     [recordInstance, instanceTask('recovered')],
     [recordGeneration, awaitRestore, recordGeneration],
     [updateControlPlane, createControlPlaneTask({ createsNewEtcd: true })],
@@ -390,7 +394,7 @@ function emptyClusterTasks(sha256: string): PhaseListBuilder {
     [awaitClusterReadyForPods],
     [testBeforeChange],
     [testAfterChange],
-    [verifyResult],
+    [checkRemainingProblems],
     [failIfChartsSkipped],
   );
 }

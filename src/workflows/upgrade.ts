@@ -15,7 +15,7 @@ import { type ApplyClusterRequest, applyCluster, type PlanClusterRequest, planCl
 import { checkUpgrade, createUpgradeCheck } from './apply/check/upgrade-checks.ts';
 import { createControlPlaneTask, updateControlPlane } from './apply/control-plane/update.ts';
 import { APPLY } from './apply/phases.ts';
-import { installNewPackages, upgradeInstalledPackages } from './apply/prepare/packages.ts';
+import { downloadAndInstallPackages, upgradeInstalledPackages } from './apply/prepare/packages.ts';
 import type { ApplyResult } from './apply/run-tasks.ts';
 import { definePhase, type PhaseListBuilder, replaceTasks, type Task } from './apply/task.ts';
 import { applyChange, type Change, type ChangeInput, type CheckedChange, checkChange } from './change-cluster-file.ts';
@@ -170,7 +170,7 @@ function noDowngrade({ from }: EmulationEnd, but: string): BootstrapError {
 }
 
 /** The first steps of an upgrade over several minors, and its undoing. */
-export const WITHOUT_PACKAGES = replaceTasks(APPLY, [installNewPackages], [upgradeInstalledPackages]);
+export const WITHOUT_PACKAGES = replaceTasks(APPLY, [downloadAndInstallPackages], [upgradeInstalledPackages]);
 
 /** The tasks of each step of an upgrade: the first step already checks the machines for the last version. */
 export function stepTasks(way: readonly string[], keepsPackages: boolean): PhaseListBuilder {

@@ -3,7 +3,7 @@ import { type ApiClient, buildApi } from '../../src/clients/api-client.ts';
 import { retryFor, retryingApi } from '../../src/clients/api-retry.ts';
 import type { ManagedNode } from '../../src/health/managed-node.ts';
 import type { NodeClient } from '../../src/health/node-client.ts';
-import { createClusterState, readLeaseHolderTime } from '../../src/health/state/cluster-state.ts';
+import { createClusterState, readLeaseHolderClock } from '../../src/health/state/cluster-state.ts';
 import { findNode, listNodes, readLease } from '../../src/health/state/node-objects.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import { requireFact } from '../../src/util/fact.ts';
@@ -75,7 +75,7 @@ test('a Lease is compared with the clock of the machine that has written it', as
   const nodes = [machine('cp1', 'Rack-1', 1e9), machine('cp2', 'rack-2', 2e9), machine('cp3', 'rack-3', undefined)];
   const { state } = await observe();
   const clocks = ['cp2', 'Rack-1_5f0c', 'cp3', 'elsewhere_5f0c'].map(async (holderIdentity) => {
-    const clock = await readLeaseHolderTime(state, nodes, { spec: { holderIdentity } });
+    const clock = await readLeaseHolderClock(state, nodes, { spec: { holderIdentity } });
     return clock && Math.round(clock / 1e9);
   });
   expect(await Promise.all(clocks)).toEqual([2, 1, undefined, undefined]);

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { judgeRejection } from '../../src/health/smoke-test/admission.ts';
-import { judgeMissingPod, judgeScheduling } from '../../src/health/smoke-test/pod.ts';
+import { judgeAdmissionRejection } from '../../src/health/smoke-test/admission.ts';
+import { judgeDeploymentWithoutPod, judgeScheduling } from '../../src/health/smoke-test/pod.ts';
 import { parseTestRecord } from '../../src/health/smoke-test/record.ts';
 
 test.each([
@@ -15,8 +15,10 @@ test.each([
   ['Internal error occurred: failed calling webhook "a.example.com": proxyconnect tcp: connection refused', 'failed'],
   ['pods "a" is forbidden: admission control is denying all modifications', 'failed'],
 ])('the rejection "%s" counts as %s', (message, state) => {
-  expect(judgeRejection(message).state).toBe(state);
-  expect(judgeMissingPod({ status: { conditions: [{ type: 'ReplicaFailure', message }] } }).state).toBe(state);
+  expect(judgeAdmissionRejection(message).state).toBe(state);
+  expect(judgeDeploymentWithoutPod({ status: { conditions: [{ type: 'ReplicaFailure', message }] } }).state).toBe(
+    state,
+  );
 });
 
 const node = (pods: string, ...keys: readonly string[]) => ({

@@ -3,7 +3,7 @@ import { planChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { type ApplyClusterRequest, applyCluster } from '../../workflows/apply/apply.ts';
-import { requireRetryAfterRollback } from '../../workflows/apply/check/rolled-back.ts';
+import { addRolledBackChangeCheck } from '../../workflows/apply/check/rolled-back.ts';
 import { applyKeepingEmulation } from '../../workflows/upgrade.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, hasSshOptions } from '../new-machines.ts';
@@ -33,7 +33,7 @@ export async function apply(options: ApplyOptions, planFile?: string): Promise<n
   }
   const opened = await openCluster(options);
   await awaitNewMachines(opened, options);
-  const tasks = requireRetryAfterRollback(tasksFor(options), options);
+  const tasks = addRolledBackChangeCheck(tasksFor(options), options);
   if (planFile !== undefined) return applySavedPlan(opened, { ...options, tasks }, planFile);
   return applyOpened(opened, { ...options, tasks }, (run, request) => applyKeepingEmulation(run, request, options));
 }

@@ -4,7 +4,7 @@ import { isNewerThanKnown, releaseOf } from '../../kubernetes/version.ts';
 import { loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, describeDiagnostic, EXIT_STATUS } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
-import { requireRetryAfterRollback } from '../../workflows/apply/check/rolled-back.ts';
+import { addRolledBackChangeCheck } from '../../workflows/apply/check/rolled-back.ts';
 import { APPLY } from '../../workflows/apply/phases.ts';
 import { applyChange, checkChange } from '../../workflows/change-cluster-file.ts';
 import { listNodes } from '../../workflows/nodes/list-nodes.ts';
@@ -49,7 +49,7 @@ export async function upgrade(given: UpgradeOptions): Promise<number> {
     const { cluster } = await loadChecked(workspace(change), change);
     noteEndOfLife(processIo(options), cluster.version.text);
     const decide = (await isResumed(cluster, change, FINISH)) ? resumeUpgrade : finishUpgrade;
-    const tasks = requireRetryAfterRollback(APPLY, options);
+    const tasks = addRolledBackChangeCheck(APPLY, options);
     const status = await changeFile({ ...change, tasks }, 'upgrade', (input) => decide(input, !willApply), applyFinish);
     if (willApply && !change.dryRun && status === 0) await adviseKubelets(await openCluster(options));
     return status;
@@ -82,7 +82,7 @@ export async function upgrade(given: UpgradeOptions): Promise<number> {
     // kubelets may be three minors older: update them once at the end, unless they would be further behind
     const keepsPackages =
       !isLast && stop !== cluster.version.text && minorOf(way.at(-1)) - minorOf(cluster.version.text) <= 3;
-    const tasks = requireRetryAfterRollback(stepTasks(way, keepsPackages), options);
+    const tasks = addRolledBackChangeCheck(stepTasks(way, keepsPackages), options);
     const status = await changeFile(
       { ...change, ...(stop === first && { renewal }), isStep: !isLast, tasks },
       'upgrade',

@@ -78,7 +78,7 @@ export const API_CAUSES = {
     repair: () => 'correct what it reports; the log of kube-apiserver has the details',
     breaks: brokenByRejection,
     follows: ['writes', 'etcd'],
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
   'webhook-without-server': cause<Admission & { readonly service: string }>({
     code: 'admission',
@@ -122,7 +122,7 @@ export const API_CAUSES = {
       'use super-admin.conf to restore the ClusterRole cluster-admin, or to correct the authorizer that denies the group kubeadm:cluster-admins',
     follows: ['admins'],
     identity: () => 'admin.conf',
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
   'node-missing': cause({
     code: 'node',
@@ -222,7 +222,7 @@ export const API_CAUSES = {
     breaks: ['pod-network', 'services', 'workloads'],
     follows: OF_KUBELET,
     // a controller manager whose API server has restarted twice within a minute misses the renewals, and marks all Nodes (observed with 1.34.3)
-    isOfSettings: ({ isRenewing }) => !isRenewing,
+    mayBeCausedBySettings: ({ isRenewing }) => !isRenewing,
   }),
   'node-not-ready': cause<{ readonly message: string }>({
     code: 'node',
@@ -230,7 +230,7 @@ export const API_CAUSES = {
     repair: (_, place) => rollbackOr(place, `\`journalctl -u kubelet\` on ${place.node} shows why`),
     breaks: ['pod-network', 'services', 'workloads'],
     follows: OF_KUBELET,
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
   'node-pressure': cause<{ readonly resource: 'disk space' | 'memory' | 'process IDs' }>({
     code: 'node',
@@ -241,7 +241,7 @@ export const API_CAUSES = {
     follows: ({ resource }) => (resource === 'disk space' ? ['space'] : []),
     identity: ({ resource }) => resource,
     isCertain: true,
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
   'aggregated-api': cause<{ readonly name: string; readonly service: string; readonly why: string }>({
     code: 'aggregated-api',

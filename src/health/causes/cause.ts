@@ -188,7 +188,7 @@ interface Traits<Evidence> {
   /** After the manual repair, crashed containers still wait for the kubelet's back-off. */
   readonly leavesBackOff?: boolean;
   /** One of our own components fails, and new settings can be why: if it follows a change, that is rolled back. */
-  readonly isOfSettings?: ByEvidence<Evidence, boolean>;
+  readonly mayBeCausedBySettings?: ByEvidence<Evidence, boolean>;
   /** It is no side effect of a restart, so a rollout does not wait for it to disappear. */
   readonly isCertain?: ByEvidence<Evidence, boolean>;
   /** Tells problems apart that have the same code, node and component. */

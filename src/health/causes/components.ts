@@ -140,7 +140,7 @@ export const COMPONENT_CAUSES = {
     breaks: itself,
     hasExited: true,
     leavesBackOff: true,
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
   image: cause<Detail>({
     code: 'component',
@@ -152,7 +152,7 @@ export const COMPONENT_CAUSES = {
       ),
     breaks: itself,
     follows: ['runtime'],
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
   'not-started': cause<Detail>({
     ...SYMPTOM,
@@ -169,7 +169,7 @@ export const COMPONENT_CAUSES = {
       otherwise: ({ node }) => `give the kubelet and the container runtime of ${node} the same cgroup driver`,
     },
     breaks: (evidence, place) => itself(evidence, hasOtherCgroupDriver(evidence) ? { component: 'kubelet' } : place),
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
   'out-of-memory': cause<Detail>({
     code: 'component',
@@ -181,7 +181,7 @@ export const COMPONENT_CAUSES = {
       ),
     hasExited: true,
     breaks: itself,
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
   'common-cause': cause<Common>({
     code: ({ code }) => code,
@@ -203,14 +203,14 @@ export const COMPONENT_CAUSES = {
     action: 'restart-kubelet',
     needs: { ...IN_BACK_OFF, otherwise: readLog },
     hasExited: true,
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
-  crashes: cause<Detail>({ ...SYMPTOM, repair: correctIt, hasExited: 'retried', isOfSettings: true }),
+  crashes: cause<Detail>({ ...SYMPTOM, repair: correctIt, hasExited: 'retried', mayBeCausedBySettings: true }),
   slow: cause<Detail>({ ...SYMPTOM, repair: slowHint, symptom: 'slow' }),
   unhealthy: cause<Detail>({
     ...SYMPTOM,
     repair: (_, place) => rollbackOr(place, readLog(place)),
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
   'older-manifest': cause<Detail>({
     code: 'component',
@@ -228,7 +228,7 @@ export const COMPONENT_CAUSES = {
     // the kubelet reports its pods as mirror pods, which need the Node
     follows: (_, place) => [...itselfOrItsNeeds(_, place), 'kube-apiserver', 'node', 'writes'],
     isTransient: true,
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
   unchecked: cause<Detail>({
     code: 'component',

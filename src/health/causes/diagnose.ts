@@ -33,7 +33,7 @@ export type Problem = Finding &
     readonly isSlow: boolean;
     readonly crashedWorkload: Cause<unknown>['crashedWorkload'];
     readonly isTransient: boolean;
-    readonly isOfSettings: boolean;
+    readonly mayBeCausedBySettings: boolean;
     readonly isCertain: boolean;
     /** What fails: the same in two observations, also if the cause that is found has changed. */
     readonly key: string;
@@ -69,7 +69,7 @@ function rowOf(found: Finding, isWorker: boolean) {
     follows: value<readonly Part[]>(row.follows ?? []),
     isTransient: value(row.isTransient ?? false),
     isCertain: value(row.isCertain ?? false),
-    isOfSettings: value(row.isOfSettings ?? false),
+    mayBeCausedBySettings: value(row.mayBeCausedBySettings ?? false),
     isOnlyCause: value(row.isOnlyCause ?? false),
   };
 }
@@ -172,7 +172,7 @@ export function diagnose(
   const roots = withCommonCauses(rootsOf(sorted), [controlPlane, workers]);
   const rows = [...roots.keys()];
   const problemOf = (own: Row, causedBy?: Problem): Problem => {
-    const { found, row, code, key, isTransient, isCertain, isOfSettings, isInBackOff, isSlow } = own;
+    const { found, row, code, key, isTransient, isCertain, mayBeCausedBySettings, isInBackOff, isSlow } = own;
     const place = { ...advice(found.node), node: found.node ?? '', component: found.component ?? '' };
     const failed = failedRepairOf(own, rows, failedRepairs);
     const instead =
@@ -186,7 +186,7 @@ export function diagnose(
     const isAttempted = action !== undefined || (repair !== undefined && row.hasExited === 'retried');
     return {
       ...found,
-      ...{ isTransient, isCertain, isOfSettings, isInBackOff, isSlow, crashedWorkload: row.crashedWorkload },
+      ...{ isTransient, isCertain, mayBeCausedBySettings, isInBackOff, isSlow, crashedWorkload: row.crashedWorkload },
       ...{ action, repair, isAttempted, hasFailedRepair: failed !== undefined },
       ...{ code, key, causedBy, what: row.what(found.evidence, place), hint },
     };

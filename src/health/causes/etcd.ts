@@ -96,7 +96,7 @@ export const ETCD_CAUSES = {
       `\`bootstrap etcd defrag\` releases space, then \`bootstrap etcd alarms --disarm\` enables writes again. If too little is released, ${RAISE_QUOTA}, which also clears the alarm`,
     breaks: ['etcd', 'writes'],
     leavesBackOff: true,
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
   'alarm-orphaned': cause<{ readonly alarm: string }>({
     code: 'etcd-member',

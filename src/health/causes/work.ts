@@ -42,7 +42,7 @@ export const WORK_CAUSES = {
     what: ({ versions }) => `the API server does not serve ${listed(versions)}, which the control plane needs`,
     repair: () => 'enable it in the flag runtime-config of kube-apiserver',
     breaks: ['rights', 'scheduling', 'controllers', 'workloads'],
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
     isCertain: true,
   }),
   'binding-missing': cause<{ readonly name: string; readonly subject: string; readonly exists: boolean }>({
@@ -64,7 +64,7 @@ export const WORK_CAUSES = {
     breaks: (evidence, place) => (place.component ? stopsWork(evidence, place) : ['services']),
     follows: (_, { component }) => (component ? ['rights'] : ['rights', 'services']),
     identity: ({ user }) => user,
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
     isCertain: true,
   }),
   'cannot-lead': cause<{ readonly why: string; readonly isFromLog?: boolean }>({
@@ -73,7 +73,7 @@ export const WORK_CAUSES = {
     repair: () => 'correct its leader-elect flags, or give it the namespace and the rights that its Lease needs',
     breaks: (_, place) => [workOf(place)],
     follows: ['rights', 'kube-apiserver', 'writes'],
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
     isCertain: ({ isFromLog }) => !isFromLog,
   }),
   'work-disabled': cause<{ readonly what: string; readonly setting: string }>({
@@ -81,7 +81,7 @@ export const WORK_CAUSES = {
     what: ({ what, setting }) => `${setting} disables ${what}`,
     repair: ({ what, setting }) => `enable ${what} in ${setting}`,
     breaks: stopsWork,
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
     isCertain: true,
   }),
   'leader-missing': cause<{
@@ -115,7 +115,7 @@ export const WORK_CAUSES = {
       return [workOf(place), 'quorum', 'writes', ...(standby === undefined ? ([process] as const) : [])];
     },
     isTransient: ({ isExpiring }) => isExpiring,
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
   'controller-behind': cause<{ readonly objects: readonly string[]; readonly controller: string }>({
     code: 'work',
@@ -138,7 +138,7 @@ export const WORK_CAUSES = {
     repair: (_, { node }) => `\`journalctl -u kubelet\` on ${node} shows why it cannot write to the API`,
     breaks: ['workloads'],
     follows: ['runtime', 'kubelet', 'node', 'etcd', 'kube-apiserver', 'writes', 'endpoint', 'rights'],
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
   'pods-rejected': cause<OfWorkload & { readonly why: string }>({
     code: workloadCode,
@@ -185,6 +185,6 @@ export const WORK_CAUSES = {
       ...(['runtime', 'kubelet', 'node', 'writes', 'endpoint', 'scheduling'] as const),
       ...BROKEN_BY[workload].slice(0, 1),
     ],
-    isOfSettings: true,
+    mayBeCausedBySettings: true,
   }),
 };

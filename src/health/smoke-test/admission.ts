@@ -25,7 +25,7 @@ const POLICY_DENIAL_PATTERN =
 const POLICY_LOADING_PATTERN = /not yet (synced|ready)|failed to (configure|find resource referenced)/;
 
 /** Whether a rejection comes from a policy or quota of the cluster's users. Pure. */
-export function judgeRejection(message: string): TestOutcome {
+export function judgeAdmissionRejection(message: string): TestOutcome {
   const text = oneLine(message.replace(/^(Error creating: )?\w+ "[^"]*" is forbidden: /, ''), 400);
   if (POLICY_LOADING_PATTERN.test(message)) return delayedOutcome(text);
   return POLICY_DENIAL_PATTERN.test(message) ? blockedOutcome(text) : failedOutcome(text);
@@ -42,7 +42,7 @@ export async function tryCreateObject(
   const request = { body, seconds: WRITE_SECONDS, signal };
   const answer = await api.request('POST', path, { ...request, query });
   if (isSuccess(answer) || answer.status === 409) return PASSED;
-  const outcome = judgeRejection(messageOf(answer));
+  const outcome = judgeAdmissionRejection(messageOf(answer));
   if (outcome.state !== 'failed') return outcome;
   const others = await Promise.all(
     otherApis.map((other) => other.request('POST', path, { ...request, query: DRY_RUN }).catch(ignoreProbeError)),

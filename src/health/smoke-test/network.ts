@@ -12,7 +12,14 @@ import { readNetworkInput } from '../network/findings.ts';
 import { checkNetwork, dnsAddressOf, type NetworkInput, type NodeNetwork } from '../network/probe.ts';
 import { kubeletConfigIn } from '../pods/desired.ts';
 import { NAMESPACE, POD_PORT, SERVICE_PORT, TEST_DNS_DOMAIN } from './objects.ts';
-import { blockedOutcome, failedOutcome, PASSED, type StepResult, stopAtStep, type TestOutcome } from './steps.ts';
+import {
+  blockedOutcome,
+  buildResultsStuckAtStep,
+  failedOutcome,
+  PASSED,
+  type StepResult,
+  type TestOutcome,
+} from './steps.ts';
 
 export interface NetworkTestInput {
   readonly cluster: Cluster;
@@ -59,7 +66,7 @@ export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service:
   ] as const;
   const [fromApi, fromDns, viaService] = (await machine.probe(targets, [uidOf(pod)])) ?? [];
   if (!fromApi || !fromDns || !viaService)
-    return stopAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome('the node has no bash'));
+    return buildResultsStuckAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome('the node has no bash'));
   const [tokenError, dnsError] = [findDnsError(fromApi, address), findDnsError(fromDns, address)];
   const dnsText = `cluster DNS does not work at ${dnsAddressOf(machine)} for ${domain}: ${dnsError}`;
   // a pod reaches itself through a Service only in hairpin mode, which other pods do not need
@@ -88,7 +95,7 @@ export async function testNodeNetwork(input: NetworkTestInput): Promise<readonly
   const { nodes, unchecked } = await checkNetwork(cluster, [input.machine]);
   const [network] = nodes;
   const unknown = blockedOutcome(unchecked.join('; ') || 'the node has not registered');
-  if (!network) return stopAtStep(NODE_NETWORK_STEPS, 'dns-service', unknown);
+  if (!network) return buildResultsStuckAtStep(NODE_NETWORK_STEPS, 'dns-service', unknown);
   const { dns, dnsAddress, api } = network;
   const judge = (error: string | undefined, failure: TestOutcome) => {
     if (error === undefined) return unknown;

@@ -92,7 +92,7 @@ const buildCorefile = (name: string): string => `.:${POD_PORT} {
 `;
 
 /** The objects of one test with their collections, in the order of their creation. */
-export function buildObjects(workload: TestWorkload): readonly (readonly [path: string, object: JsonMap])[] {
+export function buildSmokeTestObjects(workload: TestWorkload): readonly (readonly [path: string, object: JsonMap])[] {
   const { name } = workload;
   const pod = buildPodTemplate(workload);
   const { labels } = pod.metadata;

@@ -5,16 +5,16 @@ import { compareQuantities } from '../../kubernetes/quantity.ts';
 import { below } from '../../util/json.ts';
 import { oneLine } from '../../util/text.ts';
 import { errorOf, newestWarning } from '../network/pods.ts';
-import { type AdmissionInput, judgeRejection } from './admission.ts';
+import { type AdmissionInput, judgeAdmissionRejection } from './admission.ts';
 import type { NodeBaseline } from './record.ts';
 import { blockedOutcome, failedOutcome, PASSED, type TestOutcome } from './steps.ts';
 
 /** Why a Deployment has no pod. Pure. */
-export function judgeMissingPod({ status }: Deployment): TestOutcome {
+export function judgeDeploymentWithoutPod({ status }: Deployment): TestOutcome {
   const rejection = status?.conditions?.find(
     ({ type, reason }) => type === 'ReplicaFailure' || reason === 'ReplicaSetCreateError',
   );
-  if (rejection) return { ...judgeRejection(rejection.message ?? ''), component: 'kube-controller-manager' };
+  if (rejection) return { ...judgeAdmissionRejection(rejection.message ?? ''), component: 'kube-controller-manager' };
   const controller = status?.observedGeneration ? 'replicaset' : 'deployment';
   return { ...failedOutcome(`the ${controller} controller has not acted`), component: 'kube-controller-manager' };
 }

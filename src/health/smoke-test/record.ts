@@ -70,7 +70,7 @@ export async function writeTestRecord(api: ObjectApi, record: TestRecord | undef
 }
 
 /** @throws ProbeError */
-export async function checkRecordedFailures(api: Pick<ReadingApi, 'get'>): Promise<readonly Finding[]> {
+export async function findRecordedTestFailures(api: Pick<ReadingApi, 'get'>): Promise<readonly Finding[]> {
   const failures = (await readTestRecord(api))?.failures.map(({ text }) => text) ?? [];
   return failures.length ? [finding('error', 'test-failed', { failures: [...new Set(failures)] })] : [];
 }

@@ -46,7 +46,11 @@ export const blockedOutcome = (text: string): TestOutcome => ({ state: 'blocked'
 export const delayedOutcome = (text: string): TestOutcome => ({ state: 'delayed', text });
 
 /** The results of steps that need each other, of which `stuck` is the first that has not passed. */
-export function stopAtStep(steps: readonly Step[], stuck: Step, outcome: TestOutcome): readonly StepResult[] {
+export function buildResultsStuckAtStep(
+  steps: readonly Step[],
+  stuck: Step,
+  outcome: TestOutcome,
+): readonly StepResult[] {
   const index = steps.indexOf(stuck);
   return [
     ...steps.slice(0, index).map((step) => ({ step, ...PASSED })),

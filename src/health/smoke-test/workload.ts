@@ -24,22 +24,22 @@ import { type AdmissionInput, testPodAdmission, tryCreateObject } from './admiss
 import { type NetworkTestInput, POD_NETWORK_STEPS, testPodNetwork } from './network.ts';
 import {
   buildInstanceSelector,
-  buildObjects,
   buildPodTemplate,
+  buildSmokeTestObjects,
   NAMESPACE,
   TEST_APP_NAME,
   type TestPodImage,
 } from './objects.ts';
-import { judgeMissingPod, judgeScheduling, testPodStart } from './pod.ts';
+import { judgeDeploymentWithoutPod, judgeScheduling, testPodStart } from './pod.ts';
 import type { NodeBaseline } from './record.ts';
 import {
   blockedOutcome,
+  buildResultsStuckAtStep,
   delayedOutcome,
   failedOutcome,
   PASSED,
   type Step,
   type StepResult,
-  stopAtStep,
   type TestOutcome,
 } from './steps.ts';
 
@@ -75,7 +75,7 @@ async function createWorkload(input: WorkloadTestInput, node: Node): Promise<Tes
   const admission = await testPodAdmission(input, NAMESPACE, buildPodTemplate({ ...input, node }));
   if (admission.state !== 'passed') return admission;
   input.onCreate();
-  for (const [path, object] of buildObjects({ ...input, node })) {
+  for (const [path, object] of buildSmokeTestObjects({ ...input, node })) {
     const outcome = await tryCreateObject(input, path, object);
     if (outcome.state !== 'passed') return outcome;
   }
@@ -88,7 +88,7 @@ async function createWorkload(input: WorkloadTestInput, node: Node): Promise<Tes
  */
 export async function testWorkload(input: WorkloadTestInput): Promise<readonly StepResult[]> {
   const { api, name, machine, first, signal } = input;
-  const stop = (step: Step, outcome: TestOutcome) => stopAtStep(WORKLOAD_STEPS, step, outcome);
+  const stop = (step: Step, outcome: TestOutcome) => buildResultsStuckAtStep(WORKLOAD_STEPS, step, outcome);
   const [node, deployment, pods] = await Promise.all([
     readNode(api, machine.nodeName, { signal }),
     api.get(PATHS.deployments.named(NAMESPACE, name), { signal }),
@@ -100,7 +100,7 @@ export async function testWorkload(input: WorkloadTestInput): Promise<readonly S
   const admission = deployment ? PASSED : await createWorkload(input, node);
   if (admission.state !== 'passed') return stop('admission', { ...admission, component: 'kube-apiserver' });
   const pod = pods.find((each) => !isFinished(each)) ?? pods[0];
-  if (!pod) return stop('creation', judgeMissingPod(deployment ?? {}));
+  if (!pod) return stop('creation', judgeDeploymentWithoutPod(deployment ?? {}));
   if (!first.isReady && !isReady(node))
     return stop(
       'scheduling',
@@ -114,7 +114,7 @@ export async function testWorkload(input: WorkloadTestInput): Promise<readonly S
 }
 
 async function testRunningPod(input: WorkloadTestInput, pod: Pod): Promise<readonly StepResult[]> {
-  const [{ outcome, text }, network] = await Promise.all([readLog(input, pod), testConnections(input, pod)]);
+  const [{ outcome, text }, network] = await Promise.all([readLog(input, pod), testPodConnections(input, pod)]);
   const addLog = (result: StepResult) =>
     result.step === 'token' && result.state === 'failed' && text
       ? { ...result, text: `${result.text}: "${lastMessage(text)}"` }
@@ -130,12 +130,17 @@ async function readLog({ api, signal }: WorkloadTestInput, pod: Pod) {
   return { outcome: failedOutcome(answer ? oneLine(messageOf(answer), 400) : 'no response'), text: '' };
 }
 
-async function testConnections(input: WorkloadTestInput, pod: Pod): Promise<readonly StepResult[]> {
+async function testPodConnections(input: WorkloadTestInput, pod: Pod): Promise<readonly StepResult[]> {
   const { api, name, machine, program, first, signal } = input;
   if (program.kind === 'pause')
-    return stopAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome('no built-in CoreDNS runs'));
+    return buildResultsStuckAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome('no built-in CoreDNS runs'));
   const service = await api.get(PATHS.services.named(NAMESPACE, name), { signal });
-  if (!service) return stopAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome('another client has deleted the Service'));
+  if (!service)
+    return buildResultsStuckAtStep(
+      POD_NETWORK_STEPS,
+      'token',
+      blockedOutcome('another client has deleted the Service'),
+    );
   const results = await testPodNetwork(input, pod, service);
   if (first.hasNetworkPolicy !== undefined && results.every(({ state }) => state !== 'failed')) return results;
   const traffic = podTraffic(api, signal);

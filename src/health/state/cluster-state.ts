@@ -40,13 +40,13 @@ export async function readMachineFacts(node: ManagedNode, paths: readonly string
 }
 
 /** The current time by the clock of that machine. */
-const estimateMachineTime = ({ facts, clock }: MachineFacts): number => facts.clock + Date.now() - clock.received;
+const estimateMachineClock = ({ facts, clock }: MachineFacts): number => facts.clock + Date.now() - clock.received;
 
 /**
  * The current time on the machine that has written this Lease. A kubelet signs it with the name of its node, a leader with `HOSTNAME_UUID`.
  * @returns undefined if that is none of these nodes, or it cannot be read
  */
-export async function readLeaseHolderTime(
+export async function readLeaseHolderClock(
   state: Pick<ClusterState, 'readMachine'>,
   nodes: readonly ManagedNode[],
   lease: Lease | undefined,
@@ -57,7 +57,7 @@ export async function readLeaseHolderTime(
   const machine = machines
     .flatMap((each) => (each.isKnown ? [each.value] : []))
     .find(({ facts }) => named.length > 0 || facts.hostname.toLowerCase() === holder);
-  return machine && estimateMachineTime(machine);
+  return machine && estimateMachineClock(machine);
 }
 
 export interface ClusterClients {

@@ -36,7 +36,7 @@ export function judgeNode(evidence: NodeHealthFacts): CheckResult<FailedCheck> {
   if (isBlamed('kubelet', failures)) return checkResult(failures);
   const pending = [...checkHeartbeat(heartbeat), ...failures];
   if (pending.length) return checkResult(pending);
-  return checkResult([...checkMinimumUptime(stability), ...checkRegistration(registration)]);
+  return checkResult([...checkMinimumUptime(stability), ...checkNodeReadySinceBoot(registration)]);
 }
 
 function checkHeartbeat(heartbeat: KubeletVerdict | undefined): readonly FailedCheck[] {
@@ -55,7 +55,7 @@ function checkMinimumUptime(stability: ComponentUptime | undefined): readonly Fa
   });
 }
 
-function checkRegistration(registration: NodeHealthFacts['registration']): readonly FailedCheck[] {
+function checkNodeReadySinceBoot(registration: NodeHealthFacts['registration']): readonly FailedCheck[] {
   if (!registration) return [];
   const { object, bootId } = registration;
   if (!object.isKnown) return [{ code: 'unchecked', text: object.error.message, timedOut: object.error.timedOut }];

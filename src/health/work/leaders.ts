@@ -6,7 +6,7 @@ import { checkResult, waitFor } from '../../util/wait.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import { factsRequest } from '../managed-node.ts';
 import { lastMessage } from '../pods/problems.ts';
-import { type ClusterState, readLeaseHolderTime } from '../state/cluster-state.ts';
+import { type ClusterState, readLeaseHolderClock } from '../state/cluster-state.ts';
 import { readLease } from '../state/node-objects.ts';
 import { type Candidate, type Election, electionOf, userOf } from './candidates.ts';
 import { type Authorizer, actionOf } from './rights.ts';
@@ -61,7 +61,7 @@ export async function checkLeaders(
     // while its name changes, a process with the other Lease may lead
     const hasOthers = candidates.some((each) => each.component === longest.candidate.component && !own.includes(each));
     if (why && hasOthers) return unable;
-    const clock = await readLeaseHolderTime(
+    const clock = await readLeaseHolderClock(
       input.state,
       own.map(({ node }) => node),
       lease,

@@ -5,7 +5,7 @@ import { listAt, textAt } from '../../util/json.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import { KUBELET_LINES, lastError } from '../pods/problems.ts';
-import { checkRecordedFailures } from '../smoke-test/record.ts';
+import { findRecordedTestFailures } from '../smoke-test/record.ts';
 import type { ClusterState } from '../state/cluster-state.ts';
 import { readLease, readNode } from '../state/node-objects.ts';
 import { judgeKubelet } from '../verdicts/kubelet.ts';
@@ -54,7 +54,7 @@ export async function checkClusterWork(input: WorkInput): Promise<readonly Findi
     checkScheduling(input),
     checkGenerations(input, candidates),
     checkWorkloads(input),
-    checkRecordedFailures(api),
+    findRecordedTestFailures(api),
   ]);
   return [...found, ...candidates.flatMap(disabledWork)];
 }

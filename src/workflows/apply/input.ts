@@ -54,9 +54,9 @@ export interface NodeToUpdate extends Pick<SurveyedNode, 'running'> {
 }
 
 /** The input for planning an `ApiTask`. */
-export type ApiTaskInput = BaseApiTaskInput & { readonly read: ApiReaders };
+export type ApiTaskInput = ApiTaskInputWithoutReaders & { readonly read: ApiReaders };
 
-export type BaseApiTaskInput = Pick<
+export type ApiTaskInputWithoutReaders = Pick<
   NodePlanningInput,
   'space' | 'loaded' | 'chosen' | 'signal' | 'warn' | 'objectLock'
 > &

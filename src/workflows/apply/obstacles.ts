@@ -1,8 +1,8 @@
 import { BootstrapError } from '../../util/errors.ts';
-import type { PlanEntry } from './task.ts';
+import type { PlanContribution } from './task.ts';
 
 /** @throws BootstrapError `refused` with everything that prevents the change */
-export function rejectBlockedPlan(tasks: readonly PlanEntry[]): void {
+export function rejectBlockedPlan(tasks: readonly PlanContribution[]): void {
   const { obstacles, failedChecks } = collectPlanBlockers(tasks);
   const all = [...obstacles, ...failedChecks];
   if (!all.length) return;
@@ -14,7 +14,7 @@ export function rejectBlockedPlan(tasks: readonly PlanEntry[]): void {
   );
 }
 
-export const collectPlanBlockers = (tasks: readonly PlanEntry[]) => ({
+export const collectPlanBlockers = (tasks: readonly PlanContribution[]) => ({
   obstacles: tasks.flatMap((task) => task.obstacles ?? []),
   failedChecks: tasks.flatMap((task) => task.failedChecks ?? []),
 });

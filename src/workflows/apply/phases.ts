@@ -10,7 +10,7 @@ import { setLabelsAndTaints } from './finish/node-marks.ts';
 import { FINISH_PHASE } from './finish/phase.ts';
 import { publishPodsToExistingDir, publishStaticPods } from './finish/published-pods.ts';
 import { applyApiObjects, lockObjects } from './objects/api-objects.ts';
-import { checkNewEndpoint, checkNewEndpointLocally } from './objects/endpoints.ts';
+import { checkNewEndpoint, checkNewEndpointWithoutSsh } from './objects/endpoints.ts';
 import { removeKubeVipObjects } from './objects/kube-vip.ts';
 import { OBJECTS_PHASE } from './objects/phase.ts';
 import { createGitCommitTasks } from './prepare/commit.ts';
@@ -43,7 +43,7 @@ export function buildApiOnlyPhases(tasks: PhaseListBuilder, cluster: Cluster): r
   return replaceTasks(
     tasks,
     [lockObjects, lockObjects, rejectChangedNetworks],
-    [place, checkNewEndpointLocally],
+    [place, checkNewEndpointWithoutSsh],
   )(cluster);
 }
 

@@ -14,7 +14,7 @@ import type { TaskContext } from './context.ts';
 import type { ApiTaskInput, NodePlanningInput, NodePlans, TaskInput } from './input.ts';
 import { collectPlanBlockers } from './obstacles.ts';
 import { addClusterReaders } from './readers.ts';
-import type { AnyTask, NodesTask, Phase, PlanEntry } from './task.ts';
+import type { AnyTask, NodeUpdateTask, Phase, PlanContribution } from './task.ts';
 import { isApiTask, type PlannedTask } from './task.ts';
 
 export type TaskInPhase<Context = TaskContext> = PlannedTask<Context> & { readonly phase: Phase['name'] };
@@ -44,7 +44,7 @@ export function planTasks(
 }
 
 async function planPhases(cluster: NodePlanningInput, phases: readonly Phase[]): Promise<PlanWithTasks> {
-  const { nodes, nodeTasks } = await planNodeTasks(cluster, phases);
+  const { nodes, nodeTasks } = await planNodeUpdateTasks(cluster, phases);
   const input = buildTaskInput(cluster, nodes);
   const onPlanError = phases.find((each) => each.onPlanError)?.onPlanError;
   const tasks = await planTasksInOrder(phases, async (task) => {
@@ -56,11 +56,11 @@ async function planPhases(cluster: NodePlanningInput, phases: readonly Phase[]):
       return onPlanError(input, task, error);
     }
   });
-  return { plan: addPlanEntries(buildNodesPlan(input), tasks), input, tasks, ...collectPlanBlockers(tasks) };
+  return { plan: addPlanEntries(combineNodePlans(input), tasks), input, tasks, ...collectPlanBlockers(tasks) };
 }
 
-async function planNodeTasks(cluster: NodePlanningInput, phases: readonly Phase[]) {
-  const nodeTasks = new Map<NodesTask, PlannedTask | undefined>();
+async function planNodeUpdateTasks(cluster: NodePlanningInput, phases: readonly Phase[]) {
+  const nodeTasks = new Map<NodeUpdateTask, PlannedTask | undefined>();
   let nodes: NodePlans = { controlPlane: undefined, api: undefined, workers: [], unreached: new Map() };
   for (const task of phases.flatMap(({ tasks }) => tasks).filter((each) => 'planNodes' in each)) {
     const planned = await task.planNodes(cluster);
@@ -84,7 +84,7 @@ async function planTasksInOrder<Context>(
   return all;
 }
 
-function buildNodesPlan({ controlPlane, workers, loaded, connections, generations, endpoints }: TaskInput): Plan {
+function combineNodePlans({ controlPlane, workers, loaded, connections, generations, endpoints }: TaskInput): Plan {
   const plan = controlPlane?.plan ?? emptyPlan(loaded.cluster.name);
   const expiredOnWorkers = expiredIn(workers.map(({ node, expired }) => ({ node: node.name, expired })));
   return {
@@ -103,7 +103,7 @@ export async function planApiTasks(input: ApiTaskInput, phases: readonly Phase[]
   return { tasks, plan: addPlanEntries(emptyPlan(input.loaded.cluster.name), tasks) };
 }
 
-function addPlanEntries(plan: Plan, tasks: readonly PlanEntry[]): Plan {
+function addPlanEntries(plan: Plan, tasks: readonly PlanContribution[]): Plan {
   const objects = tasks.map(({ objects = [] }) => objects);
   return {
     ...plan,

@@ -8,7 +8,7 @@ import { once } from '../../util/cache.ts';
 import { textAt } from '../../util/json.ts';
 import { compareAddons } from './finish/addons.ts';
 import { planLabelsAndTaints } from './finish/node-marks.ts';
-import type { ApiTaskInput, BaseApiTaskInput, TaskInput } from './input.ts';
+import type { ApiTaskInput, ApiTaskInputWithoutReaders, TaskInput } from './input.ts';
 import { buildDesiredObjects, compareObjects } from './objects/api-objects.ts';
 import type { WorkloadPlan } from './objects/workloads/plan.ts';
 import { planWorkloads } from './objects/workloads/plan.ts';
@@ -17,7 +17,7 @@ import { findMissingFirewallRules } from './repair/firewalld.ts';
 import type { HealthAtPlanTime } from './repair/problems.ts';
 import { checkHealthForPlan, selectProblemsToReport } from './repair/problems.ts';
 import type { Repair } from './repair/table.ts';
-import { planRepairs } from './repair/tasks.ts';
+import { chooseRepairsForPlan } from './repair/tasks.ts';
 /** What several tasks need for their plans. Each function reads the cluster when it is first called, and only once for each plan. */
 export interface ApiReaders {
   /** Undefined if the run uses SSH, and no control-plane node is chosen: then no API objects change. */
@@ -54,7 +54,7 @@ function createApiReaders(getInput: () => ApiTaskInput): ApiReaders {
   };
 }
 
-export function addApiReaders(given: BaseApiTaskInput): ApiTaskInput {
+export function addApiReaders(given: ApiTaskInputWithoutReaders): ApiTaskInput {
   const input: ApiTaskInput = { ...given, read: createApiReaders(() => input) };
   return input;
 }
@@ -67,7 +67,7 @@ export function addClusterReaders(given: Omit<TaskInput, 'read'>): TaskInput {
     closedFirewalls: once(() => findMissingFirewallRules(input)),
     health: once(() => checkHealthForPlan(input)),
     problems: async () => selectProblemsToReport((await read.health()).problems),
-    repairs: once(() => planRepairs(input)),
+    repairs: once(() => chooseRepairsForPlan(input)),
   };
   const input: TaskInput = { ...given, read };
   return input;

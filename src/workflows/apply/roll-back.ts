@@ -16,7 +16,7 @@ import { endTestSession } from '../verify/baseline.ts';
 import { explainFailures, retestAfterRollback, type TestSession, testCluster } from '../verify/change-test.ts';
 import type { TaskContext } from './context.ts';
 import type { NodeToUpdate, TaskInput } from './input.ts';
-import { applyAndReportObjects, lockApiForWrites } from './objects/api-objects.ts';
+import { applyAndReportObjects, openApiWithObjectLock } from './objects/api-objects.ts';
 import { rollBackWorkloads } from './objects/workloads/roll-back.ts';
 import type { Task } from './task.ts';
 import { hasSettingsChange, SETTINGS_CONFIG_MAPS } from './verify/test-plan.ts';
@@ -218,5 +218,5 @@ export async function readSettingsConfigMaps(input: TaskInput, plan: Plan): Prom
 
 async function restoreSettingsConfigMaps(input: TaskInput, { run, results, change }: TaskContext): Promise<void> {
   const objects = change.previousSettings?.filter((each) => results.objects.includes(objectName(each))) ?? [];
-  if (objects.length) await applyAndReportObjects(run, await lockApiForWrites(input), { objects, nodes: [] });
+  if (objects.length) await applyAndReportObjects(run, await openApiWithObjectLock(input), { objects, nodes: [] });
 }

@@ -7,7 +7,7 @@ import type { ApiTaskInput, NodePlanningInput, NodePlans, TaskInput } from './in
 /** One step of a command. It finds out what has to be done, and changes nothing itself. @returns undefined if there is nothing to do */
 export type Task = (input: TaskInput) => OptionalPlannedTask | Promise<OptionalPlannedTask>;
 
-export interface PlannedTask<Context = TaskContext> extends PlanEntry {
+export interface PlannedTask<Context = TaskContext> extends PlanContribution {
   /** Shown while it runs. Undefined if it takes no time, or shows its own progress. */
   readonly step?: string;
   /** Called before the plan is shown, unless the command only plans. @throws if it must not be carried out */
@@ -22,7 +22,7 @@ export interface PlannedTask<Context = TaskContext> extends PlanEntry {
 }
 
 /** What a task adds to the plan. */
-export interface PlanEntry {
+export interface PlanContribution {
   readonly part?: PlanPart;
   /** The API objects that it changes; `unknown` if no API server responds. */
   readonly objects?: readonly ObjectChange[] | 'unknown';
@@ -56,11 +56,11 @@ export const defineApiTask = (plan: ApiTaskPlanner): ApiTask => Object.assign(pl
 export const isApiTask = (task: AnyTask): task is ApiTask => 'needsOnlyApi' in task;
 
 /** A task that installs revisions. It runs at its place in the list, but is planned first: the other tasks depend on its plan. */
-export interface NodesTask {
+export interface NodeUpdateTask {
   readonly planNodes: (input: NodePlanningInput) => Promise<(PlannedTask & Partial<NodePlans>) | undefined>;
 }
 
-export type AnyTask = Task | NodesTask;
+export type AnyTask = Task | NodeUpdateTask;
 
 export interface Phase {
   /** `check` and `prepare` change nothing that runs, so the history entry begins after them. */
@@ -85,13 +85,16 @@ export const definePhase = (name: Phase['name'], tasks: readonly AnyTask[]): Pha
 export type PhaseListBuilder = (cluster: Cluster) => readonly Phase[];
 
 /** The same phases, with a list of tasks in the place of each task. */
-export const mapTasks = (phases: readonly Phase[], replace: (task: AnyTask) => readonly AnyTask[]): readonly Phase[] =>
-  phases.map((each) => ({ ...each, tasks: each.tasks.flatMap(replace) }));
+export const flatMapTasks = (
+  phases: readonly Phase[],
+  replace: (task: AnyTask) => readonly AnyTask[],
+): readonly Phase[] => phases.map((each) => ({ ...each, tasks: each.tasks.flatMap(replace) }));
 
 /** @param replacements a task, followed by those that replace it */
 export function replaceTasks(
   list: PhaseListBuilder,
   ...replacements: readonly (readonly AnyTask[])[]
 ): PhaseListBuilder {
-  return (cluster) => mapTasks(list(cluster), (task) => replacements.find(([old]) => old === task)?.slice(1) ?? [task]);
+  return (cluster) =>
+    flatMapTasks(list(cluster), (task) => replacements.find(([old]) => old === task)?.slice(1) ?? [task]);
 }

@@ -24,7 +24,7 @@ import { takeEtcdSnapshot } from '../apply/control-plane/snapshot.ts';
 import { updateControlPlaneFiles } from '../apply/control-plane/update.ts';
 import { approveKubeletCsrs } from '../apply/finish/kubelet-certificates.ts';
 import { planRevisionDeletion } from '../apply/finish/old-revisions.ts';
-import { renewServerCertificate } from '../apply/finish/published-pods.ts';
+import { renewPodServerCertificate } from '../apply/finish/published-pods.ts';
 import { prePullStaticPodImages } from '../apply/prepare/images.ts';
 import { recordGeneration } from '../apply/record/generation.ts';
 import { type ApplyRequest, type ApplyResult, runTasks } from '../apply/run-tasks.ts';
@@ -70,7 +70,7 @@ const renewalTasks = (skip: SkipNode): readonly Phase[] => [
   definePhase('record', [recordGeneration]),
   definePhase('control-plane', [takeEtcdSnapshot, updateControlPlaneFiles]),
   definePhase('workers', [createWorkerUpdateTask({ skip, findObstacles: describeOtherChanges })]),
-  definePhase('finish', [(input) => planRevisionDeletion(input, skip), renewServerCertificate, approveKubeletCsrs]),
+  definePhase('finish', [(input) => planRevisionDeletion(input, skip), renewPodServerCertificate, approveKubeletCsrs]),
 ];
 
 /**

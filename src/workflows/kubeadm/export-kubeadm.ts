@@ -27,7 +27,7 @@ import type { TaskContext } from '../apply/context.ts';
 import { updateControlPlaneFiles } from '../apply/control-plane/update.ts';
 import { approveKubeletCsrs } from '../apply/finish/kubelet-certificates.ts';
 import type { TaskInput } from '../apply/input.ts';
-import { applyAndReportObjects, lockApiForWrites } from '../apply/objects/api-objects.ts';
+import { applyAndReportObjects, openApiWithObjectLock } from '../apply/objects/api-objects.ts';
 import { prePullStaticPodImages } from '../apply/prepare/images.ts';
 import { type ApplyRequest, type ApplyResult, runTasks } from '../apply/run-tasks.ts';
 import { alwaysRun, definePhase, type PlannedTask } from '../apply/task.ts';
@@ -70,7 +70,7 @@ const EXPORT = [
 function kubeadmObjects(input: TaskInput): PlannedTask {
   const { loaded, rendered } = input;
   const run = async ({ run, results }: TaskContext) => {
-    const api = await lockApiForWrites(input);
+    const api = await openApiWithObjectLock(input);
     for (const { name, kubelet } of allNodes(loaded.cluster)) {
       const annotations = { 'kubeadm.alpha.kubernetes.io/cri-socket': kubelet.criSocket };
       await patchObject(api, PATHS.nodes.named(name), { metadata: { annotations } }, retryFor(30, run.signal));

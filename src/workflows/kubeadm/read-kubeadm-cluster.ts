@@ -23,7 +23,7 @@ import { removeFiles } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Json, sameJson } from '../../util/json.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
-import { restoreFiles } from '../apply/finish/stored-directory.ts';
+import { restoreFilesFromSecret } from '../apply/finish/stored-directory.ts';
 import { readControlPlane } from './read-kubeadm-nodes.ts';
 
 /** Reads something from the API of a cluster. @param kubeconfig its path */
@@ -54,7 +54,7 @@ export async function readManagedCluster(
   const ask = async () => {
     const proxy = unusedProxy(readKubeconfig(kubeconfig, space.show(kubeconfig)).reach.host);
     if (proxy) run.warn(proxy);
-    return queryCluster(run, space, kubeconfig, (api) => restoreFiles(api, space, { dryRun }));
+    return queryCluster(run, space, kubeconfig, (api) => restoreFilesFromSecret(api, space, { dryRun }));
   };
   const { text: applied, written } = await ask().catch((error: unknown) => {
     // the keys are on the nodes

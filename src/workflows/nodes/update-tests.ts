@@ -6,9 +6,14 @@ import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { findClusterProblems } from '../observe-health.ts';
 import type { CheckWithVerdict } from '../verify/await-verdict.ts';
-import { type BaselineRequest, beginTestSession, endTestSession, rejectFailedChange } from '../verify/baseline.ts';
+import {
+  type BaselineRequest,
+  beginTestSession,
+  endTestSession,
+  rejectStillFailingChange,
+} from '../verify/baseline.ts';
 import { listCanaryCandidates } from '../verify/canaries.ts';
-import { explainFailures, rejectUnfinishedTest, testCluster, testNode } from '../verify/change-test.ts';
+import { explainFailures, failIfTestUnfinished, testCluster, testNode } from '../verify/change-test.ts';
 import type { ClusterUnderTest } from '../verify/smoke-test.ts';
 
 /** Updates and reboots cannot be rolled back, so a failed test stops the command, and is recorded. */
@@ -59,7 +64,8 @@ export async function beginUpdateTests(
   });
   if (!test) return undefined;
   // one machine may be updated or restarted to repair it
-  if (machines.length > 1) await rejectFailedChange(test, HINT, { isFinishing: untouched.length < machines.length });
+  if (machines.length > 1)
+    await rejectStillFailingChange(test, HINT, { isFinishing: untouched.length < machines.length });
   let hasEnded = false;
   const end = (failures: Parameters<typeof endTestSession>[1]) => {
     hasEnded = true;
@@ -83,7 +89,7 @@ export async function beginUpdateTests(
     testAll: async () => {
       const failures = await run.step('smoke test after the change', () => testCluster(test, 'end'));
       hasEnded = true;
-      rejectUnfinishedTest(failures);
+      failIfTestUnfinished(failures);
       await endTestSession(test, failures);
       if (failures.length) await reject('the cluster fails its test:', failures);
     },

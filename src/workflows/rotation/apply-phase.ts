@@ -13,9 +13,9 @@ import { BootstrapError } from '../../util/errors.ts';
 import { takeEtcdSnapshot } from '../apply/control-plane/snapshot.ts';
 import { updateControlPlane, updateControlPlaneFiles } from '../apply/control-plane/update.ts';
 import { deleteRevisionsWithOldKeys } from '../apply/finish/old-revisions.ts';
-import { renewServerCertificate } from '../apply/finish/published-pods.ts';
+import { renewPodServerCertificate } from '../apply/finish/published-pods.ts';
 import { storeDirectoryInSecret } from '../apply/finish/stored-directory.ts';
-import { applyTrustObjects } from '../apply/objects/api-objects.ts';
+import { publishTrustedCasAndKeys } from '../apply/objects/api-objects.ts';
 import { planTasks } from '../apply/plan.ts';
 import { prePullStaticPodImages } from '../apply/prepare/images.ts';
 import { recordGeneration } from '../apply/record/generation.ts';
@@ -58,9 +58,9 @@ const PHASE: ReturnType<PhaseListBuilder> = [
   // before the nodes take snapshots that need the new keys
   { name: 'record', tasks: [uploadDirectoryAfterChange, recordGeneration] },
   { name: 'control-plane', tasks: [takeEtcdSnapshot, updateControlPlaneFiles] },
-  { name: 'objects', tasks: [applyTrustObjects] },
+  { name: 'objects', tasks: [publishTrustedCasAndKeys] },
   { name: 'workers', tasks: [updateWorkerNodes] },
-  { name: 'finish', tasks: [deleteRevisionsWithOldKeys, renewServerCertificate, storeDirectoryInSecret] },
+  { name: 'finish', tasks: [deleteRevisionsWithOldKeys, renewPodServerCertificate, storeDirectoryInSecret] },
 ];
 
 /**

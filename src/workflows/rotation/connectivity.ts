@@ -3,7 +3,7 @@ import { bodyOf } from '../../clients/api-client.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import { firstAnswer } from '../../health/node-client.ts';
-import { readLeaseHolderTime } from '../../health/state/cluster-state.ts';
+import { readLeaseHolderClock } from '../../health/state/cluster-state.ts';
 import { leasePath, readLease } from '../../health/state/node-objects.ts';
 import { hasValidLease, judgeKubelet } from '../../health/verdicts/kubelet.ts';
 import { type ApiStatus, type Lease, PATHS } from '../../kubernetes/objects.ts';
@@ -46,7 +46,7 @@ export async function awaitConnectivity({ run, journal, rendered, connections }:
   let tried = 0;
   const look = async () => {
     const state = newClusterState(connections);
-    const readClock = (lease: Lease | undefined) => readLeaseHolderTime(state, connections.controlPlane, lease);
+    const readClock = (lease: Lease | undefined) => readLeaseHolderClock(state, connections.controlPlane, lease);
     const found = await checkConnectivity({ ...input, readClock }, leases);
     tried = found.tried.length;
     return found.broken;
@@ -126,7 +126,7 @@ function apiServerChecks({ nodeClients, signal }: ConnectivityInput): readonly C
 }
 
 interface LeaseCheckInput extends ConnectivityInput {
-  /** See `readLeaseHolderTime`. */
+  /** See `readLeaseHolderClock`. */
   readonly readClock: (lease: Lease | undefined) => Promise<number | undefined>;
 }
 

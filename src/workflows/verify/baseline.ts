@@ -26,9 +26,9 @@ import {
 import { FAILED_READS_KEY, reportUntested, type TestSession } from './change-test.ts';
 import {
   filterRecordByNode,
-  findFailuresSince,
+  findFailuresSinceUnfinishedRun,
   listBlockingFailures,
-  mergeBaseline,
+  mergeBaselineWithEarlierRun,
   mergeTestRecords,
   type ResumeOptions,
   type RunStartFacts,
@@ -43,7 +43,7 @@ import {
   type SmokeTestContext,
   testEndpoint,
 } from './smoke-test.ts';
-import { type Check, listFailureKeys } from './verdict.ts';
+import { type CheckOutcome, listBaselineFailureKeys } from './verdict.ts';
 
 /** Finds out what works before a change, and keeps that in the API until the change has passed its tests. */
 
@@ -65,20 +65,20 @@ const EMPTY_TEST_RECORD: TestRecord = { change: '', nodes: [], passed: [], broke
 const FAILED_READ_GRACE_SECONDS = 1;
 
 /** Only new objects need time, and reads that have failed. */
-const shouldRetryCheck = ({ step, waitsFor = step, state, isUnread }: Check): boolean =>
+const shouldRetryCheck = ({ step, waitsFor = step, state, isUnread }: CheckOutcome): boolean =>
   state === 'delayed' ||
   isUnread === true ||
   (waitsFor !== 'admission' && WORKLOAD_STEPS.some((each) => each === waitsFor));
 
 /** The node is full, under pressure, not ready, or too slow. */
-const isPodStartFailure = ({ step, state, node }: Check): boolean =>
+const isPodStartFailure = ({ step, state, node }: CheckOutcome): boolean =>
   step === 'start' && state !== 'passed' && node !== undefined;
 
 /**
  * Whether a node can show what a change breaks. It cannot if its test gets no response, if it starts no pod, or if it
  * still fails a step after an earlier change. Pure.
  */
-export function canBeCanary(checks: readonly Check[], earlier: TestRecord): boolean {
+export function canBeCanary(checks: readonly CheckOutcome[], earlier: TestRecord): boolean {
   const recorded = [...earlier.passed, ...earlier.failures.map(({ key }) => key)];
   return !checks.some(
     (check) => check.isUnread || isPodStartFailure(check) || (check.state === 'failed' && recorded.includes(check.key)),
@@ -98,7 +98,7 @@ async function runBaselineChecks(
     workedBefore: shouldRetryCheck(check),
     ...{ isOnChangedNode: false, isPostponed: false, mustPass: false },
   });
-  const limitFor = ({ isUnread, state }: Check) => (isUnread && state === 'failed' ? readSeconds : seconds);
+  const limitFor = ({ isUnread, state }: CheckOutcome) => (isUnread && state === 'failed' ? readSeconds : seconds);
   const judge = { run, limitFor, describe };
   const tests = new Map<string, Promise<readonly CheckWithVerdict[]>>();
   const findCanary = async (nodes: readonly string[]) => {
@@ -137,10 +137,13 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
   const seconds = Math.min(FAILURE_GRACE_SECONDS, request.readySeconds);
   const candidates = [...request.candidates, ...earlier.nodes.map((node) => [node])];
   const { nodes, checks } = await runBaselineChecks(run, tester, { ...request, candidates, earlier, seconds });
-  const broken = [...listFailureKeys(request.problems), ...(hasUnknown ? [FAILED_READS_KEY] : [])];
+  const broken = [...listBaselineFailureKeys(request.problems), ...(hasUnknown ? [FAILED_READS_KEY] : [])];
   const now = { change, nodes, broken, firstSights: Object.fromEntries(firstSights) };
-  const components = findFailuresSince(earlier, request.problems);
-  const baseline = mergeBaseline(earlier, { ...now, unconfirmed, untouched, hasUnknown }, [...checks, ...components]);
+  const components = findFailuresSinceUnfinishedRun(earlier, request.problems);
+  const baseline = mergeBaselineWithEarlierRun(earlier, { ...now, unconfirmed, untouched, hasUnknown }, [
+    ...checks,
+    ...components,
+  ]);
   await writeTestRecord(api, mergeTestRecords(baseline, elsewhere)).catch(ignoreProbeError);
   const changed = {
     nodes: new Set<string>(),
@@ -169,10 +172,10 @@ export async function beginTestSession(run: Run, request: BaselineRequest): Prom
 /** Replaces the record with the failures that remain, or removes it. Never throws. */
 export async function endTestSession(
   test: TestSession,
-  remaining: readonly (Check | RecordedFailure)[],
+  remaining: readonly (CheckOutcome | RecordedFailure)[],
 ): Promise<void> {
   const { run, connections, baseline, undeleted } = test;
-  const toFailure = (each: Check | RecordedFailure): RecordedFailure => {
+  const toFailure = (each: CheckOutcome | RecordedFailure): RecordedFailure => {
     if ('change' in each) return each;
     const { change } = baseline.failures.find(({ key }) => key === each.key) ?? baseline;
     return { key: each.key, text: describeCheck(each), change };
@@ -199,7 +202,7 @@ export async function discardTestRecord(run: Run, api: ApiClient): Promise<void>
 }
 
 /** A pipeline that retries must not take a change that has failed to more nodes. @throws BootstrapError `failed` */
-export async function rejectFailedChange(test: TestSession, hint: string, options: ResumeOptions): Promise<void> {
+export async function rejectStillFailingChange(test: TestSession, hint: string, options: ResumeOptions): Promise<void> {
   const own = listBlockingFailures(test, options);
   if (!own.length) return;
   await endTestSession(test, test.baseline.failures);

@@ -22,7 +22,13 @@ import {
   type VerdictOptions,
 } from './await-verdict.ts';
 import { findMachine, parseNodeFromStepKey, runSmokeTest, type SmokeTestContext, testEndpoint } from './smoke-test.ts';
-import { type Check, convertProblemToCheck, findFailedPeers, findNewFailures, isInChangeScope } from './verdict.ts';
+import {
+  type CheckOutcome,
+  convertProblemToCheck,
+  findFailedPeers,
+  findNewFailures,
+  isInChangeScope,
+} from './verdict.ts';
 
 /** The tests of one change. Each function here returns the checks that have failed, and changes no node. */
 export interface TestSession extends SmokeTestContext {
@@ -121,14 +127,16 @@ async function runTestsUntilRegression(
   return failures;
 }
 
-const findFailedComponents = ({ baseline, changed }: TestSession, problems: readonly Problem[]): readonly Check[] =>
-  findNewFailures(problems, new Set(baseline.broken), changed).map(convertProblemToCheck);
+const findFailedComponents = (
+  { baseline, changed }: TestSession,
+  problems: readonly Problem[],
+): readonly CheckOutcome[] => findNewFailures(problems, new Set(baseline.broken), changed).map(convertProblemToCheck);
 
 /** Takes a new state for each poll. A read that fails is repeated, so that it does not pass for a healthy result. */
 function awaitComponentChecks(
   test: TestSession,
   judge: VerdictOptions,
-  read: (state: ClusterState) => Promise<readonly Check[]>,
+  read: (state: ClusterState) => Promise<readonly CheckOutcome[]>,
 ) {
   return awaitVerdicts(judge, async () => {
     const state = newClusterState(test.connections);
@@ -237,7 +245,7 @@ export function testCluster(test: TestSession, moment: RolloutStage): Promise<Fa
  * A last test without a result is no success. Call this before the test record is replaced, so that the next run finishes the test.
  * @throws BootstrapError `failed`
  */
-export function rejectUnfinishedTest(failures: Failures): void {
+export function failIfTestUnfinished(failures: Failures): void {
   if (!failures.some(({ isUnread }) => isUnread)) return;
   const lines = ['the change is installed, but its test could not be finished:', ...describeChecks(failures)];
   throw new BootstrapError('failed', lines.join('\n  '), {

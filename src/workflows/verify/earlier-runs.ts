@@ -3,7 +3,7 @@ import type { RecordedFailure, TestRecord } from '../../health/smoke-test/record
 import { describeCheck } from './await-verdict.ts';
 import type { TestSession } from './change-test.ts';
 import { parseNodeFromStepKey } from './smoke-test.ts';
-import { type Check, convertProblemToCheck, findNewFailures } from './verdict.ts';
+import { type CheckOutcome, convertProblemToCheck, findNewFailures } from './verdict.ts';
 
 /** Decides what the test record of a failed or interrupted run means for this run. Everything here is pure. */
 
@@ -17,15 +17,15 @@ export interface RunStartFacts {
 }
 
 /** The node of any key; '' for the control plane as a whole. The key of a problem is `code,node,…`, or `node is down`. */
-const parseNodeFromKey = (key: string): string =>
+const parseNodeFromCheckKey = (key: string): string =>
   parseNodeFromStepKey(key.replace(/ is down$/, ' down')) ?? key.split(',')[1] ?? '';
 
-const isKeyOnNodes = (key: string, nodes: readonly string[]): boolean =>
-  nodes.some((node) => node.toLowerCase() === parseNodeFromKey(key).toLowerCase());
+const isCheckKeyForAnyNode = (key: string, nodes: readonly string[]): boolean =>
+  nodes.some((node) => node.toLowerCase() === parseNodeFromCheckKey(key).toLowerCase());
 
 /** The part of a record that is about these nodes. @param isSelected gets '' for the control plane as a whole */
 export function filterRecordByNode(record: TestRecord, isSelected: (node: string) => boolean): TestRecord {
-  const hasKey = (key: string) => isSelected(parseNodeFromKey(key));
+  const hasKey = (key: string) => isSelected(parseNodeFromCheckKey(key));
   return {
     ...record,
     nodes: record.nodes.filter(isSelected),
@@ -44,10 +44,10 @@ export const mergeTestRecords = (own: TestRecord, other: TestRecord): TestRecord
 });
 
 /** The components that have failed since an unfinished run began, on its canaries or in the control plane as a whole. */
-export function findFailuresSince(
+export function findFailuresSinceUnfinishedRun(
   { change, nodes, broken }: TestRecord,
   problems: readonly Problem[],
-): readonly Check[] {
+): readonly CheckOutcome[] {
   if (!change) return [];
   const names = new Set(nodes.map((node) => node.toLowerCase()));
   const scope = { nodes: names, hasControlPlane: true, thresholds: new Set<string>() };
@@ -55,18 +55,18 @@ export function findFailuresSince(
 }
 
 /** Combines what works now with what an earlier run has left. */
-export function mergeBaseline(
+export function mergeBaselineWithEarlierRun(
   earlier: TestRecord,
   request: Omit<TestRecord, 'passed' | 'failures'> & RunStartFacts,
-  checks: readonly Check[],
+  checks: readonly CheckOutcome[],
 ): TestRecord {
   const { unconfirmed, untouched, hasUnknown, ...now } = request;
   const isResumed = earlier.change === now.change;
   // the interrupted run has not caused what has happened there since
-  const isUntouched = (key: string) => isResumed && isKeyOnNodes(key, untouched);
+  const isUntouched = (key: string) => isResumed && isCheckKeyForAnyNode(key, untouched);
   // a resumed change is compared with the cluster before its first attempt, and so is a node whose revision is undone
   const usesEarlierBaseline = (key: string) =>
-    isResumed ? !isUntouched(key) : earlier.change !== '' && isKeyOnNodes(key, unconfirmed);
+    isResumed ? !isUntouched(key) : earlier.change !== '' && isCheckKeyForAnyNode(key, unconfirmed);
   const passedEarlier = earlier.passed.filter((key) => !isUntouched(key));
   const passed = checks.filter(({ state }) => state === 'passed').map(({ key }) => key);
   const stillFails = ({ key }: RecordedFailure) =>
@@ -76,7 +76,7 @@ export function mergeBaseline(
     .filter(({ state, isUnread }) => state === 'failed' || isUnread)
     .filter(({ key, step }) => (step ? passedEarlier.includes(key) : !isUntouched(key)));
   // a component or a read may have failed for any reason, so that does not stop the change
-  const blameChange = ({ step, isUnread }: Check) => (step && !isUnread ? earlier.change : '');
+  const blameChange = ({ step, isUnread }: CheckOutcome) => (step && !isUnread ? earlier.change : '');
   const failures = [
     ...earlier.failures.filter(stillFails),
     ...unnoticed.map((check) => ({ key: check.key, text: describeCheck(check), change: blameChange(check) })),

@@ -9,11 +9,11 @@ import { deleteTestObjects, type TestPodImage } from '../../health/smoke-test/ob
 import type { NodeBaseline } from '../../health/smoke-test/record.ts';
 import {
   blockedOutcome,
+  buildResultsStuckAtStep,
   failedOutcome,
   PASSED,
   type Step,
   type StepResult,
-  stopAtStep,
 } from '../../health/smoke-test/steps.ts';
 import {
   chooseTestImage,
@@ -30,7 +30,7 @@ import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import type { HealthInput } from '../observe-health.ts';
 import { awaitVerdicts, type CheckWithVerdict, isFailure, type VerdictOptions } from './await-verdict.ts';
-import type { Check } from './verdict.ts';
+import type { CheckOutcome } from './verdict.ts';
 
 export type ClusterUnderTest = Pick<HealthInput, 'space' | 'loaded' | 'rendered' | 'connections'>;
 
@@ -52,7 +52,7 @@ export const findMachine = ({ controlPlane, workers }: Connections, node: string
 const openNodeApiClient = (connections: Connections, node: string): Promise<ApiClient> =>
   connections.nodeClients.get(node)?.api() ?? readyApi(connections, 0);
 
-const convertResultsToChecks = (node: string, results: readonly StepResult[]): readonly Check[] =>
+const convertResultsToChecks = (node: string, results: readonly StepResult[]): readonly CheckOutcome[] =>
   results.map((result) => ({ ...result, key: `${node} ${result.step}`, node: result.component ? undefined : node }));
 
 /** The node of a step's key; undefined for other checks. */
@@ -95,7 +95,7 @@ const SMOKE_TEST_STAGES = [
 ];
 
 /** The change may have repaired CoreDNS. */
-async function refreshTestImage({
+async function chooseTestImageAgain({
   program,
   connections,
   loaded: { cluster },
@@ -109,7 +109,10 @@ async function refreshTestImage({
 export const READ_RETRY_TIMEOUT_SECONDS = scaled(10);
 
 /** The machine with its installed files, or why it cannot be read. */
-async function readMachine({ connections }: SmokeTestContext, node: string): Promise<ManagedNode | string> {
+async function readMachineWithInstalledFiles(
+  { connections }: SmokeTestContext,
+  node: string,
+): Promise<ManagedNode | string> {
   const machine = findMachine(connections, node);
   if (!machine) return 'this run is not connected to the node';
   let result: ManagedNode | string = '';
@@ -128,16 +131,20 @@ export async function runSmokeTest(
   node: string,
 ): Promise<readonly CheckWithVerdict[]> {
   const name = generateTestName();
-  const machine = await readMachine(tester, node);
-  const program = await refreshTestImage(tester);
+  const machine = await readMachineWithInstalledFiles(tester, node);
+  const program = await chooseTestImageAgain(tester);
   const readPart = async ({ steps, test }: (typeof SMOKE_TEST_STAGES)[number]) => {
     const first = steps[0] as Step;
-    if (typeof machine === 'string') return stopAtStep(steps, first, blockedOutcome(machine));
+    if (typeof machine === 'string') return buildResultsStuckAtStep(steps, first, blockedOutcome(machine));
     try {
       return await test(await buildWorkloadTestInput({ ...tester, program }, machine, name));
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
-      return stopAtStep(steps, first, { ...failedOutcome(error.message), component: 'kube-apiserver', isUnread: true });
+      return buildResultsStuckAtStep(steps, first, {
+        ...failedOutcome(error.message),
+        component: 'kube-apiserver',
+        isUnread: true,
+      });
     }
   };
   const checks: CheckWithVerdict[] = [];
@@ -149,7 +156,7 @@ export async function runSmokeTest(
   } finally {
     await cleanUpTestObjects(tester, name);
   }
-  const afterwards = checks.some(isFailure) && (await readMachine(tester, node));
+  const afterwards = checks.some(isFailure) && (await readMachineWithInstalledFiles(tester, node));
   if (typeof afterwards !== 'string') return checks;
   // the machine has failed, which no setting explains
   return awaitVerdicts(judge, async () =>
@@ -166,7 +173,11 @@ export async function cleanUpTestObjects({ connections, undeleted }: SmokeTestCo
 }
 
 /** Passes if one control-plane node, or this machine, reaches a ready API server through the endpoint. */
-export async function testEndpoint({ loaded, connections, rendered }: ClusterUnderTest): Promise<readonly Check[]> {
+export async function testEndpoint({
+  loaded,
+  connections,
+  rendered,
+}: ClusterUnderTest): Promise<readonly CheckOutcome[]> {
   const { endpoint } = loaded.cluster;
   if (!endpoint || !connections.nodeClients.size) return [];
   const nodes = [...connections.nodeClients].map(([name, client]) => ({

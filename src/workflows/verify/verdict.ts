@@ -6,7 +6,7 @@ import { scaled } from '../../util/timeouts.ts';
 /** Decides whether a change is rolled back. Everything here is pure. */
 
 /** The result of a step of the smoke test, or a problem of one of our own components. */
-export interface Check extends TestOutcome {
+export interface CheckOutcome extends TestOutcome {
   /** The same before and after the change, and in later runs. */
   readonly key: string;
   /** Undefined for the problem of a component. */
@@ -21,7 +21,7 @@ export interface Check extends TestOutcome {
 
 /** What is known about a check when it is judged. */
 export interface CheckFacts {
-  readonly state: Check['state'];
+  readonly state: CheckOutcome['state'];
   /** It has not passed within its time. */
   readonly hasLasted: boolean;
   readonly workedBefore: boolean;
@@ -71,7 +71,7 @@ const isNodeDownProblem = ({ severity, code, component, node }: Problem): boolea
 const NODE_DOWN_CODES: readonly Problem['code'][] = ['unreachable', 'node'];
 
 /** The keys of what does not work before a change. */
-export const listFailureKeys = (problems: readonly Problem[]): readonly string[] => [
+export const listBaselineFailureKeys = (problems: readonly Problem[]): readonly string[] => [
   ...problems.filter(isSevereProblem).map(({ key }) => key),
   ...problems.filter(isNodeDownProblem).map(buildNodeDownKey),
 ];
@@ -79,7 +79,7 @@ export const listFailureKeys = (problems: readonly Problem[]): readonly string[]
 /** For problems that a restart cannot explain. Another API server may need a moment to see a new binding. */
 const HARD_FAILURE_GRACE_SECONDS = scaled(2);
 
-export const convertProblemToCheck = (problem: Problem): Check => ({
+export const convertProblemToCheck = (problem: Problem): CheckOutcome => ({
   key: problem.key,
   node: problem.node,
   state: problem.isTransient ? 'delayed' : 'failed',
@@ -99,7 +99,7 @@ export function findNewFailures(problems: readonly Problem[], broken: ReadonlySe
     if (!isCertain && broken.has(buildNodeDownKey(problem))) return false;
     return isInChangeScope(cause === 'node-pressure' ? { ...changed, nodes: changed.thresholds } : changed, node);
   });
-  return diagnose(candidates).filter((each) => !each.causedBy && each.isOfSettings && isSevereProblem(each));
+  return diagnose(candidates).filter((each) => !each.causedBy && each.mayBeCausedBySettings && isSevereProblem(each));
 }
 
 /** The unchanged nodes to which no pod can connect, whatever the run has changed. */
@@ -116,7 +116,7 @@ export function findFailedPeers(problems: readonly Problem[], changed: ChangeSco
 }
 
 /** A connection cannot be tested if all nodes at its other end have failed. */
-export function blockIfPeersFailed(check: Check, failedPeers: ReadonlySet<string>): Check {
+export function markBlockedIfAllPeersFailed(check: CheckOutcome, failedPeers: ReadonlySet<string>): CheckOutcome {
   const { peers = [] } = check;
   if (!peers.length || !peers.every((peer) => failedPeers.has(peer))) return check;
   return {

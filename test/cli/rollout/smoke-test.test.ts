@@ -61,6 +61,23 @@ describe.runIf(HAS_TOOLS)('if a change fails its test', { timeout: TIMEOUT_MS },
     command(0, ...APPLY);
   });
 
+  test('a reboot whose last test has failed is tested again, although no machine needs a reboot', async () => {
+    const failures = [{ key: 'cp1 api-service', text: 'no response', change: 'updates' }];
+    const annotations = { 'bootstrap/smoke-test': JSON.stringify({ nodes: ['cp1'], failures }) };
+    const api = given().api();
+    await api.request('/api/v1/namespaces/kube-system/configmaps/bootstrap?fieldManager=bootstrap-smoke-test', {
+      method: 'PATCH',
+      type: 'application/apply-patch+yaml',
+      body: { apiVersion: 'v1', kind: 'ConfigMap', metadata: { name: 'bootstrap', annotations } },
+    });
+    const reboot = ['nodes', 'reboot', '--all', '--if-needed', '--yes', '--timeout'];
+    node().breakNetwork('api');
+    expect(command(1, ...reboot, '1s').stderr).toContain('the cluster fails its test');
+    node().breakNetwork();
+    command(0, ...reboot, '15s');
+    command(0, 'status');
+  });
+
   const disableController = (flags = {}) =>
     given().clusterFile({ controllerManager: { extraArgs: { controllers: '*,-endpointslice', ...flags } } });
   const isControllerDisabled = () =>

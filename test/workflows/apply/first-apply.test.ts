@@ -10,7 +10,7 @@ import { type JsonMap, textAt } from '../../../src/util/json.ts';
 import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
 import type { TaskContext } from '../../../src/workflows/apply/context.ts';
 import type { TaskInput } from '../../../src/workflows/apply/input.ts';
-import { applyTrustObjects } from '../../../src/workflows/apply/objects/api-objects.ts';
+import { publishTrustedCasAndKeys } from '../../../src/workflows/apply/objects/api-objects.ts';
 import { addClusterReaders } from '../../../src/workflows/apply/readers.ts';
 import { bootstrapHere, clusterDir } from '../../support/cli.ts';
 import { file, THREE } from '../../support/spec.ts';
@@ -61,7 +61,7 @@ async function requestsCheck(existing: readonly string[]): Promise<boolean> {
     controlPlane: { plan: { mode: 'rolling' } },
   } as unknown as TaskInput;
   const run = startRun('bootstrap apply', { signal, onEvent: () => {} });
-  await (await applyTrustObjects(addClusterReaders(input)))?.run?.({
+  await (await publishTrustedCasAndKeys(addClusterReaders(input)))?.run?.({
     run,
     signal,
     change: createChangeProgress(),

@@ -6,7 +6,7 @@ import type { Run } from '../../../src/operation/run.ts';
 import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
 import type { TaskContext } from '../../../src/workflows/apply/context.ts';
 import type { TaskInput } from '../../../src/workflows/apply/input.ts';
-import { installNewPackages, upgradeInstalledPackages } from '../../../src/workflows/apply/prepare/packages.ts';
+import { downloadAndInstallPackages, upgradeInstalledPackages } from '../../../src/workflows/apply/prepare/packages.ts';
 import { addClusterReaders } from '../../../src/workflows/apply/readers.ts';
 import { bundleOf, fakeHost } from '../../support/worker-fixtures.ts';
 
@@ -67,7 +67,7 @@ test('a kubelet is upgraded to another minor version only after its node was dra
   const upgrade = async (signal: AbortSignal) => {
     const found = { loaded: { cluster }, connections, machines: [worker], signal: new AbortController().signal };
     const input = addClusterReaders(found as unknown as TaskInput);
-    const task = await installNewPackages(input);
+    const task = await downloadAndInstallPackages(input);
     const run = { signal, who: 'me', note: () => {}, warn: () => {}, waiting: () => {} } as unknown as Run;
     const context = { run, signal, change: createChangeProgress(), times: { readySeconds: 0.1 } } as TaskContext;
     return { task, said: await (await upgradeInstalledPackages(input))?.run?.(context).then(() => 'done', String) };

@@ -8,7 +8,7 @@ import {
   getRepairStage,
   getRepairTarget,
   groupRepairsByNode,
-  listUnresolvedOverloads,
+  listStillSlowComponents,
   REPAIR_DEFINITIONS,
 } from '../../../src/workflows/apply/repair/table.ts';
 import { CHANGE, planNothing } from '../../support/control-plane-fixtures.ts';
@@ -194,7 +194,7 @@ describe('`apply`', () => {
     const planned = problemsIn([slow('kube-apiserver')]);
     const repaired = isRepaired ? planned.map(({ key }) => key) : [];
     expect(
-      listUnresolvedOverloads(planned, repaired, [{ node, pods: [{ pod, kind: 'restart', why: [] }] }]),
+      listStillSlowComponents(planned, repaired, [{ node, pods: [{ pod, kind: 'restart', why: [] }] }]),
     ).toHaveLength(left);
   });
 });

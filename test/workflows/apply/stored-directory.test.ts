@@ -7,7 +7,10 @@ import { readYaml } from '../../../src/config/read-yaml.ts';
 import { at } from '../../../src/config/tree.ts';
 import { packFiles } from '../../../src/util/tar.ts';
 import type { TaskContext } from '../../../src/workflows/apply/context.ts';
-import { restoreFiles, storeDirectoryInSecret } from '../../../src/workflows/apply/finish/stored-directory.ts';
+import {
+  restoreFilesFromSecret,
+  storeDirectoryInSecret,
+} from '../../../src/workflows/apply/finish/stored-directory.ts';
 import type { TaskInput } from '../../../src/workflows/apply/input.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { file } from '../../support/spec.ts';
@@ -58,8 +61,10 @@ nodes: [{name: cp1, addresses: [192.0.2.1]}]`);
   await task?.run?.({} as TaskContext);
 
   write(target, { 'profiles/house.yaml': 'newer' });
-  await expect(restoreFiles(api, spaceIn(target), { dryRun: true })).rejects.toThrow('must be restored first');
-  expect((await restoreFiles(api, spaceIn(target), { dryRun: false })).text).toBe(text);
+  await expect(restoreFilesFromSecret(api, spaceIn(target), { dryRun: true })).rejects.toThrow(
+    'must be restored first',
+  );
+  expect((await restoreFilesFromSecret(api, spaceIn(target), { dryRun: false })).text).toBe(text);
   const read = (name: string) =>
     existsSync(join(target, name)) ? readFileSync(join(target, name), 'utf8') : undefined;
   expect(['files/motd', 'addons/web/pod.yaml', 'profiles/house.yaml'].map(read)).toEqual(['hello', 'pod', 'newer']);
@@ -74,7 +79,7 @@ test('a manipulated Secret cannot write other files', async () => {
   const names = ['../evil', '/evil', 'profiles/../../evil', '.git/config', 'pki/ca.crt', 'profiles/good.yaml'];
   const files = names.map((path) => ({ path, content: Buffer.from('x') }));
   const data = { 'directory.tar.gz': gzipSync(await packFiles(files)).toString('base64') };
-  expect(await restoreFiles(apiWith({ data }), spaceIn(dir), { dryRun: false })).toEqual({
+  expect(await restoreFilesFromSecret(apiWith({ data }), spaceIn(dir), { dryRun: false })).toEqual({
     text: undefined,
     written: [join(dir, 'profiles/good.yaml')],
   });

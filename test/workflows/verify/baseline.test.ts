@@ -8,9 +8,9 @@ import { canBeCanary } from '../../../src/workflows/verify/baseline.ts';
 import { listCanaryCandidates } from '../../../src/workflows/verify/canaries.ts';
 import {
   filterRecordByNode,
-  findFailuresSince,
+  findFailuresSinceUnfinishedRun,
   listBlockingFailures,
-  mergeBaseline,
+  mergeBaselineWithEarlierRun,
 } from '../../../src/workflows/verify/earlier-runs.ts';
 
 const KEY = 'cp1 start';
@@ -30,11 +30,14 @@ const now = (change: string) => ({
 });
 
 test('a resumed change is compared with the cluster before its first attempt', () => {
-  expect(mergeBaseline(killed, now('bad'), start('failed'))).toMatchObject({ passed: [KEY], broken: ['old'] });
+  expect(mergeBaselineWithEarlierRun(killed, now('bad'), start('failed'))).toMatchObject({
+    passed: [KEY],
+    broken: ['old'],
+  });
 });
 
 test('a different change is not blamed for what a killed run has broken, but must repair it', () => {
-  expect(mergeBaseline(killed, now('fix'), start('failed'))).toMatchObject({
+  expect(mergeBaselineWithEarlierRun(killed, now('fix'), start('failed'))).toMatchObject({
     passed: [],
     broken: ['old', 'new'],
     failures: [{ key: KEY, change: 'bad' }],
@@ -42,7 +45,9 @@ test('a different change is not blamed for what a killed run has broken, but mus
 });
 
 test('a different change is blamed on a node whose unconfirmed revision is undone first', () => {
-  expect(mergeBaseline(killed, { ...now('other'), unconfirmed: ['cp1'] }, start('failed')).passed).toEqual([KEY]);
+  expect(
+    mergeBaselineWithEarlierRun(killed, { ...now('other'), unconfirmed: ['cp1'] }, start('failed')).passed,
+  ).toEqual([KEY]);
 });
 
 test('a run with other nodes leaves the record of a worker alone', () => {
@@ -56,7 +61,7 @@ test('a run with other nodes leaves the record of a worker alone', () => {
 });
 
 test('a quota that was added after a killed run is no failure', () => {
-  expect(mergeBaseline(killed, now('fix'), start('blocked')).failures).toEqual([]);
+  expect(mergeBaselineWithEarlierRun(killed, now('fix'), start('blocked')).failures).toEqual([]);
 });
 
 test.each([
@@ -64,7 +69,7 @@ test.each([
   ['failed', 1],
   ['blocked', 1],
 ] as const)('if its step is %s, %i recorded failures remain', (state, count) => {
-  expect(mergeBaseline(recorded, now('fix'), start(state)).failures).toHaveLength(count);
+  expect(mergeBaselineWithEarlierRun(recorded, now('fix'), start(state)).failures).toHaveLength(count);
 });
 
 test('the first worker of each group is changed alone, and the others in parallel', async () => {
@@ -99,7 +104,9 @@ test.each([
 
 test('a resumed change is not blamed for what has happened on a node that it had not reached', () => {
   const broken = ['service-network,cp1,,', 'cp1 is down', 'service-network,cp2,,'];
-  expect(mergeBaseline(killed, { ...now('bad'), broken, untouched: ['CP1'] }, start('failed'))).toMatchObject({
+  expect(
+    mergeBaselineWithEarlierRun(killed, { ...now('bad'), broken, untouched: ['CP1'] }, start('failed')),
+  ).toMatchObject({
     passed: [],
     failures: [],
     broken: broken.slice(0, 2),
@@ -108,7 +115,8 @@ test('a resumed change is not blamed for what has happened on a node that it had
 
 test('the recorded failure of a component ends only if all reads have succeeded', () => {
   const earlier = { ...NOTHING, failures: [{ key: 'node,w1,,', text: 'no', change: 'bad' }] };
-  const count = (hasUnknown: boolean) => mergeBaseline(earlier, { ...now('bad'), hasUnknown }, []).failures.length;
+  const count = (hasUnknown: boolean) =>
+    mergeBaselineWithEarlierRun(earlier, { ...now('bad'), hasUnknown }, []).failures.length;
   expect([count(true), count(false)]).toEqual([1, 0]);
 });
 
@@ -119,22 +127,22 @@ test('a node whose test has got no response is not enough as a canary', () => {
 
 test('what an unconfirmed revision has broken does not excuse a different change', () => {
   const request = { ...now('other'), broken: ['work,cp1,,', 'work,cp2,,'], unconfirmed: ['cp1'] };
-  expect(mergeBaseline(killed, request, []).broken).toEqual(['work,cp2,,']);
-  expect(mergeBaseline(recorded, request, []).broken).toEqual(request.broken);
+  expect(mergeBaselineWithEarlierRun(killed, request, []).broken).toEqual(['work,cp2,,']);
+  expect(mergeBaselineWithEarlierRun(recorded, request, []).broken).toEqual(request.broken);
 });
 
 test('a component of a canary that has failed since a killed run must recover, but does not stop the change', () => {
   const crash = (node: string) => finding('error', 'crashes', { detail: '' }, { node, component: 'kube-scheduler' });
   const problems = diagnose([crash('cp1'), crash('cp2')]);
-  expect(mergeBaseline(killed, now('bad'), findFailuresSince(killed, problems)).failures).toMatchObject([
-    { text: expect.stringContaining('cp1 kube-scheduler'), change: '' },
-  ]);
-  expect(findFailuresSince(recorded, problems)).toEqual([]);
+  expect(
+    mergeBaselineWithEarlierRun(killed, now('bad'), findFailuresSinceUnfinishedRun(killed, problems)).failures,
+  ).toMatchObject([{ text: expect.stringContaining('cp1 kube-scheduler'), change: '' }]);
+  expect(findFailuresSinceUnfinishedRun(recorded, problems)).toEqual([]);
 });
 
 test('a resumed test must get a response from an overloaded API', () => {
   const checks = start('delayed').map((check) => ({ ...check, isUnread: true }));
-  expect(mergeBaseline(killed, now('bad'), checks).failures).toMatchObject([{ key: KEY, change: '' }]);
+  expect(mergeBaselineWithEarlierRun(killed, now('bad'), checks).failures).toMatchObject([{ key: KEY, change: '' }]);
 });
 
 test.each([
@@ -147,6 +155,6 @@ test.each([
 ] as const)('whether a failure that %s keeps the change from further nodes', (_, differences, count) => {
   const usual = { earlier: killed, change: 'bad', elsewhere: NOTHING, postponed: [], isFinishing: false };
   const given = { ...usual, ...differences };
-  const baseline = mergeBaseline(given.earlier, now(given.change), start('failed'));
+  const baseline = mergeBaselineWithEarlierRun(given.earlier, now(given.change), start('failed'));
   expect(listBlockingFailures({ ...given, baseline }, given)).toHaveLength(count);
 });

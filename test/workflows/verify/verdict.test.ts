@@ -2,13 +2,13 @@ import { describe, expect, test } from 'vitest';
 import { diagnose } from '../../../src/health/causes/diagnose.ts';
 import { type Finding, finding } from '../../../src/health/causes/table.ts';
 import {
-  blockIfPeersFailed,
   type CheckFacts,
   convertProblemToCheck,
   findFailedPeers,
   findNewFailures,
   judgeCheck,
-  listFailureKeys,
+  listBaselineFailureKeys,
+  markBlockedIfAllPeersFailed,
   type Verdict,
 } from '../../../src/workflows/verify/verdict.ts';
 
@@ -131,7 +131,7 @@ describe('a change is blamed', () => {
     ["not for a user's pod that waits", 'cp1', [], [waitingPod], []],
   ])('%s', (_, node, before, now, expected) => {
     const changed = { nodes: new Set([node]), hasControlPlane: node === 'cp1', thresholds: new Set(['w2']) };
-    const found = findNewFailures(diagnose(now), new Set(listFailureKeys(diagnose(before))), changed);
+    const found = findNewFailures(diagnose(now), new Set(listBaselineFailureKeys(diagnose(before))), changed);
     expect(found.map(({ cause }) => cause)).toEqual(expected);
   });
 });
@@ -170,7 +170,7 @@ describe('a failed connection from the changed node cp1', () => {
     ['counts if it needs no peer', undefined, [noRoutes('w1')], 'failed'],
   ])('%s', (_, peers, found, state) => {
     const check = { key: 'cp1 dns', node: 'cp1', state: 'failed', text: 'no', ...(peers && { peers }) } as const;
-    const judged = blockIfPeersFailed(check, findFailedPeers(diagnose(found), changed));
+    const judged = markBlockedIfAllPeersFailed(check, findFailedPeers(diagnose(found), changed));
     const text = state === 'failed' ? 'no' : 'the pod network has failed on w1, which has not changed';
     expect(judged).toMatchObject({ key: 'cp1 dns', state, text });
   });

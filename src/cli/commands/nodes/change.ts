@@ -6,7 +6,7 @@ import { BootstrapError, EXIT_STATUS, replaceHint } from '../../../util/errors.t
 import { count, listed } from '../../../util/text.ts';
 import { createNodeRemovalTask, deleteRemovedNodes } from '../../../workflows/apply/finish/removed-nodes.ts';
 import { replaceTasks } from '../../../workflows/apply/task.ts';
-import { requireHealthyResult } from '../../../workflows/apply/verify/result.ts';
+import { requireHealthyClusterAtEnd } from '../../../workflows/apply/verify/result.ts';
 import { applyChange, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
 import { discardDamaged } from '../../../workflows/etcd/rebuild-members.ts';
 import { addNodes, removeNodes, replaceNode, restOfRemoval } from '../../../workflows/nodes/change-nodes.ts';
@@ -95,7 +95,11 @@ export async function replace(options: ReplaceOptions, name = ''): Promise<numbe
   }
   const status = await changeFile(options, 'nodes replace', decide, async (run, request, change) => {
     const kept = await discard(run, request, change.isEdit);
-    const applied = await showing(options)(run, { ...request, tasks: requireHealthyResult(request.tasks) }, change);
+    const applied = await showing(options)(
+      run,
+      { ...request, tasks: requireHealthyClusterAtEnd(request.tasks) },
+      change,
+    );
     return kept?.size ? { ...applied, kept } : applied;
   });
   return status || (options.dryRun && isDamaged ? EXIT_STATUS.difference : 0);

@@ -7,7 +7,7 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import type { NodeToUpdate, PlanRequest, TaskInput } from '../input.ts';
 import { lockObjects } from '../objects/api-objects.ts';
-import { listContainerdRollbackNodes } from '../prepare/package-changes.ts';
+import { listNodesThatRevertedContainerd } from '../prepare/package-changes.ts';
 import type { PhaseListBuilder, Task } from '../task.ts';
 import { replaceTasks } from '../task.ts';
 
@@ -29,11 +29,15 @@ export const wasInterrupted = ({ code, why }: Pick<Reverted, 'code' | 'why'>): b
 
 /** A pipeline that retries would otherwise break the same node again each time. */
 const rejectRolledBackChange: Task = async (input) => {
-  const repeated = await mapConcurrent(input.changing, (each) => describeRepeatedChange(input, each), MACHINES_AT_ONCE);
+  const repeated = await mapConcurrent(
+    input.changing,
+    (each) => describeRollbackOfSameChange(input, each),
+    MACHINES_AT_ONCE,
+  );
   const workloads = (await input.read.workloads())
     .filter(({ wasRolledBack }) => wasRolledBack)
     .map(({ own }) => own.workload);
-  const runtimes = await listContainerdRollbackNodes(input);
+  const runtimes = await listNodesThatRevertedContainerd(input);
   const hint = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
   const check = () => {
     if (workloads.length)
@@ -49,7 +53,7 @@ const rejectRolledBackChange: Task = async (input) => {
 };
 
 /** Undefined unless the node would get the settings that it has rolled back last, even with renewed certificates. */
-async function describeRepeatedChange({ surveyed }: TaskInput, { node, plan }: NodeToUpdate) {
+async function describeRollbackOfSameChange({ surveyed }: TaskInput, { node, plan }: NodeToUpdate) {
   const { reverted, revisions = [] } = surveyed.get(node.name)?.facts ?? {};
   if (!reverted || wasInterrupted(reverted)) return undefined;
   const message = `${node.name} has rolled back the same change at ${reverted.at}: ${reverted.why}`;
@@ -60,7 +64,7 @@ async function describeRepeatedChange({ surveyed }: TaskInput, { node, plan }: N
 }
 
 /** Makes a command reject a change that was rolled back before, unless the user has passed `--retry`. */
-export const requireRetryAfterRollback = (
+export const addRolledBackChangeCheck = (
   tasks: PhaseListBuilder,
   { retry }: Pick<PlanRequest, 'retry'>,
 ): PhaseListBuilder => (retry ? tasks : replaceTasks(tasks, [lockObjects, lockObjects, rejectRolledBackChange]));

@@ -21,12 +21,12 @@ export const createUpgradeCheck =
     const isDown = input.controlPlane !== undefined && input.controlPlane.plan.mode !== 'rolling';
     if (isDown || !(isAhead || input.controlPlane?.isMinorUpgrade)) return undefined;
     const machines = input.machines.filter(({ name }) => !input.newMachines.has(name));
-    return checkMachines(isAhead ? { ...cluster, version: later } : cluster, { ...input, machines });
+    return checkMachinesForUpgrade(isAhead ? { ...cluster, version: later } : cluster, { ...input, machines });
   };
 
 export const checkUpgrade = createUpgradeCheck();
 
-async function checkMachines(cluster: Cluster, { machines, signal, force }: TaskInput): Promise<PlannedTask> {
+async function checkMachinesForUpgrade(cluster: Cluster, { machines, signal, force }: TaskInput): Promise<PlannedTask> {
   const { failed, reports } = await inspectAll(machines, buildLocalCheckOptions, signal);
   const { failing, unsupported } = upgradeProblems(cluster, reports);
   const staying = await mapConcurrent(unsupported, async (each) =>

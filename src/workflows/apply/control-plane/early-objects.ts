@@ -28,7 +28,7 @@ export const startCreatingObjects: Task = (input) => {
       const signal = AbortSignal.any([context.signal, ended.signal]);
       // the progress line belongs to the nodes
       const run: ApiTaskContext['run'] = { ...context.run, signal, waiting: () => {}, step: (_, work) => work() };
-      done = createObjects(input, { ...context, signal, run }, due.signal).catch((error: unknown) =>
+      done = createObjectsOnceApiIsReady(input, { ...context, signal, run }, due.signal).catch((error: unknown) =>
         log('debug', `the API objects are created later: ${errorText(error)}`),
       );
       context.change.finishEarlyObjects = async () => {
@@ -47,7 +47,7 @@ export const startCreatingObjects: Task = (input) => {
 export const finishCreatingObjects: Task = (input) =>
   isFirstBoot(input) ? { step: 'API objects', run: async ({ change }) => change.finishEarlyObjects?.() } : undefined;
 
-async function createObjects(input: TaskInput, context: ApiTaskContext, due: AbortSignal): Promise<void> {
+async function createObjectsOnceApiIsReady(input: TaskInput, context: ApiTaskContext, due: AbortSignal): Promise<void> {
   const { connections, loaded } = input;
   const clients = [...connections.nodeClients.values()];
   const signal = AbortSignal.any([context.signal, due]);

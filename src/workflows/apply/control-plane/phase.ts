@@ -1,4 +1,4 @@
-import { allowKubeVipServices } from '../objects/kube-vip.ts';
+import { grantKubeVipServiceAccess } from '../objects/kube-vip.ts';
 import { pullNetworkImages } from '../prepare/images.ts';
 import { runDeferredRestarts } from '../repair/tasks.ts';
 import { definePhase } from '../task.ts';
@@ -12,7 +12,7 @@ export const CONTROL_PLANE_PHASE = definePhase('control-plane', [
   takeEtcdSnapshot,
   testBeforeChange,
   updateProviderIds,
-  allowKubeVipServices,
+  grantKubeVipServiceAccess,
   pullNetworkImages,
   startCreatingObjects,
   updateControlPlane,

@@ -10,14 +10,14 @@ import { rollOutPlan } from '../../../rollout/control-plane/roll-out.ts';
 import { thisUser } from '../../../util/lock.ts';
 import { stillStored } from '../../encryption-status.ts';
 import type { NodePlanningInput } from '../input.ts';
-import type { NodesTask } from '../task.ts';
+import type { NodeUpdateTask } from '../task.ts';
 
 /** Copies the rendered files to the node as its next revision. */
 export const stageDesiredFiles = ({ agent, fileSet, digest }: ManagedNode): Promise<number> =>
   agent.stage(fileSet, digest, thisUser());
 
 /** Updates the control-plane nodes and the etcd members. @param own what differs from `apply` */
-export function createControlPlaneTask(own: Partial<RolloutRequest>): NodesTask {
+export function createControlPlaneTask(own: Partial<RolloutRequest>): NodeUpdateTask {
   return {
     planNodes: async (input) => {
       if (!isControlPlaneSelected(input)) return undefined;

@@ -24,7 +24,7 @@ import { BootstrapError, describeDiagnostic } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import type { ApiTaskContext } from '../context.ts';
 import type { ApiTaskInput } from '../input.ts';
-import { lockApiForWrites, shouldApplyObjects } from '../objects/api-objects.ts';
+import { openApiWithObjectLock, shouldApplyObjects } from '../objects/api-objects.ts';
 import { alwaysRun, defineApiTask } from '../task.ts';
 
 /** The files and charts to apply. @throws BootstrapError if one cannot be used */
@@ -86,7 +86,7 @@ export const installAddons = defineApiTask(async (input) => {
     objects: plan?.changes ?? [],
     when: (whole) => plan?.isInventoryOutdated === true || (hasWork && shouldApplyObjects(whole)),
     run: async (context) => {
-      const run = await prepareAddonInstall(input, context, planned);
+      const run = await lockAndPrepareAddonInstall(input, context, planned);
       if (shouldApplyObjects(context.plan)) await applyAddons(run);
     },
   };
@@ -99,7 +99,7 @@ export const installCilium = defineApiTask(async (input) => {
   return {
     step: 'Cilium',
     when: shouldApplyObjects,
-    run: async (context) => applyCilium(await prepareAddonInstall(input, context, planned)),
+    run: async (context) => applyCilium(await lockAndPrepareAddonInstall(input, context, planned)),
   };
 });
 
@@ -114,12 +114,12 @@ export const failIfChartsSkipped = defineApiTask(() => {
 });
 
 /** Locks the objects, and brings the inventory up to date. */
-async function prepareAddonInstall(
+async function lockAndPrepareAddonInstall(
   input: ApiTaskInput,
   { run: { onEvent, waiting }, signal, results, change, readySeconds: seconds }: ApiTaskContext,
   { desired, plan }: AddonsComparison,
 ): Promise<AddonsRun> {
-  const api = await lockApiForWrites(input);
+  const api = await openApiWithObjectLock(input);
   const { inventory, isOutdated } = await currentInventory(api, desired);
   const run: AddonsRun = {
     ...desired,

@@ -44,7 +44,7 @@ async function listNewNoExecuteTaints(
   });
 }
 
-const predictNodeEvictions = async (api: ReadingApi, { marks, taints }: NodeTaintChange, signal: AbortSignal) =>
+const predictPodEvictionsOnNode = async (api: ReadingApi, { marks, taints }: NodeTaintChange, signal: AbortSignal) =>
   (await listPodsOn(api, marks.node, signal)).flatMap((pod) => predictEviction(pod, taints) ?? []);
 
 /** Adds new NoExecute taints, to one node at a time. The tasks before it have left them out. */
@@ -55,7 +55,7 @@ export const addNoExecuteTaints = defineApiTask(async (input) => {
   const planned = await listNewNoExecuteTaints(input, nodes);
   const { api } = (planned.length > 0 && (await readNodes(input, 0))) || {};
   const warnings = await mapConcurrent(planned, async (each) => {
-    const evicted = api && (await predictNodeEvictions(api, each, input.signal).catch(unlessRejected));
+    const evicted = api && (await predictPodEvictionsOnNode(api, each, input.signal).catch(unlessRejected));
     const pods = evicted ? count(evicted.length, 'pod') : 'the pods that do not tolerate it';
     return `${each.marks.node}: the new taint ${listed(each.taints.map(taintText))} evicts ${pods}, regardless of PodDisruptionBudgets`;
   });
@@ -77,7 +77,7 @@ async function addTaints(
     if (!results.objects.includes(`Node ${node}`)) results.objects.push(`Node ${node}`);
     run.note(`has the taint ${listed(each.taints.map(taintText))} now`, node);
     const look = async () => {
-      const left = (await predictNodeEvictions(api, each, signal)).filter((when) => when === 'now').length;
+      const left = (await predictPodEvictionsOnNode(api, each, signal)).filter((when) => when === 'now').length;
       return checkResult(left ? [count(left, 'pod')] : []);
     };
     const onPending = ([pods]: readonly string[]) => run.waiting(`${node}: waiting for ${pods} to be evicted`);
@@ -91,7 +91,7 @@ async function addTaints(
   };
   const found = await listNewNoExecuteTaints(input, nodes);
   const isShown = ({ marks }: NodeTaintChange) => planned?.some((each) => each.marks === marks) === true;
-  const isHarmless = async (each: NodeTaintChange) => !(await predictNodeEvictions(api, each, signal)).length;
+  const isHarmless = async (each: NodeTaintChange) => !(await predictPodEvictionsOnNode(api, each, signal)).length;
   const due: NodeTaintChange[] = [];
   for (const each of found)
     if (isShown(each) || (await isHarmless(each))) due.push(each);

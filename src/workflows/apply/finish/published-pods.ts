@@ -6,22 +6,22 @@ import type { TaskInput } from '../input.ts';
 import { alwaysRun, type PlannedTask, type Task } from '../task.ts';
 
 /** Publishes static pods for the kubelets that poll `bootstrap serve`. */
-export const publishStaticPods: Task = (found) => planPodPublishing(found, found.chosen);
+export const publishStaticPods: Task = (found) => planStaticPodPublishing(found, found.chosen);
 
 /** Only renews the certificate of `bootstrap serve`. */
-export const renewServerCertificate: Task = (found) => planPodPublishing(found, new Set());
+export const renewPodServerCertificate: Task = (found) => planStaticPodPublishing(found, new Set());
 
 /** Like `publishStaticPods`, but does not create the folder. */
 export const publishPodsToExistingDir: Task = (input) => {
   const { space, loaded } = input;
   const root = serveFolder(input);
-  if (!loaded.cluster.serve || existsSync(root)) return planPodPublishing(input, input.chosen);
+  if (!loaded.cluster.serve || existsSync(root)) return planStaticPodPublishing(input, input.chosen);
   const hint = 'mount the directory from which `bootstrap serve` serves static pods there';
   throw new BootstrapError('refused', `--frozen: ${space.show(root)} does not exist`, { hint });
 };
 
 /** @param chosen nodes whose pods may change */
-function planPodPublishing(input: TaskInput, chosen: ReadonlySet<string>): PlannedTask {
+function planStaticPodPublishing(input: TaskInput, chosen: ReadonlySet<string>): PlannedTask {
   const { changes, warnings, publish: write } = planServeFolder(input, chosen);
   const rows = changes.map(
     (change) => [`${describePodChanges(change)}, when the kubelet next loads its URL`, change.node] as const,

@@ -46,7 +46,7 @@ export const storeDirectoryInSecret: Task = ({ space, loaded: { cluster }, conne
  * Restores the files that the cluster file uses, but keeps existing ones.
  * @returns the text of the cluster file, which is not written yet; undefined if the API does not have it. And the restored files
  */
-export async function restoreFiles(
+export async function restoreFilesFromSecret(
   api: Pick<ApiClient, 'get'>,
   { dir, show }: Pick<Workspace, 'dir' | 'show'>,
   { dryRun }: { dryRun: boolean },

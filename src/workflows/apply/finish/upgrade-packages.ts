@@ -134,7 +134,7 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
   const installs = change.programs.map((each): Action => {
     const { program, from, to } = each;
     return {
-      ...buildReadinessAction(upgrade, each),
+      ...buildUpgradeReadinessChecks(upgrade, each),
       run: async () => {
         [installing, began] = [each, performance.now()];
         run.waiting(`${name}: installing ${program} ${to}`);
@@ -161,7 +161,7 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
     // without a program, an earlier run was interrupted before the node was healthy
     actions: [
       ...(change.drains ? [draining] : []),
-      ...(installs.length ? installs : [buildReadinessAction(upgrade)]).flatMap((action) => [
+      ...(installs.length ? installs : [buildUpgradeReadinessChecks(upgrade)]).flatMap((action) => [
         action,
         buildTestAction(upgrade.tests, node),
       ]),
@@ -183,7 +183,7 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
 }
 
 /** The checks around a change of a program. */
-function buildReadinessAction(
+function buildUpgradeReadinessChecks(
   { node: { agent, fileSet }, checks, seconds, permit }: NodeUpgrade,
   change?: PackageVersionChange,
 ): Action {
@@ -218,7 +218,7 @@ async function rollBackPackage({ onEvent }: Run, upgrade: NodeUpgrade, change: P
   const { name, packages } = upgrade.node;
   const run = async () => packages && upgrade.permit.use(packages).back(program);
   try {
-    const action = { ...buildReadinessAction(upgrade, change), run, seconds: ROLLBACK_TIMEOUT_SECONDS };
+    const action = { ...buildUpgradeReadinessChecks(upgrade, change), run, seconds: ROLLBACK_TIMEOUT_SECONDS };
     const left = await runAction({ onEvent, signal: new AbortController().signal }, name, action);
     upgrade.tests.onRolledBack();
     const state = left.length ? `but the node is not healthy: ${pendingLine(left)}` : 'and the node is healthy';

@@ -43,7 +43,7 @@ export async function compareObjects(input: ApiTaskInput) {
 
 /**
  * Locks the API objects before they are compared, so that no other run changes them between the plan and the end of this one. If the API
- * accepts no writes, which may be what this run repairs, `lockApiForWrites` locks them later.
+ * accepts no writes, which may be what this run repairs, `openApiWithObjectLock` locks them later.
  */
 export const lockObjects = defineApiTask(async (input) => {
   if (input.access === 'read-only' || !input.api || !input.read.desiredObjects()) return undefined;
@@ -52,7 +52,7 @@ export const lockObjects = defineApiTask(async (input) => {
 });
 
 /** The API for changes of objects, with their lock. @throws BootstrapError `locked`; `unreachable` */
-export async function lockApiForWrites(input: ApiTaskInput): Promise<LockedApi> {
+export async function openApiWithObjectLock(input: ApiTaskInput): Promise<LockedApi> {
   if (input.access === 'read-only' || !input.objectLock) throw new Error('a plan changes API objects');
   return lockedApi(input.objectLock, input.access === 'ssh' ? await readyApi(input.connections) : input.api);
 }
@@ -84,7 +84,7 @@ export const labelAndTaintControlPlane = defineApiTask(async (input) => {
 });
 
 /** The API objects that publish the trusted CAs and keys. */
-export const applyTrustObjects: Task = async (input) => {
+export const publishTrustedCasAndKeys: Task = async (input) => {
   const isClusterInfo = ({ kind, name }: ClusterObject) => kind === 'ConfigMap' && name === 'cluster-info';
   const objects = input.read.desiredObjects()?.objects.filter(isClusterInfo);
   const desired = objects && { objects: [...objects, generationsObject(input.rendered.trust)], nodes: [] };
@@ -103,7 +103,7 @@ function planObjects(
     const first = objects.filter((each) => isNew && objectPath(each) === GENERATIONS_PATH);
     if (isNew) {
       await applyObjectsWithLock(context, input, { objects: first, nodes: [] });
-      await schedulePodNetworkCheck(await lockApiForWrites(input), retryFor(scaled(60), context.signal));
+      await schedulePodNetworkCheck(await openApiWithObjectLock(input), retryFor(scaled(60), context.signal));
     }
     await applyObjectsWithLock(context, input, {
       ...desired,
@@ -129,7 +129,7 @@ async function isNewCluster(input: ApiTaskInput): Promise<boolean> {
 export const isCoreDns = ({ kind, name }: Pick<ClusterObject, 'kind' | 'name'>): boolean =>
   (kind === 'Deployment' || kind === 'ConfigMap') && name === 'coredns';
 
-export const createApplyObjectsTask = (
+export const planApplyingObjects = (
   input: ApiTaskInput,
   objects: readonly ClusterObject[],
 ): PlannedTask<ApiTaskContext> => ({
@@ -145,7 +145,7 @@ async function applyObjectsWithLock(
   const desired = { ...given, objects: given.objects.map((object) => pauseUntestedDaemonSet(change, object)) };
   const { changed, unregistered } = await applyAndReportObjects(
     run,
-    await lockApiForWrites(input),
+    await openApiWithObjectLock(input),
     desired,
     registration,
   );

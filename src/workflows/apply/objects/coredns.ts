@@ -9,7 +9,7 @@ import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { ApiTaskContext } from '../context.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { defineApiTask } from '../task.ts';
-import { createApplyObjectsTask, isCoreDns, lockApiForWrites } from './api-objects.ts';
+import { isCoreDns, openApiWithObjectLock, planApplyingObjects } from './api-objects.ts';
 
 /** Seconds after which CoreDNS is created or updated anyway. */
 const NETWORK_TIMEOUT_SECONDS = scaled(60);
@@ -28,10 +28,11 @@ const findCoreDnsDeployment = (input: ApiTaskInput) =>
 export const createCoreDns = defineApiTask((input) => {
   const deployment = findCoreDnsDeployment(input);
   if (!deployment) return undefined;
-  const planned = createApplyObjectsTask(input, listCoreDnsObjects(input));
+  const planned = planApplyingObjects(input, listCoreDnsObjects(input));
   const run = async (context: ApiTaskContext) => {
     const retry = retryFor(scaled(60), context.signal);
-    if (await readObject(await lockApiForWrites(input), objectPath(deployment), objectName(deployment), retry)) return;
+    if (await readObject(await openApiWithObjectLock(input), objectPath(deployment), objectName(deployment), retry))
+      return;
     await context.run.step('waiting for the network that CoreDNS needs', () => awaitNetworkPods(input, context));
     await planned.run?.(context);
   };
@@ -40,7 +41,7 @@ export const createCoreDns = defineApiTask((input) => {
 
 /** @returns the pods that are still starting after the timeout */
 export async function awaitNetworkPods(input: ApiTaskInput, { run, signal, readySeconds }: ApiTaskContext) {
-  const request = { cluster: input.loaded.cluster, api: await lockApiForWrites(input), signal };
+  const request = { cluster: input.loaded.cluster, api: await openApiWithObjectLock(input), signal };
   return waitFor<Pending>(() => startingNetworkPods(request).then(checkResult).catch(pendingIfSilent), {
     seconds: Math.min(NETWORK_TIMEOUT_SECONDS, readySeconds),
     signal,
@@ -58,20 +59,23 @@ export async function awaitNetworkPods(input: ApiTaskInput, { run, signal, ready
 export const updateCoreDns = defineApiTask(async (input) => {
   const deployment = findCoreDnsDeployment(input);
   if (!deployment) return undefined;
-  const planned = createApplyObjectsTask(input, listCoreDnsObjects(input));
+  const planned = planApplyingObjects(input, listCoreDnsObjects(input));
   const changes = (await input.read.objectDiff())?.changes ?? [];
   const restarts = (name: string) =>
     changes.some(({ object, fields }) => object === name && fields.some((field) => field.startsWith('spec.template')));
   if (!restarts(objectName(deployment)) || !restarts(KUBE_PROXY_OBJECT_NAME)) return planned;
   const run = async (context: ApiTaskContext) => {
-    await context.run.step('waiting for the rollout of kube-proxy', () => awaitProxyRollout(input, context));
+    await context.run.step('waiting for the rollout of kube-proxy', () => awaitKubeProxyRollout(input, context));
     await planned.run?.(context);
   };
   return { ...planned, run };
 });
 
-async function awaitProxyRollout(input: ApiTaskInput, { run, signal, readySeconds }: ApiTaskContext): Promise<void> {
-  const api = await lockApiForWrites(input);
+async function awaitKubeProxyRollout(
+  input: ApiTaskInput,
+  { run, signal, readySeconds }: ApiTaskContext,
+): Promise<void> {
+  const api = await openApiWithObjectLock(input);
   const look = async () => rolloutOf('DaemonSet', await api.get(PROXY_DAEMON_SET, { signal }));
   await waitFor<Pending>(() => look().catch(pendingIfSilent), {
     seconds: Math.min(NETWORK_TIMEOUT_SECONDS, readySeconds),

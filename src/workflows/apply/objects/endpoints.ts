@@ -29,7 +29,7 @@ export const checkNewEndpoint: Task = ({ endpoints, loaded: { cluster }, rendere
 const VIP_TAKEOVER_DELAY_MS = 15_000;
 
 /** Like `checkNewEndpoint` without SSH: checks it from this machine. */
-export const checkNewEndpointLocally = defineApiTask(async (input) => {
+export const checkNewEndpointWithoutSsh = defineApiTask(async (input) => {
   if (input.access !== 'api') return undefined;
   const { cluster } = input.loaded;
   const isMoving = ({ kind, object, fields }: ObjectChange) =>

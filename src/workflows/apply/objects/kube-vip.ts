@@ -9,25 +9,23 @@ import type { ObjectChange } from '../../../rollout/plan/types.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import type { ApiTaskContext } from '../context.ts';
 import { defineApiTask, type Task } from '../task.ts';
-import { createApplyObjectsTask, lockApiForWrites } from './api-objects.ts';
+import { openApiWithObjectLock, planApplyingObjects } from './api-objects.ts';
 
 /** kube-vip needs these objects before it can take the address of the API. */
 export const applyKubeVipObjects = defineApiTask((input) => {
   const desired = hasKubeVip(input.loaded.cluster) ? input.read.desiredObjects() : undefined;
-  return (
-    desired && { step: 'API objects for kube-vip', ...createApplyObjectsTask(input, kubeVipRights(desired.objects)) }
-  );
+  return desired && { step: 'API objects for kube-vip', ...planApplyingObjects(input, kubeVipRights(desired.objects)) };
 });
 
 /**
  * kube-vip handles Services as soon as it is allowed to. If that fails, it must fail while the first node can still be rolled back,
  * not later on all nodes at once.
  */
-export const allowKubeVipServices: Task = (input) => {
+export const grantKubeVipServiceAccess: Task = (input) => {
   const all =
     input.api && input.loaded.cluster.loadBalancer.services ? input.read.desiredObjects()?.objects : undefined;
   const objects = all?.filter(({ kind, name }) => name.includes('kube-vip') && kind !== 'RoleBinding');
-  return objects && createApplyObjectsTask(input, objects);
+  return objects && planApplyingObjects(input, objects);
 };
 
 /** Removes the permissions of kube-vip when the cluster no longer uses it. */
@@ -43,7 +41,7 @@ export const removeKubeVipObjects = defineApiTask(async (input) => {
   if (!objects.length) return undefined;
   const run = async ({ results, signal }: ApiTaskContext) => {
     const retry = retryFor(scaled(60), signal);
-    results.objects.push(...(await deleteKubeVipRoleBinding(await lockApiForWrites(input), objects, retry)));
+    results.objects.push(...(await deleteKubeVipRoleBinding(await openApiWithObjectLock(input), objects, retry)));
   };
   return { objects, run };
 });

@@ -52,7 +52,7 @@ export async function comparePackages({ read, machines, signal, loaded: { cluste
 }
 
 /** The nodes that have rolled back the change of containerd that is planned for them. */
-export const listContainerdRollbackNodes = async (input: TaskInput): Promise<readonly string[]> => {
+export const listNodesThatRevertedContainerd = async (input: TaskInput): Promise<readonly string[]> => {
   const { reverted } = (await input.read.packages()) ?? {};
   return input.machines.map(({ name }) => name).filter((name) => reverted?.has(name));
 };

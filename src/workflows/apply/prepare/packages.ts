@@ -16,12 +16,13 @@ import type { PlannedTask, Task } from '../task.ts';
 import { isKubeletOrRuntimeMissing, type PackageChange } from './package-changes.ts';
 
 /** Downloads kubelets and container runtimes (spec.packages), and installs them on machines that lack one of the two. */
-export const installNewPackages: Task = (input) => planDownloads(input, () => true);
+export const downloadAndInstallPackages: Task = (input) => planPackageDownloadAndInstall(input, () => true);
 
-/** Like `installNewPackages`, but only for machines that lack one of the two. */
-export const installMissingPackages: Task = (input) => planDownloads(input, isKubeletOrRuntimeMissing);
+/** Like `downloadAndInstallPackages`, but only for machines that lack one of the two. */
+export const installPackagesOnlyIfMissing: Task = (input) =>
+  planPackageDownloadAndInstall(input, isKubeletOrRuntimeMissing);
 
-/** Upgrades the packages that `installNewPackages` has downloaded. */
+/** Upgrades the packages that `downloadAndInstallPackages` has downloaded. */
 export const upgradeInstalledPackages: Task = async (input) => {
   const changes = (await input.read.packages())?.changes.filter((change) => !isKubeletOrRuntimeMissing(change));
   if (!changes?.length) return undefined;
@@ -37,7 +38,7 @@ export const upgradeInstalledPackages: Task = async (input) => {
 const deleteCopiedPackages = (changes: readonly PackageChange[]) =>
   mapConcurrent(changes, async ({ machine, files }) => files.length && machine.packages?.clear());
 
-async function planDownloads(
+async function planPackageDownloadAndInstall(
   input: TaskInput,
   isDue: (change: PackageChange) => boolean,
 ): Promise<PlannedTask | undefined> {

@@ -2,11 +2,11 @@ import { testBucket } from '../../backup/tasks.ts';
 import { repairContainerRuntimes } from '../repair/tasks.ts';
 import { definePhase } from '../task.ts';
 import { prePullImages } from './images.ts';
-import { installNewPackages } from './packages.ts';
+import { downloadAndInstallPackages } from './packages.ts';
 /** Gets everything onto the machines that could be unavailable later. */
 export const PREPARE_PHASE = definePhase('prepare', [
   repairContainerRuntimes,
   testBucket,
-  installNewPackages,
+  downloadAndInstallPackages,
   prePullImages,
 ]);

@@ -9,7 +9,7 @@ import { pause } from '../../../util/concurrency.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
-import { listNodesToReregister } from './follow-ups.ts';
+import { listNodesExpectedToRegister } from './follow-ups.ts';
 
 /** The events with which a kubelet reports that its Node was cordoned or uncordoned. */
 const CORDON_EVENTS: Readonly<Record<string, boolean>> = { NodeNotSchedulable: true, NodeSchedulable: false };
@@ -79,7 +79,7 @@ function cordonOnRegistration({ connections }: TaskInput, { run }: TaskContext, 
 
 /** A Node that registers again is schedulable. Its kubelet may start in any later task, so this runs in the background. */
 export const restoreCordons: Task = async (input) => {
-  const missing = await listNodesToReregister(input);
+  const missing = await listNodesExpectedToRegister(input);
   const api = missing.length ? await anyApi(input.connections) : undefined;
   const nodes = api ? await findPreviouslyCordonedNodes(api, missing) : [];
   let stop = async () => {};

@@ -9,13 +9,13 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
-import { applyAndReportObjects, lockApiForWrites } from '../objects/api-objects.ts';
+import { applyAndReportObjects, openApiWithObjectLock } from '../objects/api-objects.ts';
 import { filterRepairsByOutcome } from './results.ts';
 import { createRepairContext, dropObsoleteRepairs, runRepairs } from './run.ts';
-import { chooseRepairs, getRepairId, getRepairStage, listUnresolvedOverloads, type Repair } from './table.ts';
+import { chooseRepairs, getRepairId, getRepairStage, listStillSlowComponents, type Repair } from './table.ts';
 
 /** The chosen nodes whose Node is missing, and registers during this run. */
-export const listNodesToReregister = async (input: TaskInput): Promise<readonly string[]> =>
+export const listNodesExpectedToRegister = async (input: TaskInput): Promise<readonly string[]> =>
   (await input.read.problems()).flatMap(({ cause, node = '', causedBy, isAttempted }) =>
     cause === 'node-missing' && input.chosen.has(node) && (causedBy?.isAttempted ?? isAttempted) ? node : [],
   );
@@ -27,13 +27,13 @@ const listRepairedProblemKeys = (context: TaskContext): readonly string[] =>
  * Does the repairs that need the API, or whose problems only become visible after the others.
  * @returns a function that takes the current problems, does each repair once, and returns whether it has done any
  */
-export async function prepareFollowUpRepairs(input: TaskInput, context: TaskContext) {
-  const registered = await listNodesToReregister(input);
+export async function prepareFollowUpRepairRunner(input: TaskInput, context: TaskContext) {
+  const registered = await listNodesExpectedToRegister(input);
   const marks = input.read.desiredObjects()?.nodes.filter(({ node }) => registered.includes(node)) ?? [];
   if (marks.length)
     await applyAndReportObjects(
       context.run,
-      await lockApiForWrites(input),
+      await openApiWithObjectLock(input),
       { objects: [], nodes: marks },
       { registerRetry: retryFor(scaled(30), context.signal) },
     );
@@ -46,7 +46,7 @@ export async function prepareFollowUpRepairs(input: TaskInput, context: TaskCont
         planned.some((other) => other.node === each.node && getRepairStage(other) === 'network')
       : planned.some((other) => getRepairId(other) === getRepairId(each)));
   const isOpen = (each: Repair) => !results.has(getRepairId(each));
-  const slow = listUnresolvedOverloads(
+  const slow = listStillSlowComponents(
     (await input.read.health()).problems,
     listRepairedProblemKeys(context),
     input.changing.map(({ plan }) => plan),
@@ -81,7 +81,7 @@ function listCrashedWorkloads({ dns, proxy, networking }: Cluster, problems: rea
 
 /** Deletes the pods that have crashed and serve nothing. A new pod starts without the kubelet's back-off. */
 async function restartCrashedPods(input: TaskInput, context: TaskContext, pods: typeof DNS_PODS): Promise<void> {
-  const api = await lockApiForWrites(input);
+  const api = await openApiWithObjectLock(input);
   const hasCrashed = (pod: Pod) => !mirrorPodOf(pod).ready && mirrorPodOf(pod).restarts > 0;
   const found = await api.list(pods.path, { query: { labelSelector: pods.labelSelector } });
   for (const node of new Set(found.filter(hasCrashed).map(nodeNameOf))) {

@@ -13,7 +13,7 @@ import { POD_COMPONENTS } from '../../../render/layout.ts';
 import type { Pending } from '../../../util/failed-check.ts';
 import { type CheckResult, checkResult, waitFor } from '../../../util/wait.ts';
 import type { TaskInput } from '../input.ts';
-import { lockApiForWrites } from '../objects/api-objects.ts';
+import { openApiWithObjectLock } from '../objects/api-objects.ts';
 import { getRepairStage, getRepairTarget, getSystemdUnit, type NodeRepair, type Repair } from './table.ts';
 
 /** Does the repairs of a node, without any check. @returns the pods that the node has spared, because they work again */
@@ -31,7 +31,7 @@ export async function runRepairOperations(
   const spared = operations.has('restart-kubelet') ? await permit.use(agent).restartProcesses(words) : [];
   if (operations.has('reset-pod-network')) await permit.use(agent).resetPodNetwork();
   if (operations.has('restart-flannel'))
-    await deletePods(permit, await lockApiForWrites(input), FLANNEL_PODS, (pod) => nodeNameOf(pod) === nodeName);
+    await deletePods(permit, await openApiWithObjectLock(input), FLANNEL_PODS, (pod) => nodeNameOf(pod) === nodeName);
   return spared;
 }
 

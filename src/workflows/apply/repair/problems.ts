@@ -21,7 +21,7 @@ const CAUSES_SHOWN_IN_PLAN: readonly CauseName[] = [
 ];
 
 /** Whether `apply` must repair a cause, or report it. The other warnings are left to `status`. */
-const mustBeReported = (cause: Problem, all: readonly Problem[]): boolean =>
+const needsRepairOrReport = (cause: Problem, all: readonly Problem[]): boolean =>
   CAUSES_SHOWN_IN_PLAN.includes(cause.cause)
     ? cause.cause === 'stray' && all.some(({ causedBy }) => causedBy === cause)
     : cause.severity === 'error' || cause.hasFailedRepair || (cause.action !== undefined && cause.action !== 'plan');
@@ -34,7 +34,7 @@ export interface HealthReport {
   readonly unknown: readonly string[];
 }
 
-async function readHealthReport(
+async function readHealthReportFromState(
   input: TaskInput,
   look: Pick<HealthInput, 'state' | 'api' | 'depth'>,
 ): Promise<HealthReport> {
@@ -52,7 +52,7 @@ async function readHealthReport(
 /** Reads everything again, instead of using the state of the plan. */
 async function readFreshHealthReport(input: TaskInput, depth: HealthInput['depth']): Promise<HealthReport> {
   const state = newClusterState(input.connections);
-  return readHealthReport(input, { state, api: valueIfKnown(await state.readyApi(0)), depth });
+  return readHealthReportFromState(input, { state, api: valueIfKnown(await state.readyApi(0)), depth });
 }
 
 /** The causes that `apply` must repair or report, each followed by its consequences. */
@@ -62,7 +62,7 @@ export function selectProblemsToReport(
 ): readonly Problem[] {
   return problems.filter((each) => {
     const cause = each.causedBy ?? each;
-    return mustBeReported(cause, problems) || (withTransient && cause.isTransient);
+    return needsRepairOrReport(cause, problems) || (withTransient && cause.isTransient);
   });
 }
 
@@ -79,7 +79,10 @@ export async function runQuickHealthCheck(input: TaskInput): Promise<HealthRepor
 }
 
 /** The problems of these nodes and of the control plane, with all checks. */
-export async function findProblemsOnNodes(input: TaskInput, nodes: readonly string[]): Promise<readonly Problem[]> {
+export async function findNodeAndControlPlaneProblems(
+  input: TaskInput,
+  nodes: readonly string[],
+): Promise<readonly Problem[]> {
   const isSelected = ({ name }: { readonly name: string }) => nodes.includes(name);
   const connections = { ...input.connections, workers: input.connections.workers.filter(isSelected) };
   return (await runFullHealthCheck({ ...input, connections, machines: input.machines.filter(isSelected) })).problems;
@@ -111,9 +114,9 @@ export async function checkHealthForPlan(input: TaskInput): Promise<HealthAtPlan
   // the API servers have just been checked, which takes long while they fail
   const api = controlPlane ? input.api : await input.read.anyApi();
   const hasFailedApi = controlPlane && controlPlane.survey.view.readyApis.size < connections.controlPlane.length;
-  if (hasFailedApi) return { ...(await readHealthReport(input, { state, api, depth: 'thorough' })), at };
+  if (hasFailedApi) return { ...(await readHealthReportFromState(input, { state, api, depth: 'thorough' })), at };
   const [quick, isSuspect] = await Promise.all([
-    readHealthReport(input, { state, api, depth: 'quick' }),
+    readHealthReportFromState(input, { state, api, depth: 'quick' }),
     needsFullHealthCheck(input),
   ]);
   return { ...(isHealthy(quick) && !isSuspect ? quick : await runFullHealthCheck(input)), at };
@@ -123,7 +126,7 @@ export async function checkHealthForPlan(input: TaskInput): Promise<HealthAtPlan
 const HEALTH_REPORT_MAX_AGE_MS = 5000;
 
 /** The problems of the plan, and those since then: the confirmation prompt may have waited for hours. */
-export async function readCurrentProblems(input: TaskInput): Promise<Pick<HealthReport, 'problems' | 'unknown'>> {
+export async function readKnownAndNewProblems(input: TaskInput): Promise<Pick<HealthReport, 'problems' | 'unknown'>> {
   const planned = await input.read.health();
   if (performance.now() - planned.at < HEALTH_REPORT_MAX_AGE_MS) return planned;
   const { problems, unknown } = await runQuickHealthCheck(input);

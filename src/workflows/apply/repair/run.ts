@@ -16,7 +16,7 @@ import { type CheckResult, checkResult } from '../../../util/wait.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import { createPostRestartCheck, isProcessResponsive, runRepairOperations } from './on-node.ts';
-import { findProblemsOnNodes } from './problems.ts';
+import { findNodeAndControlPlaneProblems } from './problems.ts';
 import { filterRepairsByOutcome, isRuntimeStart, type RepairOutcome, type RepairResult } from './results.ts';
 import {
   buildNodeRepair,
@@ -57,7 +57,7 @@ interface RepairContext {
 
 export const createRepairContext = (input: TaskInput, context: TaskContext): RepairContext => ({
   ...{ input, context },
-  look: (nodes) => findProblemsOnNodes(input, nodes),
+  look: (nodes) => findNodeAndControlPlaneProblems(input, nodes),
 });
 
 function recordRepairOutcome(

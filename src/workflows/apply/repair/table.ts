@@ -111,7 +111,7 @@ export function chooseRepairs(
  * of that component has ended it.
  * @param repaired the keys of the problems that a repair has ended
  */
-export const listUnresolvedOverloads = (
+export const listStillSlowComponents = (
   planned: readonly Problem[],
   repaired: readonly string[],
   changed: readonly Pick<NodePlan, 'node' | 'pods'>[],

@@ -17,7 +17,7 @@ import {
   type RepairStage,
 } from './table.ts';
 
-export async function planRepairs(input: TaskInput) {
+export async function chooseRepairsForPlan(input: TaskInput) {
   return chooseRepairs(
     await input.read.problems(),
     input.machines.map(({ name }) => name),

@@ -5,7 +5,7 @@ import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
-import { prepareFollowUpRepairs } from '../repair/follow-ups.ts';
+import { prepareFollowUpRepairRunner } from '../repair/follow-ups.ts';
 import type { HealthReport } from '../repair/problems.ts';
 import {
   runFullHealthCheck,
@@ -82,8 +82,12 @@ function mayBeTransient({ change }: TaskContext, cause: Problem, firstSeen: Map<
 }
 
 /** Waits until the repairs have taken effect. They can uncover further repairs, each of which starts the wait again. */
-export async function awaitRepairs(input: TaskInput, context: TaskContext, goal: HealthGoal): Promise<FinalHealth> {
-  const runFollowUps = await prepareFollowUpRepairs(input, context);
+export async function awaitRepairsAndRunFollowUps(
+  input: TaskInput,
+  context: TaskContext,
+  goal: HealthGoal,
+): Promise<FinalHealth> {
+  const runFollowUps = await prepareFollowUpRepairRunner(input, context);
   const unrepaired = new Set(goal.unrepaired.map(buildProblemKey));
   const firstSeen = new Map<string, number>();
   let result: FinalHealth | undefined;

@@ -2,8 +2,8 @@ import { verifyRestoredNetwork } from '../../etcd/restored-network.ts';
 import { finishRollouts } from '../objects/workloads/tasks.ts';
 import type { Phase } from '../task.ts';
 import { awaitClusterReadyForPods } from './pod-network.ts';
-import { explainRejectedWrites } from './rejected-writes.ts';
-import { finishRepairsBeforeRetest, verifyResult } from './result.ts';
+import { deferRejectedWriteError } from './rejected-writes.ts';
+import { checkRemainingProblems, finishRepairsIfTestIsPending } from './result.ts';
 import { testAfterChange } from './tests.ts';
 /** Exit status 0 means that the change has arrived, and works. */
 export const VERIFY_PHASE: Phase = {
@@ -12,9 +12,9 @@ export const VERIFY_PHASE: Phase = {
     finishRollouts,
     awaitClusterReadyForPods,
     verifyRestoredNetwork,
-    finishRepairsBeforeRetest,
+    finishRepairsIfTestIsPending,
     testAfterChange,
-    verifyResult,
+    checkRemainingProblems,
   ],
-  onPlanError: explainRejectedWrites,
+  onPlanError: deferRejectedWriteError,
 };

@@ -6,7 +6,7 @@ import { alwaysRun, isApiTask, type PlannedTask, type Task } from '../task.ts';
  * Replaces a task that could not plan itself because the API rejects writes, so that nodes are still repaired: a webhook may need them.
  * @throws BootstrapError `failed` with the cause if there is nothing to repair; `error` if it has another reason
  */
-export async function explainRejectedWrites(input: TaskInput, task: Task, error: unknown): Promise<PlannedTask> {
+export async function deferRejectedWriteError(input: TaskInput, task: Task, error: unknown): Promise<PlannedTask> {
   const isOfApi = isApiTask(task) || error === (await input.read.objectDiff().catch((its: unknown) => its));
   if (!isOfApi || !(error instanceof BootstrapError) || error.code !== 'failed') throw error;
   const rejection = (await input.read.problems()).find(

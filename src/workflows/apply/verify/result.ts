@@ -16,7 +16,7 @@ import {
 } from '../repair/problems.ts';
 import { alwaysRun, type PhaseListBuilder, type PlannedTask, replaceTasks, type Task } from '../task.ts';
 import type { HealthGoal } from './await-health.ts';
-import { awaitHealth, awaitRepairs } from './await-health.ts';
+import { awaitHealth, awaitRepairsAndRunFollowUps } from './await-health.ts';
 
 const willRaiseEtcdQuota = ({ controlPlane }: TaskInput): boolean =>
   controlPlane?.nodes.some((node) =>
@@ -53,13 +53,13 @@ async function findRemainingProblems(
   }
   if (goal.mustBeHealthy) await refreshAll(input.connections);
   const { problems, unhealthy } = await (hasRepaired
-    ? awaitRepairs(input, context, goal)
+    ? awaitRepairsAndRunFollowUps(input, context, goal)
     : awaitHealth(input, context));
   if (unhealthy.length) throw buildUnhealthyError(context, unhealthy);
   return problems;
 }
 
-async function reportResult(input: TaskInput, context: TaskContext, goal: HealthGoal): Promise<void> {
+async function runFinalHealthCheck(input: TaskInput, context: TaskContext, goal: HealthGoal): Promise<void> {
   if (context.plan.mode === 'first-boot' && !goal.mustBeHealthy) return;
   const problems = await findRemainingProblems(input, context, goal);
   context.results.problems = problems;
@@ -70,7 +70,7 @@ async function reportResult(input: TaskInput, context: TaskContext, goal: Health
   if (!input.skipWorkChecks) rejectStalledRollouts(problems);
 }
 
-async function planResultCheck(
+async function planFinalHealthCheck(
   input: TaskInput,
   { mustBeHealthy }: Pick<HealthGoal, 'mustBeHealthy'>,
 ): Promise<PlannedTask> {
@@ -81,17 +81,17 @@ async function planResultCheck(
     problems: unrepaired,
     obstacles: findRolloutBlockers(input, before),
     when: alwaysRun,
-    run: (context) => reportResult(input, context, { mustBeHealthy, unrepaired }),
+    run: (context) => runFinalHealthCheck(input, context, { mustBeHealthy, unrepaired }),
   };
 }
 
 /** The test of an earlier run may need a repair that otherwise comes after it, such as a restart of flannel. */
-export const finishRepairsBeforeRetest: Task = async (input) => {
+export const finishRepairsIfTestIsPending: Task = async (input) => {
   if (!(await input.read.repairs()).length || !(await input.read.annotation(RECORD_ANNOTATION))) return undefined;
   const unrepaired = (await input.read.problems()).filter((each) => !isRepairedByPlan(input, each));
   return {
     step: 'finishing the repairs',
-    run: (context) => awaitRepairs(input, context, { mustBeHealthy: false, unrepaired }),
+    run: (context) => awaitRepairsAndRunFollowUps(input, context, { mustBeHealthy: false, unrepaired }),
   };
 };
 
@@ -99,13 +99,13 @@ export const finishRepairsBeforeRetest: Task = async (input) => {
  * The last task: waits until what was repaired works, and reports what still fails. Other problems are only an error if the control plane is
  * down, so that one failed machine does not fail every run.
  */
-export const verifyResult: Task = (input) => planResultCheck(input, { mustBeHealthy: false });
+export const checkRemainingProblems: Task = (input) => planFinalHealthCheck(input, { mustBeHealthy: false });
 
 /** The same for a command that repairs. */
-export const verifyClusterHealthy: Task = (input) => planResultCheck(input, { mustBeHealthy: true });
+export const verifyClusterHealthy: Task = (input) => planFinalHealthCheck(input, { mustBeHealthy: true });
 
-export const requireHealthyResult = (tasks: PhaseListBuilder): PhaseListBuilder =>
-  replaceTasks(tasks, [verifyResult, verifyClusterHealthy]);
+export const requireHealthyClusterAtEnd = (tasks: PhaseListBuilder): PhaseListBuilder =>
+  replaceTasks(tasks, [checkRemainingProblems, verifyClusterHealthy]);
 
 /** A pipeline that retries must not succeed only because the failed revision could not be rolled back. */
 function rejectFailedRevisions({ surveyed, chosen, changing }: TaskInput, problems: readonly Problem[]): void {

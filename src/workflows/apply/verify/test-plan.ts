@@ -81,7 +81,11 @@ export const planWorkloadTests = ({ controlPlane }: TaskInput) =>
 const LOAD_BALANCER_PODS = ['kube-vip', 'haproxy', 'keepalived'];
 
 /** The steps that only work again when all parts of the change are in place. */
-export function listPostponedSteps(input: TaskInput, plan: Plan, planned: readonly WorkloadPlan[]): readonly Step[] {
+export function listPostponedTestSteps(
+  input: TaskInput,
+  plan: Plan,
+  planned: readonly WorkloadPlan[],
+): readonly Step[] {
   const nodes = input.changing.filter(hasSettingsChange);
   const changes = (...fields: readonly string[]) => nodes.some((node) => hasKubeletFieldChange(node, fields));
   const pods = nodes.flatMap((node) => node.plan.pods);

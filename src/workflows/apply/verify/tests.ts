@@ -12,13 +12,13 @@ import {
   beginTestSession,
   discardTestRecord,
   endTestSession,
-  rejectFailedChange,
+  rejectStillFailingChange,
 } from '../../verify/baseline.ts';
 import { listCanaryCandidates } from '../../verify/canaries.ts';
 import {
   explainFailures,
+  failIfTestUnfinished,
   type NodeChange,
-  rejectUnfinishedTest,
   testCluster,
   testNode,
 } from '../../verify/change-test.ts';
@@ -26,12 +26,12 @@ import type { ChangeProgress } from '../change.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import { isKubeletOrRuntimeMissing } from '../prepare/package-changes.ts';
-import { readCurrentProblems, runQuickHealthCheck } from '../repair/problems.ts';
+import { readKnownAndNewProblems, runQuickHealthCheck } from '../repair/problems.ts';
 import { describeRegressions, FAILED_TEST_HINT, readSettingsConfigMaps } from '../roll-back.ts';
 import { alwaysRun, type Task } from '../task.ts';
 import {
   computeSettingsDigest,
-  listPostponedSteps,
+  listPostponedTestSteps,
   planPackageTests,
   planRevisionTests,
   planWorkloadTests,
@@ -64,7 +64,7 @@ async function runBaselineTest(
 ) {
   // what this run has fixed must not excuse a later failure
   const hasActed = change.repairs.results.size > 0 || change.revisions.size > 0;
-  const { problems, unknown } = await (hasActed ? runQuickHealthCheck(input) : readCurrentProblems(input));
+  const { problems, unknown } = await (hasActed ? runQuickHealthCheck(input) : readKnownAndNewProblems(input));
   // etcd rejects writes while it is over its quota, so the smoke test cannot run
   if (problems.some(({ cause }) => cause === 'quota-exceeded')) return undefined;
   return beginTestSession(run, {
@@ -102,13 +102,13 @@ export const testBeforeChange: Task = async (input) => {
     const { plan, change } = context;
     const test = await runBaselineTest(input, context, {
       candidates,
-      postponed: listPostponedSteps(input, plan, workloads),
+      postponed: listPostponedTestSteps(input, plan, workloads),
     });
     if (!test) return;
     const isInterrupted = [...input.changing.map((each) => each.plan), ...workloads].some((each) => each.unfinished);
     const options = { isFinishing: isInterrupted || !input.changing.length };
     if (!input.retry)
-      await rejectFailedChange(test, 'correct cluster.yaml, or add --retry to continue anyway', options);
+      await rejectStillFailingChange(test, 'correct cluster.yaml, or add --retry to continue anyway', options);
     change.test = test;
     change.previousSettings = await readSettingsConfigMaps(input, plan);
   };
@@ -121,7 +121,7 @@ export const testBeforeChange: Task = async (input) => {
 };
 
 /** Repeats a failed or interrupted smoke test, in a run that would otherwise need none. */
-async function resumeTest(input: TaskInput, context: TaskContext) {
+async function repeatPendingSmokeTest(input: TaskInput, context: TaskContext) {
   if (!input.loaded.cluster.controlPlaneNodes.length) return undefined;
   const api = input.api && !input.changing.length ? input.api : await anyApi(input.connections);
   const record = api && (await readTestRecord(retryingApi(api, retryFor(scaled(30), context.signal))));
@@ -140,7 +140,7 @@ export const testAfterChange: Task = (input) => ({
   when: alwaysRun,
   run: async (context) => {
     const { run, change } = context;
-    const test = change.test ?? (await resumeTest(input, context));
+    const test = change.test ?? (await repeatPendingSmokeTest(input, context));
     if (!test) return;
     const failures = await run.step('smoke test after the change', () => testCluster(test, 'end'));
     const broken = failures.filter(({ verdict }) => verdict === 'roll-back');
@@ -149,7 +149,7 @@ export const testAfterChange: Task = (input) => ({
       throw new BootstrapError('failed', await describeRegressions(test, broken));
     }
     change.test = undefined;
-    rejectUnfinishedTest(failures);
+    failIfTestUnfinished(failures);
     await endTestSession(test, failures);
     const untested = new Set(test.elsewhere.failures.map(({ text }) => `${text} (this run is not connected there)`));
     if (!failures.length && !untested.size) return;

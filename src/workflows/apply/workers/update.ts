@@ -5,13 +5,13 @@ import { planWorkers } from '../../../rollout/workers/plan.ts';
 import { rollOutWorkers, type WorkerContext } from '../../../rollout/workers/roll-out.ts';
 import { mapInOrderOf } from '../../../util/order.ts';
 import { isControlPlaneSelected, stageDesiredFiles } from '../control-plane/update.ts';
-import type { NodesTask } from '../task.ts';
+import type { NodeUpdateTask } from '../task.ts';
 
 /** Updates the workers. By default, their next revisions are made of the rendered files. */
 export function createWorkerUpdateTask({
   deliver,
   ...checks
-}: Partial<Pick<WorkerContext, 'deliver' | 'skip' | 'findObstacles'>>): NodesTask {
+}: Partial<Pick<WorkerContext, 'deliver' | 'skip' | 'findObstacles'>>): NodeUpdateTask {
   return {
     planNodes: async (input) => {
       const { loaded, chosen, connections, rendered, generations } = input;

@@ -33,7 +33,7 @@ export const REVERTED_ANNOTATION = 'reverted';
 const getRolloutAnnotationKey = ({ name }: OwnWorkload): string => `rollout-${name}`;
 
 /** @param rollout undefined when it has ended. @throws ProbeError */
-export async function recordRollout(api: ObjectApi, own: OwnWorkload, rollout: UnfinishedRollout | undefined) {
+export async function writeRolloutAnnotation(api: ObjectApi, own: OwnWorkload, rollout: UnfinishedRollout | undefined) {
   await annotateRecord(api, getRolloutAnnotationKey(own), rollout && jsonText(rollout));
 }
 

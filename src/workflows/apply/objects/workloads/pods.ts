@@ -26,7 +26,7 @@ import { MIN_READY_MS } from '../../../../rollout/step.ts';
 import { listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';
 import { awaitVerdicts, type CheckWithVerdict, FAILURE_GRACE_SECONDS } from '../../../verify/await-verdict.ts';
-import type { Check } from '../../../verify/verdict.ts';
+import type { CheckOutcome } from '../../../verify/verdict.ts';
 
 /** Replaces and watches the pods of a workload whose objects have changed. */
 export interface PodRolloutInput {
@@ -46,10 +46,10 @@ const DAEMON_SET_WATCH_SECONDS = scaled(90);
 /** Each new pod gets at least this time to start. */
 const MIN_START_TIMEOUT_SECONDS = scaled(90);
 
-type PodOutcome = TestOutcome & Pick<Check, 'seconds'>;
+type PodOutcome = TestOutcome & Pick<CheckOutcome, 'seconds'>;
 
 /** The time starts again whenever another pod is replaced. @returns the check that ends the wait */
-async function awaitRolloutOutcome(
+async function pollRolloutUntilVerdict(
   job: PodRolloutInput,
   judge: (rollout: Rollout) => Promise<PodOutcome>,
 ): Promise<CheckWithVerdict | undefined> {
@@ -63,7 +63,7 @@ async function awaitRolloutOutcome(
       ? judge(rollout)
       : { ...delayedOutcome('its controller has not acted'), seconds: FAILURE_GRACE_SECONDS };
   };
-  const read = async (): Promise<readonly Check[]> => {
+  const read = async (): Promise<readonly CheckOutcome[]> => {
     const outcome = await readOutcome().catch((error: unknown) => {
       if (error instanceof ProbeError) return delayedOutcome(error.message);
       throw error;
@@ -117,7 +117,7 @@ async function replacePod(job: PodRolloutInput, pod: Pod): Promise<TestOutcome> 
   return delayedOutcome(`its old pod on ${targetOf(pod)} is terminating`);
 }
 
-async function advanceCanaryRollout(job: PodRolloutInput, rollout: Rollout): Promise<PodOutcome> {
+async function replaceOrTestCanaryPod(job: PodRolloutInput, rollout: Rollout): Promise<PodOutcome> {
   const { own, canary } = job;
   const ready = listReadyNodes(rollout);
   const isDaemon = own.kind === 'DaemonSet';
@@ -144,7 +144,7 @@ async function advanceCanaryRollout(job: PodRolloutInput, rollout: Rollout): Pro
 
 /** Replaces the pod of a DaemonSet on the canary. @returns undefined once a new pod works */
 export const awaitCanaryPod = (job: PodRolloutInput) =>
-  awaitRolloutOutcome(job, (rollout) => advanceCanaryRollout(job, rollout));
+  pollRolloutUntilVerdict(job, (rollout) => replaceOrTestCanaryPod(job, rollout));
 
 /** Replicas that find no node are left to `status`. */
 async function checkDeploymentRollout(rollout: Rollout): Promise<TestOutcome> {
@@ -185,10 +185,10 @@ async function advanceDaemonSetRollout(
 
 /** @returns undefined once all running nodes have the new pods, or will get them without help */
 export function awaitAllPods(job: PodRolloutInput) {
-  if (job.own.kind === 'Deployment') return awaitRolloutOutcome(job, checkDeploymentRollout);
+  if (job.own.kind === 'Deployment') return pollRolloutUntilVerdict(job, checkDeploymentRollout);
   const began = performance.now();
   let previous = 0;
-  return awaitRolloutOutcome(job, (rollout) => {
+  return pollRolloutUntilVerdict(job, (rollout) => {
     const updated = rollout.live.status?.updatedNumberScheduled ?? 0;
     const hasProgressed = updated > previous;
     previous = updated;

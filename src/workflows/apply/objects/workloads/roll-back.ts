@@ -13,8 +13,8 @@ import { scaled } from '../../../../util/timeouts.ts';
 import type { WorkloadChange } from '../../change.ts';
 import type { ApiTaskContext } from '../../context.ts';
 import type { ApiTaskInput } from '../../input.ts';
-import { lockApiForWrites } from '../api-objects.ts';
-import { REVERTED_ANNOTATION, recordRollout, type WorkloadPlan } from './plan.ts';
+import { openApiWithObjectLock } from '../api-objects.ts';
+import { REVERTED_ANNOTATION, type WorkloadPlan, writeRolloutAnnotation } from './plan.ts';
 import { awaitAllPods } from './pods.ts';
 
 /** As `kubectl rollout restart` does it. */
@@ -49,12 +49,12 @@ export async function rollBackWorkloads(
   const { run, signal, change } = context;
   const names = listed(changes.map(({ own }) => own.workload));
   try {
-    const api = await lockApiForWrites(input);
+    const api = await openApiWithObjectLock(input);
     change.revertedDigests.push(...changes.map(({ digest }) => digest));
     await annotateRecord(api, REVERTED_ANNOTATION, change.revertedDigests.join()).catch(unlessRejected);
     for (const each of changes) {
       await restoreObjects(api, each, signal);
-      await recordRollout(api, each.own, undefined);
+      await writeRolloutAnnotation(api, each.own, undefined);
       change.workloads.delete(each.own);
       run.onEvent({ kind: 'object', object: objectName(each.own), what: 'rolled back' });
     }
@@ -68,7 +68,7 @@ export async function rollBackWorkloads(
 }
 
 /** The desired objects with their current data or pod template. @throws ProbeError */
-export async function readPreviousObjects(
+export async function readObjectsForRollback(
   api: ApiClient,
   { objects, needsRestart }: WorkloadPlan,
 ): Promise<readonly JsonMap[]> {

@@ -17,10 +17,10 @@ import type { WorkloadChange } from '../../change.ts';
 import type { ApiTaskContext } from '../../context.ts';
 import type { ApiTaskInput } from '../../input.ts';
 import { defineApiTask } from '../../task.ts';
-import { lockApiForWrites } from '../api-objects.ts';
-import { recordRollout, type WorkloadPlan } from './plan.ts';
+import { openApiWithObjectLock } from '../api-objects.ts';
+import { type WorkloadPlan, writeRolloutAnnotation } from './plan.ts';
 import { awaitAllPods, awaitCanaryPod } from './pods.ts';
-import { readPreviousObjects, restartPods, rollBackWorkloads } from './roll-back.ts';
+import { readObjectsForRollback, restartPods, rollBackWorkloads } from './roll-back.ts';
 
 /** Changes of kube-proxy, flannel and CoreDNS are tested with their first new pod, and rolled back if that fails. */
 
@@ -62,7 +62,7 @@ async function awaitPodOnTestNode(
 }
 
 /** @returns undefined if it has no pod that could break, or if its users replace its pods themselves */
-async function prepareWorkloadChange(
+async function chooseCanaryAndRollbackTarget(
   api: ApiClient,
   context: ApiTaskContext,
   planned: WorkloadPlan,
@@ -87,7 +87,7 @@ async function prepareWorkloadChange(
   );
   const canary = [...tested, ...workingNodes].find((node) => workingNodes.has(node));
   if (canary === undefined) return undefined;
-  const previous = resumed?.previous ?? (await readPreviousObjects(api, planned));
+  const previous = resumed?.previous ?? (await readObjectsForRollback(api, planned));
   return { ...planned, canary, workingNodes, previous, isTested: false };
 }
 
@@ -96,10 +96,10 @@ export const saveWorkloadsForRollback = defineApiTask(async (input) => {
   const planned = await input.read.workloads();
   if (!planned.length) return undefined;
   const run = async (context: ApiTaskContext) => {
-    const api = await lockApiForWrites(input);
+    const api = await openApiWithObjectLock(input);
     for (const each of planned) {
       const { own, digest, needsRestart, splitsNetwork } = each;
-      const change = await prepareWorkloadChange(api, context, each);
+      const change = await chooseCanaryAndRollbackTarget(api, context, each);
       const record = change && {
         digest,
         needsRestart,
@@ -107,7 +107,7 @@ export const saveWorkloadsForRollback = defineApiTask(async (input) => {
         canary: change.canary,
         previous: change.previous,
       };
-      if (record || each.unfinished) await recordRollout(api, own, record);
+      if (record || each.unfinished) await writeRolloutAnnotation(api, own, record);
       if (change) context.change.workloads.set(own, change);
     }
   };
@@ -143,7 +143,7 @@ async function testCanaryOrRollBack(
   workload: WorkloadChange,
 ): Promise<void> {
   const { run, signal, readySeconds, change } = context;
-  const api = await lockApiForWrites(input);
+  const api = await openApiWithObjectLock(input);
   const pending = await awaitCanaryPod({ ...workload, run, api, readySeconds });
   if (pending?.verdict === 'roll-back') return rollBackAndFail(input, context, workload, [pending]);
   if (pending) return void change.undelivered.push(pending.text);
@@ -164,13 +164,13 @@ async function testCanaryOrRollBack(
 }
 
 /** After the objects of this kind have changed. */
-const createCanaryPodTask = (kind: OwnWorkload['kind']) =>
+const createCanaryTestTask = (kind: OwnWorkload['kind']) =>
   defineApiTask(async (input) => {
     const planned = (await input.read.workloads()).filter(({ own }) => own.kind === kind);
     if (!planned.length) return undefined;
     const run = async (context: ApiTaskContext) => {
       for (const { own, needsRestart } of planned) {
-        if (needsRestart) await restartPods(await lockApiForWrites(input), own, context.signal);
+        if (needsRestart) await restartPods(await openApiWithObjectLock(input), own, context.signal);
         const workload = context.change.workloads.get(own);
         if (workload) await testCanaryOrRollBack(input, context, workload);
       }
@@ -178,20 +178,20 @@ const createCanaryPodTask = (kind: OwnWorkload['kind']) =>
     return { step: `the first new pod of ${listed(planned.map(({ own }) => own.workload))}`, run };
   });
 
-export const testNetworkCanaryPods = createCanaryPodTask('DaemonSet');
-export const testCoreDnsCanaryPod = createCanaryPodTask('Deployment');
+export const testNetworkCanaryPods = createCanaryTestTask('DaemonSet');
+export const testCoreDnsCanaryPod = createCanaryTestTask('Deployment');
 
 /** Waits until the workloads that have passed their tests have replaced their other pods. */
 export const finishRollouts = defineApiTask(async (input) => {
   if (!(await input.read.workloads()).length) return undefined;
   const finishAll = async (context: ApiTaskContext) => {
     const { run, readySeconds, change } = context;
-    const api = await lockApiForWrites(input);
+    const api = await openApiWithObjectLock(input);
     for (const workload of [...change.workloads.values()].filter(({ isTested }) => isTested)) {
       const pending = await awaitAllPods({ ...workload, run, api, readySeconds });
       if (pending?.verdict === 'roll-back') await rollBackAndFail(input, context, workload, [pending]);
       if (pending) change.undelivered.push(pending.text);
-      else await recordRollout(api, workload.own, undefined);
+      else await writeRolloutAnnotation(api, workload.own, undefined);
     }
     if (!change.undelivered.length) return;
     const message = ['the change has not reached all running nodes:', ...change.undelivered].join('\n  ');
