@@ -21,7 +21,7 @@ import type { SkipNode } from '../rollout/take-steps.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
 import { rejectMovedContainerdDirs } from './apply/check/runtime-places.ts';
-import { createControlPlaneTask, FILES_ONLY_OPTIONS } from './apply/control-plane/update.ts';
+import { createControlPlaneTask, FILES_ONLY_ROLLOUT_OPTIONS } from './apply/control-plane/update.ts';
 import { prePullStaticPodImages } from './apply/prepare/images.ts';
 import type { NodeUpdateTask, Phase, Task } from './apply/task.ts';
 import { definePhase, flatMapTasks } from './apply/task.ts';
@@ -99,7 +99,7 @@ export function rollbackTasks(
 ): readonly Phase[] {
   const deliver = async ({ name }: ManagedNode) => revisionOf(name);
   const nodes = [
-    definePhase('control-plane', [createControlPlaneTask({ ...FILES_ONLY_OPTIONS, deliver, rollback })]),
+    definePhase('control-plane', [createControlPlaneTask({ ...FILES_ONLY_ROLLOUT_OPTIONS, deliver, rollback })]),
     definePhase('workers', [createWorkerUpdateTask({ deliver, ...(skip && { skip }) })]),
   ];
   const phases = [

@@ -20,7 +20,7 @@ import { type DesiredState, resolveEndpoints, withNewerCertificates } from '../d
 import { withoutEarlyChecks } from '../desired/kubelet-certificates.ts';
 import { warnOfMissingServingCerts } from './finish/kubelet-certificates.ts';
 import type { PlanRequest } from './input.ts';
-import { keepOnlyDiffTasks } from './phases.ts';
+import { selectTasksForOutdatedDirectory } from './phases.ts';
 import { computePlanDigest, type PlanWithTasks, planTasks } from './plan.ts';
 import { type ApplyRequest, type ApplyResult, runTasks } from './run-tasks.ts';
 import type { PhaseListBuilder } from './task.ts';
@@ -92,7 +92,7 @@ export function planCluster(run: Run, request: PlanClusterRequest): Promise<Plan
     const desired: DesiredState = outdated
       ? { rendered, connections, endpoints: undefined }
       : await resolveDesiredState(run, request, opened, state);
-    const tasks = outdated ? keepOnlyDiffTasks(request.tasks(cluster)) : request.tasks(cluster);
+    const tasks = outdated ? selectTasksForOutdatedDirectory(request.tasks(cluster)) : request.tasks(cluster);
     const planned = await planTasks(run, { ...request, ...desired, generations, state }, tasks);
     if (request.kept)
       rejectOutdatedPlan(request.kept, planned.plan, computePlanDigest(opened.loaded, desired.rendered.fileSets));

@@ -16,7 +16,7 @@ import { OBJECTS_PHASE } from './objects/phase.ts';
 import { createGitCommitTasks } from './prepare/commit.ts';
 import { prePullImages } from './prepare/images.ts';
 import { PREPARE_PHASE } from './prepare/phase.ts';
-import { RECORD_PHASE } from './record/phase.ts';
+import { RECORD_IDENTITY_PHASE } from './record/phase.ts';
 import { REPAIR_PHASE } from './repair/phase.ts';
 import type { AnyTask, Phase } from './task.ts';
 import { definePhase, type PhaseListBuilder, replaceTasks } from './task.ts';
@@ -27,7 +27,7 @@ import { WORKERS_PHASE } from './workers/phase.ts';
 export const APPLY: PhaseListBuilder = ({ loadBalancer }) => [
   CHECK_PHASE,
   PREPARE_PHASE,
-  RECORD_PHASE,
+  RECORD_IDENTITY_PHASE,
   REPAIR_PHASE,
   CONTROL_PLANE_PHASE,
   // kube-proxy needs the load balancer of its machine before its configuration changes
@@ -69,7 +69,7 @@ const DIFF_TASKS: readonly AnyTask[] = [
 ];
 
 /** With an outdated cluster directory, `plan` shows only the differences of the nodes and of these tasks. */
-export const keepOnlyDiffTasks = (phases: readonly Phase[]): readonly Phase[] =>
+export const selectTasksForOutdatedDirectory = (phases: readonly Phase[]): readonly Phase[] =>
   phases.map(({ name, tasks }) =>
     definePhase(
       name,

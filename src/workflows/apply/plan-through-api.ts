@@ -25,7 +25,7 @@ import { planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { listed } from '../../util/text.ts';
 import { describeNodeRemovals, listRemovedNodes } from './finish/removed-nodes.ts';
-import { APPLY, buildApiOnlyPhases, keepOnlyDiffTasks } from './phases.ts';
+import { APPLY, buildApiOnlyPhases, selectTasksForOutdatedDirectory } from './phases.ts';
 import { planApiTasks } from './plan.ts';
 import { addApiReaders } from './readers.ts';
 
@@ -49,7 +49,7 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
       const leaves = outdated ? undefined : await rejectHarmfulChanges(nodesSeen, chosen, context);
       const former = knowsFormer ? removedNodeNames(space, cluster) : findRemovedControlPlaneNodes(cluster, context);
       const removed = await listRemovedNodes(api, former);
-      const tasks = outdated ? keepOnlyDiffTasks(APPLY(cluster)) : buildApiOnlyPhases(APPLY, cluster);
+      const tasks = outdated ? selectTasksForOutdatedDirectory(APPLY(cluster)) : buildApiOnlyPhases(APPLY, cluster);
       const { signal, warn } = run;
       const access = { access: 'read-only', api, onHidden } as const;
       const { plan } = await planApiTasks(

@@ -54,8 +54,9 @@ export async function handleApplyFailure(input: TaskInput, context: TaskContext,
     if (failures.length) lines.push(await describeRegressions(test, failures));
     delete change.isLastStepUndone;
   }
-  // the run that finishes the change needs the record for these steps
-  if (!failures.length && test.postponed.length) return;
+  // the run that finishes a half-applied change needs the record for the postponed steps
+  const isHalfApplied = hasChanged || test.baseline.failures.some(({ key }) => test.baseline.passed.includes(key));
+  if (!failures.length && test.postponed.length && isHalfApplied) return;
   if (!failures.length) return endTestSession(test, test.baseline.failures);
   const result = await rollBackAndRetest(input, context, test);
   const older = test.baseline.failures.filter(({ key }) => !failures.some((each) => each.key === key));

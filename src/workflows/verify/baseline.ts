@@ -23,7 +23,7 @@ import {
   FAILURE_GRACE_SECONDS,
   type VerdictOptions,
 } from './await-verdict.ts';
-import { FAILED_READS_KEY, reportUntested, type TestSession } from './change-test.ts';
+import { FAILED_READS_CHECK_KEY, reportUntested, type TestSession } from './change-test.ts';
 import {
   filterRecordByNode,
   findFailuresSinceUnfinishedRun,
@@ -137,7 +137,7 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
   const seconds = Math.min(FAILURE_GRACE_SECONDS, request.readySeconds);
   const candidates = [...request.candidates, ...earlier.nodes.map((node) => [node])];
   const { nodes, checks } = await runBaselineChecks(run, tester, { ...request, candidates, earlier, seconds });
-  const broken = [...listBaselineFailureKeys(request.problems), ...(hasUnknown ? [FAILED_READS_KEY] : [])];
+  const broken = [...listBaselineFailureKeys(request.problems), ...(hasUnknown ? [FAILED_READS_CHECK_KEY] : [])];
   const now = { change, nodes, broken, firstSights: Object.fromEntries(firstSights) };
   const components = findFailuresSinceUnfinishedRun(earlier, request.problems);
   const baseline = mergeBaselineWithEarlierRun(earlier, { ...now, unconfirmed, untouched, hasUnknown }, [
@@ -172,12 +172,13 @@ export async function beginTestSession(run: Run, request: BaselineRequest): Prom
 /** Replaces the record with the failures that remain, or removes it. Never throws. */
 export async function endTestSession(
   test: TestSession,
-  remaining: readonly (CheckOutcome | RecordedFailure)[],
+  remaining: readonly (CheckWithVerdict | RecordedFailure)[],
 ): Promise<void> {
   const { run, connections, baseline, undeleted } = test;
-  const toFailure = (each: CheckOutcome | RecordedFailure): RecordedFailure => {
+  const toFailure = (each: CheckWithVerdict | RecordedFailure): RecordedFailure => {
     if ('change' in each) return each;
-    const { change } = baseline.failures.find(({ key }) => key === each.key) ?? baseline;
+    const recorded = baseline.failures.find(({ key }) => key === each.key);
+    const { change } = recorded && each.verdict !== 'roll-back' ? recorded : baseline;
     return { key: each.key, text: describeCheck(each), change };
   };
   const failures = [...new Map(remaining.map((each) => [each.key, toFailure(each)])).values()];
@@ -207,7 +208,7 @@ export async function rejectStillFailingChange(test: TestSession, hint: string, 
   if (!own.length) return;
   await endTestSession(test, test.baseline.failures);
   const lines = [
-    'this change still fails its test, so no further node gets it:',
+    'this change has not passed its test, so no further node gets it:',
     ...new Set(own.map(({ text }) => text)),
   ];
   throw new BootstrapError('failed', lines.join('\n  '), { hint });

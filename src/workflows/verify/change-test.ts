@@ -92,7 +92,7 @@ function buildVerdictOptions(test: TestSession, moment: RolloutStage): VerdictOp
   return { run, limitFor, describe, readFailedPeers };
 }
 
-export const FAILED_READS_KEY = 'unknown';
+export const FAILED_READS_CHECK_KEY = 'unknown';
 
 /** Prints each step that cannot be tested, once. */
 export function reportUntested({ run, reported }: TestSession, checks: readonly CheckWithVerdict[]): void {
@@ -102,7 +102,7 @@ export function reportUntested({ run, reported }: TestSession, checks: readonly 
     const titles = [...new Set(same.flatMap(({ step }) => (step ? STEP_TITLES[step] : [])))];
     const nodes = [...new Set(same.flatMap(({ key }) => parseNodeFromStepKey(key) ?? []))];
     if (titles.length) run.note(`not tested${nodes.length ? ` on ${listed(nodes)}` : ''}: ${listed(titles)}: ${text}`);
-    if (same.some(({ key }) => key === FAILED_READS_KEY)) run.note(`not tested: ${text}`);
+    if (same.some(({ key }) => key === FAILED_READS_CHECK_KEY)) run.note(`not tested: ${text}`);
   }
 }
 
@@ -141,7 +141,7 @@ function awaitComponentChecks(
   return awaitVerdicts(judge, async () => {
     const state = newClusterState(test.connections);
     const checks = await read(state);
-    const failedRead = { key: FAILED_READS_KEY, node: undefined, isUnread: true };
+    const failedRead = { key: FAILED_READS_CHECK_KEY, node: undefined, isUnread: true };
     return [...checks, ...state.listUnknown().map((text) => ({ ...failedRead, ...delayedOutcome(text) }))];
   });
 }

@@ -114,6 +114,7 @@ describe('a change is blamed', () => {
     ['although another node was down', 'w1', [unreachable('w2')], [unreachable('w2'), silent('w1')], ['node-silent']],
     ['for pressure after new thresholds', 'w2', [], [pressure('w2')], ['node-pressure']],
     ['not for pressure after other settings', 'w1', [], [pressure('w1')], []],
+    ['not for pressure on a node that was silent', 'w2', [silent('w2')], [pressure('w2')], []],
     ['not for old pressure', 'w2', [pressure('w2')], [pressure('w2')], []],
     ['for other pressure', 'w2', [pressure('w2')], [pressure('w2', 'disk space')], ['node-pressure']],
     ['for a missing leader', 'cp1', [lostWorkers], [noLeader()], ['leader-missing']],

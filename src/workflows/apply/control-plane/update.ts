@@ -37,9 +37,9 @@ export function createControlPlaneTask(own: Partial<RolloutRequest>): NodeUpdate
 export const updateControlPlane = createControlPlaneTask({});
 
 /** For changes that take their files from the nodes: the etcd members and the network stay as they are. */
-export const FILES_ONLY_OPTIONS: Partial<RolloutRequest> = { keepsMembers: true, networking: undefined };
+export const FILES_ONLY_ROLLOUT_OPTIONS: Partial<RolloutRequest> = { keepsMembers: true, networking: undefined };
 
-export const updateControlPlaneFiles = createControlPlaneTask(FILES_ONLY_OPTIONS);
+export const updateControlPlaneFiles = createControlPlaneTask(FILES_ONLY_ROLLOUT_OPTIONS);
 
 export const isControlPlaneSelected = ({ loaded, chosen }: NodePlanningInput): boolean =>
   loaded.cluster.controlPlaneNodes.some(({ name }) => chosen.has(name));

@@ -39,7 +39,7 @@ export const getSystemdUnit = ({ problem: { evidence } }: Repair): string =>
 const getFailingComponent = ({ problem }: Repair): string => problem.component ?? '';
 
 /** A new kubelet creates the mirror pod before it starts etcd, and an API server without etcd blocks that for minutes. */
-const listPodsBlockingRestart = (repair: Repair): readonly string[] =>
+const listPodsBlockingKubeletRestart = (repair: Repair): readonly string[] =>
   getFailingComponent(repair) === 'etcd' ? ['kube-apiserver'] : [];
 
 export const REPAIR_DEFINITIONS: Readonly<Record<Exclude<RepairAction, 'plan'>, RepairDefinition>> = {
@@ -54,7 +54,7 @@ export const REPAIR_DEFINITIONS: Readonly<Record<Exclude<RepairAction, 'plan'>, 
     operations: () => ['restart-kubelet'],
     terminates: (repair) => [
       getFailingComponent(repair),
-      ...listPodsBlockingRestart(repair),
+      ...listPodsBlockingKubeletRestart(repair),
       ...(getFailingComponent(repair) === 'etcd' && repair.problem.severity === 'warning' ? ['kube-vip'] : []),
     ],
     remains: (repair, { frozen, staleMounts }) =>
@@ -64,7 +64,7 @@ export const REPAIR_DEFINITIONS: Readonly<Record<Exclude<RepairAction, 'plan'>, 
     stage: 'processes',
     subject: (repair) => (repair.state === 'stopped' ? getFailingComponent(repair) : 'kubelet'),
     operations: () => ['restart-kubelet'],
-    terminates: (repair) => (repair.state === 'stopped' ? listPodsBlockingRestart(repair) : []),
+    terminates: (repair) => (repair.state === 'stopped' ? listPodsBlockingKubeletRestart(repair) : []),
     remains: (repair, { running }) => repair.state !== 'stopped' || !running.has(getFailingComponent(repair)),
   },
   'renew-kubelet': { stage: 'processes', subject: () => 'kubelet', operations: () => ['renew-kubelet'] },

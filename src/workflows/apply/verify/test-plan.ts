@@ -53,7 +53,7 @@ function listRestarts({ node, plan }: NodeToUpdate): readonly string[] {
 type PlannedTest = NodeChange & { readonly kind: string };
 
 /** The nodes on which our own processes get new settings, in the order of the rollout. */
-export function planRevisionTests({ controlPlane, workers }: TaskInput): readonly PlannedTest[] {
+export function planTestsForReconfiguredNodes({ controlPlane, workers }: TaskInput): readonly PlannedTest[] {
   return [...(controlPlane?.nodes ?? []), ...workers].filter(hasSettingsChange).flatMap((each) => {
     const restarted = listRestarts(each);
     // the test cannot pass on an unhealthy node, so the next one gets it too

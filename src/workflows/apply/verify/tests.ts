@@ -33,7 +33,7 @@ import {
   computeSettingsDigest,
   listPostponedTestSteps,
   planPackageTests,
-  planRevisionTests,
+  planTestsForReconfiguredNodes,
   planWorkloadTests,
 } from './test-plan.ts';
 
@@ -90,7 +90,7 @@ export const testBeforeChange: Task = async (input) => {
   if (input.skipWorkChecks || !hasRunningApi(input)) return undefined;
   const workloads = await input.read.workloads();
   const upgrades = (await input.read.packages())?.changes.filter((each) => !isKubeletOrRuntimeMissing(each)) ?? [];
-  const revisions = planRevisionTests(input);
+  const revisions = planTestsForReconfiguredNodes(input);
   const candidates = listCanaryCandidates([
     ...(workloads.length ? planWorkloadTests(input) : []),
     ...revisions,

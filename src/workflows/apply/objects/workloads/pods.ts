@@ -42,7 +42,7 @@ export interface PodRolloutInput {
 }
 
 /** Seconds after which a DaemonSet that progresses is left to Kubernetes. */
-const DAEMON_SET_WATCH_SECONDS = scaled(90);
+const DAEMON_SET_ROLLOUT_WAIT_SECONDS = scaled(90);
 /** Each new pod gets at least this time to start. */
 const MIN_START_TIMEOUT_SECONDS = scaled(90);
 
@@ -194,7 +194,7 @@ export function awaitAllPods(job: PodRolloutInput) {
     previous = updated;
     // the last test needs the entire network
     const mayLeave = () =>
-      hasProgressed && !job.splitsNetwork && performance.now() - began > DAEMON_SET_WATCH_SECONDS * 1000;
+      hasProgressed && !job.splitsNetwork && performance.now() - began > DAEMON_SET_ROLLOUT_WAIT_SECONDS * 1000;
     return advanceDaemonSetRollout(job, rollout, mayLeave);
   });
 }
