@@ -182,10 +182,7 @@ describe.runIf(hasTools && hasBucketTools())(`the backups of commit ${COMMIT}`, 
     takeScheduledSnapshot(world.node('cp2'));
     await mark(world, 'lost');
     await damage(world.names.map(world.node));
-    // without a key that can read the bucket, it may have newer data
-    const { stderr } = attempt(BOOTSTRAP, 'recover', '--yes');
-    const [, advised = stderr] = /`bootstrap recover --from (cp2:\S+)`/.exec(stderr) ?? [];
-    run(BOOTSTRAP, 'recover', '--from', advised, '--yes');
+    run(BOOTSTRAP, 'recover', '--yes');
     expect(await marksOn(world)).toEqual(['a']);
 
     run(earlier, 'apply', '--yes');
