@@ -85,6 +85,8 @@ describe('a node', () => {
     ['its Node is ready from before the reboot', { registration: object('True', 'old') }, [NOT_READY]],
     ['its Node is not ready', { registration: object('False', 'new') }, [NOT_READY]],
     ['it has no Node', { registration: { object: known(undefined), bootId: 'new' } }, [NOT_READY]],
+    ['its Node has no status yet', { registration: { object: known({}), bootId: 'new' } }, [NOT_READY]],
+    ['its Node has no boot ID yet', { registration: { object: known({ status: {} }), bootId: 'new' } }, [NOT_READY]],
     ['its Node is unknown', { registration: { object: unread, bootId: 'new' } }, ['no response']],
   ])('is awaited if %s', (_, evidence, texts) => {
     const verdict = judgeNode({ failures: [], ...evidence });
