@@ -242,7 +242,7 @@ export function testCluster(test: TestSession, moment: RolloutStage): Promise<Fa
 }
 
 /**
- * A last test without a result is no success. Call this before the test record is replaced, so that the next run finishes the test.
+ * Fails the run if the last test got no response. Call this before the test record is replaced, so that the next run finishes the test.
  * @throws BootstrapError `failed`
  */
 export function failIfTestUnfinished(failures: Failures): void {
