@@ -187,7 +187,9 @@ function openLog(settings: MachineSettings, pod: StaticPod, container: string, a
   const path = `/var/log/pods/${pod.namespace}_${pod.name}_${pod.uid}/${container}/${attempt}.log`;
   mkdirSync(dirname(onNode(settings, path)), { recursive: true });
   // a container never continues the log of an earlier one: the kubelet would skip that number (calcRestartCountByLogDir)
-  const file = openSync(onNode(settings, path), 'w', 0o640);
+  rmSync(onNode(settings, path), { force: true });
+  // containerd appends, so it overwrites no line that a test adds
+  const file = openSync(onNode(settings, path), 'a', 0o640);
   const rest = { stdout: '', stderr: '' };
   const line = (stream: string, text: string) => {
     const time = new Date().toISOString().replace('Z', '000000Z');
