@@ -508,6 +508,16 @@ test('a quorum is not reported as lost while a member can read through it', () =
   );
 });
 
+test('members that are only slow are not reported as moved', () => {
+  const slow = { healthy: false, leader: false } as const;
+  const { view } = etcdOf([member('cp1', { leader: false }), member('cp2', slow), member('cp3', slow)]);
+  const observed = wellCluster({ etcd: { kind: 'seen', view: { ...view, slowNodes: ['cp2', 'cp3'] } } });
+  expect(problemsOf(observed)[0]).toMatchObject({
+    what: 'cp1 has a quorum, but 2 of 3 members are slow or hang',
+    hint: expect.stringContaining('BOOTSTRAP_TIMEOUT_FACTOR'),
+  });
+});
+
 test('members on unreachable machines are not reported as lost', () => {
   const contact = { kind: 'unreachable', timedOut: false, why: 'no route' } as const;
   const observed = wellCluster({

@@ -130,12 +130,14 @@ export const ETCD_CAUSES = {
     breaks: ['quorum', 'writes'],
     follows: ['etcd'],
   }),
-  'members-moved': cause<{ readonly serving: readonly string[]; readonly voters: number }>({
+  'members-moved': cause<{ readonly serving: readonly string[]; readonly voters: number; readonly isSlow: boolean }>({
     code: 'etcd-quorum',
-    what: ({ serving, voters }) =>
-      `${listed(serving)} ${serving.length === 1 ? 'has' : 'have'} a quorum, but ${voters - serving.length} of ${voters} members cannot be found at their addresses in the cluster file`,
-    repair: () =>
-      'if addresses of nodes were changed in the cluster file, restore the old ones; then replace one machine at a time',
+    what: ({ serving, voters, isSlow }) =>
+      `${listed(serving)} ${serving.length === 1 ? 'has' : 'have'} a quorum, but ${voters - serving.length} of ${voters} members ${isSlow ? 'are slow or hang' : 'cannot be found at their addresses in the cluster file'}`,
+    repair: ({ isSlow }) =>
+      isSlow
+        ? `${slowHint()}; never delete their data`
+        : 'if addresses of nodes were changed in the cluster file, restore the old ones; then replace one machine at a time',
     breaks: ['etcd'],
   }),
   'no-leader': cause({

@@ -64,9 +64,10 @@ function quorumFinding(etcd: EtcdStatus, observed: ClusterObservation): Finding 
   if (voters > 1 && healthyVoters + unknownVoters < needed) {
     // these members have a quorum: recovering the missing ones would create a second cluster
     const serving = members.filter(({ healthy, learner }) => healthy && !learner).map(({ name }) => name);
-    return serving.length
-      ? finding('error', 'members-moved', { serving, voters })
-      : finding('error', 'no-quorum', { healthy: healthyVoters, voters, needed });
+    if (!serving.length) return finding('error', 'no-quorum', { healthy: healthyVoters, voters, needed });
+    const slow = observed.etcd.kind === 'seen' ? observed.etcd.view.slowNodes : [];
+    const isSlow = members.every(({ name, healthy }) => healthy || slow.includes(name));
+    return finding('error', 'members-moved', { serving, voters, isSlow });
   }
   // with pods as the only source, the leader is unknown
   if (members.length && etcd.leader === undefined && healthyVoters >= needed)
