@@ -20,7 +20,7 @@ import { anyTimedOut, type Pending } from '../../util/failed-check.ts';
 import { count, secondsText } from '../../util/text.ts';
 import type { CheckResult } from '../../util/wait.ts';
 import { drainAndReport } from '../apply/finish/removed-nodes.ts';
-import { discardTestRecord } from '../verify/baseline.ts';
+import { buildUntestedChangeError, discardTestRecord } from '../verify/baseline.ts';
 import { type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
 import { beginUpdateTests, hasOpenUpdateTest, type UpdateTests } from './update-tests.ts';
 
@@ -74,7 +74,10 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
       return beginUpdateTests(run, maintenance, changing, { readySeconds: request.seconds, untouched });
     };
     if (!pending.length) {
-      if (await hasOpenUpdateTest(await readyApi(connections))) await (await beginTests([]))?.testAll();
+      if (!(await hasOpenUpdateTest(await readyApi(connections)))) return { pending, restarted };
+      const tests = await beginTests([]);
+      if (!tests && !request.skipWorkChecks) throw buildUntestedChangeError();
+      await tests?.testAll();
       return { pending, restarted };
     }
     const drained = pending.map(({ node }) => node);

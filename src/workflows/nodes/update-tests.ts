@@ -34,9 +34,12 @@ const HINT =
   'updates cannot be rolled back. Repair the machine and run the same command again, or add --skip-work-checks';
 
 /** Whether the last test of an earlier update has failed, or was interrupted. @throws ProbeError */
-export async function hasOpenUpdateTest(api: ApiClient): Promise<boolean> {
+export async function hasOpenUpdateTest(api: Pick<ApiClient, 'get'>): Promise<boolean> {
   const record = await readTestRecord(api);
-  return record !== undefined && [record, ...record.failures].some(({ change }) => change === UPDATES_CHANGE);
+  if (!record) return false;
+  if (record.change === UPDATES_CHANGE) return true;
+  // a component that fails after an interrupted update is recorded without a change
+  return record.failures.some(({ change }) => change === UPDATES_CHANGE || (!change && !record.change));
 }
 
 /** Finds out what works before these machines change. @returns undefined if the API does not work */

@@ -169,6 +169,12 @@ export async function beginTestSession(run: Run, request: BaselineRequest): Prom
   }
 }
 
+/** For a run that must repeat a test, and gets no session. */
+export const buildUntestedChangeError = (): BootstrapError =>
+  new BootstrapError('failed', 'an earlier change has not passed its smoke test, and the test cannot run now', {
+    hint: '`bootstrap status` may show the cause. Fix it and run the same command again, or add --skip-work-checks',
+  });
+
 /** Replaces the record with the failures that remain, or removes it. Never throws. */
 export async function endTestSession(
   test: TestSession,

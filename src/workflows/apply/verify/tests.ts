@@ -10,6 +10,7 @@ import { describeChecks } from '../../verify/await-verdict.ts';
 import {
   type BaselineRequest,
   beginTestSession,
+  buildUntestedChangeError,
   discardTestRecord,
   endTestSession,
   rejectStillFailingChange,
@@ -131,8 +132,7 @@ async function repeatPendingSmokeTest(input: TaskInput, context: TaskContext) {
     runBaselineTest(input, context, { candidates: [], postponed: [] }),
   );
   if (test || record.failures.length + record.passed.length === 0) return test;
-  const message = 'an earlier change has not passed its smoke test, and the test cannot run now';
-  throw new BootstrapError('failed', message, { hint: FAILED_TEST_HINT });
+  throw buildUntestedChangeError();
 }
 
 /** After the last change. @throws BootstrapError `failed`; the runner then rolls back */
