@@ -80,7 +80,7 @@ export async function writeInventory({ api, inventory: { objects, records }, ret
     ...(records.size > 0 && { records: JSON.stringify(Object.fromEntries(records)) }),
   };
   // otherwise, nothing would be recorded after a manual edit, or a restore with another tool
-  await applyOne(api, { ...INVENTORY, data: { apiVersion, kind, metadata, data } }, false, retry, 'all');
+  await applyOne(api, { ...INVENTORY, data: { apiVersion, kind, metadata, data } }, retry, { overrides: 'all' });
 }
 
 /** Replaces the record of an addon in the cluster; undefined removes it. */

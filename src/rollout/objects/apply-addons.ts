@@ -128,13 +128,8 @@ async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonOb
   );
   await addToAwaited(run, addon, expected);
   const changed = await mapConcurrent(due, async ({ target, before }): Promise<readonly ClusterObject[]> => {
-    const { object: after, kept } = await applyOne(
-      api,
-      target,
-      false,
-      retry,
-      before && isFromRelease(run, target, before) ? 'helm' : undefined,
-    );
+    const overrides = before && isFromRelease(run, target, before) ? 'helm' : undefined;
+    const { object: after, kept } = await applyOne(api, target, retry, { overrides });
     run.onKept(kept);
     if (before && !differingFields(before, after).length) return [];
     run.onObject(objectName(target), before ? 'changed' : 'created');

@@ -53,7 +53,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
   for (const group of groupByRank(wanted.objects, applyRank)) {
     await mapConcurrent(group, async (object) => {
       const before = await readObject(api, objectPath(object), objectName(object), retry);
-      const applied = await applyOne(api, object, false, retry);
+      const applied = await applyOne(api, object, retry);
       kept.push(...applied.kept);
       if (object.hasExactSubjects) rejectOtherSubjects(object, applied.object);
       const fields = before ? differingFields(before, applied.object) : [];

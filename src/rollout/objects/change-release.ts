@@ -78,7 +78,8 @@ export async function runUpgrade(
   const take = async (some: readonly ClusterObject[]) => {
     for (const each of some)
       run.onKept(
-        (await applyOne(api, { ...each, data: mergeValues(each.data, { metadata }) }, false, retry, 'helm')).kept,
+        (await applyOne(api, { ...each, data: mergeValues(each.data, { metadata }) }, retry, { overrides: 'helm' }))
+          .kept,
       );
   };
   // Helm would create it for its records, and then fail to create the one of the chart

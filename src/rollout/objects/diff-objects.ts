@@ -103,7 +103,8 @@ export async function diffObject(
       kept: [],
     };
   }
-  const { object: after, kept } = await applyOne(api, object, true, retry, overridesHelm?.(live) ? 'helm' : undefined);
+  const overrides = overridesHelm?.(live) ? 'helm' : undefined;
+  const { object: after, kept } = await applyOne(api, object, retry, { dryRun: true, overrides });
   return { changes: changeTo(after, differingFields(live, after)), kept };
 }
 

@@ -44,19 +44,23 @@ export const isOverwritten = (object: ClusterObject, { field, manager }: Conflic
 /** Each attempt leaves out all conflicting fields. More than three are needed only if the object changes at the same time. */
 const MAX_ATTEMPTS = 5;
 
+interface ApplyOneOptions {
+  readonly dryRun?: boolean;
+  /** The managers whose fields are also overwritten. */
+  readonly overrides?: 'helm' | 'all' | undefined;
+}
+
 /**
  * Server-side apply that leaves out fields which other managers own with another value. Only kubeadm's API endpoints and
  * images, and the subjects of bootstrap's own bindings, are overwritten.
- * @param overrides whose fields are also overwritten
  * @returns the current object, or the result of the dry run
  * @throws BootstrapError `failed` with the kube-apiserver's error
  */
 export async function applyOne(
   api: ObjectApi,
   object: ClusterObject,
-  dryRun: boolean,
   retry: RetryOptions,
-  overrides?: 'helm' | 'all',
+  { dryRun, overrides }: ApplyOneOptions = {},
 ): Promise<{ readonly object: JsonMap; readonly kept: readonly KeptField[] }> {
   const name = objectName(object);
   const isInherited = (conflict: Conflict) =>

@@ -33,7 +33,7 @@ async function restoreObjects(
   // the ConfigMap comes first, because new pods read it
   for (const object of objects) {
     const data = previous.find((each) => each['kind'] === object.kind);
-    if (data) await applyOne(api, { ...object, data }, false, retryFor(scaled(60), signal));
+    if (data) await applyOne(api, { ...object, data }, retryFor(scaled(60), signal));
   }
   // also the old pods, which may have reloaded the new Corefile
   if (needsRestart) await restartPods(api, own, signal);

@@ -160,7 +160,7 @@ async function testCanaryOrRollBack(
   if (failures.length) return rollBackAndFail(input, context, workload, failures);
   workload.isTested = true;
   for (const object of workload.objects.filter(({ kind }) => kind === 'DaemonSet'))
-    await applyOne(api, object, false, retryFor(scaled(60), signal));
+    await applyOne(api, object, retryFor(scaled(60), signal));
 }
 
 /** After the objects of this kind have changed. */
