@@ -7,7 +7,7 @@ import { flannelFindings } from '../../src/health/status/flannel.ts';
 import type { ClusterObservation } from '../../src/health/status/observe.ts';
 import { disabledWork, type Elected, electionOf } from '../../src/health/work/candidates.ts';
 import { awaitsDecision, isBehind, queuesIn } from '../../src/health/work/controllers.ts';
-import { isCurrent } from '../../src/health/work/leaders.ts';
+import { checkLeaders, isCurrent } from '../../src/health/work/leaders.ts';
 import { flagsIn } from '../../src/kubernetes/command-line.ts';
 import type { JsonMap } from '../../src/util/json.ts';
 import { problemsOf } from '../support/incident-fixtures.ts';
@@ -49,6 +49,28 @@ describe('the Lease of a leader', () => {
   ])('if %s, its age of %i s and duration of %i s count as current: %s', (_, age, leaseDurationSeconds, expected) =>
     expect(isCurrent({ spec: { renewTime: ago(age), leaseDurationSeconds } }, usual, NOW)).toBe(expected),
   );
+
+  test.each([
+    ['cp2', 'a consequence', 'unreachable'],
+    ['cp1', 'a separate problem', undefined],
+  ])('is not renewed by %s while cp2 is off: that is %s', async (holder, _, cause) => {
+    const standby = {
+      ...candidate('kube-scheduler', '--leader-elect-retry-period=1ms'),
+      node: { name: 'cp1', nodeName: 'cp1', agent: { containerLogs: async () => [] }, fileSet: { files: [] } },
+      client: { health: async () => ({ ok: true }) },
+    };
+    const lease = { spec: { holderIdentity: `${holder}_a`, renewTime: ago(30), leaseDurationSeconds: 15 } };
+    const machine = { facts: { hostname: 'cp1', clock: NOW }, clock: { received: Date.now() } };
+    const input = {
+      api: { get: async () => lease },
+      state: { readMachine: async () => ({ isKnown: true, value: machine }) },
+      signal: new AbortController().signal,
+    };
+    const off = finding('error', 'unreachable', { why: '', hint: undefined, timedOut: false }, { node: 'cp2' });
+    const found = await checkLeaders(input as never, async () => undefined, [standby as never]);
+    const [, missing] = diagnose([off, ...found]);
+    expect([missing?.cause, missing?.causedBy?.cause]).toEqual(['leader-missing', cause]);
+  });
 });
 
 test.each<[Elected, string, JsonMap | undefined, string[]]>([

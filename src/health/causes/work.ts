@@ -89,6 +89,8 @@ export const WORK_CAUSES = {
     readonly name: string;
     /** Undefined if the Lease does not exist. */
     readonly holder: string | undefined;
+    /** The machine of its holder cannot be read, so an election may be in progress. */
+    readonly isHolderUnreachable?: boolean;
     /** It is valid for much longer than the processes ask for, so no other one takes it. */
     readonly heldForMs: number | undefined;
     /** It expires within two minutes. */
@@ -109,10 +111,11 @@ export const WORK_CAUSES = {
         ? `${logOf(place, standby ?? 'a control-plane node')} shows why it does not acquire the Lease`
         : `\`${place.kubectl} --namespace ${namespace} delete lease ${name}\` lets a standby take over`,
     breaks: stopsWork,
-    follows: ({ standby, heldForMs }, place) => {
+    follows: ({ standby, heldForMs, isHolderUnreachable, error }, place) => {
       if (heldForMs !== undefined) return [];
       const process = place.component === 'kube-scheduler' ? 'kube-scheduler' : 'kube-controller-manager';
-      return [workOf(place), 'quorum', 'writes', ...(standby === undefined ? ([process] as const) : [])];
+      const isProcessDown = standby === undefined || (isHolderUnreachable && !error);
+      return [workOf(place), 'quorum', 'writes', ...(isProcessDown ? ([process] as const) : [])];
     },
     isTransient: ({ isExpiring }) => isExpiring,
     mayBeCausedBySettings: true,

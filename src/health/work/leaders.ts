@@ -67,7 +67,7 @@ export async function checkLeaders(
       lease,
     );
     if (clock !== undefined && isCurrent(lease, election, clock)) return unable;
-    return [...unable, ...(await withoutLeader(input, own, election, lease))];
+    return [...unable, ...(await withoutLeader(input, own, election, { lease, clock }))];
   });
   return (await Promise.all(found)).flat();
 }
@@ -83,7 +83,7 @@ async function withoutLeader(
   input: LeaderInput,
   candidates: readonly Candidate[],
   election: Election,
-  lease: Lease | undefined,
+  { lease, clock }: { readonly lease: Lease | undefined; readonly clock: number | undefined },
 ): Promise<readonly Finding[]> {
   const look = async () => {
     const now = await readLease(input.api, election.name, {
@@ -99,12 +99,13 @@ async function withoutLeader(
   const standby = candidates.find((_, i) => health[i]?.ok);
   const { holderIdentity = '', leaseDurationSeconds = 0 } = lease?.spec ?? {};
   // standbys count from the time at which they saw the last change, whatever time the Lease has
-  const leftMs = leaseDurationSeconds * 1000 - Math.max(0, ageOf(lease, Date.now()) || 0);
+  const leftMs = leaseDurationSeconds * 1000 - Math.max(0, ageOf(lease, clock ?? Date.now()) || 0);
   const isHeld = holderIdentity !== '' && leftMs > 0;
   const evidence = {
     namespace: election.namespace,
     name: election.name,
     holder: lease && oneLine(holderIdentity, 100),
+    isHolderUnreachable: holderIdentity !== '' && clock === undefined,
     heldForMs: isHeld && leaseDurationSeconds * 1000 > election.durationMs ? leftMs : undefined,
     isExpiring: isHeld && leftMs < SOON_MS,
     standby: standby?.node.name,
