@@ -13,7 +13,7 @@ export function describeUserKubeconfigs({ space, store, loaded: { cluster } }: R
     need: "users' kubeconfigs and copies of admin.conf need both CAs: otherwise they stop working in the phase issue",
     trust: `From the phase trust on, ${file} has both. Users add them with \`kubectl config set-cluster ${shellQuoted(cluster.name)} --embed-certs --certificate-authority ${bundle}\``,
     certificates:
-      'Client certificates of the old CA stop working in the phase distrust. From the phase issue on, `bootstrap kubeconfig NAME` creates new ones',
+      'Client certificates of the old CA stop working in the phase distrust. From the phase issue on, `bootstrap kubeconfig NAME` creates new ones; for admins, run `bootstrap kubeconfig NAME --admin`',
   };
 }
 

@@ -214,7 +214,7 @@ function replaceOtherCertificates({ run, journal }: PhaseContext): readonly Deli
   const steps = [
     step(
       'manual',
-      'Replace copies of admin.conf, and the kubeconfigs of users with client certificates (`bootstrap kubeconfig NAME`). Let nodes that the cluster file does not list join again',
+      'Replace copies of admin.conf, and the kubeconfigs of users with client certificates (`bootstrap kubeconfig NAME`; for admins, `bootstrap kubeconfig NAME --admin`). Let nodes that the cluster file does not list join again',
     ),
   ];
   if (pollingNodes(run.loaded.cluster, journal.subjects).length)
