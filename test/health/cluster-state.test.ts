@@ -1,12 +1,16 @@
 import { expect, test } from 'vitest';
 import { type ApiClient, buildApi } from '../../src/clients/api-client.ts';
 import { retryFor, retryingApi } from '../../src/clients/api-retry.ts';
+import { ProbeError } from '../../src/clients/probe-error.ts';
 import type { ManagedNode } from '../../src/health/managed-node.ts';
 import type { NodeClient } from '../../src/health/node-client.ts';
 import { createClusterState, readLeaseHolderClock } from '../../src/health/state/cluster-state.ts';
 import { findNode, listNodes, readLease } from '../../src/health/state/node-objects.ts';
+import { authorizerOf } from '../../src/health/work/rights.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import { requireFact } from '../../src/util/fact.ts';
+
+const NO_RESPONSE = 0;
 
 /** A state of one node, whose API server responds with these status codes first. */
 async function observe(...statuses: number[]) {
@@ -14,7 +18,9 @@ async function observe(...statuses: number[]) {
   const body = { items: [{ metadata: { name: 'cp1' } }] };
   const server = buildApi('the apiserver of cp1', async (method, path) => {
     requests.push(`${method} ${path}`);
-    return { status: statuses.shift() ?? 200, text: '', body } as never;
+    const status = statuses.shift() ?? 200;
+    if (status === NO_RESPONSE) throw new ProbeError('the apiserver of cp1', 'timeout', 'no response');
+    return { status, text: '', body } as never;
   }) as ApiClient;
   const client = { node: 'cp1', api: async () => server } as NodeClient;
   const sources = { nodeClients: new Map([['cp1', client]]), apiThroughWorker: client.api };
@@ -58,6 +64,33 @@ test('a failed read is unknown until a retry has succeeded', async () => {
   expect(state.listUnknown()).toEqual([]);
 });
 
+test('a poll that fails is unknown, although the first read has succeeded', async () => {
+  const { state, api } = await observe(200, 500);
+  await readLease(api, 'cp1');
+  await expect(readLease(api, 'cp1', { readAgain: true })).rejects.toThrow('500');
+  expect(state.listUnknown()).toEqual([expect.stringContaining('/leases/cp1')]);
+});
+
+test('a right is unknown if its review gets no response, but not if a policy denies the review', async () => {
+  const { state, api } = await observe(403, NO_RESPONSE);
+  const review = (verb: string) =>
+    authorizerOf(api, new AbortController().signal)({ user: 'a', verb, resource: '/pods' });
+  await review('get');
+  expect(state.listUnknown()).toEqual([]);
+  await review('list');
+  await review('create');
+  expect(state.listUnknown()).toEqual([expect.stringContaining('subjectaccessreviews')]);
+});
+
+test('without a ready API server, the checks that need one are unknown', async () => {
+  const sources = { nodeClients: new Map([['cp1', {}]]) };
+  const state = createClusterState(sources as never, () =>
+    Promise.reject(new BootstrapError('unreachable', 'not ready')),
+  );
+  await state.readyApi(0);
+  expect([state.listUnknown({ needsApi: true }), state.listUnknown()]).toEqual([['not ready'], []]);
+});
+
 test('a Lease is compared with the clock of the machine that has written it', async () => {
   const machine = (name: string, hostname: string, clock: number | undefined) => {
     const facts = async () => {
@@ -79,4 +112,7 @@ test('a Lease is compared with the clock of the machine that has written it', as
     return clock && Math.round(clock / 1e9);
   });
   expect(await Promise.all(clocks)).toEqual([2, 1, undefined, undefined]);
+  const released = { spec: { holderIdentity: '' } };
+  expect(await readLeaseHolderClock(state, nodes.slice(0, 1), released)).toBeGreaterThanOrEqual(1e9);
+  expect(await readLeaseHolderClock(state, nodes, released)).toBeUndefined();
 });

@@ -19,8 +19,11 @@ export interface ClusterState {
   /** The first API server that is ready. @param seconds how long to wait for one; see `readyApi` */
   readyApi(seconds?: number): Promise<Fact<ApiClient>>;
   readMachine(node: ManagedNode): Promise<Fact<MachineFacts>>;
-  /** What depends on API objects that could not be read, with the reason; empty if all reads have succeeded. */
-  listUnknown(): readonly string[];
+  /**
+   * What depends on API objects that could not be read, with the reason; empty if all reads have succeeded.
+   * @param options.needsApi also lists that no API server was ready. `status` reports that as a problem instead
+   */
+  listUnknown(options?: { readonly needsApi: boolean }): readonly string[];
   /** Afterwards, everything is read again, so that a task that runs hours after its plan sees nothing old. */
   end(): void;
 }
@@ -52,7 +55,8 @@ export async function readLeaseHolderClock(
   lease: Lease | undefined,
 ): Promise<number | undefined> {
   const holder = lease?.spec?.holderIdentity?.replace(/_.*/, '').toLowerCase();
-  const named = nodes.filter(({ nodeName }) => nodeName === holder);
+  // a leader that exits removes its name
+  const named = !holder && nodes.length === 1 ? nodes : nodes.filter(({ nodeName }) => nodeName === holder);
   const machines = await Promise.all((named.length ? named : nodes).map((node) => state.readMachine(node)));
   const machine = machines
     .flatMap((each) => (each.isKnown ? [each.value] : []))
@@ -93,11 +97,17 @@ export function createClusterState(
     nodeClients: new Map([...sources.nodeClients].map(([name, client]) => [name, shareClient(client)])),
     apiThroughWorker: async () => shareApi(await sources.apiThroughWorker()),
   };
+  let apiErrors: readonly string[] = [];
   return {
     nodeClients: shared.nodeClients,
-    readyApi: (seconds) => toFact(findReadyApi(shared, seconds)),
+    readyApi: async (seconds) => {
+      const api = await toFact(findReadyApi(shared, seconds));
+      // a cluster of only workers has no API
+      apiErrors = api.isKnown || !sources.nodeClients.size ? [] : [oneLine(api.error.message)];
+      return api;
+    },
     readMachine: (node) => toFact(memory.read([node.name, factsRequest(node)], () => readMachineFacts(node))),
-    listUnknown: () => describeFailedReads(failures),
+    listUnknown: (options) => [...(options?.needsApi ? apiErrors : []), ...describeFailedReads(failures)],
     end: memory.end,
   };
 }
@@ -158,12 +168,20 @@ function cacheApiReads(api: ApiClient, memory: ReadCache, failures: Map<string, 
       throw error;
     }
   };
+  // an error status comes from a user's webhook or policy, which must not block a change
+  const reviewAccess: ApiClient['request'] = (method, path, options) =>
+    api.request(method, path, options).catch((error: unknown) => {
+      if (error instanceof ProbeError) failures.set(path, error.message);
+      throw error;
+    });
   const request: ApiClient['request'] = (method, path, options = {}) => {
+    if (path.endsWith('/subjectaccessreviews')) return reviewAccess(method, path, options);
     const { query = {}, metadataOnly = false, lines, fresh, readAgain } = options;
     // taking the lock of the API objects is a write too, and its previous holder may have changed objects
     if (method !== 'GET' && !query['dryRun']) memory.forget(api.what);
-    if (method !== 'GET' || lines || fresh || readAgain) return api.request(method, path, options);
+    if (method !== 'GET' || lines || fresh) return api.request(method, path, options);
     const send = path.startsWith('/api') && !KUBELET_PROXY_PATTERN.test(path) ? readAndRecord : api.request;
+    if (readAgain) return send(method, path, options);
     return memory.read([api.what, path, query, metadataOnly], () => send(method, path, options), isCacheableResponse);
   };
   return { ...api, ...buildApi(api.what, request) };

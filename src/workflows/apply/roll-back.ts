@@ -13,7 +13,13 @@ import { listed } from '../../util/text.ts';
 import { earlierNode, keepNewKeys, rollbackTasks } from '../earlier-revisions.ts';
 import { type CheckWithVerdict, describeChecks } from '../verify/await-verdict.ts';
 import { endTestSession } from '../verify/baseline.ts';
-import { explainFailures, retestAfterRollback, type TestSession, testCluster } from '../verify/change-test.ts';
+import {
+  explainFailures,
+  FAILED_READS_CHECK_KEY,
+  retestAfterRollback,
+  type TestSession,
+  testCluster,
+} from '../verify/change-test.ts';
 import type { TaskContext } from './context.ts';
 import type { NodeToUpdate, TaskInput } from './input.ts';
 import { applyAndReportObjects, openApiWithObjectLock } from './objects/api-objects.ts';
@@ -73,8 +79,11 @@ interface RetestResult {
 
 const describeRetest = (lines: readonly string[], remaining: readonly CheckWithVerdict[]): RetestResult => {
   if (!remaining.length) return { lines: [...lines, 'this works again'], remaining };
-  const text = `the rollback has not helped, so the cause may lie elsewhere: ${describeChecks(remaining)[0]}`;
-  return { lines: [...lines, text], remaining, hint: FAILED_TEST_HINT };
+  const result =
+    remaining[0]?.key === FAILED_READS_CHECK_KEY
+      ? 'the test after the rollback could not be finished'
+      : 'the rollback has not helped, so the cause may lie elsewhere';
+  return { lines: [...lines, `${result}: ${describeChecks(remaining)[0]}`], remaining, hint: FAILED_TEST_HINT };
 };
 
 /** The node or workload whose test has failed was rolled back first. The others keep the change if only that one was broken. */

@@ -68,16 +68,16 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     const pending = found.filter(({ packages, reboots, isCordoned }) => packages.length || reboots || isCordoned);
     const restarted: string[] = [];
     if (request.dryRun) return { pending, restarted };
+    const isTestOpen = await hasOpenUpdateTest(await readyApi(connections));
     const beginTests = async (changing: readonly ManagedNode[]) => {
       if (request.skipWorkChecks) return void (await discardTestRecord(run, await readyApi(connections)));
       const untouched = pending.filter(({ isCordoned }) => !isCordoned).map(({ node }) => node);
-      return beginUpdateTests(run, maintenance, changing, { readySeconds: request.seconds, untouched });
+      const tests = await beginUpdateTests(run, maintenance, changing, { readySeconds: request.seconds, untouched });
+      if (!tests && isTestOpen) throw buildUntestedChangeError();
+      return tests;
     };
     if (!pending.length) {
-      if (!(await hasOpenUpdateTest(await readyApi(connections)))) return { pending, restarted };
-      const tests = await beginTests([]);
-      if (!tests && !request.skipWorkChecks) throw buildUntestedChangeError();
-      await tests?.testAll();
+      if (isTestOpen) await (await beginTests([]))?.testAll();
       return { pending, restarted };
     }
     const drained = pending.map(({ node }) => node);

@@ -59,7 +59,7 @@ export async function beginUpdateTests(
       unconfirmed: [],
       untouched,
       problems,
-      hasUnknown: state.listUnknown().length > 0,
+      hasUnknown: state.listUnknown({ needsApi: true }).length > 0,
       readySeconds,
       change: UPDATES_CHANGE,
       postponed: [],

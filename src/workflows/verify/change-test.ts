@@ -142,7 +142,8 @@ function awaitComponentChecks(
     const state = newClusterState(test.connections);
     const checks = await read(state);
     const failedRead = { key: FAILED_READS_CHECK_KEY, node: undefined, isUnread: true };
-    return [...checks, ...state.listUnknown().map((text) => ({ ...failedRead, ...delayedOutcome(text) }))];
+    const unknown = state.listUnknown({ needsApi: true });
+    return [...checks, ...unknown.map((text) => ({ ...failedRead, ...delayedOutcome(text) }))];
   });
 }
 
@@ -254,15 +255,19 @@ export function failIfTestUnfinished(failures: Failures): void {
 }
 
 /** After a rollback: waits until the checks that have failed pass. */
-export function retestAfterRollback(test: TestSession, failures: Failures): Promise<Failures> {
+export async function retestAfterRollback(test: TestSession, failures: Failures): Promise<Failures> {
   const keys = failures.map(({ key }) => key);
+  const ofComponents = failures.filter(({ step }) => !step);
+  // a failed read would look as if their problems were gone
+  if (ofComponents.length && !test.baseline.broken.includes(FAILED_READS_CHECK_KEY)) keys.push(FAILED_READS_CHECK_KEY);
   const describe: VerdictOptions['describe'] = ({ key }) => ({
     mustPass: keys.includes(key),
     isPostponed: !keys.includes(key),
     ...{ workedBefore: false, isOnChangedNode: false },
   });
   const nodes = new Set(keys.flatMap((key) => parseNodeFromStepKey(key) ?? []));
-  return runAllTests(test, { ...buildVerdictOptions(test, 'end'), describe }, [...nodes], keys);
+  const remaining = await runAllTests(test, { ...buildVerdictOptions(test, 'end'), describe }, [...nodes], keys);
+  return remaining.some(({ key }) => key === FAILED_READS_CHECK_KEY) ? [...remaining, ...ofComponents] : remaining;
 }
 
 /** The failures as lines, followed by what `status` and the logs of the components show about them. Never throws. */

@@ -93,10 +93,11 @@ export const convertProblemToCheck = (problem: Problem): CheckOutcome => ({
  */
 export function findNewFailures(problems: readonly Problem[], broken: ReadonlySet<string>, changed: ChangeScope) {
   const candidates = problems.filter((problem) => {
-    const { key, node, cause } = problem;
+    const { key, node, cause, isCertain } = problem;
     if (broken.has(key)) return false;
-    // a node that was down may have had any problem unnoticed, except for one that its manifests show
-    if (cause !== 'work-disabled' && broken.has(buildNodeDownKey(problem))) return false;
+    // a node that was down may have had any problem unnoticed, except for one that its settings prove
+    const isProven = isCertain && cause !== 'node-pressure';
+    if (!isProven && broken.has(buildNodeDownKey(problem))) return false;
     return isInChangeScope(cause === 'node-pressure' ? { ...changed, nodes: changed.thresholds } : changed, node);
   });
   return diagnose(candidates).filter((each) => !each.causedBy && each.mayBeCausedBySettings && isSevereProblem(each));

@@ -4,9 +4,12 @@ import { begin, run, sharedWorld } from '../../world/commands.ts';
 import { runEtcdctl } from '../../world/etcdctl.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 150 s
+// @module-tag slow: 200 s
 
 const APPLY = ['apply', '--yes', '--timeout', '15s'];
+
+/** A value that cannot be decoded fails every list of events. */
+const DAMAGED_EVENT = '/registry/events/default/damaged';
 
 describe.runIf(HAS_TOOLS)('if a change fails its test', { timeout: TIMEOUT_MS }, () => {
   const given = sharedWorld(1);
@@ -48,16 +51,14 @@ describe.runIf(HAS_TOOLS)('if a change fails its test', { timeout: TIMEOUT_MS },
   });
 
   test('a run whose last test cannot read the API fails, until a later run finishes the test', async () => {
-    // a value that cannot be decoded fails every list of events
-    const key = '/registry/events/default/damaged';
     const applying = await beginChange(125);
-    runEtcdctl(given(), 'put', key, 'x');
+    runEtcdctl(given(), 'put', DAMAGED_EVENT, 'x');
     const { status, stderr } = await applying.ended;
     expect(status, stderr).toBe(1);
     expect(stderr).toContain('its test could not be finished');
     expect(hasSetting(125)).toBe(true);
     command(1, 'apply', '--yes', '--timeout', '1s');
-    runEtcdctl(given(), 'del', key);
+    runEtcdctl(given(), 'del', DAMAGED_EVENT);
     command(0, ...APPLY);
   });
 
@@ -99,5 +100,18 @@ describe.runIf(HAS_TOOLS)('if a change fails its test', { timeout: TIMEOUT_MS },
     disableController({ v: 2 });
     expect(command(1, 'apply', '--yes').stderr).toContain('disables the endpointslice controller: rolling back');
     expect(isControllerDisabled()).toBe(false);
+  });
+
+  test('a rollback is not reported to have helped while the API cannot be read', async () => {
+    disableController({ v: 3 });
+    const applying = begin(given().dir, ['apply', '--yes', '--timeout', '30s']);
+    await eventually('the change is installed', isControllerDisabled);
+    runEtcdctl(given(), 'put', DAMAGED_EVENT, 'x');
+    expect((await applying.ended).stderr).toContain('the test after the rollback could not be finished');
+    expect(isControllerDisabled()).toBe(false);
+    runEtcdctl(given(), 'del', DAMAGED_EVENT);
+    given().clusterFile({ kubelet: { config: { maxPods: 125 } } });
+    expect(command(0, 'apply', '--yes').stderr).toContain('smoke test');
+    command(0, 'status');
   });
 });

@@ -63,6 +63,7 @@ const noLeader = (isExpiring = false) => {
     { component: 'kube-scheduler' },
   );
 };
+const deniedLease = finding('error', 'cannot-lead', { why: 'denied' }, { node: 'cp1', component: 'kube-scheduler' });
 const fullDisk = finding('error', 'disk-full', { path: '/', users: ['etcd'], freeBytes: 0 }, { node: 'cp1' });
 const noBinding = finding('warning', 'binding-missing', { name: 'a', subject: '', exists: false });
 const noSandbox = finding('error', 'no-sandbox', { why: 'too many requests', isStarting: false }, { node: 'w1' });
@@ -111,6 +112,7 @@ describe('a change is blamed', () => {
       [noController],
       ['work-disabled'],
     ],
+    ['for a denied Lease, although its node was silent', 'cp1', [silent('cp1')], [deniedLease], ['cannot-lead']],
     ['although another node was down', 'w1', [unreachable('w2')], [unreachable('w2'), silent('w1')], ['node-silent']],
     ['for pressure after new thresholds', 'w2', [], [pressure('w2')], ['node-pressure']],
     ['not for pressure after other settings', 'w1', [], [pressure('w1')], []],

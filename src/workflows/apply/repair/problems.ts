@@ -52,7 +52,8 @@ async function readHealthReportFromState(
 /** Reads everything again, instead of using the state of the plan. */
 async function readFreshHealthReport(input: TaskInput, depth: HealthInput['depth']): Promise<HealthReport> {
   const state = newClusterState(input.connections);
-  return readHealthReportFromState(input, { state, api: valueIfKnown(await state.readyApi(0)), depth });
+  const report = await readHealthReportFromState(input, { state, api: valueIfKnown(await state.readyApi(0)), depth });
+  return { ...report, unknown: state.listUnknown({ needsApi: true }) };
 }
 
 /** The causes that `apply` must repair or report, each followed by its consequences. */
