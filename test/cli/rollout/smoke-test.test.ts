@@ -111,7 +111,8 @@ describe.runIf(HAS_TOOLS)('if a change fails its test', { timeout: TIMEOUT_MS },
     expect(isControllerDisabled()).toBe(false);
     runEtcdctl(given(), 'del', DAMAGED_EVENT);
     given().clusterFile({ kubelet: { config: { maxPods: 125 } } });
-    expect(command(0, 'apply', '--yes').stderr).toContain('smoke test');
+    expect(command(2, 'status').stdout).toContain('the last test after a change has failed');
+    command(0, 'apply', '--yes');
     command(0, 'status');
   });
 });
