@@ -1,6 +1,6 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeEach, describe, expect, test } from 'vitest';
 import { readmeCluster } from '../support/bare-hosts.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { edit, must, NAMES, waitUntilHealthy } from '../support/cluster.ts';
@@ -131,9 +131,14 @@ const INCIDENTS: readonly Incident[] = [
   {
     title: 'the file systems of two members are full',
     cause: async () => {
-      await onEach(WITH_DISK, '! cat /dev/zero >/var/lib/etcd/filler');
+      await onEach(WITH_DISK, 'pidof etcd >/run/etcd.pid && ! cat /dev/zero >/var/lib/etcd/filler');
       expect((await bootstrap('status')).stdout).toMatch(/file system of etcd .* is full/);
-      await writeMebibytes(20);
+      // each member exits only when it has used up its own free pages
+      await until('both members have exited', async () => {
+        await writeMebibytes(4);
+        const running = await onEach(WITH_DISK, '[ ! -d /proc/$(cat /run/etcd.pid) ] || echo running');
+        return running.join().includes('running') ? undefined : true;
+      });
     },
     found: 'disk-full cp2',
     effects: ['no-quorum'],
@@ -296,9 +301,11 @@ const WRONG_OWNER: Incident = {
 };
 
 describe("the README's cluster", { timeout: 10 * 60_000 }, () => {
-  beforeAll(async () => {
-    const file = join(CLUSTER, 'cluster.yaml');
-    if (KEEP && existsSync(file) && readFileSync(file, 'utf8').includes(String(QUOTA))) return;
+  const file = join(CLUSTER, 'cluster.yaml');
+  let isHealthy = KEEP && existsSync(file) && readFileSync(file, 'utf8').includes(String(QUOTA));
+  // an incident that was not repaired would fail all later ones
+  beforeEach(async () => {
+    if (isHealthy) return;
     const changes = { 'spec.etcd.local.extraArgs': { 'quota-backend-bytes': QUOTA } };
     await readmeCluster(changes, () =>
       onEach(WITH_DISK, 'mkdir -p /var/lib/etcd && mount -t tmpfs -o size=1500m,mode=700 etcd /var/lib/etcd'),
@@ -312,6 +319,10 @@ describe("the README's cluster", { timeout: 10 * 60_000 }, () => {
 
   test.each([...INCIDENTS, ...REPORTED, WRONG_OWNER].map((each) => [each.title, each] as const))(
     'is repaired by the first advice of `status` if %s',
-    (_, incident) => playIncident(incident),
+    async (_, incident) => {
+      isHealthy = false;
+      await playIncident(incident);
+      isHealthy = true;
+    },
   );
 });
