@@ -50,7 +50,11 @@ src/workflows/etcd/choose-data.ts:
     - "one.time !== undefined => true"
     - "one.time !== undefined && time !== undefined => one.time !== undefined || time !== undefined"
     - "time !== undefined => true"
+  only unreadable data has the field `isDenied`:
+    - "data.kind === 'unreadable' => true"
 src/workflows/etcd/data-state.ts:
+  it removes only the advice of a message:
+    - "{ hint: 'check that their machines run, and have the addresses in the => {}"
   a leader is only known together with healthy voters:
     - "observed.leader !== undefined => false"
   no node is named undefined:

@@ -193,9 +193,11 @@ describe('`apply`', () => {
   ])('counts an API server that was slow in the plan, or not, if %s', (_, node, pod, isRepaired, left) => {
     const planned = problemsIn([slow('kube-apiserver')]);
     const repaired = isRepaired ? planned.map(({ key }) => key) : [];
-    expect(
-      listStillSlowComponents(planned, repaired, [{ node, pods: [{ pod, kind: 'restart', why: [] }] }]),
-    ).toHaveLength(left);
+    const changed = [
+      { node: 'cp2', pods: [POD] },
+      { node, pods: [POD, { ...POD, pod }] },
+    ];
+    expect(listStillSlowComponents(planned, repaired, changed)).toHaveLength(left);
   });
 });
 
