@@ -133,6 +133,7 @@ describe('commands', () => {
     [/prepare\/commit|changes\/network/, ['apply']],
     [/change-cluster-file|change-file/, FILE_CHANGES],
     [/rollout\/drain/, [...APPLYING, ...MAINTENANCE]],
+    [/verify\/baseline/, [...APPLYING, 'nodes reboot', 'nodes update']],
     [/rollout\/objects|workflows\/apply|backup\/tasks/, APPLYING],
     [
       /rollout-request|ssh-errors|new-machines/,
