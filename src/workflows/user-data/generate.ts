@@ -1,0 +1,116 @@
+import { randomBytes } from 'node:crypto';
+import { join } from 'node:path';
+import { allNodes } from '../../config/cluster.ts';
+import {
+  type ClusterDirectory,
+  type RenderedCluster,
+  type RenderedDirectory,
+  renderClusterDirectory,
+} from '../../operation/cluster-directory.ts';
+import { withDirectApiChange } from '../../operation/open-cluster.ts';
+import { USER_DATA } from '../../operation/outdated-user-data.ts';
+import type { Run } from '../../operation/run.ts';
+import { readInstallScripts } from '../../publish/user-data/first-boot.ts';
+import { type UserData, userDataOf } from '../../publish/user-data/user-data.ts';
+import { secretPaths, withToken } from '../../publish/user-data/worker-group.ts';
+import { PKI } from '../../render/layout.ts';
+import { type CreatedToken, extendToken } from '../../rollout/token.ts';
+import type { Diagnostic } from '../../util/errors.ts';
+import type { UserDataRequest } from './request.ts';
+import { userDataWarnings } from './warnings.ts';
+import { type Written, writeUserData } from './write-files.ts';
+
+export interface UserDataResult {
+  readonly made: readonly UserData[];
+  readonly written: readonly Written[];
+  readonly contents: Contents;
+  readonly warnings: readonly Diagnostic[];
+}
+
+/** What a reader of the user-data gets. */
+export interface Contents {
+  /** User-data of at least one control-plane node. */
+  readonly controlPlane: boolean;
+  readonly secrets: boolean;
+  /** The key of the cluster CA. */
+  readonly authority: boolean;
+  /** With which any number of workers can join. */
+  readonly token: CreatedToken | undefined;
+  /** The files with secrets that these workers get in addition to the token. */
+  readonly sharedSecrets: readonly string[];
+}
+
+export interface UserDataHooks {
+  onKey(generated: number): void;
+  onRendered(rendered: RenderedDirectory): void;
+  /** Calls {@link extendGroupToken}, the only step that connects to the cluster. */
+  tokenFor(group: string, cluster: RenderedCluster): Promise<CreatedToken>;
+}
+
+/**
+ * Renders the files like `apply`, and writes user-data for the first boot of each machine. The caller locks the directory.
+ * @throws BootstrapError if a document is too large for the provider, or cannot be written
+ */
+export async function generateUserData(
+  { space, loaded }: ClusterDirectory,
+  request: UserDataRequest,
+  hooks: UserDataHooks,
+): Promise<UserDataResult> {
+  const { nodes, group, output, folder } = request;
+  const isDefaultFolder = output !== 'stdout' && folder === join(space.dir, USER_DATA);
+  const rendered = await renderClusterDirectory(space, loaded, {
+    onKey: hooks.onKey,
+    // the node of a group exists only in this run
+    dryRun: group !== undefined,
+    replacesUserData: isDefaultFolder ? nodes : undefined,
+  });
+  hooks.onRendered(rendered);
+  const source = { space, loaded, rendered };
+  const token = group === undefined ? undefined : await hooks.tokenFor(group, source);
+  const made = await documentsOf(source, request, token);
+  rendered.markApplied?.();
+  const written = await writeUserData(source, request, made);
+  return {
+    made,
+    written,
+    contents: contentsOf(source, nodes, token),
+    warnings: userDataWarnings(source, request, made),
+  };
+}
+
+/** Creates or extends the bootstrap token for the workers of a group. @param ttl in seconds; 0 = never expires */
+export function extendGroupToken(run: Run, source: RenderedCluster, group: string, ttl: number): Promise<CreatedToken> {
+  const options = { ttl, now: new Date(), random: randomBytes };
+  return withDirectApiChange(run, source, (api, record) => record(() => extendToken(api, `workers ${group}`, options)));
+}
+
+async function documentsOf(
+  { space, loaded: { cluster }, rendered }: RenderedCluster,
+  request: UserDataRequest,
+  token: CreatedToken | undefined,
+): Promise<readonly UserData[]> {
+  const scripts = readInstallScripts(space.packageDir);
+  const settings = { ...request.settings, generations: rendered.trust.generations };
+  const made: UserData[] = [];
+  for (const node of allNodes(cluster)) {
+    const fileSet = rendered.fileSets.find((each) => each.node === node.name);
+    if (!fileSet || !request.nodes.has(node.name)) continue;
+    made.push(await userDataOf(cluster, node, token ? withToken(fileSet, token.token) : fileSet, settings, scripts));
+  }
+  return made;
+}
+
+function contentsOf(
+  { loaded, rendered }: RenderedCluster,
+  nodes: ReadonlySet<string>,
+  token: CreatedToken | undefined,
+): Contents {
+  const files = rendered.fileSets.filter(({ node }) => nodes.has(node)).flatMap((fileSet) => fileSet.files);
+  return {
+    controlPlane: loaded.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name)),
+    secrets: files.some(({ sensitive }) => sensitive),
+    authority: files.some(({ path }) => path === `${PKI}/ca.key`),
+    token,
+    sharedSecrets: token ? secretPaths(files) : [],
+  };
+}

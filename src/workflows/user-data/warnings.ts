@@ -1,0 +1,83 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Cluster } from '../../config/cluster.ts';
+import { mayKubeletSetLabel } from '../../kubernetes/node-labels.ts';
+import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { warnIfUnpublished } from '../../operation/served-pods.ts';
+import { type Addition, unsupportedSettings } from '../../publish/user-data/additions.ts';
+import type { UserData, UserDataSettings } from '../../publish/user-data/user-data.ts';
+import { checkGroupTemplates } from '../../publish/user-data/worker-group.ts';
+import { type Diagnostic, warning } from '../../util/errors.ts';
+import { groupByKey, listed } from '../../util/text.ts';
+import type { UserDataRequest } from './request.ts';
+
+/** All warnings of a run, including those about the cluster file. */
+export function userDataWarnings(
+  source: RenderedCluster,
+  request: UserDataRequest,
+  made: readonly UserData[],
+): readonly Diagnostic[] {
+  const { space, loaded, rendered } = source;
+  const { cluster } = loaded;
+  const { settings, group } = request;
+  const warnings = [
+    ...loaded.warnings,
+    ...rendered.warnings,
+    ...unsupportedSettings(cluster, settings.format, settings.provider),
+    ...tooLargeFor(made, settings),
+  ];
+  if (group) warnings.push(...checkGroupTemplates(cluster, loaded.context, group), ...unsetLabels(cluster, group));
+  else warnings.push(...warnIfUnpublished(source, request.nodes));
+  if (request.output !== 'stdout') warnings.push(...olderFiles(made, request.folder, space));
+  if (settings.own) warnings.push(...settings.own.warnings);
+  return warnings;
+}
+
+/** `apply` sets these labels through the API, but only on nodes of the cluster file. */
+function unsetLabels({ workers }: Cluster, group: string): readonly Diagnostic[] {
+  const { labels = {} } = workers.find(({ name }) => name === group) ?? {};
+  return Object.entries(labels)
+    .filter(([key]) => !mayKubeletSetLabel(key))
+    .map(([key, value]) =>
+      warning(
+        `the machines do not get the label ${key}: kubelets must not set it themselves`,
+        `kubectl label node NAME ${key}=${value}`,
+      ),
+    );
+}
+
+/** What the user-data does not do, and the alternative. */
+const LEFT_OUT: Readonly<Record<Addition, readonly [what: string, otherwise: string]>> = {
+  backup: ['install the timer of spec.etcd.backup', 'snapshots start after the first `bootstrap apply` over SSH'],
+  packages: ['install spec.packages', 'the image must have containerd and the kubelet'],
+  containerd: ['configure containerd', 'the image must enable its CRI plugin, SystemdCgroup and /opt/cni/bin'],
+  metadata: ['block pods from the metadata service', 'pods can read its keys'],
+};
+
+/** Whether `--secrets fetch` is possible, and would make the user-data smaller. */
+export const canFetch = ({ secrets, isGroup }: UserDataSettings): boolean => secrets.kind === 'inline' && !isGroup;
+
+function tooLargeFor(made: readonly UserData[], settings: UserDataSettings): readonly Diagnostic[] {
+  const nodes = groupByKey(made.flatMap(({ node, leftOut }) => leftOut.map((each) => [each, node] as const)));
+  const fix = canFetch(settings) ? 'use --secrets fetch with --url' : 'make it smaller';
+  return [...nodes].map(([addition, names]) => {
+    const [what, otherwise] = LEFT_OUT[addition];
+    const message = `${listed(names)}: the user-data does not ${what}, because it would be too large for the provider`;
+    return warning(message, `${fix}; otherwise ${otherwise}`);
+  });
+}
+
+/** Cloud-configs of the same nodes from runs with other options, which are easily taken for the new ones. */
+function olderFiles(made: readonly UserData[], out: string, { show }: Workspace): readonly Diagnostic[] {
+  const older = made.flatMap(({ node, document }) =>
+    ['yaml', 'mime']
+      .flatMap((type) => [type, `${type}.gz`, `${type}.gz.b64`])
+      .filter((extension) => /^(?:yaml|mime)/.test(document.extension) && extension !== document.extension)
+      .map((extension) => join(out, `${node}.${extension}`))
+      .filter((path) => existsSync(path)),
+  );
+  return older.length
+    ? [warning(`${listed(older.map(show))}: left from an earlier run`, 'delete what you no longer use')]
+    : [];
+}

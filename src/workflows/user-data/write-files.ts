@@ -1,0 +1,65 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
+import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
+import type { UserData } from '../../publish/user-data/user-data.ts';
+import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
+import type { UserDataRequest } from './request.ts';
+
+export const TO_STDOUT = '-';
+
+/** The user-data of one node, and its files with paths for the user. */
+export interface Written {
+  readonly made: UserData;
+  readonly file: string;
+  readonly metaData: string | undefined;
+  readonly iso: string | undefined;
+  readonly upload: string | undefined;
+}
+
+/**
+ * Writes the files atomically, readable only by the owner because they contain keys. With `--out -`, it only writes the file to
+ * upload, which is encrypted with a key in the user-data. A new folder gets a .gitignore.
+ * @throws BootstrapError with the file that cannot be written
+ */
+export async function writeUserData(
+  source: RenderedCluster,
+  { settings, output, folder: out }: UserDataRequest,
+  all: readonly UserData[],
+): Promise<readonly Written[]> {
+  const { show } = source.space;
+  const { cluster } = source.loaded;
+  const { provider, format } = settings;
+  const isPiped = output === 'stdout';
+  const iso = output === 'iso';
+  if (isPiped && !all.some(({ upload }) => upload)) return [];
+  const isNew = !existsSync(out);
+  await makeDirectory(out, 0o700);
+  if (isNew) await keepFolderOutOfGit(out);
+  removeStaleTemps(out);
+  const files: AtomicFile[] = [];
+  const add = (path: string, content: Buffer | string, mode = 0o600): string => {
+    files.push({ path: join(out, path), content, mode });
+    return show(join(out, path));
+  };
+  const isSeed = !isPiped && provider === 'nocloud' && format === 'cloud-config';
+  const written: Written[] = [];
+  for (const made of all) {
+    const { node, document, upload, hostname = node } = made;
+    if (isSeed && !existsSync(join(out, node))) await makeDirectory(join(out, node), 0o700);
+    written.push({
+      made,
+      file: isPiped ? TO_STDOUT : add(isSeed ? `${node}/user-data` : `${node}.${document.extension}`, document.content),
+      metaData: isSeed ? add(`${node}/meta-data`, metaData(instanceId(cluster.name, node), hostname)) : undefined,
+      iso: iso ? show(join(out, `${node}.iso`)) : undefined,
+      upload: upload && add(upload.name, upload.sealed.content),
+    });
+  }
+  // in an existing folder, only exclude these files from git
+  const images = iso ? all.map(({ node }) => join(out, `${node}.iso`)) : [];
+  await keepOutOfGit(out, ...files.map(({ path }) => path), ...images);
+  await writeFilesAtomic(files, { durable: false });
+  for (const image of images) await writeIso(image.replace(/\.iso$/, ''), image);
+  return written;
+}
