@@ -141,6 +141,10 @@ interface Disruptions {
    * @throws BootstrapError `refused` if no certificate is installed for it
    */
   renewKubelet(): Promise<void>;
+  /** Deletes the serving certificate at this path and restarts the kubelet, which requests a new one. Pods keep running. */
+  restartKubeletWithout(certificate: string): Promise<void>;
+  /** Stops a static pod, so that the kubelet starts it again. @param manifest undefined for a pod by URL, which needs crictl */
+  restartPod(pod: Readonly<Record<'namespace' | 'name', string>>, manifest: string | undefined): Promise<void>;
   /** Starts a restart of the machine, after the API server on it has terminated. */
   reboot(): Promise<void>;
   /**

@@ -40,6 +40,8 @@ const TIMEOUT_SECONDS = {
   kubelet: 30,
   'kubelet-identity': 30,
   'renew-kubelet': 150,
+  'renew-serving': 150,
+  'restart-pod': STOPPING_SECONDS,
   reboot: STOPPING_SECONDS,
   remains: 60,
   // half a minute for each pod that the kubelet has not terminated
@@ -108,6 +110,7 @@ const UNINTERRUPTIBLE: ReadonlySet<Verb> = new Set([
   'unlock',
   'apiserver',
   'restart-processes',
+  'restart-pod',
   'manifests',
   'cancel-restore',
   'open',
@@ -227,6 +230,8 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
     kubelet: async () => String(await call('kubelet', [])).split('\t')[1] ?? 'unknown',
     kubeletIdentity: async () => String(await call('kubelet-identity', [])),
     renewKubelet: () => change('renew-kubelet'),
+    restartKubeletWithout: (certificate) => change('renew-serving', certificate),
+    restartPod: ({ namespace, name }, manifest) => change('restart-pod', namespace, name, manifest ?? ''),
     reboot: () =>
       change('reboot').catch((error: unknown) => {
         // the connection can break before the response arrives

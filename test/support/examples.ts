@@ -93,7 +93,7 @@ const templatesOf = (profile: string, page?: string): Files =>
 function directoryFor({ text, file, page }: Example): Files | undefined {
   const first = parseAllDocuments(text)[0]?.toJS() ?? {};
   const withSpec = (spec: string) => ({ 'cluster.yaml': clusterFile(`spec: ${spec}`) });
-  if (text.startsWith('#cloud-config\n') || first[0]?.alert) return {};
+  if (text.startsWith('#cloud-config\n') || first[0]?.alert || first[0]?.hosts) return {};
   if (first.kind === 'Profile') {
     const name = basename(file ?? 'example', '.yaml');
     return { ...withSpec(`{profiles: [${name}]}`), [`profiles/${name}.yaml`]: text, ...templatesOf(name, page) };

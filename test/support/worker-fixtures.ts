@@ -202,6 +202,8 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
       forget: () => act('forget', () => undefined),
       kubelet: () => act('kubelet', () => (isKubeletUp ? 'active' : 'inactive')),
       kubeletIdentity: () => act('kubelet-identity', () => ''),
+      restartKubeletWithout: () => act('renew-serving', () => undefined),
+      restartPod: () => act('restart-pod', () => undefined),
       renewKubelet: () => act('renew-kubelet', () => undefined),
       reboot: () => act('reboot', () => undefined),
       remains: () => act('remains', () => undefined),

@@ -107,3 +107,12 @@ do_renew_kubelet() {
   fi
   tell_kubelet restart || fail "$(shown "$identity") was removed, but the kubelet could not be restarted: $said"
 }
+
+# TOKEN CERTIFICATE: the kubelet requests a new serving certificate.
+do_renew_serving() {
+  case ${2:-} in /*/kubelet-server-current.pem) ;; *) usage ;; esac
+  begin_change "$1"
+  [ "$tx_state" != placing ] || refuse "revision $tx_to is only partly installed on this node; install it again"
+  try rm -f -- "$root$2" || fail "$2 cannot be removed: $said"
+  tell_kubelet restart || fail "$2 was removed, but the kubelet could not be restarted: $said"
+}

@@ -147,3 +147,27 @@ do_manifests() {
   done
   case $* in */kube-apiserver.yaml*) try start_apiserver || fail "kube-vip cannot be started: $said" ;; esac
 }
+
+# TOKEN NAMESPACE NAME MANIFEST: stops a static pod, and lets the kubelet start it again. MANIFEST is '' for a pod by URL.
+do_restart_pod() {
+  [ $# = 4 ] || usage
+  begin_change "$1"
+  # in these states, hidden manifests belong to a revision that is not installed yet
+  [ "$tx_state" != preparing ] || discard_or_fail
+  [ "$tx_state" != placing ] || refuse "revision $tx_to is only partly installed on this node; install it again"
+  if [ -n "$4" ]; then
+    restarted=$4
+    at_exit="$at_exit restore_restarted"
+    try remove_pods in-order "$root$4" || fail "the pod $3 cannot be stopped: $said"
+    restore_restarted || fail "$4 cannot be moved: $said"
+    return
+  fi
+  find_crictl || fail "the pod $3 has no manifest on the node, so its restart needs crictl; install that"
+  ids=$(crictl ps -q --label "io.kubernetes.pod.namespace=$2" --label "io.kubernetes.pod.name=$3") || exit 1
+  for id in $ids; do try crictl stop --timeout 30 "$id" || fail "the pod $3 cannot be stopped: $said"; done
+}
+
+restore_restarted() {
+  set_hidden "$root$restarted"
+  [ ! -f "$hidden" ] || try rename "$hidden" "$root$restarted"
+}
