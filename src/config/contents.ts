@@ -1,6 +1,6 @@
 import { existsSync, lstatSync, realpathSync, statSync } from 'node:fs';
 import { basename, dirname, join, relative, resolve, sep } from 'node:path';
-import { BootstrapError, type Diagnostic, errorAt, type Located, placedError, warningAt } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt, type Located, placedError } from '../util/errors.ts';
 import type { SpecContents } from './build-cluster.ts';
 import { controlPlaneTrees, type Patch, type PatchTarget, type SourceTemplate } from './cluster.ts';
 import { FORMATS } from './formats.ts';
@@ -10,6 +10,7 @@ import { checkNumbers, withFileModes } from './numbers.ts';
 import { asUtf8, lenientText, readBytes, readTextFile } from './read-file.ts';
 import { readYaml, type YamlSource } from './read-yaml.ts';
 import { readCaFile, readContainerdConfig } from './registries.ts';
+import { checkTagsInFile, hasOwnTags, isOwnTemplate, USE_TEMPLATE, unfilledTags } from './template-tags.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree, toJson } from './tree.ts';
 
 /** etcd's own limit for a value, and far more than fits into user-data. */
@@ -23,21 +24,16 @@ const NOTHING = '/dev/null';
 /** Contents of files that are not written to disk yet, by absolute path, each with its name for messages. */
 export type GivenSources = ReadonlyMap<string, { readonly file: string; readonly text: string }>;
 
-/**
- * Finds a `source` in the template folders, by its absolute path or its name there.
- * @throws BootstrapError if it cannot be read, or exists nowhere
- */
-export type FindTemplate = (source: Tree, path: string) => SourceTemplate | undefined;
-
-const OWN_HELPER = /\{\{\s{0,9}(?:(?:yaml|word|flag) |#(?:if|unless) isControlPlane)/;
-const OWN_NAME =
-  /\{\{[^{}]{0,200}\b(?:values\.|node(?:Name|Address)|isControlPlane|clusterName|imageRepository|(?:kubernetes|emulated)Version)/;
-
-/** Templates for other programs can have one of these helpers or names too. */
-const hasOwnTags = (text: string): boolean => OWN_HELPER.test(text) && OWN_NAME.test(text);
+/** Searches the template folders. Both functions throw a BootstrapError if the file must not be read, or exists nowhere. */
+export interface SourceFinder {
+  /** Finds a template by its absolute path or its name there. */
+  readonly template: (source: Tree, path: string) => SourceTemplate | undefined;
+  /** The path of any other file with this name. */
+  readonly plainFile: (source: Tree) => string;
+}
 
 /** YAML cannot have a line that starts with a tag. */
-const isYamlTemplate = (text: string): boolean => hasOwnTags(text) || /^\{\{[#!]/m.test(text);
+const isYamlTemplate = (text: string): boolean => isOwnTemplate(text) || /^\{\{[#!]/m.test(text);
 
 /** Which files the cluster file may refer to. */
 interface Sources {
@@ -49,7 +45,7 @@ interface Sources {
   readonly trusted?: boolean | undefined;
   /** Manifests of static pods that are not read from disk. */
   readonly given?: GivenSources | undefined;
-  readonly findTemplate?: FindTemplate | undefined;
+  readonly finder?: SourceFinder | undefined;
 }
 
 /** The path of a file that the cluster file refers to. @throws BootstrapError if reading it is not allowed */
@@ -65,7 +61,7 @@ export function referencedPath(name: Tree, { base, dir = base, trusted }: Source
 /** Reads the files that `patches`, `files`, `staticPods` and `packages` refer to, and the ssh configuration. */
 export function readContents(
   spec: Tree,
-  { base, dir = base, trusted = false, given = new Map(), findTemplate }: Sources,
+  { base, dir = base, trusted = false, given = new Map(), finder }: Sources,
 ): SpecContents & { readonly diagnostics: readonly Diagnostic[] } {
   const diagnostics: Diagnostic[] = [];
   /** Leaves out a value that cannot be read, and reports it. */
@@ -79,10 +75,22 @@ export function readContents(
     }
   };
   const placeOf = (name: Tree) => referencedPath(name, { base, dir, trusted });
+  const findFile = (name: Tree): string => {
+    const path = placeOf(name);
+    return finder && !existsSync(path) ? finder.plainFile(name) : path;
+  };
+  /** Reads a file that is not a template. */
+  const readPlain = (name: Tree, hint?: string): YamlSource => {
+    const file = asText(name) ?? '';
+    const text = readTextFile(findFile(name), file);
+    // `fillSources` reports a .hbs source that is not filled
+    if (!hint || !file.endsWith('.hbs')) diagnostics.push(...checkTagsInFile(file, text, hint));
+    return { file, text };
+  };
   const readTemplate = (name: Tree, source: string | undefined, isOwn = isYamlTemplate): SourceTemplate | undefined => {
     if (!source?.endsWith('.hbs')) return undefined;
     const path = placeOf(name);
-    const found = findTemplate?.(name, path);
+    const found = finder?.template(name, path);
     if (found) return found;
     const lenient = lenientText(readBytes(path, source, MAX_FILE_BYTES));
     const isFilled = isOwn(lenient);
@@ -111,8 +119,7 @@ export function readContents(
     const template = readTemplate(content, source);
     if (template?.isFilled)
       return { target, type, patch: type === 'json' ? [] : {}, template, nodes, at: content } as const;
-    const tree =
-      source === undefined ? content : readPatch({ file: source, text: readTextFile(placeOf(content), source) });
+    const tree = source === undefined ? content : readPatch(readPlain(content, USE_TEMPLATE));
     if (source !== undefined) diagnostics.push(...checkNumbers(tree, true));
     checkPatchType(tree, type, content);
     return { target, type, patch: toJson(tree), nodes, at: content } as const;
@@ -121,19 +128,13 @@ export function readContents(
     readEntries(at(owner, ['files']), 'content', (file, content, source) => {
       const path = asText(at(file, ['path'])) ?? '';
       // a file that keeps the extension is a template for a program on the node
-      const template = path.endsWith('.hbs') ? undefined : readTemplate(content, source, hasOwnTags);
+      const template = path.endsWith('.hbs') ? undefined : readTemplate(content, source, isOwnTemplate);
       const read =
         source === undefined || template?.isFilled
           ? Buffer.from(template?.text ?? asText(content) ?? '')
-          : readBytes(placeOf(content), source, MAX_FILE_BYTES);
+          : readBytes(findFile(content), source, MAX_FILE_BYTES);
       if (!template && !path.endsWith('.hbs') && hasOwnTags(read.toString()))
-        diagnostics.push(
-          warningAt(
-            content,
-            'has template tags, but is installed unchanged',
-            'to fill them, use a "source" whose name ends in .hbs',
-          ),
-        );
+        diagnostics.push(unfilledTags(content, USE_TEMPLATE));
       const bytes = source !== undefined && POLICY.test(path) ? asUtf8(read, source) : read;
       const sensitive = isSensitiveFile(file) || bytes.includes('PRIVATE KEY');
       return {
@@ -159,7 +160,7 @@ export function readContents(
   ];
   /** Reads the text files that these fields name. */
   const readNamed = (places: readonly Tree[], read: (text: string, place: Tree) => string) => {
-    const entry = (place: Tree, name = '') => [name, read(readTextFile(placeOf(place), name), place)] as const;
+    const entry = (place: Tree, name = '') => [name, read(readPlain(place).text, place)] as const;
     return new Map(places.flatMap((place) => attempt(place, () => entry(place, asText(place)))));
   };
   const servers = [
@@ -175,8 +176,7 @@ export function readContents(
     (entry, content, source): SpecContents['staticPods'][number] => {
       const path = source === undefined ? '' : placeOf(content);
       const template = given.has(path) ? undefined : readTemplate(content, source);
-      const fromFile = () =>
-        given.get(path) ?? template ?? { file: source ?? '', text: readTextFile(path, source ?? '') };
+      const fromFile = () => given.get(path) ?? template ?? readPlain(content, USE_TEMPLATE);
       const stopped = at(entry, ['stopped']);
       return {
         source: {
@@ -204,6 +204,7 @@ export function readContents(
       return [path, config] as const;
     });
   });
+  diagnostics.push(...checkValuesFiles(spec, placeOf));
   const bundle = at(spec, ['bundle', 'file']);
   const [bundleFile] = bundle
     ? attempt(bundle, () => {
@@ -212,8 +213,7 @@ export function readContents(
       })
     : [];
   const key = at(spec, ['packages', 'key']);
-  const keyText = asText(key) ?? '';
-  const [keyRead = ''] = key ? attempt(key, () => readTextFile(placeOf(key), keyText)) : [];
+  const [keyRead = ''] = key ? attempt(key, () => readPlain(key).text) : [];
   const packages = ['kubelet', 'containerd'].flatMap((program) => {
     const source = at(spec, ['packages', program, 'source']);
     const text = asText(source) ?? '';
@@ -237,6 +237,20 @@ export function readContents(
     containerdConfigs: readNamed(configs, readContainerdConfig),
     bundle: bundleFile,
   };
+}
+
+/** Reports template tags in the values files of charts. Only commands that need a chart report the errors of these files. */
+function checkValuesFiles(spec: Tree, pathOf: (name: Tree) => string): readonly Diagnostic[] {
+  const names = asList(at(spec, ['charts'])).flatMap((chart) => asList(at(chart, ['valuesFiles'])));
+  return names.flatMap((name) => {
+    const file = asText(name) ?? '';
+    try {
+      return checkTagsInFile(file, readTextFile(pathOf(name), file));
+    } catch (error) {
+      if (!(error instanceof BootstrapError)) throw error;
+      return [];
+    }
+  });
 }
 
 function nodesOf(tree: Tree): readonly string[] | undefined {

@@ -15,7 +15,7 @@ import { checkNetworking } from './checks/networking.ts';
 import { checkNodes } from './checks/nodes.ts';
 import { checkSettings } from './checks/settings.ts';
 import type { Cluster } from './cluster.ts';
-import { type FindTemplate, type GivenSources, readContents } from './contents.ts';
+import { type GivenSources, readContents, type SourceFinder } from './contents.ts';
 import { withDefaults, withName } from './defaults.ts';
 import { checkLayers, withListForms } from './layers.ts';
 import { wrongFileKind } from './mistaken-file.ts';
@@ -26,6 +26,7 @@ import { checkNewClusterFile, readTextFile } from './read-file.ts';
 import { readYaml } from './read-yaml.ts';
 import { checkRegistries } from './registries.ts';
 import { applySet, parsePath } from './set-option.ts';
+import { checkTags } from './template-tags.ts';
 import {
   asList,
   asText,
@@ -55,7 +56,7 @@ export interface LoadOptions {
   readonly trusted?: boolean;
   readonly profileFolders: readonly ProfileFolder[];
   /** Looks up sources in the template folders of these profiles and of the cluster. */
-  readonly findTemplates?: (profiles: readonly Profile[]) => FindTemplate;
+  readonly findTemplates?: (profiles: readonly Profile[]) => SourceFinder;
   /** `--profile`: replaces the list in the file. */
   readonly profiles?: readonly string[];
   /** `--set` options, in order. */
@@ -106,7 +107,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     dir,
     trusted,
     given,
-    findTemplate: options.findTemplates?.(profiles),
+    finder: options.findTemplates?.(profiles),
   });
   // the schema reports values of the wrong type; the other checks ignore them
   const diagnostics = [
@@ -120,6 +121,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     ...checkGroups(spec),
     ...checkCharts(spec),
     ...checkNumbers(spec),
+    ...checkTags(spec),
     ...checkRequires(spec, profiles),
     ...checkCertificateLinks(sound, contents),
     ...contents.diagnostics,

@@ -5,6 +5,7 @@ import {
   isMap,
   isScalar,
   isSeq,
+  Lexer,
   type Node,
   type Pair,
   parseAllDocuments,
@@ -87,6 +88,7 @@ function parsed(source: YamlSource, read: (text: string, at: At) => YamlResult):
     return { path: '', origin: origin({ file, line, column: col }) };
   };
   try {
+    rejectTooManyValues(text, at);
     return read(text, at);
   } catch (error) {
     if (error instanceof BootstrapError) return { documents: [], diagnostics: error.diagnostics };
@@ -95,6 +97,21 @@ function parsed(source: YamlSource, read: (text: string, at: At) => YamlResult):
     const message =
       error instanceof RangeError ? 'is nested too deeply' : `cannot be read as YAML: ${(error as Error).message}`;
     return { documents: [], diagnostics: [errorAt(at(0), message)] };
+  }
+}
+
+const TOO_MANY_VALUES = `contains more than ${MAX_VALUES} values`;
+
+/** Counts the separators of values first, because parsing so many would take seconds, and hundreds of megabytes. */
+function rejectTooManyValues(text: string, at: At): void {
+  if (text.replace(/[^,:-]+/g, '').length <= MAX_VALUES) return;
+  const counts = { ',': 0, ':': 0, '-': 0 };
+  for (const token of new Lexer().lex(text)) {
+    if (token !== ',' && token !== ':' && token !== '-') continue;
+    counts[token]++;
+    // a value in braces has both a colon and a comma
+    if (counts['-'] + Math.max(counts[','], counts[':']) > MAX_VALUES)
+      throw placedError(at(0), TOO_MANY_VALUES, 'shorten its longest lists');
   }
 }
 
@@ -239,7 +256,10 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
       throw placedError({ path: '', origin }, message, 'use fewer aliases of long texts, and shorter keys');
     }
     if (++values > MAX_VALUES) {
-      throw placedError({ path, origin }, `contains more than ${MAX_VALUES} values after resolving its aliases`);
+      throw placedError(
+        { path, origin },
+        targets.size ? `${TOO_MANY_VALUES} after resolving its aliases` : TOO_MANY_VALUES,
+      );
     }
     if (depth > MAX_DEPTH) throw placedError({ path, origin }, `is nested more than ${MAX_DEPTH} levels deep`);
     if (!node) return { kind: 'scalar', path, origin, value: null, source: '' };
@@ -288,7 +308,12 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
 
   function keyOf(pair: Pair, path: string, parent: Origin): { text: string; origin: Origin; merge: boolean } {
     const key = isAlias(pair.key) ? targets.get(pair.key) : pair.key;
-    if (!isScalar(key)) throw placedError({ path, origin: parent }, 'a key must be a plain value, not a map or a list');
+    if (!isScalar(key)) {
+      const hint = isMap(key)
+        ? 'if this is a {{tag}}, write the value itself: only .hbs files are templates'
+        : undefined;
+      throw placedError({ path, origin: parent }, 'a key must be a plain value, not a map or a list', hint);
+    }
     const { origin } = scalarAt(key, path, key.range ? originAt(key.range[0]) : parent);
     return { text: scalarSource(key), origin, merge: key.type === 'PLAIN' };
   }

@@ -37,6 +37,25 @@ function valuesOf(files: Files, key: string): readonly string[] {
   return values.slice(values.lastIndexOf('') + 1).map((value) => value.replaceAll('%%', '%'));
 }
 
+/** The `ExecStart=` that takes effect, with its variables. */
+export const execStartOf = (files: Files): string => valuesOf(files, 'ExecStart').at(-1) ?? '';
+
+/** An assignment that is not empty, such as `KUBELET_EXTRA_ARGS="--v=2"`. It can be in a shell command. */
+const ARGS_ASSIGNMENT = /(KUBELET_(?:[A-Z]{1,20}_){0,3}ARGS) ?=[\\"' ]{0,9}(?:[-$%{]|\\$)/;
+
+/**
+ * Finds kubelet flags in the variables of kubeadm's drop-in. Ours does not read them: running kubelets would get flags that no plan shows.
+ * @param command an `ExecStart=`; the variables in it have an effect
+ */
+export function findIgnoredArgs(text: string, command: string) {
+  return text.split('\n').flatMap((line, i) => {
+    const match = /^\s*[#;]/.test(line) ? null : ARGS_ASSIGNMENT.exec(line);
+    if (!match?.[1] || command.includes(match[1])) return [];
+    const problem = `${match[1]} has no effect, because bootstrap's kubelet unit does not use it; move the flags to spec.kubelet.extraArgs`;
+    return { line: i + 1, column: match.index + 1, problem };
+  });
+}
+
 /** The paths of `EnvironmentFile=`. */
 export const environmentFilesOf = (files: Files): readonly string[] =>
   valuesOf(files, 'EnvironmentFile').map((path) => path.replace(/^-/, ''));
@@ -52,7 +71,7 @@ export function unitCommand(files: Files): readonly string[] {
       .map((word) => [word.replace(/=.*/s, ''), word.replace(/^[^=]*=/, '')] as const),
     ...environmentFilesOf(files).flatMap((path) => readEnvironmentFile(files.get(path) ?? '')),
   ]);
-  return splitWords((valuesOf(files, 'ExecStart').at(-1) ?? '').replace(/^[-+!:]+/, '')).flatMap((word) =>
+  return splitWords(execStartOf(files).replace(/^[-+!:]+/, '')).flatMap((word) =>
     /^\$\w+$/.test(word)
       ? splitWords(variables.get(word.slice(1)) ?? '')
       : word.replace(/\$\$|\$\{(\w+)\}/g, (_, name?: string) => (name ? (variables.get(name) ?? '') : '$')),

@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, relative, resolve, sep } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
-import { commonDir, type FindTemplate, pathBelow, TRUST_HINT, whyNotRead } from '../config/contents.ts';
+import { commonDir, pathBelow, type SourceFinder, TRUST_HINT, whyNotRead } from '../config/contents.ts';
 import { readTextFile } from '../config/read-file.ts';
 import { asText, type Tree } from '../config/tree.ts';
 import { checkUnrecordedCopy } from '../render/template/omissions.ts';
@@ -28,6 +28,8 @@ export interface TemplateFile {
   /** For messages. */
   readonly file: string;
   readonly path: string;
+  /** The cluster directory or `common/`. */
+  readonly dir: string;
   /** `profile NAME`, `common` or `cluster`. */
   readonly source: string;
   /** @throws BootstrapError if it cannot or must not be read */
@@ -53,29 +55,38 @@ export function templateFolders({ dir }: Workspace, profiles: Cluster['layers'])
 export function templateFiles(
   space: Workspace,
   { dir, path: folder, source, profile }: TemplateFolder,
+  pattern = /\.hbs$/,
 ): readonly TemplateFile[] {
   if (source === 'profile' && existsSync(join(dir, folder)))
     rejectOutsidePaths({ ...space, dir }, join(dir, folder), 'cluster-file');
-  return filesIn({ ...space, dir }, folder, /\.hbs$/).map(({ name, path, file }) => ({
+  return filesIn({ ...space, dir }, folder, pattern).map(({ name, path, file }) => ({
     name: name.replace(/\.hbs$/, ''),
     file,
     path,
+    dir,
     source: profile === undefined ? source : `profile ${profile}`,
     read() {
-      const problem = space.trusted ? undefined : whyNotRead(path, dir);
-      if (problem) throw new BootstrapError('cluster-file', `${file} ${problem}`, { hint: TRUST_HINT });
+      rejectForbidden(space, { dir, path, file });
       return readTextFile(path, file);
     },
   }));
+}
+
+function rejectForbidden(
+  { trusted }: Workspace,
+  { dir, path, file }: Pick<TemplateFile, 'dir' | 'path' | 'file'>,
+): void {
+  const problem = trusted ? undefined : whyNotRead(path, dir);
+  if (problem) throw new BootstrapError('cluster-file', `${file} ${problem}`, { hint: TRUST_HINT });
 }
 
 /** The name of the template that a `source` refers to, if no file has that path. */
 const nameOfSource = (source: string): string => source.replace(/^(?:\.\/)?(?:templates\/)?|\.hbs$/g, '');
 
 /** Looks up sources in the template folders. A file with the path of the source takes precedence. */
-export function templateFinder(space: Workspace, profiles: Cluster['layers']): FindTemplate {
+export function templateFinder(space: Workspace, profiles: Cluster['layers']): SourceFinder {
   let files: readonly TemplateFile[] | undefined;
-  return (field, path) => {
+  const template: SourceFinder['template'] = (field, path) => {
     const source = asText(field) ?? '';
     files ??= templateFolders(space, profiles).flatMap((folder) => templateFiles(space, folder));
     const exists = existsSync(path);
@@ -91,15 +102,33 @@ export function templateFinder(space: Workspace, profiles: Cluster['layers']): F
         ) ?? `create templates/${nameOfSource(source)}.hbs in the cluster directory, or below profiles/NAME/`,
     });
   };
+  return { template, plainFile: (field) => findPlainFile(space, profiles, field) };
+}
+
+function findPlainFile(space: Workspace, profiles: Cluster['layers'], field: Tree): string {
+  const source = asText(field) ?? '';
+  const pattern = source.endsWith('.hbs') ? /\.hbs$/ : /(?<!\.hbs)$/;
+  const files = templateFolders(space, profiles).flatMap((folder) => templateFiles(space, folder, pattern));
+  const found = files.findLast(({ name }) => name === nameOfSource(source));
+  if (!found) {
+    const folder = field.origin.kind === 'profile' ? `profiles/${field.origin.profile}/templates/` : 'templates/';
+    throw new BootstrapError('cluster-file', `${source}: cannot be read: no such file or directory`, {
+      hint: `the path is relative to the cluster file, or to ${folder}`,
+    });
+  }
+  rejectSharedName(field, found.name, files, profiles);
+  rejectForbidden(space, found);
+  return found.path;
 }
 
 /** A profile can replace the template of an earlier one. If it has its own entry for it, the equal names are more likely an accident. */
 function rejectSharedName(
-  { origin }: Tree,
+  field: Tree,
   name: string,
   files: readonly TemplateFile[],
   profiles: Cluster['layers'],
 ): void {
+  const { origin } = field;
   if (origin.kind !== 'profile') return;
   const owners = profiles.filter(
     (profile) =>
@@ -108,7 +137,8 @@ function rejectSharedName(
   );
   const last = owners.at(-1)?.name;
   if (last === origin.profile || !owners.some((owner) => owner.name === origin.profile)) return;
-  const message = `the profiles "${origin.profile}" and "${last}" each use their own template ${name}.hbs`;
+  const what = asText(field)?.endsWith('.hbs') ? `template ${name}.hbs` : `file ${name}`;
+  const message = `the profiles "${origin.profile}" and "${last}" each use their own ${what}`;
   throw new BootstrapError('cluster-file', message, { hint: 'rename one of the templates, and its "source"' });
 }
 
@@ -175,6 +205,10 @@ export function unusedFiles(
 ): readonly Diagnostic[] {
   if (omitted.includes('spec.profiles')) return [];
   const named = new Set([...referencesIn(spec)].map(([, path]) => resolve(dirname(space.clusterFile), path)));
+  for (const [, source] of referencesIn(spec)) {
+    if (source.endsWith('.hbs') || existsSync(resolve(dirname(space.clusterFile), source))) continue;
+    for (const { dir, path } of templateFolders(space, layers)) named.add(join(dir, path, nameOfSource(source)));
+  }
   return [commonDir(space.dir) ?? [], space.dir].flat().flatMap((dir) => {
     const chosen = layers.filter(({ folder }) => dirname(folder.path) === dir).map(({ name }) => name);
     const paths = ['profiles', 'templates'].flatMap((folder) => filesBelow(dir, join(dir, folder)));

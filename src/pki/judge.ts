@@ -1,9 +1,18 @@
 import { listed } from '../util/text.ts';
-import { alternativeNames, type Certificate, isAuthority, isIssuedBy, issuerText, subjectText } from './certificate.ts';
+import {
+  alternativeNames,
+  type Certificate,
+  hasSameKey,
+  isAuthority,
+  isIssuedBy,
+  isSelfIssued,
+  issuerText,
+  subjectText,
+} from './certificate.ts';
 import { derContent, derElements } from './der.ts';
 import type { ExtendedUsage, LeafEntry } from './inventory.ts';
-import { findExcludedName } from './name-constraints.ts';
-import { PemError } from './pem-blocks.ts';
+import { findExcludedHost, findExcludedName, limitsSubjects } from './name-constraints.ts';
+import { PemError, unlessDamaged } from './pem-blocks.ts';
 
 /** Why Kubernetes rejects a certificate. */
 export interface Objection {
@@ -46,6 +55,49 @@ export function judgeCertificate(certificate: Certificate, purpose: Purpose): re
     if (!(error instanceof PemError)) throw error;
     return asUnsupported(error.message);
   }
+}
+
+/**
+ * Judges the issuers of a CA as OpenSSL does. Unlike Go, it continues a chain up to its root, and applies the limits of each issuer
+ * (RFC 5280 section 6.1).
+ * @param known certificates that can be its issuers
+ * @param servers the serving certificates that the CA issues
+ * @returns `text` continues the name of the issuer
+ */
+export function judgeIssuers(ca: Certificate, known: readonly Certificate[], servers: readonly LeafEntry[]) {
+  const found: { readonly issuer: Certificate; readonly text: string }[] = [];
+  const chain = [ca];
+  for (let last = ca; !isSelfIssued(last); ) {
+    const issuer = known.find((each) => isIssuedBy(last, each) && !chain.some((other) => hasSameKey(each, other)));
+    if (!issuer) break;
+    const texts = unlessDamaged(() => [...exceededLimits(issuer, chain.length, servers)]);
+    for (const text of texts ?? ['has an invalid extension']) found.push({ issuer, text });
+    chain.push(issuer);
+    last = issuer;
+  }
+  return found;
+}
+
+/** @param depth the number of CAs below the issuer */
+function* exceededLimits(issuer: Certificate, depth: number, servers: readonly LeafEntry[]): Generator<string> {
+  if (!isAuthority(issuer)) yield 'is not a CA certificate';
+  const length = pathLengthOf(issuer);
+  if (length < depth) yield `has the path length ${length}, but needs at least ${depth}`;
+  const excluded = findExcludedHost(issuer, servers);
+  if (excluded) yield excluded;
+  if (limitsSubjects(issuer)) yield 'has a name constraint for subjects';
+  for (const { text } of checkUsages(issuer, ['serverAuth'])) yield text;
+  for (const id of issuer.criticalExtensions)
+    if (!MAY_BE_CRITICAL.test(id)) yield `has the critical extension ${formatOid(id)}`;
+}
+
+const BASIC_CONSTRAINTS = '551d13';
+const INTEGER = 0x02;
+
+function pathLengthOf({ extensions }: Certificate): number {
+  const extension = extensions.get(BASIC_CONSTRAINTS);
+  const limit = extension && derElements(extension).find(([tag]) => tag === INTEGER);
+  return limit ? Number.parseInt(hexOf(limit), 16) : Infinity;
 }
 
 const asUnsupported = (text: string | undefined): readonly Objection[] => (text ? [{ kind: 'unsupported', text }] : []);

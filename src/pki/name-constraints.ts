@@ -9,7 +9,7 @@ const NAME_CONSTRAINTS = '551d1e';
 
 /** Tags of subtrees and of GeneralNames. */
 const PERMITTED = 0xa0;
-const [EMAIL, DNS, URI, IP] = [0x81, 0x82, 0x86, 0x87];
+const [EMAIL, DNS, SUBJECT, URI, IP] = [0x81, 0x82, 0xa4, 0x86, 0x87];
 
 type Names = Pick<LeafEntry, 'dnsNames' | 'addresses'> & { readonly path?: string };
 
@@ -19,16 +19,33 @@ type Names = Pick<LeafEntry, 'dnsNames' | 'addresses'> & { readonly path?: strin
  * @returns the constraint and the first name that it excludes; undefined if there is none
  */
 export function findExcludedName(authority: Certificate, leaves: readonly Names[]): string | undefined {
-  const extension = authority.extensions.get(NAME_CONSTRAINTS);
-  if (!extension) return undefined;
-  const trees = derElements(extension).map((list) => ({
-    isPermitted: list[0] === PERMITTED,
-    names: derElements(list).flatMap((tree) => derElements(tree).slice(0, 1)),
-  }));
+  const trees = subtreesOf(authority);
   const isUnknown = trees.some(({ names }) => names.some(([tag = 0]) => ![EMAIL, DNS, URI, IP].includes(tag)));
   // crypto/x509, parseNameConstraintsExtension
   if (isUnknown && authority.criticalExtensions.includes(NAME_CONSTRAINTS))
     return 'has name constraints for subjects or other types of names, which Kubernetes does not support';
+  return findExcludedHost(authority, leaves);
+}
+
+function subtreesOf({ extensions }: Certificate) {
+  const extension = extensions.get(NAME_CONSTRAINTS);
+  return (extension ? derElements(extension) : []).map((list) => ({
+    isPermitted: list[0] === PERMITTED,
+    names: derElements(list).flatMap((tree) => derElements(tree).slice(0, 1)),
+  }));
+}
+
+/** Whether the CA permits only subjects below certain names, such as that of a company. */
+export const limitsSubjects = (authority: Certificate): boolean =>
+  subtreesOf(authority).some(
+    ({ isPermitted, names }) =>
+      isPermitted && names.some((name) => name[0] === SUBJECT && derElements(derContent(name)).length > 0),
+  );
+
+/** Like `findExcludedName`, but only for the constraints on DNS names and addresses. */
+export function findExcludedHost(authority: Certificate, leaves: readonly Names[]): string | undefined {
+  const trees = subtreesOf(authority);
+  if (!trees.length) return undefined;
   for (const { path, dnsNames, addresses } of leaves) {
     for (const name of [...dnsNames, ...addresses]) {
       const type = addresses.includes(name) ? IP : DNS;

@@ -5,6 +5,7 @@ import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
 import { type Certificate, isAuthority, readCertificate, readCertificates, uniqueCertificates } from './certificate.ts';
 import { CHAIN, findIssuers } from './chain.ts';
 import type { AuthorityEntry, LeafEntry, PkiInventory, TokenEntry } from './inventory.ts';
+import { warnAboutIssuers } from './issuer-limits.ts';
 import {
   keyAlgorithm,
   matchesCertificate,
@@ -78,7 +79,8 @@ export function readStoredPki(inventory: PkiInventory, store: PkiReading, isImpo
   const leaves = inventory.leaves.map((entry) => reader.leaf(entry));
   const tokens = inventory.tokens.map((entry) => reader.token(entry));
   failWith(reader.diagnostics, store.directory);
-  return { authorities, serviceAccount, leaves, tokens, warnings: reader.warnings };
+  const warnings = [...reader.warnings, ...warnAboutIssuers(inventory, store)];
+  return { authorities, serviceAccount, leaves, tokens, warnings };
 }
 
 /** Reads one CA that is being imported. @throws BootstrapError like `readStoredPki` */

@@ -1,8 +1,11 @@
 import { allNodes, type Cluster } from '../config/cluster.ts';
 import type { Diagnostic } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
-import { blameTemplates, explainListPatches } from './check/causes.ts';
+import { blameTemplates, explainListPatches, withoutConsequences } from './check/causes.ts';
+import { checkContradictions } from './check/contradictions.ts';
 import { checkFlags } from './check/flags.ts';
+import { checkIgnoredFiles } from './check/ignored-files.ts';
+import { checkKubeadmFiles } from './check/kubeadm-files.ts';
 import { checkDelivered } from './check/mounts.ts';
 import {
   checkDataDir,
@@ -14,13 +17,14 @@ import {
   checkRuntimeSettings,
   checkWorker,
 } from './check/node.ts';
+import { checkOtherNodes } from './check/other-nodes.ts';
 import { checkPodUrl } from './check/pod-url.ts';
 import { checkKubeletRules, checkPodRules, knownFiles } from './check/rules.ts';
 import { containerdFiles } from './containerd.ts';
 import { inSettings, type NodeInput, narrowWorkers, type PlannedPod, type RenderContext } from './context.ts';
 import { type FlagUse, flagUses } from './flag-use.ts';
 import { type ProcessKubeconfig, processKubeconfigs } from './kubeconfig.ts';
-import { MANIFESTS } from './layout.ts';
+import { MANIFESTS, PKI } from './layout.ts';
 import { kubeletListeners, PROXY_LISTENERS, podListeners } from './listeners.ts';
 import { balancerListeners, type PlannedBalancer, planBalancer } from './load-balancer.ts';
 import { dataReader } from './named-files.ts';
@@ -107,6 +111,14 @@ function draftParts(
   ];
   const staticPods = collect(planStaticPods(input, rendered));
   const known = knownFiles(input, pki, documents);
+  const ofOtherNodes = [...pods, kubelet].flatMap((process) => (process ? checkOtherNodes(input, process) : []));
+  const ofSettings = [
+    ...pods.flatMap((pod) => pod.blaming((each) => checkPodRules(input, each, known))),
+    ...(kubelet ? [...checkKubeletRules(input, kubelet, known), ...checkIgnoredFiles(input, kubelet)] : []),
+    ...checkReach(input, pods),
+    ...checkPorts([...listeners, ...staticPodListeners(staticPods)]),
+  ];
+  const installed = signs ? rendered : rendered.filter((path) => path !== `${PKI}/ca.key`);
   return {
     input,
     pods,
@@ -122,15 +134,11 @@ function draftParts(
       ...checkLabels(input),
       ...checkRuntimeSettings(input),
       ...diagnostics,
-      ...inSettings(input, [
-        ...pods.flatMap((pod) => pod.blaming((each) => checkPodRules(input, each, known))),
-        ...(kubelet ? checkKubeletRules(input, kubelet, known) : []),
-        ...checkReach(input, pods),
-        ...checkPorts([...listeners, ...staticPodListeners(staticPods)]),
-      ]),
+      ...inSettings(input, withoutConsequences(ofOtherNodes, ofSettings)),
       // a policy whose template has an error is not missing
       ...checkDelivered(input, pods, [...rendered, ...policyTemplates(node).keys()]),
       ...checkFiles(node.files, rendered),
+      ...checkKubeadmFiles(input, { pods, staticPods: staticPods.map(({ pod }) => pod), kubeconfigs, installed }),
     ],
   };
 }
@@ -202,6 +210,9 @@ export function draftCluster(cluster: Cluster, context: RenderContext, signs: bo
   const plans = allNodes(narrowWorkers(cluster, context)).map((node) =>
     draftNode({ ...context, cluster, node }, signs),
   );
+  // problems between nodes are reported with the first node
+  const [first] = plans;
+  if (first) plans[0] = { ...first, diagnostics: [...first.diagnostics, ...checkContradictions(cluster, plans)] };
   memory.set(cluster, { context, signs, plans });
   return plans;
 }

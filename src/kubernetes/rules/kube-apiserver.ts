@@ -155,14 +155,15 @@ export const API_SERVER_RULES: FlagRules = {
     ),
   },
   [AUTHENTICATION]: {
-    'authentication-config': (path, settings, flag) =>
-      OIDC.split(/\s+/)
-        .filter((other) => path && settings.has(other))
-        .map(
-          // without the flags, all users of this issuer would be locked out
-          (other) =>
-            `--${flag} and --${other} cannot be combined; keep the flags with authentication-config: null, or first move the issuer to \`jwt:\` in that file: docs/guides/hardening.md`,
-        ),
+    'authentication-config': (path, settings, flag) => {
+      const own = OIDC.split(/\s+/).filter(settings.has);
+      if (!path || !own[0]) return undefined;
+      // if the flags were only removed, all users of this issuer would be locked out
+      return atFlag(
+        own[0],
+        `--${flag} and --${own.join(', --')} cannot be combined; keep the flags with authentication-config: null, or move the issuer to spec.access.oidc, or to \`jwt:\` in your own file: docs/guides/hardening.md`,
+      );
+    },
     [OIDC]: (_, settings, flag) =>
       settings.has(flag) &&
       !settings.text('authentication-config') &&

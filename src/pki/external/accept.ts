@@ -10,7 +10,7 @@ import {
   readCertificate,
   subjectText,
 } from '../certificate.ts';
-import { type CertificateRequirements, findMismatches } from '../fit.ts';
+import { type CertificateRequirements, findMismatches, type Mismatch } from '../fit.ts';
 import type { AuthorityEntry, LeafEntry, PkiInventory } from '../inventory.ts';
 import { matchesCertificate, privateKey, publicKeyInfoOf, publicKeyOf } from '../keys.ts';
 import { day } from '../life.ts';
@@ -139,6 +139,11 @@ function acceptKey(
   return [];
 }
 
+const HINTS: Partial<Record<Mismatch['kind'], string>> = {
+  issuer: OTHER_ISSUER,
+  subject: 'the CA must keep the subject of the request; with Vault, use sign-verbatim',
+};
+
 /** Selects the usable certificate with the latest expiration for each key. */
 function acceptLeaves(
   certificates: readonly Given<Certificate>[],
@@ -166,7 +171,7 @@ function acceptLeaves(
     }
     for (const { kind, text, harmful } of wrong) {
       const message = `${file.name}: the certificate for ${entry.path} ${text}`;
-      if (harmful) diagnostics.push(error(message, kind === 'issuer' ? OTHER_ISSUER : undefined));
+      if (harmful) diagnostics.push(error(message, HINTS[kind]));
       else warnings.push(warning(message));
     }
     const isThere =

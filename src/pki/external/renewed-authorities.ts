@@ -97,7 +97,12 @@ const SUBJECT_KEY_ID = '551d0e';
 function checkSameIdentity({ file, certificate }: GivenCertificate, current: Certificate): readonly Diagnostic[] {
   if (!certificate.subject.equals(current.subject)) {
     const text = `${file}: has the key of the CA ${subjectText(current)}, but another subject or another encoding of it, so existing certificates would be rejected`;
-    return [error(text, 'request it with the same subject: openssl x509 -x509toreq -in CA.crt -signkey CA.key')];
+    return [
+      error(
+        text,
+        'request it with the same subject: openssl x509 -x509toreq -in CA.crt -signkey CA.key; with Vault, pass use_csr_values=true to sign-intermediate',
+      ),
+    ];
   }
   const [before, after] = [current, certificate].map(({ extensions }) => extensions.get(SUBJECT_KEY_ID));
   if (!before || !after || before.equals(after)) return [];

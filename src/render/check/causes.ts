@@ -32,6 +32,16 @@ export function blameTemplates(
   }, diagnostics);
 }
 
+/** The causes, and the problems of other settings. A warning never hides an error. */
+export function withoutConsequences(
+  causes: readonly Diagnostic[],
+  others: readonly Diagnostic[],
+): readonly Diagnostic[] {
+  const isExplained = ({ at, severity }: Diagnostic) =>
+    causes.some((cause) => cause.at === at && (cause.severity === 'error' || severity === 'warning'));
+  return [...causes, ...others.filter((other) => !isExplained(other))];
+}
+
 const originalOf = (template: Template): Template => (template.replaces ? originalOf(template.replaces) : template);
 
 const fieldsOf = new WeakMap<Cluster, ReadonlySet<string>>();

@@ -5,7 +5,7 @@ import { fileFlag, pathsInFlag, readsFileOnlyAtStart } from '../../kubernetes/fi
 import { containerOf } from '../../kubernetes/manifest.ts';
 import { errorFrom, warningFrom } from '../../kubernetes/problem.ts';
 import { type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
-import { below, listAt, textAt } from '../../util/json.ts';
+import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import type { FlagUse } from '../flag-use.ts';
@@ -18,8 +18,12 @@ export type Mount = ReturnType<typeof mountsOf>[number];
 
 /** The volume mounts of the component's container. */
 export function mountsOf({ data, component }: Pick<PlannedPod, 'data' | 'component'>) {
-  const volumes = listAt(data, 'spec', 'volumes');
-  return listAt(containerOf(data, component), 'volumeMounts').map((mount) => {
+  return containerMounts(data, containerOf(data, component));
+}
+
+export function containerMounts(pod: Json, container: Json | undefined) {
+  const volumes = listAt(pod, 'spec', 'volumes');
+  return listAt(container, 'volumeMounts').map((mount) => {
     const name = textAt(mount, 'name');
     const volume = volumes.find((each) => textAt(each, 'name') === name);
     const path = textAt(volume, 'hostPath', 'path');

@@ -1,6 +1,7 @@
 import { YAMLParseError } from 'yaml';
 import { textOf } from '../../config/read-file.ts';
 import { duplicateKeyWarning, ignoredTextWarning, syntaxProblem } from '../../config/read-yaml.ts';
+import { checkTagsInFile } from '../../config/template-tags.ts';
 import { dataDocuments, lineCounterOf } from '../../kubernetes/yaml/data.ts';
 import { BootstrapError, type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { isMap, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
@@ -47,6 +48,7 @@ export function readAddon(name: string, file: string, bytes: Buffer): Addon {
     ...duplicates.map(({ key, offset }) => duplicateKeyWarning(at(offset), key)),
     ...(ignored === undefined ? [] : [ignoredTextWarning(at(ignored))]),
   ]);
+  if (bytes.includes('{{')) warnings.push(...checkTagsInFile(file, bytes.toString()));
   const objects = documents.flatMap(({ data, offset }) => objectsIn(data, at(offset))).filter(isMeant);
   return { name, objects, warnings };
 }

@@ -118,7 +118,7 @@ const CASES: readonly (readonly [valid: Flags, invalid: Flags, message: string])
   [
     { 'authentication-config': '/a.yaml' },
     { ...OIDC, 'authentication-config': '/a.yaml' },
-    '--authentication-config and --oidc-client-id cannot be combined; keep the flags',
+    '--authentication-config and --oidc-issuer-url, --oidc-client-id cannot be combined; keep the flags',
   ],
   [
     { 'service-account-issuer': ['https://a', 'https://b'] },

@@ -7,6 +7,7 @@ import type { Workspace } from '../../../operation/load-cluster.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { factsIn } from '../../../pki/facts.ts';
 import { type LeafEntry, leafName, leafNode, type PkiInventory, selectLeaves } from '../../../pki/inventory.ts';
+import { warnAboutIssuers } from '../../../pki/issuer-limits.ts';
 import { day, renewalWindow } from '../../../pki/life.ts';
 import { availablePki, type ListedCertificate, type ListedPki, listPki } from '../../../pki/list.ts';
 import { warnAboutOtherTrust } from '../../../pki/other-trust.ts';
@@ -52,7 +53,7 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
   const now = new Date();
   const listed = listPki(inventory, store, { now, within });
   rejectEmptyPki(listed, space, isReader);
-  reportDiagnostics(warnAboutOtherTrust(openPlainStore(space.dir)), io);
+  reportDiagnostics([...warnAboutOtherTrust(openPlainStore(space.dir)), ...warnAboutIssuers(inventory, store)], io);
   const certificates = listed.certificates
     .filter(({ node }) => node === undefined || chosen.has(node))
     .map((row) => (isReader ? row : withCopy(row, cluster, space.dir)));

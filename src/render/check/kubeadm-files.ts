@@ -1,0 +1,115 @@
+import { dirname } from 'node:path/posix';
+import { locate, type Tree } from '../../config/tree.ts';
+import { warningFrom } from '../../kubernetes/problem.ts';
+import type { Diagnostic, Located } from '../../util/errors.ts';
+import { type Json, type JsonMap, jsonText, listAt, textAt } from '../../util/json.ts';
+import { listed } from '../../util/text.ts';
+import type { NodeInput, PlannedPod } from '../context.ts';
+import { argValue } from '../flag-use.ts';
+import type { ProcessKubeconfig } from '../kubeconfig.ts';
+import { BLOCK_OF, ETCD_PKI, KUBERNETES, PKI } from '../layout.ts';
+import type { StaticPod } from '../static-pods/static-pod.ts';
+import { isWithin, normalPath } from '../view/common.ts';
+import { containerMounts, mountFor, onHost } from './mounts.ts';
+
+const OWN_FILE = 'install your own file with spec.files';
+const pairs = (names: string) => names.split(' ').flatMap((name) => [`${PKI}/${name}.crt`, `${PKI}/${name}.key`]);
+
+/** A worker has these files only if it joins with a token. */
+const [JOIN_CA, JOIN_KUBECONFIG] = [`${PKI}/ca.crt`, `${KUBERNETES}/bootstrap-kubelet.conf`];
+
+const CONTROL_PLANE_FILES = [
+  ...['admin', 'controller-manager', 'scheduler'].map((name) => `${KUBERNETES}/${name}.conf`),
+  ...pairs('apiserver apiserver-kubelet-client apiserver-etcd-client front-proxy-client'),
+  ...pairs('etcd/server etcd/peer etcd/healthcheck-client'),
+  ...['ca.key', 'front-proxy-ca.crt', 'etcd', 'etcd/ca.crt', 'sa.key', 'sa.pub'].map((name) => `${PKI}/${name}`),
+];
+
+/** The files that kubeadm creates (cmd/kubeadm/app/constants), and what to do on a node that lacks them. */
+const KUBEADM_FILES: ReadonlyMap<string, string> = new Map([
+  [
+    `${KUBERNETES}/super-admin.conf`,
+    `for kube-vip, set spec.loadBalancer.type: kube-vip instead. Other pods can use ${KUBERNETES}/admin.conf on control-plane nodes`,
+  ],
+  [JOIN_KUBECONFIG, `use ${KUBERNETES}/kubelet.conf`],
+  [JOIN_CA, `use ${PKI}/ca-bundle.crt`],
+  [`${ETCD_PKI}/ca.key`, OWN_FILE],
+  [`${PKI}/front-proxy-ca.key`, OWN_FILE],
+  ['/var/lib/kubelet/kubeadm-flags.env', OWN_FILE],
+  ['/var/lib/kubelet/instance-config.yaml', 'use /var/lib/kubelet/config.yaml'],
+  ...CONTROL_PLANE_FILES.map(
+    (path) => [path, `limit the pod to nodes that have it, with "nodes" in spec.staticPods, or ${OWN_FILE}`] as const,
+  ),
+]);
+
+interface NodeParts {
+  readonly pods: readonly PlannedPod[];
+  readonly staticPods: readonly StaticPod[];
+  readonly kubeconfigs: readonly ProcessKubeconfig[];
+  /** The paths of bootstrap's own files. */
+  readonly installed: readonly string[];
+}
+
+/** Reports pods that rely on files of kubeadm which are missing or different here. Only warnings: kubeadm may have left them. */
+export function* checkKubeadmFiles({ cluster: { etcd }, node }: NodeInput, parts: NodeParts): Generator<Diagnostic> {
+  const installed = [...parts.installed, ...node.files.map(({ path }) => path)];
+  if (argValue(node.kubelet.extraArgs, 'bootstrap-kubeconfig')) installed.push(JOIN_CA, JOIN_KUBECONFIG);
+  if (etcd.kind === 'external' && node.role === 'control-plane')
+    installed.push(etcd.caFile, etcd.certFile, etcd.keyFile);
+  function* checkInstalled(path: string, place: Located) {
+    const advice = KUBEADM_FILES.get(path);
+    if (advice && !installed.some((file) => isWithin(file, path)))
+      yield warningFrom(place, `bootstrap does not install ${path} on ${node.role} nodes; ${advice}`);
+  }
+  for (const { component, data } of parts.pods) {
+    const patch = node.patches.findLast(({ target }) => target === component);
+    for (const volume of listAt(data, 'spec', 'volumes')) {
+      const cause = node[BLOCK_OF[component]].extraVolumes.find(({ name }) => name === textAt(volume, 'name')) ?? patch;
+      if (cause) yield* checkInstalled(normalPath(textAt(volume, 'hostPath', 'path')), cause.at);
+    }
+  }
+  for (const { manifest, tree, hostPaths } of parts.staticPods) {
+    for (const { path, at } of hostPaths) yield* checkInstalled(normalPath(path), at);
+    for (const container of ['initContainers', 'containers'].flatMap((key) => listAt(manifest, 'spec', key))) {
+      for (const [path, volume] of hostPathsUsedBy(manifest, container)) {
+        const place = placeOfHostPath(manifest, tree, volume);
+        yield* checkInstalled(path, place);
+        const kubeconfig = parts.kubeconfigs.find((each) => each.path === path);
+        if (kubeconfig) yield* checkReferences(manifest, container, kubeconfig, place);
+      }
+    }
+  }
+}
+
+/** The paths on the host that a container mounts, or names in its command or environment, each with the name of its volume. */
+function hostPathsUsedBy(pod: JsonMap, container: Json): ReadonlyMap<string, string> {
+  const mounts = containerMounts(pod, container);
+  const words = jsonText(['command', 'args', 'env'].map((key) => listAt(container, key)));
+  const used = new Map<string, string>();
+  for (const path of [...mounts.map(({ mountPath }) => mountPath), ...(words.match(/\/[\w./-]+/g) ?? [])]) {
+    const mount = mountFor(mounts, path);
+    if (mount?.hostPath) used.set(onHost(mounts, path), mount.name);
+  }
+  return used;
+}
+
+function placeOfHostPath(pod: JsonMap, tree: Tree, volume: string): Located {
+  const index = listAt(pod, 'spec', 'volumes').findIndex((each) => textAt(each, 'name') === volume);
+  return locate(tree, ['spec', 'volumes', index, 'hostPath', 'path']);
+}
+
+/** kubeadm embeds the certificates in the kubeconfigs of components, so pods that were written for it mount only that file. */
+function* checkReferences(pod: JsonMap, container: Json, { path, data }: ProcessKubeconfig, place: Located) {
+  const mounts = containerMounts(pod, container);
+  const missing = [
+    textAt(data, 'clusters', 0, 'cluster', 'certificate-authority'),
+    textAt(data, 'users', 0, 'user', 'client-certificate'),
+  ].filter((file) => file && !mountFor(mounts, file));
+  if (!missing.length) return;
+  // the directory of the kubelet's CA file also contains the keys of the control plane
+  const needed = new Set(missing.map((file) => (dirname(file) === PKI ? file : dirname(file))));
+  yield warningFrom(
+    place,
+    `${path} refers to certificate files that the container cannot read; also mount ${listed([...needed])} at the same path`,
+  );
+}
