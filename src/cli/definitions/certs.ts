@@ -1,6 +1,6 @@
 import type { CliCommand } from '../command-parts.ts';
 import { collect, type OptionTable } from '../option-table.ts';
-import { NODES, ROLLOUT, rotationOptions, THROUGH_API, YES } from '../shared-options.ts';
+import { NEW_KEYS, NODES, ROLLOUT, rotationOptions, THROUGH_API, YES } from '../shared-options.ts';
 
 export const CERTS_LIST_OPTIONS = {
   ...NODES,
@@ -37,6 +37,9 @@ const NEXT_PHASE = {
     text: 'without SSH: enter the next phase, write its files to nodes/, and print how to deliver them; --yes confirms that the previous phase was delivered',
     conflicts: ['apply', 'status', 'fromNodes', 'gate'],
   },
+  '--force': `with --apply: ${NEW_KEYS['--force']}; with --next-phase: continue even if the API no longer responds to this machine`,
+  '--restart-workloads':
+    'restart pods that still use the old CA or key; with --apply, also static pods of the cluster file that mount a changed file',
 } as const satisfies OptionTable;
 
 export const CERTS_ROTATE_CA_OPTIONS = {

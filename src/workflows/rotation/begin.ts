@@ -10,6 +10,7 @@ import { encryptionSettingsOf } from '../../pki/encryption.ts';
 import { GENERATIONS, generationsText } from '../../pki/generation.ts';
 import { describeIntermediate } from '../../pki/given-authority.ts';
 import { AUTHORITY_PATHS, pkiInventory } from '../../pki/inventory.ts';
+import { warnAboutIssuers } from '../../pki/issuer-limits.ts';
 import {
   beginJournal,
   canRollBack,
@@ -35,7 +36,7 @@ import { settingsDigest } from './phase-files.ts';
  */
 export async function beginRotation(
   run: RotationRun,
-  { rollback = false }: { readonly rollback?: boolean },
+  { rollback = false, listsFiles = true }: { readonly rollback?: boolean; readonly listsFiles?: boolean },
 ): Promise<Journal> {
   const { store, loaded, settings } = run;
   const journal = readJournal(store);
@@ -44,14 +45,15 @@ export async function beginRotation(
   if (rollback) return rejectIrreversible(journal);
   if (journal && !isNotDeployed(journal)) return rejectOtherAuthority(run, journal);
   for (const given of settings.given) rejectSameTrust(given, store);
-  const prepared = journal && !isOutdated(journal, loaded.cluster) ? journal : await prepareJournal(run);
+  const prepared = journal && !isOutdated(journal, loaded.cluster) ? journal : await prepareJournal(run, listsFiles);
   // no node has the prepared CAs yet, so the user can still choose others
   for (const given of settings.given) {
-    for (const path of await prepareGiven(given, store)) run.note(`created ${store.shown(path)}`);
+    for (const path of await prepareGiven(given, store)) if (listsFiles) run.note(`created ${store.shown(path)}`);
     const issuers = findIssuers([given.certificate], knownCertificates(store, AUTHORITY_PATHS[given.name]));
     for (const note of describeIntermediate({ ...given, issuers })) run.note(note);
   }
-  run.onEvent({ kind: 'diagnostics', diagnostics: warnAboutNewAuthorities(run) });
+  const ofIssuers = settings.given.length ? warnAboutIssuers(pkiInventory(loaded.cluster), store) : [];
+  run.onEvent({ kind: 'diagnostics', diagnostics: [...warnAboutNewAuthorities(run), ...ofIssuers] });
   return prepared;
 }
 
@@ -93,7 +95,7 @@ function rejectOtherRotation(journal: Journal | undefined, subjects: readonly Su
 }
 
 /** Generates the new keys and certificates, then the journal, which marks the rotation as in progress. */
-async function prepareJournal(run: RotationRun): Promise<Journal> {
+async function prepareJournal(run: RotationRun, listsFiles: boolean): Promise<Journal> {
   const { loaded, store, settings } = run;
   const inventory = pkiInventory(loaded.cluster);
   if (!store.read('ca.crt')) {
@@ -104,7 +106,7 @@ async function prepareJournal(run: RotationRun): Promise<Journal> {
   const sources = { now: new Date(), randomBytes, generateKey: countedKeys(run.space) };
   const encryption = subjects.includes('encryption') ? await prepareEncryption(run) : undefined;
   for (const path of await prepareNew(subjects, inventory, store, sources, given, isKeyLost))
-    run.note(`created ${store.shown(path)}`);
+    if (listsFiles) run.note(`created ${store.shown(path)}`);
   return writeJournal(store, {
     ...beginJournal(subjects, new Date(), encryption),
     settings: settingsDigest(loaded.cluster, subjects),

@@ -22,6 +22,7 @@ const KINDS = [
   'kubelet',
   'pod-server',
   'certificate-request',
+  'static-pod',
   'pods',
 ] as const;
 
@@ -35,6 +36,8 @@ export interface RotationFinding extends Required<Pick<Diagnostic, 'severity' | 
   readonly object: string;
   /** The workload whose restart resolves it. */
   readonly workload?: Workload;
+  /** It is a static pod that --restart-workloads can restart. */
+  readonly isRestartable?: boolean;
 }
 
 export interface ApiReader {
@@ -101,17 +104,24 @@ export async function restartWorkloadsOrReject(
     for (const line of unready) run.warn(line);
     findings = await look();
   }
-  for (const finding of findings)
-    if (settings.acceptLosses || !isBlocking(finding)) run.warn(findingText(finding), finding.hint);
-  rejectBlocking(context, findings);
+  reportFindings(context, findings);
   return findings.filter(isBlocking);
+}
+
+/** Rejects the findings that block, and warns about the others. */
+export function reportFindings(context: PhaseContext, findings: readonly RotationFinding[]): void {
+  const { run } = context;
+  for (const finding of findings)
+    if (run.settings.acceptLosses || !isBlocking(finding)) run.warn(findingText(finding), finding.hint);
+  rejectBlocking(context, findings);
 }
 
 export function rejectBlocking({ run, journal }: PhaseContext, findings: readonly RotationFinding[]): void {
   const blocking = findings.filter(isBlocking);
   if (!blocking.length || run.settings.acceptLosses) return;
   const lines = blocking.flatMap((finding) => [`  ${findingText(finding)}`, `    ${finding.hint}`]);
-  const restart = workloadsOf(blocking).length ? '; --restart-workloads restarts the pods' : '';
+  const canRestart = blocking.some(({ workload, isRestartable }) => workload || isRestartable);
+  const restart = canRestart ? '; --restart-workloads restarts the pods' : '';
   const next = nextPhase(journal);
   const title = next
     ? `phase ${next} was not started, because these would lose access:`

@@ -9,6 +9,7 @@ import { awaitKeysLoaded, findUnreadableData, reencrypt, retireOldKeys, verifyOl
 import { awaitPodCas } from './pod-cas.ts';
 import { checkPodServer } from './pod-server.ts';
 import { checkOldTokens, pauseForOldTokens, verifyNewTokens, verifyOldTokensRejected } from './service-account.ts';
+import { renewServingCertificates } from './serving-certificates.ts';
 
 /** @throws BootstrapError if the rotation cannot continue */
 type Step = (context: RotationContext) => Promise<void>;
@@ -49,7 +50,7 @@ const ROTATIONS: Readonly<Record<RotationKind, Rotation>> = {
       },
       {
         phase: 'distrust',
-        before: [checkBeforeDistrust, checkPodServer],
+        before: [renewServingCertificates, checkBeforeDistrust, checkPodServer],
         verify: [awaitOldCaUnpublished, awaitConnectivity, awaitOldClientsRejected],
       },
     ],

@@ -33,6 +33,7 @@ import { type RotationContext, type RotationRun, workersBehind, workersOf } from
 import { rejectOtherPhase, settingsDigest } from './phase-files.ts';
 import { stepsOf } from './phases.ts';
 import { checkPodServer } from './pod-server.ts';
+import { mayRestartStaticPods, updateStaticPods } from './static-pods.ts';
 
 export interface Outcome {
   readonly journal: Journal;
@@ -53,13 +54,14 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
   const repeatsDistrust = currentRecord(from).phase === 'distrust' && removesIssuers(store, from);
   if (repeatsDistrust) journal = enterPhase(journal, 'distrust', new Date());
   if (currentRecord(journal).phase !== currentRecord(from).phase) await writeJournal(store, journal);
-  // an interrupted run may have skipped workers in the last phase
-  const hasWorkersLeft = workersBehind(loaded.cluster, journal).length > 0;
+  // an interrupted run may have skipped workers or static pods in the last phase
+  const hasPodsLeft = !isNotDeployed(journal) && mayRestartStaticPods({ run, journal });
+  const hasWorkLeft = hasPodsLeft || workersBehind(loaded.cluster, journal).length > 0;
   // otherwise the control-plane nodes are still being updated
   const wasPlaced = !repeatsDistrust && !isNotDeployed(from) && currentRecord(from).placed !== undefined;
-  for (let isFirst = true; nextAction(journal) !== 'end' || (isFirst && hasWorkersLeft); isFirst = false) {
-    // check all machines before the first one is changed
-    const workers = (isNotDeployed(journal) ? workersOf : workersBehind)(loaded.cluster, journal);
+  for (let isFirst = true; nextAction(journal) !== 'end' || (isFirst && hasWorkLeft); isFirst = false) {
+    // also those that have the files of the phase: their static pods and serving certificates may be left
+    const workers = workersOf(loaded.cluster, journal);
     // rendering uses the phase in the journal on disk
     const opening = { workers, rendering: {}, onRendered };
     const outcome = await withControlPlane(run, opening, async ({ rendered, connections }) => {
@@ -126,11 +128,12 @@ async function updateWorkers(context: RotationContext): Promise<Journal> {
 async function enterNextPhase(context: RotationContext): Promise<Outcome> {
   const { run, journal } = context;
   const next = nextPhase(journal);
+  const isRequested = !isRollback(journal) && run.settings.pauseBefore === next;
+  await updateStaticPods(context, isRequested);
   if (!next) return { journal, pause: undefined };
   const steps = stepsOf(journal, next);
   // also before a pause, in which the user may restart clients
   const awaited = (await steps.awaits?.(context)) ?? journal;
-  const isRequested = !isRollback(journal) && run.settings.pauseBefore === next;
   const pause = isRequested ? `paused before ${next}, as requested` : steps.pause?.(context);
   if (pause !== undefined) return { journal: awaited, pause };
   for (const step of steps.before ?? []) await step({ ...context, journal: awaited });

@@ -10,6 +10,7 @@ export function describeUserKubeconfigs({ space, store, loaded: { cluster } }: R
   const bundle = untrustedIssuers(store, 'trust') ? CHAIN : 'ca-bundle.crt';
   const file = space.show(join(space.dir, 'nodes', cluster.controlPlaneNodes[0]?.name ?? '', PKI, bundle));
   return {
+    file,
     need: "users' kubeconfigs and copies of admin.conf need both CAs: otherwise they stop working in the phase issue",
     trust: `From the phase trust on, ${file} has both. Users add them with \`kubectl config set-cluster ${shellQuoted(cluster.name)} --embed-certs --certificate-authority ${bundle}\``,
     certificates:

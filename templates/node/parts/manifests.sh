@@ -158,7 +158,10 @@ do_restart_pod() {
   if [ -n "$4" ]; then
     restarted=$4
     at_exit="$at_exit restore_restarted"
+    pod_of "$root$4"
     try remove_pods in-order "$root$4" || fail "the pod $3 cannot be stopped: $said"
+    # without its cgroup, the end of the pod cannot be observed; the kubelet reads the directory every 20 s (fileCheckFrequency)
+    [ -n "$pod" ] || sleep 20
     restore_restarted || fail "$4 cannot be moved: $said"
     return
   fi

@@ -47,7 +47,7 @@ test('each run enters one phase, and only the run after the last phase deletes t
   const oldKey = read('pki/ca.key');
   const trust = advance(...ALL);
   expect(summaryOf(trust).join(', ')).toBe(
-    'copy cp1, remove cp1, wait, copy cp1, wait, restart cp1, copy w1, restart w1, run, wait, restart',
+    'copy cp1, remove cp1, wait cp1, copy cp1, wait, restart cp1, copy w1, restart w1, run, wait, restart',
   );
   expect(JSON.stringify(trust.steps)).toMatch(/cluster-info.*need both CAs.*kubectl config set-cluster/);
   const issue = advance(...ALL);

@@ -1,14 +1,15 @@
-import { existsSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
 import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
 import { companyPki } from '../../support/company-ca.ts';
 import { bootstrap } from '../support/bootstrap.ts';
+import { addCertificateUsers, expectCertificateUsersWork } from '../support/certificate-users.ts';
 import { edit, must, NAMES, newHosts, sshToRig, waitUntilHealthy } from '../support/cluster.ts';
 import { kubectl } from '../support/kube.ts';
 import { apiServerStatus, etcdEndpointStatus, keepCredentials, oldKubectl } from '../support/old-credentials.ts';
-import { CLUSTER, HOME, RIG_SCRIPTS } from '../support/places.ts';
+import { CLUSTER, HOME, RIG_SCRIPTS, ROOT } from '../support/places.ts';
 import { inHost, rig } from '../support/rig.ts';
 import { expectNoClientErrors, journal } from '../support/rotation.ts';
 import { asUser } from '../support/shell.ts';
@@ -20,30 +21,22 @@ const NODES = [...NAMES, 'w1'];
 const ROTATE_CAS = ['certs', 'rotate-ca', 'all', '--settle', '15s'];
 const ROTATE_KEY = ['certs', 'rotate-sa-key', '--tokens-last', '0s'];
 
-/** The commands of docs/guides/deliver-files.md, through the console of the host. */
-function copy(node: string, files: readonly string[]) {
-  const pack = `tar -C nodes/${node} -c ${files.map((path) => `.${path}`).join(' ')}`;
-  return asUser(CLUSTER, `${pack} | ${RIG_SCRIPTS}/rig exec ${node} tar -C / -x --no-same-owner --no-overwrite-dir`);
-}
+/** The script reaches the hosts through their consoles. */
+const DELIVER = `${ROOT}node_modules/.bin/zx ${ROOT}docs/deploy/deliver.mjs --via '${RIG_SCRIPTS}/rig exec {}'`;
 
 async function install(nodes: readonly string[]) {
-  for (const node of nodes) {
-    await copy(node, ['/']);
-    await inHost(node, 'systemctl daemon-reload && systemctl enable kubelet && systemctl restart kubelet');
-  }
+  await asUser(CLUSTER, `${DELIVER} files ${nodes.join(' ')}`);
   must(await bootstrap('apply', '--objects', '--yes'));
   await kubectl('rollout', 'status', 'deployment/coredns', '-n', 'kube-system', '--timeout=5m');
 }
 
+/** Continues after each manual step, as the script advises. */
 async function follow(steps: readonly DeliveryStep[]) {
-  for (const { action, nodes, files, commands } of steps) {
-    for (const node of nodes) {
-      if (action === 'copy') await copy(node, files);
-      if (action === 'remove') await inHost(node, `rm -f ${files.join(' ')}`);
-      for (const command of commands) await inHost(node, command);
-    }
-    if (!nodes.length) for (const command of commands) await asUser(CLUSTER, command);
-  }
+  const file = join(HOME, 'phase.json');
+  writeFileSync(file, JSON.stringify({ directory: 'nodes', steps }));
+  let option: string | undefined = '';
+  while (option !== undefined)
+    option = /--from \d+$/m.exec(await asUser(CLUSTER, `${DELIVER} steps ${file} ${option} || [ $? = 2 ]`))?.[0];
 }
 
 const tryNext = (command: readonly string[]) => bootstrap(...command, '--next-phase', '--yes', '-o', 'json');
@@ -62,10 +55,11 @@ async function expectRejection(command: readonly string[], reason: RegExp) {
   expect(journal()).toEqual(before);
 }
 
+const restartsScheduler = ({ nodes, text }: DeliveryStep) => nodes.includes('cp3') && text.includes('second-scheduler');
 const isForWorker = ({ nodes }: DeliveryStep) => nodes.includes('w1');
 
 describe('a cluster whose files the user delivers', { timeout: 40 * 60_000 }, () => {
-  test('is installed with tar and systemctl', async () => {
+  test('is installed with the zx script', async () => {
     await newHosts();
     await newHost('w1');
     const { nodes } = parse(readFileSync(join(CLUSTER, 'cluster.yaml'), 'utf8')).spec;
@@ -73,8 +67,13 @@ describe('a cluster whose files the user delivers', { timeout: 40 * 60_000 }, ()
       'spec.ssh': undefined,
       'spec.nodes': [...nodes, { name: 'w1', role: 'worker', addresses: ['10.99.0.101'] }],
     });
+    addCertificateUsers();
     must(await bootstrap('render'));
     await install(NODES);
+    await until('all kubelets have serving certificates', async () => {
+      must(await bootstrap('apply', '--objects', '--yes'));
+      return Promise.all(NODES.map((node) => kubectl('get', '--raw', `/api/v1/nodes/${node}/proxy/healthz`)));
+    });
     expect((await bootstrap('plan')).status, 'bootstrap cannot log in').toBe(69);
   });
 
@@ -95,9 +94,17 @@ describe('a cluster whose files the user delivers', { timeout: 40 * 60_000 }, ()
       const issue = await next(ROTATE_CAS);
       expect(issue.unverified.join()).not.toContain('respond');
       await expectRejection(ROTATE_CAS, /still has the certificate of the previous phase/);
-      await follow(issue.steps.filter((step) => !isForWorker(step) || step.action !== 'remove'));
+      await follow(
+        issue.steps.filter((step) => !restartsScheduler(step) && (!isForWorker(step) || step.action !== 'remove')),
+      );
+      await expectRejection(
+        ROTATE_CAS,
+        /Node w1: the serving certificate .* old CA.* static pod second-scheduler on cp3: has not restarted/,
+      );
       await expectRejection(ROTATE_CAS, /Node w1: the client certificate of its kubelet was issued by the old CA/);
-      await follow(issue.steps.filter(isForWorker));
+      await follow(
+        issue.steps.filter((step) => isForWorker(step) || restartsScheduler(step) || step.text.includes('approved')),
+      );
 
       const distrust = await next(ROTATE_CAS);
       await expectRejection(ROTATE_CAS, /apiserver of cp1: still trusts the removed CA kubernetes/);
@@ -113,6 +120,7 @@ describe('a cluster whose files the user delivers', { timeout: 40 * 60_000 }, ()
     const trusted = `--certificate-authority=${CLUSTER}/pki/ca.crt`;
     expect((await oldKubectl(old, trusted, 'get', '--raw', '/api/v1/secrets')).stderr).toContain('must be logged in');
     await kubectl('wait', 'nodes', '--all', '--for=condition=Ready');
+    await expectCertificateUsersWork(NODES);
     expectNoClientErrors('rotate-ca without SSH', seen);
   });
 

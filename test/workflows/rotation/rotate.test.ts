@@ -86,8 +86,11 @@ function started(subjects: readonly Subject[]) {
       cluster: {
         version: {},
         etcd: { kind: 'external' },
-        controlPlaneNodes: [{ name: 'cp1' }],
-        workers: [{ name: 'w1' }, { name: 'w2' }],
+        controlPlaneNodes: [{ name: 'cp1', staticPods: [] }],
+        workers: [
+          { name: 'w1', staticPods: [] },
+          { name: 'w2', staticPods: [] },
+        ],
       },
     },
     store: openPlainStore(dir),

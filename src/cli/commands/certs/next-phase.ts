@@ -10,13 +10,15 @@ import {
   type Journal,
   nextPhase,
 } from '../../../pki/rotation/journal.ts';
-import { commandOf } from '../../../pki/rotation/phases.ts';
+import { commandOf, phasesOf } from '../../../pki/rotation/phases.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { warnAboutNewAuthorities } from '../../../workflows/rotation/begin.ts';
 import type { PhaseContext, RotationRun } from '../../../workflows/rotation/context.ts';
 import { advanceOnePhase, recordPrinted, reverseOnePhase } from '../../../workflows/rotation/manual/next-phase.ts';
-import { type DeliveryStep, listDeliverySteps } from '../../../workflows/rotation/manual/steps.ts';
-import type { Io } from '../../io.ts';
+import { listDeliverySteps } from '../../../workflows/rotation/manual/steps.ts';
+import { findPhaseChanges } from '../../../workflows/rotation/phase-changes.ts';
+import { type Io, pick } from '../../io.ts';
+import { detailedStepLines, regeneratedText, shortStepLines } from '../../output/delivery-text.ts';
 import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { outcomeData, outcomeText, rotationData, rotationText } from '../../output/rotation-text.ts';
 import { confirm } from '../../rollout/rollout-request.ts';
@@ -54,7 +56,7 @@ export async function runNextPhase(
   const { journal, unverified } = outcome;
   if (outcome.kind !== 'paused') warnAboutUserData(run, journal, io);
   if (outcome.kind === 'deliver') {
-    const delivery = describeDelivery(outcome, io);
+    const delivery = describeDelivery(outcome, io, io.verbose);
     io.result({ outcome: 'deliver', ...delivery.data, unverified }, () => [
       ...unverifiedLines(unverified, io),
       ...delivery.lines,
@@ -88,41 +90,43 @@ export async function showDelivery(run: RotationRun, journal: Journal, io: Io): 
   const rendered = await renderIfPossible(run, { dryRun: true });
   if (!rendered || rendered.nodes.changes.length)
     io.warn('nodes/ is not up to date: run `bootstrap render` before you copy its files');
-  const delivery = rendered && describeDelivery({ run, journal, rendered }, io);
+  const delivery = rendered && describeDelivery({ run, journal, rendered }, io, true);
   io.result(delivery?.data ?? rotationData(journal), () => [rotationText(journal, io), '', ...(delivery?.lines ?? [])]);
   return 0;
 }
 
-function describeDelivery(context: PhaseContext, io: Io) {
+function describeDelivery(context: PhaseContext, io: Io, isDetailed: boolean) {
   const { journal } = context;
   const { space } = context.run;
-  const steps = listDeliverySteps(context, `${io.clusterFlags}${io.interactive && !io.isData ? '' : ' --yes'}`);
+  const { phase } = currentRecord(journal);
+  const changes = findPhaseChanges(context);
+  const steps = listDeliverySteps(
+    context,
+    changes,
+    `${io.clusterFlags}${io.interactive && !io.isData ? '' : ' --yes'}`,
+  );
   const directory = space.show(join(space.dir, 'nodes'));
   const command = `${commandOf(journal.subjects)}${io.clusterFlags}`;
   const next = `${command}${isRollback(journal) ? ' --rollback' : ''} --next-phase`;
-  const order = isRollback(journal)
-    ? 'If a control-plane node is down, begin with its steps.'
-    : 'Stop if a step fails.';
-  const lines = [
-    ...wrap(`Phase ${currentRecord(journal).phase}: ${currentPhaseText(journal)}.`, io),
-    ...wrap(`Next, deliver its files from ${directory}/NODE/, one step at a time. ${order}`, io),
-    '',
-    ...steps.flatMap((step, i) => stepLines(step, i + 1, io)),
-    '',
-    ...(nextPhase(journal) ? [] : ['The next run deletes the keys that are no longer trusted.']),
-    `Continue:   ${next}`,
-    ...(canRollBack(journal) && !isRollback(journal) ? [`Roll back:  ${command} --rollback --next-phase`] : []),
-  ];
-  return { lines, data: { ...rotationData(journal), directory, steps: steps.map((step) => ({ ...step })), next } };
-}
+  const phases = phasesOf(journal.subjects);
+  const progress = isRollback(journal) ? 'rollback' : `run ${phases.indexOf(phase)} of ${phases.length}`;
+  const order = isRollback(journal) ? 'begin with a control-plane node that is down' : 'stop if a step fails';
 
-function stepLines({ text, nodes, files, commands }: DeliveryStep, number: number, io: Io): readonly string[] {
-  const place = nodes.length ? `${nodes.join(', ')}: ` : '';
-  return [
-    ...wrap(`${place}${text}`, io, `${number}. `.padStart(4)),
-    ...[...files, ...commands].map((line) => `      ${line}`),
+  const lines = [
+    ...wrap(`Phase ${phase} (${progress}): ${currentPhaseText(journal)}.`, io),
+    ...wrap(regeneratedText(changes, directory), io),
+    '',
+    `Next, deliver them (docs/guides/deliver-files.md); ${order}:`,
+    ...(isDetailed ? detailedStepLines : shortStepLines)(steps, io),
   ];
+  if (!nextPhase(journal)) lines.push('The next run deletes the keys that are no longer trusted.');
+  if (!isDetailed) lines.push(`Details:    ${command} --status`);
+  lines.push(`Continue:   ${next}${io.interactive ? '' : ' --yes'}`);
+  if (isDetailed && canRollBack(journal) && !isRollback(journal))
+    lines.push(`Roll back:  ${command} --rollback --next-phase`);
+  const stepData = steps.map((step) => pick(step, 'action', 'text', 'nodes', 'files', 'commands'));
+  return { lines, data: { ...rotationData(journal), directory, steps: stepData, next } };
 }
 
 const unverifiedLines = (unverified: readonly string[], io: Io): readonly string[] =>
-  unverified.length ? ['Not verified:', ...unverified.flatMap((text) => wrap(text, io, '  - ')), ''] : [];
+  unverified.length ? wrap(`Not verified: ${unverified.join('; ')}.`, io, '', 2) : [];

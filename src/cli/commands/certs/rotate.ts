@@ -95,7 +95,8 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
   const saying = `stopping; run \`${commandOf(subjectsOf())}${io.clusterFlags} ${options.nextPhase ? '--status' : '--apply'}\` to resume; press Ctrl-C again to exit immediately`;
   return withRun(io, { command: commandOf(subjectsOf()), locked: space, saying }, async (run) => {
     const rotation = rotationOf(run, subjectsOf());
-    const journal = await beginRotation(rotation, { rollback: options.rollback === true });
+    const listsFiles = io.verbose || !options.nextPhase;
+    const journal = await beginRotation(rotation, { rollback: options.rollback === true, listsFiles });
     if (options.nextPhase) return runNextPhase(rotation, journal, io, options);
     if (isNotDeployed(journal) && !options.rollback)
       warnAboutUserKubeconfigs(

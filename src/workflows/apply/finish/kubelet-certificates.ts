@@ -22,11 +22,11 @@ import {
   SERVING_CERTIFICATE_HINT,
   trustedIn,
 } from '../../desired/kubelet-certificates.ts';
-import type { TaskContext } from '../context.ts';
+import type { ApiTaskContext } from '../context.ts';
 import { updateControlPlane } from '../control-plane/update.ts';
-import type { TaskInput } from '../input.ts';
+import type { ApiTaskInput, TaskInput } from '../input.ts';
 import { prePullStaticPodImages } from '../prepare/images.ts';
-import { alwaysRun, definePhase, type PlannedTask, type Task } from '../task.ts';
+import { alwaysRun, defineApiTask, definePhase, type PlannedTask, type Task } from '../task.ts';
 
 /** Lets the API servers verify the certificates of kubelets, once all nodes have one. */
 export const enableKubeletTlsVerification: Task = (input) => {
@@ -76,18 +76,23 @@ export async function listPendingKubeletCsrs(
 }
 
 /** Approves the serving certificates that kubelets request, without showing them in the plan. */
-export function approveKubeletCsrs(input: TaskInput): PlannedTask | undefined {
+export function approveKubeletCsrs(input: ApiTaskInput): PlannedTask<ApiTaskContext> | undefined {
   const { cluster } = input.loaded;
-  if (!input.connections.controlPlane.length) return undefined;
+  if (input.access === 'read-only') return undefined;
+  if (input.access === 'ssh' && !input.connections.controlPlane.length) return undefined;
   return {
     step: 'approving certificates of kubelets',
     when: ({ objects = [] }) => cluster.common.kubelet.serverCertificates || objects.some((each) => each.isApproval),
-    run: (context) => approveValidCsrs(context, input),
+    run: async (context) => {
+      const api = input.access === 'ssh' ? await anyApi(input.connections) : input.api;
+      if (api) await approveValidCsrs(context, input, api);
+    },
   };
 }
 
 /** Like `approveKubeletCsrs`, and the plan shows the requests that exist already. */
-export const showAndApproveKubeletCsrs: Task = async (input) => {
+export const showAndApproveKubeletCsrs = defineApiTask(async (input) => {
+  if (input.access === 'read-only') return undefined;
   const { api, loaded, rendered } = input;
   const requests = api ? await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities) : [];
   const objects = requests
@@ -102,13 +107,11 @@ export const showAndApproveKubeletCsrs: Task = async (input) => {
       }),
     );
   return { ...approveKubeletCsrs(input), objects };
-};
+});
 
 /** Approves valid certificate requests of kubelets and warns about the others. */
-async function approveValidCsrs({ run, results }: TaskContext, { loaded, connections, rendered }: TaskInput) {
+async function approveValidCsrs({ run, results }: ApiTaskContext, { loaded, rendered }: ApiTaskInput, api: ApiClient) {
   const { onEvent, signal, warn } = run;
-  const api = await anyApi(connections);
-  if (!api) return;
   const requests = await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities);
   const approved = requests.filter(({ problem }) => problem === undefined);
   for (const request of approved) {

@@ -3,11 +3,12 @@ import { CLUSTER_INFO, PROXY_CONFIG } from '../../../health/endpoints/clients.ts
 import { endpointFailure, hasClientsToMove, rejectUnreachableEndpoint } from '../../../health/endpoints/reach.ts';
 import { rejectUnknownEndpoint } from '../../../health/find-api.ts';
 import { formatHostPort } from '../../../kubernetes/addresses.ts';
-import { apiPlace } from '../../../render/view/common.ts';
-import type { ObjectChange } from '../../../rollout/plan/types.ts';
+import { serverIn } from '../../../render/kubeconfig.ts';
+import { apiPlace, machinesPlace } from '../../../render/view/common.ts';
 import { pause } from '../../../util/concurrency.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { defineApiTask, type Task } from '../task.ts';
+import { CLUSTER_INFO_PATH } from './api-objects.ts';
 
 /** Timeout in seconds for a control-plane node to take over the virtual IP address. */
 const VIP_TIMEOUT_SECONDS = scaled(60);
@@ -32,14 +33,20 @@ const VIP_TAKEOVER_DELAY_MS = 15_000;
 export const checkNewEndpointWithoutSsh = defineApiTask(async (input) => {
   if (input.access !== 'api') return undefined;
   const { cluster } = input.loaded;
-  const isMoving = ({ kind, object, fields }: ObjectChange) =>
-    kind === 'change' &&
-    (object === CLUSTER_INFO ||
-      // a change to the node's own HAProxy is checked by `rejectChangedNetworks`
-      (object === PROXY_CONFIG &&
-        cluster.loadBalancer.type !== 'local' &&
-        fields.some((field) => field.includes('kubeconfig.conf'))));
-  if (!(await input.read.objectDiff())?.changes.some(isMoving)) return undefined;
+  const changes = (await input.read.objectDiff())?.changes.filter(({ kind }) => kind === 'change') ?? [];
+  // a change to the node's own HAProxy is checked by `rejectChangedNetworks`
+  const movesProxy =
+    cluster.loadBalancer.type !== 'local' &&
+    changes.some(
+      ({ object, fields }) => object === PROXY_CONFIG && fields.some((field) => field.includes('kubeconfig.conf')),
+    );
+  if (!movesProxy) {
+    if (!changes.some(({ object }) => object === CLUSTER_INFO)) return undefined;
+    // cluster-info also changes with the CAs
+    const info = await input.api.get(CLUSTER_INFO_PATH, { signal: input.signal });
+    const server = serverIn(info?.data?.['kubeconfig'] ?? '');
+    if (server && formatHostPort(server) === formatHostPort(machinesPlace(cluster))) return undefined;
+  }
   const run = async () => {
     if (hasKubeVip(cluster)) await pause(VIP_TAKEOVER_DELAY_MS, input.signal);
     await rejectUnknownEndpoint(cluster, input.signal);

@@ -26,10 +26,12 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { count, listed } from '../../../util/text.ts';
 import { checkClientsDirectly } from '../cas.ts';
 import { type DirectContext, type PhaseContext, type RotationRun, workersBehind, workersOf } from '../context.ts';
-import { findingText, rejectBlocking } from '../findings.ts';
+import { reportFindings } from '../findings.ts';
 import { settingsDigest } from '../phase-files.ts';
 import { recordRollback } from '../rotate.ts';
 import { checkOldTokens, pauseForOldTokens } from '../service-account.ts';
+import { checkServingCertificates } from '../serving-certificates.ts';
+import { findOutdatedStaticPods } from '../static-pods.ts';
 import { checkThroughApi, readPodCasUpdate } from './check-api.ts';
 import { checkApiCertificates, checkServedPods, checkTrustedCas } from './check-servers.ts';
 import type { Evidence } from './evidence.ts';
@@ -180,8 +182,9 @@ async function checkCluster(context: DirectContext, evidence: Evidence): Promise
   await checkTrustedCas(context, evidence);
   await checkServedPods(context, evidence);
   if (evidence.problems.length) throw notDelivered(context, evidence.problems);
-  rejectBlocking(context, evidence.findings);
-  for (const finding of evidence.findings) context.run.warn(findingText(finding), finding.hint);
+  if (changesSigner(context.journal)) await checkServingCertificates(context, evidence);
+  if (!isNotDeployed(context.journal)) evidence.findings.push(...(await findOutdatedStaticPods(context)));
+  reportFindings(context, evidence.findings);
 
   const journal = markDelivered(context, await readPodCasUpdate(context));
   const delivered = { ...context, journal };

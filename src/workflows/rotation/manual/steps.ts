@@ -4,7 +4,8 @@ import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
 import { ETCD_MANIFEST } from '../../../health/managed-node.ts';
 import { nameOnNode } from '../../../health/manifest.ts';
 import { type DesiredPod, desiredPods } from '../../../health/pods/desired.ts';
-import type { NodeFile } from '../../../node-files/node-files.ts';
+import { type MountingPod, restartCommandOf } from '../../../health/pods/mounting-pods.ts';
+import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
 import { nodeNamed } from '../../../operation/nodes.ts';
 import { changesSigner, currentRecord, isRollback, removesTrust } from '../../../pki/rotation/journal.ts';
 import { clusterObjects } from '../../../render/cluster/cluster-objects.ts';
@@ -12,15 +13,17 @@ import { manifestPath } from '../../../render/draft-node.ts';
 import { ROOT } from '../../../render/node-files.ts';
 import { MANIFEST_DIGEST } from '../../../render/stamp.ts';
 import { parsePodName } from '../../../render/static-pods/static-pod.ts';
-import { localEndpoint, securePort } from '../../../render/view/common.ts';
+import { securePort } from '../../../render/view/common.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
-import { groupByKey, listed } from '../../../util/text.ts';
+import { count, groupByKey, listed } from '../../../util/text.ts';
 import { isCoreDns } from '../../apply/objects/api-objects.ts';
 import type { PhaseContext } from '../context.ts';
+import type { PhaseChanges } from '../phase-changes.ts';
 import { pollingNodes } from '../pod-server.ts';
+import { listRequestingKubelets, signsRequests } from '../serving-certificates.ts';
+import { listAffectedPods } from '../static-pods.ts';
 import { AUTHENTICATION } from '../trust-findings.ts';
 import { describeUserKubeconfigs } from '../user-kubeconfigs.ts';
-import { findPhaseChanges, type PhaseChanges } from './changes.ts';
 
 /** One thing that the user does to deliver a phase. */
 export interface DeliveryStep {
@@ -35,37 +38,54 @@ export interface DeliveryStep {
   readonly commands: readonly string[];
 }
 
-const step = (action: DeliveryStep['action'], text: string, parts: Partial<DeliveryStep> = {}): DeliveryStep => ({
-  ...{ action, text, nodes: [], files: [], commands: [] },
+/** A step with its text for the short output. */
+export interface PlannedStep extends DeliveryStep {
+  /** Without the names of nodes, so that it can stand for all of them; '' if the summary of the previous step covers it. */
+  readonly summary: string;
+}
+
+const step = (action: DeliveryStep['action'], text: string, parts: Partial<PlannedStep> = {}): PlannedStep => ({
+  ...{ action, text, nodes: [], files: [], commands: [], summary: text },
   ...parts,
 });
 
-/** The steps that deliver the current phase, in their order. @param applyOptions more options for `bootstrap apply --objects` */
-export function listDeliverySteps(context: PhaseContext, applyOptions: string): readonly DeliveryStep[] {
+/** The steps that deliver the current phase, in their order. @param applyFlags more options for `bootstrap apply --objects` */
+export function listDeliverySteps(
+  context: PhaseContext,
+  changes: readonly PhaseChanges[],
+  applyFlags: string,
+): readonly PlannedStep[] {
   const { run, journal } = context;
   const names = run.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
-  const changes = findPhaseChanges(context);
+  const pods = listAffectedPods(context, () => changes);
   const controlPlane = changes.filter(({ fileSet }) => names.includes(fileSet.node));
   const workers = changes.filter((each) => each.changed.length && !controlPlane.includes(each));
   const renewsKubelets = journal.subjects.includes('kubernetes') && changesSigner(journal);
   const isFirstPhase = currentRecord(journal).phase === 'trust' && !isRollback(journal);
 
-  const steps: DeliveryStep[] = [];
+  const steps: PlannedStep[] = [];
   if (isFirstPhase)
     steps.push(step('manual', 'Back up etcd and pki/: the new keys exist only in this cluster directory'));
   if (s3Of(run.loaded.cluster))
     steps.push(
       step('manual', 'Store a copy of pki/ with your backups: without SSH, the copy in the bucket is not updated'),
     );
-  steps.push(...controlPlane.flatMap((each) => updateControlPlaneNode(context, each)));
-  steps.push(...updateWorkers(workers));
+  steps.push(...controlPlane.flatMap((each) => updateControlPlaneNode(context, each, pods)));
+  steps.push(...updateWorkers(workers, pods));
   if (renewsKubelets) {
     // until then, a kubelet that renews its certificate can get another one of the previous CA
     steps.push(...awaitReload(context, 'every controller-manager signs with the copied key'));
-    steps.push(...renewKubelets(names), ...renewKubelets(workers.map(({ fileSet }) => fileSet.node)));
+    steps.push(
+      ...renewKubelets(context, names),
+      ...renewKubelets(
+        context,
+        workers.map(({ fileSet }) => fileSet.node),
+      ),
+    );
   }
-  steps.push(...updateObjects(context, applyOptions));
-  if (!renewsKubelets) steps.push(...awaitReload(context, 'all processes have reloaded their files'));
+  steps.push(...updateObjects(context, applyFlags));
+  if (renewsKubelets) steps.push(...approveServingCertificates(context, applyFlags));
+  else steps.push(...awaitReload(context, 'all processes have reloaded their files'));
   if (isFirstPhase && journal.subjects.includes('kubernetes')) steps.push(...updateTrustOfClients(context));
   if (renewsKubelets) steps.push(...replaceOtherCertificates(context));
   return steps;
@@ -84,66 +104,103 @@ const API_SERVER_MANIFEST = manifestPath('kube-apiserver');
 function updateControlPlaneNode(
   context: PhaseContext,
   { fileSet, changed, removed }: PhaseChanges,
-): readonly DeliveryStep[] {
+  pods: readonly MountingPod[],
+): readonly PlannedStep[] {
   const nodes = [fileSet.node];
   const manifests = changed.filter(isManifest);
   const steps = [...copyCertificates(nodes, changed)];
   const node = nodeNamed(context.run.loaded.cluster, fileSet.node);
   const stopsApiServer = [ETCD_MANIFEST, API_SERVER_MANIFEST].every((path) => pathsOf(manifests).includes(path));
-  if (stopsApiServer) steps.push(...stopApiServer(context, node));
+  if (stopsApiServer) steps.push(...stopApiServer(fileSet));
   if (manifests.length) {
     const commands = desiredPods({ ...fileSet, files: manifests }).map((pod) => awaitPod(context, pod));
     if (stopsApiServer) commands.push(awaitApiServer(context, node));
     steps.push(
-      copyManifests(nodes, manifests),
-      step('wait', `Wait until the new pods of ${fileSet.node} are ready`, { commands }),
+      {
+        ...copyManifests(nodes, manifests),
+        summary: `Copy ${count(manifests.length, 'manifest')}, and wait until the new pods are ready`,
+      },
+      step('wait', `Wait until the new pods of ${fileSet.node} are ready`, { commands, summary: '' }),
     );
   }
+  for (const pod of pods.filter((each) => each.node === fileSet.node))
+    steps.push(restartStaticPod(pod), ...awaitStaticPod(context, fileSet, pod));
   if (removed.length) steps.push(step('remove', 'Remove the files that are no longer used', { nodes, files: removed }));
   // after the pods: a kubelet that has just started gives removed pods no time to shut down
   if (changed.some(isReadByKubelet)) steps.push(restartKubelet(nodes));
   return steps;
 }
 
-function updateWorkers(workers: readonly PhaseChanges[]): readonly DeliveryStep[] {
+function updateWorkers(workers: readonly PhaseChanges[], pods: readonly MountingPod[]): readonly PlannedStep[] {
   const groups = groupByKey(workers.map((each) => [pathsOf(each.changed).join(), each]));
   return [...groups.values()].flatMap((group) => {
     const nodes = group.map(({ fileSet }) => fileSet.node);
     const changed = group[0]?.changed ?? [];
     const steps = [...copyCertificates(nodes, changed)];
     if (changed.some(isManifest)) steps.push(copyManifests(nodes, changed.filter(isManifest)));
+    steps.push(...pods.filter(({ node }) => nodes.includes(node)).map(restartStaticPod));
     if (changed.some(isReadByKubelet)) steps.push(restartKubelet(nodes));
     return steps;
   });
 }
 
-function copyCertificates(nodes: readonly string[], changed: readonly NodeFile[]): readonly DeliveryStep[] {
+function copyCertificates(nodes: readonly string[], changed: readonly NodeFile[]): readonly PlannedStep[] {
   const files = changed.filter((file) => !isManifest(file));
   const byOwner = groupByKey(files.filter(({ owner }) => owner !== ROOT).map(({ owner, path }) => [owner, path]));
   const commands = [...byOwner].map(([owner, paths]) => `chown ${owner} ${paths.join(' ')}`);
   return [
-    step('copy', 'Copy these files', { nodes, files: pathsOf(files) }),
+    step('copy', 'Copy these files', {
+      nodes,
+      files: pathsOf(files),
+      summary: `Copy ${count(files.length, 'certificate file')}`,
+    }),
     ...(commands.length ? [step('run', 'Set their owner', { nodes, commands })] : []),
   ];
 }
 
-const copyManifests = (nodes: readonly string[], manifests: readonly NodeFile[]): DeliveryStep =>
-  step('copy', 'Copy these manifests; the kubelet restarts their pods', { nodes, files: pathsOf(manifests) });
+const copyManifests = (nodes: readonly string[], manifests: readonly NodeFile[]): PlannedStep =>
+  step('copy', 'Copy these manifests; the kubelet restarts their pods', {
+    nodes,
+    files: pathsOf(manifests),
+    summary: `Copy ${count(manifests.length, 'manifest')}`,
+  });
 
-const restartKubelet = (nodes: readonly string[]): DeliveryStep =>
+const restartKubelet = (nodes: readonly string[]): PlannedStep =>
   step('restart', 'Restart the kubelet; its pods keep running', { nodes, commands: ['systemctl restart kubelet'] });
 
-/** An API server uses only the etcd member of its node, so it leaves service first. */
-function stopApiServer(context: PhaseContext, node: ClusterNode): readonly DeliveryStep[] {
-  const { name } = node;
-  const probe = `${kubectlOf(context)} --server ${shellQuoted(`https://${localEndpoint(node)}`)} get --raw /livez/ping`;
+const restartStaticPod = (pod: MountingPod): PlannedStep =>
+  step('restart', `Restart the static pod ${pod.name}, which mounts changed files`, {
+    nodes: [pod.node],
+    commands: [restartCommandOf(pod)],
+  });
+
+function awaitStaticPod(
+  context: PhaseContext,
+  fileSet: NodeFiles,
+  { name, mayFinish }: MountingPod,
+): readonly PlannedStep[] {
+  const pod = desiredPods(fileSet).find(({ component }) => component === name);
+  if (!pod || mayFinish) return [];
+  return [step('wait', `Wait until ${pod.name} is ready`, { commands: [awaitPod(context, pod)], summary: '' })];
+}
+
+/**
+ * An API server uses only the etcd member of its node, so it leaves service first. The wait checks its process, because a request
+ * also fails for other reasons. The flag distinguishes it from the API servers of other clusters, which can run in pods.
+ */
+function stopApiServer({ node, files }: NodeFiles): readonly PlannedStep[] {
+  const manifest = String(files.find(({ path }) => path === API_SERVER_MANIFEST)?.content);
+  const word = /--advertise-address=[\w.:]+/.exec(manifest)?.[0] ?? 'kube-apiserver';
   return [
     step('remove', 'Remove this manifest, so that the API server stops before etcd', {
-      nodes: [name],
+      nodes: [node],
       files: [API_SERVER_MANIFEST],
+      summary: 'Remove kube-apiserver.yaml, and wait until the API server has stopped',
     }),
-    step('wait', `Wait until the API server of ${name} has stopped`, {
-      commands: [`while ${probe} >/dev/null 2>&1; do sleep 1; done`],
+    step('wait', 'Wait until the API server has stopped', {
+      nodes: [node],
+      commands: [`while grep -qsz '^${word}$' /proc/[0-9]*/cmdline; do sleep 1; done`],
+      summary: '',
     }),
   ];
 }
@@ -161,33 +218,70 @@ function awaitPod(context: PhaseContext, { name: podName, digest = '' }: Desired
   return `until ${read} | grep -qx '${digest.slice(0, 8)}\\w*\\( true\\)\\+'; do sleep 2; done`;
 }
 
-function awaitReload({ run }: PhaseContext, condition: string): readonly DeliveryStep[] {
+function awaitReload({ run }: PhaseContext, condition: string): readonly PlannedStep[] {
   const seconds = Math.ceil(run.settings.settleMs / 1000);
-  return seconds ? [step('wait', `Wait until ${condition}`, { commands: [`sleep ${seconds}`] })] : [];
+  const summary = `Wait ${seconds} s, until ${condition}`;
+  return seconds ? [step('wait', `Wait until ${condition}`, { commands: [`sleep ${seconds}`], summary })] : [];
 }
 
-function renewKubelets(nodes: readonly string[]): readonly DeliveryStep[] {
+function renewKubelets(context: PhaseContext, nodes: readonly string[]): readonly PlannedStep[] {
   if (!nodes.length) return [];
-  const text = "Remove the kubelet's own certificate if it exists, so that it uses the copied one";
-  return [step('remove', text, { nodes, files: [KUBELET_OWN] }), restartKubelet(nodes)];
+  const remove = (text: string, file: string, on: readonly string[]) =>
+    step('remove', text, { nodes: on, files: [file], summary: `Remove ${file}` });
+  const steps = [
+    remove("Remove the kubelet's own certificate if it exists, so that it uses the copied one", KUBELET_OWN, nodes),
+  ];
+  const requesting = listRequestingKubelets(context).filter(({ node }) => nodes.includes(node));
+  for (const [file, on] of groupByKey(requesting.map((each) => [each.file, each.node])))
+    steps.push(remove("Remove the kubelet's serving certificate, so that it requests a new one", file, on));
+  return [...steps, restartKubelet(nodes)];
 }
 
-function updateObjects(context: PhaseContext, applyOptions: string): readonly DeliveryStep[] {
+/** A kubelet without a serving certificate accepts no connection. It may send its request only after the first `apply`. */
+function approveServingCertificates(context: PhaseContext, applyFlags: string): readonly PlannedStep[] {
+  const nodes = listRequestingKubelets(context).map(({ node }) => node.toLowerCase());
+  if (!nodes.length) return [];
+  if (!signsRequests(context))
+    return [step('manual', "Sign the kubelets' requests for serving certificates with the external CA")];
+  const loop = [
+    `for node in ${nodes.join(' ')}; do`,
+    `  until ${kubectlOf(context)} get --raw /api/v1/nodes/$node/proxy/healthz; do`,
+    `    bootstrap apply --objects${applyFlags}`,
+    '    sleep 2',
+    '  done',
+    'done',
+  ];
+  return [
+    step('wait', 'Repeat that until it has approved a new serving certificate for each kubelet', {
+      commands: [loop.join('\n')],
+    }),
+  ];
+}
+
+function updateObjects(context: PhaseContext, applyFlags: string): readonly PlannedStep[] {
   const { journal } = context;
   const publishesCas = journal.subjects.includes('kubernetes') && !changesSigner(journal);
   const text = `${publishesCas ? 'Update cluster-info, and record' : 'Record'} the phase in the API`;
-  const steps = [step('run', text, { commands: [`bootstrap apply --objects${applyOptions}`] })];
+  const steps = [
+    step('run', text, {
+      commands: [`bootstrap apply --objects${applyFlags}`],
+      summary: 'Run `bootstrap apply --objects`',
+    }),
+  ];
   const isForClients = journal.subjects.some((name) => name === 'kubernetes' || name === 'front-proxy');
   if (isForClients && removesTrust(journal, currentRecord(journal).phase)) {
     const commands = [`${kubectlOf(context)} delete configmap ${AUTHENTICATION} -n kube-system`];
     steps.push(
-      step('run', 'Delete this ConfigMap; the API servers create it again without the removed CA', { commands }),
+      step('run', 'Delete this ConfigMap; the API servers create it again without the removed CA', {
+        commands,
+        summary: `Delete the ConfigMap kube-system/${AUTHENTICATION}`,
+      }),
     );
   }
   return steps;
 }
 
-function updateTrustOfClients(context: PhaseContext): readonly DeliveryStep[] {
+function updateTrustOfClients(context: PhaseContext): readonly PlannedStep[] {
   const { run, rendered } = context;
   const { objects } = clusterObjects(run.loaded.cluster, rendered.identities, run.loaded.context);
   const workloads = objects
@@ -199,22 +293,26 @@ function updateTrustOfClients(context: PhaseContext): readonly DeliveryStep[] {
       (verb) => `${kubectlOf(context)} rollout ${verb} ${kind.toLowerCase()}/${name} -n ${namespace}`,
     ),
   );
-  const { need, trust } = describeUserKubeconfigs(run);
+  const { need, trust, file } = describeUserKubeconfigs(run);
   return [
     ...(commands.length ? [step('restart', `Restart ${listed(workloads.map(({ name }) => name))}`, { commands })] : []),
     step(
       'manual',
       'Restart your own pods that use the API, and give both CAs to kubelets that the cluster file does not list. The next run lists what is left',
+      { summary: 'Restart your pods that use the API, and give both CAs to unlisted kubelets' },
     ),
-    step('manual', `Before you continue, ${need}. ${trust}`),
+    step('manual', `Before you continue, ${need}. ${trust}`, {
+      summary: `Add ${file} to users' kubeconfigs and copies of admin.conf, or they stop working in the next phase`,
+    }),
   ];
 }
 
-function replaceOtherCertificates({ run, journal }: PhaseContext): readonly DeliveryStep[] {
+function replaceOtherCertificates({ run, journal }: PhaseContext): readonly PlannedStep[] {
   const steps = [
     step(
       'manual',
       'Replace copies of admin.conf, and the kubeconfigs of users with client certificates (`bootstrap kubeconfig NAME`; for admins, `bootstrap kubeconfig NAME --admin`). Let nodes that the cluster file does not list join again',
+      { summary: "Replace copies of admin.conf and users' client certificates, and let unlisted nodes join again" },
     ),
   ];
   if (pollingNodes(run.loaded.cluster, journal.subjects).length)

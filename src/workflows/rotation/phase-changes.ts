@@ -1,7 +1,7 @@
-import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
-import { pkiInventory } from '../../../pki/inventory.ts';
-import { availablePki } from '../../../pki/list.ts';
-import type { Authority, KeyPair, Pki } from '../../../pki/pki.ts';
+import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
+import { pkiInventory } from '../../pki/inventory.ts';
+import { availablePki } from '../../pki/list.ts';
+import type { Authority, KeyPair, Pki } from '../../pki/pki.ts';
 import {
   changesSigner,
   currentRecord,
@@ -9,13 +9,13 @@ import {
   JOURNAL,
   previousPhase,
   removesTrust,
-} from '../../../pki/rotation/journal.ts';
-import { withRotation } from '../../../pki/rotation/overlay.ts';
-import { inMemory } from '../../../pki/store.ts';
-import { renderCluster } from '../../../render/render.ts';
-import { fileAt } from '../../../rollout/renewed-files.ts';
-import { type Pem, SecretPem } from '../../../util/secret.ts';
-import type { PhaseContext } from '../context.ts';
+} from '../../pki/rotation/journal.ts';
+import { withRotation } from '../../pki/rotation/overlay.ts';
+import { inMemory } from '../../pki/store.ts';
+import { renderCluster } from '../../render/render.ts';
+import { fileAt } from '../../rollout/renewed-files.ts';
+import { type Pem, SecretPem } from '../../util/secret.ts';
+import type { PhaseContext } from './context.ts';
 
 /** How the current phase changes the files of a node. */
 export interface PhaseChanges {
@@ -26,8 +26,23 @@ export interface PhaseChanges {
 
 /** Compares the files of the current phase with those of the previous one. It needs only the journal, so it can be repeated at any time. */
 export function findPhaseChanges(context: PhaseContext): readonly PhaseChanges[] {
+  return compareWith(context, previousIdentities(context));
+}
+
+/** The files that any phase of a CA rotation changes. */
+export function findRotationChanges(context: PhaseContext): readonly PhaseChanges[] {
+  const { identities } = context.rendered;
+  const { certificate, key } = REPLACED;
+  const authorities = new Map(identities.authorities);
+  for (const [name, now] of identities.authorities)
+    if (context.journal.subjects.includes(name))
+      authorities.set(name, { ...now, certificate, bundle: certificate, key: now.key && key });
+  return compareWith(context, { ...identities, authorities, nodes: replaceLeaves(context) });
+}
+
+function compareWith(context: PhaseContext, other: Pki): readonly PhaseChanges[] {
   const { cluster, context: renderContext } = context.run.loaded;
-  const previous = renderCluster(cluster, previousIdentities(context), renderContext).fileSets;
+  const previous = renderCluster(cluster, other, renderContext).fileSets;
   return context.rendered.fileSets.map((fileSet, i) => {
     const before = previous[i] ?? fileSet;
     return {
@@ -41,7 +56,9 @@ export function findPhaseChanges(context: PhaseContext): readonly PhaseChanges[]
 /** The previous certificates are not kept. For the comparison, they only have to differ. */
 const REPLACED: KeyPair = { certificate: 'replaced' as Pem, key: new SecretPem('replaced') };
 
-function previousIdentities({ run, journal, rendered: { identities } }: PhaseContext): Pki {
+function previousIdentities(context: PhaseContext): Pki {
+  const { run, journal } = context;
+  const { identities } = context.rendered;
   const inventory = pkiInventory(run.loaded.cluster);
   const content = JSON.stringify(enterPhase(journal, previousPhase(journal) ?? 'prepare', new Date()));
   const before = availablePki(
@@ -62,10 +79,14 @@ function previousIdentities({ run, journal, rendered: { identities } }: PhaseCon
     const old = journal.subjects.includes(name) && before.authorities.get(name);
     if (old) authorities.set(name, isSignerNew ? withSigner(now, old) : withSigner(old, now));
   }
-  const nodes = new Map([...identities.nodes].map(([name, pairs]) => [name, new Map(pairs)]));
   // also before a CA is removed: no check shows whether a client certificate was left out
   const listsLeaves = isSignerNew || removesTrust(journal, currentRecord(journal).phase);
-  for (const { use, authority } of listsLeaves ? inventory.leaves : [])
+  return { ...identities, authorities, nodes: listsLeaves ? replaceLeaves(context) : identities.nodes };
+}
+
+function replaceLeaves({ run, journal, rendered: { identities } }: PhaseContext): Pki['nodes'] {
+  const nodes = new Map([...identities.nodes].map(([name, pairs]) => [name, new Map(pairs)]));
+  for (const { use, authority } of pkiInventory(run.loaded.cluster).leaves)
     if (use.kind === 'node' && journal.subjects.includes(authority)) nodes.get(use.node)?.set(use.leaf, REPLACED);
-  return { ...identities, authorities, nodes };
+  return nodes;
 }

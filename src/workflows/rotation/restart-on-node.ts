@@ -1,0 +1,22 @@
+import type { ManagedNode } from '../../health/managed-node.ts';
+import { withNodeLocks } from '../../machines/node-locks.ts';
+import type { Permit } from '../../machines/permit.ts';
+import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
+import { disruptNode, only } from '../../rollout/disrupt-node.ts';
+import type { RotationContext } from './context.ts';
+
+/**
+ * Restarts something on a node whose files do not change, with the locks and checks of a rollout.
+ * @throws BootstrapError `refused` if the cluster cannot do without the node
+ */
+export async function restartOnNode(
+  { run, connections: { controlPlane, observer } }: RotationContext,
+  node: ManagedNode,
+  restart: (permit: Permit) => Promise<void>,
+): Promise<void> {
+  const { onEvent, signal } = run;
+  const context = { ...run.settings.times, onEvent, signal, observer, gateSeconds: GATE_SECONDS };
+  const role = { context, controlPlane, nodes: controlPlane.map(({ name }) => name), stopsEtcd: false };
+  const step = { node: node.name, controlPlane: controlPlane.includes(node) ? role : undefined, begin: only(restart) };
+  await withNodeLocks([...new Set([...controlPlane, node])], run.who, () => disruptNode(context, step));
+}

@@ -1,0 +1,160 @@
+import { servedCertificate } from '../../clients/https-client.ts';
+import { allNodes } from '../../config/cluster.ts';
+import type { ManagedNode } from '../../health/managed-node.ts';
+import { kubeletConfigIn } from '../../health/pods/desired.ts';
+import type { HostPort } from '../../kubernetes/addresses.ts';
+import type { Reach } from '../../machines/transport.ts';
+import { lastDeployed } from '../../pki/rotation/journal.ts';
+import { argValue } from '../../render/flag-use.ts';
+import { authorityOf } from '../../render/kubeconfig.ts';
+import { PORTS } from '../../render/layout.ts';
+import { approve } from '../../rollout/objects/kubelet-requests.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { below } from '../../util/json.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { listed } from '../../util/text.ts';
+import { listPendingKubeletCsrs } from '../apply/finish/kubelet-certificates.ts';
+import { apiOf, caPair, type PhaseContext, type RotationContext, workersBehind } from './context.ts';
+import { type RotationFinding, reportFindings } from './findings.ts';
+import type { Evidence } from './manual/evidence.ts';
+import { restartOnNode } from './restart-on-node.ts';
+import { kubeletFinding } from './survey.ts';
+import { comesFrom } from './trust-findings.ts';
+import { awaitPhaseChecks, poll, waitUntil } from './wait.ts';
+
+/** A kubelet with `serverTLSBootstrap`. It keeps the serving certificate that it has requested until that is about to expire. */
+export interface RequestingKubelet {
+  readonly node: string;
+  readonly address: HostPort;
+  /** Without this file, it requests a new certificate at startup. */
+  readonly file: string;
+}
+
+/** Those of the cluster file; empty unless the cluster CA is rotated. */
+export function listRequestingKubelets({ run, journal, rendered }: PhaseContext): readonly RequestingKubelet[] {
+  if (!journal.subjects.includes('kubernetes')) return [];
+  const configs = new Map(rendered.fileSets.map((fileSet) => [fileSet.node, kubeletConfigIn(fileSet)]));
+  return allNodes(run.loaded.cluster).flatMap(({ name, addresses, kubelet: { extraArgs } }) => {
+    const setting = (flag: string, field: string) => argValue(extraArgs, flag) ?? below(configs.get(name), field);
+    if (!/^(1|t|true)$/i.test(String(setting('rotate-server-certificates', 'serverTLSBootstrap')))) return [];
+    return {
+      node: name,
+      address: { host: addresses[0], port: Number(setting('port', 'port') ?? PORTS.kubelet) },
+      file: `${argValue(extraArgs, 'cert-dir') ?? '/var/lib/kubelet/pki'}/kubelet-server-current.pem`,
+    };
+  });
+}
+
+/** With an external CA, the controller-managers sign no requests. */
+export const signsRequests = ({ rendered }: PhaseContext): boolean =>
+  authorityOf(rendered.identities, 'kubernetes').key !== undefined;
+
+/**
+ * Replaces the serving certificates of the old CA, one kubelet at a time.
+ * @throws BootstrapError `refused` with the kubelets that keep one; `failed` if a kubelet does not get a new one
+ */
+export async function renewServingCertificates(context: RotationContext): Promise<void> {
+  const { run, journal, connections } = context;
+  const behind = workersBehind(run.loaded.cluster, journal);
+  const findings: RotationFinding[] = [];
+  for (const kubelet of listRequestingKubelets(context).filter(({ node }) => !behind.includes(node))) {
+    const node = [...connections.controlPlane, ...connections.workers].find(({ name }) => name === kubelet.node);
+    const served = await readServed(context, connections.waysTo(kubelet.node, kubelet.address));
+    if (served === 'other') continue;
+    if (served === 'old' && node && signsRequests(context)) await renewCertificate(context, node, kubelet);
+    // an interrupted run may have removed the old certificate
+    else if (served === 'none' && signsRequests(context) && (await approveRequest(context, kubelet)) === 'approved')
+      await awaitCertificate(context, kubelet);
+    else findings.push(describeProblem(context, kubelet, served));
+  }
+  reportFindings(context, findings);
+}
+
+/** Without SSH: checks that the user has replaced the serving certificates. */
+export async function checkServingCertificates(context: PhaseContext, evidence: Evidence): Promise<void> {
+  const read = async (kubelet: RequestingKubelet) => ({
+    kubelet,
+    served: await readServed(context, [async () => kubelet.address]),
+  });
+  const unknown: string[] = [];
+  for (const { kubelet, served } of await mapConcurrent(listRequestingKubelets(context), read, MACHINES_AT_ONCE)) {
+    if (served === 'old') evidence.findings.push(describeProblem(context, kubelet, served));
+    if (served === 'none') unknown.push(kubelet.node);
+  }
+  if (unknown.length) evidence.unverified.push(`the serving certificates of the kubelets of ${listed(unknown)}`);
+}
+
+function describeProblem(
+  context: PhaseContext,
+  { node, file }: RequestingKubelet,
+  served: 'old' | 'none',
+): RotationFinding {
+  const then = signsRequests(context)
+    ? '`bootstrap apply --objects` approves its request'
+    : 'sign its request with the external CA';
+  const hint = `on ${node}: \`rm -f ${shellQuoted(file)} && systemctl restart kubelet\`; then ${then}`;
+  if (served === 'old')
+    return kubeletFinding(node, 'the serving certificate of its kubelet was issued by the old CA', hint);
+  return {
+    ...kubeletFinding(node, 'its kubelet does not respond, or has no serving certificate', hint),
+    severity: 'warning',
+  };
+}
+
+/** Which CA has issued the certificate that a kubelet presents. */
+async function readServed(
+  context: PhaseContext,
+  ways: readonly (() => Promise<Reach>)[],
+): Promise<'old' | 'other' | 'none'> {
+  const { signal } = context.run;
+  const pair = caPair(context, 'kubernetes');
+  for (const connect of ways) {
+    try {
+      const leaf = await servedCertificate('the kubelet', { reach: await connect(), signal });
+      return pair && comesFrom(leaf, pair.old) ? 'old' : 'other';
+    } catch (error) {
+      if (signal.aborted || !(error instanceof BootstrapError)) throw error;
+    }
+  }
+  return 'none';
+}
+
+async function renewCertificate(
+  context: RotationContext,
+  node: ManagedNode,
+  kubelet: RequestingKubelet,
+): Promise<void> {
+  const { run, journal } = context;
+  await waitUntil(
+    run,
+    lastDeployed(journal) + run.settings.settleMs,
+    'the controller-managers reload their CA (--settle)',
+  );
+  run.note(`renewing the serving certificate of the kubelet of ${node.name}`);
+  await restartOnNode(context, node, async (permit) => {
+    await permit.use(node.agent).restartKubeletWithout(kubelet.file);
+    await awaitCertificate(context, kubelet);
+  });
+}
+
+function awaitCertificate(context: RotationContext, kubelet: RequestingKubelet): Promise<void> {
+  const listPending = async () => {
+    if ((await readServed(context, context.connections.waysTo(kubelet.node, kubelet.address))) === 'other') return [];
+    const request = await approveRequest(context, kubelet);
+    const reason = typeof request === 'object' ? `; its request is not approved: ${request.problem}` : '';
+    return [`${kubelet.node}: its kubelet has no new serving certificate${reason}`];
+  };
+  return awaitPhaseChecks(context.run, (options) => poll(options, listPending));
+}
+
+async function approveRequest(context: RotationContext, { node }: RequestingKubelet) {
+  const { run, rendered } = context;
+  const api = await apiOf(context);
+  const requests = await listPendingKubeletCsrs(api, run.loaded.cluster, rendered.identities);
+  const request = requests.find((each) => each.node === node.toLowerCase());
+  if (!request) return 'none';
+  if (request.problem !== undefined) return { problem: request.problem };
+  await approve(api, request, { signal: run.signal });
+  return 'approved';
+}

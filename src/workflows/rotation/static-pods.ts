@@ -1,0 +1,163 @@
+import { ignoreProbeError } from '../../clients/probe-error.ts';
+import { allNodes } from '../../config/cluster.ts';
+import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
+import {
+  findMountingPods,
+  type MountingPod,
+  restartCommandOf,
+  runtimeNameOf,
+} from '../../health/pods/mounting-pods.ts';
+import { fullName } from '../../kubernetes/manifest.ts';
+import { isServing, type List, PATHS, type Pod } from '../../kubernetes/objects.ts';
+import { currentRecord, isNotDeployed, nextPhase } from '../../pki/rotation/journal.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import {
+  apiOf,
+  type ContextWithApi,
+  type DirectContext,
+  type PhaseContext,
+  type RotationContext,
+  workersBehind,
+} from './context.ts';
+import { type RotationFinding, rejectBlocking, reportFindings } from './findings.ts';
+import { findPhaseChanges } from './phase-changes.ts';
+import { restartOnNode } from './restart-on-node.ts';
+import { awaitPhaseChecks, poll } from './wait.ts';
+
+/** Whether the cluster file has static pods that this rotation may have to restart. */
+export const mayRestartStaticPods = ({ run, journal }: Pick<PhaseContext, 'run' | 'journal'>): boolean =>
+  !journal.encryption && allNodes(run.loaded.cluster).some(({ staticPods }) => staticPods.length > 0);
+
+/** The static pods of the cluster file that mount a changed file; by default, a file that the current phase changes. */
+export function listAffectedPods(context: PhaseContext, findChanges = findPhaseChanges): readonly MountingPod[] {
+  if (!mayRestartStaticPods(context)) return [];
+  const changes = new Map(findChanges(context).map(({ fileSet, changed }) => [fileSet.node, changed]));
+  return allNodes(context.run.loaded.cluster).flatMap((node) => {
+    const certificates = changes.get(node.name)?.filter(({ effect }) => effect.kind !== 'manifest') ?? [];
+    return findMountingPods(
+      node,
+      certificates.map(({ path }) => path),
+    );
+  });
+}
+
+export const staticPodLabel = ({ name, node }: MountingPod): string => `static pod ${name} on ${node}`;
+
+/**
+ * Finds the static pods that are older than the files of the current phase. With --restart-workloads, it restarts them one at a time.
+ * @param isPausing the user restarts them during a pause, so they block nothing yet
+ * @throws BootstrapError `refused` if they would lose access in the next phase; `failed` if a restarted pod does not become ready again
+ */
+export async function updateStaticPods(context: RotationContext, isPausing: boolean): Promise<void> {
+  const { run, journal, connections } = context;
+  if (isNotDeployed(journal)) return;
+  const behind = workersBehind(run.loaded.cluster, journal);
+  const findings: RotationFinding[] = [];
+  const unready: MountingPod[] = [];
+  for (const pod of listAffectedPods(context).filter(({ node }) => !behind.includes(node))) {
+    const node = [...connections.controlPlane, ...connections.workers].find(({ name }) => name === pod.node);
+    const running = await readRunning(context, pod);
+    const since = node ? await filesChangedAt(context, node) : phaseBegunAt(context);
+    const isOutdated = running !== undefined && running.since < since;
+    if (!running) findings.push(notRunning(pod));
+    if (!isOutdated) {
+      if (!running?.isReady && !pod.mayFinish) unready.push(pod);
+    } else if (node && run.settings.restartWorkloads) {
+      rejectIfOtherFails(context, pod, unready);
+      await restartPod(context, node, pod, running);
+    } else findings.push({ ...outdated(context, pod, isPausing), isRestartable: node !== undefined });
+  }
+  reportFindings(context, findings);
+}
+
+/** If a pod does not survive its restart, each repeated run would otherwise stop it on one more node. */
+function rejectIfOtherFails(context: PhaseContext, pod: MountingPod, unready: readonly MountingPod[]): void {
+  const other = unready.find(({ name }) => name === pod.name);
+  if (!other) return;
+  const message = `was not restarted, because the same pod is not ready on ${other.node}`;
+  const hint = '`bootstrap pods list` shows its problem';
+  rejectBlocking(context, [{ kind: 'static-pod', severity: 'error', object: staticPodLabel(pod), message, hint }]);
+}
+
+/** Without SSH: the static pods that the user has not restarted in the current phase. */
+export async function findOutdatedStaticPods(context: DirectContext): Promise<readonly RotationFinding[]> {
+  const findings = await mapConcurrent(listAffectedPods(context), async (pod) => {
+    const running = await readRunning(context, pod);
+    if (!running) return [notRunning(pod)];
+    return running.since < phaseBegunAt(context) ? [outdated(context, pod, false)] : [];
+  });
+  return findings.flat();
+}
+
+const notRunning = (pod: MountingPod): RotationFinding => ({
+  kind: 'static-pod',
+  severity: 'warning',
+  object: staticPodLabel(pod),
+  message: 'mounts files that this phase has changed, but the API does not report it as running',
+  hint: `if it runs, restart it on ${pod.node}: \`${restartCommandOf(pod)}\``,
+});
+
+/** Only the cluster CA blocks: most pods that mount the other CAs and keys merely mount the directory of all of them. */
+function outdated({ journal }: PhaseContext, pod: MountingPod, isPausing: boolean): RotationFinding {
+  const blocks = journal.subjects.includes('kubernetes') && nextPhase(journal) !== undefined && !isPausing;
+  return {
+    kind: 'static-pod',
+    severity: blocks ? 'error' : 'warning',
+    object: staticPodLabel(pod),
+    message: `has not restarted since the phase ${currentRecord(journal).phase} changed files that it mounts`,
+    hint: `on ${pod.node}: \`${restartCommandOf(pod)}\``,
+  };
+}
+
+const phaseBegunAt = ({ journal }: PhaseContext): number => Date.parse(currentRecord(journal).begun);
+
+/** In milliseconds since 1970, by the clock of the node, like the start of its containers. A worker may have got the phase much later. */
+async function filesChangedAt(context: PhaseContext, node: ManagedNode): Promise<number> {
+  const { clock, revisions, current } = await node.agent.facts(factsRequest(node));
+  const begun = phaseBegunAt(context) + clock - Date.now();
+  const revision = revisions.find(({ number }) => number === current);
+  return revision ? Math.max(begun, Date.parse(revision.at)) : begun;
+}
+
+interface RunningPod {
+  /** The start of its oldest running container, in milliseconds since 1970. */
+  readonly since: number;
+  readonly isReady: boolean;
+}
+
+/** Prefers the kubelet's own list, because a mirror pod is updated late, and admission can reject it. */
+async function readRunning(context: ContextWithApi, pod: MountingPod): Promise<RunningPod | undefined> {
+  const api = await apiOf(context);
+  const options = { signal: context.run.signal };
+  const { namespace, name } = runtimeNameOf(pod);
+  const list = await api
+    .get<List<Pod>>(`${PATHS.nodes.named(pod.node.toLowerCase())}/proxy/pods`, options)
+    .catch(ignoreProbeError);
+  const listed = list?.items?.find(
+    (each) => fullName(each) === `${namespace}/${name}` && each.status?.containerStatuses,
+  );
+  const found = listed ?? (await api.get(PATHS.pods.named(namespace, name), options));
+  const containers = [...(found?.status?.containerStatuses ?? []), ...(found?.status?.initContainerStatuses ?? [])];
+  const starts = containers.flatMap(({ state }) => state?.running?.startedAt ?? []).map(Date.parse);
+  return found && starts.length ? { since: Math.min(...starts), isReady: isServing(found) } : undefined;
+}
+
+async function restartPod(
+  context: RotationContext,
+  node: ManagedNode,
+  pod: MountingPod,
+  before: RunningPod,
+): Promise<void> {
+  const { run } = context;
+  const isBack = (now: RunningPod | undefined) => {
+    if (!now) return pod.mayFinish || !before.isReady;
+    return now.since > before.since && (now.isReady || !before.isReady);
+  };
+  const listPending = async () =>
+    isBack(await readRunning(context, pod)) ? [] : [`${staticPodLabel(pod)}: is not ready after its restart`];
+  run.note(`restarting the ${staticPodLabel(pod)}`);
+  await restartOnNode(context, node, async (permit) => {
+    await permit.use(node.agent).restartPod(runtimeNameOf(pod), pod.manifest);
+    await awaitPhaseChecks(run, (options) => poll(options, listPending));
+  });
+}

@@ -1,0 +1,124 @@
+import { spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { existsSync } from 'node:fs';
+import { setTimeout } from 'node:timers/promises';
+import { expect, onTestFinished, test } from 'vitest';
+import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
+import { bootstrap } from '../../support/cli.ts';
+import { offlineCluster } from '../../support/offline-cluster.ts';
+import { done, HAS_TOOLS } from '../../support/rollout-faults.ts';
+import { rotate } from '../../support/rotation.ts';
+import { run } from '../../world/commands.ts';
+import { startWorld } from '../../world/world.ts';
+
+const NEXT = ['certs', 'rotate-ca', 'kubernetes', '--next-phase', '--yes'];
+
+const mounting = (name: string, path: string) => ({
+  nodes: ['cp1'],
+  manifest: {
+    apiVersion: 'v1',
+    kind: 'Pod',
+    metadata: { name, namespace: 'kube-system' },
+    spec: {
+      hostNetwork: true,
+      containers: [{ name, image: 'nginx', volumeMounts: [{ name: 'pki', mountPath: '/pki' }] }],
+      volumes: [{ name: 'pki', hostPath: { path } }],
+    },
+  },
+});
+
+const PODS = [
+  mounting('tunnel', '/etc/kubernetes/pki/'),
+  mounting('leaf', '/etc/kubernetes/pki/apiserver.crt'),
+  mounting('backup', '/etc/kubernetes/pki/etcd'),
+  mounting('logs', '/var/log'),
+];
+
+test('the steps of a phase restart the pods that mount its files, and renew requested serving certificates', async () => {
+  const { json, run } = await offlineCluster({
+    staticPods: [
+      ...PODS,
+      { ...mounting('agent', '/etc/kubernetes'), nodes: ['w1'] },
+      { ...mounting('stopped', '/etc'), stopped: true },
+    ],
+    nodes: [
+      { name: 'cp1', addresses: ['192.0.2.11'], kubelet: { config: { serverTLSBootstrap: true } } },
+      { name: 'w1', role: 'worker', addresses: ['192.0.2.21'] },
+      {
+        name: 'w2',
+        role: 'worker',
+        addresses: ['192.0.2.22'],
+        kubelet: { extraArgs: { 'rotate-server-certificates': true } },
+      },
+    ],
+  });
+  run(0, 'init');
+  const restarted = (steps: DeliveryStep[]) => steps.flatMap(({ text }) => /static pod (\w+)/.exec(text)?.[1] ?? []);
+  const renewed = (steps: DeliveryStep[]) =>
+    steps
+      .filter(({ files }) => files.includes('/var/lib/kubelet/pki/kubelet-server-current.pem'))
+      .flatMap(({ nodes }) => nodes);
+  const phases = [json(...NEXT).steps, json(...NEXT).steps];
+  expect(phases.map(restarted)).toEqual([
+    ['tunnel', 'agent'],
+    ['tunnel', 'leaf', 'agent'],
+  ]);
+  expect(phases.map(renewed)).toEqual([[], ['cp1', 'w2']]);
+});
+
+test('each run fits on a screen, with its manifests and one list of steps for all nodes', async () => {
+  const nodes = [1, 2, 3, 4, 5].map((i) => ({ name: `cp${i}`, addresses: [`192.0.2.1${i}`] }));
+  const { dir, run } = await offlineCluster({ nodes });
+  run(0, 'init');
+  for (const summary of ['20 manifests', 'No manifest changes', '20 manifests']) {
+    const { stdout, stderr } = bootstrap(dir, ...NEXT.with(2, 'all'));
+    // the warning is about the loopback address of this test
+    expect(stderr.replace(/.*bind-address.*\n/g, '')).toBe('');
+    expect(stdout.split('\n').length).toBeLessThan(24);
+    expect(stdout).toContain(summary);
+    expect(stdout).toContain('On cp1, cp2, cp3, cp4 and cp5, one node at a time');
+  }
+  expect(run(0, 'certs', 'rotate-ca', '--status')).toContain('cp5: Copy these files /etc/kubernetes/admin.conf');
+});
+
+test.runIf(existsSync('/proc/self'))('the wait for a stopped API server ends only when its process exits', async () => {
+  const { json, run } = await offlineCluster({ nodes: [{ name: 'cp1', addresses: ['192.0.2.177'] }] });
+  run(0, 'init');
+  const { commands } = json(...NEXT.with(2, 'all')).steps.find(({ text }: DeliveryStep) =>
+    text.includes('has stopped'),
+  );
+  const server = spawn('sh', ['-c', 'read line', '--advertise-address=192.0.2.177']);
+  onTestFinished(() => void server.kill());
+  const waited = once(spawn('sh', ['-c', commands[0]]), 'exit');
+  expect(await Promise.race([waited, setTimeout(500, 'waiting')])).toBe('waiting');
+  server.kill();
+  expect(await waited).toEqual([0, null]);
+});
+
+test.runIf(HAS_TOOLS)(
+  'a rotation over SSH stops for static pods, and restarts them once with --restart-workloads',
+  { tags: ['slow'], timeout: 600_000 },
+  async () => {
+    const world = await startWorld({ nodes: 1 });
+    world.clusterFile({ staticPods: PODS });
+    run(world.dir, ['init', '--apply', '--yes'], { status: 0 });
+    const rejected = () =>
+      run(world.dir, ['certs', 'rotate-ca', 'kubernetes', '--apply', '--yes'], { status: 76 }).stderr.match(
+        /(?<=static pod )\w+/g,
+      );
+    const deliverTrust = (...options: string[]) =>
+      done(rotate(world, ['rotate-ca', 'kubernetes'], '--pause-before', 'issue', ...options));
+    const pods = () => world.node('cp1').pods();
+    const before = pods();
+    expect(rejected()).toEqual(['tunnel', 'leaf']);
+    await deliverTrust();
+    expect(rejected()).toEqual(['tunnel']);
+    expect(pods()['tunnel']).toEqual(before['tunnel']);
+
+    await deliverTrust('--restart-workloads');
+    const restarted = pods()['tunnel'];
+    expect(restarted).not.toEqual(before['tunnel']);
+    await deliverTrust('--restart-workloads');
+    expect(pods()).toMatchObject({ tunnel: restarted, backup: before['backup'], logs: before['logs'] });
+  },
+);

@@ -1,0 +1,75 @@
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { blocksOf } from '../../support/manual.ts';
+import { bootstrap } from '../support/bootstrap.ts';
+import { servedCertificate } from '../support/certificates.ts';
+import { must, NAMES, NODE_ADDRESSES, newHosts, toggleLogLevel } from '../support/cluster.ts';
+import { kubectl } from '../support/kube.ts';
+import { CLUSTER, HOME, ROOT } from '../support/places.ts';
+import { restarted, runningInstances } from '../support/processes.ts';
+import { inHost } from '../support/rig.ts';
+import { asUser } from '../support/shell.ts';
+import { withTestClients } from '../support/test-clients.ts';
+import { until } from '../support/until.ts';
+
+const GUIDE = 'docs/guides/deliver-files.md';
+const BIN = join(HOME, 'recipes');
+
+/** Saves the recipes as the guide prints them, and lets ssh find the nodes by their names. */
+function saveRecipes(): void {
+  writeFileSync(join(CLUSTER, 'deliver.sh'), blocksOf(GUIDE, 'sh')[0] ?? '');
+  writeFileSync(join(CLUSTER, 'deliver.yaml'), blocksOf(GUIDE, 'yaml')[0] ?? '');
+  mkdirSync(BIN, { recursive: true });
+  writeFileSync(
+    join(BIN, 'config'),
+    NAMES.map((name) => `Host ${name}\n  HostName ${NODE_ADDRESSES[name]}\n`).join(''),
+  );
+  writeFileSync(join(BIN, 'ssh'), `#!/bin/sh\nexec ${HOME}/bin/ssh -F ${BIN}/config "$@"\n`, { mode: 0o755 });
+}
+
+describe.each([
+  ['rsync', 'sh deliver.sh cp1 cp2 cp3'],
+  ['Ansible', 'LC_ALL=C.UTF-8 ANSIBLE_PIPELINING=1 ansible-playbook -i cp1,cp2,cp3 deliver.yaml'],
+  ['zx', `${ROOT}node_modules/.bin/zx ${ROOT}docs/deploy/deliver.mjs --via 'ssh root@{}' files cp1 cp2 cp3`],
+])('the recipe for %s', { timeout: 20 * 60_000 }, (_, command) => {
+  const deliver = () => asUser(CLUSTER, `PATH=${BIN}:$PATH; ${command}`);
+
+  test('installs a cluster', async () => {
+    await newHosts();
+    saveRecipes();
+    must(await bootstrap('render'));
+    await deliver();
+    must(await bootstrap('apply', '--objects', '--yes'));
+    await until('all pods are ready', () => kubectl('wait', 'pods', '-A', '--all', '--for=condition=Ready'), 240);
+  });
+
+  test('delivers a new flag to one API server at a time', async () => {
+    const flag = toggleLogLevel('apiServer');
+    must(await bootstrap('render'));
+    const { watched } = await withTestClients(deliver);
+    expect(watched).toMatchObject({ fewestMembers: 3, fewestApis: 2 });
+    for (const node of NAMES) expect(await inHost(node, 'pgrep -ax kube-apiserver')).toContain(flag);
+    await until('all pods are ready', () => kubectl('wait', 'pods', '-A', '--all', '--for=condition=Ready'));
+  });
+
+  test('renews the certificates without a restart', async () => {
+    const before = await runningInstances();
+    must(await bootstrap('certs', 'renew'));
+    await deliver();
+    for (const node of NAMES) {
+      const renewed = readFileSync(join(CLUSTER, 'nodes', node, 'etc/kubernetes/pki/apiserver.crt'), 'utf8');
+      await until(
+        `${node} serves it`,
+        async () => String(await servedCertificate(node, 6443)) === renewed || undefined,
+      );
+    }
+    expect(restarted(before, await runningInstances())).toEqual([]);
+  });
+
+  test('lets no other user read a key or the etcd data', async () => {
+    const secrets = "/var/lib/etcd $(find /etc/kubernetes -name '*.key' -o -name '*.conf')";
+    for (const node of NAMES)
+      expect(await inHost(node, `stat -c '%U %a' ${secrets} | sort -u`)).toBe('root 600\nroot 700\n');
+  });
+});

@@ -1,0 +1,85 @@
+import { once } from 'node:events';
+import type { AddressInfo } from 'node:net';
+import { createServer } from 'node:tls';
+import { expect, onTestFinished, test } from 'vitest';
+import { foundFile } from '../../../src/node-files/node-files.ts';
+import { beginJournal, enterPhase, markWorkersDone } from '../../../src/pki/rotation/journal.ts';
+import { KUBELET_CONFIG } from '../../../src/render/layout.ts';
+import type { RotationContext } from '../../../src/workflows/rotation/context.ts';
+import {
+  checkServingCertificates,
+  renewServingCertificates,
+} from '../../../src/workflows/rotation/serving-certificates.ts';
+import { type MadeAuthority, madeAuthority } from './authorities.ts';
+
+const [old, fresh, other] = await Promise.all([madeAuthority(), madeAuthority(), madeAuthority()]);
+
+/** A worker after the phase issue, whose kubelet gets a certificate of the new CA when it restarts. */
+async function kubeletWith(issuer: MadeAuthority, { isExternal = false } = {}) {
+  const tls = async (ca: MadeAuthority) => {
+    const { certificate, key } = await ca.issue({ commonName: 'system:node:w1' });
+    return { cert: certificate, key: key.reveal() };
+  };
+  const server = createServer(await tls(issuer), (socket) => socket.on('error', () => {})).listen(0, '127.0.0.1');
+  onTestFinished(() => void server.close());
+  await once(server, 'listening');
+  const { port } = server.address() as AddressInfo;
+  const config = foundFile(KUBELET_CONFIG, Buffer.from(`serverTLSBootstrap: true\nport: ${port}\n`), {
+    kind: 'kubelet',
+  });
+  const removed: string[] = [];
+  const ignore = async () => {};
+  const restartKubeletWithout = async (file: string) => {
+    removed.push(file);
+    server.setSecureContext(await tls(fresh));
+  };
+  const context = {
+    journal: markWorkersDone(enterPhase(beginJournal(['kubernetes'], new Date()), 'issue', new Date()), ['w1']),
+    run: {
+      signal: new AbortController().signal,
+      note: ignore,
+      waiting: ignore,
+      settings: { settleMs: 0, times: { readySeconds: 5 } },
+      store: { read: (path: string) => ({ text: (path === 'ca.crt' ? old : fresh).certificate }) },
+      loaded: {
+        cluster: {
+          controlPlaneNodes: [],
+          workers: [{ name: 'w1', addresses: ['127.0.0.1'], kubelet: { extraArgs: [] } }],
+        },
+      },
+    },
+    rendered: {
+      fileSets: [{ node: 'w1', files: [config] }],
+      identities: { authorities: new Map([['kubernetes', isExternal ? {} : fresh]]) },
+    },
+    connections: {
+      controlPlane: [],
+      workers: [{ name: 'w1', agent: { lock: ignore, unlock: ignore, restartKubeletWithout } }],
+      waysTo: (_: string, address: unknown) => [async () => address],
+    },
+  } as unknown as RotationContext;
+  return { context, removed };
+}
+
+test('a serving certificate of the old CA is noticed, and replaced once', async () => {
+  const { context, removed } = await kubeletWith(old);
+  const evidence = { problems: [], findings: [], unverified: [] };
+  for (const _ of [1, 2]) {
+    await checkServingCertificates(context, evidence);
+    await renewServingCertificates(context);
+  }
+  expect(evidence.findings).toMatchObject([{ object: 'Node w1', severity: 'error' }]);
+  expect(removed).toEqual(['/var/lib/kubelet/pki/kubelet-server-current.pem']);
+});
+
+test('a certificate of a different signer is kept', async () => {
+  const { context, removed } = await kubeletWith(other);
+  await renewServingCertificates(context);
+  expect(removed).toEqual([]);
+});
+
+test('if the cluster cannot sign a new certificate, the old one is kept and blocks the rotation', async () => {
+  const { context, removed } = await kubeletWith(old, { isExternal: true });
+  await expect(renewServingCertificates(context)).rejects.toThrow('sign its request with the external CA');
+  expect(removed).toEqual([]);
+});
