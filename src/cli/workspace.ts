@@ -3,7 +3,7 @@ import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Cluster } from '../config/cluster.ts';
 import { commonDir } from '../config/contents.ts';
-import type { ClusterDirectory } from '../operation/cluster-directory.ts';
+import type { ClusterDirectory, DirectoryAccess } from '../operation/cluster-directory.ts';
 import { type ClusterOptions, checkProfileNames, loadChecked, type Workspace } from '../operation/load-cluster.ts';
 import { hasAsset, readAsset } from '../util/assets.ts';
 import { BootstrapError } from '../util/errors.ts';
@@ -12,7 +12,7 @@ import { forRenewal, loadForCertificates } from '../workflows/certs/load.ts';
 import type { CommonOptions, ReaderOptions } from './command-parts.ts';
 import { type Io, onSignal, processIo } from './io.ts';
 import { shownPath } from './output/format.ts';
-import { unlock } from './unlock.ts';
+import { unlock, unlockCopies } from './unlock.ts';
 
 /** Files of the package that the program needs. */
 const OWN_FILES = ['package.json', 'profiles', 'templates/node/node.sh'];
@@ -125,6 +125,22 @@ export async function withLock<T>(dir: string, command: string, io: Io, work: ()
     ignoreSignals();
     lock.release();
   }
+}
+
+/** For workflows that only change the cluster directory. @param pki a directory with more keys to decrypt */
+export function directoryAccess(
+  io: Io,
+  space: Workspace,
+  command: string,
+  { dryRun, pki }: { readonly dryRun?: boolean | undefined; readonly pki?: string | undefined },
+): DirectoryAccess {
+  return {
+    async decryptKeys(cluster) {
+      await unlock(io, space, cluster);
+      if (pki !== undefined) await unlockCopies(io, space, [pki]);
+    },
+    withLock: (work) => (dryRun ? work() : withLock(space.dir, command, io, work)),
+  };
 }
 
 /** Shows the number of generated keys; RSA keys take a second or two each. */

@@ -1,12 +1,8 @@
 import type { Node, NodeTaint, Toleration } from '../kubernetes/objects.ts';
 
-const ADD_WORKER =
-  'No node runs ordinary pods, because all have taints. Add a worker with `bootstrap nodes add w1=ADDRESS --role worker';
-
 /** For a running cluster: `apply` does not remove taints. */
-export const NO_SCHEDULABLE_NODE = `${ADD_WORKER}\`, or run \`kubectl taint nodes --all node-role.kubernetes.io/control-plane-\`.`;
-
-export const NO_SCHEDULABLE_NODE_YET = `${ADD_WORKER} --no-apply\`, or set \`taints: []\` for nodes in the cluster file, as \`init --schedulable\` does.`;
+export const NO_SCHEDULABLE_NODE =
+  'No node runs ordinary pods, because all have taints. Add a worker with `bootstrap nodes add w1=ADDRESS --role worker`, or run `kubectl taint nodes --all node-role.kubernetes.io/control-plane-`.';
 
 /** Taints that Kubernetes sets temporarily: while a node starts, is cordoned or has a problem. */
 export const TEMPORARY_TAINT = /^node\.(?:cloudprovider\.)?kubernetes\.io\//;

@@ -237,7 +237,7 @@ describe('init', () => {
   test('suggests commands that work in the current directory, also with a different file and unusual paths', () => {
     const dir = emptyDir();
     mkdirSync(join(dir, 'files'));
-    const ran = bootstrap(dir, 'init', ...HA_OPTIONS, '--dir', 'my dir', '-f', 'files/prod.yaml');
+    const ran = bootstrap(dir, 'init', '--verbose', ...HA_OPTIONS, '--dir', 'my dir', '-f', 'files/prod.yaml');
     expect([ran.status, ran.stderr]).toEqual([0, '']);
     expect(ran.stdout).toContain("bootstrap plan --dir 'my dir' --file files/prod.yaml");
     const next = ran.stdout.slice(ran.stdout.indexOf('\nNext'));

@@ -53,6 +53,8 @@ function showPlan(found: Plan, unreached: readonly string[], { io, space }: Pick
 export const tasksFor = ({ tasks, frozen, allowOlder = false }: ApplyOptions): PhaseListBuilder =>
   tasks ?? (frozen ? buildFrozenApplyPhases({ allowOlder }) : APPLY);
 
+const WITHOUT_MACHINES = 'Without machines, `bootstrap render --dry-run` shows the changes of the files.';
+
 /** `plan` for a loaded cluster. */
 export async function planOpened(opened: OpenedCluster, options: PlanOptions, workflow = planCluster): Promise<number> {
   const { io, space, loaded, cluster } = opened;
@@ -68,7 +70,12 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, wo
   };
   const settings = { ...options, tasks: tasksFor(options) };
   const request = { ...settings, space, loaded, ...selectNodes(cluster, options.node), showRendered };
-  const found = await withRun(io, { command: 'bootstrap plan' }, (run) => workflow(run, request));
+  const found = await withRun(io, { command: 'bootstrap plan' }, (run) => workflow(run, request)).catch(
+    (error: unknown) => {
+      if (error instanceof BootstrapError && error.code === 'unreachable') io.note(WITHOUT_MACHINES);
+      throw error;
+    },
+  );
   if (out !== undefined) {
     if (!found.isComplete) throw cannotKeep();
     const clusterDigest = computePlanDigest(loaded, found.input.rendered.fileSets);

@@ -1,83 +1,58 @@
-import { storeCharts } from '../../operation/chart-archives.ts';
-import { renderClusterDirectory } from '../../operation/cluster-directory.ts';
-import { chosenNodes } from '../../operation/nodes.ts';
-import {
-  describePodChanges,
-  planServeFolder,
-  type ServePlan,
-  servedData,
-  serveFolder,
-  warnIfUnpublished,
-} from '../../operation/served-pods.ts';
-import { BootstrapError, warning } from '../../util/errors.ts';
-import { judgeErrors } from '../../workflows/rendered-errors.ts';
+import { describePodChanges, type ServePlan, servedData, serveFolder } from '../../operation/served-pods.ts';
+import { type Rendered, renderDirectory } from '../../workflows/render/render.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { RENDER_OPTIONS } from '../definitions/change.ts';
+import { type Data, type Io, processIo } from '../io.ts';
 import { parseTime, reportDiagnostics } from '../output/format.ts';
-import { noteRendered, renderedData, renderedDiff, renderedLines } from '../output/render-text.ts';
-import { keyProgress, openForRenewal, withLock } from '../workspace.ts';
+import { deliverySteps, noteRendered, renderedData, renderedDiff, renderedLines } from '../output/render-text.ts';
+import { directoryAccess, keyProgress, workspace } from '../workspace.ts';
 
-/** `render`: regenerates all files that depend on cluster.yaml and pki/, and certificates that no longer match them. */
+/** `render`: reads the options, runs the workflow, and prints its result. */
 export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise<number> {
-  const { io, space, loaded, cluster } = await openForRenewal(options);
-  const { quiet } = io;
+  const io = processIo(options);
+  const space = workspace(options);
   const { dryRun = false } = options;
-  const { onlyCertificates } = loaded.context;
-  if (options.publish && onlyCertificates) {
-    const hint = 'fix the errors that `bootstrap config validate` lists';
-    throw new BootstrapError('cluster-file', '--publish: the cluster has errors, so its pods cannot be rendered', {
-      hint,
-    });
-  }
-  const settings = {
-    renewBefore: options.renewBefore === undefined ? undefined : parseTime('--renew-before', options.renewBefore),
-    dryRun,
-    comparesObjects: true,
-    nodes: chosenNodes(cluster, options.node),
-    onKey: keyProgress(io),
-  };
-  const { rejection, isRenewalDue } = await judgeErrors(space, options, loaded, settings.renewBefore);
-  if (rejection && !isRenewalDue) throw rejection;
-  const work = async () => {
-    const rendered = await renderClusterDirectory(space, loaded, settings);
-    const served =
-      options.publish && !rejection ? planServeFolder({ space, loaded, rendered }, settings.nodes) : undefined;
-    if (!dryRun) await served?.publish(settings.nodes);
-    return { rendered, served };
-  };
-  const { rendered, served } = await (dryRun ? work() : withLock(space.dir, 'bootstrap render', io, work));
+  const renewBefore = options.renewBefore === undefined ? undefined : parseTime('--renew-before', options.renewBefore);
+
+  const access = directoryAccess(io, space, 'bootstrap render', options);
+  const result = await renderDirectory(space, { ...options, dryRun, renewBefore, onKey: keyProgress(io) }, access);
+
   io.progress('');
-  if (rejection) {
+  const { rendered } = result;
+  if (result.kind === 'only renewed') {
     if (!dryRun) noteRendered(io, rendered);
-    throw rejection;
+    throw result.rejection;
   }
-  if (!dryRun) await storeCharts(loaded.charts(), cluster, false);
-  reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
-  if (served)
-    reportDiagnostics(
-      served.warnings.map((text) => warning(text)),
-      io,
-    );
-  else if (!onlyCertificates) reportDiagnostics(warnIfUnpublished({ space, loaded, rendered }, settings.nodes), io);
-  const diff = dryRun && !quiet && !io.isData ? await renderedDiff(rendered, io.color) : '';
+  reportDiagnostics(result.warnings, io);
   if (dryRun && !rendered.objects && rendered.nodes.unchanged)
     io.note(`API objects were not compared; \`bootstrap plan${io.clusterFlags}\` shows their changes`);
-  const objects = (rendered.objects ?? []).map(({ kind, name }) => ({ kind, name }));
-  io.result({ ...renderedData(rendered), objects, ...(served && { served: servedData(served.changes) }) }, () => {
-    const lines = renderedLines(rendered, { dryRun, summary: false });
-    const next =
-      dryRun || quiet || served || !(rendered.nodes.changes.length || objects.length)
-        ? []
-        : [`next: \`bootstrap plan${io.clusterFlags}\` shows the effect on the nodes`];
-    const published = served ? describePublished(space.show(serveFolder({ space })), served, { dryRun }) : [];
-    return [
-      ...(diff ? [diff] : []),
-      ...lines.slice(quiet ? -1 : 0),
-      ...(quiet ? published.slice(0, 1) : published),
-      ...next,
-    ];
-  });
+  const text = io.isData ? [] : await renderText(result, dryRun, io);
+  io.result(renderData(result), () => text);
   return 0;
+}
+
+function renderData({ rendered, published }: Rendered): Data {
+  const objects = (rendered.objects ?? []).map(({ kind, name }) => ({ kind, name }));
+  const data = { ...renderedData(rendered), objects };
+  return published ? { ...data, served: servedData(published.changes) } : data;
+}
+
+async function renderText(
+  { space, rendered, published }: Rendered,
+  dryRun: boolean,
+  io: Io,
+): Promise<readonly string[]> {
+  const files = renderedLines(rendered, { dryRun, summary: false });
+  const pods = published ? describePublished(space.show(serveFolder({ space })), published, { dryRun }) : [];
+  if (io.quiet) return [...files.slice(-1), ...pods.slice(0, 1)];
+  const lines = [...files, ...pods];
+  if (dryRun) {
+    const diff = await renderedDiff(rendered, io.color);
+    if (diff) lines.unshift(diff);
+  } else if (!published && (rendered.nodes.changes.length || rendered.objects?.length)) {
+    lines.push(...deliverySteps(rendered, io));
+  }
+  return lines;
 }
 
 /** A kubelet has the URL in its configuration only while it has pods by URL. */

@@ -75,6 +75,9 @@ export function withClusterFlags(text: string, flags = ''): string {
 /** The start of a list of commands without backticks. */
 const LISTED = /^next\b/im;
 
+/** A command on a line of its own. Wrapped text can also begin with "bootstrap", as in "bootstrap token". */
+const INDENTED = /^( +(?:\d+\. +|\$ |sudo )?)bootstrap (?=(?:apply|certs|etcd|nodes|plan|render|status|user-data)\b)/gm;
+
 /**
  * Replaces `bootstrap` in suggested commands by the way it was started.
  * @param program `bootstrap` if that is on the PATH, otherwise for example `node dist/bootstrap.cjs`
@@ -86,7 +89,7 @@ export function advisedAs(text: string, program: string): string {
   );
   const list = LISTED.exec(quoted)?.index ?? quoted.length;
   const listed = quoted.slice(list).replaceAll(/(?<= {2}|: |sudo )bootstrap (?=[a-z-])/g, () => `${program} `);
-  return quoted.slice(0, list) + listed;
+  return (quoted.slice(0, list) + listed).replaceAll(INDENTED, (_, indent: string) => `${indent}${program} `);
 }
 
 /** A path for messages: relative to the current directory if that is short. */

@@ -4,7 +4,7 @@ import { type CertificateFacts, factsIn } from '../../pki/facts.ts';
 import type { DirectoryChange } from '../../publish/directory.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, groupByKey, isoTime } from '../../util/text.ts';
-import type { Io } from '../io.ts';
+import type { Io, TextOptions } from '../io.ts';
 import { paintedDiff } from './format.ts';
 import { MARK } from './plan-nodes-text.ts';
 
@@ -66,6 +66,17 @@ export function renderedLines(
       ? `${count(total, 'file')} ${verb}, ${unchanged} unchanged${inApi}`
       : `nothing to change (${count(unchanged, 'file')})`,
   );
+  return lines;
+}
+
+/** The ways from changed files and API objects to a running cluster. */
+export function deliverySteps(
+  { nodes, objects }: RenderedDirectory,
+  { clusterFlags = '' }: TextOptions,
+): readonly string[] {
+  const lines = ['', 'Next, if the cluster is running', `  Over SSH: bootstrap apply${clusterFlags}`];
+  if (nodes.changes.length) lines.push('  Or deliver nodes/ with your own tools: see docs/guides/deliver-files.md');
+  if (objects?.length) lines.push(`  API objects without SSH: bootstrap apply --objects${clusterFlags}`);
   return lines;
 }
 

@@ -12,11 +12,11 @@ export interface KubeadmOptions {
   /** `--node`: completes nodes of the configuration (matched by name, address or order) or adds new ones. */
   readonly extraNodes?: readonly ExtraNode[];
   /** `--endpoint`: overrides controlPlaneEndpoint. */
-  readonly endpoint?: string;
+  readonly endpoint?: string | undefined;
   /** `--name`: overrides clusterName. */
-  readonly name?: string;
+  readonly name?: string | undefined;
   /** `--profile`. Default: the profile that matches the number of nodes and their etcd. */
-  readonly profiles?: readonly string[];
+  readonly profiles?: readonly string[] | undefined;
   /** `--set`, applied to the cluster file. */
   readonly sets?: readonly string[];
 }

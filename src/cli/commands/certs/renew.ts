@@ -16,7 +16,7 @@ import type { Data, Io, TextOptions } from '../../io.ts';
 import { awaitNewMachines, checkSshOptions } from '../../new-machines.ts';
 import { appliedData, appliedText } from '../../output/apply-text.ts';
 import { reportDiagnostics, reportError, wrap } from '../../output/format.ts';
-import { renderedLines } from '../../output/render-text.ts';
+import { deliverySteps, renderedLines } from '../../output/render-text.ts';
 import { exitStatusWithSkipped, rolloutRequest, rolloutTimes, withRollout } from '../../rollout/rollout-request.ts';
 import { keyProgress, openForRenewal, withLock } from '../../workspace.ts';
 import { certificates, chosenLeaves, daySpan, expiresWithin, leafLines } from './overview.ts';
@@ -126,7 +126,7 @@ function renewalResult(
 
 /** @param isApplied the files are installed next, so the text does not describe that */
 function renewedText(result: RenewalResult, io: TextOptions, { isApplied = false } = {}): string {
-  const { columns, quiet, clusterFlags } = io;
+  const { columns, quiet } = io;
   const { rendered, renewed, others: pki, dryRun } = result;
   const head = headline(result);
   if (quiet) return head;
@@ -144,17 +144,21 @@ function renewedText(result: RenewalResult, io: TextOptions, { isApplied = false
     ...(pki.length ? others : changes ? others.slice(-1) : []),
   ];
   if (isApplied || (!changes && !isServed)) return lines.join('\n');
-  const next = [
-    '',
-    'Next',
-    `  bootstrap plan${clusterFlags}     shows the changes of each file`,
-    `  bootstrap apply${clusterFlags}    installs them on the nodes`,
-  ];
-  return [
-    ...lines,
-    ...wrap(`Applying it ${restartWords(restartsOf(rendered))}.`, columns),
-    ...(dryRun ? [] : next),
-  ].join('\n');
+  lines.push(...wrap(manifestsText(rendered, dryRun), columns));
+  lines.push(...wrap(`Applying it ${restartWords(restartsOf(rendered))}.`, columns));
+  if (!dryRun) lines.push(...deliverySteps(rendered, io));
+  return lines.join('\n');
+}
+
+/** A manifest contains a digest of the files that its process reads only at startup. */
+function manifestsText({ fileSets, nodes }: RenderedDirectory, dryRun: boolean): string {
+  const changed = new Set(nodes.changes.map(({ path }) => path));
+  const pods = new Set<string>();
+  for (const { node, files } of fileSets)
+    for (const { path, effect } of files)
+      if (effect.kind === 'manifest' && changed.has(node + path)) pods.add(effect.pod);
+  if (!pods.size) return 'No manifest changes, because manifests refer to these files by their paths.';
+  return `${dryRun ? 'Would regenerate' : 'Regenerated'} the manifests of ${listed([...pods], 9)}.`;
 }
 
 function headline({ rendered, renewed, leaves, renewal, dryRun }: RenewalResult): string {

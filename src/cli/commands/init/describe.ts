@@ -6,10 +6,10 @@ import { packageVersionProblem } from '../../../kubernetes/version.ts';
 import { absolute } from '../../../machines/ssh-command.ts';
 import { BootstrapError, type Diagnostic } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
+import { type NewNode, nodeFaults, optionProblem, readNodes } from '../../../workflows/init/new-node.ts';
 import type { Io } from '../../io.ts';
 import type { InitOptions } from './init.ts';
 import { readInventory } from './inventory/read.ts';
-import { type NewNode, nodeFaults, optionProblem, readNodes } from './new-node.ts';
 import { type AnswerCheck, askForOptions, withPatch } from './prompts.ts';
 
 /**

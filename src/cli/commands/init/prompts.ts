@@ -1,9 +1,9 @@
 import { FORMATS } from '../../../config/formats.ts';
 import { DEFAULT_VERSION, newestPatch, newestVersion } from '../../../kubernetes/version.ts';
 import type { Diagnostic } from '../../../util/errors.ts';
+import { addressProblems, type NewNode, nodeNameProblem, readAddresses } from '../../../workflows/init/new-node.ts';
 import { Interrupted } from '../../output/format.ts';
 import type { InitOptions } from './init.ts';
-import { addressProblems, type NewNode, nodeNameProblem, readAddresses } from './new-node.ts';
 
 type Check = (value: string) => string | undefined;
 

@@ -1,5 +1,5 @@
 import { oneOf } from '../../../../util/text.ts';
-import type { NewNode } from '../new-node.ts';
+import type { NewNode } from '../../../../workflows/init/new-node.ts';
 
 export type Machine = Omit<NewNode, 'source'>;
 

@@ -1,6 +1,6 @@
 import { errorText } from '../../../../util/errors.ts';
 import { listed } from '../../../../util/text.ts';
-import { readAddresses } from '../new-node.ts';
+import { readAddresses } from '../../../../workflows/init/new-node.ts';
 import {
   type Inventory,
   InventoryError,

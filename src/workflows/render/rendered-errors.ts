@@ -1,16 +1,16 @@
 import { join } from 'node:path';
-import { clusterFileError } from '../config/load.ts';
-import type { NodeFiles } from '../node-files/node-files.ts';
-import { inventoryOf } from '../operation/cluster-directory.ts';
-import { type ClusterOptions, loadUnchecked, type Workspace } from '../operation/load-cluster.ts';
-import { rejectOutsidePaths } from '../operation/own-files.ts';
-import { availablePki, listPki } from '../pki/list.ts';
-import type { Pki } from '../pki/pki.ts';
-import { openPkiStore, readStored } from '../pki/store.ts';
-import { renderCluster } from '../render/render.ts';
-import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../render/stamp.ts';
-import { BootstrapError, type Diagnostic } from '../util/errors.ts';
-import type { CertifiableCluster } from './certs/load.ts';
+import { clusterFileError } from '../../config/load.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import { inventoryOf } from '../../operation/cluster-directory.ts';
+import { type ClusterOptions, loadUnchecked, type Workspace } from '../../operation/load-cluster.ts';
+import { rejectOutsidePaths } from '../../operation/own-files.ts';
+import { availablePki, listPki } from '../../pki/list.ts';
+import type { Pki } from '../../pki/pki.ts';
+import { openPkiStore, readStored } from '../../pki/store.ts';
+import { renderCluster } from '../../render/render.ts';
+import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../render/stamp.ts';
+import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
+import type { CertifiableCluster } from '../certs/load.ts';
 
 interface Judgement {
   /** Undefined if `render` succeeds. */

@@ -1,13 +1,13 @@
 import { homedir } from 'node:os';
 import { dirname, resolve } from 'node:path';
 import { stringify } from 'yaml';
-import { pathBelow } from '../../../config/contents.ts';
-import { CONTROL_PLANE_TAINT, PUBLIC_PACKAGES } from '../../../config/defaults.ts';
-import { BootstrapError, type Diagnostic } from '../../../util/errors.ts';
-import type { Json } from '../../../util/json.ts';
-import { emitYaml } from '../../../util/yaml-emit.ts';
-import type { InitOptions } from './init.ts';
+import { pathBelow } from '../../config/contents.ts';
+import { CONTROL_PLANE_TAINT, PUBLIC_PACKAGES } from '../../config/defaults.ts';
+import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
+import type { Json } from '../../util/json.ts';
+import { emitYaml } from '../../util/yaml-emit.ts';
 import { type NewNode, SSH_FIELDS } from './new-node.ts';
+import type { ClusterDescription } from './source.ts';
 
 /** A field of the cluster file that an option of `init` sets. */
 export interface Setting {
@@ -17,7 +17,7 @@ export interface Setting {
   readonly value: Json;
 }
 
-/** Options with a value, by their names in `InitOptions`, and their fields. */
+/** Options with a value, by their names in `ClusterDescription`, and their fields. */
 const FIELDS = {
   sshUser: 'spec.ssh.user',
   sshKey: 'spec.ssh.identityFile',
@@ -34,7 +34,11 @@ const FIELDS = {
  * The fields that the options and the descriptions of machines set. A later one overrides an earlier one.
  * @param nodes in the order of the cluster file
  */
-export function settingsOf(options: InitOptions, nodes: readonly NewNode[], clusterFile: string): readonly Setting[] {
+export function settingsOf(
+  options: ClusterDescription,
+  nodes: readonly NewNode[],
+  clusterFile: string,
+): readonly Setting[] {
   const ofOptions = Object.entries(FIELDS).flatMap(([key, path]): Setting[] => {
     const value = options[key as keyof typeof FIELDS];
     const flag = `--${key.replace(/[A-Z]/g, '-$&').toLowerCase()}`;
@@ -60,7 +64,7 @@ export function settingsOf(options: InitOptions, nodes: readonly NewNode[], clus
 }
 
 /** Values that all machines have in common are written once. */
-function sshSettings(nodes: readonly NewNode[], { sshUser, nodes: inventory }: InitOptions): readonly Setting[] {
+function sshSettings(nodes: readonly NewNode[], { sshUser, nodes: inventory }: ClusterDescription): readonly Setting[] {
   const [first] = nodes;
   if (!first) return [];
   return SSH_FIELDS.flatMap((key) => {
@@ -95,8 +99,12 @@ function keyPath(path: string, clusterFile: string): string {
   return pathBelow(dirname(clusterFile), path) ?? (inHome === undefined ? resolve(path) : `~/${inHome}`);
 }
 
-/** The argument of `--set` with the same effect. */
-export function asSet({ path, value }: Setting): string {
+/** The settings as arguments of `--set`. The user's own come last, so that they take precedence. */
+export function setsOf(settings: readonly Setting[], { set = [] }: ClusterDescription): readonly string[] {
+  return [...settings.map(asSet), ...set];
+}
+
+function asSet({ path, value }: Setting): string {
   const flow = { collectionStyle: 'flow', flowCollectionPadding: false, lineWidth: 0, compat: 'yaml-1.1' } as const;
   return `${path}=${(typeof value === 'object' ? stringify(value, flow) : emitYaml(value)).trimEnd()}`;
 }
@@ -114,7 +122,7 @@ export function diagnosticsAsWritten(
   });
 }
 
-/** Runs `work`, and applies `faultsAsWritten` to its error. */
+/** Runs `work`, and applies `diagnosticsAsWritten` to its error. */
 export async function withDiagnosticsAsWritten<T>(settings: readonly Setting[], work: () => Promise<T>): Promise<T> {
   try {
     return await work();

@@ -1,0 +1,109 @@
+import { join } from 'node:path';
+import { allNodes, type Cluster } from '../../../config/cluster.ts';
+import { PUBLIC_PACKAGES } from '../../../config/defaults.ts';
+import { isSchedulable } from '../../../health/schedulable.ts';
+import { formatHostPort, isAddress } from '../../../kubernetes/addresses.ts';
+import type { AuthorityName } from '../../../pki/pki.ts';
+import { subjectsText } from '../../../pki/rotation/phases.ts';
+import { shellQuoted } from '../../../util/posix-quote.ts';
+import { listed } from '../../../util/text.ts';
+import { type InitResult, lostAuthorities } from '../../../workflows/init/init.ts';
+import type { TextOptions } from '../../io.ts';
+import { wrap } from '../../output/format.ts';
+
+const isNewCluster = ({ draft }: InitResult): boolean =>
+  draft.file.kind === 'generated' && draft.origin.kind === 'created';
+
+/** The defaults of a new cluster file that are best changed before the installation. */
+export function settingsToReview(result: InitResult, { columns }: TextOptions): readonly string[] {
+  if (!isNewCluster(result)) return [];
+  const { cluster } = result.loaded;
+  const notes: string[] = [];
+  if (cluster.networking.plugin === 'flannel')
+    notes.push('The pod network will be flannel; spec.networking.plugin selects another one.');
+  if (cluster.controlPlaneNodes.length && !allNodes(cluster).some(({ taints }) => isSchedulable(taints)))
+    notes.push('For your applications, add workers, or set `taints: []` for these nodes.');
+  notes.push(...balancerNote(result));
+  return notes.length ? ['', ...notes.flatMap((note) => wrap(note, columns))] : [];
+}
+
+/** An IP address as the endpoint is easily taken for a virtual one that the nodes will hold. */
+export function balancerNote(result: InitResult): readonly string[] {
+  if (!isNewCluster(result)) return [];
+  const { endpoint, loadBalancer, controlPlaneNodes: nodes } = result.loaded.cluster;
+  if (!endpoint || loadBalancer.type !== 'external' || !isAddress(endpoint.host)) return [];
+  if (!nodes.length || nodes.some(({ addresses }) => addresses.includes(endpoint.host))) return [];
+  return [
+    `You must provide a load balancer at ${formatHostPort(endpoint)} that forwards to the API servers. To let the control-plane nodes hold this address instead, set spec.loadBalancer.type to kube-vip before \`bootstrap apply\`.`,
+  ];
+}
+
+/** All names, or the first and the last if there are many. */
+export function nodeNames(cluster: Cluster): string {
+  const names = allNodes(cluster).map((node) => node.name);
+  return names.length > 7 ? `${names[0]} to ${names.at(-1)} (${names.length})` : names.join(', ');
+}
+
+export function nextSteps(result: InitResult, { clusterFlags: flags = '', verbose }: TextOptions): readonly string[] {
+  switch (result.draft.origin.kind) {
+    case 'restored':
+      return afterRestore(lostAuthorities(result), flags);
+    case 'taken over':
+      return [
+        `  bootstrap plan${flags}     shows what the first apply would change and restart`,
+        `  bootstrap apply${flags}    applies it, one control-plane node at a time`,
+      ];
+    case 'created':
+      return [...editingSteps(result, flags, verbose), ...installationSteps(result.loaded.cluster, flags, verbose)];
+  }
+}
+
+/** @param lost CAs whose keys must be replaced */
+function afterRestore(lost: readonly AuthorityName[], flags: string): readonly string[] {
+  const steps = [`  bootstrap plan${flags}    shows differences between the nodes and the restored files`];
+  if (lost.length) {
+    steps.push(`  Replace ${subjectsText(lost)}, whose ${lost.length > 1 ? 'keys are' : 'key is'} lost:`);
+    steps.push(`    bootstrap certs rotate-ca ${lost.join()}${flags} --lost-key --apply`);
+  }
+  return steps;
+}
+
+/** These need no machine. */
+function editingSteps({ space, loaded }: InitResult, flags: string, verbose = false): readonly string[] {
+  const [node] = loaded.cluster.controlPlaneNodes;
+  if (!node) return [`  Add a pod: bootstrap pods add FILE --no-apply${flags}`];
+  const steps = ['  After an edit, regenerate the files (--dry-run shows a diff):', `    bootstrap render${flags}`];
+  if (verbose) {
+    const manifest = space.show(join(space.dir, 'nodes', node.name, 'etc/kubernetes/manifests/kube-apiserver.yaml'));
+    steps.push(`  View a file:      less ${shellQuoted(manifest.replace(/^-/, './-'))}`);
+    steps.push(`  Explain a value:  bootstrap explain ${node.name} kube-apiserver --etcd-servers${flags}`);
+  }
+  return steps;
+}
+
+const PACKAGES = `packages: {repository: "${PUBLIC_PACKAGES.repository}", containerd: {aptRepository: "${PUBLIC_PACKAGES.containerd.aptRepository}"}}`;
+
+function installationSteps(cluster: Cluster, flags: string, verbose = false): readonly string[] {
+  const isHere = allNodes(cluster).every(({ transport }) => transport === 'local');
+  const sudo = isHere && process.getuid?.() !== 0 ? 'sudo ' : '';
+  const steps = [`  Install it on ${targetOf(cluster, isHere)}:`];
+  if (!cluster.packages && !cluster.bundle)
+    steps.push(`    To let \`apply\` install containerd and the kubelet, add to spec: ${PACKAGES}`);
+  if (verbose) {
+    steps.push(`    ${sudo}bootstrap preflight${flags}   checks the machines`);
+    steps.push(`    ${sudo}bootstrap plan${flags}        shows the changes of each file`);
+  }
+  steps.push(`    ${sudo}bootstrap apply${flags}`);
+  if (isHere) return steps;
+  steps.push('  Or without SSH, generate user-data for new machines:', `    bootstrap user-data${flags}`);
+  steps.push('  Or deliver nodes/ with your own tools: see docs/guides/deliver-files.md');
+  return steps;
+}
+
+/** The machines, and what they must have. */
+function targetOf(cluster: Cluster, isHere: boolean): string {
+  const programs = cluster.packages ? [] : ['containerd', 'a kubelet'];
+  if (isHere) return programs.length ? `this machine (it needs ${listed(programs)})` : 'this machine';
+  const machines = allNodes(cluster).length > 1 ? 'machines' : 'a machine';
+  return `${nodeNames(cluster)} (${machines} with ${listed([...programs, 'your SSH key'])})`;
+}

@@ -1,0 +1,116 @@
+import { basename, dirname } from 'node:path';
+import type { Cluster } from '../../../config/cluster.ts';
+import type { NotCarried } from '../../../config/from-kubeadm/sort-fields.ts';
+import { endOfLifeNote } from '../../../kubernetes/end-of-life.ts';
+import type { RenderedDirectory } from '../../../operation/cluster-directory.ts';
+import type { Diagnostic } from '../../../util/errors.ts';
+import { count } from '../../../util/text.ts';
+import { atTheirSource } from '../../../workflows/init/draft.ts';
+import { notCarriedText } from '../../../workflows/init/from-kubeadm.ts';
+import type { InitResult } from '../../../workflows/init/init.ts';
+import { diagnosticsAsWritten } from '../../../workflows/init/settings.ts';
+import type { Data, Io, TextOptions } from '../../io.ts';
+import { list, machinesIn, placeData, reportDiagnostics } from '../../output/format.ts';
+import { renderedData, renderedLines } from '../../output/render-text.ts';
+import { balancerNote, nextSteps, nodeNames, settingsToReview } from './next-steps.ts';
+
+/** What the file of `--nodes` contains in addition to the machines. */
+type UnusedInventory = readonly NotCarried[] | undefined;
+
+export function reportInit(result: InitResult, unused: UnusedInventory, io: Io): void {
+  reportDiagnostics(warningsOf(result), io);
+  for (const note of notesOf(result, unused)) io.note(note);
+  io.result(initData(result, unused), () => initText(result, io));
+}
+
+/** `apply` prints the result and the warnings. */
+export function reportBeforeApply(result: InitResult, unused: UnusedInventory, io: Io): void {
+  const lines = [...notesOf(result, unused), ...balancerNote(result), ...initText(result, { ...io, quiet: true })];
+  for (const line of lines) io.note(line);
+}
+
+function warningsOf({ space, draft, loaded, rendered, dryRun }: InitResult): readonly Diagnostic[] {
+  let found: readonly Diagnostic[] = [...loaded.warnings, ...rendered.warnings];
+  if (dryRun && draft.file.kind === 'generated') found = atTheirSource(space, draft.file, found);
+  return diagnosticsAsWritten([...(draft.conversion?.warnings ?? []), ...found], draft.settings);
+}
+
+function notesOf({ draft, loaded, rendered }: InitResult, unused: UnusedInventory = []): readonly string[] {
+  const notes = [...unused.map(notCarriedText), ...draft.notes];
+  const endOfLife = endOfLifeNote(loaded.cluster.version.text, Date.now());
+  if (endOfLife) notes.push(endOfLife);
+  return [...notes, ...rendered.notes];
+}
+
+function initData({ space, draft, rendered }: InitResult, unused: UnusedInventory): Data {
+  const { running, notCarried = unused } = draft.conversion ?? {};
+  const data: Record<string, Data> = {
+    clusterFile: { path: space.show(space.clusterFile), created: draft.file.kind === 'generated' },
+  };
+  if (running) data['carried'] = running.map(({ path, tree }) => ({ to: path, ...placeData(tree) }));
+  if (notCarried) data['notCarried'] = notCarried.map(({ at, why }) => ({ ...placeData(at), why }));
+  return { ...data, ...renderedData(rendered) };
+}
+
+function initText(result: InitResult, io: TextOptions): readonly string[] {
+  const { space, draft, loaded, rendered, dryRun } = result;
+  const where = space.show(space.dir).replace(/^\.$/, 'this directory');
+  const summary = clusterSummary(loaded.cluster);
+  if (draft.file.kind === 'existing') {
+    const changes = [...rendered.pki, ...rendered.imported, ...rendered.nodes.changes, ...rendered.kubeconfigs];
+    if (!changes.length) return [`${where} is complete and up to date (${summary})`];
+    if (!isFirstRendering(rendered))
+      return renderedLines(rendered, { dryRun, summary: false }).slice(io.quiet ? -1 : 0);
+  }
+  const lines = [`${whatWasDone(result)} in ${io.color.bold(where)} (${summary})`];
+  if (io.quiet) return lines;
+  lines.push('', fileTable(result), ...settingsToReview(result, io));
+  if (!dryRun) lines.push('', 'Next', ...nextSteps(result, io));
+  return lines;
+}
+
+function isFirstRendering({ pki, nodes }: RenderedDirectory): boolean {
+  if (pki.some(({ path }) => path === 'pki/ca.crt')) return true;
+  // with external CAs, the certificates exist before all other files
+  return nodes.unchanged === 0 && nodes.changes.every(({ kind }) => kind === 'create');
+}
+
+function clusterSummary({ controlPlaneNodes, workers, version, profiles }: Cluster): string {
+  const parts = [machinesIn(controlPlaneNodes.length, workers.length), `Kubernetes ${version.text}`];
+  if (profiles.length) parts.push(profiles.join(' + '));
+  return parts.join(', ');
+}
+
+function whatWasDone({ draft: { origin }, loaded, dryRun }: InitResult): string {
+  if (origin.kind === 'restored') return `${dryRun ? 'Would restore' : 'Restored'} the cluster directory`;
+  if (origin.kind === 'taken over') return `${dryRun ? 'Would take over' : 'Took over'} a control plane`;
+  const files = loaded.cluster.controlPlaneNodes.length ? 'the files of a control plane' : 'files for static pods';
+  return `${dryRun ? 'Would create' : 'Created'} ${files}`;
+}
+
+function fileTable({ space, loaded: { cluster }, rendered }: InitResult): string {
+  const { authorities, nodes } = rendered.identities;
+  // admin and super-admin
+  let certificates = authorities.size + 2;
+  for (const leaves of nodes.values()) certificates += leaves.size;
+  const isInside = dirname(space.clusterFile) === space.dir;
+  const rows = [
+    [isInside ? basename(space.clusterFile) : space.show(space.clusterFile), 'your cluster file'],
+    ['pki/', `${count(certificates, 'certificate')} and keys (${cluster.pki.algorithm}): back this up`],
+    ['nodes/', `${nodeNames(cluster)}: ${filesPerNode(rendered)}, with the same paths as on the node`],
+  ];
+  const pods = rendered.placed.flatMap(({ files }) =>
+    files.flatMap(({ effect }) => (effect.kind === 'manifest' ? effect.pod : [])),
+  );
+  if (pods.length) rows.push(['  manifests', [...new Set(pods)].join(', ')]);
+  if (cluster.controlPlaneNodes.length)
+    rows.push(['admin.conf', 'admin kubeconfig; super-admin.conf works without RBAC']);
+  return list(rows.map(([name, text = '']) => [`  ${name}`, text]));
+}
+
+function filesPerNode({ placed }: RenderedDirectory): string {
+  const sizes = placed.map(({ files }) => files.length);
+  const [fewest, most] = [Math.min(...sizes), Math.max(...sizes)];
+  if (placed.length === 1) return count(most, 'file');
+  return fewest === most ? `${count(most, 'file')} each` : `${fewest} to ${most} files each`;
+}

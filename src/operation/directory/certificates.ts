@@ -1,0 +1,209 @@
+import { randomBytes } from 'node:crypto';
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import type { Cluster } from '../../config/cluster.ts';
+import type { DirectoryTrust } from '../../health/generations.ts';
+import { isEncrypted } from '../../pki/age/keys.ts';
+import type { Renewal } from '../../pki/assess.ts';
+import { readBucketKeys } from '../../pki/bucket-keys.ts';
+import { ensureEncryption } from '../../pki/encryption.ts';
+import { ENDPOINTS, type Endpoints, endpointsText, readEndpoints } from '../../pki/endpoints.ts';
+import { ensurePki, type PkiChange } from '../../pki/ensure.ts';
+import { GENERATIONS, noteGeneration, trustOf } from '../../pki/generation.ts';
+import { importPki, type PkiSource } from '../../pki/import.ts';
+import { type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
+import { type generateKey, takeKey } from '../../pki/keys.ts';
+import { readLogins } from '../../pki/logins.ts';
+import type { Pki } from '../../pki/pki.ts';
+import { currentRecord } from '../../pki/rotation/journal.ts';
+import { readJournal } from '../../pki/rotation/overlay.ts';
+import { subjectsText } from '../../pki/rotation/phases.ts';
+import { inMemory, openPkiStore, type PkiFile, type PkiStore, SEALED } from '../../pki/store.ts';
+import { narrowWorkers } from '../../render/context.ts';
+import { hasApi } from '../../render/view/common.ts';
+import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
+import { thisUser } from '../../util/lock.ts';
+import { Secret } from '../../util/secret.ts';
+import type { ClusterDirectory } from '../cluster-directory.ts';
+import type { CheckedCluster, Workspace } from '../load-cluster.ts';
+import { rejectOutsidePaths } from '../own-files.ts';
+import { forgottenEndpoint, type KnownEndpoints, knownEndpoints } from './endpoints.ts';
+import { guardPki } from './guard-pki.ts';
+
+export interface CertificateOptions {
+  /** Milliseconds; default 30 days, or a third of the certificate's lifetime if that is shorter. */
+  readonly renewBefore?: number | undefined;
+  /** Render in memory only. */
+  readonly dryRun?: boolean;
+  /** Certificates to renew although they are still valid. */
+  readonly renewal?: Renewal | undefined;
+  /** Allow the creation of CAs. */
+  readonly founding?: boolean;
+  /** Import the CAs and the service-account key from here first. */
+  readonly importFrom?: PkiSource | undefined;
+  /** The endpoints that clients use; default: those recorded in the cluster directory. */
+  readonly endpoints?: Endpoints | undefined;
+  /** For a dry run: certificates and keys to use instead of those in `pki/`. */
+  readonly certificates?: readonly PkiFile[];
+  /** Called with the number of generated keys: RSA keys take a while. */
+  readonly onKey?: ((made: number) => void) | undefined;
+}
+
+/** What `pki/` must contain. */
+interface CertificatePlan {
+  readonly options: CertificateOptions;
+  readonly inventory: PkiInventory;
+  readonly known: KnownEndpoints;
+  readonly onDisk: PkiStore;
+}
+
+/** The state of `pki/` after a run. */
+export interface Certificates {
+  readonly pki: readonly PkiChange[];
+  /** Files in `pki/` that a dry run did not write, except for those that the nodes keep. */
+  readonly unsaved: readonly string[];
+  /** Certificates that are due for renewal, but whose CA key is external. */
+  readonly elsewhere: readonly string[];
+  /** All certificates and keys after this run. */
+  readonly identities: Pki;
+  /** The CAs and keys that the cluster trusts, with their history. */
+  readonly trust: DirectoryTrust;
+  readonly imported: readonly string[];
+  /** Information for the user about the imported files. */
+  readonly notes: readonly string[];
+  readonly warnings: readonly Diagnostic[];
+  /** Set if these are the first certificates for the endpoint of the cluster file, or if it is one that clients may still use. */
+  readonly endpointMove?: KnownEndpoints['move'] | undefined;
+}
+
+/**
+ * Lists the certificates and keys that the cluster needs, and checks that they can be provided. It writes nothing.
+ * @throws BootstrapError if the import would fail, or CAs are missing that must not be created
+ */
+export async function planCertificates(
+  { space, loaded }: ClusterDirectory,
+  options: CertificateOptions,
+): Promise<CertificatePlan> {
+  const { cluster, context } = loaded;
+  const { endpoints, importFrom, renewBefore = 0, founding = false } = options;
+  const onDisk = openPkiStore(space.dir);
+  const known = endpoints ? { endpoints } : knownEndpoints(space, cluster, onDisk, new Date());
+  const inventory = pkiInventory(narrowWorkers(cluster, context), known.endpoints);
+  if (renewBefore >= inventory.certValidity) {
+    const message = '--renew-before is not shorter than certificates are valid (spec.pki.certValidity)';
+    throw new BootstrapError('usage', message, { hint: 'every run would issue all of them again' });
+  }
+  const trial = inMemory(onDisk);
+  if (importFrom) await importPki(importFrom, inventory, trial, { now: new Date() });
+  guardPki(space, cluster, inventory, trial, founding);
+  rejectOutsidePaths(space, join(space.dir, 'nodes'));
+  return { options, inventory, known, onDisk };
+}
+
+/** Imports, issues and renews certificates and keys. Except in a dry run, the caller must hold the lock of the directory. */
+export async function ensureCertificates(
+  { space, loaded }: ClusterDirectory,
+  plan: CertificatePlan,
+): Promise<Certificates> {
+  const { options, inventory, known, onDisk } = plan;
+  const { importFrom, renewBefore, renewal } = options;
+  const isNewCluster = !onDisk.read('ca.crt') && !importFrom && hasApi(loaded.cluster);
+  const unsaved = new Map<string, PkiFile>();
+  const given = new Map(options.certificates?.map((file) => [file.path, file]));
+  const store = options.dryRun ? inMemory(inMemory(onDisk, given), unsaved) : onDisk;
+  const now = new Date();
+
+  const imported = importFrom && (await importPki(importFrom, inventory, store, { now }));
+  // before any certificate is issued: certificates without a previous endpoint could already be copied to nodes
+  await saveEndpoints(store, plan);
+  const generateKey = countedKeys(space, options.onKey);
+  const ensured = await ensurePki(inventory, store, { now, randomBytes, generateKey, renewBefore, renewal });
+  const identities = await withOtherSecrets(ensured.pki, loaded, store, plan);
+  const trust = trustOf(identities);
+  const change = { since: new Date().toISOString(), by: thisUser(), what: whatHasChanged(onDisk) };
+  const generations = await noteGeneration(store, new Set([...trust, ...rosterOf(loaded.cluster)]), change);
+
+  const warnings = [...ensured.warnings];
+  if (known.forgotten && ensured.changes.length) warnings.push(forgottenEndpoint(known.forgotten));
+  return {
+    identities,
+    trust: { generations, trust },
+    pki: ensured.changes,
+    elsewhere: ensured.elsewhere,
+    unsaved: pathsToKeep(onDisk, [...unsaved.values()]).map(space.show),
+    imported: imported?.written ?? [],
+    notes: imported?.notes ?? [],
+    warnings,
+    endpointMove: isNewCluster ? 'new' : known.move,
+  };
+}
+
+async function saveEndpoints(
+  store: PkiStore,
+  { known: { endpoints, forgotten }, options }: CertificatePlan,
+): Promise<void> {
+  if (endpoints && !isDeepStrictEqual(endpoints, readEndpoints(store)))
+    await store.write([{ path: ENDPOINTS, content: endpointsText(endpoints) }]);
+  if (!endpoints && forgotten && !options.dryRun && store.read(ENDPOINTS)) await store.remove([ENDPOINTS]);
+}
+
+/** Adds the rest of `pki/`: encryption keys, logins and endpoints. */
+async function withOtherSecrets(
+  pki: Pki,
+  { cluster, context }: CheckedCluster,
+  store: PkiStore,
+  { known, onDisk }: CertificatePlan,
+): Promise<Pki> {
+  const encryption = await ensureEncryption(cluster.encryption, readJournal(onDisk), store, randomBytes);
+  // a missing login must not prevent a renewal, which does not install it
+  const logins = context.onlyCertificates ? new Map() : readLogins(cluster.registries, store);
+  const all = { ...pki, encryption, logins, bucket: readBucketKeys(cluster, store) };
+  return known.endpoints ? { ...all, endpoints: known.endpoints } : all;
+}
+
+function pathsToKeep(onDisk: PkiStore, files: readonly PkiFile[]): readonly string[] {
+  const suffix = isEncrypted(onDisk.directory) ? SEALED : '';
+  return files
+    .filter(({ path }) => mustBeKept(onDisk, path))
+    .map(({ path, content }) => onDisk.shown(content instanceof Secret ? path + suffix : path));
+}
+
+/**
+ * False for files in `pki/` that can be read from the nodes, or issued again without any effect. The first certificates of a node must
+ * be kept: only nodes with a directory in `pki/nodes` are ever removed from the cluster.
+ */
+function mustBeKept({ directory }: PkiStore, path: string): boolean {
+  const [, node] = /^(nodes\/[^/]+)\/.+\.(?:crt|key)$/.exec(path) ?? [];
+  return node ? !existsSync(join(directory, node)) : path !== ENDPOINTS && !/^(super-)?admin\.(crt|key)$/.test(path);
+}
+
+/** Generates keys and reports how many it has generated. */
+export function countedKeys({ keyPool }: Workspace, onKey?: CertificateOptions['onKey']): typeof generateKey {
+  let made = 0;
+  return async (algorithm) => {
+    const key = await takeKey(keyPool, algorithm);
+    onKey?.(++made);
+    return key;
+  };
+}
+
+/** Part of a generation, because an old copy of the cluster directory would revert changes of the etcd membership. */
+export const rosterOf = ({ controlPlaneNodes: nodes }: Cluster): readonly string[] =>
+  nodes.map(({ name }) => rosterEntry(name));
+
+export const rosterEntry = (name: string): string => `control-plane node ${name}`;
+
+/** Why the trusted CAs and keys have changed since the last run. */
+function whatHasChanged(store: PkiStore): string {
+  const journal = readJournal(store);
+  if (journal) {
+    const { direction, subjects } = journal;
+    return `${direction === 'back' ? 'rollback of the ' : ''}rotation of ${subjectsText(subjects)}, phase ${currentRecord(journal).phase}`;
+  }
+  return store.read(GENERATIONS) ? 'CAs, keys or control-plane nodes were changed' : 'first noted';
+}
+
+/** All certificates and keys that `pki/` must contain, according to the cluster file and the recorded endpoints. */
+export const inventoryOf = (space: Pick<Workspace, 'dir'>, cluster: Cluster): PkiInventory =>
+  pkiInventory(cluster, knownEndpoints(space, cluster, openPkiStore(space.dir), new Date()).endpoints);

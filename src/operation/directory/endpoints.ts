@@ -1,0 +1,76 @@
+import { existsSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Cluster } from '../../config/cluster.ts';
+import { isFor, reachableBy } from '../../health/endpoints/report.ts';
+import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
+import { type Endpoints, keptEndpoints, movedTo, readEndpoints, sameEndpoint } from '../../pki/endpoints.ts';
+import { type PkiStore, readStored } from '../../pki/store.ts';
+import { serverIn } from '../../render/kubeconfig.ts';
+import { API_SERVER_CERTIFICATE } from '../../render/layout.ts';
+import { apiPlace, hasApi } from '../../render/view/common.ts';
+import { writeFilesAtomic } from '../../util/atomic-file.ts';
+import { type Diagnostic, warningAt } from '../../util/errors.ts';
+import { keepOutOfGit } from '../gitignore.ts';
+import type { Workspace } from '../load-cluster.ts';
+
+/** The API endpoint that was rendered but not applied from this directory. If this file is missing, clients may already use the endpoint. */
+const UNAPPLIED = '.bootstrap-unapplied';
+
+function isUnapplied(dir: string, place: HostPort): boolean {
+  const recorded = parseEndpoint(readStored(join(dir, UNAPPLIED))?.text.trim() ?? '', 0);
+  return !('error' in recorded) && sameEndpoint(recorded, place);
+}
+
+export async function recordUnapplied({ dir }: Workspace, place: HostPort): Promise<void> {
+  const path = join(dir, UNAPPLIED);
+  await writeFilesAtomic([{ path, content: `${formatHostPort(place)}\n`, mode: 0o644 }], { durable: false });
+  if (existsSync(join(dir, '.gitignore'))) await keepOutOfGit(dir, path);
+}
+
+export const forgottenEndpoint = (place: HostPort): Diagnostic =>
+  warningAt(
+    undefined,
+    `the previous endpoint ${formatHostPort(place)} was never applied from this directory, so the new certificates do not include it`,
+    `\`bootstrap apply\` keeps it if the nodes have it; if you install nodes in another way, add ${place.host} to spec.apiServer.certSANs`,
+  );
+
+export interface KnownEndpoints {
+  /** Undefined if the endpoint has never changed. */
+  readonly endpoints: Endpoints | undefined;
+  /** Set if this run changes the endpoint: to a new one, or back to one that clients may use. */
+  readonly move?: 'new' | 'back';
+  /** The previous endpoint, if no client can use it. */
+  readonly forgotten?: HostPort;
+}
+
+/** The recorded endpoints, with that of the cluster file as the current one. Before the first change, `admin.conf` has the previous one. */
+export function knownEndpoints(
+  { dir }: Pick<Workspace, 'dir'>,
+  cluster: Cluster,
+  store: PkiStore,
+  now: Date,
+): KnownEndpoints {
+  const recorded = readEndpoints(store);
+  if (!hasApi(cluster) || !store.read('ca.crt')) return { endpoints: recorded };
+  const server = serverIn(readStored(join(dir, 'admin.conf'))?.text ?? '');
+  // the user may have edited admin.conf, for example to use a tunnel
+  const before = server && isServed(server, cluster, store) ? server : undefined;
+  const known = recorded ?? (before && { current: before, former: [] });
+  const next = apiPlace(cluster);
+  if (!known || sameEndpoint(known.current, next)) return { endpoints: recorded };
+  const move = keptEndpoints(known).some((each) => sameEndpoint(each, next)) ? 'back' : 'new';
+  const moved = movedTo(known, next, now);
+  if (!isUnapplied(dir, known.current)) return { endpoints: moved, move };
+  const former = moved.former.filter((each) => !sameEndpoint(each, known.current));
+  return { endpoints: former.length ? { ...moved, former } : undefined, move, forgotten: known.current };
+}
+
+/** Whether the latest certificates are valid for this host. A copy of the directory may lack them. */
+function isServed({ host }: HostPort, { controlPlaneNodes: [node] }: Cluster, store: PkiStore): boolean {
+  const text = store.read(`nodes/${node?.name}/apiserver.crt`)?.text;
+  const names = text === undefined ? [] : reachableBy([{ path: API_SERVER_CERTIFICATE, text }]).names;
+  return !names.length || isFor(names, host);
+}
+
+/** Clients may use the rendered endpoint from now on. */
+export const markApplied = ({ dir }: Workspace): void => rmSync(join(dir, UNAPPLIED), { force: true });

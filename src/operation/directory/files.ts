@@ -1,0 +1,189 @@
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
+import { isEncrypted } from '../../pki/age/keys.ts';
+import type { Pki } from '../../pki/pki.ts';
+import { JOURNAL } from '../../pki/rotation/journal.ts';
+import { openPkiStore } from '../../pki/store.ts';
+import {
+  type DirectoryPlan,
+  planDirectory,
+  recordedObjects,
+  wasRendered,
+  writeDirectory,
+} from '../../publish/directory.ts';
+import { clusterKubeconfigs, renderCluster } from '../../render/render.ts';
+import { apiPlace, hasApi } from '../../render/view/common.ts';
+import { withCertificates } from '../../rollout/renewed-files.ts';
+import { type AtomicFile, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
+import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import type { ClusterDirectory, RenderedDirectory } from '../cluster-directory.ts';
+import type { Workspace } from '../load-cluster.ts';
+import { outdatedUserData } from '../outdated-user-data.ts';
+import { type ObjectChange, objectChanges, objectTexts } from '../rendered-objects.ts';
+import type { Certificates } from './certificates.ts';
+import { markApplied, recordUnapplied } from './endpoints.ts';
+
+export interface FileOptions {
+  /** Render in memory only. */
+  readonly dryRun?: boolean;
+  /** Compare the API objects with those of the last run. */
+  readonly comparesObjects?: boolean;
+  /** Write only the files of these nodes; default all. */
+  readonly nodes?: ReadonlySet<string>;
+  /** The caller rewrites the files of these nodes in `user-data/`, so they are not reported as outdated. */
+  readonly replacesUserData?: ReadonlySet<string> | undefined;
+}
+
+/**
+ * Renders the files of the nodes and the kubeconfigs, and writes those that have changed. Except in a dry run, the caller must hold
+ * the lock of the directory.
+ * @throws BootstrapError with all errors in the cluster, or if a file cannot be read or written
+ */
+export async function renderFiles(
+  directory: ClusterDirectory,
+  certificates: Certificates,
+  options: FileOptions,
+): Promise<RenderedDirectory> {
+  const { space, loaded } = directory;
+  const { cluster, context } = loaded;
+  const { identities, endpointMove } = certificates;
+  const root = join(space.dir, 'nodes');
+
+  const { fileSets, served, warnings } = renderCluster(cluster, identities, context);
+  const { nodes, placed, toWrite, isComplete } = planNodes(directory, fileSets, options.nodes);
+  const kubeconfigs = changedKubeconfigs(directory, identities);
+  rejectForeignFiles(space, nodes, kubeconfigs);
+  const needsObjects = isComplete && (!options.dryRun || options.comparesObjects);
+  const objects = needsObjects ? objectTexts(loaded, identities) : undefined;
+  const former = removedNodeNames(space, cluster);
+  const rendered: RenderedDirectory = {
+    ...certificates,
+    fileSets,
+    placed,
+    served,
+    nodes,
+    former,
+    objects: options.comparesObjects ? changedObjects(directory, objects) : undefined,
+    kubeconfigs: kubeconfigs.map(({ path }) => space.show(path)),
+    warnings: [...certificates.warnings, ...warnings, ...leftBehind(space, former)],
+  };
+  if (options.dryRun) return rendered;
+
+  removeStaleTemps(space.dir);
+  if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes, objects);
+  await writeFilesAtomic(kubeconfigs, { durable: false });
+  if (endpointMove === 'new') await recordUnapplied(space, apiPlace(cluster));
+  if (endpointMove === 'back') markApplied(space);
+  // a rotation reports its user-data once, at the end
+  const renewed = new Set(openPkiStore(space.dir).read(JOURNAL) ? [] : nodes.changes.flatMap(nodeOfRenewal));
+  const outdated = outdatedUserData(space, (name) => renewed.has(name) && !options.replacesUserData?.has(name));
+  return { ...rendered, warnings: [...rendered.warnings, ...outdated], markApplied: () => markApplied(space) };
+}
+
+/** The node whose certificate this change in `nodes/` replaces. */
+const nodeOfRenewal = ({ kind, path }: DirectoryPlan['changes'][number]): readonly string[] =>
+  kind === 'change' && /\/etc\/kubernetes\/pki\/.*\.crt$/.test(path) ? path.split('/', 1) : [];
+
+/** Compares the file sets with `nodes/`. @returns `isComplete`: all files of all nodes are written */
+function planNodes(
+  { space, loaded }: ClusterDirectory,
+  fileSets: readonly NodeFiles[],
+  chosen: ReadonlySet<string> = new Set(fileSets.map(({ node }) => node)),
+) {
+  const { onlyWorkers, onlyCertificates } = loaded.context;
+  const root = join(space.dir, 'nodes');
+  const sealed = isEncrypted(join(space.dir, 'pki'));
+  const placed = sealed ? fileSets.map(withoutSecrets) : fileSets;
+  // the files of workers that were not rendered must not be taken for those of removed nodes
+  const skipped = loaded.cluster.workers.filter(({ name }) => onlyWorkers?.includes(name) === false);
+  const all = [...placed, ...skipped.map(({ name }) => makeNodeFiles(name, [], []))];
+  const nodes = planDirectory(root, all, chosen, sealed ? secretPaths(fileSets) : undefined);
+  const toWrite = placed.filter(({ node }) => chosen.has(node));
+  if (onlyCertificates) return { ...limitToCertificates(root, toWrite, nodes), placed, isComplete: false };
+  return { nodes, toWrite, placed, isComplete: toWrite.length === all.length };
+}
+
+/**
+ * Limits the changes in `nodes/` to the certificates and keys that are already there, and to the digests of pods that must restart for them.
+ * @param complete the changes for all files of these file sets
+ */
+function limitToCertificates(root: string, desired: readonly NodeFiles[], complete: DirectoryPlan) {
+  const changes = new Map(complete.changes.map((change) => [change.path, change]));
+  const fileSets = desired.map((fileSet): NodeFiles => {
+    const present = fileSet.files.flatMap((file) => {
+      const change = changes.get(fileSet.node + file.path);
+      if (!change) return [file];
+      return change.before ? [{ ...file, content: change.before }] : [];
+    });
+    const { files } = withCertificates({ ...fileSet, files: present }, fileSet);
+    return { ...fileSet, files: files.filter((file) => !present.includes(file)) };
+  });
+  const plan = planDirectory(root, fileSets, new Set(fileSets.map(({ node }) => node)));
+  const renewed = plan.changes.filter(({ kind }) => kind === 'change');
+  return { toWrite: fileSets, nodes: { ...complete, changes: renewed, foreign: plan.foreign } };
+}
+
+const withoutSecrets = (fileSet: NodeFiles): NodeFiles => ({
+  ...fileSet,
+  files: fileSet.files.filter(({ sensitive }) => !sensitive),
+});
+
+const secretPaths = (fileSets: readonly NodeFiles[]): ReadonlySet<string> =>
+  new Set(fileSets.flatMap(({ files }) => files.flatMap(({ path, sensitive }) => (sensitive ? [path] : []))));
+
+/** Undefined if this run or the last one has no API objects to compare. */
+function changedObjects(
+  { space, loaded }: ClusterDirectory,
+  objects: ReadonlyMap<string, string> | undefined,
+): readonly ObjectChange[] | undefined {
+  if (!hasApi(loaded.cluster)) return [];
+  const recorded = recordedObjects(join(space.dir, 'nodes'));
+  return objects && recorded.size ? objectChanges(recorded, objects) : undefined;
+}
+
+/** `admin.conf` and `super-admin.conf`, if their content or mode differs on disk. */
+function changedKubeconfigs({ space: { dir }, loaded }: ClusterDirectory, identities: Pki): readonly AtomicFile[] {
+  const encryptedDir = isEncrypted(join(dir, 'pki')) ? dir : undefined;
+  return clusterKubeconfigs(loaded.cluster, identities, loaded.context, encryptedDir)
+    .map(({ name, content }) => ({ path: join(dir, name), content, mode: 0o600 }))
+    .filter(({ path, content, mode }) => {
+      const stat = statSync(path, { throwIfNoEntry: false });
+      return !stat || (stat.mode & 0o7777) !== mode || readFileSync(path, 'utf8') !== content.toString();
+    });
+}
+
+/** @throws BootstrapError `refused` if files would be overwritten that bootstrap has not written */
+function rejectForeignFiles({ dir, show }: Workspace, nodes: DirectoryPlan, kubeconfigs: readonly AtomicFile[]): void {
+  const root = join(dir, 'nodes');
+  const paths = nodes.foreign.map((path) => join(root, path));
+  if (!wasRendered(root)) paths.push(...kubeconfigs.filter(isForeign).map(({ path }) => path));
+  if (!paths.length) return;
+  throw new BootstrapError('refused', 'files that bootstrap has not created are in the way', {
+    diagnostics: paths.map((path) => errorAt(undefined, `${show(path)} would be overwritten`)),
+    hint: 'move them away, or choose another directory with --dir',
+  });
+}
+
+/** Whether this is a kubeconfig of another cluster, which has a different CA. */
+function isForeign({ path, content }: AtomicFile): boolean {
+  const authority = /certificate-authority-data: \S+/.exec(content.toString())?.[0] ?? '';
+  return existsSync(path) && !readFileSync(path, 'utf8').includes(authority);
+}
+
+/** Names of removed nodes whose certificates are still in the directory. */
+export function removedNodeNames({ dir }: Workspace, cluster: Cluster): ReadonlySet<string> {
+  const root = join(dir, 'pki/nodes');
+  const names = new Set(allNodes(cluster).map((node) => node.name));
+  const found = existsSync(root) ? readdirSync(root) : [];
+  return new Set(found.filter((name) => !names.has(name) && !name.startsWith('.')));
+}
+
+/** Keys of removed nodes are never deleted automatically, but the user is reminded of them. */
+function leftBehind(space: Workspace, former: ReadonlySet<string>): readonly Diagnostic[] {
+  if (!former.size) return [];
+  const message = `${space.show(join(space.dir, 'pki/nodes'))} still contains keys of removed nodes: ${listed([...former], 5)}`;
+  return [warningAt(undefined, message, 'delete their directories once these machines are reset')];
+}

@@ -1,0 +1,70 @@
+import { existsSync, readdirSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import type { Cluster } from '../../config/cluster.ts';
+import type { PkiInventory } from '../../pki/inventory.ts';
+import { JOURNAL } from '../../pki/rotation/journal.ts';
+import type { PkiStore } from '../../pki/store.ts';
+import { wasRendered } from '../../publish/directory.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import type { Workspace } from '../load-cluster.ts';
+
+/**
+ * Prevents that new CAs are created after `pki/` was lost: rendering would overwrite the last copies of the running cluster's
+ * keys.
+ * @param founding CAs may be created: only `init` does that
+ * @throws BootstrapError `refused`, or `usage` if there is no PKI yet and this command does not create one
+ */
+export function guardPki(
+  space: Workspace,
+  cluster: Cluster,
+  inventory: PkiInventory,
+  store: PkiStore,
+  founding: boolean,
+): void {
+  const nodes = join(space.dir, 'nodes');
+  const isRendered = wasRendered(nodes);
+  const all = [...inventory.authorities.map((authority) => authority.path), 'sa'];
+  // without control-plane nodes there is only one CA; the first control-plane node adds the others
+  const grows = isRendered && store.read('ca.crt') !== undefined && !holdsControlPlaneNode(nodes);
+  const roots = grows ? all.filter((path) => path === 'ca' || path === 'sa') : all;
+  const absent = roots.filter(
+    (path) => !store.read(`${path}.key`) && !store.read(`${path}.crt`) && !store.read(`${path}.pub`),
+  );
+  const copies = (file: string) =>
+    cluster.controlPlaneNodes
+      .map((node) => join(nodes, node.name, 'etc/kubernetes/pki', file))
+      .filter((path) => existsSync(path));
+  if (absent.length && isRendered) {
+    const missing = absent.map((path) => `pki/${path}${path === 'sa' ? '.key' : '.crt'}`).join(', ');
+    const saved = [...copies('ca.key'), ...copies('sa.key')].map(space.show);
+    const message = `${missing} ${absent.length > 1 ? 'are' : 'is'} missing, but ${space.show(nodes)} was rendered with it`;
+    const others = saved.length ? `; ${saved.join(', ')} contain some of its keys` : '';
+    const hint = `restore pki/ from a backup, from the nodes with \`bootstrap init --from-cluster\`, or import it with \`bootstrap init --pki DIR\`${others}. To create a new cluster here, remove nodes/ too`;
+    throw new BootstrapError('refused', message, { hint });
+  }
+  if (absent.length && !founding) {
+    const hint = otherPkiHint(space) ?? '`bootstrap init` creates it, and `bootstrap init --pki DIR` imports it';
+    throw new BootstrapError('usage', `${space.show(join(space.dir, 'pki'))} does not contain a PKI yet`, { hint });
+  }
+  const [copy] = copies('ca.key');
+  // during a rotation to an external CA, the control-plane nodes may still have the key of the old one
+  if (store.read(JOURNAL)) return;
+  if (copy && store.read('ca.crt') && !store.read('ca.key')) {
+    const message = `${space.show(store.shown('ca.key'))} is missing, but ${space.show(copy)} is still there`;
+    const hint = 'copy it back; or, if the key should only be stored externally, remove it from nodes/ too';
+    throw new BootstrapError('refused', message, { hint });
+  }
+}
+
+/** For an empty `pki/`: a hint if the keys are next to the cluster file. `init` would create a second cluster. */
+export function otherPkiHint({ dir, clusterFile, show }: Workspace): string | undefined {
+  const other = dirname(clusterFile);
+  return other !== dir && existsSync(join(other, 'pki/ca.crt'))
+    ? `--file selects only the cluster file; to use the keys next to it, add --dir ${shellQuoted(show(other))}`
+    : undefined;
+}
+
+/** Whether the rendered files include a current or previous control-plane node. */
+const holdsControlPlaneNode = (nodes: string): boolean =>
+  readdirSync(nodes).some((name) => existsSync(join(nodes, name, 'etc/kubernetes/pki/ca.crt')));

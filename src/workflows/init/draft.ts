@@ -1,0 +1,111 @@
+import { existsSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { editorSchemaText, SCHEMA_FILE, SCHEMA_LINE } from '../../config/editor-schema.ts';
+import type { PlacedValue } from '../../config/from-kubeadm/documents.ts';
+import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';
+import { atSource, clusterFileError } from '../../config/load.ts';
+import type { Tree } from '../../config/tree.ts';
+import { writeGitignore } from '../../operation/gitignore.ts';
+import { type CheckedCluster, type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
+import type { Endpoints } from '../../pki/endpoints.ts';
+import type { PkiSource } from '../../pki/import.ts';
+import type { AuthorityName } from '../../pki/pki.ts';
+import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
+import { BootstrapError, type Diagnostic, uniqueDiagnostics } from '../../util/errors.ts';
+import { type Setting, withDiagnosticsAsWritten } from './settings.ts';
+
+/** The cluster file of `init` before it is validated, and what was found together with it. */
+export interface Draft {
+  readonly file: ExistingFile | GeneratedFile;
+  readonly origin: ClusterOrigin;
+  /** Fields that options set, other than `--set`. */
+  readonly settings: readonly Setting[];
+  readonly notes: readonly string[];
+  /** The report of a conversion from kubeadm. */
+  readonly conversion?: Conversion;
+}
+
+interface ExistingFile {
+  readonly kind: 'existing';
+  readonly text: string;
+  /** Options that apply to this run only. */
+  readonly overrides: Pick<ClusterOptions, 'set' | 'profile'>;
+}
+
+/** It contains all options. Its errors are reported at their source, because the user has not seen it yet. */
+export interface GeneratedFile {
+  readonly kind: 'generated';
+  readonly text: string;
+  /** For messages. */
+  readonly sourceName: string;
+  /** The content, each value with its place in the source. */
+  readonly tree: Tree;
+  readonly sourceErrors: readonly Diagnostic[];
+}
+
+type ClusterOrigin =
+  | { readonly kind: 'created' }
+  /** From kubeadm, with the CAs and keys on its nodes. */
+  | { readonly kind: 'taken over'; readonly pki: PkiSource }
+  /** From the nodes, after the cluster directory was lost. */
+  | {
+      readonly kind: 'restored';
+      readonly pki: PkiSource;
+      readonly endpoints: Endpoints | undefined;
+      /** CAs whose key is on no node. */
+      readonly lostKeys: readonly AuthorityName[];
+    };
+
+interface Conversion {
+  readonly warnings: readonly Diagnostic[];
+  /** Settings that the cluster file does not contain. */
+  readonly notCarried: readonly NotCarried[];
+  /** Settings that were found on running nodes. */
+  readonly running?: readonly PlacedValue[];
+}
+
+/** Validates the cluster file and all its flags. @throws BootstrapError with all errors, at the places that the user wrote */
+export function loadDraft(space: Workspace, { file, settings }: Draft): Promise<CheckedCluster> {
+  return withDiagnosticsAsWritten(settings, () => {
+    if (file.kind === 'generated') return loadGenerated(space, file);
+    return loadChecked(space, file.overrides, { text: file.text });
+  });
+}
+
+async function loadGenerated(space: Workspace, file: GeneratedFile): Promise<CheckedCluster> {
+  let found: readonly Diagnostic[];
+  try {
+    const loaded = await loadChecked(space, {}, { text: file.text });
+    if (!file.sourceErrors.length) return loaded;
+    found = loaded.warnings;
+  } catch (error) {
+    if (!(error instanceof BootstrapError) || error.code !== 'cluster-file' || !error.diagnostics.length) throw error;
+    found = error.diagnostics;
+  }
+  throw clusterFileError(
+    file.sourceName,
+    uniqueDiagnostics([...file.sourceErrors, ...atTheirSource(space, file, found)]),
+  );
+}
+
+/** Makes the problems of a file that is not written refer to its source. */
+export function atTheirSource(
+  space: Workspace,
+  { tree }: GeneratedFile,
+  found: readonly Diagnostic[],
+): readonly Diagnostic[] {
+  return found.map((diagnostic) => atSource(diagnostic, space.show(space.clusterFile), tree));
+}
+
+/** Writes a generated cluster file, the schema for editors and `.gitignore`. An existing cluster file belongs to the user. */
+export async function saveDraft({ dir, clusterFile }: Workspace, { file }: Draft): Promise<void> {
+  if (file.kind === 'generated') {
+    if (existsSync(clusterFile))
+      throw new BootstrapError('locked', `${clusterFile} was created by another process`, { hint: 'run it again' });
+    await makeDirectory(dirname(clusterFile), 0o755);
+    await writeFileAtomic(clusterFile, file.text, 0o644);
+  }
+  if (file.text.includes(SCHEMA_LINE))
+    await writeFileAtomic(join(dirname(clusterFile), SCHEMA_FILE), `${editorSchemaText()}\n`, 0o644);
+  await writeGitignore(dir);
+}

@@ -1,0 +1,133 @@
+import { existsSync, lstatSync } from 'node:fs';
+import { isDeepStrictEqual } from 'node:util';
+import { parse } from 'yaml';
+import { controlPlaneTrees, isWorker } from '../../config/cluster.ts';
+import { clusterFileError } from '../../config/load.ts';
+import { readTextFile } from '../../config/read-file.ts';
+import { readYaml } from '../../config/read-yaml.ts';
+import { parsePath } from '../../config/set-option.ts';
+import { asList, asStrings, asText, at, type Tree, toJson } from '../../config/tree.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { sameJson } from '../../util/json.ts';
+import { listed } from '../../util/text.ts';
+import type { Draft } from './draft.ts';
+import { writtenEndpoint } from './from-options.ts';
+import type { NewNode } from './new-node.ts';
+import { diagnosticsAsWritten, type Setting, setsOf, settingsOf } from './settings.ts';
+import type { ClusterDescription, FromKubeadm, FromRunningCluster } from './source.ts';
+
+/** @throws BootstrapError `usage` for a link to a missing file, which `init` would replace */
+export function hasClusterFile({ clusterFile, show }: Workspace): boolean {
+  if (existsSync(clusterFile)) return true;
+  if (!lstatSync(clusterFile, { throwIfNoEntry: false })) return false;
+  throw new BootstrapError('usage', `${show(clusterFile)} is a symbolic link to a missing file`);
+}
+
+/** Reads the existing cluster file. @throws BootstrapError `usage` if the options describe a different cluster */
+export function draftFromFile({ clusterFile, show }: Workspace, description: ClusterDescription): Draft {
+  const shown = show(clusterFile);
+  const text = readTextFile(clusterFile, shown);
+  const origin = { kind: 'created' } as const;
+  const [tree] = readYaml({ file: shown, text }).documents;
+  // loading the draft reports why it is not YAML
+  if (!tree) return { file: existingFile(text, [], description), origin, settings: [], notes: [] };
+
+  const difference = describesOther(tree, description);
+  if (difference) throw conflict(shown, difference);
+  const settings = settingsOf(description, nodesOf(tree, description, shown), clusterFile);
+  const differing = differingSettings(tree, settings, description);
+  // inventories change, for example the public addresses of machines
+  const option = differing.find(({ source }) => !source.startsWith('--nodes '));
+  if (option) throw conflict(shown, `${option.source} does not match its ${option.path}`);
+
+  const notes = [...unnamedProfiles(tree, shown, description)];
+  const paths = differing.map(({ path }) => path);
+  if (paths.length) notes.push(`note: --nodes sets ${listed(paths)} for this run only; to keep that, edit ${shown}`);
+  return { file: existingFile(text, settings, description), origin, settings, notes };
+}
+
+/**
+ * For a second run of a conversion: keeps the cluster file of the first one.
+ * @throws BootstrapError `usage` if it differs from the converted one
+ */
+export function keepExistingFile(space: Workspace, draft: Draft, source: FromKubeadm | FromRunningCluster): Draft {
+  const { file, settings } = draft;
+  if (file.kind === 'existing' || !hasClusterFile(space)) return draft;
+  const shown = space.show(space.clusterFile);
+  const text = readTextFile(space.clusterFile, shown);
+  if (file.sourceErrors.length)
+    throw clusterFileError(file.sourceName, diagnosticsAsWritten(file.sourceErrors, settings));
+  if (!isDeepStrictEqual(parse(file.text), parse(text)))
+    throw conflict(shown, `it differs from the result of --from-${source.kind === 'kubeadm' ? 'kubeadm' : 'cluster'}`);
+  return { ...draft, file: existingFile(text, settings, source.description) };
+}
+
+function existingFile(text: string, settings: readonly Setting[], description: ClusterDescription): Draft['file'] {
+  return { kind: 'existing', text, overrides: { set: setsOf(settings, description), profile: description.profile } };
+}
+
+/** The nodes of the file in its order, with what the options say about them. */
+function nodesOf(tree: Tree, { machines = [] }: ClusterDescription, shown: string): readonly NewNode[] {
+  const described = new Map(machines.map((node) => [node.name, node]));
+  return asList(at(tree, ['spec', 'nodes'])).map((node) => {
+    const name = asText(at(node, ['name'])) ?? '';
+    return described.get(name) ?? { name, role: isWorker(node) ? 'worker' : undefined, addresses: [], source: shown };
+  });
+}
+
+function differingSettings(
+  tree: Tree,
+  settings: readonly Setting[],
+  { set = [] }: ClusterDescription,
+): readonly Setting[] {
+  const lastByPath = new Map(settings.map((each) => [each.path, each]));
+  return [...lastByPath.values()].filter(({ path, value }) => {
+    if (set.some((each) => each.startsWith(`${path}=`))) return false;
+    const found = at(tree, parsePath(path));
+    return !sameJson(found && toJson(found), value);
+  });
+}
+
+function conflict(shown: string, difference: string): BootstrapError {
+  return new BootstrapError('usage', `${shown} already exists, and ${difference}`, {
+    hint: 'edit that file and run `bootstrap init` without these options, or choose a different directory with --dir',
+  });
+}
+
+/** The first difference between the options and the existing file. */
+function describesOther(tree: Tree, options: ClusterDescription): string | undefined {
+  const differs = (option: string, given: string | undefined, path: readonly string[], usual?: string) => {
+    const found = asText(at(tree, path)) ?? usual;
+    return given !== undefined && given !== found
+      ? `${option} ${given} does not match it (${found ?? 'not set'})`
+      : undefined;
+  };
+  const described = (option: string, role: NewNode['role'], nodes: readonly Tree[]) => {
+    const found = nodeList(nodes);
+    const given = (options.machines ?? []).filter((node) => node.role === role);
+    return given.length && found !== given.map((n) => `${n.name}=${n.addresses.join(',')}`).join(' ')
+      ? `${options.nodes === undefined ? option : '--nodes'} does not match its nodes (${found || 'none'})`
+      : undefined;
+  };
+  return (
+    differs('--name', options.name, ['metadata', 'name'], 'kubernetes') ??
+    differs('--endpoint', writtenEndpoint(options), ['spec', 'controlPlaneEndpoint']) ??
+    differs('--load-balancer', options.loadBalancer, ['spec', 'loadBalancer', 'type'], 'external') ??
+    described('--node', undefined, controlPlaneTrees(at(tree, ['spec']) ?? tree)) ??
+    described(options.host ? '--host' : '--worker', 'worker', asList(at(tree, ['spec', 'nodes'])).filter(isWorker))
+  );
+}
+
+function nodeList(nodes: readonly Tree[]): string {
+  return nodes.map((node) => `${asText(at(node, ['name']))}=${asStrings(at(node, ['addresses'])).join(',')}`).join(' ');
+}
+
+/** `--profile` only applies to one run; without it in the file, the next run would render something else. */
+function unnamedProfiles(tree: Tree, shown: string, { profile = [] }: ClusterDescription): readonly string[] {
+  const named = asStrings(at(tree, ['spec', 'profiles']));
+  if (!profile.length || profile.join() === named.join()) return [];
+  return [
+    `note: --profile applies to this run only; to keep it, add \`profiles: [${profile.join(', ')}]\` to spec in ${shown}`,
+  ];
+}

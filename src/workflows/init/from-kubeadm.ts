@@ -1,0 +1,44 @@
+import { resolve } from 'node:path';
+import { convertKubeadm, type KubeadmConversion } from '../../config/from-kubeadm/convert.ts';
+import type { KubeadmOptions } from '../../config/from-kubeadm/documents.ts';
+import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';
+import { readTextFile } from '../../config/read-file.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { BootstrapError, describeOrigin } from '../../util/errors.ts';
+import type { Draft, GeneratedFile } from './draft.ts';
+import { type Setting, setsOf, settingsOf, withDiagnosticsAsWritten } from './settings.ts';
+import type { ClusterDescription, FromKubeadm } from './source.ts';
+
+/** Converts a kubeadm configuration. @throws BootstrapError if it cannot be read */
+export function draftFromKubeadm(space: Workspace, { file, description }: FromKubeadm): Promise<Draft> {
+  const settings = clusterWideSettings(space, description);
+  return withDiagnosticsAsWritten(settings, async () => {
+    const text = readTextFile(resolve(file), file);
+    const conversion = convertKubeadm({ ...kubeadmOptions(description, settings), file, text });
+    const notes = conversion.notCarried.map(notCarriedText);
+    return { file: convertedFile(file, conversion), origin: { kind: 'created' }, settings, notes, conversion };
+  });
+}
+
+/** @throws BootstrapError `usage` for a setting of one node, because the order of the nodes is not known yet */
+export function clusterWideSettings(space: Workspace, description: ClusterDescription): readonly Setting[] {
+  const settings = settingsOf(description, description.machines ?? [], space.clusterFile);
+  const ofNode = settings.find(({ path }) => path.startsWith('spec.nodes['));
+  if (!ofNode) return settings;
+  throw new BootstrapError('usage', `${ofNode.source}: nodes of an existing cluster cannot have different users here`, {
+    hint: 'use --ssh-user, and --set spec.nodes[0].ssh.user=NAME for a single node',
+  });
+}
+
+export function kubeadmOptions(description: ClusterDescription, settings: readonly Setting[]): KubeadmOptions {
+  const { machines = [], endpoint, name, profile: profiles } = description;
+  const extraNodes = machines.filter(({ role }) => role === undefined);
+  return { sets: setsOf(settings, description), extraNodes, endpoint, name, profiles };
+}
+
+export function convertedFile(sourceName: string, { text, tree, diagnostics }: KubeadmConversion): GeneratedFile {
+  return { kind: 'generated', text, sourceName, tree, sourceErrors: diagnostics };
+}
+
+export const notCarriedText = ({ at: { path: field, origin }, why }: NotCarried): string =>
+  `not converted: ${describeOrigin(origin)}: ${field}: ${why}`;

@@ -1,0 +1,123 @@
+import { basename, dirname } from 'node:path';
+import { Document, isCollection, isScalar } from 'yaml';
+import { PUBLIC_PACKAGES } from '../../config/defaults.ts';
+import { FILE_HEAD } from '../../config/editor-schema.ts';
+import { FORMATS } from '../../config/formats.ts';
+import { resolveProfiles } from '../../config/profiles.ts';
+import { checkNewClusterFile } from '../../config/read-file.ts';
+import { readYaml } from '../../config/read-yaml.ts';
+import { applySet, parsePath, withSets } from '../../config/set-option.ts';
+import { asText, at } from '../../config/tree.ts';
+import { formatHostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
+import { DEFAULT_VERSION } from '../../kubernetes/version.ts';
+import { load, type Workspace } from '../../operation/load-cluster.ts';
+import { BootstrapError, type Diagnostic, type Origin } from '../../util/errors.ts';
+import type { Json } from '../../util/json.ts';
+import type { Draft, GeneratedFile } from './draft.ts';
+import type { NewNode } from './new-node.ts';
+import { setsOf, settingsOf } from './settings.ts';
+import type { ClusterDescription } from './source.ts';
+
+/** Generates the cluster file of a new cluster. @throws BootstrapError if it would be too large */
+export function draftFromOptions(space: Workspace, description: ClusterDescription): Draft {
+  const shown = space.show(space.clusterFile);
+  const text = clusterFileText(space, description);
+  // the next steps take long for a text of this size
+  checkNewClusterFile(text, shown);
+  const origin: Origin = { kind: 'option', text: 'bootstrap init' };
+  const [tree] = readYaml({ file: shown, text, origin: () => origin }).documents;
+  if (!tree) throw new BootstrapError('cluster-file', `${shown} would be too large`, { hint: 'list fewer workers' });
+  const settings = settingsOf(description, description.machines ?? [], space.clusterFile);
+  const sets = setsOf(settings, description);
+  const file: GeneratedFile = {
+    kind: 'generated',
+    text: withSets(text, sets),
+    sourceName: 'the new cluster',
+    tree: sets.reduce(applySet, tree),
+    sourceErrors: [],
+  };
+  return { file, origin: { kind: 'created' }, settings, notes: [] };
+}
+
+/** The errors in the cluster file that this description would create. */
+export function errorsInDescription(space: Workspace, description: ClusterDescription): readonly Diagnostic[] {
+  try {
+    load(space, {}, { text: draftFromOptions(space, description).file.text });
+    return [];
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    return error.diagnostics.filter(({ severity }) => severity === 'error');
+  }
+}
+
+/** HAProxy cannot use the port of the API servers on the same node, which is the default port of an endpoint. */
+export function writtenEndpoint({ endpoint, loadBalancer }: ClusterDescription): string | undefined {
+  if (endpoint === undefined || loadBalancer !== 'haproxy-keepalived') return endpoint;
+  const place = parseEndpoint(endpoint, 8443);
+  return 'error' in place ? endpoint : formatHostPort(place);
+}
+
+const COMMENTS = {
+  'spec.networking.plugin': 'pod network: flannel, cilium, or none to install a different one yourself, such as Calico',
+  'spec.packages.repository': 'apply installs kubelet and containerd; remove `packages` to install them yourself',
+};
+
+/** Fields that are undefined are left out. */
+function clusterFileText(space: Workspace, description: ClusterDescription): string {
+  const name = description.name ?? nameInFleet(space);
+  const spec = specOf(space, description);
+  const document = new Document({
+    apiVersion: 'bootstrap/v1alpha1',
+    kind: 'Cluster',
+    metadata: name && { name },
+    spec,
+  });
+  document.commentBefore = FILE_HEAD.map((line) => ` ${line}`).join('\n');
+  for (const path of [['spec', 'profiles'], ...spec.nodes.map((_, i) => ['spec', 'nodes', i, 'addresses'])]) {
+    const list: unknown = document.getIn(path, true);
+    if (isCollection(list)) list.flow = true;
+  }
+  for (const [path, comment] of Object.entries(COMMENTS)) {
+    const value: unknown = document.getIn(parsePath(path), true);
+    if (isScalar(value)) value.comment = ` ${comment}`;
+  }
+  return document.toString({ lineWidth: 0, flowCollectionPadding: false });
+}
+
+/** `clusters/NAME`: the metrics and kubeconfigs of a fleet need different names. */
+function nameInFleet({ dir }: Workspace): string | undefined {
+  if (basename(dirname(dir)) !== 'clusters' || FORMATS['name']?.(basename(dir))) return undefined;
+  return basename(dir);
+}
+
+/** It contains the profiles and the version, so that later runs give the same result. */
+function specOf(space: Workspace, description: ClusterDescription) {
+  const { profile: names = [], machines = [], loadBalancer } = description;
+  const { profiles } = resolveProfiles(
+    names.map((name) => ({ name })),
+    space.profileFolders,
+  );
+  const inProfiles = (...path: readonly string[]) =>
+    profiles.flatMap(({ spec }) => asText(at(spec, path)) ?? []).at(-1);
+  const hasControlPlane = machines.some(({ role }) => role === undefined);
+
+  const spec: Record<string, Json | undefined> = {};
+  if (names.length) spec['profiles'] = names;
+  spec['kubernetesVersion'] = inProfiles('kubernetesVersion') ?? DEFAULT_VERSION;
+  spec['controlPlaneEndpoint'] = writtenEndpoint(description);
+  if (loadBalancer) spec['loadBalancer'] = { type: loadBalancer };
+  if (hasControlPlane && !inProfiles('networking', 'plugin')) spec['networking'] = { plugin: 'flannel' };
+  // not part of the profile: on a running cluster, `encryption rotate` must introduce it
+  if (names.includes('hardened')) spec['encryption'] = { provider: 'secretbox' };
+  if (description.installPackages || machines.some(({ lacksKubelet }) => lacksKubelet))
+    spec['packages'] = PUBLIC_PACKAGES;
+  return { ...spec, nodes: machines.map((machine) => nodeEntry(machine, names)) };
+}
+
+function nodeEntry({ name, role, addresses, isHere }: NewNode, profiles: readonly string[]) {
+  const entry: Record<string, Json | undefined> = { name, role, addresses: [...addresses] };
+  if (isHere) entry['transport'] = 'local';
+  // pods can only run on this node
+  if (role === undefined && profiles.includes('single')) entry['taints'] = [];
+  return entry;
+}

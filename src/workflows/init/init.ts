@@ -1,0 +1,87 @@
+import { resolve } from 'node:path';
+import type { DirectoryAccess, RenderedCluster } from '../../operation/cluster-directory.ts';
+import {
+  type CertificateOptions,
+  ensureCertificates,
+  planCertificates,
+} from '../../operation/directory/certificates.ts';
+import { renderFiles } from '../../operation/directory/files.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { pkiDirectory } from '../../pki/import.ts';
+import type { AuthorityName } from '../../pki/pki.ts';
+import { makeDirectory } from '../../util/atomic-file.ts';
+import { type Draft, loadDraft, saveDraft } from './draft.ts';
+import { draftFromFile, keepExistingFile } from './from-file.ts';
+import { draftFromKubeadm } from './from-kubeadm.ts';
+import { draftFromOptions } from './from-options.ts';
+import { draftFromRunningCluster } from './from-running-cluster.ts';
+import type { ClusterSource } from './source.ts';
+
+interface InitRequest extends Pick<CertificateOptions, 'renewBefore' | 'onKey'> {
+  readonly source: ClusterSource;
+  /** `--pki`: a directory with the CAs and the service-account key. */
+  readonly pkiDir: string | undefined;
+  readonly dryRun: boolean;
+}
+
+export interface InitResult extends RenderedCluster {
+  readonly draft: Draft;
+  readonly dryRun: boolean;
+}
+
+/**
+ * `init`: creates the cluster file, CAs and keys if they do not exist, and renders all files.
+ * @throws BootstrapError with all errors in the cluster file, before anything is written
+ */
+export async function initCluster(
+  space: Workspace,
+  request: InitRequest,
+  access: DirectoryAccess,
+): Promise<InitResult> {
+  const { dryRun } = request;
+
+  // configuration
+  const draft = await draftClusterFile(space, request);
+  const loaded = await loadDraft(space, draft);
+  const directory = { space, loaded };
+  await access.decryptKeys(loaded.cluster);
+  if (!dryRun) await makeDirectory(space.dir, 0o755);
+
+  return access.withLock(async () => {
+    // certificates
+    const plan = await planCertificates(directory, { ...request, ...keysToImport(draft, request), founding: true });
+    // not earlier: after a failed import, the next run would create new CAs for this file
+    if (!dryRun) await saveDraft(space, draft);
+    const certificates = await ensureCertificates(directory, plan);
+
+    // files
+    const rendered = await renderFiles(directory, certificates, { dryRun });
+    return { space, loaded, rendered, draft, dryRun };
+  });
+}
+
+async function draftClusterFile(space: Workspace, { source, dryRun }: InitRequest): Promise<Draft> {
+  switch (source.kind) {
+    case 'options':
+      return draftFromOptions(space, source.description);
+    case 'file':
+      return draftFromFile(space, source.description);
+    case 'kubeadm':
+      return keepExistingFile(space, await draftFromKubeadm(space, source), source);
+    case 'running cluster':
+      return keepExistingFile(space, await draftFromRunningCluster(space, source, dryRun), source);
+  }
+}
+
+function keysToImport({ origin }: Draft, { pkiDir }: InitRequest): CertificateOptions {
+  if (origin.kind === 'restored') return { importFrom: origin.pki, endpoints: origin.endpoints };
+  if (origin.kind === 'taken over') return { importFrom: origin.pki };
+  if (pkiDir !== undefined) return { importFrom: pkiDirectory(resolve(pkiDir)) };
+  return {};
+}
+
+/** CAs whose keys are neither on the nodes nor in the restored cluster directory. */
+export function lostAuthorities({ draft: { origin }, rendered }: InitResult): readonly AuthorityName[] {
+  if (origin.kind !== 'restored') return [];
+  return origin.lostKeys.filter((name) => !rendered.identities.authorities.get(name)?.key);
+}

@@ -1,0 +1,91 @@
+import type { Taint } from '../../config/cluster.ts';
+import { FORMATS } from '../../config/formats.ts';
+import { isAddress } from '../../kubernetes/addresses.ts';
+import { type Diagnostic, errorAt } from '../../util/errors.ts';
+
+export const SSH_FIELDS = ['host', 'user', 'port', 'identityFile', 'jumpHost'] as const;
+
+/** Fields of `spec.ssh`. The cluster file's schema checks their values. */
+type NewSsh = { readonly [key in (typeof SSH_FIELDS)[number]]?: string | number | undefined };
+
+/** A machine from the command line, an inventory or the prompts. */
+export interface NewNode {
+  readonly name: string;
+  /** Default: a control-plane node. */
+  readonly role?: 'worker' | undefined;
+  readonly addresses: readonly string[];
+  /** Where it was described, for messages: `--node cp1=10.0.0.11`. */
+  readonly source: string;
+  readonly ssh?: NewSsh;
+  readonly labels?: Readonly<Record<string, string>>;
+  /** In addition to the taint of control-plane nodes. */
+  readonly taints?: readonly Taint[];
+  /** A control-plane node that also runs ordinary pods. */
+  readonly isSchedulable?: boolean;
+  /** The machine that runs this command. */
+  readonly isHere?: true;
+  /** `apply` installs the kubelet. */
+  readonly lacksKubelet?: boolean;
+}
+
+/** Parses `10.0.0.11`, `ubuntu@10.0.0.11` or `10.0.0.11,fd00::11`. */
+export function readAddresses(text: string): Pick<NewNode, 'addresses' | 'ssh'> {
+  const [, user, addresses = ''] = /^(?:(.*)@)?(.*)$/s.exec(text) ?? [];
+  return { addresses: addresses.split(',').filter(Boolean), ...(user !== undefined && { ssh: { user } }) };
+}
+
+/**
+ * Parses descriptions such as `cp1=ubuntu@10.0.0.11`.
+ * @param option that they follow on the command line; undefined for the arguments of `nodes add`
+ * @returns errors only for the wrong form; see `nodeFaults` for the values
+ */
+export function readNodes(described: readonly string[], option?: string) {
+  const example = option ? `${option} cp1=10.0.0.11` : 'cp4=10.0.0.14';
+  const form = `must have the form name=address; for example ${example}, for dual stack ${example},fd00::${example.slice(-2)}`;
+  const nodes: NewNode[] = [];
+  const diagnostics: Diagnostic[] = [];
+  for (const text of described) {
+    const source = option ? `${option} ${text}` : text;
+    const [, name, addresses] = /^([^=\s]+)=([^=\s]+)$/.exec(text) ?? [];
+    if (name === undefined || addresses === undefined) diagnostics.push(optionProblem(source, form));
+    else nodes.push({ name, source, ...readAddresses(addresses) });
+  }
+  return { nodes, diagnostics };
+}
+
+export const optionProblem = (text: string, message: string, hint?: string): Diagnostic =>
+  errorAt({ path: '', origin: { kind: 'option', text } }, message, hint);
+
+/** Invalid and repeated names, addresses and users. */
+export function nodeFaults(nodes: readonly NewNode[]): readonly Diagnostic[] {
+  const names = new Set<string>();
+  const owners = new Map<string, string>();
+  return nodes.flatMap((node) => {
+    const wrong = [nodeNameProblem(node.name, names), ...addressProblems(node, owners)];
+    names.add(node.name);
+    for (const address of node.addresses) if (!owners.has(address)) owners.set(address, node.name);
+    return wrong.flatMap((message) => (message === undefined ? [] : [optionProblem(node.source, message)]));
+  });
+}
+
+export function nodeNameProblem(name: string, taken: ReadonlySet<string>): string | undefined {
+  if (isAddress(name)) return `"${name}" is an IP address, not a node name`;
+  return FORMATS['node-name']?.(name) ?? (taken.has(name) ? `a node "${name}" exists already` : undefined);
+}
+
+/** @param owners names of other nodes by their addresses */
+export function addressProblems(
+  { addresses, ssh }: Pick<NewNode, 'addresses' | 'ssh'>,
+  owners: ReadonlyMap<string, string>,
+): readonly string[] {
+  const wrong = [
+    ...addresses.map((address) => {
+      const owner = owners.get(address);
+      return FORMATS['ip']?.(address) ?? (owner && `"${address}" is already the address of ${owner}`);
+    }),
+    addresses.length > 2 ? 'has more than two addresses' : undefined,
+    addresses.length ? undefined : 'has no address',
+    ssh?.user === undefined ? undefined : FORMATS['ssh-user']?.(String(ssh.user)),
+  ];
+  return wrong.filter((message) => message !== undefined);
+}

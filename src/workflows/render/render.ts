@@ -1,0 +1,88 @@
+import { storeCharts } from '../../operation/chart-archives.ts';
+import type { DirectoryAccess, RenderedCluster } from '../../operation/cluster-directory.ts';
+import {
+  type CertificateOptions,
+  ensureCertificates,
+  planCertificates,
+} from '../../operation/directory/certificates.ts';
+import { renderFiles } from '../../operation/directory/files.ts';
+import type { ClusterOptions, Workspace } from '../../operation/load-cluster.ts';
+import { chosenNodes } from '../../operation/nodes.ts';
+import { planServeFolder, type ServePlan, warnIfUnpublished } from '../../operation/served-pods.ts';
+import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
+import { forRenewal, loadForCertificates } from '../certs/load.ts';
+import { judgeErrors } from './rendered-errors.ts';
+
+interface RenderRequest extends ClusterOptions, Pick<CertificateOptions, 'renewBefore' | 'onKey'> {
+  /** Default: all nodes. */
+  readonly node?: readonly string[] | undefined;
+  /** Also update `serve/`. */
+  readonly publish?: boolean | undefined;
+  readonly dryRun: boolean;
+}
+
+export interface Rendered extends RenderedCluster {
+  readonly kind: 'rendered';
+  readonly published: ServePlan | undefined;
+  readonly warnings: readonly Diagnostic[];
+}
+
+/** An edit has errors, but the certificates that were due are renewed. */
+interface OnlyRenewed extends RenderedCluster {
+  readonly kind: 'only renewed';
+  readonly rejection: BootstrapError;
+}
+
+/**
+ * `render`: regenerates all files that depend on the cluster file and `pki/`, and the certificates that no longer match them.
+ * @throws BootstrapError `cluster-file` for an edit with errors, unless a certificate is due for renewal
+ */
+export async function renderDirectory(
+  space: Workspace,
+  request: RenderRequest,
+  access: DirectoryAccess,
+): Promise<Rendered | OnlyRenewed> {
+  const { dryRun } = request;
+
+  // configuration
+  const loaded = forRenewal(await loadForCertificates(space, request));
+  const directory = { space, loaded };
+  await access.decryptKeys(loaded.cluster);
+  if (request.publish && loaded.context.onlyCertificates) throw cannotPublish();
+  const nodes = chosenNodes(loaded.cluster, request.node);
+  const { rejection, isRenewalDue } = await judgeErrors(space, request, loaded, request.renewBefore);
+  if (rejection && !isRenewalDue) throw rejection;
+
+  return access.withLock(async () => {
+    // certificates
+    const certificates = await ensureCertificates(directory, await planCertificates(directory, request));
+
+    // files
+    const rendered = await renderFiles(directory, certificates, { dryRun, nodes, comparesObjects: true });
+    const result = { space, loaded, rendered };
+    if (rejection) return { ...result, kind: 'only renewed', rejection };
+    const published = request.publish ? planServeFolder(result, nodes) : undefined;
+    if (!dryRun) {
+      await published?.publish(nodes);
+      await storeCharts(loaded.charts(), loaded.cluster, false);
+    }
+    return { ...result, kind: 'rendered', published, warnings: warningsOf(result, nodes, published) };
+  });
+}
+
+function cannotPublish(): BootstrapError {
+  return new BootstrapError('cluster-file', '--publish: the cluster has errors, so its pods cannot be rendered', {
+    hint: 'fix the errors that `bootstrap config validate` lists',
+  });
+}
+
+function warningsOf(
+  result: RenderedCluster,
+  nodes: ReadonlySet<string>,
+  published: ServePlan | undefined,
+): readonly Diagnostic[] {
+  const warnings = [...result.loaded.warnings, ...result.rendered.warnings];
+  if (published) warnings.push(...published.warnings.map((text) => warning(text)));
+  else if (!result.loaded.context.onlyCertificates) warnings.push(...warnIfUnpublished(result, nodes));
+  return warnings;
+}
