@@ -37,7 +37,9 @@ export function workspace({
   profile = [],
   trustClusterFile = process.env['BOOTSTRAP_TRUST_CLUSTER_FILE'] === '1',
   keyPool,
-}: Pick<CommonOptions, 'dir' | 'file' | 'profile' | 'trustClusterFile'> & Pick<Workspace, 'keyPool'>): Workspace {
+  onNodesWritten,
+}: Pick<CommonOptions, 'dir' | 'file' | 'profile' | 'trustClusterFile'> &
+  Pick<Workspace, 'keyPool' | 'onNodesWritten'>): Workspace {
   const root = resolve(dir);
   if (isOther(root)) throw new BootstrapError('usage', `--dir ${dir}: is not a directory`);
   const clusterFile = file === undefined ? join(root, 'cluster.yaml') : resolve(file);
@@ -53,7 +55,16 @@ export function workspace({
     { path: builtin, shown: existsSync(join(root, 'profiles')) ? builtin : 'profiles' },
   ];
   checkProfileNames(profile, profileFolders);
-  return { dir: root, clusterFile, show: shownPath, packageDir, profileFolders, trusted: trustClusterFile, keyPool };
+  return {
+    dir: root,
+    clusterFile,
+    show: shownPath,
+    packageDir,
+    profileFolders,
+    trusted: trustClusterFile,
+    keyPool,
+    onNodesWritten,
+  };
 }
 
 /** What nearly every command needs: output, paths, and a validated cluster. */

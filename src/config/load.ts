@@ -73,6 +73,8 @@ export interface InspectedCluster {
   /** Undefined if no node is valid. If there are errors, use it only for further checks. */
   readonly cluster: Cluster | undefined;
   readonly diagnostics: readonly Diagnostic[];
+  /** The cluster file with the `--set` options, without profiles and defaults. */
+  readonly document: Tree;
   /** Paths of the values that the cluster lacks, because they do not match the schema. */
   readonly omitted: readonly string[];
 }
@@ -131,6 +133,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
       ? buildCluster(withName(at(document, ['metadata'])), profiles, sound, contents, dirname(options.file))
       : undefined,
     diagnostics: uniqueDiagnostics(diagnostics.map((diagnostic) => placed(diagnostic, spec))),
+    document,
     omitted: [
       ...structure.map((diagnostic) => diagnostic.at?.path ?? ''),
       ...(profileProblems.length ? ['spec.profiles'] : []),

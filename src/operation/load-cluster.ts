@@ -31,6 +31,7 @@ import { renewLocksInThread } from '../util/lock.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { didYouMean } from '../util/text.ts';
 import { checkArchives, storeCharts } from './chart-archives.ts';
+import { inputDigest } from './input-digest.ts';
 import { loadAddons, loadCharts } from './load-addons.ts';
 import { renderCharts } from './render-charts.ts';
 import {
@@ -71,6 +72,8 @@ interface NewClusterFile {
 export interface CheckedCluster extends OwnAddons {
   readonly cluster: Cluster;
   readonly context: RenderContext;
+  /** See {@link inputDigest}. */
+  readonly input: string;
   readonly warnings: readonly Diagnostic[];
 }
 
@@ -84,7 +87,9 @@ interface BrokenPart {
 }
 
 /** A cluster with all of its errors that can be found without rendering it. */
-export interface UncheckedCluster extends Omit<CheckedCluster, 'warnings'>, Omit<InspectedCluster, 'cluster'> {
+export interface UncheckedCluster
+  extends Omit<CheckedCluster, 'warnings'>,
+    Omit<InspectedCluster, 'cluster' | 'document'> {
   readonly broken: readonly BrokenPart[];
 }
 
@@ -152,7 +157,7 @@ export async function loadUnchecked(
   instead?: NewClusterFile,
 ): Promise<UncheckedCluster> {
   const from = loadOptions(space, options, instead);
-  const { cluster: unfilled, diagnostics, omitted } = withHint(space, () => inspectCluster(from));
+  const { cluster: unfilled, document, diagnostics, omitted } = withHint(space, () => inspectCluster(from));
   if (!unfilled) throw clusterFileError(from.shown, diagnostics);
   renewLocksInThread(allNodes(unfilled).length > MANY_NODES);
   const { cluster, context, broken, warnings } = await loadRendering(space, unfilled);
@@ -188,6 +193,7 @@ export async function loadUnchecked(
     cluster: { ...cluster, packages },
     context: { ...context, onlyWorkers: options.onlyWorkers },
     diagnostics: [...unread(space), ...unusedFiles(space, cluster, omitted), ...diagnostics, ...warnings],
+    input: inputDigest(space, document, unfilled),
     omitted,
     broken,
     addons: readOnce,
@@ -273,6 +279,8 @@ export interface Workspace {
    */
   readonly trusted: boolean;
   readonly keyPool?: KeyPool | undefined;
+  /** Called whenever `nodes/` was written, with the paths there that have changed. */
+  readonly onNodesWritten?: ((space: Workspace, changed: readonly string[]) => void) | undefined;
 }
 
 /** Prepares the result of `load` for rendering. @throws BootstrapError with the errors in all templates */

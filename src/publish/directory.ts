@@ -29,8 +29,12 @@ const INDEX = '.rendered.json';
 /** `cp1/etc/kubernetes/…` → SHA-256 of the rendered content; {@link OBJECT} and the name of an API object → its text. */
 type Index = Readonly<Record<string, string>>;
 
-/** No node has such a name. */
+/** No node has such names. */
 const OBJECT = 'api:';
+const INPUT = 'input:';
+
+/** The digest of the input of the last complete run. Releases before 0.5.0 recorded none. */
+export const recordedInput = (root: string): string | undefined => readIndex(root)[INPUT];
 
 /** The API objects of the last run by their names; empty if none are recorded. */
 export function recordedObjects(root: string): ReadonlyMap<string, string> {
@@ -159,6 +163,7 @@ export function planDirectory(
  * Only the index is flushed to disk (fsync). After a power failure, the next run uses it to render damaged files again.
  * @param fileSets of the chosen nodes
  * @param objects API objects to record instead of the previous ones
+ * @param input the digest to record as {@link recordedInput}
  * @throws BootstrapError if a file cannot be written; a later run resumes from there
  */
 export async function writeDirectory(
@@ -166,6 +171,7 @@ export async function writeDirectory(
   fileSets: readonly NodeFiles[],
   plan: DirectoryPlan,
   objects?: ReadonlyMap<string, string>,
+  input?: string,
 ): Promise<void> {
   await makeDirectory(root, 0o700);
   const modes = new Map(fileSets.flatMap((b) => b.files.map((file) => [b.node + file.path, file.mode] as const)));
@@ -185,7 +191,8 @@ export async function writeDirectory(
   await removeFiles(plan.changes.flatMap(({ kind, path }) => (kind === 'remove' ? [join(root, path)] : [])));
   for (const node of changed)
     if (!fileSets.some((fileSet) => fileSet.node === node)) removeEmptyDirectories(join(root, node ?? ''));
-  await writeIndex(root, nextIndex(readIndex(root), fileSets, plan, objects));
+  const index = nextIndex(readIndex(root), fileSets, plan, objects);
+  await writeIndex(root, input === undefined ? index : { ...index, [INPUT]: input });
 }
 
 async function writeIndex(root: string, index: Index): Promise<void> {

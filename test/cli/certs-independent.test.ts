@@ -1,6 +1,8 @@
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { workspace } from '../../src/cli/workspace.ts';
+import { loadUnchecked } from '../../src/operation/load-cluster.ts';
 import { bootstrap, emptyDir, snapshot } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
@@ -10,6 +12,12 @@ const BASE = 'nodes: [{name: cp1, addresses: [192.0.2.1]}]\npki: {serviceAccount
 const CERTIFICATE = 'nodes/cp1/etc/kubernetes/pki/apiserver.crt';
 const SCHEDULER = 'nodes/cp1/etc/kubernetes/manifests/kube-scheduler.yaml';
 const BAD_FLAG = 'scheduler: {extraArgs: {kube-api-burst: many}}';
+
+const INDEX = 'nodes/.rendered.json';
+
+/** Earlier releases recorded less in the index. */
+const withoutKeys = (index: string, keys: RegExp) =>
+  JSON.stringify(Object.fromEntries(Object.entries(JSON.parse(index)).filter(([key]) => !keys.test(key))));
 
 /** Makes all certificates due for renewal. */
 const DUE = ['--renew-before', '8759h59m59.999s'];
@@ -55,8 +63,10 @@ describe('problems that do not affect certificates', () => {
     write(path, text);
     run(0, 'certs', 'check');
     expect(renews(0, 'certs', 'renew')).toContain(path);
-    expect(renews(0, 'render', ...DUE)).toContain(path);
-    expect(run(0, 'render')).toContain(path);
+    // the files of the nodes need these templates, so the edit cannot be rendered
+    const status = path.endsWith('.yaml.hbs') ? 65 : 0;
+    expect(renews(status, 'render', ...DUE)).toContain(path);
+    expect(run(status, 'render')).toContain(path);
     expect(read(SCHEDULER)).toBe(manifest);
     expect(run(path.endsWith('.tar') ? 64 : 65, 'config', 'validate')).toContain(path);
   });
@@ -65,6 +75,7 @@ describe('problems that do not affect certificates', () => {
     const { write, edit, read, run, renews } = cluster('scheduler: {extraArgs: {kube-api-burst: 77}}');
     const earlier = read(SCHEDULER).replace('burst=77', 'burst=many').replace('periodSeconds: 2', 'periodSeconds: 9');
     write(SCHEDULER, earlier);
+    write(INDEX, withoutKeys(read(INDEX), /^(?:input|api):/));
     edit(BAD_FLAG);
     expect(run(0, 'certs', 'check')).toMatch(/^warning: .*kube-api-burst/);
     expect(run(0, 'render')).toContain('only certificates and keys are updated');
@@ -96,6 +107,34 @@ describe('problems that do not affect certificates', () => {
 });
 
 describe('render', () => {
+  test.each([
+    ['with a record of the input', true],
+    ['of 0.4.0', false],
+  ])('in a directory %s, keeps an error that was rendered, but rejects any edit beside it', async (_, isRecorded) => {
+    const { dir, write, edit, read, run } = cluster(
+      'scheduler: {extraArgs: {kube-api-burst: 77}}\nkubelet: {config: {maxPods: 60}}',
+    );
+    const accepted = `${BAD_FLAG}\nkubelet: {config: {maxPods: 60}}`;
+    edit(accepted);
+    write(SCHEDULER, read(SCHEDULER).replace('burst=77', 'burst=many'));
+    const { input } = await loadUnchecked(workspace({ dir }), {});
+    write(INDEX, JSON.stringify({ ...JSON.parse(read(INDEX)), 'input:': isRecorded ? input : undefined }));
+    expect(run(0, 'render')).toContain('kube-api-burst');
+    for (const edited of [
+      BAD_FLAG,
+      accepted.replace('60', '50'),
+      `${accepted}\nfiles: [{path: /etc/motd, source: no.txt}]`,
+    ]) {
+      edit(edited);
+      run(65, 'render');
+      // a renewal does not turn an edit into accepted input
+      run(0, 'certs', 'renew');
+      run(65, 'render');
+    }
+    edit(accepted);
+    run(0, 'render');
+  });
+
   test('rejects a new invalid setting, but first renews the certificates that are due', () => {
     const { dir, edit, read, run, renews } = cluster();
     edit(BAD_FLAG);

@@ -11,7 +11,7 @@ import { needTool } from '../support/tools.ts';
 
 const specIn = (dir: string) => parse(readFileSync(join(dir, 'cluster.yaml'), 'utf8')).spec;
 const PACKAGES = { repository: 'https://pkgs.k8s.io/core:/stable:' };
-const NO_NODE = 'No node runs ordinary pods';
+const NO_NODE = 'For your applications, add workers';
 
 /** Runs `init` twice: the second run must change nothing. */
 function init(...args: readonly string[]) {

@@ -101,7 +101,7 @@ test('`init` reports that it has chosen flannel, and how to install another pod 
   const dir = emptyDir();
   const init = (name: string, ...more: readonly string[]) =>
     bootstrap(dir, 'init', '--dir', name, '--node', 'cp1=10.0.0.1', ...more).stdout;
-  expect(init('a')).toContain('The pod network will be flannel. For Cilium, set spec.networking.plugin to cilium');
+  expect(init('a')).toContain('The pod network will be flannel; spec.networking.plugin selects another one');
   expect(init('b', '--set', 'spec.networking.plugin=none')).not.toContain('flannel');
   expect(readFileSync(join(dir, 'b/cluster.yaml'), 'utf8')).toContain('plugin: none');
 });

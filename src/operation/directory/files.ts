@@ -4,8 +4,6 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import type { Pki } from '../../pki/pki.ts';
-import { JOURNAL } from '../../pki/rotation/journal.ts';
-import { openPkiStore } from '../../pki/store.ts';
 import {
   type DirectoryPlan,
   planDirectory,
@@ -21,7 +19,6 @@ import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../../util/
 import { listed } from '../../util/text.ts';
 import type { ClusterDirectory, RenderedDirectory } from '../cluster-directory.ts';
 import type { Workspace } from '../load-cluster.ts';
-import { outdatedUserData } from '../outdated-user-data.ts';
 import { type ObjectChange, objectChanges, objectTexts } from '../rendered-objects.ts';
 import type { Certificates } from './certificates.ts';
 import { markApplied, recordUnapplied } from './endpoints.ts';
@@ -73,19 +70,18 @@ export async function renderFiles(
   if (options.dryRun) return rendered;
 
   removeStaleTemps(space.dir);
-  if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes, objects);
+  space.onNodesWritten?.(
+    space,
+    nodes.changes.map(({ path }) => path),
+  );
+  // only input that was checked and rendered completely
+  const input = objects && !context.keepsSettings ? loaded.input : undefined;
+  if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes, objects, input);
   await writeFilesAtomic(kubeconfigs, { durable: false });
   if (endpointMove === 'new') await recordUnapplied(space, apiPlace(cluster));
   if (endpointMove === 'back') markApplied(space);
-  // a rotation reports its user-data once, at the end
-  const renewed = new Set(openPkiStore(space.dir).read(JOURNAL) ? [] : nodes.changes.flatMap(nodeOfRenewal));
-  const outdated = outdatedUserData(space, (name) => renewed.has(name) && !options.replacesUserData?.has(name));
-  return { ...rendered, warnings: [...rendered.warnings, ...outdated], markApplied: () => markApplied(space) };
+  return { ...rendered, markApplied: () => markApplied(space) };
 }
-
-/** The node whose certificate this change in `nodes/` replaces. */
-const nodeOfRenewal = ({ kind, path }: DirectoryPlan['changes'][number]): readonly string[] =>
-  kind === 'change' && /\/etc\/kubernetes\/pki\/.*\.crt$/.test(path) ? path.split('/', 1) : [];
 
 /** Compares the file sets with `nodes/`. @returns `isComplete`: all files of all nodes are written */
 function planNodes(

@@ -22,7 +22,7 @@ import { type Diagnostic, describeDiagnostic, diagnosticsOf, uniqueDiagnostics, 
 export interface CertifiableCluster extends CheckedCluster {
   /** The errors that prevent `apply`, as warnings. They are also part of `warnings`. */
   readonly tolerated: readonly Diagnostic[];
-  /** The errors in the cluster file and in the templates of the cluster directory. */
+  /** The errors with which files or API objects cannot be rendered. */
   readonly errors: readonly Diagnostic[];
 }
 
@@ -33,7 +33,7 @@ export interface CertifiableCluster extends CheckedCluster {
  */
 export async function loadForCertificates(space: Workspace, options: ClusterOptions): Promise<CertifiableCluster> {
   const unchecked = await loadUnchecked(space, options);
-  const { cluster, addons, charts, renderCharts, prunes } = unchecked;
+  const { cluster, input, addons, charts, renderCharts, prunes } = unchecked;
   const store = openPkiStore(space.dir);
   const signs = store.read('ca.key') !== undefined;
   const check = (context: RenderContext) => checkCluster(cluster, context, signs);
@@ -46,23 +46,23 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
     ? failingTemplates(unchecked.context, check)
     : new Map<Template, Diagnostic[]>();
   const ofCommon = [...failing].flatMap(([{ file }, diagnostics]) => (isOwnTemplate(space, file) ? [] : diagnostics));
-  const errors = [
+  const ownErrors = [
     ...errorsIn(found).filter((diagnostic) => !includes(ofCommon, diagnostic)),
     ...unchecked.broken.flatMap(({ kind, diagnostics }) => (kind === 'template' ? diagnostics : [])),
   ];
-  if (errors.length && affectsCertificates(space, unchecked))
-    throw clusterFileError(space.show(space.clusterFile), uniqueDiagnostics([...found, ...errors]));
+  if (ownErrors.length && affectsCertificates(space, unchecked))
+    throw clusterFileError(space.show(space.clusterFile), uniqueDiagnostics([...found, ...ownErrors]));
 
   const isIncomplete = errorsIn(found).length > 0 || unchecked.broken.some(({ changesFiles }) => changesFiles);
   const context = isIncomplete
     ? { ...withoutTemplates(unchecked.context, [...failing.keys()]), onlyCertificates: true }
     : unchecked.context;
   const tolerated = asWarnings([...errorsIn(found), ...unchecked.broken.flatMap(({ diagnostics }) => diagnostics)]);
-  const warnings = uniqueDiagnostics([
-    ...asWarnings([...found, ...checkUserTemplates(cluster, context)]),
-    ...tolerated,
-  ]);
-  return { cluster, context, addons, charts, renderCharts, prunes, warnings, tolerated, errors };
+  const all = [...found, ...checkUserTemplates(cluster, context)];
+  const ofFiles = unchecked.broken.flatMap(({ changesFiles, diagnostics }) => (changesFiles ? diagnostics : []));
+  const errors = uniqueDiagnostics([...errorsIn(all), ...ofFiles]);
+  const warnings = uniqueDiagnostics([...asWarnings(all), ...tolerated]);
+  return { cluster, context, input, addons, charts, renderCharts, prunes, warnings, tolerated, errors };
 }
 
 /** Adds warnings about `addons/`, and about the files that a renewal does not update. */

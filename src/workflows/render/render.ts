@@ -11,7 +11,7 @@ import { chosenNodes } from '../../operation/nodes.ts';
 import { planServeFolder, type ServePlan, warnIfUnpublished } from '../../operation/served-pods.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { forRenewal, loadForCertificates } from '../certs/load.ts';
-import { judgeErrors } from './rendered-errors.ts';
+import { isRenewalDue, rejectionOfEdit } from './edited-input.ts';
 
 interface RenderRequest extends ClusterOptions, Pick<CertificateOptions, 'renewBefore' | 'onKey'> {
   /** Default: all nodes. */
@@ -50,8 +50,8 @@ export async function renderDirectory(
   await access.decryptKeys(loaded.cluster);
   if (request.publish && loaded.context.onlyCertificates) throw cannotPublish();
   const nodes = chosenNodes(loaded.cluster, request.node);
-  const { rejection, isRenewalDue } = await judgeErrors(space, request, loaded, request.renewBefore);
-  if (rejection && !isRenewalDue) throw rejection;
+  const rejection = await rejectionOfEdit(space, request, loaded);
+  if (rejection && !isRenewalDue(space, loaded, request)) throw rejection;
 
   return access.withLock(async () => {
     // certificates

@@ -1,10 +1,11 @@
 import { existsSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
 import type { UserData } from '../../publish/user-data/user-data.ts';
 import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
+import { recordUserData } from './outdated.ts';
 import type { UserDataRequest } from './request.ts';
 
 export const TO_STDOUT = '-';
@@ -61,5 +62,9 @@ export async function writeUserData(
   await keepOutOfGit(out, ...files.map(({ path }) => path), ...images);
   await writeFilesAtomic(files, { durable: false });
   for (const image of images) await writeIso(image.replace(/\.iso$/, ''), image);
+  const names = new Map<string, string>();
+  for (const { made, file, iso, upload } of written)
+    for (const path of [file, iso, upload]) if (path && path !== TO_STDOUT) names.set(resolve(path), made.node);
+  await recordUserData(source, names, settings);
   return written;
 }

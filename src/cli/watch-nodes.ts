@@ -1,0 +1,36 @@
+import { existsSync, readdirSync } from 'node:fs';
+import { basename, dirname, join } from 'node:path';
+import type { Workspace } from '../operation/load-cluster.ts';
+import { groupByKey } from '../util/text.ts';
+import type { CommonOptions } from './command-parts.ts';
+import { processIo } from './io.ts';
+
+/** A command may write `nodes/` several times, undo that, or fail half way. So outdated user-data is named once, when it has ended. */
+export function watchNodes(command: string, options: CommonOptions) {
+  let written: Workspace | undefined;
+  const changed = new Set<string>();
+  return {
+    onNodesWritten(space: Workspace, paths: readonly string[]): void {
+      // other commands run from timers, which must stay silent if nothing has changed
+      if (paths.length || command === 'render') written = space;
+      for (const path of paths) changed.add(path);
+    },
+    async warnOfOutdatedUserData(): Promise<void> {
+      if (!written || !existsSync(join(written.dir, 'user-data'))) return;
+      const { findOutdatedUserData } = await import('../workflows/user-data/outdated.ts');
+      const files = (await findOutdatedUserData(written, options, [...changed])).map(written.show);
+      if (files.length)
+        processIo(options).warn(`user-data is now outdated: ${shortList(files)}; regenerate or delete it`);
+    },
+  };
+}
+
+/** Each folder is named once: `user-data/cp1.yaml, cp2.yaml`. */
+function shortList(paths: readonly string[]): string {
+  const folders = groupByKey(paths.map((path) => [dirname(path), basename(path)]));
+  const parts = [...folders].map(([folder, names]) => {
+    const isAll = names.length > 8 && readdirSync(folder).every((name) => name.startsWith('.') || names.includes(name));
+    return isAll ? `all ${names.length} files in ${folder}/` : `${folder}/${names.join(', ')}`;
+  });
+  return parts.join(', ');
+}

@@ -1,0 +1,51 @@
+import { dirname, join, resolve } from 'node:path';
+import type { Cluster } from '../config/cluster.ts';
+import { whyNotRead } from '../config/contents.ts';
+import { readBytes } from '../config/read-file.ts';
+import { type Tree, toJson } from '../config/tree.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { sha256 } from '../util/sha256.ts';
+import type { Workspace } from './load-cluster.ts';
+import { filesIn, referencesIn } from './own-files.ts';
+import { templateFolders } from './template-files.ts';
+
+const MAX_BYTES = 1024 * 1024;
+
+/**
+ * A hash of everything that the user has written for `nodes/`: the cluster file, its overrides, profiles and templates, and the files
+ * that they refer to. It depends neither on the version of bootstrap, nor on the place of the directory.
+ */
+export function inputDigest(space: Workspace, document: Tree, cluster: Cluster): string {
+  const base = dirname(space.clusterFile);
+  const parts: unknown[] = [toJson(document), cluster.profiles];
+  const add = (name: string, path: string, dir: string) => {
+    const mayRead = space.trusted || whyNotRead(path, dir, base) === undefined;
+    parts.push(name, mayRead ? hashOf(path) : undefined);
+  };
+  const builtin = join(space.packageDir, 'profiles');
+  const profiles = cluster.layers.filter(({ folder }) => folder.path !== builtin);
+  for (const { name, folder } of profiles) add(name, join(folder.path, `${name}.yaml`), dirname(folder.path));
+  for (const { dir, path, source } of templateFolders(space, profiles)) {
+    const folder = source === 'profile' ? dirname(path) : path;
+    // without hidden files, such as those of editors
+    const files = unlessUnreadable(() => filesIn({ ...space, dir }, folder, /(?:^|\/)[^./][^/]*$/)) ?? [];
+    for (const file of files) add(file.name, file.path, dir);
+  }
+  for (const [field, name] of referencesIn(cluster.spec))
+    if (field !== 'chart' && field !== 'valuesFiles') add(name, resolve(base, name), space.dir);
+  return sha256(JSON.stringify(parts));
+}
+
+function hashOf(path: string): string | undefined {
+  return unlessUnreadable(() => sha256(readBytes(path, path, MAX_BYTES)));
+}
+
+/** Loading the cluster reports the files that it needs and cannot read. */
+function unlessUnreadable<T>(read: () => T): T | undefined {
+  try {
+    return read();
+  } catch (error) {
+    if (error instanceof BootstrapError) return undefined;
+    throw error;
+  }
+}

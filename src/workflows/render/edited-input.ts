@@ -1,0 +1,52 @@
+import { join } from 'node:path';
+import { clusterFileError } from '../../config/load.ts';
+import { inventoryOf } from '../../operation/cluster-directory.ts';
+import type { ClusterOptions, Workspace } from '../../operation/load-cluster.ts';
+import { rejectOutsidePaths } from '../../operation/own-files.ts';
+import { listPki } from '../../pki/list.ts';
+import { openPkiStore } from '../../pki/store.ts';
+import { recordedInput, wasRendered } from '../../publish/directory.ts';
+import type { BootstrapError } from '../../util/errors.ts';
+import type { CertifiableCluster } from '../certs/load.ts';
+import { compareWithEarlierRendering, type InputState } from './earlier-rendering.ts';
+
+/**
+ * Decides whether the errors in a cluster fail the command. A newer version may find errors in the settings of a running cluster, so
+ * input that is unchanged since it was last rendered may keep them. An edit may not.
+ * @returns the error to throw; undefined if the command can succeed
+ */
+export async function rejectionOfEdit(
+  space: Workspace,
+  options: ClusterOptions & RenewalTime,
+  loaded: CertifiableCluster,
+): Promise<BootstrapError | undefined> {
+  if (!loaded.errors.length) return undefined;
+  const state = await inputState(space, options, loaded);
+  if (state === 'unchanged') return undefined;
+  // a pipeline whose checkout has no record must be able to commit renewed certificates
+  if (state === 'unknown' && isRenewalDue(space, loaded, options)) return undefined;
+  return clusterFileError(space.show(space.clusterFile), loaded.errors);
+}
+
+async function inputState(space: Workspace, options: ClusterOptions, loaded: CertifiableCluster): Promise<InputState> {
+  const root = join(space.dir, 'nodes');
+  rejectOutsidePaths(space, root);
+  if (!wasRendered(root)) return 'unknown';
+  const recorded = recordedInput(root);
+  if (recorded === undefined) return compareWithEarlierRendering(space, options, loaded);
+  return recorded === loaded.input ? 'unchanged' : 'edited';
+}
+
+interface RenewalTime {
+  /** Milliseconds. */
+  readonly renewBefore?: number | undefined;
+}
+
+/** Whether `render` would renew a certificate because of its age. */
+export function isRenewalDue(space: Workspace, { cluster }: CertifiableCluster, { renewBefore }: RenewalTime): boolean {
+  const { certificates } = listPki(inventoryOf(space, cluster), openPkiStore(space.dir), {
+    now: new Date(),
+    within: renewBefore,
+  });
+  return certificates.some(({ kind, time }) => kind === 'leaf' && (time === 'ending' || time === 'expired'));
+}

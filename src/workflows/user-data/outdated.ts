@@ -1,0 +1,162 @@
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { dirname, join, relative, resolve } from 'node:path';
+import { allNodes } from '../../config/cluster.ts';
+import { readBytes } from '../../config/read-file.ts';
+import { nodeFilesDigest } from '../../node-files/node-files.ts';
+import { type RenderedCluster, renderClusterDirectory } from '../../operation/cluster-directory.ts';
+import { keepFolderOutOfGit } from '../../operation/gitignore.ts';
+import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
+import { USER_DATA } from '../../operation/outdated-user-data.ts';
+import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
+import { groupEntry, withToken } from '../../publish/user-data/worker-group.ts';
+import { BUCKET_DIR } from '../../render/layout.ts';
+import { prepareArguments, rejectsSwap } from '../../render/machine-options.ts';
+import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { isMap, parseJson } from '../../util/json.ts';
+import { sha256 } from '../../util/sha256.ts';
+
+/** Has a {@link Source} for each file, by its path from the cluster directory. It also lists the files of `--out`. */
+const RECORD = join(USER_DATA, '.sources.json');
+
+/** What a file of user-data was generated from. */
+interface Source {
+  /** Of a node, or of a group of workers. */
+  readonly name: string;
+  readonly isGroup: boolean;
+  readonly canInstallPackages: boolean;
+  readonly digest: string | undefined;
+  /** Of the file. If it differs, something else has written the file since. */
+  readonly sha256: string;
+}
+
+/** Records the sources of files that were just written. @param files the name of the node or group for each absolute path */
+export async function recordUserData(
+  cluster: RenderedCluster,
+  files: ReadonlyMap<string, string>,
+  { isGroup = false, format }: UserDataSettings,
+): Promise<void> {
+  const { dir } = cluster.space;
+  const sources = readSources(dir);
+  for (const [path, name] of files) {
+    const machine = { name, isGroup, canInstallPackages: format === 'cloud-config' };
+    sources.set(path, { ...machine, digest: sourceDigest(cluster, machine), sha256: sha256(readFileSync(path)) });
+  }
+  if (!existsSync(join(dir, USER_DATA))) {
+    await makeDirectory(join(dir, USER_DATA), 0o700);
+    await keepFolderOutOfGit(join(dir, USER_DATA));
+  }
+  const record = Object.fromEntries([...sources].map(([path, source]) => [relative(dir, path), source]));
+  await writeFileAtomic(join(dir, RECORD), `${JSON.stringify(record, undefined, 1)}\n`, 0o600);
+}
+
+/**
+ * The files of user-data that differ from what the cluster file and `pki/` give now, as sorted absolute paths.
+ * @param changed the paths in `nodes/` that this command has changed. They decide for files without a record, and if the cluster has errors
+ */
+export async function findOutdatedUserData(
+  space: Workspace,
+  options: ClusterOptions,
+  changed: readonly string[],
+): Promise<readonly string[]> {
+  const sources = readSources(space.dir);
+  const outdated: string[] = [];
+  for (const [path, name] of filesByName(join(space.dir, USER_DATA)))
+    if (!sources.has(path) && isAffected(space, name, changed)) outdated.push(path);
+
+  const { profile, set = [] } = options;
+  const cluster = sources.size ? await tryRendering(space, () => ({ profile, set })) : undefined;
+  for (const [path, source] of sources) {
+    const { name } = source;
+    let current = cluster;
+    if (cluster && source.isGroup)
+      current = await tryRendering(space, () => ({
+        profile,
+        set: [groupEntry(cluster.loaded.cluster, name), ...set],
+        onlyWorkers: [name],
+      }));
+    const digest = current && sourceDigest(current, source);
+    if (cluster ? digest !== source.digest : isAffected(space, name, changed)) outdated.push(path);
+  }
+  return outdated.sort();
+}
+
+/** Covers the files of the machine, and the settings for its first boot. Undefined if the cluster has no such machine. */
+function sourceDigest(
+  { loaded: { cluster }, rendered }: RenderedCluster,
+  { name, isGroup, canInstallPackages }: Pick<Source, 'name' | 'isGroup' | 'canInstallPackages'>,
+): string | undefined {
+  const node = allNodes(cluster).find((each) => each.name === name);
+  let fileSet = rendered.fileSets.find((each) => each.node === name);
+  if (!node || !fileSet) return undefined;
+  if (isGroup) fileSet = withToken(fileSet, '');
+  const files = fileSet.files.filter(({ path }) => dirname(path) !== BUCKET_DIR);
+  const parts: unknown[] = [
+    nodeFilesDigest({ ...fileSet, files }),
+    node.hostname,
+    prepareArguments(cluster, node, rejectsSwap(node)),
+    cluster.bundle?.url,
+  ];
+  if (canInstallPackages && cluster.packages) {
+    const { drain: _, ...installed } = cluster.packages;
+    parts.push(installed, cluster.version.text);
+  }
+  return sha256(JSON.stringify(parts));
+}
+
+async function tryRendering(space: Workspace, options: () => ClusterOptions): Promise<RenderedCluster | undefined> {
+  try {
+    const loaded = await loadChecked(space, options());
+    return { space, loaded, rendered: await renderClusterDirectory(space, loaded, { dryRun: true, renewBefore: 0 }) };
+  } catch (error) {
+    if (error instanceof BootstrapError) return undefined;
+    throw error;
+  }
+}
+
+/** The recorded files that still exist unchanged, by their absolute paths. */
+function readSources(dir: string): Map<string, Source> {
+  const record = parseJson(contentOf(join(dir, RECORD))?.toString() ?? '');
+  const sources = new Map<string, Source>();
+  for (const [path, source] of Object.entries(isMap(record) ? record : {})) {
+    const content = contentOf(resolve(dir, path));
+    if (content && isMap(source) && source['sha256'] === sha256(content))
+      sources.set(resolve(dir, path), source as unknown as Source);
+  }
+  return sources;
+}
+
+function contentOf(path: string): Buffer | undefined {
+  try {
+    return readBytes(path, path, 256 * 1024 * 1024);
+  } catch {
+    return undefined;
+  }
+}
+
+/** What follows the name of a node or group in the names of its files. A NoCloud folder has only the name. */
+const SUFFIX = /(?:\.(?:yaml|mime|ign|tar|iso)(?:\.gz(?:\.b64)?)?|-[0-9a-f]{16}\.bundle)$/;
+
+/** The user-data in a folder, each file with the name of its node or group. */
+function* filesByName(folder: string): Generator<readonly [path: string, name: string]> {
+  let entries: readonly string[];
+  try {
+    entries = readdirSync(folder);
+  } catch {
+    // a warning must not change the result of the command
+    return;
+  }
+  for (const entry of entries) {
+    const seed = join(folder, entry, 'user-data');
+    if (existsSync(seed)) yield [seed, entry];
+    else if (SUFFIX.test(entry)) yield [join(folder, entry), entry.replace(SUFFIX, '')];
+  }
+}
+
+/** Files that groups of workers have too. */
+const OF_ALL_KUBELETS = /\/(?:pki\/ca-bundle\.crt|kubelet\.conf|kubelet\/config\.yaml)$/;
+
+function isAffected({ dir }: Workspace, name: string, changed: readonly string[]): boolean {
+  if (changed.some((path) => path.startsWith(`${name}/`))) return true;
+  return !existsSync(join(dir, 'nodes', name)) && changed.some((path) => OF_ALL_KUBELETS.test(path));
+}
