@@ -9,8 +9,8 @@ export type StepOutcome =
 
 export interface NodeStep {
   readonly node: string;
-  /** It is taken alone, before the steps that run in parallel. */
-  readonly isCanary?: boolean | undefined;
+  /** It is taken alone, before the steps that run in parallel. An earlier step can make it a canary. */
+  readonly isCanary?: () => boolean | undefined;
   /** @throws BootstrapError if no revision was activated */
   take(): Promise<StepOutcome>;
 }
@@ -35,13 +35,12 @@ export async function runOrSkip<T>(node: string, skip: SkipNode | undefined, wor
  * @throws BootstrapError with the reason for each failed node, and the nodes that were not changed
  */
 export async function takeSteps(steps: readonly NodeStep[], signal: AbortSignal, atOnce = 1): Promise<void> {
-  const alone = steps.filter(({ isCanary }, i) => isCanary || i === 0);
-  const left = [...new Set([...alone, ...steps])];
+  const left = [...steps];
   const ends = new Map<string, StepOutcome>();
   const broken: unknown[] = [];
   const isStopped = () => signal.aborted || broken.length > 0 || [...ends.values()].some(({ kind }) => kind !== 'done');
-  const takeNext = async (): Promise<boolean> => {
-    const next = isStopped() ? undefined : left.shift();
+  const takeNext = async (index = 0): Promise<boolean> => {
+    const next = isStopped() ? undefined : left.splice(index, 1)[0];
     if (!next) return false;
     try {
       ends.set(next.node, await next.take());
@@ -53,7 +52,8 @@ export async function takeSteps(steps: readonly NodeStep[], signal: AbortSignal,
     }
     return true;
   };
-  for (const _ of alone) await takeNext();
+  let alone = 0;
+  while (alone >= 0 && (await takeNext(alone))) alone = left.findIndex(({ isCanary }) => isCanary?.());
   await Promise.all(
     Array.from({ length: atOnce }, async () => {
       while (await takeNext());

@@ -75,7 +75,8 @@ export async function waitFor<T extends Pending = string>(
       const texts = seen.pending.map(pendingText);
       const text = texts.join('\n');
       if (text !== said) {
-        log('debug', `waiting, ${Math.round((end - performance.now()) / 1000)} s left: ${texts.join('; ')}`);
+        const left = Number.isFinite(end) ? `, ${Math.round((end - performance.now()) / 1000)} s left` : '';
+        log('debug', `waiting${left}: ${texts.join('; ')}`);
         options.onPending?.(texts);
         tell(text);
       }

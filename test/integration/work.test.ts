@@ -129,7 +129,15 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the checks of th
   async function startWorkload() {
     const input = connectForTest();
     const results = await testWorkload({
-      ...{ ...input, cluster, name: generateTestName(), apiServer: undefined, first: {}, onCreate: () => {} },
+      ...{
+        ...input,
+        cluster,
+        name: generateTestName(),
+        apiServer: undefined,
+        first: {},
+        testPods: new Set<string>(),
+        onCreate: () => {},
+      },
       machine: { name: 'cp1', nodeName: 'cp1' } as ManagedNode,
       program: { kind: 'coredns', image: 'coredns', serviceAccountName: 'coredns' },
     });

@@ -13,7 +13,7 @@ import { type JsonMap, textAt } from '../../util/json.ts';
 import { groupByKey, listed, oneLine } from '../../util/text.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import { kubeletConfigIn } from '../pods/desired.ts';
-import { type PodTraffic, podTraffic } from './traffic.ts';
+import { isPolicyExcuse, type PodTraffic, podTraffic } from './traffic.ts';
 import { type NetworkCheck, type NetworkVerdict, NO_RESPONSE, verdictOf } from './verdict.ts';
 
 /** Nodes that are not ready because they have no pod network, according to the kubelet's message. */
@@ -32,6 +32,10 @@ export interface NodeNetwork {
   readonly api: string | undefined;
   /** Other pods are reachable, by the name of their node. */
   readonly pods: ReadonlyMap<string, string>;
+  /** The errors of the nodes that `pods` leaves out, because a network policy may explain them. */
+  readonly excusedByPolicy?: ReadonlyMap<string, string>;
+  /** The UID of the pod that has connected; undefined for the node itself. */
+  readonly source?: string | undefined;
   /** The other nodes with which only small packets can be exchanged. */
   readonly onlySmall?: readonly string[];
   /** The node itself can use everything that its pods cannot. */
@@ -50,6 +54,8 @@ export interface NetworkInput {
   readonly api: Pick<ApiClient, 'get' | 'list' | 'request'>;
   readonly objects: readonly Node[];
   readonly dnsPods: readonly Pod[];
+  /** UIDs of the pods that should connect. Default: those of cluster DNS. */
+  readonly sources?: readonly string[] | undefined;
   /** How long a new container must have run before it counts as ready; 0 by default. */
   readonly settleMs?: number;
   readonly signal: AbortSignal;
@@ -96,7 +102,7 @@ async function checkNode(
   const large = [...peers].flatMap(([name, [first]]) => (first && name !== self ? [largeTarget(name, first)] : []));
   const questions = [...(toDns ? [toDns] : []), toApi, ...[...peers.values()].flat(), ...large];
   // cluster DNS needs the API and has no sidecars, so a failure there means more than in an arbitrary pod
-  const preferred = podsOn(input.dnsPods, self).map(uidOf);
+  const preferred = input.sources ?? podsOn(input.dnsPods, self).map(uidOf);
   const results = await node
     .probe(questions, preferred)
     .catch((error: unknown) => oneLine(errorTextOn(node.name, error)));
@@ -119,7 +125,12 @@ async function checkNode(
     const result = results[questions.indexOf(target)];
     return result && 'error' in result && result.error === ONLY_SMALL;
   });
+  const excusedByPolicy = new Map<string, string>();
+  for (const [name, verdict] of pods)
+    if (verdict.kind === 'unknown' && isPolicyExcuse(verdict.why)) excusedByPolicy.set(name, verdict.error);
   const network = {
+    excusedByPolicy,
+    source: results[0]?.pod,
     ...(onlySmall.length > 0 && { onlySmall: onlySmall.map(({ peer }) => peer) }),
     node: node.name,
     dns: dns && errorOf(dns),

@@ -1,7 +1,9 @@
 import { type ApiClient, bodyOf, isSuccess, listPodsOn } from '../../clients/api-client.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
 import type { ApiObject, List, NetworkPolicy, Pod } from '../../kubernetes/objects.ts';
 import { isTerminating, namespaceOf, PATHS, uidOf } from '../../kubernetes/objects.ts';
 import { getOrCreate } from '../../util/cache.ts';
+import { sha256 } from '../../util/sha256.ts';
 
 /** Finds why a connection from or to a pod can fail in a healthy cluster. Each result is a phrase, or '' if no reason applies. */
 export interface PodTraffic {
@@ -17,6 +19,8 @@ const OTHER_POLICIES = [
   '/apis/cilium.io/v2/ciliumclusterwidenetworkpolicies',
   '/apis/crd.projectcalico.org/v1/networkpolicies',
   '/apis/crd.projectcalico.org/v1/globalnetworkpolicies',
+  '/apis/projectcalico.org/v3/networkpolicies',
+  '/apis/projectcalico.org/v3/globalnetworkpolicies',
   '/apis/crd.antrea.io/v1beta1/networkpolicies',
   '/apis/crd.antrea.io/v1beta1/clusternetworkpolicies',
   '/apis/policy.networking.k8s.io/v1alpha1/adminnetworkpolicies',
@@ -25,6 +29,22 @@ const OTHER_POLICIES = [
 ];
 
 const POLICY = 'a NetworkPolicy may reject it';
+
+/** For a result of `PodTraffic`. */
+export const isPolicyExcuse = (why: string): boolean => why.startsWith(POLICY);
+
+/**
+ * Changes whenever a network policy of any kind is added, edited or deleted. A list that cannot be read counts as empty: the aggregated API
+ * of Calico fails with the pod network, and its policies are also in its CRDs. Never throws.
+ */
+export async function readPolicyDigest(api: Pick<ApiClient, 'list'>, signal: AbortSignal): Promise<string> {
+  const read = (path: string) => api.list<ApiObject>(path, { metadataOnly: true, signal }).catch(() => []);
+  const paths = [PATHS.networkPolicies.all, ...OTHER_POLICIES];
+  const lists = await Promise.all(paths.map(read));
+  const hasCalicoCrds = paths.some((path, i) => path.includes('/crd.projectcalico.org/') && lists[i]?.length);
+  const policies = lists.filter((_, i) => !hasCalicoCrds || !paths[i]?.includes('/projectcalico.org/')).flat();
+  return sha256(policies.map((each) => `${uidOf(each)} ${each.metadata?.generation}`).join()).slice(0, 16);
+}
 
 /** It reads the API only when it is asked, so a cluster whose checks pass costs nothing. Never throws. */
 export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: AbortSignal): PodTraffic {
@@ -38,12 +58,14 @@ export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: Abo
       : answer?.status !== 404;
   };
   let others: Promise<readonly boolean[]> | undefined;
-  const isRestricted = async (pod: Pod, direction: Direction) => {
+  const findPolicy = async (pod: Pod, direction: Direction) => {
     const path = PATHS.networkPolicies.in(namespaceOf(pod));
     const policies = await getOrCreate(policyLists, path, () => api.list(path, { signal }).catch(() => undefined));
-    if (!policies || policies.some((policy) => mayIsolate(policy, pod, direction))) return true;
+    if (!policies) return POLICY;
+    const policy = policies.find((each) => mayIsolate(each, pod, direction));
+    if (policy) return `${POLICY} (${namespaceOf(pod)}/${nameOf(policy)})`;
     others ??= Promise.all(OTHER_POLICIES.map(mayExist));
-    return (await others).includes(true);
+    return (await others).includes(true) ? POLICY : '';
   };
   return {
     from: async (node, uid) => {
@@ -52,11 +74,11 @@ export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: Abo
       if (pod?.status?.phase !== 'Running' || isTerminating(pod))
         return 'the pod that was used is starting or terminating';
       if (hasOwnRouting(pod)) return 'the pod that was used has special network settings';
-      return (await isRestricted(pod, 'Egress')) ? POLICY : '';
+      return findPolicy(pod, 'Egress');
     },
     to: async (pods) => {
-      const restricted = await Promise.all(pods.map((pod) => isRestricted(pod, 'Ingress')));
-      return restricted.includes(true) ? POLICY : '';
+      const found = await Promise.all(pods.map((pod) => findPolicy(pod, 'Ingress')));
+      return found.find(Boolean) ?? '';
     },
   };
 }

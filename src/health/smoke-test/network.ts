@@ -10,8 +10,10 @@ import { listed } from '../../util/text.ts';
 import type { ManagedNode } from '../managed-node.ts';
 import { readNetworkInput } from '../network/findings.ts';
 import { checkNetwork, dnsAddressOf, type NetworkInput, type NodeNetwork } from '../network/probe.ts';
+import { readPolicyDigest } from '../network/traffic.ts';
 import { kubeletConfigIn } from '../pods/desired.ts';
 import { NAMESPACE, POD_PORT, SERVICE_PORT, TEST_DNS_DOMAIN } from './objects.ts';
+import type { NodeBaseline } from './record.ts';
 import {
   blockedOutcome,
   buildResultsStuckAtStep,
@@ -26,6 +28,9 @@ export interface NetworkTestInput {
   readonly api: ApiClient;
   /** With its installed files, which say where its pods find DNS. */
   readonly machine: ManagedNode;
+  readonly first: NodeBaseline;
+  /** The UIDs of the test pods of this run. */
+  readonly testPods: Set<string>;
   readonly signal: AbortSignal;
 }
 
@@ -40,10 +45,17 @@ function findDnsError(result: ProbeOutcome, address: string): string {
 }
 
 /** DNS is not to blame if nodes that have failed or are cordoned have left it without a place to run. */
-function judgeDnsFailure({ cluster, dnsPods, objects }: NetworkInput, text: string): TestOutcome {
+function judgeDnsFailure(
+  { cluster, dnsPods, objects }: NetworkInput,
+  { nodeName }: ManagedNode,
+  text: string,
+): TestOutcome {
   const ready = new Set(objects.filter(isReady).map(nameOf));
   const peers = dnsPods.map(nodeNameOf).filter((node) => ready.has(node));
   if (!cluster.dns.disabled && !peers.length) return blockedOutcome('CoreDNS has no pod on a node that is ready');
+  // the user's own DNS may have any labels, so its pods may be unknown
+  const isCordoned = objects.some((each) => nameOf(each) === nodeName && each.spec?.unschedulable);
+  if (!peers.length && isCordoned) return blockedOutcome(`${text}; its pods may need this node, which is cordoned`);
   return { ...failedOutcome(text), peers };
 }
 
@@ -73,7 +85,7 @@ export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service:
   const connection = viaService.fromNode ?? viaService;
   return [
     { step: 'token', ...(tokenError ? failedOutcome(`the pod cannot read from the API (${tokenError})`) : PASSED) },
-    { step: 'dns', ...(dnsError ? judgeDnsFailure(await readNetworkInput(input), dnsText) : PASSED) },
+    { step: 'dns', ...(dnsError ? judgeDnsFailure(await readNetworkInput(input), machine, dnsText) : PASSED) },
     { step: 'service', ...('error' in connection ? failedOutcome(connection.error) : PASSED) },
   ] satisfies StepResult[];
 }
@@ -81,18 +93,45 @@ export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service:
 export const NODE_NETWORK_STEPS = ['dns-service', 'api-service', 'pod-network'] as const;
 
 /** One other node that responds is enough, because any other node may have failed. Pure. */
-function judgePeerConnections({ node, pods, onlySmall = [] }: NodeNetwork): TestOutcome {
+function judgePeerConnections({ node, pods, onlySmall = [] }: NodeNetwork, untested: TestOutcome): TestOutcome {
   const peers = [...pods].filter(([name]) => name !== node.toLowerCase());
-  if (!peers.length || peers.some(([name, error]) => !error && !onlySmall.includes(name))) return PASSED;
+  if (!peers.length) return untested;
+  if (peers.some(([name, error]) => !error && !onlySmall.includes(name))) return PASSED;
   const names = peers.map(([name]) => name);
   const error = peers[0]?.[1] || 'only small packets pass';
   return { ...failedOutcome(`packets between nodes are lost: ${listed(names)} (${error})`), peers: names };
 }
 
+/** All test pods look the same to a network policy. */
+const TEST_POD_SOURCE = 'test';
+
+function listEarlierSources({ first: { connection }, testPods }: NetworkTestInput): readonly string[] | undefined {
+  if (!connection?.source) return undefined;
+  return connection.source === TEST_POD_SOURCE ? [...testPods] : [connection.source];
+}
+
+/** A network policy does not explain a failure if the same pod could connect with the same policies. */
+async function testPeerConnections(
+  input: NetworkTestInput,
+  network: NodeNetwork,
+  untested: TestOutcome,
+): Promise<TestOutcome> {
+  const { cluster, api, first, testPods, signal } = input;
+  const { source: uid = '', excusedByPolicy } = network;
+  const outcome = judgePeerConnections(network, untested);
+  // with flannel, each node has an address to which no policy applies
+  if (cluster.networking.plugin === 'flannel') return outcome;
+  const source = testPods.has(uid) ? TEST_POD_SOURCE : uid;
+  if (outcome.state === 'passed') first.connection ??= { source, policies: await readPolicyDigest(api, signal) };
+  if (outcome.state !== 'blocked' || !excusedByPolicy?.size || first.connection?.source !== source) return outcome;
+  if (first.connection.policies !== (await readPolicyDigest(api, signal))) return outcome;
+  return judgePeerConnections({ ...network, pods: excusedByPolicy }, untested);
+}
+
 /** The connections that need no new object, so they are also tested if a policy denies the test pod. @throws ProbeError */
 export async function testNodeNetwork(input: NetworkTestInput): Promise<readonly StepResult[]> {
   const cluster = await readNetworkInput(input);
-  const { nodes, unchecked } = await checkNetwork(cluster, [input.machine]);
+  const { nodes, unchecked } = await checkNetwork({ ...cluster, sources: listEarlierSources(input) }, [input.machine]);
   const [network] = nodes;
   const unknown = blockedOutcome(unchecked.join('; ') || 'the node has not registered');
   if (!network) return buildResultsStuckAtStep(NODE_NETWORK_STEPS, 'dns-service', unknown);
@@ -101,12 +140,14 @@ export async function testNodeNetwork(input: NetworkTestInput): Promise<readonly
     if (error === undefined) return unknown;
     return error ? failure : PASSED;
   };
+  const withoutPeers = network.excusedByPolicy?.size ? unknown : blockedOutcome('no other node has an address to test');
+  const toPeers = cluster.objects.length > 1 ? await testPeerConnections(input, network, withoutPeers) : PASSED;
   return [
     {
       step: 'dns-service',
-      ...judge(dns, judgeDnsFailure(cluster, `cluster DNS does not work at ${dnsAddress}: ${dns}`)),
+      ...judge(dns, judgeDnsFailure(cluster, input.machine, `cluster DNS does not work at ${dnsAddress}: ${dns}`)),
     },
     { step: 'api-service', ...judge(api, failedOutcome(`it does not respond to pods: ${api}`)) },
-    { step: 'pod-network', ...judgePeerConnections(network) },
+    { step: 'pod-network', ...toPeers },
   ];
 }

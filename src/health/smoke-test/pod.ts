@@ -5,6 +5,7 @@ import { compareQuantities } from '../../kubernetes/quantity.ts';
 import { below } from '../../util/json.ts';
 import { oneLine } from '../../util/text.ts';
 import { errorOf, newestWarning } from '../network/pods.ts';
+import { mirrorPodOf } from '../pods/mirror-pod.ts';
 import { type AdmissionInput, judgeAdmissionRejection } from './admission.ts';
 import type { NodeBaseline } from './record.ts';
 import { blockedOutcome, failedOutcome, PASSED, type TestOutcome } from './steps.ts';
@@ -47,7 +48,7 @@ export async function testPodStart(input: AdmissionInput, pod: Pod): Promise<Tes
   if (isReady(pod) && pod.status?.podIP) return PASSED;
   if (isFinished(pod)) return failedOutcome(`the kubelet has rejected it: ${oneLine(pod.status?.message ?? '', 400)}`);
   const error = await errorOf(input, pod);
-  if (error && !error.isStarting) return failedOutcome(error.why);
+  if (error && !error.isStarting) return { ...failedOutcome(error.why), isCrashing: mirrorPodOf(pod).restarts > 1 };
   const warning = await newestWarning(input, pod);
   return failedOutcome(warning.replaceAll(nameOf(pod), 'test') || 'its container is not running');
 }

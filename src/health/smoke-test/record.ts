@@ -22,6 +22,8 @@ export interface NodeBaseline {
   allocatable?: Json;
   isReady?: boolean;
   hasNetworkPolicy?: boolean;
+  /** The first connection to another node that has worked: from where, and the `readPolicyDigest` of that time. */
+  connection?: { source: string; policies: string };
 }
 
 /** What the next run needs if this one is killed, or leaves a failure behind. */

@@ -3,6 +3,8 @@ export const STEP_TITLES = {
   endpoint: 'the API endpoint',
   'system-pods': 'admission of system pods',
   webhooks: 'admission webhooks',
+  'token-volume': 'tokens for new pods',
+  'existing-token': 'tokens of running pods',
   admission: 'admission of a new workload',
   creation: 'creation of its pod',
   scheduling: 'scheduling',
@@ -30,6 +32,12 @@ export interface TestOutcome {
   readonly component?: 'kube-apiserver' | 'kube-controller-manager' | 'kube-scheduler';
   /** The API or the node has not responded, so the next attempt may have a different result. */
   readonly isUnread?: boolean;
+  /** How long it may fail, if that differs from the usual time. */
+  readonly seconds?: number | undefined;
+  /** The test pod was started, and has crashed. So no component is still waiting for a restarted API server. */
+  readonly isCrashing?: boolean;
+  /** A network policy that existed before the change may explain it. */
+  readonly hasOldPolicy?: boolean;
   /** The nodes at the other end of a connection that has failed. One of them would have been enough. */
   readonly peers?: readonly string[];
 }

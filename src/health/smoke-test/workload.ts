@@ -31,7 +31,6 @@ import {
   type TestPodImage,
 } from './objects.ts';
 import { judgeDeploymentWithoutPod, judgeScheduling, testPodStart } from './pod.ts';
-import type { NodeBaseline } from './record.ts';
 import {
   blockedOutcome,
   buildResultsStuckAtStep,
@@ -63,7 +62,6 @@ export interface WorkloadTestInput extends AdmissionInput, NetworkTestInput {
   readonly name: string;
   readonly program: TestPodImage;
   readonly apiServer: HostPort | undefined;
-  readonly first: NodeBaseline;
   /** Called before the objects are created. */
   readonly onCreate: () => void;
 }
@@ -101,6 +99,7 @@ export async function testWorkload(input: WorkloadTestInput): Promise<readonly S
   if (admission.state !== 'passed') return stop('admission', { ...admission, component: 'kube-apiserver' });
   const pod = pods.find((each) => !isFinished(each)) ?? pods[0];
   if (!pod) return stop('creation', judgeDeploymentWithoutPod(deployment ?? {}));
+  input.testPods.add(uidOf(pod));
   if (!first.isReady && !isReady(node))
     return stop(
       'scheduling',
@@ -146,7 +145,11 @@ async function testPodConnections(input: WorkloadTestInput, pod: Pod): Promise<r
   const traffic = podTraffic(api, signal);
   const policy = (await traffic.to([pod])) || (await traffic.from(machine.name, uidOf(pod)));
   first.hasNetworkPolicy ??= policy !== '';
-  // only a NetworkPolicy that was added after the first test can explain a failure
-  if (!policy || first.hasNetworkPolicy) return results;
-  return results.map((each) => (each.state === 'failed' ? { ...each, ...delayedOutcome(policy) } : each));
+  if (!policy) return results;
+  return results.map((each) => {
+    if (each.state !== 'failed') return each;
+    // only a NetworkPolicy that was added after the first test can explain a new failure
+    if (!first.hasNetworkPolicy) return { ...each, ...delayedOutcome(policy) };
+    return { ...each, text: `${each.text}; ${policy}`, hasOldPolicy: true };
+  });
 }

@@ -30,3 +30,7 @@ export const readLease = (
   name: string,
   { namespace, ...options }: CallOptions & { readonly namespace?: string | undefined } = {},
 ): Promise<Lease | undefined> => api.get(leasePath(name, namespace), options);
+
+/** The Leases of all kubelets. */
+export const listKubeletLeases = (api: Pick<ApiClient, 'list'>): Promise<readonly Lease[]> =>
+  api.list(PATHS.leases.in('kube-node-lease'));

@@ -64,7 +64,7 @@ export async function rollOutWorkers(context: WorkerContext, plans: readonly Wor
   context.onEvent({ kind: 'worker-order', nodes: due.map(({ node }) => node.name), atOnce: most });
   const steps = due.map((planned) => ({
     node: planned.node.name,
-    isCanary: context.tests?.isCanary(planned.node.name),
+    isCanary: () => context.tests?.isCanary(planned.node.name),
     take: () => updateWorker(context, planned),
   }));
   await takeSteps(steps, context.signal, most);

@@ -9,7 +9,9 @@ import type { RepairLog } from './repair/run.ts';
 export interface WorkloadChange extends WorkloadPlan, UnfinishedRollout {
   /** The nodes on which it worked before. */
   readonly workingNodes: ReadonlySet<string>;
-  /** Its first new pod has passed. */
+  /** The canaries whose new pod has passed. */
+  readonly passedNodes: Set<string>;
+  /** All canaries have passed. */
   isTested: boolean;
 }
 
@@ -48,7 +50,7 @@ export const createChangeProgress = (): ChangeProgress => ({
   undelivered: [],
 });
 
-/** Keeps a DaemonSet from replacing any pod itself, until its first new pod has passed. */
+/** Keeps a DaemonSet from replacing any pod itself, until its canaries have passed. */
 export function pauseUntestedDaemonSet({ workloads }: ChangeProgress, object: ClusterObject): ClusterObject {
   const change = [...workloads.values()].find(({ own }) => objectName(own) === objectName(object));
   const spec = below(object.data, 'spec');

@@ -90,7 +90,7 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
         .map((node) => ({
           node: node.name,
           isWorker: !connections.controlPlane.includes(node),
-          isCanary: request.installsUpdates && tests?.isCanary(node.name),
+          isCanary: () => request.installsUpdates && tests?.isCanary(node.name),
           take: async (): Promise<StepOutcome> => {
             if (await updateNode({ run, request, maintenance, node, tests }, due)) restarted.push(node.name);
             return { kind: 'done' };

@@ -56,6 +56,7 @@ export async function beginUpdateTests(
     return beginTestSession(run, {
       ...cluster,
       candidates,
+      changing: machines.map(({ name }) => name),
       unconfirmed: [],
       untouched,
       problems,

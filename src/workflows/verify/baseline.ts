@@ -16,6 +16,7 @@ import { readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
+import { scaled } from '../../util/timeouts.ts';
 import {
   awaitVerdicts,
   type CheckWithVerdict,
@@ -39,6 +40,7 @@ import {
   findMachine,
   parseNodeFromStepKey,
   READ_RETRY_TIMEOUT_SECONDS,
+  runChecksWithoutPod,
   runSmokeTest,
   type SmokeTestContext,
   testEndpoint,
@@ -52,6 +54,8 @@ export interface BaselineRequest extends ClusterUnderTest, RunStartFacts {
   readonly change: string;
   /** See `listCanaryCandidates`. */
   readonly candidates: readonly (readonly string[])[];
+  /** All nodes on which the run restarts something. */
+  readonly changing: readonly string[];
   readonly postponed: readonly Step[];
   /** The user's timeout for a node. */
   readonly readySeconds: number;
@@ -85,12 +89,10 @@ export function canBeCanary(checks: readonly CheckOutcome[], earlier: TestRecord
   );
 }
 
-async function runBaselineChecks(
-  run: Run,
-  tester: SmokeTestContext,
-  request: Pick<BaselineRequest, 'candidates' | 'problems'> & { earlier: TestRecord; seconds: number },
-) {
-  const { candidates, problems, earlier, seconds } = request;
+/** A new Service needs a moment. A connection that a policy denies would never work. */
+const POLICY_GRACE_SECONDS = scaled(8);
+
+function buildBaselineVerdictOptions(run: Run, problems: readonly Problem[], seconds: number): VerdictOptions {
   const readSeconds = problems.some(({ component }) => component)
     ? FAILED_READ_GRACE_SECONDS
     : READ_RETRY_TIMEOUT_SECONDS;
@@ -98,18 +100,33 @@ async function runBaselineChecks(
     workedBefore: shouldRetryCheck(check),
     ...{ isOnChangedNode: false, isPostponed: false, mustPass: false },
   });
-  const limitFor = ({ isUnread, state }: CheckOutcome) => (isUnread && state === 'failed' ? readSeconds : seconds);
-  const judge = { run, limitFor, describe };
+  const limitFor = ({ isUnread, state, hasOldPolicy }: CheckOutcome) => {
+    if (hasOldPolicy) return Math.min(seconds, POLICY_GRACE_SECONDS);
+    return isUnread && state === 'failed' ? readSeconds : seconds;
+  };
+  return { run, limitFor, describe };
+}
+
+async function runBaselineChecks(
+  tester: SmokeTestContext,
+  judge: VerdictOptions,
+  { candidates, changing }: Pick<BaselineRequest, 'candidates' | 'changing'>,
+  earlier: TestRecord,
+) {
   const tests = new Map<string, Promise<readonly CheckWithVerdict[]>>();
   const findCanary = async (nodes: readonly string[]) => {
     for (const node of nodes)
       if (canBeCanary(await getOrCreate(tests, node, () => runSmokeTest(tester, judge, node)), earlier)) return;
   };
-  const [endpoint] = await Promise.all([
+  const others = changing.filter((node) => !candidates.some(([first]) => first === node));
+  const [endpoint, withoutPod] = await Promise.all([
     awaitVerdicts(judge, () => testEndpoint(tester)),
+    runChecksWithoutPod(tester, judge, others),
     ...candidates.map(findCanary),
   ]);
-  return { nodes: [...tests.keys()], checks: [...endpoint, ...(await Promise.all(tests.values())).flat()] };
+  const checks = [...endpoint, ...withoutPod, ...(await Promise.all(tests.values())).flat()];
+  // a later candidate has run some steps twice
+  return { nodes: [...tests.keys()], checks: [...new Map(checks.map((check) => [check.key, check])).values()] };
 }
 
 /** What this run can test, and what it leaves to a run with other nodes. Nodes that have left the cluster file are dropped. */
@@ -133,10 +150,26 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
   await (found ? deleteTestObjects(api) : writeTestRecord(api, EMPTY_TEST_RECORD)).catch(ignoreProbeError);
   const { earlier, elsewhere } = splitRecordByReachability(found ?? EMPTY_TEST_RECORD, request);
   const firstSights = new Map(Object.entries(earlier.firstSights ?? {}));
-  const tester: SmokeTestContext = { space, loaded, rendered, connections, program, firstSights, undeleted: new Set() };
+  const tester: SmokeTestContext = {
+    space,
+    loaded,
+    rendered,
+    connections,
+    program,
+    firstSights,
+    undeleted: new Set(),
+    testPods: new Set(),
+    existingToken: {},
+  };
   const seconds = Math.min(FAILURE_GRACE_SECONDS, request.readySeconds);
   const candidates = [...request.candidates, ...earlier.nodes.map((node) => [node])];
-  const { nodes, checks } = await runBaselineChecks(run, tester, { ...request, candidates, earlier, seconds });
+  const changing = [
+    ...new Set([...request.changing, ...earlier.passed.flatMap((key) => parseNodeFromStepKey(key) ?? [])]),
+  ];
+  const baselineJudge = buildBaselineVerdictOptions(run, request.problems, seconds);
+  const { nodes, checks } = await runBaselineChecks(tester, baselineJudge, { candidates, changing }, earlier);
+  // it may come from a revision that is about to be undone
+  if (unconfirmed.length) tester.existingToken.issued = undefined;
   const broken = [...listBaselineFailureKeys(request.problems), ...(hasUnknown ? [FAILED_READS_CHECK_KEY] : [])];
   const now = { change, nodes, broken, firstSights: Object.fromEntries(firstSights) };
   const components = findFailuresSinceUnfinishedRun(earlier, request.problems);
@@ -152,7 +185,19 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
     hasApiServer: false,
     hasNetwork: false,
   };
-  const test: TestSession = { ...tester, run, seconds, baseline, elsewhere, postponed, changed, reported: new Set() };
+  const test: TestSession = {
+    ...tester,
+    run,
+    seconds,
+    baseline,
+    baselineJudge,
+    candidates,
+    changing,
+    elsewhere,
+    postponed,
+    changed,
+    reported: new Set(),
+  };
   const unrecorded = checks.filter(({ key }) => !baseline.failures.some((each) => each.key === key));
   reportUntested(test, unrecorded);
   return test;
@@ -172,7 +217,7 @@ export async function beginTestSession(run: Run, request: BaselineRequest): Prom
 /** For a run that must repeat a test, and gets no session. */
 export const buildUntestedChangeError = (): BootstrapError =>
   new BootstrapError('failed', 'an earlier change has not passed its smoke test, and the test cannot run now', {
-    hint: '`bootstrap status` may show the cause. Fix it and run the same command again, or add --skip-work-checks',
+    hint: '`bootstrap status` may show the cause. Fix it and run the same command again, or accept the change with `bootstrap apply --skip-work-checks`',
   });
 
 /** Replaces the record with the failures that remain, or removes it. Never throws. */

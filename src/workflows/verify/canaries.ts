@@ -15,3 +15,15 @@ export function listCanaryCandidates(
   );
   return [...groups.values()].map((names) => names.slice(0, MAX_CANDIDATES));
 }
+
+/** The next candidate in the group of a canary that can no longer run the test pod. */
+export function findSubstitute(
+  candidates: readonly (readonly string[])[],
+  tested: readonly string[],
+  canary: string,
+): string | undefined {
+  return candidates
+    .filter((group) => group.includes(canary))
+    .flat()
+    .find((node) => !tested.includes(node));
+}

@@ -21,7 +21,17 @@ import {
   isFailure,
   type VerdictOptions,
 } from './await-verdict.ts';
-import { findMachine, parseNodeFromStepKey, runSmokeTest, type SmokeTestContext, testEndpoint } from './smoke-test.ts';
+import { findSubstitute } from './canaries.ts';
+import { isCheckKeyForAnyNode } from './earlier-runs.ts';
+import {
+  findMachine,
+  parseNodeFromStepKey,
+  runApiServerChecks,
+  runChecksWithoutPod,
+  runSmokeTest,
+  type SmokeTestContext,
+  testEndpoint,
+} from './smoke-test.ts';
 import {
   type CheckOutcome,
   convertProblemToCheck,
@@ -35,7 +45,14 @@ export interface TestSession extends SmokeTestContext {
   readonly run: Run;
   /** How long a check must fail. */
   readonly seconds: number;
-  readonly baseline: TestRecord;
+  /** Grows if a node takes the place of a canary. */
+  baseline: TestRecord;
+  /** Judges a test before the change. */
+  readonly baselineJudge: VerdictOptions;
+  /** See `listCanaryCandidates`. */
+  readonly candidates: readonly (readonly string[])[];
+  /** The nodes that get at least the checks that need no pod. */
+  readonly changing: readonly string[];
   /** What earlier runs have recorded about nodes that are not connected. */
   readonly elsewhere: TestRecord;
   /** The steps that are only judged at the end. */
@@ -66,10 +83,18 @@ const WATCH_RECONNECT_SECONDS = scaled(150);
 
 const WATCH_DEPENDENT_STEPS: readonly (Step | undefined)[] = ['creation', 'scheduling', 'start', 'dns', 'service'];
 
+function hasWorkedBefore({ passed, broken }: TestRecord, { key, step, component }: CheckOutcome): boolean {
+  if (!step) return !broken.includes(key);
+  // the leaders do the same work for all nodes
+  const isOfLeader = component === 'kube-scheduler' || component === 'kube-controller-manager';
+  return isOfLeader ? passed.some((each) => each.endsWith(` ${step}`)) : passed.includes(key);
+}
+
 function buildVerdictOptions(test: TestSession, moment: RolloutStage): VerdictOptions {
   const { run, seconds, baseline, postponed, changed } = test;
-  const describe: VerdictOptions['describe'] = ({ key, step, node, component, isUnread = false }) => {
-    const workedBefore = step ? baseline.passed.includes(key) : !baseline.broken.includes(key);
+  const describe: VerdictOptions['describe'] = (check) => {
+    const { key, step, node, component, isUnread = false } = check;
+    const workedBefore = hasWorkedBefore(baseline, check);
     const isRecorded = baseline.failures.some((each) => each.key === key);
     // a failed read can hide a new failure, or a recorded one
     const mayHideFailure = isUnread && (workedBefore || baseline.failures.length > 0);
@@ -82,8 +107,8 @@ function buildVerdictOptions(test: TestSession, moment: RolloutStage): VerdictOp
       mustPass: moment === 'end' && (isRecorded || mayHideFailure),
     };
   };
-  const limitFor: VerdictOptions['limitFor'] = ({ step, waitsFor = step }) =>
-    changed.hasApiServer && WATCH_DEPENDENT_STEPS.includes(waitsFor) ? WATCH_RECONNECT_SECONDS : seconds;
+  const limitFor: VerdictOptions['limitFor'] = ({ step, waitsFor = step, isCrashing }) =>
+    changed.hasApiServer && !isCrashing && WATCH_DEPENDENT_STEPS.includes(waitsFor) ? WATCH_RECONNECT_SECONDS : seconds;
   const readFailedPeers = async () => {
     // a new kube-proxy, flannel or CoreDNS may have reached any node
     const problems = changed.hasNetwork ? [] : await findClusterProblems(test, 'thorough').catch(unlessRejected);
@@ -93,6 +118,13 @@ function buildVerdictOptions(test: TestSession, moment: RolloutStage): VerdictOp
 }
 
 export const FAILED_READS_CHECK_KEY = 'unknown';
+
+const buildFailedRead = (text: string): CheckOutcome => ({
+  key: FAILED_READS_CHECK_KEY,
+  node: undefined,
+  isUnread: true,
+  ...delayedOutcome(text),
+});
 
 /** Prints each step that cannot be tested, once. */
 export function reportUntested({ run, reported }: TestSession, checks: readonly CheckWithVerdict[]): void {
@@ -108,7 +140,8 @@ export function reportUntested({ run, reported }: TestSession, checks: readonly 
 
 function reportPassed({ run }: TestSession, checks: readonly CheckWithVerdict[]): void {
   for (const [node, own] of groupByKey(checks.map((check) => [parseNodeFromStepKey(check.key), check])))
-    if (node && own.every(({ state }) => state === 'passed')) run.note('has passed the smoke test', node);
+    if (node && own.some(({ step }) => step === 'start') && own.every(({ state }) => state === 'passed'))
+      run.note('has passed the smoke test', node);
 }
 
 /** Runs tests one at a time, until one calls for a rollback. */
@@ -141,10 +174,39 @@ function awaitComponentChecks(
   return awaitVerdicts(judge, async () => {
     const state = newClusterState(test.connections);
     const checks = await read(state);
-    const failedRead = { key: FAILED_READS_CHECK_KEY, node: undefined, isUnread: true };
-    const unknown = state.listUnknown({ needsApi: true });
-    return [...checks, ...unknown.map((text) => ({ ...failedRead, ...delayedOutcome(text) }))];
+    return [...checks, ...state.listUnknown({ needsApi: true }).map(buildFailedRead)];
   });
+}
+
+/** Runs the smoke test on a canary. If that has become full or unreachable, the next candidate of its group takes its place. */
+async function testCanary(
+  test: TestSession,
+  judge: VerdictOptions,
+  node: string,
+): Promise<readonly CheckWithVerdict[]> {
+  const checks = await runSmokeTest(test, judge, node);
+  // a policy or quota would deny the pod on any node
+  const hasNoPod = checks.some((each) => each.step === 'start' && each.state === 'blocked' && each.node);
+  const isLost = hasNoPod && test.baseline.passed.includes(`${node} start`);
+  const substitute = isLost && findSubstitute(test.candidates, test.baseline.nodes, node);
+  if (!substitute) return checks;
+  test.baseline = { ...test.baseline, nodes: [...test.baseline.nodes, substitute] };
+  test.run.note(`takes the place of ${node} in the smoke test`, substitute);
+  if (isInChangeScope(test.changed, substitute))
+    return [...checks, ...(await testChangedSubstitute(test, judge, substitute))];
+  const before = await runSmokeTest(test, test.baselineJudge, substitute);
+  const passed = before.filter(({ state }) => state === 'passed').map(({ key }) => key);
+  test.baseline = { ...test.baseline, passed: [...test.baseline.passed, ...passed] };
+  return checks;
+}
+
+/** No pod was tested there before the change, so its own failures are only reported. Those of the control plane count. */
+function testChangedSubstitute(test: TestSession, judge: VerdictOptions, node: string) {
+  const describe: VerdictOptions['describe'] = (check) => {
+    const facts = judge.describe(check);
+    return facts.workedBefore ? facts : test.baselineJudge.describe(check);
+  };
+  return runSmokeTest(test, { ...judge, describe }, node);
 }
 
 /** What has changed on a node. */
@@ -201,19 +263,32 @@ export function testNode(test: TestSession, change: NodeChange, moment: RolloutS
     await pause(Math.max(0, began + NODE_PRESSURE_DELAY_MS - performance.now()), run.signal);
     return checkComponents();
   };
-  return runTestsUntilRegression(test, [
-    checkComponents,
-    ...(isControlPlane ? [() => awaitVerdicts(judge, () => testEndpoint(test))] : []),
-    ...(isCanary ? [() => runSmokeTest(test, judge, machine.name)] : []),
-    ...(isCanary && hasNewThresholds ? [watchPressure] : []),
-  ]);
+  const parts = [checkComponents];
+  if (isControlPlane) parts.push(() => awaitVerdicts(judge, () => testEndpoint(test)));
+  if (isCanary) parts.push(() => testCanary(test, judge, machine.name));
+  else if (restarted.includes('kube-apiserver')) parts.push(() => runApiServerChecks(test, judge, machine));
+  if (isCanary && hasNewThresholds) parts.push(watchPressure);
+  return runTestsUntilRegression(test, parts);
 }
 
-/** Tests the node that is the first to use a new kube-proxy, flannel or CoreDNS. */
+/** These nodes use a new kube-proxy, flannel or CoreDNS from now on. */
+export function markNetworkChanged({ changed }: TestSession, nodes: Iterable<string>): void {
+  for (const node of nodes) changed.nodes.add(node.toLowerCase());
+  changed.hasNetwork = true;
+}
+
+/** Canaries get the smoke test, and the other nodes the checks that need no pod. */
+async function testNodesInParallel(test: TestSession, judge: VerdictOptions, nodes: readonly string[]) {
+  const canaries = nodes.filter((node) => test.baseline.nodes.includes(node));
+  const others = nodes.filter((node) => !canaries.includes(node));
+  const tests = [...canaries.map((node) => testCanary(test, judge, node)), runChecksWithoutPod(test, judge, others)];
+  return (await Promise.all(tests)).flat();
+}
+
+/** Tests a node that is among the first to use a new kube-proxy, flannel or CoreDNS. */
 export function testNetworkChange(test: TestSession, node: string): Promise<Failures> {
-  test.changed.nodes.add(node.toLowerCase());
-  test.changed.hasNetwork = true;
-  return runTestsUntilRegression(test, [() => runSmokeTest(test, buildVerdictOptions(test, 'midway'), node)]);
+  markNetworkChanged(test, [node]);
+  return runTestsUntilRegression(test, [() => testNodesInParallel(test, buildVerdictOptions(test, 'midway'), [node])]);
 }
 
 /** @param awaited the keys of problems that count although they are old */
@@ -223,11 +298,20 @@ function runAllTests(test: TestSession, judge: VerdictOptions, nodes: readonly s
     const old = problems
       .filter(({ key }) => awaited.includes(key))
       .map((each) => ({ ...convertProblemToCheck(each), seconds: undefined }));
-    return [...findFailedComponents(test, problems).filter(({ key }) => !awaited.includes(key)), ...old];
+    // a node that cannot be read shows none of its problems
+    const hidden = problems
+      .filter(
+        ({ cause, node = '' }) =>
+          cause === 'unreachable' &&
+          awaited.includes(FAILED_READS_CHECK_KEY) &&
+          awaited.some((key) => isCheckKeyForAnyNode(key, [node])),
+      )
+      .map((each) => buildFailedRead(withSubject(each)));
+    return [...findFailedComponents(test, problems).filter(({ key }) => !awaited.includes(key)), ...old, ...hidden];
   };
   return runTestsUntilRegression(test, [
     () => awaitVerdicts(judge, () => testEndpoint(test)),
-    async () => (await Promise.all(nodes.map((node) => runSmokeTest(test, judge, node)))).flat(),
+    () => testNodesInParallel(test, judge, nodes),
     () => awaitComponentChecks(test, judge, readComponents),
   ]);
 }
@@ -236,7 +320,7 @@ function runAllTests(test: TestSession, judge: VerdictOptions, nodes: readonly s
 export function testCluster(test: TestSession, moment: RolloutStage): Promise<Failures> {
   const { nodes, failures } = test.baseline;
   const recorded = moment === 'end' ? failures.map(({ key }) => key) : [];
-  const due = nodes.filter(
+  const due = [...new Set([...nodes, ...test.changing])].filter(
     (node) => isInChangeScope(test.changed, node) || recorded.some((key) => parseNodeFromStepKey(key) === node),
   );
   return runAllTests(test, buildVerdictOptions(test, moment), due, recorded);
@@ -259,7 +343,7 @@ export async function retestAfterRollback(test: TestSession, failures: Failures)
   const keys = failures.map(({ key }) => key);
   const ofComponents = failures.filter(({ step }) => !step);
   // a failed read would look as if their problems were gone
-  if (ofComponents.length && !test.baseline.broken.includes(FAILED_READS_CHECK_KEY)) keys.push(FAILED_READS_CHECK_KEY);
+  if (ofComponents.length) keys.push(FAILED_READS_CHECK_KEY);
   const describe: VerdictOptions['describe'] = ({ key }) => ({
     mustPass: keys.includes(key),
     isPostponed: !keys.includes(key),

@@ -20,7 +20,7 @@ export interface RunStartFacts {
 const parseNodeFromCheckKey = (key: string): string =>
   parseNodeFromStepKey(key.replace(/ is down$/, ' down')) ?? key.split(',')[1] ?? '';
 
-const isCheckKeyForAnyNode = (key: string, nodes: readonly string[]): boolean =>
+export const isCheckKeyForAnyNode = (key: string, nodes: readonly string[]): boolean =>
   nodes.some((node) => node.toLowerCase() === parseNodeFromCheckKey(key).toLowerCase());
 
 /** The part of a record that is about these nodes. @param isSelected gets '' for the control plane as a whole */

@@ -14,6 +14,7 @@ import {
   PASSED,
   type Step,
   type StepResult,
+  type TestOutcome,
 } from '../../health/smoke-test/steps.ts';
 import {
   chooseTestImage,
@@ -22,14 +23,18 @@ import {
   WORKLOAD_STEPS,
   type WorkloadTestInput,
 } from '../../health/smoke-test/workload.ts';
+import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { formatHostPort } from '../../kubernetes/addresses.ts';
-import { type Connections, readyApi } from '../../operation/connections.ts';
+import { type Connections, newClusterState, readyApi } from '../../operation/connections.ts';
 import { getOrCreate } from '../../util/cache.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
+import { requireFact } from '../../util/fact.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import type { HealthInput } from '../observe-health.ts';
 import { awaitVerdicts, type CheckWithVerdict, isFailure, type VerdictOptions } from './await-verdict.ts';
+import { type ExistingToken, testExistingToken, testTokenVolume } from './tokens.ts';
 import type { CheckOutcome } from './verdict.ts';
 
 export type ClusterUnderTest = Pick<HealthInput, 'space' | 'loaded' | 'rendered' | 'connections'>;
@@ -41,16 +46,17 @@ export interface SmokeTestContext extends ClusterUnderTest {
   readonly firstSights: Map<string, NodeBaseline>;
   /** The names of tests whose objects may exist. */
   readonly undeleted: Set<string>;
+  /** The UIDs of their pods. */
+  readonly testPods: Set<string>;
+  readonly existingToken: ExistingToken;
 }
-
-const ADMISSION_STEPS = ['system-pods', 'webhooks'] as const;
 
 export const findMachine = ({ controlPlane, workers }: Connections, node: string): ManagedNode | undefined =>
   [...controlPlane, ...workers].find(({ nodeName }) => nodeName === node.toLowerCase());
 
 /** The API server of the node, or any other for a worker. @throws BootstrapError */
-const openNodeApiClient = (connections: Connections, node: string): Promise<ApiClient> =>
-  connections.nodeClients.get(node)?.api() ?? readyApi(connections, 0);
+const openNodeApiClient = (state: ClusterState, node: string): Promise<ApiClient> =>
+  state.nodeClients.get(node)?.api() ?? state.readyApi(0).then(requireFact);
 
 const convertResultsToChecks = (node: string, results: readonly StepResult[]): readonly CheckOutcome[] =>
   results.map((result) => ({ ...result, key: `${node} ${result.step}`, node: result.component ? undefined : node }));
@@ -62,16 +68,18 @@ async function buildWorkloadTestInput(
   tester: SmokeTestContext,
   machine: ManagedNode,
   name: string,
+  state: ClusterState,
 ): Promise<WorkloadTestInput> {
-  const { connections, loaded, program, firstSights, undeleted } = tester;
+  const { connections, loaded, program, firstSights, undeleted, testPods } = tester;
   const { nodeClients, signal } = connections;
   const others = [...nodeClients.values()].filter(({ node }) => node !== machine.name);
   const otherApis = await Promise.all(others.map((client) => client.api().catch(unlessRejected)));
-  const api = await openNodeApiClient(connections, machine.name);
+  const api = await openNodeApiClient(state, machine.name);
   const own = nodeClients.get(machine.name)?.endpoints().apiServer;
   return {
     ...{ cluster: loaded.cluster, machine, name, api, signal },
     program,
+    testPods,
     otherApis: otherApis.filter((api) => api !== undefined),
     apiServer: own && own.identity !== 'kubernetes' ? { host: own.identity, port: own.port } : undefined,
     first: getOrCreate(firstSights, machine.name, () => ({})),
@@ -87,12 +95,83 @@ async function testAdmission(input: WorkloadTestInput): Promise<readonly StepRes
   ];
 }
 
-/** Each part is repeated until it has a verdict. The last one connects from the pod of the one before. */
-const SMOKE_TEST_STAGES = [
-  { steps: ADMISSION_STEPS, test: testAdmission },
-  { steps: WORKLOAD_STEPS, test: testWorkload },
-  { steps: NODE_NETWORK_STEPS, test: testNodeNetwork },
-];
+async function testApiServer(input: WorkloadTestInput, tester: SmokeTestContext): Promise<readonly StepResult[]> {
+  const [admission, volume, token] = await Promise.all([
+    testAdmission(input),
+    testTokenVolume(input),
+    testExistingToken(input, tester.existingToken),
+  ]);
+  return [
+    ...admission,
+    { step: 'token-volume', ...volume, component: 'kube-apiserver' },
+    { step: 'existing-token', ...token, component: 'kube-apiserver' },
+  ];
+}
+
+/** Steps that are repeated together until they have a verdict. */
+interface Stage {
+  readonly steps: readonly Step[];
+  readonly test: (input: WorkloadTestInput, tester: SmokeTestContext) => Promise<readonly StepResult[]>;
+}
+
+const ADMISSION_STAGE: Stage = { steps: ['system-pods', 'webhooks'], test: testAdmission };
+const API_SERVER_STAGE: Stage = {
+  steps: [...ADMISSION_STAGE.steps, 'token-volume', 'existing-token'],
+  test: testApiServer,
+};
+const WORKLOAD_STAGE: Stage = { steps: WORKLOAD_STEPS, test: testWorkload };
+const NETWORK_STAGE: Stage = { steps: NODE_NETWORK_STEPS, test: testNodeNetwork };
+
+interface StageTarget {
+  readonly node: string;
+  /** Or why it cannot be read. */
+  readonly machine: ManagedNode | string;
+  /** Of the objects of the test. */
+  readonly name: string;
+}
+
+async function readStage(
+  tester: SmokeTestContext,
+  { steps, test }: Stage,
+  { node, machine, name }: StageTarget,
+  state = newClusterState(tester.connections),
+): Promise<readonly CheckOutcome[]> {
+  const stop = (outcome: TestOutcome) =>
+    convertResultsToChecks(node, buildResultsStuckAtStep(steps, steps[0] as Step, outcome));
+  if (typeof machine === 'string') return stop(blockedOutcome(machine));
+  try {
+    return convertResultsToChecks(node, await test(await buildWorkloadTestInput(tester, machine, name, state), tester));
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    return stop({ ...failedOutcome(error.message), component: 'kube-apiserver', isUnread: true });
+  }
+}
+
+/** Tests admission and tokens at the API server of this node. @throws only if interrupted */
+export const runApiServerChecks = (tester: SmokeTestContext, judge: VerdictOptions, machine: ManagedNode) =>
+  awaitVerdicts(judge, () => readStage(tester, API_SERVER_STAGE, { node: machine.name, machine, name: '' }));
+
+/** Runs the steps that need no pod, on all of these nodes in parallel. They share their reads of the API. @throws only if interrupted */
+export function runChecksWithoutPod(
+  tester: SmokeTestContext,
+  judge: VerdictOptions,
+  nodes: readonly string[],
+): Promise<readonly CheckWithVerdict[]> {
+  const { connections } = tester;
+  const settled = new Map<string, readonly CheckOutcome[]>();
+  const checkNode = async (node: string, state: ClusterState) => {
+    const target = { node, machine: await readMachineWithInstalledFiles(tester, node), name: '' };
+    const stages = connections.nodeClients.has(node) ? [API_SERVER_STAGE, NETWORK_STAGE] : [NETWORK_STAGE];
+    const checks = (await Promise.all(stages.map((stage) => readStage(tester, stage, target, state)))).flat();
+    if (checks.every((check) => check.state === 'passed' || check.state === 'blocked')) settled.set(node, checks);
+    return checks;
+  };
+  return awaitVerdicts(judge, async () => {
+    const state = newClusterState(connections);
+    const read = async (node: string) => settled.get(node) ?? checkNode(node, state);
+    return (await mapConcurrent(nodes, read, MACHINES_AT_ONCE)).flat();
+  });
+}
 
 /** The change may have repaired CoreDNS. */
 async function chooseTestImageAgain({
@@ -133,24 +212,13 @@ export async function runSmokeTest(
   const name = generateTestName();
   const machine = await readMachineWithInstalledFiles(tester, node);
   const program = await chooseTestImageAgain(tester);
-  const readPart = async ({ steps, test }: (typeof SMOKE_TEST_STAGES)[number]) => {
-    const first = steps[0] as Step;
-    if (typeof machine === 'string') return buildResultsStuckAtStep(steps, first, blockedOutcome(machine));
-    try {
-      return await test(await buildWorkloadTestInput({ ...tester, program }, machine, name));
-    } catch (error) {
-      if (!(error instanceof BootstrapError)) throw error;
-      return buildResultsStuckAtStep(steps, first, {
-        ...failedOutcome(error.message),
-        component: 'kube-apiserver',
-        isUnread: true,
-      });
-    }
-  };
+  const admission = tester.connections.nodeClients.has(node) ? API_SERVER_STAGE : ADMISSION_STAGE;
   const checks: CheckWithVerdict[] = [];
   try {
-    for (const part of SMOKE_TEST_STAGES) {
-      checks.push(...(await awaitVerdicts(judge, async () => convertResultsToChecks(node, await readPart(part)))));
+    // the last stage connects from the pod of the one before
+    for (const stage of [admission, WORKLOAD_STAGE, NETWORK_STAGE]) {
+      const read = () => readStage({ ...tester, program }, stage, { node, machine, name });
+      checks.push(...(await awaitVerdicts(judge, read)));
       if (checks.some(({ verdict }) => verdict === 'roll-back')) break;
     }
   } finally {

@@ -15,8 +15,6 @@ export interface CheckOutcome extends TestOutcome {
   readonly waitsFor?: Step;
   /** The node that has to do this work; undefined for the control plane as a whole. */
   readonly node: string | undefined;
-  /** How long it may fail, if that differs from the usual time. */
-  readonly seconds?: number | undefined;
 }
 
 /** What is known about a check when it is judged. */

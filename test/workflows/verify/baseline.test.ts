@@ -80,7 +80,7 @@ test('the first worker of each group is changed alone, and the others in paralle
   const events: string[] = [];
   const steps = machines.map(({ name }) => ({
     node: name,
-    isCanary: canaries.includes(name),
+    isCanary: () => canaries.includes(name),
     take: async () => {
       await events.push(name);
       events.push('done');

@@ -66,7 +66,7 @@ export async function upgradePackages(
     const work = () => disruptNode(context, { node: node.name, controlPlane: role, begin });
     return {
       isOwn,
-      isCanary: !isOwn && tests.isCanary(node.name),
+      isCanary: () => !isOwn && tests.isCanary(node.name),
       node: node.name,
       take: isOwn ? work : () => withNodeLocks([node], run.who, work),
     };

@@ -7,6 +7,7 @@ import { planChanges } from '../../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
+import { isKubeletOrRuntimeMissing } from '../prepare/package-changes.ts';
 import { finalizeRepairs } from '../repair/follow-ups.ts';
 import {
   failIfControlPlaneDown,
@@ -17,6 +18,7 @@ import {
 import { alwaysRun, type PhaseListBuilder, type PlannedTask, replaceTasks, type Task } from '../task.ts';
 import type { HealthGoal } from './await-health.ts';
 import { awaitHealth, awaitRepairsAndRunFollowUps } from './await-health.ts';
+import { planTestsForReconfiguredNodes } from './test-plan.ts';
 
 const willRaiseEtcdQuota = ({ controlPlane }: TaskInput): boolean =>
   controlPlane?.nodes.some((node) =>
@@ -37,7 +39,13 @@ function findRolloutBlockers({ changing }: TaskInput, problems: readonly Problem
   return lost.map((each) => `${withSubject(each)}; ${each.hint}`);
 }
 
-/** The problems at the end. A run that has changed nothing observes nothing again, unless it has repeated a test. */
+/** New machines do not count, because they are still starting. */
+async function hasRestarted(input: TaskInput): Promise<boolean> {
+  if (planTestsForReconfiguredNodes(input).length || (await input.read.workloads()).length) return true;
+  return (await input.read.packages())?.changes.some((each) => !isKubeletOrRuntimeMissing(each)) === true;
+}
+
+/** The problems at the end. A run that has restarted nothing observes nothing again, unless it has repeated a test. */
 async function findRemainingProblems(
   input: TaskInput,
   context: TaskContext,
@@ -48,7 +56,8 @@ async function findRemainingProblems(
   if (hasChanged || before.length) await failIfControlPlaneDown(input, context);
   const hasRepaired = hasChanged && before.length > 0;
   if (!hasRepaired && !goal.mustBeHealthy) {
-    if (!before.some(({ code }) => code === 'smoke-test')) return before;
+    const isOutdated = before.some(({ code }) => code === 'smoke-test') || (hasChanged && (await hasRestarted(input)));
+    if (!isOutdated) return before;
     return selectProblemsToReport((await runQuickHealthCheck(input)).problems);
   }
   if (goal.mustBeHealthy) await refreshAll(input.connections);

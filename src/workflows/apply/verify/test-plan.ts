@@ -2,12 +2,14 @@ import { OWN_PODS } from '../../../health/causes/cause.ts';
 import { hasClientsToMove } from '../../../health/endpoints/reach.ts';
 import { kubeletConfigIn } from '../../../health/pods/desired.ts';
 import type { Step } from '../../../health/smoke-test/steps.ts';
+import { releaseName } from '../../../render/cluster/charts.ts';
 import { workloads } from '../../../render/cluster/cluster-objects.ts';
+import { objectName } from '../../../render/cluster/object.ts';
 import { KUBELET_DROP_IN, POD_COMPONENTS } from '../../../render/layout.ts';
 import { processChanges } from '../../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../../rollout/plan/types.ts';
 import { isOfPki } from '../../../rollout/renewed-files.ts';
-import { below, isMap, jsonText, sameJson } from '../../../util/json.ts';
+import { below, isMap, jsonText, sameJson, textAt } from '../../../util/json.ts';
 import { sha256 } from '../../../util/sha256.ts';
 import type { NodeChange } from '../../verify/change-test.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
@@ -72,11 +74,45 @@ export function planPackageTests(changes: readonly PackageChange[]): readonly Pl
   });
 }
 
-/** A new kube-proxy is tried on a control-plane node, whose kubelet needs no endpoint. */
-export const planWorkloadTests = ({ controlPlane }: TaskInput) =>
-  (controlPlane?.nodes ?? [])
-    .filter(({ node }) => !controlPlane?.plan.unhealthy.has(node.name))
-    .map(({ node }) => ({ machine: node, kind: 'workloads' }));
+/** A new kube-proxy is tried on a control-plane node, whose kubelet needs no endpoint. Workers may have a different kernel or firewall. */
+export function planWorkloadTests({ controlPlane, workers, newMachines }: TaskInput, planned: readonly WorkloadPlan[]) {
+  if (!planned.length) return [];
+  const machines = (controlPlane?.nodes ?? [])
+    .map(({ node }) => node)
+    .filter(({ name }) => !controlPlane?.plan.unhealthy.has(name));
+  if (planned.some(({ own }) => own.kind === 'DaemonSet'))
+    machines.push(...workers.map(({ node }) => node).filter(({ name }) => !newMachines.has(name)));
+  return machines.map((machine) => ({ machine, kind: 'workloads' }));
+}
+
+/** Whether the plan installs an addon or a Helm release with such a name, or an object that contains one of these values. */
+function installsObjectFor(
+  { loaded, read }: TaskInput,
+  { objects = [] }: Plan,
+  name: RegExp,
+  values: readonly string[] = [],
+): boolean {
+  const own = read.desiredObjects()?.objects ?? [];
+  const desired = [...own, ...(loaded.addons() ?? []).flatMap((addon) => addon.objects)];
+  const hasValue = (data: unknown) =>
+    jsonText(data)
+      .split(/\\n|[^\w.:-]/)
+      .some((word) => values.includes(word));
+  return objects.some(({ kind, object, ref, isApproval }) => {
+    if (kind === 'delete' || isApproval || ref?.kind === 'Node' || SETTINGS_CONFIG_MAPS.includes(object)) return false;
+    if (name.test(object) && !own.some((each) => objectName(each) === object)) return true;
+    if (!ref) return loaded.charts().some((chart) => releaseName(chart) === object && hasValue(chart.values));
+    return desired.some((each) => each.kind === ref.kind && each.name === ref.name && hasValue(each.data));
+  });
+}
+
+function listNewDnsSettings(node: NodeToUpdate): readonly string[] {
+  const config = kubeletConfigIn(node.node.fileSet);
+  const settings = [];
+  if (hasKubeletFieldChange(node, ['clusterDNS'])) settings.push(textAt(config, 'clusterDNS', 0));
+  if (hasKubeletFieldChange(node, ['clusterDomain'])) settings.push(textAt(config, 'clusterDomain'));
+  return settings.filter(Boolean);
+}
 
 const LOAD_BALANCER_PODS = ['kube-vip', 'haproxy', 'keepalived'];
 
@@ -96,14 +132,13 @@ export function listPostponedTestSteps(
   )
     steps.push('endpoint', 'token', 'dns', 'service', 'api-service');
   if (planned.some(({ splitsNetwork }) => splitsNetwork)) steps.push('webhooks', 'dns', 'dns-service', 'pod-network');
-  // the other objects may install that DNS server
-  if (
-    changes('clusterDNS', 'clusterDomain') &&
-    plan.objects?.some(({ object }) => !SETTINGS_CONFIG_MAPS.includes(object))
-  )
-    steps.push('dns', 'dns-service');
-  // the requests for these certificates are approved at the end
-  if (changes('serverTLSBootstrap')) steps.push('log');
+  const dnsSettings = nodes.flatMap(listNewDnsSettings);
+  if (dnsSettings.length && installsObjectFor(input, plan, /dns/i, dnsSettings)) steps.push('dns', 'dns-service');
+  if (changes('serverTLSBootstrap')) {
+    const isApprovedAtEnd =
+      input.loaded.cluster.common.kubelet.serverCertificates || plan.objects?.some(({ isApproval }) => isApproval);
+    if (isApprovedAtEnd || installsObjectFor(input, plan, /approver|csr/i)) steps.push('log');
+  }
   return steps;
 }
 

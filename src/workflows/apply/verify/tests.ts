@@ -1,4 +1,5 @@
 import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
+import { unlessRejected } from '../../../health/addons.ts';
 import { readTestRecord } from '../../../health/smoke-test/record.ts';
 import { anyApi } from '../../../operation/connections.ts';
 import type { NodeTests } from '../../../rollout/step.ts';
@@ -61,7 +62,7 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly NodeChan
 async function runBaselineTest(
   input: TaskInput,
   { run, times, change }: TaskContext,
-  request: Pick<BaselineRequest, 'candidates' | 'postponed'>,
+  request: Pick<BaselineRequest, 'candidates' | 'changing' | 'postponed'>,
 ) {
   // what this run has fixed must not excuse a later failure
   const hasActed = change.repairs.results.size > 0 || change.revisions.size > 0;
@@ -86,25 +87,34 @@ function hasRunningApi({ api, controlPlane, loaded }: TaskInput): boolean {
   return api !== undefined && controlPlane.plan.mode === 'rolling';
 }
 
+/** Whether the same settings have failed their test in an earlier run. */
+async function hasRecordedFailure(input: TaskInput): Promise<boolean> {
+  const api = await input.read.anyApi();
+  const record = api && (await readTestRecord(api).catch(unlessRejected));
+  if (!record) return false;
+  const digest = computeSettingsDigest(input);
+  return record.failures.some(({ change }) => change === digest);
+}
+
 /** Just before the first change: finds out what works. */
 export const testBeforeChange: Task = async (input) => {
   if (input.skipWorkChecks || !hasRunningApi(input)) return undefined;
   const workloads = await input.read.workloads();
   const upgrades = (await input.read.packages())?.changes.filter((each) => !isKubeletOrRuntimeMissing(each)) ?? [];
   const revisions = planTestsForReconfiguredNodes(input);
-  const candidates = listCanaryCandidates([
-    ...(workloads.length ? planWorkloadTests(input) : []),
-    ...revisions,
-    ...planPackageTests(upgrades),
-  ]);
+  const planned = [...planWorkloadTests(input, workloads), ...revisions, ...planPackageTests(upgrades)];
+  const candidates = listCanaryCandidates(planned);
   const nodes = [...new Set(candidates.flatMap((names) => names.slice(0, 1)))];
   if (!nodes.length) return undefined;
+  const hasFailedBefore = await hasRecordedFailure(input);
   const run = async (context: TaskContext) => {
     const { plan, change } = context;
     const test = await runBaselineTest(input, context, {
       candidates,
+      changing: planned.map(({ machine }) => machine.name),
       postponed: listPostponedTestSteps(input, plan, workloads),
     });
+    if (!test && hasFailedBefore && !input.retry) throw buildUntestedChangeError();
     if (!test) return;
     const isInterrupted = [...input.changing.map((each) => each.plan), ...workloads].some((each) => each.unfinished);
     const options = { isFinishing: isInterrupted || !input.changing.length };
@@ -129,7 +139,7 @@ async function repeatPendingSmokeTest(input: TaskInput, context: TaskContext) {
   if (!record) return undefined;
   if (input.skipWorkChecks) return void (await discardTestRecord(context.run, api));
   const test = await context.run.step('repeating the smoke test', () =>
-    runBaselineTest(input, context, { candidates: [], postponed: [] }),
+    runBaselineTest(input, context, { candidates: [], changing: [], postponed: [] }),
   );
   if (test || record.failures.length + record.passed.length === 0) return test;
   throw buildUntestedChangeError();

@@ -24,6 +24,8 @@ export interface WorkloadPlan {
 export interface UnfinishedRollout extends Pick<WorkloadPlan, 'digest' | 'needsRestart' | 'splitsNetwork'> {
   /** The node that gets the first new pod. */
   readonly canary: string;
+  /** The nodes on which it did not work before. Earlier releases did not record them. */
+  readonly deadNodes: readonly string[] | undefined;
   /** The objects that a rollback applies. */
   readonly previous: readonly JsonMap[];
 }
@@ -45,6 +47,7 @@ function parseRollout(text: string): UnfinishedRollout | undefined {
     canary: textAt(data, 'canary'),
     needsRestart: below(data, 'needsRestart') === true,
     splitsNetwork: below(data, 'splitsNetwork') === true,
+    deadNodes: 'deadNodes' in data ? listAt(data, 'deadNodes').map(String) : undefined,
     previous: listAt(data, 'previous').filter(isMap),
   };
 }

@@ -10,6 +10,8 @@ import {
   PASSED,
   type TestOutcome,
 } from '../../../../health/smoke-test/steps.ts';
+import { listKubeletLeases } from '../../../../health/state/node-objects.ts';
+import { judgeKubelet } from '../../../../health/verdicts/kubelet.ts';
 import {
   listBlockingNodes,
   listReadyNodes,
@@ -20,7 +22,7 @@ import {
 } from '../../../../health/work/rollout.ts';
 import { isObserved, rolloutOf } from '../../../../health/workload-rollout.ts';
 import { nameOf } from '../../../../kubernetes/manifest.ts';
-import { isServing, isTerminating, PATHS, type Pod } from '../../../../kubernetes/objects.ts';
+import { isReady, isServing, isTerminating, type Node, PATHS, type Pod } from '../../../../kubernetes/objects.ts';
 import type { Run } from '../../../../operation/run.ts';
 import { MIN_READY_MS } from '../../../../rollout/step.ts';
 import { listed } from '../../../../util/text.ts';
@@ -46,22 +48,40 @@ const DAEMON_SET_ROLLOUT_WAIT_SECONDS = scaled(90);
 /** Each new pod gets at least this time to start. */
 const MIN_START_TIMEOUT_SECONDS = scaled(90);
 
-type PodOutcome = TestOutcome & Pick<CheckOutcome, 'seconds'>;
+/** The taints of a machine that an autoscaler or its cloud is shutting down. */
+const LEAVING_TAINT =
+  /^(ToBeDeletedByClusterAutoscaler|karpenter\.sh\/disrupted|node\.cloudprovider\.kubernetes\.io\/shutdown)$/;
+
+const isLeaving = (node: Node): boolean =>
+  isTerminating(node) || node.spec?.taints?.some(({ key = '' }) => LEAVING_TAINT.test(key)) === true;
+
+/** The nodes that worked before, and have a new pod. A node that has died earlier gets none, because its old pod never terminates. */
+function listUpdatedNodes({ own, workingNodes }: PodRolloutInput, { nodes, current }: Rollout): readonly Node[] {
+  const updated = new Set(own.kind === 'DaemonSet' ? current.map(targetOf) : []);
+  return nodes.filter((node) => updated.has(nameOf(node)) && workingNodes.has(nameOf(node)) && !isLeaving(node));
+}
+
+/** `peers` has the nodes, which may be unable to receive a rollback. */
+const describeLostNodes = (nodes: readonly string[], what: string): TestOutcome => ({
+  ...failedOutcome(`since its new pod has started on ${listed(nodes, 5)}, ${what}`),
+  peers: nodes,
+});
 
 /** The time starts again whenever another pod is replaced. @returns the check that ends the wait */
 async function pollRolloutUntilVerdict(
   job: PodRolloutInput,
-  judge: (rollout: Rollout) => Promise<PodOutcome>,
+  judge: (rollout: Rollout) => Promise<TestOutcome>,
 ): Promise<CheckWithVerdict | undefined> {
   const { run, api, own, readySeconds } = job;
   let progress = 0;
-  const readOutcome = async (): Promise<PodOutcome> => {
+  const readOutcome = async (): Promise<TestOutcome> => {
     const rollout = await readRollout(api, own);
     if (!rollout) return blockedOutcome('another client has deleted it');
     progress = Math.max(progress, rollout.live.status?.updatedNumberScheduled ?? 0);
-    return isObserved(rollout.live)
-      ? judge(rollout)
-      : { ...delayedOutcome('its controller has not acted'), seconds: FAILURE_GRACE_SECONDS };
+    if (!isObserved(rollout.live))
+      return { ...delayedOutcome('its controller has not acted'), seconds: FAILURE_GRACE_SECONDS };
+    const lost = listUpdatedNodes(job, rollout).filter((node) => !isReady(node));
+    return lost.length ? describeLostNodes(lost.map(nameOf), 'the Node is not ready') : judge(rollout);
   };
   const read = async (): Promise<readonly CheckOutcome[]> => {
     const outcome = await readOutcome().catch((error: unknown) => {
@@ -88,7 +108,7 @@ async function pollRolloutUntilVerdict(
 /** Cordons and full nodes are not the fault of the new template. They do not stop the pods of a DaemonSet. */
 const UNSCHEDULABLE_PATTERN = /^not scheduled: .*(were unschedulable|Too many pods|Insufficient)/;
 
-async function testNewPod({ api, own, run: { signal } }: PodRolloutInput, pod: Pod): Promise<PodOutcome> {
+async function testNewPod({ api, own, run: { signal } }: PodRolloutInput, pod: Pod): Promise<TestOutcome> {
   const error = await errorOf({ api, signal, settleMs: MIN_READY_MS }, pod);
   if (!error) return PASSED;
   const text = targetOf(pod) ? `its pod on ${targetOf(pod)}: ${error.why}` : error.why;
@@ -98,7 +118,7 @@ async function testNewPod({ api, own, run: { signal } }: PodRolloutInput, pod: P
 }
 
 /** One crash may be an accident. Later pods get more time, because a reboot of their node also restarts them. */
-async function testCanaryPod(job: PodRolloutInput, pod: Pod): Promise<PodOutcome> {
+async function testCanaryPod(job: PodRolloutInput, pod: Pod): Promise<TestOutcome> {
   const outcome = await testNewPod(job, pod);
   return outcome.state === 'failed' && mirrorPodOf(pod).restarts > 1 ? { ...outcome, seconds: 0 } : outcome;
 }
@@ -117,10 +137,11 @@ async function replacePod(job: PodRolloutInput, pod: Pod): Promise<TestOutcome> 
   return delayedOutcome(`its old pod on ${targetOf(pod)} is terminating`);
 }
 
-async function replaceOrTestCanaryPod(job: PodRolloutInput, rollout: Rollout): Promise<PodOutcome> {
+async function replaceOrTestCanaryPod(job: PodRolloutInput, rollout: Rollout): Promise<TestOutcome> {
   const { own, canary } = job;
   const ready = listReadyNodes(rollout);
   const isDaemon = own.kind === 'DaemonSet';
+  if (isDaemon && !ready.has(canary)) return blockedOutcome(`${canary} is no longer ready`);
   const old = isDaemon && rollout.outdated.find((pod) => targetOf(pod) === canary);
   if (old) return replacePod(job, old);
   const pods = rollout.current.filter((pod) => !isTerminating(pod) && (!isDaemon || targetOf(pod) === canary));
@@ -134,7 +155,7 @@ async function replaceOrTestCanaryPod(job: PodRolloutInput, rollout: Rollout): P
   const outcomes = await Promise.all(placed.map((pod) => testCanaryPod(job, pod)));
   const [first] = outcomes;
   // its old pod is gone, so the node must not be left waiting
-  if (isDaemon && ready.has(canary) && first?.state === 'delayed')
+  if (isDaemon && first?.state === 'delayed')
     return { ...failedOutcome(first.text), seconds: Math.max(MIN_START_TIMEOUT_SECONDS, job.readySeconds) };
   const findState = (state: TestOutcome['state']) => outcomes.find((each) => each.state === state);
   return (
@@ -145,6 +166,30 @@ async function replaceOrTestCanaryPod(job: PodRolloutInput, rollout: Rollout): P
 /** Replaces the pod of a DaemonSet on the canary. @returns undefined once a new pod works */
 export const awaitCanaryPod = (job: PodRolloutInput) =>
   pollRolloutUntilVerdict(job, (rollout) => replaceOrTestCanaryPod(job, rollout));
+
+/**
+ * Waits for the next heartbeat of those of these nodes that have a new pod. A pod that cuts its node off stays ready in the API, and so does
+ * the Node for almost a minute.
+ * @returns undefined once all have reported
+ */
+export async function awaitHeartbeats(job: PodRolloutInput, nodes: readonly string[]) {
+  if (job.own.kind !== 'DaemonSet' || !nodes.length) return undefined;
+  let first: ReadonlyMap<string, string | undefined> | undefined;
+  return pollRolloutUntilVerdict(job, async (rollout) => {
+    const updated = new Set(listUpdatedNodes(job, rollout).map(nameOf));
+    const leases = (await listKubeletLeases(job.api)).filter(
+      (each) => updated.has(nameOf(each)) && nodes.includes(nameOf(each)),
+    );
+    first ??= new Map(leases.map((each) => [nameOf(each), each.spec?.renewTime]));
+    const silent = leases.filter((value) => {
+      const earlierRenewal = first?.get(nameOf(value)) ?? '';
+      return judgeKubelet({ lease: { isKnown: true, value }, earlierRenewal }).kind === 'awaited';
+    });
+    if (!silent.length) return PASSED;
+    const seconds = Math.max(FAILURE_GRACE_SECONDS, ...silent.map(({ spec }) => spec?.leaseDurationSeconds ?? 0));
+    return { ...describeLostNodes(silent.map(nameOf), 'the kubelet sends no heartbeats'), seconds };
+  });
+}
 
 /** Replicas that find no node are left to `status`. */
 async function checkDeploymentRollout(rollout: Rollout): Promise<TestOutcome> {
@@ -158,7 +203,7 @@ async function advanceDaemonSetRollout(
   job: PodRolloutInput,
   rollout: Rollout,
   mayLeave: () => boolean,
-): Promise<PodOutcome> {
+): Promise<TestOutcome> {
   const { run, own, workingNodes } = job;
   const state = rolloutOf(own.kind, rollout.live);
   if (state.kind === 'good') return PASSED;
@@ -170,7 +215,7 @@ async function advanceDaemonSetRollout(
   if (failure) return failure;
   const blocking = listBlockingNodes(rollout, running);
   if (!blocking.length && mayLeave()) {
-    run.note(`${own.workload} ${state.pending[0]}. Its first new pod has passed, so Kubernetes replaces the others`);
+    run.note(`${own.workload} ${state.pending[0]}. Its first new pods have passed, so Kubernetes replaces the others`);
     return PASSED;
   }
   const served = new Set([...rollout.current, ...rollout.outdated].filter(isServing).map(targetOf));

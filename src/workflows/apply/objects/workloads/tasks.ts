@@ -2,27 +2,28 @@ import type { ApiClient } from '../../../../clients/api-client.ts';
 import { retryFor } from '../../../../clients/api-retry.ts';
 import { fixFor } from '../../../../health/causes/network.ts';
 import type { OwnWorkload } from '../../../../health/network/pods.ts';
-import { listReadyNodes, type Rollout, readRollout } from '../../../../health/work/rollout.ts';
+import { listReadyNodes, type Rollout, readRollout, targetOf } from '../../../../health/work/rollout.ts';
 import { rolloutOf } from '../../../../health/workload-rollout.ts';
+import { nameOf } from '../../../../kubernetes/manifest.ts';
 import { isServing, nodeNameOf } from '../../../../kubernetes/objects.ts';
 import { applyOne } from '../../../../rollout/objects/server-side-apply.ts';
 import type { PlanPart } from '../../../../rollout/plan/types.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
-import { listed } from '../../../../util/text.ts';
+import { groupByKey, listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../../util/wait.ts';
 import { type CheckWithVerdict, describeChecks } from '../../../verify/await-verdict.ts';
-import { explainFailures, testNetworkChange } from '../../../verify/change-test.ts';
+import { explainFailures, markNetworkChanged, testNetworkChange } from '../../../verify/change-test.ts';
 import type { WorkloadChange } from '../../change.ts';
 import type { ApiTaskContext } from '../../context.ts';
 import type { ApiTaskInput } from '../../input.ts';
 import { defineApiTask } from '../../task.ts';
 import { openApiWithObjectLock } from '../api-objects.ts';
 import { type WorkloadPlan, writeRolloutAnnotation } from './plan.ts';
-import { awaitAllPods, awaitCanaryPod } from './pods.ts';
+import { awaitAllPods, awaitCanaryPod, awaitHeartbeats } from './pods.ts';
 import { readObjectsForRollback, restartPods, rollBackWorkloads } from './roll-back.ts';
 
-/** Changes of kube-proxy, flannel and CoreDNS are tested with their first new pod, and rolled back if that fails. */
+/** Changes of kube-proxy, flannel and CoreDNS are tested with their first new pods, and rolled back if these fail. */
 
 function describeRestarts(planned: readonly WorkloadPlan[]): PlanPart | undefined {
   const resumed = planned.filter(({ digest, unfinished }) => unfinished?.digest === digest);
@@ -46,7 +47,7 @@ const listNodesWithReadyPod = (rollout: Rollout): readonly string[] =>
 /** The first new pod of a DaemonSet should be on a node of the smoke test. @returns undefined if the workload does not exist */
 async function awaitPodOnTestNode(
   api: ApiClient,
-  { signal }: ApiTaskContext,
+  { signal, change }: ApiTaskContext,
   own: OwnWorkload,
   tested: readonly string[],
 ) {
@@ -54,7 +55,8 @@ async function awaitPodOnTestNode(
   const look = async () => {
     rollout = await readRollout(api, own);
     const served = rollout && own.kind === 'DaemonSet' && tested.length ? listNodesWithReadyPod(rollout) : [];
-    const isAwaited = served.length > 0 && !served.some((node) => tested.includes(node));
+    const isStarting = (node: string) => rollout && listReadyNodes(rollout).has(node) && change.revisions.has(node);
+    const isAwaited = served.length > 0 && !tested.every((node) => served.includes(node) || !isStarting(node));
     return checkResult(isAwaited ? [`${own.workload} on ${listed(tested)}`] : []);
   };
   await waitFor(look, { seconds: CANARY_TIMEOUT_SECONDS, signal });
@@ -87,8 +89,13 @@ async function chooseCanaryAndRollbackTarget(
   );
   const canary = [...tested, ...workingNodes].find((node) => workingNodes.has(node));
   if (canary === undefined) return undefined;
+  // the interrupted run may have broken them
+  for (const node of rollout.current.map(targetOf))
+    if (resumed?.digest === digest && resumed.deadNodes?.includes(node) === false) workingNodes.add(node);
+  const deadNodes =
+    own.kind === 'DaemonSet' ? rollout.nodes.map(nameOf).filter((node) => !workingNodes.has(node)) : undefined;
   const previous = resumed?.previous ?? (await readObjectsForRollback(api, planned));
-  return { ...planned, canary, workingNodes, previous, isTested: false };
+  return { ...planned, canary, workingNodes, deadNodes, previous, passedNodes: new Set(), isTested: false };
 }
 
 /** Before the API objects change: keeps their previous versions, also for a run that resumes this one. */
@@ -105,6 +112,7 @@ export const saveWorkloadsForRollback = defineApiTask(async (input) => {
         needsRestart,
         splitsNetwork,
         canary: change.canary,
+        deadNodes: change.deadNodes,
         previous: change.previous,
       };
       if (record || each.unfinished) await writeRolloutAnnotation(api, own, record);
@@ -130,6 +138,11 @@ async function rollBackAndFail(
     change.isLastStepUndone = !change.workloads.has(workload.own);
   }
   const message = [`the change breaks ${workload.own.workload}:`, ...evidence.map((line) => `  ${line}`), ...lines];
+  const lost = failures.flatMap(({ step, peers = [] }) => (step ? [] : peers));
+  if (lost.length)
+    message.push(
+      `a node that is cut off from the API cannot receive the rollback: reboot ${listed(lost, 5)} if it stays not ready`,
+    );
   const { own } = workload;
   const hint =
     fixFor(evidence.join('\n'), workload.canary) ??
@@ -137,30 +150,86 @@ async function rollBackAndFail(
   throw new BootstrapError('failed', message.join('\n'), { hint });
 }
 
+async function testNetworkOn(
+  { run, change: { test } }: ApiTaskContext,
+  { own }: WorkloadChange,
+  canary: string,
+): Promise<readonly CheckWithVerdict[]> {
+  if (!test) return [];
+  // any node uses the new pod of CoreDNS, but only its own pod of a DaemonSet
+  const node = [...test.baseline.nodes, ...test.changing].find(
+    (name) => own.kind === 'Deployment' || name.toLowerCase() === canary,
+  );
+  if (node) return testNetworkChange(test, node);
+  run.note(`not tested on ${canary}: its new pod of ${own.workload} runs, but the smoke test has not run there before`);
+  return [];
+}
+
+const isControlPlaneNode = ({ loaded }: ApiTaskInput, node: string): boolean =>
+  loaded.cluster.controlPlaneNodes.some(({ name }) => name.toLowerCase() === node);
+
+/** @returns why the canary has got no new pod; undefined if it has passed */
 async function testCanaryOrRollBack(
   input: ApiTaskInput,
   context: ApiTaskContext,
   workload: WorkloadChange,
-): Promise<void> {
-  const { run, signal, readySeconds, change } = context;
-  const api = await openApiWithObjectLock(input);
-  const pending = await awaitCanaryPod({ ...workload, run, api, readySeconds });
-  if (pending?.verdict === 'roll-back') return rollBackAndFail(input, context, workload, [pending]);
-  if (pending) return void change.undelivered.push(pending.text);
-  const { test } = change;
-  // any node uses the new pod of CoreDNS, but only its own pod of a DaemonSet
-  const node = test?.baseline.nodes.find(
-    (name) => workload.own.kind === 'Deployment' || name.toLowerCase() === workload.canary,
+  canary: string,
+): Promise<CheckWithVerdict | undefined> {
+  const { run, readySeconds } = context;
+  const job = { ...workload, canary, run, readySeconds, api: await openApiWithObjectLock(input) };
+  const fail = (failures: readonly CheckWithVerdict[]) =>
+    rollBackAndFail(input, context, { ...workload, canary }, failures);
+  const pending = await awaitCanaryPod(job);
+  if (pending?.verdict === 'roll-back') return fail([pending]);
+  if (pending) return pending;
+  const [failures, silence] = await Promise.all([
+    testNetworkOn(context, workload, canary),
+    // the kubelet of a control-plane node needs no network for its heartbeats
+    awaitHeartbeats(job, isControlPlaneNode(input, canary) ? [] : [canary]),
+  ]);
+  if (silence?.verdict === 'roll-back') return fail([silence]);
+  if (failures.length) return fail(failures);
+  if (!silence) workload.passedNodes.add(canary);
+  return silence;
+}
+
+/** The workers by node group, with the nodes of the smoke test first. Those that the cluster file does not list are one more group. */
+function groupWorkers(input: ApiTaskInput, { change }: ApiTaskContext, { workingNodes }: WorkloadChange) {
+  const groups = new Map(input.loaded.cluster.workers.map(({ name, group }) => [name.toLowerCase(), group ?? '']));
+  const tested = change.test?.baseline.nodes.map((node) => node.toLowerCase()) ?? [];
+  const workers = [...new Set([...tested, ...workingNodes])].filter(
+    (node) => workingNodes.has(node) && !isControlPlaneNode(input, node),
   );
-  if (test && !node)
-    run.note(
-      `not tested on ${workload.canary}: its new pod of ${workload.own.workload} runs, but the smoke test has not run there before`,
-    );
-  const failures = test && node ? await testNetworkChange(test, node) : [];
-  if (failures.length) return rollBackAndFail(input, context, workload, failures);
+  return [...groupByKey(workers.map((node) => [groups.get(node), node])).values()];
+}
+
+/** Tests a DaemonSet on one worker of each group. Then Kubernetes may replace the other pods. */
+async function testWorkersAndRelease(
+  input: ApiTaskInput,
+  context: ApiTaskContext,
+  workload: WorkloadChange,
+): Promise<void> {
+  const { change, signal } = context;
+  for (const group of groupWorkers(input, context, workload)) {
+    for (const node of group) {
+      if (group.some((each) => workload.passedNodes.has(each))) break;
+      const pending = await testCanaryOrRollBack(input, context, workload, node);
+      // if the node has failed before it got the new pod, the next one takes its place
+      if (pending && pending.state !== 'blocked') return void change.undelivered.push(pending.text);
+    }
+  }
   workload.isTested = true;
+  if (change.test) markNetworkChanged(change.test, workload.workingNodes);
   for (const object of workload.objects.filter(({ kind }) => kind === 'DaemonSet'))
-    await applyOne(api, object, retryFor(scaled(60), signal));
+    await applyOne(await openApiWithObjectLock(input), object, retryFor(scaled(60), signal));
+}
+
+async function testFirstPod(input: ApiTaskInput, context: ApiTaskContext, workload: WorkloadChange): Promise<void> {
+  const pending = await testCanaryOrRollBack(input, context, workload, workload.canary);
+  if (pending) context.change.undelivered.push(pending.text);
+  else if (workload.own.kind === 'Deployment') workload.isTested = true;
+  // a split network must not last while the workers are updated
+  else if (workload.splitsNetwork) await testWorkersAndRelease(input, context, workload);
 }
 
 /** After the objects of this kind have changed. */
@@ -172,7 +241,7 @@ const createCanaryTestTask = (kind: OwnWorkload['kind']) =>
       for (const { own, needsRestart } of planned) {
         if (needsRestart) await restartPods(await openApiWithObjectLock(input), own, context.signal);
         const workload = context.change.workloads.get(own);
-        if (workload) await testCanaryOrRollBack(input, context, workload);
+        if (workload) await testFirstPod(input, context, workload);
       }
     };
     return { step: `the first new pod of ${listed(planned.map(({ own }) => own.workload))}`, run };
@@ -181,6 +250,21 @@ const createCanaryTestTask = (kind: OwnWorkload['kind']) =>
 export const testNetworkCanaryPods = createCanaryTestTask('DaemonSet');
 export const testCoreDnsCanaryPod = createCanaryTestTask('Deployment');
 
+/** After the workers are updated: the new pods may need their new files, such as a list of kernel modules. */
+export const testNetworkPodsOnWorkers = defineApiTask(async (input) => {
+  const planned = (await input.read.workloads()).filter(
+    ({ own, splitsNetwork }) => own.kind === 'DaemonSet' && !splitsNetwork,
+  );
+  if (!planned.length) return undefined;
+  const run = async (context: ApiTaskContext) => {
+    for (const { own } of planned) {
+      const workload = context.change.workloads.get(own);
+      if (workload?.passedNodes.size) await testWorkersAndRelease(input, context, workload);
+    }
+  };
+  return { step: `${listed(planned.map(({ own }) => own.workload))} on the first workers`, run };
+});
+
 /** Waits until the workloads that have passed their tests have replaced their other pods. */
 export const finishRollouts = defineApiTask(async (input) => {
   if (!(await input.read.workloads()).length) return undefined;
@@ -188,7 +272,11 @@ export const finishRollouts = defineApiTask(async (input) => {
     const { run, readySeconds, change } = context;
     const api = await openApiWithObjectLock(input);
     for (const workload of [...change.workloads.values()].filter(({ isTested }) => isTested)) {
-      const pending = await awaitAllPods({ ...workload, run, api, readySeconds });
+      const job = { ...workload, run, api, readySeconds };
+      const untested = groupWorkers(input, context, workload)
+        .flat()
+        .filter((node) => !workload.passedNodes.has(node));
+      const pending = (await awaitAllPods(job)) ?? (await awaitHeartbeats(job, untested));
       if (pending?.verdict === 'roll-back') await rollBackAndFail(input, context, workload, [pending]);
       if (pending) change.undelivered.push(pending.text);
       else await writeRolloutAnnotation(api, workload.own, undefined);
