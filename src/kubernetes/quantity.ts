@@ -57,6 +57,9 @@ export function compareQuantities(a: unknown, b: unknown): number | undefined {
   return one < other ? -1 : Number(one > other);
 }
 
+/** In thousandths, rounded up like Quantity.MilliValue; 0 if it is not a quantity. */
+export const thousandthsOf = (value: unknown): number => Number(timesPowerOfTen(parse(value)?.billionths ?? 0n, -6));
+
 /** The sum as a canonical quantity; undefined if any value is not a quantity. */
 export function sumOfQuantities(values: readonly unknown[]): string | undefined {
   const all = values.flatMap((value) => parse(value) ?? []);

@@ -29,7 +29,9 @@ export async function revisionFiles(agent: NodeAgent, revision: number): Promise
       const { path, sha256, mode, owner } = entry;
       const content = contents.get(`${base}/files${path}`);
       const common = { path, mode, owner, effect: effectOf(entry) };
-      return content && isOpen(entry)
+      // these headers are the only secret of a kubelet's configuration
+      const isPlainConfig = path === KUBELET_CONFIG && !content?.includes('staticPodURLHeader');
+      return content && (isOpen(entry) || isPlainConfig)
         ? { ...common, content, sensitive: false }
         : { ...common, content: content ?? Buffer.alloc(0), sha256, sensitive: true };
     }),

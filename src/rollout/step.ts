@@ -96,9 +96,13 @@ export interface NodeChecks {
 export interface NodeTests {
   /** It must pass before other nodes of its kind change. */
   isCanary(node: string): boolean;
+  /** Before the gates of this node. @throws BootstrapError `failed` if a node that has passed no longer works */
+  checkEarlierNodes(next: string): Promise<void>;
+  /** Just before its first restart, and after its drain. */
+  recordPods(node: string): Promise<void>;
   /** Has its own timeouts. @returns what calls for a rollback */
   test(node: string): Promise<readonly FailedCheck[]>;
-  onRolledBack(): void;
+  onRolledBack(node: string): void;
 }
 
 export interface NodeDrainer {
@@ -405,7 +409,7 @@ async function rollBackNode(
     const what = `${name} could not be rolled back: ${errorTextOn(name, error)}`;
     return { lines: [...words, what, ...(confirmSeconds ? [later] : [])], timedOut: error.timedOut };
   }
-  context.tests?.onRolledBack();
+  context.tests?.onRolledBack(name);
   const healthy = await isHealthyAfterRollback(checks, signal);
   onEvent({ kind: 'rolled-back', node: name, healthy });
   // reverting does not restart a kubelet that another tool had set up (node.sh)

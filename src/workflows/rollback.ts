@@ -1,5 +1,8 @@
+import { unlessRejected } from '../health/addons.ts';
+import { GENERATIONS_PATH } from '../health/generations.ts';
 import type { ManagedNode, WorkerNode } from '../health/managed-node.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
+import { historyIn } from '../operation/history.ts';
 import type { NodeSelection } from '../operation/nodes.ts';
 import type { ConnectedCluster } from '../operation/open-cluster.ts';
 import { NO_LOCKS, withChange } from '../operation/open-cluster.ts';
@@ -10,7 +13,9 @@ import { describeKeptFiles } from '../rollout/step.ts';
 import { survey } from '../rollout/survey.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { mapInOrderOf } from '../util/order.ts';
+import { listed } from '../util/text.ts';
 import { withSlowHint } from '../util/timeouts.ts';
+import { rejectLossOfPods } from './apply/check/pod-capacity.ts';
 import { planTasks } from './apply/plan.ts';
 import { type ApplyRequest, type ApplyResult, runTasks } from './apply/run-tasks.ts';
 import type { Task } from './apply/task.ts';
@@ -18,6 +23,7 @@ import { definePhase } from './apply/task.ts';
 import { verifyClusterHealthy } from './apply/verify/result.ts';
 import { testAfterChange } from './apply/verify/tests.ts';
 import { earlierNode, rollbackTasks } from './earlier-revisions.ts';
+import { withRevisions } from './read-history.ts';
 import { forgetTargets, newestRevision, type RollbackTarget, readTargets, saveTargets } from './rollback-targets.ts';
 
 export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed' | 'show'>, NodeSelection {
@@ -44,6 +50,7 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
       run: () => (request.to === undefined ? saveTargets(space, targets) : forgetTargets(space)),
     });
     const tasks = [
+      definePhase('check', request.to === undefined ? [rejectLossOfPods, warnOfOlderChanges] : [rejectLossOfPods]),
       ...rollbackTasks((node) => targets.get(node)?.revision ?? 0, [rememberTargets]),
       definePhase('verify', [testAfterChange, verifyClusterHealthy]),
     ];
@@ -58,6 +65,29 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
   if (!dryRun && !applied.unreached.size) await forgetTargets(space);
   return applied;
 }
+
+/** Each node steps back separately, so a node that the last change has left alone loses an older one. */
+const warnOfOlderChanges: Task = async ({ changing, surveyed, read }) => {
+  // an interrupted run has not recorded its nodes
+  if (changing.length < 2 || changing.some(({ plan }) => plan.unfinished)) return undefined;
+  const current = changing.flatMap(({ node: { name }, plan }) => {
+    const revision = surveyed.get(name)?.facts.revisions.find(({ number }) => number === plan.currentRevision);
+    return revision ? [{ ...revision, node: name }] : [];
+  });
+  const recorded = historyIn(await (await read.anyApi())?.get(GENERATIONS_PATH).catch(unlessRejected));
+  const changes = withRevisions(recorded, current).map(({ revisions }) =>
+    current.filter(({ node, number }) => revisions?.[node] === number).map(({ node }) => node),
+  );
+  const newest = changes.findLast((nodes) => nodes.length > 0) ?? [];
+  const older = current.map(({ node }) => node).filter((node) => !newest.includes(node));
+  if (!newest.length || !older.length) return undefined;
+  const command = ['bootstrap rollback', ...newest.map((node) => `--node ${node}`)].join(' ');
+  return {
+    warnings: [
+      `this also undoes an older change on ${listed(older, 5)}. To undo only the last one, run \`${command}\``,
+    ],
+  };
+};
 
 /** All stored revisions have the old addresses. @throws BootstrapError `refused` */
 async function rejectNewAddresses({

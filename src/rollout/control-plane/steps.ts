@@ -77,6 +77,7 @@ export function rollingSteps(
     const isMade = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
     const etcd = plan.pods.find(({ pod }) => pod === 'etcd');
     const begin = async (permit: Permit): Promise<StepActions> => {
+      await context.tests?.recordPods(node.name);
       if (joining) await addMember(context, joining);
       const moveBack = etcd && (await moveMember(context, node));
       const checks = memberChecks(context, { ...step, permit }, async () => {
@@ -107,7 +108,11 @@ export function rollingSteps(
       verify: async () => rejectStaleNodePlan(step, await node.agent.facts(factsRequest(node))),
       begin,
     };
-    return { node: node.name, take: () => disruptNode(context, disruption) };
+    const take = async () => {
+      await context.tests?.checkEarlierNodes(node.name);
+      return disruptNode(context, disruption);
+    };
+    return { node: node.name, take };
   });
 }
 

@@ -16,7 +16,8 @@ const MANAGERS = [
   { name: 'memory', field: 'memoryManagerPolicy', options: ['reservedMemory'] },
 ] as const;
 
-function kubeletFlag({ files }: NodeFiles, name: string): string | undefined {
+/** The value of a flag in the kubelet's drop-in. */
+export function kubeletFlag({ files }: NodeFiles, name: string): string | undefined {
   const dropIn = String(files.find(({ path }) => path === KUBELET_DROP_IN)?.content ?? '');
   return new RegExp(`--${name}=([^\\s"']+)`).exec(dropIn)?.[1];
 }

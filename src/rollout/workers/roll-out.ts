@@ -73,6 +73,7 @@ export async function rollOutWorkers(context: WorkerContext, plans: readonly Wor
 async function updateWorker(context: WorkerContext, planned: WorkerPlan): Promise<StepOutcome> {
   const { node } = planned;
   const { skip, who } = context;
+  await context.tests?.checkEarlierNodes(node.name);
   const outcome = await runOrSkip(node.name, skip, () => withNodeLocks([node], who, () => workOn(context, planned)));
   if (!skip || outcome?.kind !== 'failed' || context.signal.aborted) return outcome ?? { kind: 'done' };
   skip(node.name, outcome.error);
@@ -103,6 +104,7 @@ async function stageRevision(context: WorkerContext, due: WorkerPlan, permit: Pe
   const checks = createWorkerChecks(node, { settleMs, isPlaced: hasActivationStarted(plan), wasActive, readLease });
   const complaints = (pending: readonly Pending[]) => whyNotRunning(node, pending);
   const all = { ...checks, complaints, watch: context.watch?.(node.name) };
+  await context.tests?.recordPods(node.name);
   return buildRevisionActions({ ...context, readySeconds, confirmSeconds }, all, { ...staged, hasBefore, permit });
 }
 

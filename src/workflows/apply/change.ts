@@ -29,8 +29,13 @@ export interface ChangeProgress {
   test?: TestSession | undefined;
   /** The checks that call for a rollback. */
   readonly failures: CheckWithVerdict[];
-  /** Whether the node or workload with these failures was rolled back; undefined if the last test has found them. */
-  isLastStepUndone?: boolean;
+  /** The nodes and workloads that have failed their own test, and whether their step has rolled them back. */
+  readonly failedSteps: Map<string, 'kept' | 'undone'>;
+  hasRolledBack?: boolean;
+  /** Set by commands that do not repeat a rolled-back change. Never throws. */
+  rememberRollback?: () => Promise<void>;
+  /** The nodes whose pods no longer fit, which the user has accepted. */
+  readonly overfullNodes: Set<string>;
   /** The workloads that worked, and that this run changes; without those that it has rolled back. */
   readonly workloads: Map<OwnWorkload, WorkloadChange>;
   readonly revertedDigests: string[];
@@ -45,6 +50,8 @@ export const createChangeProgress = (): ChangeProgress => ({
   repairs: { planned: [], results: new Map(), refusals: new Map() },
   skippedCharts: new Set(),
   failures: [],
+  failedSteps: new Map(),
+  overfullNodes: new Set(),
   workloads: new Map(),
   revertedDigests: [],
   undelivered: [],

@@ -20,7 +20,7 @@ import { PREPARE_PHASE } from './prepare/phase.ts';
 import { RECORD_IDENTITY_PHASE } from './record/phase.ts';
 import { REPAIR_PHASE } from './repair/phase.ts';
 import type { AnyTask, Phase } from './task.ts';
-import { definePhase, type PhaseListBuilder, replaceTasks } from './task.ts';
+import { definePhase, insertTasksAfter, type PhaseListBuilder, replaceTasks } from './task.ts';
 import { VERIFY_PHASE } from './verify/phase.ts';
 import { WORKERS_PHASE } from './workers/phase.ts';
 
@@ -42,19 +42,16 @@ export const APPLY: PhaseListBuilder = ({ loadBalancer }) => [
 export function buildApiOnlyPhases(tasks: PhaseListBuilder, cluster: Cluster): readonly Phase[] {
   // kube-vip takes a new address only after it has got its permissions
   const place = hasKubeVip(cluster) ? checkNewEndpoint : prePullImages;
-  return replaceTasks(
-    tasks,
-    [lockObjects, lockObjects, rejectChangedNetworks],
-    [place, checkNewEndpointWithoutSsh],
-  )(cluster);
+  return replaceTasks(insertTasksAfter(tasks, lockObjects, rejectChangedNetworks), [place, checkNewEndpointWithoutSsh])(
+    cluster,
+  );
 }
 
 /** `apply --frozen`, which writes only to those folders of the cluster directory that exist. */
 export function buildFrozenApplyPhases(options: { readonly allowOlder: boolean }): PhaseListBuilder {
   const [commitBefore, commitAfter] = createGitCommitTasks(options);
   return replaceTasks(
-    APPLY,
-    [prePullImages, prePullImages, commitBefore],
+    insertTasksAfter(APPLY, prePullImages, commitBefore),
     [takeEtcdSnapshot, takeSnapshotIfDirExists],
     [publishStaticPods, publishPodsToExistingDir, commitAfter],
   );

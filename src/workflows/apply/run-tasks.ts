@@ -14,7 +14,7 @@ import { rejectBlockedPlan } from './obstacles.ts';
 import type { TaskInPhase } from './plan.ts';
 import { type PlanWithTasks, planTasks } from './plan.ts';
 import { listRestartedComponents } from './repair/results.ts';
-import { handleApplyFailure } from './roll-back.ts';
+import { handleApplyFailure } from './rollback/run.ts';
 import type { Phase, PlannedTask } from './task.ts';
 
 /** What is changed, and who decides on it. */
@@ -62,7 +62,7 @@ export async function runTasks(
   };
   const change = () =>
     runChangeTasks(tasks, context).catch(async (error: unknown) => {
-      await handleApplyFailure(input, context, error);
+      await handleApplyFailure(input, context, error).finally(context.change.rememberRollback);
       throw error;
     });
   const details = {
@@ -97,6 +97,7 @@ function createContext(
     onEvent: (event) => {
       if (event.kind === 'committed')
         for (const { revisions } of [change, results]) revisions.set(event.node, event.revision);
+      if (event.kind === 'rolled-back') change.hasRolledBack = true;
       run.onEvent(event);
     },
     runMore: async (desired, phases, overrides) => {

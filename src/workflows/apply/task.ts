@@ -98,3 +98,16 @@ export function replaceTasks(
   return (cluster) =>
     flatMapTasks(list(cluster), (task) => replacements.find(([old]) => old === task)?.slice(1) ?? [task]);
 }
+
+/** @throws Error if the phases lack `anchor`, because a safety check must not get lost */
+export function insertTasksAfter(
+  list: PhaseListBuilder,
+  anchor: AnyTask,
+  ...added: readonly AnyTask[]
+): PhaseListBuilder {
+  return (cluster) => {
+    const phases = list(cluster);
+    if (!phases.some(({ tasks }) => tasks.includes(anchor))) throw new Error('the place for a task is missing');
+    return flatMapTasks(phases, (task) => (task === anchor ? [task, ...added] : [task]));
+  };
+}

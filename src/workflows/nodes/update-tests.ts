@@ -13,7 +13,13 @@ import {
   rejectStillFailingChange,
 } from '../verify/baseline.ts';
 import { listCanaryCandidates } from '../verify/canaries.ts';
-import { explainFailures, failIfTestUnfinished, testCluster, testNode } from '../verify/change-test.ts';
+import {
+  explainFailures,
+  failIfTestUnfinished,
+  testCluster,
+  testEarlierCanaries,
+  testNode,
+} from '../verify/change-test.ts';
 import type { ClusterUnderTest } from '../verify/smoke-test.ts';
 
 /** Updates and reboots cannot be rolled back, so a failed test stops the command, and is recorded. */
@@ -86,8 +92,10 @@ export async function beginUpdateTests(
       const checks = await testNode(test, { machine, restarted: [], hasNewThresholds: false }, 'end');
       // the cordon itself can keep CoreDNS from running
       const failures = checks.filter(({ state }) => state === 'failed');
-      if (!failures.length) return;
-      await end([...test.baseline.failures, ...failures]);
+      const earlier = failures.length ? [] : await testEarlierCanaries(test, name);
+      if (!failures.length && !earlier.length) return;
+      await end([...test.baseline.failures, ...failures, ...earlier]);
+      if (earlier.length) await reject(`an earlier node has failed, and ${name} stays cordoned:`, earlier);
       await reject(`${name} fails its test, and stays cordoned:`, failures);
     },
     testAll: async () => {

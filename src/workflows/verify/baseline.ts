@@ -196,6 +196,7 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
     elsewhere,
     postponed,
     changed,
+    runningPods: new Map(),
     reported: new Set(),
   };
   const unrecorded = checks.filter(({ key }) => !baseline.failures.some((each) => each.key === key));

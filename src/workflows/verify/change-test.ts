@@ -2,17 +2,19 @@ import { unlessRejected } from '../../health/addons.ts';
 import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { fatalMessage } from '../../health/pods/problems.ts';
+import type { StopKind } from '../../health/pods/stopped.ts';
 import type { TestRecord } from '../../health/smoke-test/record.ts';
 import { delayedOutcome, STEP_TITLES, type Step } from '../../health/smoke-test/steps.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { checkClusterWork, checkKubeletWork, checkStandbys } from '../../health/work/work.ts';
-import { newClusterState } from '../../operation/connections.ts';
+import { newClusterState, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
-import { pause } from '../../util/concurrency.ts';
+import { mapConcurrent, pause } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { requireFact } from '../../util/fact.ts';
+import { requireFact, toFact, valueIfKnown } from '../../util/fact.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
 import { findClusterProblems } from '../observe-health.ts';
 import {
   awaitVerdicts,
@@ -23,6 +25,7 @@ import {
 } from './await-verdict.ts';
 import { findSubstitute } from './canaries.ts';
 import { isCheckKeyForAnyNode } from './earlier-runs.ts';
+import { findStoppedPods, type PodsBeforeRestart, readRunningPods } from './running-pods.ts';
 import {
   findMachine,
   parseNodeFromStepKey,
@@ -66,6 +69,8 @@ export interface TestSession extends SmokeTestContext {
     /** kube-proxy, flannel or CoreDNS. */
     hasNetwork: boolean;
   };
+  /** By node. */
+  readonly runningPods: Map<string, PodsBeforeRestart>;
   /** The keys of the steps that were reported as not tested. */
   readonly reported: Set<string>;
 }
@@ -217,33 +222,92 @@ export interface NodeChange {
   readonly hasNewThresholds: boolean;
 }
 
-/** Reads only this node, the canaries before it and the leaders, so that a node takes no longer in a large cluster. */
+/** Reads only this node and the leaders, so that a node takes no longer in a large cluster. */
 async function readNodeProblems(test: TestSession, { machine, restarted }: NodeChange, state: ClusterState) {
-  const { loaded, connections, baseline, changed } = test;
+  const { loaded, connections, baseline } = test;
   const api = await (state.nodeClients.get(machine.name)?.api() ?? state.readyApi(0).then(requireFact)).catch(
     unlessRejected,
   );
   // the steps of the smoke test fail without it
   if (!api) return [];
   const input = { ...connections, state, cluster: loaded.cluster, api };
-  const earlier = baseline.nodes.filter((name) => name !== machine.name && isInChangeScope(changed, name));
   const found = await Promise.all([
     checkKubeletWork(input, machine),
-    // their machines may have failed since
-    ...earlier
-      .flatMap((name) => findMachine(connections, name) ?? [])
-      .map((each) => checkKubeletWork(input, each).catch(unlessRejected)),
     machine.node.role === 'worker' ? [] : checkClusterWork(input),
     baseline.nodes.includes(machine.name) ? checkStandbys(input, machine.name, restarted) : [],
   ]);
-  return diagnose(found.flatMap((findings) => findings ?? []));
+  return diagnose(found.flat());
+}
+
+/** Call this just before a restart on the node. @throws only if interrupted */
+export async function recordRunningPods(
+  { run, connections, runningPods }: TestSession,
+  node: string,
+  kinds: readonly StopKind[],
+): Promise<void> {
+  runningPods.delete(node);
+  const look = async () => {
+    const pods = await toFact(readyApi(connections, 0).then((api) => readRunningPods(api, node, run.signal)));
+    if (pods.isKnown) runningPods.set(node, { pods: pods.value, kinds });
+    return checkResult(pods.isKnown ? [] : [pods.error.message]);
+  };
+  // the gates have passed, so there is no time for more than a retry
+  const [error] = await waitFor(look, { seconds: 1, signal: run.signal });
+  if (error) run.warn(`not checked: whether the pods on ${node} keep running: ${error}`);
+}
+
+/** The state lists the reads that have failed. */
+async function readStoppedPods(
+  { run, runningPods }: TestSession,
+  nodes: readonly string[],
+  state: ClusterState,
+): Promise<readonly CheckOutcome[]> {
+  const found = await mapConcurrent(nodes, async (node) => {
+    const before = runningPods.get(node);
+    const api = before?.pods.length ? valueIfKnown(await state.readyApi(0)) : undefined;
+    return api && before && findStoppedPods(api, node, before, run.signal).catch(unlessRejected);
+  });
+  return found.flatMap((checks) => checks ?? []);
+}
+
+/** An eviction can come late. A pod that is recreated after the test of its node has a different cause. */
+function endPodComparison({ runningPods }: TestSession, node: string): void {
+  const before = runningPods.get(node);
+  if (before) runningPods.set(node, { ...before, kinds: before.kinds.filter((kind) => kind !== 'recreated') });
+}
+
+/** Before the next node changes: whether the canaries that have passed still work. */
+export async function testEarlierCanaries(test: TestSession, next: string): Promise<Failures> {
+  const {
+    connections,
+    baseline,
+    changed,
+    run: { signal },
+  } = test;
+  const nodes = baseline.nodes.filter((name) => name !== next && isInChangeScope(changed, name));
+  if (!nodes.length) return [];
+  const read = async (state: ClusterState) => {
+    const api = valueIfKnown(await state.readyApi(0));
+    const machines = nodes.flatMap((name) => findMachine(connections, name) ?? []);
+    // their machines may have failed since
+    const found = await Promise.all(
+      machines.map((each) => api && checkKubeletWork({ api, state, signal }, each).catch(unlessRejected)),
+    );
+    const problems = diagnose(found.flatMap((findings) => findings ?? []));
+    return [...findFailedComponents(test, problems), ...(await readStoppedPods(test, nodes, state))];
+  };
+  return runTestsUntilRegression(test, [() => awaitComponentChecks(test, buildVerdictOptions(test, 'midway'), read)]);
 }
 
 /** Milliseconds until a restarted kubelet reports pressure: it checks its thresholds, and updates its Node, every ten seconds. */
 const NODE_PRESSURE_DELAY_MS = 20_000;
 
 /** Tests a node that has passed its health checks. @throws BootstrapError if it is unreachable */
-export function testNode(test: TestSession, change: NodeChange, moment: RolloutStage = 'midway'): Promise<Failures> {
+export async function testNode(
+  test: TestSession,
+  change: NodeChange,
+  moment: RolloutStage = 'midway',
+): Promise<Failures> {
   const { machine, restarted, hasNewThresholds } = change;
   const isCanary = test.baseline.nodes.includes(machine.name);
   const { run, changed } = test;
@@ -255,9 +319,14 @@ export function testNode(test: TestSession, change: NodeChange, moment: RolloutS
   const judge = buildVerdictOptions(test, moment);
   const began = performance.now();
   const checkComponents = () =>
-    awaitComponentChecks(test, judge, async (state) =>
-      findFailedComponents(test, await readNodeProblems(test, change, state)),
-    );
+    awaitComponentChecks(test, judge, async (state) => {
+      const [problems, stopped] = await Promise.all([
+        readNodeProblems(test, change, state),
+        readStoppedPods(test, [machine.name], state),
+      ]);
+      return [...findFailedComponents(test, problems), ...stopped];
+    });
+  const checkPods = () => awaitComponentChecks(test, judge, (state) => readStoppedPods(test, [machine.name], state));
   const watchPressure = async () => {
     run.waiting(`${machine.name}: watching for pressure with its new eviction thresholds`);
     await pause(Math.max(0, began + NODE_PRESSURE_DELAY_MS - performance.now()), run.signal);
@@ -267,8 +336,10 @@ export function testNode(test: TestSession, change: NodeChange, moment: RolloutS
   if (isControlPlane) parts.push(() => awaitVerdicts(judge, () => testEndpoint(test)));
   if (isCanary) parts.push(() => testCanary(test, judge, machine.name));
   else if (restarted.includes('kube-apiserver')) parts.push(() => runApiServerChecks(test, judge, machine));
-  if (isCanary && hasNewThresholds) parts.push(watchPressure);
-  return runTestsUntilRegression(test, parts);
+  if (isCanary) parts.push(hasNewThresholds ? watchPressure : checkPods);
+  const failures = await runTestsUntilRegression(test, parts);
+  endPodComparison(test, machine.name);
+  return failures;
 }
 
 /** These nodes use a new kube-proxy, flannel or CoreDNS from now on. */
@@ -307,7 +378,13 @@ function runAllTests(test: TestSession, judge: VerdictOptions, nodes: readonly s
           awaited.some((key) => isCheckKeyForAnyNode(key, [node])),
       )
       .map((each) => buildFailedRead(withSubject(each)));
-    return [...findFailedComponents(test, problems).filter(({ key }) => !awaited.includes(key)), ...old, ...hidden];
+    const stopped = await readStoppedPods(test, [...test.runningPods.keys()], state);
+    return [
+      ...findFailedComponents(test, problems).filter(({ key }) => !awaited.includes(key)),
+      ...old,
+      ...hidden,
+      ...stopped,
+    ];
   };
   return runTestsUntilRegression(test, [
     () => awaitVerdicts(judge, () => testEndpoint(test)),
@@ -340,6 +417,8 @@ export function failIfTestUnfinished(failures: Failures): void {
 
 /** After a rollback: waits until the checks that have failed pass. */
 export async function retestAfterRollback(test: TestSession, failures: Failures): Promise<Failures> {
+  // no rollback brings these pods back
+  for (const { node = '' } of failures) test.runningPods.delete(node);
   const keys = failures.map(({ key }) => key);
   const ofComponents = failures.filter(({ step }) => !step);
   // a failed read would look as if their problems were gone
@@ -368,4 +447,8 @@ export async function explainFailures(test: TestSession, failures: Failures): Pr
     return error ? [`${component} has exited: "${error}"`] : [];
   });
   return [...describeChecks(failures), ...(await Promise.all(exits)).flat(), ...causes.slice(0, 3).map(withSubject)];
+}
+
+export async function describeRegressions(test: TestSession, failures: readonly CheckWithVerdict[]): Promise<string> {
+  return ['the change has broken what worked before:', ...(await explainFailures(test, failures))].join('\n  ');
 }

@@ -23,6 +23,10 @@ do_note_rollback() {
   note_rollback "$1" not-working "$2" || fail "$(describe_error 'the rollback cannot be recorded' "$state")"
 }
 
+do_forget_rollback() {
+  try rm -f -- "$state/reverted" || fail "$(describe_error 'the record of the last rollback cannot be deleted' "$state")"
+}
+
 # N CODE REASON. Earlier releases read only the first line, and take all of its rest as the reason.
 note_rollback() { put "$state/reverted" "$1$tab$(utc)$tab$(one_line "$3")$nl$2"; }
 

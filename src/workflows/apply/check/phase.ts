@@ -5,6 +5,7 @@ import { definePhase } from '../task.ts';
 import { rejectPartialFirstBoot } from './first-boot.ts';
 import { checkOidcIssuers } from './issuers.ts';
 import { warnOfCidrMismatch } from './networks.ts';
+import { rejectLossOfPods } from './pod-capacity.ts';
 import { rejectMovedContainerdDirs } from './runtime-places.ts';
 import { checkUpgrade } from './upgrade-checks.ts';
 /** Rejects what cannot work. */
@@ -17,5 +18,6 @@ export const CHECK_PHASE = definePhase('check', [
   checkUpgrade,
   checkMirrors,
   rejectMovedContainerdDirs,
+  rejectLossOfPods,
   checkOidcIssuers,
 ]);

@@ -8,8 +8,9 @@ import { listed } from '../../../util/text.ts';
 import type { NodeToUpdate, PlanRequest, TaskInput } from '../input.ts';
 import { lockObjects } from '../objects/api-objects.ts';
 import { listNodesThatRevertedContainerd } from '../prepare/package-changes.ts';
+import { forgetRolledBackChange, isChangeCorrected, rememberRolledBackChange } from '../rollback/memory.ts';
 import type { PhaseListBuilder, Task } from '../task.ts';
-import { replaceTasks } from '../task.ts';
+import { definePhase, insertTasksAfter } from '../task.ts';
 
 /** The reasons for a rollback that are not the fault of the revision, with the words that earlier releases record for them. */
 const INTERRUPTION_REASONS: ReadonlyMap<RollbackCode, string> = new Map([
@@ -38,6 +39,7 @@ const rejectRolledBackChange: Task = async (input) => {
     .filter(({ wasRolledBack }) => wasRolledBack)
     .map(({ own }) => own.workload);
   const runtimes = await listNodesThatRevertedContainerd(input);
+  if (![...repeated, ...workloads, ...runtimes].some(Boolean) || (await isChangeCorrected(input))) return undefined;
   const hint = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
   const check = () => {
     if (workloads.length)
@@ -64,7 +66,11 @@ async function describeRollbackOfSameChange({ surveyed }: TaskInput, { node, pla
 }
 
 /** Makes a command reject a change that was rolled back before, unless the user has passed `--retry`. */
-export const addRolledBackChangeCheck = (
+export function addRolledBackChangeCheck(
   tasks: PhaseListBuilder,
   { retry }: Pick<PlanRequest, 'retry'>,
-): PhaseListBuilder => (retry ? tasks : replaceTasks(tasks, [lockObjects, lockObjects, rejectRolledBackChange]));
+): PhaseListBuilder {
+  const checked = retry ? tasks : insertTasksAfter(tasks, lockObjects, rejectRolledBackChange);
+  const remembering = insertTasksAfter(checked, lockObjects, rememberRolledBackChange);
+  return (cluster) => [...remembering(cluster), definePhase('record', [forgetRolledBackChange])];
+}

@@ -63,7 +63,10 @@ export async function upgradePackages(
     const stopsEtcd = change.programs.some(({ program }) => program === 'kubelet');
     const role = isOwn ? { ...fleet, context, stopsEtcd } : undefined;
     const begin = async (permit: Permit) => buildUpgradeActions(run, { ...upgrade, permit });
-    const work = () => disruptNode(context, { node: node.name, controlPlane: role, begin });
+    const work = async () => {
+      await tests.checkEarlierNodes(node.name);
+      return disruptNode(context, { node: node.name, controlPlane: role, begin });
+    };
     return {
       isOwn,
       isCanary: () => !isOwn && tests.isCanary(node.name),
@@ -133,8 +136,13 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
   const holdErrors: string[] = [];
   const installs = change.programs.map((each): Action => {
     const { program, from, to } = each;
+    const checks = buildUpgradeReadinessChecks(upgrade, each);
     return {
-      ...buildUpgradeReadinessChecks(upgrade, each),
+      ...checks,
+      before: async () => {
+        await upgrade.tests.recordPods(name);
+        await checks.before?.();
+      },
       run: async () => {
         [installing, began] = [each, performance.now()];
         run.waiting(`${name}: installing ${program} ${to}`);
@@ -220,7 +228,7 @@ async function rollBackPackage({ onEvent }: Run, upgrade: NodeUpgrade, change: P
   try {
     const action = { ...buildUpgradeReadinessChecks(upgrade, change), run, seconds: ROLLBACK_TIMEOUT_SECONDS };
     const left = await runAction({ onEvent, signal: new AbortController().signal }, name, action);
-    upgrade.tests.onRolledBack();
+    upgrade.tests.onRolledBack(name);
     const state = left.length ? `but the node is not healthy: ${pendingLine(left)}` : 'and the node is healthy';
     return { text: `${program} ${from} was reinstalled, ${state}`, timedOut: anyTimedOut(left) };
   } catch (error) {

@@ -1,6 +1,7 @@
 import { OWN_PODS } from '../../../health/causes/cause.ts';
 import { hasClientsToMove } from '../../../health/endpoints/reach.ts';
 import { kubeletConfigIn } from '../../../health/pods/desired.ts';
+import type { StopKind } from '../../../health/pods/stopped.ts';
 import type { Step } from '../../../health/smoke-test/steps.ts';
 import { releaseName } from '../../../render/cluster/charts.ts';
 import { workloads } from '../../../render/cluster/cluster-objects.ts';
@@ -12,6 +13,7 @@ import { isOfPki } from '../../../rollout/renewed-files.ts';
 import { below, isMap, jsonText, sameJson, textAt } from '../../../util/json.ts';
 import { sha256 } from '../../../util/sha256.ts';
 import type { NodeChange } from '../../verify/change-test.ts';
+import type { ChangeProgress } from '../change.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import type { WorkloadPlan } from '../objects/workloads/plan.ts';
 import type { PackageChange } from '../prepare/package-changes.ts';
@@ -25,7 +27,7 @@ export const SETTINGS_CONFIG_MAPS = ['ConfigMap kube-system/kubelet-config', 'Co
 export const hasSettingsChange = ({ plan }: NodeToUpdate): boolean =>
   !plan.recorded && (plan.currentRevision !== undefined || plan.changes.some(({ before }) => before));
 
-function listChangedKubeletFields({ node, running }: NodeToUpdate): readonly string[] {
+export function listChangedKubeletFields({ node, running }: NodeToUpdate): readonly string[] {
   const configs = [running.kubelet, kubeletConfigIn(node.fileSet)] as const;
   const fields = new Set(configs.flatMap((config) => (isMap(config) ? Object.keys(config) : [])));
   return [...fields].filter((field) => !sameJson(below(configs[0], field), below(configs[1], field))).sort();
@@ -35,7 +37,15 @@ const hasKubeletFieldChange = (node: NodeToUpdate, fields: readonly string[]): b
   listChangedKubeletFields(node).some((field) => fields.includes(field));
 
 const hasEvictionThresholdChange = (node: NodeToUpdate): boolean =>
-  hasKubeletFieldChange(node, ['evictionHard', 'evictionSoft', 'kubeReserved', 'systemReserved']) ||
+  hasKubeletFieldChange(node, [
+    'evictionHard',
+    'evictionSoft',
+    'evictionSoftGracePeriod',
+    'mergeDefaultEvictionSettings',
+    'enforceNodeAllocatable',
+    'kubeReserved',
+    'systemReserved',
+  ]) ||
   node.plan.changes.some(
     ({ path, diff = '' }) => path === KUBELET_DROP_IN && /^[+-].*--(eviction|\w+-reserved)/m.test(diff),
   );
@@ -52,7 +62,20 @@ function listRestarts({ node, plan }: NodeToUpdate): readonly string[] {
 }
 
 /** A change of a node. Those of the same `kind` need only one smoke test. */
-type PlannedTest = NodeChange & { readonly kind: string };
+export type PlannedTest = NodeChange & { readonly kind: string; readonly drains: boolean };
+
+/** The ways of stopping a pod that this change can explain, and that the plan has not announced. */
+export function listUnannouncedStops(
+  { machine: { name }, restarted, hasNewThresholds, drains }: PlannedTest,
+  { overfullNodes, repairs }: Pick<ChangeProgress, 'overfullNodes' | 'repairs'>,
+): readonly StopKind[] {
+  const kinds: StopKind[] = overfullNodes.has(name) ? [] : ['displaced'];
+  if (!restarted.some((each) => NODE_DAEMONS.includes(each))) return kinds;
+  kinds.push('rejected');
+  if (hasNewThresholds && !overfullNodes.has(name)) kinds.push('evicted');
+  if (!drains && !repairs.planned.some(({ node }) => node === name)) kinds.push('recreated');
+  return kinds;
+}
 
 /** The nodes on which our own processes get new settings, in the order of the rollout. */
 export function planTestsForReconfiguredNodes({ controlPlane, workers }: TaskInput): readonly PlannedTest[] {
@@ -61,16 +84,24 @@ export function planTestsForReconfiguredNodes({ controlPlane, workers }: TaskInp
     // the test cannot pass on an unhealthy node, so the next one gets it too
     const kind = [restarted, listChangedKubeletFields(each), controlPlane?.plan.unhealthy.has(each.node.name)].join();
     return restarted.length
-      ? [{ machine: each.node, kind, restarted, hasNewThresholds: hasEvictionThresholdChange(each) }]
+      ? [
+          {
+            machine: each.node,
+            kind,
+            restarted,
+            drains: each.plan.staleState?.drains === true,
+            hasNewThresholds: hasEvictionThresholdChange(each),
+          },
+        ]
       : [];
   });
 }
 
 /** The same for new packages. */
 export function planPackageTests(changes: readonly PackageChange[]): readonly PlannedTest[] {
-  return changes.map(({ machine, programs }) => {
+  return changes.map(({ machine, programs, drains }) => {
     const restarted = programs.map(({ program }) => program);
-    return { machine, kind: `packages ${restarted}`, restarted, hasNewThresholds: false };
+    return { machine, kind: `packages ${restarted}`, restarted, drains, hasNewThresholds: false };
   });
 }
 

@@ -18,10 +18,12 @@ import {
 } from '../../verify/baseline.ts';
 import { listCanaryCandidates } from '../../verify/canaries.ts';
 import {
+  describeRegressions,
   explainFailures,
   failIfTestUnfinished,
-  type NodeChange,
+  recordRunningPods,
   testCluster,
+  testEarlierCanaries,
   testNode,
 } from '../../verify/change-test.ts';
 import type { ChangeProgress } from '../change.ts';
@@ -29,32 +31,54 @@ import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import { isKubeletOrRuntimeMissing } from '../prepare/package-changes.ts';
 import { readKnownAndNewProblems, runQuickHealthCheck } from '../repair/problems.ts';
-import { describeRegressions, FAILED_TEST_HINT, readSettingsConfigMaps } from '../roll-back.ts';
+import { FAILED_TEST_HINT } from '../rollback/report.ts';
+import { readSettingsConfigMaps } from '../rollback/settings.ts';
 import { alwaysRun, type Task } from '../task.ts';
 import {
   computeSettingsDigest,
   listPostponedTestSteps,
+  listUnannouncedStops,
+  type PlannedTest,
   planPackageTests,
   planTestsForReconfiguredNodes,
   planWorkloadTests,
 } from './test-plan.ts';
 
 /** Tests each of these nodes before its change is confirmed. */
-export function createNodeTests(change: ChangeProgress, nodes: readonly NodeChange[]): NodeTests {
+export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedTest[]): NodeTests {
   const byName = new Map(nodes.map((each) => [each.machine.name, each]));
   return {
     isCanary: (name) => byName.has(name) && change.test?.baseline.nodes.includes(name) === true,
+    checkEarlierNodes: async (next) => {
+      const { test } = change;
+      const failures = test && byName.has(next) ? await testEarlierCanaries(test, next) : [];
+      if (!test || !failures.length) return;
+      // workers that are updated in parallel find the same failure
+      const lines = change.failures.length ? [] : [await describeRegressions(test, failures)];
+      change.failures.push(...failures);
+      throw new BootstrapError('failed', [...lines, `${next} was not changed`].join('\n'));
+    },
+    recordPods: async (name) => {
+      const [{ test }, node] = [change, byName.get(name)];
+      if (!test || !node) return;
+      // the plan has announced that it is too small, so the test pod need not fit either
+      if (change.overfullNodes.has(name))
+        test.firstSights.set(name, { ...test.firstSights.get(name), allocatable: {} });
+      await recordRunningPods(test, name, listUnannouncedStops(node, change));
+    },
     test: async (name) => {
       const [{ test }, node] = [change, byName.get(name)];
       const failures = test && node ? await testNode(test, node) : [];
       if (!test || !failures.length) return [];
       change.failures.push(...failures);
-      change.isLastStepUndone = false;
+      change.failedSteps.set(name, 'kept');
       const lines = await explainFailures(test, failures);
       return lines.map((line) => ({ code: 'not-working', text: line.replace(`${name}: `, '') }));
     },
-    onRolledBack: () => {
-      change.isLastStepUndone = true;
+    onRolledBack: (name) => {
+      change.hasRolledBack = true;
+      change.test?.runningPods.delete(name);
+      if (change.failedSteps.has(name)) change.failedSteps.set(name, 'undone');
     },
   };
 }

@@ -50,6 +50,7 @@ export async function rollBackWorkloads(
   const names = listed(changes.map(({ own }) => own.workload));
   try {
     const api = await openApiWithObjectLock(input);
+    change.hasRolledBack = true;
     change.revertedDigests.push(...changes.map(({ digest }) => digest));
     await annotateRecord(api, REVERTED_ANNOTATION, change.revertedDigests.join()).catch(unlessRejected);
     for (const each of changes) {

@@ -6,6 +6,7 @@ import { listReadyNodes, type Rollout, readRollout, targetOf } from '../../../..
 import { rolloutOf } from '../../../../health/workload-rollout.ts';
 import { nameOf } from '../../../../kubernetes/manifest.ts';
 import { isServing, nodeNameOf } from '../../../../kubernetes/objects.ts';
+import { objectName } from '../../../../render/cluster/object.ts';
 import { applyOne } from '../../../../rollout/objects/server-side-apply.ts';
 import type { PlanPart } from '../../../../rollout/plan/types.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
@@ -135,7 +136,7 @@ async function rollBackAndFail(
   const lines = await rollBackWorkloads(input, context, [workload]);
   if (failures.some(({ step }) => step)) {
     change.failures.push(...failures);
-    change.isLastStepUndone = !change.workloads.has(workload.own);
+    change.failedSteps.set(objectName(workload.own), change.workloads.has(workload.own) ? 'kept' : 'undone');
   }
   const message = [`the change breaks ${workload.own.workload}:`, ...evidence.map((line) => `  ${line}`), ...lines];
   const lost = failures.flatMap(({ step, peers = [] }) => (step ? [] : peers));

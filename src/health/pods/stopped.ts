@@ -1,0 +1,89 @@
+import { nameOf } from '../../kubernetes/manifest.ts';
+import { type ApiEvent, isFinished, isTerminating, namespaceOf, type Pod, uidOf } from '../../kubernetes/objects.ts';
+import { timeOf } from '../network/pods.ts';
+
+/** Tells the pods that a kubelet has stopped from those that were deleted, have finished or have crashed. Everything here is pure. */
+
+/** A pod that was ready before a restart. */
+export interface RunningPod {
+  readonly uid: string;
+  readonly namespace: string;
+  readonly name: string;
+  readonly address: string | undefined;
+  readonly containerIds: string;
+  readonly images: string;
+  /** Of its newest container, by the clock of its node. */
+  readonly startedAt: number;
+}
+
+export function summarizePod(pod: Pod): RunningPod {
+  const { spec = {}, status = {} } = pod;
+  const containers = status.containerStatuses ?? [];
+  return {
+    uid: uidOf(pod),
+    namespace: namespaceOf(pod),
+    name: nameOf(pod),
+    address: spec.hostNetwork ? undefined : status.podIP,
+    containerIds: containers.map(({ containerID }) => containerID).join(),
+    images: [...(spec.initContainers ?? []), ...(spec.containers ?? [])].map(({ image }) => image).join(),
+    startedAt: Math.max(0, ...containers.map(({ state }) => Date.parse(state?.running?.startedAt ?? '') || 0)),
+  };
+}
+
+/** `displaced`: rejected or preempted for a lack of resources. `evicted`: because the node is under pressure. */
+export type StopKind = 'displaced' | 'rejected' | 'evicted' | 'recreated';
+
+export interface PodStop {
+  readonly kind: StopKind;
+  readonly evidence: string;
+}
+
+/** Matched against `REASON: MESSAGE` of a pod's status or event. Only the message tells the kinds of eviction apart (pkg/kubelet/eviction). */
+const STOP_PATTERNS: readonly (readonly [RegExp, StopKind])[] = [
+  [/^(OutOf\S+|Preempting):/, 'displaced'],
+  [/^Evicted: The node was low/, 'evicted'],
+  [/^(NodeAffinity|NodePorts|SysctlForbidden|AppArmor|\w+(Admission|Affinity|Alignment)Error):/, 'rejected'],
+  [/^\w+: (Pod was rejected|The node had condition)/, 'rejected'],
+];
+
+/** The pod has exceeded its own limits. */
+const OWN_REASONS = ['Evicted', 'DeadlineExceeded', 'OOMKilled'];
+
+function findRecreation(before: RunningPod, pod: Pod, events: readonly ApiEvent[]): string | undefined {
+  const { spec = {}, status = {} } = pod;
+  const now = summarizePod(pod);
+  const exits = (status.containerStatuses ?? []).flatMap(
+    ({ state, lastState }) => state?.terminated ?? lastState?.terminated ?? [],
+  );
+  const newExits = exits.filter(({ finishedAt = '' }) => !(Date.parse(finishedAt) <= before.startedAt));
+  const hasOwnCause = [...events, ...newExits].some(({ reason = '' }) => OWN_REASONS.includes(reason));
+  if (isTerminating(pod) || status.reason || hasOwnCause || now.images !== before.images) return undefined;
+  // a failed probe has a different message, and sidecars are also stopped when a pod finishes
+  const kills = (spec.containers ?? []).flatMap(({ name }) => [
+    `Stopping container ${name}`,
+    `Container ${name} definition changed, will be restarted`,
+  ]);
+  const kill = events.find(({ message = '' }) => kills.includes(message));
+  if (kill || isFinished(pod)) return kill?.message;
+  if (before.address && now.address && now.address !== before.address) return 'it has a new address';
+  return events.find(({ reason }) => reason === 'SandboxChanged')?.message;
+}
+
+/**
+ * @param pod undefined if it no longer exists. DaemonSets and StatefulSets delete a rejected pod immediately, so only its events remain
+ * @returns undefined if it still runs, or has stopped for a reason of its own
+ */
+export function judgePodStop(
+  before: RunningPod,
+  pod: Pod | undefined,
+  events: readonly ApiEvent[],
+): PodStop | undefined {
+  const recent = events.filter((event) => Date.parse(timeOf(event)) > before.startedAt);
+  for (const { reason, message = '' } of [pod?.status ?? {}, ...recent]) {
+    const evidence = `${reason}: ${message}`;
+    const kind = STOP_PATTERNS.find(([pattern]) => pattern.test(evidence))?.[1];
+    if (kind) return { kind, evidence };
+  }
+  const evidence = pod && findRecreation(before, pod, recent);
+  return evidence ? { kind: 'recreated', evidence } : undefined;
+}

@@ -1,0 +1,102 @@
+import { type ApiClient, listPodsOn } from '../../../clients/api-client.ts';
+import { unlessRejected } from '../../../health/addons.ts';
+import { nameOnNode } from '../../../health/manifest.ts';
+import { kubeletConfigIn } from '../../../health/pods/desired.ts';
+import { readNode } from '../../../health/state/node-objects.ts';
+import { findShortages, type Resource, type Shortage } from '../../../kubernetes/allocatable.ts';
+import { fullName, nameOf, readManifest } from '../../../kubernetes/manifest.ts';
+import {
+  controllerOf,
+  isFinished,
+  isMirrorPod,
+  isTerminating,
+  namespaceOf,
+  type Pod,
+} from '../../../kubernetes/objects.ts';
+import { KUBELET_DROP_IN } from '../../../render/layout.ts';
+import { podNameOf } from '../../../render/static-pods/static-pod.ts';
+import { startingPods } from '../../../rollout/plan/has-changes.ts';
+import { kubeletFlag } from '../../../rollout/plan/kubelet-state.ts';
+import { mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { listed } from '../../../util/text.ts';
+import type { NodeToUpdate } from '../input.ts';
+import type { Task } from '../task.ts';
+import { hasSettingsChange, listChangedKubeletFields } from '../verify/test-plan.ts';
+
+const CAPACITY_FIELDS =
+  /Reserved$|^(reservedSystemCPUs|evictionHard|mergeDefaultEvictionSettings|maxPods|podsPerCore)$/;
+
+/** Whether the node may get smaller, or its static pods larger. Other changes need no reads. */
+function mayLoseCapacity(node: NodeToUpdate): boolean {
+  if (!hasSettingsChange(node)) return false;
+  if (listChangedKubeletFields(node).some((field) => CAPACITY_FIELDS.test(field))) return true;
+  return node.plan.changes.some(({ kind, path, effect, diff }) => {
+    if (effect.kind !== 'manifest') return path === KUBELET_DROP_IN;
+    return kind === 'create' || diff === undefined || /^\+.*\b(cpu|memory|ephemeral-storage):/m.test(diff);
+  });
+}
+
+/** @throws ProbeError */
+async function readShortages(
+  api: ApiClient,
+  { node: { name, fileSet }, plan }: NodeToUpdate,
+  signal: AbortSignal,
+): Promise<readonly Shortage[]> {
+  const [object, found] = await Promise.all([readNode(api, name, { signal }), listPodsOn(api, name, signal)]);
+  if (!object) return [];
+  const replaced = plan.pods.map(({ pod }) => nameOnNode(pod, name));
+  const staying = found.filter((pod) => {
+    if (isFinished(pod) || isTerminating(pod)) return false;
+    if (isMirrorPod(pod)) return !replaced.includes(podNameOf(namespaceOf(pod), nameOf(pod)));
+    return !plan.staleState?.drains || controllerOf(pod)?.kind === 'DaemonSet';
+  });
+  const added = fileSet.files
+    .filter(({ effect }) => effect.kind === 'manifest' && startingPods(plan).includes(effect.pod))
+    .map(({ content }): Pod => readManifest(content) ?? {});
+  const settings = { config: kubeletConfigIn(fileSet), flag: (flag: string) => kubeletFlag(fileSet, flag) };
+  return findShortages(object, settings, staying, added);
+}
+
+function formatAmount(resource: Resource, thousandths: number): string {
+  if (resource === 'cpu') return `${thousandths}m`;
+  return resource === 'pods' ? String(thousandths / 1000) : `${Math.round(thousandths / 1000 / 2 ** 20)}Mi`;
+}
+
+function describeShortage(node: string, { resource, allocatable, requested, pods }: Shortage): string {
+  const amounts = `${formatAmount(resource, requested)} requested, ${formatAmount(resource, allocatable)} allocatable`;
+  return `${node}: ${listed(pods.map(fullName), 10)} would no longer fit (${resource}: ${amounts})`;
+}
+
+/** Rejects settings that leave too few resources for the pods that run on a node. With `--force`, the plan announces that they stop. */
+export const rejectLossOfPods: Task = async ({ changing, loaded, read, force, signal }) => {
+  const due = changing.filter(mayLoseCapacity);
+  if (!due.length || !loaded.cluster.controlPlaneNodes.length) return undefined;
+  const api = await read.anyApi();
+  const readNodeShortages = async (each: NodeToUpdate) => ({
+    node: each.node.name,
+    shortages: api && (await readShortages(api, each, signal).catch(unlessRejected)),
+  });
+  const results = await mapConcurrent(due, readNodeShortages);
+  const unread = results.filter(({ shortages }) => !shortages).map(({ node }) => node);
+  const warnings = unread.length
+    ? [`not checked: whether the pods on ${listed(unread)} still fit, because the API does not list them`]
+    : [];
+  const nodes = results.filter(({ shortages }) => shortages?.length).map(({ node }) => node);
+  if (!nodes.length) return { warnings };
+  const rows = results.flatMap(({ node, shortages = [] }) => shortages.map((each) => describeShortage(node, each)));
+  const summary = [`pods stop on ${listed(nodes)}${force ? '' : ', so this needs --force'}`];
+  return {
+    warnings,
+    part: { label: 'stop', rows, summary, restarts: ['pods'], data: { stoppedPods: rows } },
+    check: () => {
+      if (force) return;
+      const lines = ['the new settings would make the kubelet stop running pods, so nothing was changed:', ...rows];
+      const hint = `leave more resources for pods, or move the pods first: \`bootstrap nodes drain ${nodes[0]}\`, the same command with \`--node ${nodes[0]}\`, then \`bootstrap nodes uncordon ${nodes[0]}\`. --force stops them, regardless of disruption budgets`;
+      throw new BootstrapError('refused', lines.join('\n  '), { hint });
+    },
+    run: async ({ change }) => {
+      for (const node of nodes) change.overfullNodes.add(node);
+    },
+  };
+};

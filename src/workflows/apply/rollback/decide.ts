@@ -1,0 +1,90 @@
+import { NODE_NETWORK_STEPS, POD_NETWORK_STEPS } from '../../../health/smoke-test/network.ts';
+import type { Step } from '../../../health/smoke-test/steps.ts';
+import { WORKLOAD_STEPS } from '../../../health/smoke-test/workload.ts';
+import type { CheckOutcome } from '../../verify/verdict.ts';
+
+/** Decides what is rolled back after a failed test. `verify/verdict.ts` has decided that something is. Everything here is pure. */
+
+interface ChangedNode {
+  readonly name: string;
+  readonly isWorker: boolean;
+  readonly group: string | undefined;
+}
+
+export interface RollbackFacts {
+  /** The result of the last test. */
+  readonly failures: readonly Pick<CheckOutcome, 'node' | 'step'>[];
+  /** The steps that only work if all nodes agree. */
+  readonly postponed: readonly Step[];
+  /** The nodes that have confirmed the change, and still have it. */
+  readonly nodes: readonly ChangedNode[];
+  /** kube-proxy, flannel or CoreDNS still has the change. */
+  readonly hasWorkloads: boolean;
+  /** What has happened since the last test. `blocked`: a rollback was unsafe, or has failed. */
+  readonly sinceTest: 'nothing' | 'rolled-back' | 'blocked';
+  /** A rollback of only a part has failed. */
+  readonly mustWiden: boolean;
+}
+
+export type RollbackDecision =
+  | { readonly kind: 'stop' | 'test' }
+  | { readonly kind: 'roll-back'; readonly nodes: readonly string[]; readonly workloads: boolean };
+
+const NETWORK_STEPS: readonly (Step | undefined)[] = [...POD_NETWORK_STEPS, ...NODE_NETWORK_STEPS];
+
+const isOn = (node: ChangedNode, failure: RollbackFacts['failures'][number]): boolean =>
+  failure.node?.toLowerCase() === node.name.toLowerCase();
+
+/** The test pod runs on only one node of a group, so its failure stands for the entire group. */
+function listFailingNodes({ failures, nodes }: RollbackFacts): readonly ChangedNode[] {
+  const ofPod = failures.filter(({ step }) => WORKLOAD_STEPS.some((each) => each === step));
+  const canaries = nodes.filter((node) => ofPod.some((failure) => isOn(node, failure)));
+  return nodes.filter(
+    (node) =>
+      failures.some((failure) => isOn(node, failure)) ||
+      canaries.some(({ isWorker, group }) => isWorker === node.isWorker && group === node.group),
+  );
+}
+
+/** A test would pass as soon as one rolled-back node leads or responds, although the others are still broken. */
+const isOfControlPlane = ({ failures }: RollbackFacts): boolean => failures.some(({ node }) => node === undefined);
+
+const isAllUndone = ({ nodes, hasWorkloads }: RollbackFacts): boolean => !nodes.length && !hasWorkloads;
+
+const rollBack = (nodes: readonly ChangedNode[], workloads: boolean): RollbackDecision => ({
+  kind: 'roll-back',
+  nodes: nodes.map(({ name }) => name),
+  workloads,
+});
+
+const stop = (): RollbackDecision => ({ kind: 'stop' });
+const testAgain = (): RollbackDecision => ({ kind: 'test' });
+const everything = ({ nodes, hasWorkloads }: RollbackFacts) => rollBack(nodes, hasWorkloads);
+
+function failingNodes(facts: RollbackFacts): RollbackDecision {
+  const nodes = listFailingNodes(facts);
+  // kube-proxy must not be newer than any API server
+  return rollBack(nodes, facts.hasWorkloads && nodes.some(({ isWorker }) => !isWorker));
+}
+
+type Rule = readonly [applies: (facts: RollbackFacts) => boolean, decide: (facts: RollbackFacts) => RollbackDecision];
+
+/** The first row that applies decides. Without one, everything is rolled back. */
+const ROLLBACK_RULES: readonly Rule[] = [
+  [({ failures, sinceTest }) => !failures.length || sinceTest === 'blocked', stop],
+  [(facts) => facts.sinceTest === 'rolled-back' && (isAllUndone(facts) || !isOfControlPlane(facts)), testAgain],
+  [isAllUndone, stop],
+  [(facts) => facts.mustWiden || isOfControlPlane(facts), everything],
+  [
+    ({ failures, hasWorkloads }) => hasWorkloads && failures.every(({ step }) => NETWORK_STEPS.includes(step)),
+    () => rollBack([], true),
+  ],
+  [({ failures, postponed }) => failures.some(({ step }) => postponed.some((each) => each === step)), everything],
+  [(facts) => listFailingNodes(facts).length > 0, failingNodes],
+];
+
+/** The next step. The caller takes it and asks again, until that is `stop`. */
+export function decideRollback(facts: RollbackFacts): RollbackDecision {
+  const decide = ROLLBACK_RULES.find(([applies]) => applies(facts))?.[1] ?? everything;
+  return decide(facts);
+}

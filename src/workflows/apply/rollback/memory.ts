@@ -1,0 +1,81 @@
+import { allNodes } from '../../../config/cluster.ts';
+import { unlessRejected } from '../../../health/addons.ts';
+import { annotateRecord, recordAnnotation } from '../../../health/generations.ts';
+import { readManifest } from '../../../kubernetes/manifest.ts';
+import type { NodeFile } from '../../../node-files/node-files.ts';
+import { readyApi } from '../../../operation/connections.ts';
+import { workloads } from '../../../render/cluster/cluster-objects.ts';
+import { isOfPki, withoutDigests } from '../../../rollout/renewed-files.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
+import { jsonText } from '../../../util/json.ts';
+import { sha256 } from '../../../util/sha256.ts';
+import type { TaskInput } from '../input.ts';
+import { REVERTED_ANNOTATION } from '../objects/workloads/plan.ts';
+import { alwaysRun, type Task } from '../task.ts';
+
+/**
+ * Nodes and workloads record what they have rolled back, also without an API. This annotation of the ConfigMap `kube-system/bootstrap` has
+ * the digest of the entire change. Their records no longer count once any part of that is corrected.
+ */
+const CHANGE_ANNOTATION = 'rolled-back-change';
+
+/** Unlike `computeSettingsDigest`, it includes addons and charts, and survives a renewal that restarts pods. */
+function computeChangeDigest({ loaded, rendered }: TaskInput): string {
+  const { cluster, context } = loaded;
+  const describeFile = ({ content, effect }: NodeFile) => {
+    const pod = effect.kind === 'manifest' && readManifest(content);
+    return sha256(pod ? jsonText(withoutDigests(pod)) : content);
+  };
+  const files = rendered.fileSets.map((each) => each.files.filter(({ path }) => !isOfPki(path)).map(describeFile));
+  const objects = [...workloads(cluster, context), ...(loaded.addons() ?? []).flatMap((addon) => addon.objects)];
+  const charts = loaded.charts().map(({ sourceDigest }) => sourceDigest);
+  return sha256(
+    jsonText([files, objects.map(({ data }) => data), charts, cluster.packages?.containerdVersion ?? '']),
+  ).slice(0, 16);
+}
+
+/** Whether the settings differ from those of the last run that was rolled back; false if these are unknown. */
+export async function isChangeCorrected(input: TaskInput): Promise<boolean> {
+  const api = input.loaded.cluster.controlPlaneNodes.length ? await input.read.anyApi() : undefined;
+  const digest = api && (await recordAnnotation(api, CHANGE_ANNOTATION).catch(unlessRejected));
+  return Boolean(digest) && digest !== computeChangeDigest(input);
+}
+
+/** Without the API, the records of the nodes are enough. Never throws. */
+async function annotate({ connections }: TaskInput, name: string, value: string | undefined): Promise<void> {
+  await readyApi(connections, 0)
+    .then((api) => annotateRecord(api, name, value))
+    .catch(unlessRejected);
+}
+
+/** Makes the run record its digest if it rolls anything back. */
+export const rememberRolledBackChange: Task = (input) => ({
+  run: async ({ change }) => {
+    if (!input.loaded.cluster.controlPlaneNodes.length) return;
+    change.rememberRollback = async () => {
+      if (change.hasRolledBack) await annotate(input, CHANGE_ANNOTATION, computeChangeDigest(input));
+    };
+  },
+});
+
+/** After a successful run, the change has been corrected or withdrawn, or it works. */
+export const forgetRolledBackChange: Task = async (input) => {
+  const { machines, surveyed, loaded, read } = input;
+  const names =
+    machines.length === allNodes(loaded.cluster).length
+      ? [REVERTED_ANNOTATION, CHANGE_ANNOTATION]
+      : [REVERTED_ANNOTATION];
+  const values = await Promise.all(names.map(read.annotation));
+  return {
+    when: alwaysRun,
+    run: async ({ results: { problems = [] } }) => {
+      // the gates need the record of a node that has not recovered
+      const nodes = machines.filter(
+        ({ name }) =>
+          surveyed.get(name)?.facts.reverted && !problems.some(({ node, component }) => node === name && component),
+      );
+      await mapConcurrent(nodes, ({ agent }) => agent.forgetRollback().catch(unlessRejected), MACHINES_AT_ONCE);
+      for (const name of names.filter((_, i) => values[i])) await annotate(input, name, undefined);
+    },
+  };
+};

@@ -1,0 +1,43 @@
+import { FIX_FORWARD_HINT } from '../../../rollout/step.ts';
+import { describeCheck } from '../../verify/await-verdict.ts';
+import type { CheckOutcome } from '../../verify/verdict.ts';
+
+export const FAILED_TEST_HINT =
+  '`bootstrap status` may show the cause. Later runs fail until the test passes, or until you run `bootstrap apply --skip-work-checks`';
+
+const STOPPED_PODS_HINT =
+  'correct cluster.yaml and run `bootstrap apply` again. If pods may stop, drain each node and update it with `bootstrap apply --node NAME --retry --skip-work-checks`';
+
+export interface RollbackEnd {
+  /** `kept`: the step that has failed could not be undone, and has reported why. `rejected`: the rollback would do harm. */
+  readonly last: 'nothing' | 'kept' | 'rejected' | 'incomplete' | 'tested';
+  readonly remaining: readonly CheckOutcome[];
+  /** The nodes and workloads that keep the change. */
+  readonly kept: readonly string[];
+  readonly hasStoppedPods: boolean;
+}
+
+/** The last lines of the error. Without a hint, that of the original error applies. Pure. */
+export function describeRollbackEnd({ last, remaining, kept, hasStoppedPods }: RollbackEnd): {
+  readonly lines: readonly string[];
+  readonly hint?: string;
+} {
+  if (last === 'kept') return { lines: [] };
+  if (last === 'rejected') return { lines: [], hint: FIX_FORWARD_HINT };
+  if (last === 'incomplete') return { lines: [], hint: FAILED_TEST_HINT };
+  if (last === 'nothing')
+    return { lines: ['packages that have passed their test are not rolled back'], hint: FAILED_TEST_HINT };
+  const [failure] = remaining;
+  if (failure) {
+    const result = failure.isUnread
+      ? 'the test after the rollback could not be finished'
+      : 'the rollback has not helped, so the cause may lie elsewhere';
+    return { lines: [`${result}: ${describeCheck(failure)}`], hint: FAILED_TEST_HINT };
+  }
+  const lines = kept.length ? [`not rolled back, because the tests pass: ${kept.join(', ')}`] : [];
+  if (!hasStoppedPods) return { lines: [...lines, 'this works again'] };
+  return {
+    lines: [...lines, 'check these pods: a rejected or evicted pod is replaced only if it has a controller'],
+    hint: STOPPED_PODS_HINT,
+  };
+}

@@ -1,0 +1,110 @@
+import { unlessRejected } from '../../../health/addons.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { inOrderOf } from '../../../util/order.ts';
+import { type CheckWithVerdict, describeChecks } from '../../verify/await-verdict.ts';
+import { endTestSession } from '../../verify/baseline.ts';
+import { describeRegressions, retestAfterRollback, type TestSession, testCluster } from '../../verify/change-test.ts';
+import { isAboutStoppedPods } from '../../verify/running-pods.ts';
+import type { TaskContext } from '../context.ts';
+import type { NodeToUpdate, TaskInput } from '../input.ts';
+import { hasSettingsChange } from '../verify/test-plan.ts';
+import { decideRollback, type RollbackFacts } from './decide.ts';
+import { describeRollbackEnd, type RollbackEnd } from './report.ts';
+import { restoreSettingsConfigMaps } from './settings.ts';
+import { undoChanges } from './undo.ts';
+
+const FIX_CONFIG_HINT = 'correct cluster.yaml and run `bootstrap apply` again';
+
+/** The nodes that this run has changed and confirmed, the last one first. */
+function listChangedNodes({ changing }: TaskInput, { results }: TaskContext): readonly NodeToUpdate[] {
+  const committed = changing.filter((each) => hasSettingsChange(each) && results.revisions.has(each.node.name));
+  return inOrderOf(results.revisions.keys(), committed, ({ node }) => node.name).toReversed();
+}
+
+/**
+ * After any failure of a run: rolls back what the tests blame, tests again, and records what still fails. An interrupted run keeps its
+ * record, so that the next one finishes the tests.
+ * @throws BootstrapError that replaces `error`, if a test has failed
+ */
+export async function handleApplyFailure(input: TaskInput, context: TaskContext, error: unknown): Promise<void> {
+  const { run, change, signal } = context;
+  const { test, failures } = change;
+  if (!test || signal.aborted || !(error instanceof BootstrapError)) return;
+  if (!failures.length && error.code !== 'failed' && error.code !== 'refused') return;
+  const lines = [error.message];
+  const hasChanged = listChangedNodes(input, context).length > 0 || change.workloads.size > 0;
+  if (!failures.length && hasChanged) {
+    // the earlier nodes may be the cause of the error
+    failures.push(...(await run.step('testing the changed nodes', () => testCluster(test, 'midway'))));
+    if (failures.length) lines.push(await describeRegressions(test, failures));
+  }
+  // the run that finishes a half-applied change needs the record for the postponed steps
+  const isHalfApplied = hasChanged || test.baseline.failures.some(({ key }) => test.baseline.passed.includes(key));
+  if (!failures.length && test.postponed.length && isHalfApplied) return;
+  if (!failures.length) return endTestSession(test, test.baseline.failures);
+  const result = await rollBackAndRetest(input, context, test);
+  const older = test.baseline.failures.filter(({ key }) => !failures.some((each) => each.key === key));
+  await endTestSession(test, [...older, ...result.remaining]);
+  const hint = result.hint ?? error.hint ?? FIX_CONFIG_HINT;
+  throw new BootstrapError('failed', [...lines, ...result.lines].join('\n'), { hint, cause: error });
+}
+
+/** What has failed must pass. Then the nodes that keep the change are tested, because the last test has stopped at its first failure. */
+async function testAgain(test: TestSession, failures: readonly CheckWithVerdict[], keepsChange: boolean) {
+  const remaining = await retestAfterRollback(test, failures);
+  return remaining.length || !keepsChange ? remaining : testCluster(test, 'midway');
+}
+
+/** Takes the steps of `decideRollback`. */
+async function rollBackAndRetest(input: TaskInput, context: TaskContext, test: TestSession) {
+  const { run, change } = context;
+  const { workloads, failedSteps } = change;
+  const lines: string[] = [];
+  let failures: readonly CheckWithVerdict[] = change.failures;
+  let nodes = listChangedNodes(input, context);
+  let last: RollbackEnd['last'] = 'nothing';
+  let sinceTest: RollbackFacts['sinceTest'] = failedSteps.size ? 'rolled-back' : 'nothing';
+  let mustWiden = false;
+  if ([...failedSteps.values()].includes('kept')) [last, sinceTest] = ['kept', 'blocked'];
+  for (;;) {
+    const decision = decideRollback({
+      failures,
+      sinceTest,
+      mustWiden,
+      postponed: test.postponed,
+      hasWorkloads: workloads.size > 0,
+      nodes: nodes.map(({ node: { name, node } }) => ({ name, isWorker: node.role === 'worker', group: node.group })),
+    });
+    if (decision.kind === 'stop') break;
+    if (decision.kind !== 'roll-back') {
+      const known = failures;
+      failures = await run.step('testing again', () => testAgain(test, known, nodes.length + workloads.size > 0));
+      lines.push(
+        ...describeChecks(failures.filter(({ verdict }) => verdict === 'roll-back')).map(
+          (line) => `also broken: ${line}`,
+        ),
+      );
+      [last, sinceTest] = ['tested', 'nothing'];
+      continue;
+    }
+    const chosen = nodes.filter(({ node }) => decision.nodes.includes(node.name));
+    const isEverything = chosen.length === nodes.length && (decision.workloads || !workloads.size);
+    change.hasRolledBack = true;
+    const result = await undoChanges(input, context, { ...decision, nodes: chosen }, describeChecks(failures)[0] ?? '');
+    lines.push(...result.lines);
+    if (result.isComplete) [nodes, sinceTest] = [nodes.filter((node) => !chosen.includes(node)), 'rolled-back'];
+    else if (result.isRejected) [last, sinceTest] = ['rejected', 'blocked'];
+    else if (isEverything) [last, sinceTest] = ['incomplete', 'blocked'];
+    else mustWiden = true;
+  }
+  if (last === 'tested' && (!nodes.length || nodes.length < input.changing.filter(hasSettingsChange).length))
+    await restoreSettingsConfigMaps(input, context).catch(unlessRejected);
+  const kept = [...nodes.map(({ node }) => node.name), ...[...workloads.keys()].map(({ workload }) => workload)];
+  const end = describeRollbackEnd({
+    last,
+    remaining: failures,
+    kept,
+    hasStoppedPods: change.failures.some(isAboutStoppedPods),
+  });
+  return { ...end, lines: [...lines, ...end.lines], remaining: failures };
+}

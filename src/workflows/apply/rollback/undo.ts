@@ -1,0 +1,119 @@
+import { factsRequest, readReachable } from '../../../health/managed-node.ts';
+import { RejectedChange } from '../../../rollout/changes/reject-changes.ts';
+import { findRenewedPaths, isOnlyRenewal } from '../../../rollout/renewals.ts';
+import { describeKeptFiles } from '../../../rollout/step.ts';
+import { mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError, errorText } from '../../../util/errors.ts';
+import { inOrderOf } from '../../../util/order.ts';
+import { listed } from '../../../util/text.ts';
+import { earlierNode, keepNewKeys, rollbackTasks } from '../../earlier-revisions.ts';
+import type { TaskContext } from '../context.ts';
+import type { NodeToUpdate, TaskInput } from '../input.ts';
+import { rollBackWorkloads } from '../objects/workloads/roll-back.ts';
+import type { Task } from '../task.ts';
+
+interface RollbackSummary {
+  /** What has happened, or why it has not. */
+  readonly lines: readonly string[];
+  readonly isComplete: boolean;
+  /** The rollback would do harm, so nothing was rolled back. */
+  readonly isRejected?: boolean;
+}
+
+/**
+ * Returns nodes and workloads that this run has changed to their previous versions, like `rollback`: one node at a time, with all
+ * checks before each.
+ * @param why the evidence, which the nodes record
+ */
+export async function undoChanges(
+  input: TaskInput,
+  context: TaskContext,
+  chosen: { readonly nodes: readonly NodeToUpdate[]; readonly workloads: boolean },
+  why: string,
+): Promise<RollbackSummary> {
+  const listWorkloads = () => (chosen.workloads ? [...context.change.workloads.values()] : []);
+  const workloads = () => rollBackWorkloads(input, context, listWorkloads());
+  let first: readonly string[] | undefined;
+  // after the guards, and before the API servers, because kube-proxy must not be newer than these
+  const revertFirst: Task = () => ({
+    run: async () => {
+      const lines = await workloads();
+      if (!listWorkloads().length) first = lines;
+    },
+  });
+  const nodes = await rollBackNodes(input, context, chosen.nodes, why, revertFirst);
+  if (nodes.isRejected) return nodes;
+  // the API may work again
+  const lines = [...(first ?? (await workloads())), ...nodes.lines];
+  return { lines, isComplete: nodes.isComplete && !listWorkloads().length };
+}
+
+async function rollBackNodes(
+  input: TaskInput,
+  context: TaskContext,
+  nodes: readonly NodeToUpdate[],
+  why: string,
+  before: Task,
+): Promise<RollbackSummary> {
+  const { run, signal, runMore } = context;
+  const due = nodes.filter(({ plan: { changes } }) => !isOnlyRenewal(changes, findRenewedPaths(changes, 'after')));
+  const workerNodes = due.map(({ node }) => node).filter(({ node }) => node.role === 'worker');
+  const { unreachable } = await readReachable(workerNodes, (node) => node.agent.facts(factsRequest(node)));
+  const lines = [...unreachable.keys()].map((name) => `${name} is unreachable, and keeps the change`);
+  const changed = due.filter(({ node }) => !unreachable.has(node.name));
+  if (!changed.length) return { lines, isComplete: true };
+  const { connections, rendered, endpoints } = input;
+  const names = changed.map(({ node }) => node.name);
+  const targets = new Map(changed.map(({ node, plan }) => [node.name, plan.currentRevision]));
+  const committed = new Map<string, number | undefined>();
+  // a worker must not keep the control plane from its rollback
+  const failed = new Map<string, string>();
+  try {
+    const earlier = async <Node extends NodeToUpdate['node']>(node: Node): Promise<Node> => {
+      if (!targets.has(node.name)) return node;
+      const found = await earlierNode(node, rendered, ({ current }) => {
+        committed.set(node.name, current);
+        return targets.get(node.name);
+      });
+      return keepNewKeys(found.node);
+    };
+    const controlPlane = await Promise.all(connections.controlPlane.map(earlier));
+    const workers = await Promise.all(inOrderOf(names, connections.workers, ({ name }) => name).map(earlier));
+    run.onEvent({ kind: 'note', text: `${why}: rolling back ${listed(names, 5)}` });
+    const desired = { rendered, endpoints, connections: { ...connections, controlPlane, workers } };
+    // an earlier attempt may have rolled some back
+    const unnoted = changed.filter(({ node: { name } }) => committed.get(name) !== targets.get(name));
+    // first, so that no later `apply` installs the change again if this is interrupted
+    const noteRollbacks: Task = () => ({
+      run: () => mapConcurrent(unnoted, ({ node }) => node.agent.noteRollback(committed.get(node.name) ?? 0, why)),
+    });
+    const tasks = rollbackTasks(
+      (node) => targets.get(node) ?? 0,
+      [noteRollbacks, before],
+      {
+        isSameRun: true,
+        order: names,
+        hasNewMembers: context.plan.members.length > 0,
+      },
+      (node, error) => failed.set(node, errorText(error)),
+    );
+    await runMore(desired, tasks, { chosen: new Set(names), command: 'rollback' });
+    lines.push(...[...controlPlane, ...workers].flatMap(({ name, keptPaths }) => describeKeptFiles(name, keptPaths)));
+  } catch (error) {
+    if (error instanceof RejectedChange)
+      return {
+        lines: ['the change was not rolled back, because that would do harm:', ...error.reasons],
+        isComplete: false,
+        isRejected: true,
+      };
+    if (!(error instanceof BootstrapError)) throw error;
+    const what = `${listed(names, 5)} could not all be rolled back: ${errorText(error)}`;
+    const hint = 'restore the previous cluster.yaml, and run `bootstrap apply`';
+    if (signal.aborted) throw new BootstrapError('failed', `${why}\n${what}`, { hint });
+    return { lines: [what, `to undo the change, ${hint}`], isComplete: false };
+  }
+  const done = names.filter((name) => !failed.has(name));
+  for (const [node, error] of failed) lines.push(`${node} could not be rolled back: ${error}`);
+  if (done.length) lines.push(`${listed(done, 5)} ${done.length > 1 ? 'were' : 'was'} rolled back`);
+  return { lines, isComplete: !failed.size };
+}
