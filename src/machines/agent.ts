@@ -31,6 +31,8 @@ export interface NodeAgent extends Guarded<Disruptions> {
   commit(revision: number, how?: 'unproven'): Promise<void>;
   /** Records why the current revision is about to be rolled back. It needs no lock. */
   noteRollback(revision: number, why: string): Promise<void>;
+  /** Deletes the record of the last rollback. It needs no lock. */
+  forgetRollback(): Promise<void>;
   /**
    * Records the current generation of the cluster on the node.
    * @throws BootstrapError `refused` if the node has a generation that is not in this list

@@ -35,6 +35,7 @@ const TIMEOUT_SECONDS = {
   commit: 60,
   revert: STOPPING_SECONDS,
   'note-rollback': 60,
+  'forget-rollback': 60,
   claim: 60,
   forget: 60,
   kubelet: 30,
@@ -220,6 +221,9 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
     },
     async noteRollback(revision, why) {
       await call('note-rollback', [String(revision), why]);
+    },
+    async forgetRollback() {
+      await call('forget-rollback', []);
     },
     async claim(generations) {
       await call('claim', [token], Buffer.from(generationsText(generations)));

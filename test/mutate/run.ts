@@ -17,6 +17,7 @@ const DECISIONS: Readonly<Record<string, string>> = {
   'src/rollout/control-plane/gates.ts': 'test/rollout/control-plane/gates.test.ts',
   'src/rollout/control-plane/members.ts': 'test/rollout/control-plane/members.test.ts',
   'src/workflows/apply/repair/table.ts': 'test/workflows/apply/repair-table.test.ts',
+  'src/workflows/apply/rollback/decide.ts': 'test/workflows/apply/rollback.test.ts',
   'src/workflows/etcd/choose-data.ts': 'test/workflows/etcd/choose-data.test.ts',
   'src/workflows/etcd/data-state.ts': 'test/workflows/etcd/data-state.test.ts',
   'src/workflows/verify/verdict.ts': 'test/workflows/verify/verdict.test.ts',

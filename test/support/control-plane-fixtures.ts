@@ -151,6 +151,7 @@ export function fakeCluster(names: readonly string[] = ['cp1', 'cp2', 'cp3']) {
     beginRestore: () => act(node, 'begin-restore', undefined),
     cancelRestore: () => act(node, 'cancel-restore', undefined),
     giveSnapshot: () => Readable.from([]),
+    forgetRollback: () => act(node, 'forget-rollback', undefined),
     noteRollback: () => act(node, 'note-rollback', undefined),
     noteDirectory: () => act(node, 'note-directory', undefined),
     setInstance: () => act(node, 'instance', undefined),

@@ -243,6 +243,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
       beginRestore: () => act('begin-restore', () => undefined),
       cancelRestore: () => act('cancel-restore', () => undefined),
       giveSnapshot: () => Readable.from([]),
+      forgetRollback: () => act('forget-rollback', () => undefined),
       noteRollback: () => act('note-rollback', () => undefined),
       noteDirectory: () => act('note-directory', () => undefined),
       setInstance: () => act('instance', () => undefined),

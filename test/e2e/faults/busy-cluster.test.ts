@@ -5,6 +5,7 @@ import { bootstrap, type Running, startBootstrap } from '../support/bootstrap.ts
 import { must, NAMES } from '../support/cluster.ts';
 import {
   addDeadNode,
+  addEndingPods,
   addFailingPods,
   addPendingVolume,
   type ClusterEvent,
@@ -12,6 +13,7 @@ import {
   cycleSpotNodes,
   DEAD_NODE,
   denyPods,
+  scaleDownDuringChange,
   undoEvents,
   useUpQuotas,
 } from '../support/cluster-events.ts';
@@ -118,6 +120,12 @@ const ROLLOUTS: readonly Rollout[] = [
     during: [cycleSpotNodes],
   },
   { title: 'kube-proxy, spot nodes and cordoned nodes', change: changeProxy, during: [cycleSpotNodes, cordonAllNodes] },
+  {
+    title: 'kubelet, pods that crash, finish, exceed their limits or are scaled down',
+    change: changeKubelet,
+    before: addEndingPods,
+    during: [scaleDownDuringChange],
+  },
 ];
 
 interface ListedObject {

@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { kubectl } from './kube.ts';
 import { HOME, VERSION } from './places.ts';
+import { inHost } from './rig.ts';
 import { ALL_NODES } from './rollout-cluster.ts';
 import { until } from './until.ts';
 
@@ -101,6 +102,58 @@ export async function addFailingPods(): Promise<void> {
   );
 }
 
+/** What each pod does as soon as the configuration of its kubelet is replaced. */
+const ENDINGS = {
+  crash: 'exit 1',
+  finish: 'exit 0',
+  memory: 'exec tail /dev/zero',
+  disk: 'dd if=/dev/zero of=/scratch/file bs=1M count=3; sleep 1000',
+};
+const ENDING_NODES = ['cp1', 'w1', 'w2'];
+
+/** Pods that are ready until their node is changed, and then stop for reasons of their own. */
+export async function addEndingPods(): Promise<void> {
+  const volumes = [
+    { name: 'kubelet', hostPath: { path: '/var/lib/kubelet' } },
+    { name: 'scratch', emptyDir: { sizeLimit: '1Mi' } },
+  ];
+  const volumeMounts = [
+    { name: 'kubelet', mountPath: '/kubelet', readOnly: true },
+    { name: 'scratch', mountPath: '/scratch' },
+  ];
+  const awaitChange =
+    'cp /kubelet/config.yaml /scratch/old; while cmp -s /kubelet/config.yaml /scratch/old; do sleep 1; done';
+  const objects = ENDING_NODES.flatMap((nodeName) => {
+    const pods = Object.entries(ENDINGS).map(([name, ending]) =>
+      buildPod(
+        `${name}-${nodeName}`,
+        { command: ['sh', '-c', `${awaitChange}; ${ending}`], volumeMounts, resources: { limits: { memory: '32Mi' } } },
+        { nodeName, volumes, restartPolicy: 'OnFailure' },
+      ),
+    );
+    const name = `scaled-${nodeName}`;
+    const template = buildPod(name, { command: ['sleep', '1000'] }, { nodeName });
+    return [
+      ...pods,
+      buildObject('apps/v1', 'ReplicaSet', name, {
+        spec: { selector: { matchLabels: template.metadata.labels }, template },
+      }),
+    ];
+  });
+  await applyObjects(...objects);
+  await retryKubectl('wait', 'pods', '-l', LABEL, '--for=condition=Ready');
+}
+
+/** Scales a ReplicaSet of `addEndingPods` down when its node gets new files. */
+export async function scaleDownDuringChange(): Promise<void> {
+  const scaleDown = async (node: string) => {
+    const isChanging = () => inHost(node, 'test -e /var/lib/bootstrap/transaction/state-placed').then(() => true);
+    await until(`${node} is being changed`, isChanging, 600);
+    await retryKubectl('scale', `replicaset/scaled-${node}`, '--replicas=0');
+  };
+  await Promise.all(ENDING_NODES.map(scaleDown));
+}
+
 export async function useUpQuotas(): Promise<void> {
   const spec = { hard: { pods: '0', services: '0' } };
   await applyObjects(
@@ -146,7 +199,8 @@ export const cordonAllNodes: ClusterEvent = () => retryKubectl('cordon', ...ALL_
 
 /** Undoes all events, and deletes no object of `bootstrap`. */
 export async function undoEvents(): Promise<void> {
-  const kinds = 'validatingadmissionpolicybindings,validatingadmissionpolicies,quota,nodes,pods,pvc,storageclasses';
+  const kinds =
+    'validatingadmissionpolicybindings,validatingadmissionpolicies,quota,nodes,replicasets,pods,pvc,storageclasses';
   await retryKubectl('delete', kinds, '-A', '-l', LABEL, '--timeout=60s');
   await retryKubectl('uncordon', ...ALL_NODES);
   // the garbage collector would take a minute

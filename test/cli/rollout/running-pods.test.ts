@@ -1,0 +1,81 @@
+import { describe, expect, test } from 'vitest';
+import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
+import { begin, run, sharedWorld } from '../../world/commands.ts';
+import { eventually } from '../../world/world.ts';
+
+// @module-tag slow: 70 s
+
+const PODS = '/api/v1/namespaces/default/pods';
+const APPLY = ['apply', '--yes', '--timeout', '15s'];
+
+describe.runIf(HAS_TOOLS)('with pods on two workers', { timeout: TIMEOUT_MS }, () => {
+  const given = sharedWorld(1);
+  const command = (status: number, ...args: readonly string[]) => run(given().dir, args, { status });
+  const setMaxPods = (maxPods: number, spec = {}) => given().clusterFile({ ...spec, kubelet: { config: { maxPods } } });
+  const listNodesWith = (maxPods: number) =>
+    ['cp1', 'w1', 'w2'].filter((name) =>
+      given().node(name).read('/var/lib/kubelet/config.yaml')?.includes(`maxPods: ${maxPods}\n`),
+    );
+
+  test('settings that leave no room for them are rejected', async () => {
+    for (const name of ['w1', 'w2']) await given().host(name);
+    setMaxPods(100);
+    command(0, 'apply', '--yes');
+    for (const name of ['a', 'b']) {
+      const status = { phase: 'Running', conditions: [{ type: 'Ready', status: 'True' }] };
+      const body = {
+        apiVersion: 'v1',
+        kind: 'Pod',
+        metadata: { name },
+        spec: { nodeName: 'w1', containers: [{ name }] },
+        status,
+      };
+      await given().api().request(PODS, { method: 'POST', body });
+    }
+    setMaxPods(1);
+    expect(command(2, 'plan').stdout).not.toContain('nothing else stops');
+    expect(command(76, ...APPLY).stderr).toMatch(/w1: default\/b would no longer fit.*--force/s);
+    expect(listNodesWith(1)).toEqual([]);
+  });
+
+  test('a node whose kubelet rejects one is rolled back, and the rollout stops', async () => {
+    setMaxPods(101);
+    const applying = begin(given().dir, APPLY);
+    await eventually('w1 has the change', () => listNodesWith(101).includes('w1'), 120);
+    const body = { status: { phase: 'Failed', reason: 'NodeAffinity', conditions: [] } };
+    await given().api().request(`${PODS}/a`, { method: 'PATCH', type: 'application/merge-patch+json', body });
+    await given().api().request(`${PODS}/b`, { method: 'DELETE' });
+    const { status, stderr } = await applying.ended;
+    expect(status, stderr).toBe(1);
+    expect(stderr).toContain('the restart has stopped running pods: default/a (NodeAffinity');
+    expect(listNodesWith(101)).toEqual(['cp1']);
+    expect(command(76, ...APPLY).stderr).toContain('w1 has rolled back the same change');
+  });
+
+  test('a correction elsewhere needs no --retry, and only the worker that fails the last test is rolled back', async () => {
+    setMaxPods(101, { scheduler: { extraArgs: { v: 1 } } });
+    const applying = begin(given().dir, [...APPLY, '--node', 'w1', '--node', 'w2']);
+    await eventually('w2 has the change', () => listNodesWith(101).includes('w2'), 120);
+    given().node('w2').breakNetwork('api');
+    await eventually('w2 is rolled back', () => !listNodesWith(101).includes('w2'), 120);
+    given().node('w2').breakNetwork();
+    const { status, stderr } = await applying.ended;
+    expect(status, stderr).toBe(1);
+    expect(stderr).toMatch(/w2: the Service of the API.*this works again/s);
+    expect(listNodesWith(101)).toEqual(['cp1', 'w1']);
+  });
+
+  test('`rollback` shows the older change that it would undo too', () => {
+    const { stdout, stderr } = command(2, 'rollback', '--dry-run');
+    expect(stdout + stderr).toMatch(/older change on cp1.*rollback\s+--node\s+w1`/s);
+    expect(stdout).toContain('maxPods: 101');
+  });
+
+  test('a withdrawn change is forgotten', () => {
+    expect(command(2, 'status').stdout).toContain('automatically rolled back');
+    setMaxPods(100);
+    command(0, ...APPLY, '--node', 'w2');
+    setMaxPods(101);
+    expect(command(2, 'status').stdout).not.toContain('rolled back');
+  });
+});
