@@ -133,13 +133,15 @@ async function rollBackAndFail(
 ): Promise<never> {
   const { change } = context;
   const evidence = change.test ? await explainFailures(change.test, failures) : describeChecks(failures);
-  const lines = await rollBackWorkloads(input, context, [workload]);
+  const lost = failures.flatMap(({ step, peers = [] }) => (step ? [] : peers));
+  // the rollback must not wait for them
+  const workingNodes = new Set([...workload.workingNodes].filter((node) => !lost.includes(node)));
+  const lines = await rollBackWorkloads(input, context, [{ ...workload, workingNodes }]);
   if (failures.some(({ step }) => step)) {
     change.failures.push(...failures);
     change.failedSteps.set(objectName(workload.own), change.workloads.has(workload.own) ? 'kept' : 'undone');
   }
   const message = [`the change breaks ${workload.own.workload}:`, ...evidence.map((line) => `  ${line}`), ...lines];
-  const lost = failures.flatMap(({ step, peers = [] }) => (step ? [] : peers));
   if (lost.length)
     message.push(
       `a node that is cut off from the API cannot receive the rollback: reboot ${listed(lost, 5)} if it stays not ready`,
