@@ -92,7 +92,7 @@ export const ROLLOUT = {
 /** Options of `apply`, and of all commands that run its tasks. */
 export const APPLYING = {
   ...BUNDLE,
-  '--force': 'evict pods that have no controller or use an emptyDir; ignore failed checks of machines',
+  '--force': 'evict pods that have no controller or use an emptyDir; ignore failed checks of machines and capacity',
   '--retry': 'repeat a rolled-back change or a failed repair; with --force, implies --skip-work-checks',
   '--skip-work-checks': 'skip the smoke test; the health checks of each node still apply',
   ...ROLLOUT,

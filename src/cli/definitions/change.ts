@@ -76,7 +76,7 @@ export function upgradeCommand(root: CliCommand): void {
 export const ROLLBACK_OPTIONS = {
   ...NODES,
   '--to <revision>': 'revision number (default: the newest older one with different files that has worked)',
-  '--force': 'if a node must be drained, evict pods that have no controller or use an emptyDir',
+  '--force': 'stop pods that no longer fit; in a drain, evict pods that have no controller or use an emptyDir',
   ...DRY_RUN,
   ...ROLLOUT,
 } as const satisfies OptionTable;

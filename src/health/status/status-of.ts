@@ -1,5 +1,5 @@
-import { type NodeFacts } from '../../machines/node-facts.ts';
 import { endOfLifeNote } from '../../kubernetes/end-of-life.ts';
+import type { NodeFacts } from '../../machines/node-facts.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { keepingFirstFlags } from '../../render/initial-cluster.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';

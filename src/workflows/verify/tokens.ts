@@ -55,6 +55,6 @@ export async function testExistingToken(
     if (error instanceof ProbeError || !(error instanceof BootstrapError)) throw error;
     return blockedOutcome(error.message);
   }
-  const text = `${api.what} rejects them; keep the previous values in --api-audiences and --service-account-issuer`;
+  const text = `${api.what} rejects them; its flags api-audiences and service-account-issuer must keep their previous values`;
   return { ...failedOutcome(text), seconds: ANSWER_GRACE_SECONDS };
 }
