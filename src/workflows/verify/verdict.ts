@@ -15,6 +15,8 @@ export interface CheckOutcome extends TestOutcome {
   readonly waitsFor?: Step;
   /** The node that has to do this work; undefined for the control plane as a whole. */
   readonly node: string | undefined;
+  /** Of the problem of a component. */
+  readonly cause?: Problem['cause'];
 }
 
 /** What is known about a check when it is judged. */
@@ -80,6 +82,7 @@ const HARD_FAILURE_GRACE_SECONDS = scaled(2);
 export const convertProblemToCheck = (problem: Problem): CheckOutcome => ({
   key: problem.key,
   node: problem.node,
+  cause: problem.cause,
   state: problem.isTransient ? 'delayed' : 'failed',
   text: withSubject(problem),
   seconds: problem.isCertain ? HARD_FAILURE_GRACE_SECONDS : undefined,

@@ -54,6 +54,7 @@ test.each<[string, Partial<RollbackFacts>, string]>([
   ['the network fails without one', { failures: [NO_PEERS] }, 'W1'],
   ['more than the network fails', { failures: [NO_PEERS, NOT_READY], hasWorkloads: true }, 'W1'],
   ['the test pod of a group fails', { failures: [NO_LOG] }, 'w2 W1'],
+  ['new thresholds put a node under pressure', { failures: [{ node: 'w1', cause: 'node-pressure' }] }, 'w2 W1'],
   ['the test pods of two groups fail', { failures: [NO_LOG, { ...NO_LOG, node: 'gpu1' }] }, 'gpu1 w2 W1'],
   ['a step fails that needs all nodes to agree', { failures: [NO_LOG, NOT_READY], postponed: ['dns', 'log'] }, ALL],
 ])('the next step of a rollback if %s', (_, facts, expected) => expect(decide(facts)).toBe(expected));

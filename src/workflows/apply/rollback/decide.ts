@@ -13,7 +13,7 @@ interface ChangedNode {
 
 export interface RollbackFacts {
   /** The result of the last test. */
-  readonly failures: readonly Pick<CheckOutcome, 'node' | 'step'>[];
+  readonly failures: readonly Pick<CheckOutcome, 'node' | 'step' | 'cause'>[];
   /** The steps that only work if all nodes agree. */
   readonly postponed: readonly Step[];
   /** The nodes that have confirmed the change, and still have it. */
@@ -35,10 +35,12 @@ const NETWORK_STEPS: readonly (Step | undefined)[] = [...POD_NETWORK_STEPS, ...N
 const isOn = (node: ChangedNode, failure: RollbackFacts['failures'][number]): boolean =>
   failure.node?.toLowerCase() === node.name.toLowerCase();
 
-/** The test pod runs on only one node of a group, so its failure stands for the entire group. */
+/** Only one node of a group runs the test pod and is watched for pressure, so such a failure stands for the entire group. */
 function listFailingNodes({ failures, nodes }: RollbackFacts): readonly ChangedNode[] {
-  const ofPod = failures.filter(({ step }) => WORKLOAD_STEPS.some((each) => each === step));
-  const canaries = nodes.filter((node) => ofPod.some((failure) => isOn(node, failure)));
+  const ofGroup = failures.filter(
+    ({ step, cause }) => cause === 'node-pressure' || WORKLOAD_STEPS.some((each) => each === step),
+  );
+  const canaries = nodes.filter((node) => ofGroup.some((failure) => isOn(node, failure)));
   return nodes.filter(
     (node) =>
       failures.some((failure) => isOn(node, failure)) ||
