@@ -22,6 +22,7 @@ import type { Workspace } from '../load-cluster.ts';
 import { type ObjectChange, objectChanges, objectTexts } from '../rendered-objects.ts';
 import type { Certificates } from './certificates.ts';
 import { markApplied, recordUnapplied } from './endpoints.ts';
+import { warnAboutMountedCertificates } from './mounted-certificates.ts';
 
 export interface FileOptions {
   /** Render in memory only. */
@@ -65,7 +66,12 @@ export async function renderFiles(
     former,
     objects: options.comparesObjects ? changedObjects(directory, objects) : undefined,
     kubeconfigs: kubeconfigs.map(({ path }) => space.show(path)),
-    warnings: [...certificates.warnings, ...warnings, ...leftBehind(space, former)],
+    warnings: [
+      ...certificates.warnings,
+      ...warnings,
+      ...leftBehind(space, former),
+      ...warnAboutMountedCertificates(directory, certificates.pki, nodes),
+    ],
   };
   if (options.dryRun) return rendered;
 

@@ -66,6 +66,14 @@ test('the steps of a phase restart the pods that mount its files, and renew requ
   expect(phases.map(renewed)).toEqual([[], ['cp1', 'w2']]);
 });
 
+test('a renewal lists the static pods that mount a renewed file', async () => {
+  const { run } = await offlineCluster({ staticPods: PODS });
+  const named = (...command: string[]) => run(0, ...command).match(/(?<=static pod )\w+(?= on cp1 mounts)/g);
+  expect(named('init')).toBeNull();
+  expect(named('certs', 'renew', 'etcd/server')).toEqual(['tunnel', 'backup']);
+  expect(named('render', '--set', 'spec.apiServer.certSANs=[api.example.com]')).toEqual(['tunnel', 'leaf']);
+});
+
 test('each run fits on a screen, with its manifests and one list of steps for all nodes', async () => {
   const nodes = [1, 2, 3, 4, 5].map((i) => ({ name: `cp${i}`, addresses: [`192.0.2.1${i}`] }));
   const { dir, run } = await offlineCluster({ nodes });

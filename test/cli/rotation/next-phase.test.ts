@@ -141,3 +141,10 @@ test('a phase is not left while an API that responded earlier is down, except wi
   expect(read('pki/rotation.json')).toBe(journal);
   expect(json(...ALL, ...NEXT, '--force').rotation.phase).toBe('issue');
 });
+
+test('an invalid edit is rejected before a rotation begins', async () => {
+  const { run, dir } = await deliveredCluster();
+  const before = contents(join(dir, 'pki'));
+  expect(run(65, ...ALL, ...NEXT, '--set', 'spec.kubelet.config.maxPods=-1')).toContain('maxPods');
+  expect(contents(join(dir, 'pki'))).toEqual(before);
+});

@@ -1,6 +1,5 @@
 import { join } from 'node:path';
 import { renderIfPossible } from '../../../operation/cluster-directory.ts';
-import { outdatedUserData } from '../../../operation/outdated-user-data.ts';
 import {
   canRollBack,
   currentPhaseText,
@@ -19,7 +18,7 @@ import { listDeliverySteps } from '../../../workflows/rotation/manual/steps.ts';
 import { findPhaseChanges } from '../../../workflows/rotation/phase-changes.ts';
 import { type Io, pick } from '../../io.ts';
 import { detailedStepLines, regeneratedText, shortStepLines } from '../../output/delivery-text.ts';
-import { reportDiagnostics, wrap } from '../../output/format.ts';
+import { wrap } from '../../output/format.ts';
 import { outcomeData, outcomeText, rotationData, rotationText } from '../../output/rotation-text.ts';
 import { confirm } from '../../rollout/rollout-request.ts';
 
@@ -54,7 +53,6 @@ export async function runNextPhase(
     ? reverseOnePhase(run, from)
     : advanceOnePhase(run, from, confirmDelivery));
   const { journal, unverified } = outcome;
-  if (outcome.kind !== 'paused') warnAboutUserData(run, journal, io);
   if (outcome.kind === 'deliver') {
     const delivery = describeDelivery(outcome, io, io.verbose);
     io.result({ outcome: 'deliver', ...delivery.data, unverified }, () => [
@@ -77,13 +75,6 @@ const finishedText = (journal: Journal): string =>
   isRollback(journal)
     ? 'The rollback is finished. The new keys were deleted from the cluster directory.'
     : 'The rotation is finished. The old keys were deleted from the cluster directory.';
-
-export function warnAboutUserData({ space, loaded }: RotationRun, journal: Journal, io: Io): void {
-  // only the cluster CA is also on workers
-  const isAffected = (name: string) =>
-    journal.subjects.includes('kubernetes') || loaded.cluster.controlPlaneNodes.some((node) => node.name === name);
-  if (!isRollback(journal)) reportDiagnostics(outdatedUserData(space, isAffected), io);
-}
 
 /** `--status` while the user delivers a phase: prints its steps again. */
 export async function showDelivery(run: RotationRun, journal: Journal, io: Io): Promise<number> {

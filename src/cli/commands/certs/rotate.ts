@@ -9,6 +9,8 @@ import { CAS, commandOf, kindOf, type Phase, phasesOf, type Subject } from '../.
 import { openPlainStore } from '../../../pki/store.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { didYouMean } from '../../../util/text.ts';
+import { loadForCertificates } from '../../../workflows/certs/load.ts';
+import { rejectionOfEdit } from '../../../workflows/render/edited-input.ts';
 import { beginRotation, restoreRotation } from '../../../workflows/rotation/begin.ts';
 import type { RotationRun, RotationSettings } from '../../../workflows/rotation/context.ts';
 import { rejectEncryptedKeys } from '../../../workflows/rotation/manual/next-phase.ts';
@@ -27,7 +29,7 @@ import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
 import { readNewCaOptions } from './new-ca.ts';
-import { runNextPhase, showDelivery, warnAboutUserData } from './next-phase.ts';
+import { runNextPhase, showDelivery } from './next-phase.ts';
 
 export function rotateCa(options: RotationOptions, which?: string): Promise<number> {
   return runRotation(options, (cluster, journal) => {
@@ -62,6 +64,10 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
   if (options.nextPhase) rejectEncryptedKeys(store);
   const loaded = await loadChecked(space, options, undefined, 'keep');
   await unlock(io, space, loaded.cluster);
+  if (options.nextPhase && !options.rollback) {
+    const rejection = await rejectionOfEdit(space, options, await loadForCertificates(space, options));
+    if (rejection) throw rejection;
+  }
   const rotationOf = (run: Run, subjects: readonly Subject[]): RotationRun => ({
     ...run,
     space,
@@ -108,7 +114,6 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
     const decided = options.rollback ? rotation : await decideOnRestarts(rotation, journal, askToRestart);
     await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
     const outcome = await (options.rollback ? rollBackRotation : rotate)(decided, journal);
-    warnAboutUserData(rotation, outcome.journal, io);
     io.result(outcomeData(outcome), () => outcomeText(outcome, io));
     return 0;
   });
