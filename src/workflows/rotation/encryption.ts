@@ -179,7 +179,7 @@ export function findUnreadableData({ run, rendered, connections }: RotationConte
 /** Waits until all kube-apiservers use the files of this phase. @param plugin a KMS plugin whose current key they must use too */
 export async function awaitKeysLoaded(context: RotationContext, plugin?: string): Promise<void> {
   const { run } = context;
-  const checkKms = plugin === undefined ? () => undefined : trackKmsQueries(plugin);
+  const checkKms = plugin === undefined ? undefined : trackKmsQueries(plugin);
   // kube-apiservers reload the file every minute, and the metrics of a large cluster are long
   await awaitPhaseChecks(run, (options) =>
     poll({ ...options, pauseMs: 3000 }, () => findPendingServers(context, checkKms)),
@@ -240,7 +240,7 @@ function latestSample(metrics: string, moments: RegExp, having = '') {
     .sort((a, b) => b.time - a.time)[0];
 }
 
-async function findPendingServers({ connections, run, journal }: RotationContext, checkKms: Missing) {
+async function findPendingServers({ connections, run, journal }: RotationContext, checkKms: Missing | undefined) {
   const { version } = run.loaded.cluster;
   const left = Math.ceil((lastDeployed(journal) + run.settings.settleMs - Date.now()) / 1000);
   const pending = connections.controlPlane.map(async ({ name, fileSet }): Promise<readonly Pending[]> => {
@@ -252,15 +252,26 @@ async function findPendingServers({ connections, run, journal }: RotationContext
       const api = await connections.nodeClients.get(name)?.api();
       const text = api ? await encryptionMetrics(api, run.signal) : '';
       // call it even if the file is not loaded yet, since it compares with the first sample
-      const missing = checkKms(name, text);
+      const missing = checkKms?.(name, text);
       if (!usesConfig(text, version.minor, sha256(file.content)))
         return [`${name}: its API server reloads the file every minute, and only if its KMS plugins are healthy`];
-      return missing === undefined ? [] : [`${name}: ${missing}`];
+      if (missing !== undefined) return [`${name}: ${missing}`];
+      if (api && checkKms && !(await usesReportedKmsKey(api, run.signal)))
+        return [`${name}: its API server cannot encrypt with the current key of the KMS plugin yet`];
+      return [];
     } catch (error) {
       return [{ code: 'unchecked', text: `${name}: ${seenIn(error)}`, timedOut: isTimeout(error) }];
     }
   });
   return (await Promise.all(pending)).flat();
+}
+
+/**
+ * A kube-apiserver reports a key ID before it switches to that key, and also if the switch fails. Its health check waits for the switch,
+ * and returns the result (apiserver, encryptionconfig/config.go: kmsv2PluginProbe.check). Call this after reading the metrics.
+ */
+async function usesReportedKmsKey(api: ApiClient, signal: AbortSignal): Promise<boolean> {
+  return (await api.request('GET', '/healthz/kms-providers', { signal })).status === 200;
 }
 
 /** The times at which a kube-apiserver queried the key ID of its KMS plugin, by its own clock (apiserver, envelope/metrics). */
