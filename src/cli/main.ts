@@ -1,6 +1,7 @@
 import { relative } from 'node:path';
 import { CommanderError } from 'commander';
 import type { KeyPool } from '../pki/keys.ts';
+import { forgetChanges, withoutFalseClaim } from '../util/changed.ts';
 import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 import { convertFileError } from '../util/file-error.ts';
 import { logFile } from '../util/log.ts';
@@ -24,6 +25,7 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     color: !argv.includes('--no-color'),
   });
   let status = 0;
+  forgetChanges();
   endOnClosedStreams(() => status);
   // the exit status if the event loop becomes empty before the command has finished
   process.exitCode = EXIT_STATUS.internal;
@@ -37,15 +39,21 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     await root.parseAsync(argv, { from: 'user' });
   } catch (error) {
     io.progress('');
-    status = reportFailure(convertFileError(error), argv, io);
+    status = reportFailure(correctClaims(convertFileError(error)), argv, io);
   }
   process.exitCode = status;
+}
+
+function correctClaims(error: unknown): unknown {
+  if (!(error instanceof BootstrapError)) return error;
+  const { code, text, hint = '' } = error;
+  return new BootstrapError(code, withoutFalseClaim(text), { ...error, hint: withoutFalseClaim(hint) });
 }
 
 /** Prints the error and returns the exit status. */
 function reportFailure(error: unknown, argv: readonly string[], io: Io): number {
   if (error instanceof Interrupted) {
-    io.err(error.message);
+    io.err(withoutFalseClaim(error.message));
     if (error.hint) io.err(`  ${error.hint}`);
     return error.status;
   }

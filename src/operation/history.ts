@@ -3,6 +3,7 @@ import { GENERATIONS_PATH } from '../health/generations.ts';
 import { firstAnswer, type NodeClient } from '../health/node-client.ts';
 import type { ConfigMap } from '../kubernetes/objects.ts';
 import { runProgram } from '../machines/run-program.ts';
+import { markChanged } from '../util/changed.ts';
 import { errorText } from '../util/errors.ts';
 import { isMap, type JsonMap, mapOf, parseJson, textAt } from '../util/json.ts';
 import { thisUser } from '../util/lock.ts';
@@ -87,6 +88,7 @@ export async function recordInHistory<T>(
   // an error from here on does not belong to an earlier change of this command
   onFailure?.(undefined);
   if (!lacksQuorum) await save(begun);
+  markChanged();
   const result = await work().catch(async (error: unknown) => {
     await end(error);
     throw error;

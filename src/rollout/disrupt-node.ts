@@ -1,6 +1,7 @@
 import type { NodeAgent } from '../machines/agent.ts';
 import type { Guarded, Permit } from '../machines/permit.ts';
 import { runProgram } from '../machines/run-program.ts';
+import { markChanged } from '../util/changed.ts';
 import { BootstrapError, replaceHint } from '../util/errors.ts';
 import { type Pending, pendingLine } from '../util/failed-check.ts';
 import { oneLine } from '../util/text.ts';
@@ -11,7 +12,12 @@ import type { ApplyContext } from './control-plane/observer.ts';
 import type { StepContext } from './step.ts';
 import type { StepOutcome } from './take-steps.ts';
 
-const PERMIT = { use: (guarded: Guarded<unknown>) => guarded } as Permit;
+const PERMIT = {
+  use(guarded: Guarded<unknown>) {
+    markChanged();
+    return guarded;
+  },
+} as Permit;
 
 /** All cases in which something stops or restarts without `disruptNode`. */
 type Exception =

@@ -5,6 +5,7 @@ import { renderInMemory } from '../../operation/cluster-directory.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
+import { markChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { isS3Url, listBackups, snapshotAt } from '../../workflows/backup/bucket.ts';
@@ -44,6 +45,7 @@ export async function recover(options: RecoverOptions): Promise<number> {
   if (address.length) {
     const change = await checkChange(space, options, (input) => moveNodes(input, address));
     await withLock(space.dir, COMMAND, io, change.write);
+    if (change.isEdit) markChanged();
     io.note(`${change.current.shown}: ${change.said}`);
   }
   const opened = await openCluster(options);

@@ -9,6 +9,7 @@ import type { Run } from '../../operation/run.ts';
 import { surveyMove } from '../../rollout/changes/addresses.ts';
 import { desiredMembers } from '../../rollout/control-plane/members.ts';
 import { type Survey, survey } from '../../rollout/survey.ts';
+import { markChanged } from '../../util/changed.ts';
 import { pause } from '../../util/concurrency.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
@@ -86,6 +87,7 @@ export async function startLateMembers(
   if (!late.length) return;
   const names = late.map(({ name }) => name);
   await confirm(names);
+  markChanged();
   await run.step(`starting etcd on ${listed(names)}, whose disk was not mounted at boot`, async () => {
     await Promise.all(late.map(({ agent }) => agent.moveManifests('show', [ETCD_MANIFEST])));
     await awaitQuorum(run, connections, names);
