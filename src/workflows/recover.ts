@@ -40,9 +40,11 @@ import { recordsOn } from './backup/upload-directory.ts';
 import { resolveEndpoints } from './desired/endpoints.ts';
 import { providersOn, unreadable } from './encryption-status.ts';
 import { readMembers } from './etcd/candidates.ts';
-import { rejectHarmfulChanges, rejectMissingAddresses, rejectOldQuorum } from './etcd/check-move.ts';
+import { checkClusterFile } from './etcd/check-cluster-file.ts';
+import { rejectMissingAddresses, rejectOldQuorum } from './etcd/check-move.ts';
 import { type CheckedSnapshot, readSnapshotFile } from './etcd/check-snapshot.ts';
 import { type EtcdDataState, holdersIn, isAlive, rejectIfImproved, stateOf } from './etcd/data-state.ts';
+import { finishRecovery } from './etcd/finish-recovery.ts';
 import { warnOfLostNodes } from './etcd/lost-nodes.ts';
 import { readBegunMove } from './etcd/move-files.ts';
 import { judgeData, observeMembers, startLateMembers } from './etcd/observe-data.ts';
@@ -103,8 +105,9 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyRes
   if (isResumed) run.note(`an earlier run has restored ${from}; this one finishes the recovery`);
   else if (from !== undefined && state.kind === 'none') throw await restoresNothing(run, request, found, from, []);
   request.tell(state, found.move ?? found.observed.move);
+  const replacesData = state.kind !== 'none' || state.damaged.size > 0;
   const finishOnce = async () => {
-    const applied = await finish().catch(async (error: unknown) => {
+    const applied = await (replacesData ? finishRecovery(run, request) : finish()).catch(async (error: unknown) => {
       // only an interrupted run is resumed
       if (!run.signal.aborted && error instanceof BootstrapError && error.code === 'failed')
         await unmarkRestored(space);
@@ -114,6 +117,7 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyRes
     return applied;
   };
   if (state.kind === 'none') {
+    if (replacesData) await checkClusterFile(run, request, { found: found.observed.found, isMove: false });
     await cancelRestores(run, request, found);
     // the undamaged members may only need to be started; the damaged ones fail
     if (state.damaged.size && !state.canRebuild) await applyCluster(run, request).catch(ignoreFailure(run));
@@ -139,30 +143,26 @@ function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Pro
       const state = await stateOf(observed, () => judgeData(connections, observed));
       const instance = instanceIn([...observed.found.nodes.values()].map(({ facts }) => facts));
       const statuses = observed.members.length ? await statusesOf(connections) : [];
-      const move = state.kind === 'none' ? undefined : await checkMove(run, opened, observed);
+      const move = state.kind === 'none' ? undefined : await checkMove(opened, observed);
       return { observed, state, move, instance, clusterIds: statuses.map(({ clusterId }) => clusterId) };
     });
   });
 }
 
 /** @returns the move that a restore would make or finish. @throws BootstrapError `refused` if it must not */
-async function checkMove(run: Run, opened: ConnectedCluster, observed: Found['observed']): Promise<Move | undefined> {
+async function checkMove(opened: ConnectedCluster, observed: Found['observed']): Promise<Move | undefined> {
   const { found } = observed;
   const move = observed.move ?? (await readBegunMove(opened.connections.controlPlane, found));
   if (!move) return undefined;
   await rejectOldQuorum(opened, move);
   await rejectMissingAddresses(opened);
-  await rejectHarmfulChanges({ ...opened, ...(await withEndpoints(run, opened)) }, found);
   return move;
 }
-
-const withEndpoints = (run: Run, opened: ConnectedCluster) =>
-  resolveEndpoints(run, { ...opened, chosen: new Set(opened.connections.names) });
 
 /** Stores the certificates for the new addresses in the cluster directory. */
 function renderMovedFiles(run: Run, { space, loaded, onKey }: RecoverRequest): Promise<readonly NodeFiles[]> {
   return withChange(run, { space, loaded, rendering: { onKey } }, async (opened) => {
-    const { rendered } = await withEndpoints(run, opened);
+    const { rendered } = await resolveEndpoints(run, { ...opened, chosen: new Set(opened.connections.names) });
     rendered.markApplied?.();
     return rendered.fileSets;
   });
@@ -235,11 +235,15 @@ async function confirmedData(
     const { checked, source, others, lostNodes } = await withChange(run, { space, loaded }, (opened) =>
       selectData(run, request, found, state, { opened, fetched }),
     );
+    const { move, observed } = found;
+    const isMove = move !== undefined;
+    // an interrupted restore must be finished in any case, unless that installs the edits
+    if (isMove || state.kind !== 'unfinished')
+      await checkClusterFile(run, request, { found: observed.found, isMove, objects: checked.contents.objects });
     run.note(`restoring ${source}`);
     const isServed = state.kind !== 'unfinished' && isAlive(found.observed);
     if (isInPlace(state, checked)) await request.confirmFinish();
     else await request.confirmLoss({ ...restorePointOf(space.dir, checked), isServed, lostNodes }, others);
-    const { move } = found;
     // the old machines may have been started while the prompt waited
     if (move) await withCluster(run, { space, loaded }, (opened) => rejectOldQuorum(opened, move));
     const latest =

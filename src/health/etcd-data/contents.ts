@@ -2,6 +2,8 @@ import { crc32 } from 'node:zlib';
 import type { SnapshotFile } from '../../machines/agent.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { DamagedDatabase, lastEntry, type ReadPart, readBuckets } from './bbolt.ts';
+import { bytesAt, fieldsIn } from './protobuf.ts';
+import { readStoredObject, type StoredObject } from './stored-objects.ts';
 
 /** The objects in an etcd snapshot or database. */
 export interface SnapshotContents {
@@ -17,6 +19,8 @@ export interface SnapshotContents {
   readonly nodes: readonly string[];
   /** The complete ConfigMap `kube-system/bootstrap`, in the storage format of the API, which is binary; '' if it is missing. */
   readonly identity: string;
+  /** The objects that decide which changes of the cluster file are possible. */
+  readonly objects: readonly StoredObject[];
   /** A checksum of the state at revision `from` and of the writes up to `to`. Like etcd's, it is the same on all intact members. */
   readonly hash: (from: number, to: number) => number;
 }
@@ -30,6 +34,7 @@ interface Write {
   readonly key: string;
   /** See `values` and `identity`; undefined for a deletion. */
   readonly value: string | undefined;
+  readonly object: StoredObject | undefined;
   readonly checksum: number;
   readonly time: number | undefined;
 }
@@ -60,15 +65,16 @@ export async function readContents(produce: Parameters<typeof readBuckets>[0]): 
   if (writes.length < entries.length || writes.some(({ revision }, i) => revision < (writes[i - 1]?.revision ?? 0)))
     throw new DamagedDatabase('one of its records is invalid');
   const oldestRevision = buckets.get('meta')?.find((entry) => typeof entry === 'number') ?? 0;
-  const last = [...new Map(writes.map(({ key, value }) => [key, value]))];
-  const values = new Map(last.flatMap(([key, value]) => (value === undefined ? [] : [[key, value] as const])));
+  const last = [...new Map(writes.map((write) => [write.key, write])).values()];
+  const values = new Map(last.flatMap(({ key, value }) => (value === undefined ? [] : [[key, value] as const])));
   return {
     revision: Math.max(writes.at(-1)?.revision ?? 0, oldestRevision),
     oldestRevision,
     time: writes.findLast(({ time }) => time)?.time,
     values,
     nodes: nodesIn([...values.keys()]),
-    identity: last.find(([key]) => key.endsWith(IDENTITY))?.[1] ?? '',
+    identity: last.find(({ key }) => key.endsWith(IDENTITY))?.value ?? '',
+    objects: last.flatMap(({ object }) => object ?? []),
     hash: hasherOf(writes),
   };
 }
@@ -125,6 +131,7 @@ function writeIn(at: Buffer, record: Buffer, shared: (text: string) => string): 
     revision,
     key,
     value: isDeletion ? undefined : key.endsWith(IDENTITY) ? bytes.toString('latin1') : prefix(),
+    object: isDeletion ? undefined : readStoredObject(key, bytes),
     checksum: crc32(record, crc32(at)),
     time: key.includes('/leases/') ? renewalIn(bytes) : undefined,
   };
@@ -136,31 +143,4 @@ function renewalIn(lease: Buffer): number | undefined {
     return Date.parse(/"renewTime":"([^"]+)"/.exec(lease.toString('latin1'))?.[1] ?? '') || undefined;
   const time = [2, 2, 4].reduce((bytes, field) => bytesAt(fieldsIn(bytes), field), lease.subarray(4));
   return Number(fieldsIn(time)?.get(1)) * 1000 || undefined;
-}
-
-type Fields = ReadonlyMap<number, number | Buffer>;
-
-function bytesAt(fields: Fields | undefined, field: number): Buffer {
-  const value = fields?.get(field);
-  return typeof value === 'object' ? value : Buffer.alloc(0);
-}
-
-/** The fields of a protobuf message that has only integers and bytes; undefined if it is not such a message. */
-function fieldsIn(bytes: Buffer): Fields | undefined {
-  let at = 0;
-  const varint = (): number => {
-    for (let [number, scale] = [0, 1]; ; scale *= 128) {
-      const byte = bytes[at++] ?? 0;
-      number += (byte & 127) * scale;
-      if (byte < 128) return number;
-    }
-  };
-  const fields = new Map<number, number | Buffer>();
-  while (at < bytes.length) {
-    const [tag, number] = [varint(), varint()];
-    if (tag % 8 !== 0 && tag % 8 !== 2) return undefined;
-    fields.set(tag >> 3, tag % 8 ? bytes.subarray(at, at + number) : number);
-    if (tag % 8) at += number;
-  }
-  return at === bytes.length ? fields : undefined;
 }

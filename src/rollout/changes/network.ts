@@ -28,8 +28,13 @@ import type { HeldPlace, Running } from './running.ts';
 
 type Networking = Cluster['networking'];
 
+/** These rules also work with the objects in etcd data. */
+type NetworkChange = Omit<ClusterChange, 'api'> & {
+  readonly api: () => Promise<Pick<ApiClient, 'what' | 'request' | 'list'> | undefined>;
+};
+
 /** Services, nodes and pods keep the IP ranges and DNS domain they were created with. The API reports them. */
-export const networks: AskingRule = async (change) => {
+export const networks: AskingRule<NetworkChange> = async (change) => {
   const { networking, api, running } = change;
   if (!networking) return change.rollback ? rejectEarlierSubnets(change) : [];
   const client = await api();
@@ -45,7 +50,7 @@ export const networks: AskingRule = async (change) => {
 };
 
 /** The subnets of a revision are in the flags of its components. */
-async function rejectEarlierSubnets({ controlPlane, api }: ClusterChange): Promise<readonly Rejection[]> {
+async function rejectEarlierSubnets({ controlPlane, api }: NetworkChange): Promise<readonly Rejection[]> {
   const found = controlPlane.map(async ({ now, wanted, hasServed }) => {
     const [from, to] = [readSubnets(now), readSubnets(wanted)];
     const services = to.serviceSubnets.length ? serviceRejections(apiAddress(from.serviceSubnets), to) : [];
@@ -261,7 +266,7 @@ export const heldAddress: Rule<ProcessChange> = ({ controlPlane, unseen, readyAp
 };
 
 /** kube-proxy will connect to an HAProxy on its own machine. */
-export const ownBalancers: AskingRule = async ({ controlPlane, networking, served, api }) => {
+export const ownBalancers: AskingRule<NetworkChange> = async ({ controlPlane, networking, served, api }) => {
   if (!networking || !controlPlane.some(({ wanted }) => wanted.hasOwnBalancer)) return [];
   const client = await api();
   return client ? balancerRejections(client, served) : [];

@@ -13,14 +13,10 @@ import { type Connections, refreshAll } from '../../operation/connections.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import { securePort } from '../../render/view/common.ts';
 import { lacksQuorumAfter, surveyMove } from '../../rollout/changes/addresses.ts';
-import { rejectAll, rejectionsOf } from '../../rollout/changes/reject-changes.ts';
-import type { ClusterChange, Rejection } from '../../rollout/changes/rejection.ts';
-import { minorSteps } from '../../rollout/changes/releases.ts';
-import { clusterChange, runningWith } from '../../rollout/changes/running.ts';
-import { type Survey, survey } from '../../rollout/survey.ts';
+import { runningWith } from '../../rollout/changes/running.ts';
+import { survey } from '../../rollout/survey.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import { stillStored } from '../encryption-status.ts';
 import { readBegunMove } from './move-files.ts';
 
 /** Timeout in seconds for each old address. */
@@ -118,41 +114,3 @@ export async function rejectMissingAddresses({ cluster, connections }: Connected
   };
   await Promise.all(connections.controlPlane.map(check));
 }
-
-/** A move installs all changes of the cluster file. @throws BootstrapError `refused` for those that `apply` rejects, and for an upgrade */
-export async function rejectHarmfulChanges(
-  { cluster, rendered, connections }: ConnectedCluster,
-  found: Survey,
-): Promise<void> {
-  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
-  const request: Parameters<typeof clusterChange>[0] = {
-    controlPlane: connections.controlPlane,
-    nodes,
-    chosen: new Set(nodes),
-    workers: cluster.workers.map(({ name }) => name),
-    served: connections.names,
-    networking: cluster.networking,
-    retired: rendered.identities.encryption?.retired ?? new Set(),
-    isStored: stillStored(connections, cluster),
-    endpointAnswers: async () => false,
-    api: async () => undefined,
-  };
-  const change = await clusterChange(request, found, connections.observer);
-  // no client can use the old virtual IP
-  const rejections = (await rejectionsOf(change)).filter(({ field }) => field !== 'spec.loadBalancer');
-  rejectAll([...rejections, ...newUpgrades(change)]);
-}
-
-const VERSION_FIELDS = [
-  ['kube-apiserver', 'spec.kubernetesVersion'],
-  ['etcd', 'spec.etcd.local.imageTag'],
-] as const;
-
-/** The checks before an upgrade need the API. One that has begun can continue. */
-const newUpgrades = (change: ClusterChange): readonly Rejection[] =>
-  VERSION_FIELDS.flatMap(([component, field]) => {
-    const steps = minorSteps(change, component).length;
-    const what = `${component} would get another minor version during the move`;
-    const way = 'keep the previous version until `bootstrap recover` has finished';
-    return steps && steps === change.controlPlane.length ? [{ field, what, way }] : [];
-  });

@@ -231,6 +231,14 @@ function livesOn(readers: readonly string[], elsewhere: readonly string[]): Boot
   return new BootstrapError('refused', message, { hint });
 }
 
+/** The cluster file needs an odd number of members, and the profile `ha` at least three. */
+function lostInMoveHint(reachable: number): string {
+  const kept = reachable % 2 ? reachable : reachable - 1;
+  const profile = kept === 1 ? ', with the profile single instead of ha' : '';
+  const loss = kept < reachable ? '. The node that you leave out must stay off, and its last writes may be lost' : '';
+  return `If a machine is permanently lost, give its node the address of a new machine. Without one, keep only ${kept} of the reachable control-plane nodes in that file${profile}${loss}`;
+}
+
 function rejectIfUnreachable(observed: ObservedEtcd): void {
   const nodes = unreachableIn(observed);
   if (!nodes.length) return;
@@ -239,7 +247,7 @@ function rejectIfUnreachable(observed: ObservedEtcd): void {
       'refused',
       `${listed(nodes)} cannot be reached, but a move to new addresses needs all control-plane nodes`,
       {
-        hint: 'check that their machines run, and have the addresses in the cluster file. Remove a node that is permanently lost from that file',
+        hint: `check that their machines run, and have the addresses in the cluster file. ${lostInMoveHint(observed.facts.size)}`,
       },
     );
   const [it, is, machine] =

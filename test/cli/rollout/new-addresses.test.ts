@@ -1,14 +1,14 @@
-import { existsSync } from 'node:fs';
+import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
 import { running } from '../../support/running.ts';
 import { run, sharedWorld } from '../../world/commands.ts';
-import { damage, mark, marksOn } from '../../world/damage.ts';
+import { damage, dataOf, mark, marksOn } from '../../world/damage.ts';
 import { followAdvice } from '../../world/faults/advice.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 120 s
+// @module-tag slow: 170 s
 
 const REFUSAL = '`bootstrap recover` moves the cluster';
 
@@ -38,6 +38,41 @@ describe.runIf(HAS_TOOLS)('one of three nodes gets a new address', { timeout: TI
     expect(await followAdvice(given().dir)).toEqual(['recover']);
     expect(await marksOn(given(), 'cp2')).toEqual(['a']);
     expect(instance()).toMatch(/^recovered/);
+  });
+
+  test('and later loses its quorum: `recover` rejects harmful edits before it changes data', async () => {
+    await damage([given().node('cp2'), given().node('cp3')]);
+    const data = () => given().names.map((name) => readdirSync(dataOf(given().node(name))));
+    const before = data();
+    for (const [edit, reason] of [
+      [{ apiServer: { extraArgs: { 'etcd-prefix': '/other' } } }, 'not below /other'],
+      [{ imageRepository: 'missing.invalid' }, 'cannot be pulled'],
+    ] as const) {
+      given().clusterFile(edit);
+      const { stderr } = bootstrap(76, 'recover', '--yes');
+      expect(stderr).toContain(reason);
+      expect(stderr).toContain('nothing was changed');
+      expect(data()).toEqual(before);
+    }
+  });
+
+  test('and is recovered completely although a chart is missing', async () => {
+    given().clusterFile({ charts: [{ name: 'web', namespace: 'web', chart: 'missing.tgz' }] });
+    expect(bootstrap(65, 'recover', '--yes').stderr).toContain('The cluster is recovered');
+    given().clusterFile();
+    for (const name of given().names) expect(await marksOn(given(), name)).toEqual(['a']);
+    bootstrap(0, 'status');
+  });
+
+  test('and works after the advice for a machine that is lost in a move', async () => {
+    await given().node('cp3').kill();
+    await given().move(['cp1', 'cp2']);
+    given().clusterFile();
+    expect(bootstrap(76, 'recover', '--yes').stderr).toMatch(/keep only 1 of the reachable .* the profile single/);
+    await given().node('cp2').kill();
+    given().clusterFile({ profiles: ['single'], nodes: { cp2: null, cp3: null } });
+    bootstrap(0, 'recover', '--yes');
+    expect(await marksOn(given())).toEqual(['a']);
   });
 });
 

@@ -51,6 +51,14 @@ async function killRecoverAt(line: RegExp): Promise<void> {
   await running.ended;
 }
 
+/** `recover` must reject an edit before it changes any data. The edit is undone afterwards. */
+async function expectRejected(field: string, wrong: unknown, right: unknown, reason: string): Promise<void> {
+  edit({ [field]: wrong });
+  expect(await bootstrap('recover', '--yes')).toMatchObject({ status: 76, stderr: expect.stringContaining(reason) });
+  for (const node of NAMES) expect(await inHost(node, 'ls /var/lib/etcd')).not.toContain('member.');
+  edit({ [field]: right });
+}
+
 async function expectWorking(hosts: readonly string[]): Promise<void> {
   expect((await kubectl('get', 'configmaps', '-o', 'name')).split('\n')).toEqual(expect.arrayContaining(written));
   const { clusterIP } = (await kubeJson('get', 'service', 'web')).spec;
@@ -122,13 +130,18 @@ describe('three control-plane nodes and a worker', { timeout: 20 * 60_000 }, () 
     await newHost('w1');
     edit({
       'spec.nodes.3': { name: 'w1', role: 'worker', addresses: ['10.99.0.101'] },
-      'spec.networking': { plugin: 'flannel', podSubnet: '10.245.0.0/16', serviceSubnet: '10.32.0.0/16' },
+      'spec.networking': {
+        plugin: 'flannel',
+        podSubnet: '10.245.0.0/16',
+        serviceSubnet: '10.32.0.0/16',
+        vxlanPort: 8475,
+      },
     });
     await createCluster();
   });
   afterAll(() => void vi.unstubAllEnvs());
 
-  test('work at new addresses and a new virtual IP after the advice of `status`', async () => {
+  test('work at new addresses and a new virtual IP after the advice of `status`, but not with harmful edits', async () => {
     await moveMachines(ALL, 31);
     edit({ 'spec.controlPlaneEndpoint': '10.99.0.30:6443' });
     const [advice, files] = [await adviceFor('cluster-moved'), await filesOn('cp1')];
@@ -136,6 +149,9 @@ describe('three control-plane nodes and a worker', { timeout: 20 * 60_000 }, () 
       status: 76,
       stderr: expect.stringContaining('`bootstrap recover`'),
     });
+    await expectRejected('spec.networking.vxlanPort', undefined, 8475, 'would keep the port 8475');
+    await expectRejected('spec.networking.podSubnet', '10.246.0.0/16', '10.245.0.0/16', 'outside of 10.246.0.0/16');
+    await expectRejected('spec.etcd', { local: { imageRepository: '127.0.0.1:1' } }, undefined, 'cannot be pulled');
     expect(await filesOn('cp1')).toEqual(files);
     figure(SCENARIO, 'four nodes', must(await bootstrap(...advice)).seconds, 's');
     await expectWorking(ALL);

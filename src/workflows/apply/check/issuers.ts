@@ -8,20 +8,24 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { parseJson, textAt } from '../../../util/json.ts';
 import { oneLine } from '../../../util/text.ts';
 import { withSlowHint } from '../../../util/timeouts.ts';
-import type { Task } from '../task.ts';
+import type { TaskInput } from '../input.ts';
+import type { PlanContribution } from '../task.ts';
 
 /**
  * Checks that each control-plane node can reach the OIDC issuers. A running kube-apiserver ignores a changed authentication file while
  * one of its issuers does not respond. On a new node, it starts anyway: the issuer may run in this cluster.
  */
-export const checkOidcIssuers: Task = async ({
+export const checkOidcIssuers = async ({
   loaded: { cluster },
   connections,
   changing,
   surveyed,
   force,
   signal,
-}) => {
+}: Pick<
+  TaskInput,
+  'loaded' | 'connections' | 'changing' | 'surveyed' | 'force' | 'signal'
+>): Promise<PlanContribution> => {
   const checks = [...connections.nodeClients].flatMap(([node, client]) =>
     cluster.access.oidc.map(async (issuer) => {
       const why = await findOidcDiscoveryError(client, issuer, signal);

@@ -1,0 +1,63 @@
+import type { Run } from '../../operation/run.ts';
+import { BootstrapError, replaceHint } from '../../util/errors.ts';
+import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
+import { failIfChartsSkipped, installAddons } from '../apply/finish/addons.ts';
+import {
+  downloadAndInstallPackages,
+  installPackagesOnlyIfMissing,
+  upgradeInstalledPackages,
+} from '../apply/prepare/packages.ts';
+import type { ApplyResult } from '../apply/run-tasks.ts';
+import { type AnyTask, flatMapTasks, type PhaseListBuilder } from '../apply/task.ts';
+import { requireHealthyClusterAtEnd } from '../apply/verify/result.ts';
+import { planBucketTest, testBucket } from '../backup/tasks.ts';
+
+/** Tasks that a recovery does not need, and that cannot be checked before it, each with its replacements. */
+const OPTIONAL_TASKS = new Map<AnyTask, readonly AnyTask[]>([
+  [testBucket, [(input) => planBucketTest(input, true)]],
+  [downloadAndInstallPackages, [installPackagesOnlyIfMissing]],
+  [upgradeInstalledPackages, []],
+  [installAddons, []],
+  [failIfChartsSkipped, []],
+]);
+
+/**
+ * The `apply` that follows a change of the etcd data: it adds the missing members, and updates workers and API objects. If it cannot
+ * start, it is repeated without the optional tasks, so that a wrong chart or package does not keep the cluster down.
+ * @throws BootstrapError the error of `apply`, with the state of the recovery
+ */
+export async function finishRecovery(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
+  const tasks = requireHealthyClusterAtEnd(request.tasks);
+  const complete = await applyUnlessBlocked(run, { ...request, tasks });
+  if (!(complete instanceof BootstrapError)) return complete;
+
+  run.note('the cluster file cannot be applied completely; trying without addons and package upgrades');
+  const required: PhaseListBuilder = (cluster) =>
+    flatMapTasks(tasks(cluster), (task) => OPTIONAL_TASKS.get(task) ?? [task]);
+  const partial = await applyUnlessBlocked(run, { ...request, tasks: required });
+  if (partial instanceof BootstrapError)
+    throw withState(
+      partial,
+      'The etcd data was replaced, but the recovery is not finished. Correct this, and run `bootstrap recover` again',
+    );
+  throw withState(complete, 'The cluster is recovered. Correct this, and run `bootstrap apply`');
+}
+
+/** @returns the error that has stopped `apply` before its first change */
+async function applyUnlessBlocked(run: Run, request: ApplyClusterRequest): Promise<ApplyResult | BootstrapError> {
+  let hasStarted = false;
+  const onConfirmed = async () => {
+    hasStarted = true;
+    await request.onConfirmed?.();
+  };
+  try {
+    return await applyCluster(run, { ...request, onConfirmed });
+  } catch (error) {
+    if (hasStarted || run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+    if (!['refused', 'failed', 'cluster-file'].includes(error.code)) throw error;
+    return error;
+  }
+}
+
+const withState = (error: BootstrapError, state: string): BootstrapError =>
+  replaceHint(error, error.hint ? `${error.hint}\n  ${state}` : state);
