@@ -1,7 +1,7 @@
 import { relative } from 'node:path';
 import { CommanderError } from 'commander';
 import type { KeyPool } from '../pki/keys.ts';
-import { forgetChanges, withoutFalseClaim } from '../util/changed.ts';
+import { correctClaims, forgetChanges, withoutFalseClaim } from '../util/changed.ts';
 import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 import { convertFileError } from '../util/file-error.ts';
 import { logFile } from '../util/log.ts';
@@ -42,12 +42,6 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     status = reportFailure(correctClaims(convertFileError(error)), argv, io);
   }
   process.exitCode = status;
-}
-
-function correctClaims(error: unknown): unknown {
-  if (!(error instanceof BootstrapError)) return error;
-  const { code, text, hint = '' } = error;
-  return new BootstrapError(code, withoutFalseClaim(text), { ...error, hint: withoutFalseClaim(hint) });
 }
 
 /** Prints the error and returns the exit status. */

@@ -1,7 +1,8 @@
 import { expect, it, onTestFinished } from 'vitest';
 import { recordInHistory } from '../../src/operation/history.ts';
 import { withoutGates } from '../../src/rollout/disrupt-node.ts';
-import { forgetChanges, withoutFalseClaim } from '../../src/util/changed.ts';
+import { correctClaims, forgetChanges, withoutFalseClaim } from '../../src/util/changed.ts';
+import { BootstrapError } from '../../src/util/errors.ts';
 import { emptyDir } from '../support/cli.ts';
 
 it.each<[string, () => unknown]>([
@@ -18,4 +19,11 @@ it.each<[string, () => unknown]>([
     'No further changes were made.',
     'no further changes were made',
   ]);
+  expect(correctClaims(new BootstrapError('refused', 'nothing was changed', { node: 'cp1', hint: 'a' }))).toMatchObject(
+    {
+      code: 'refused',
+      message: 'cp1: no further changes were made',
+      hint: 'a',
+    },
+  );
 });

@@ -43,7 +43,7 @@ const KINDS: readonly Kind[] = [
   {
     key: /^\/[^/]+\/minions\/()([^/]+)$/,
     path: (_, name) => PATHS.nodes.named(name),
-    decode: (object) => ({ spec: { podCIDRs: valuesAt(object, 2, 7).map(String) } }),
+    decode: (object) => ({ spec: { podCIDRs: valuesAt(object, 2, 7).map(String), providerID: textOf(object, 2, 3) } }),
   },
   { key: /\/daemonsets\/([^/]+)\/([^/]+)$/, path: PATHS.daemonSets.named },
   { key: /\/pods\/(kube-system)\/((?:haproxy|keepalived)-[^/]+)$/, path: PATHS.pods.named },

@@ -3,6 +3,7 @@ import { loadUnifiedDiff } from '../../config/unified-diff.ts';
 import { apiOfStored, type StoredObject } from '../../health/etcd-data/stored-objects.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { imagesIn, readManifest } from '../../kubernetes/manifest.ts';
+import { PATHS } from '../../kubernetes/objects.ts';
 import { REVISIONS } from '../../machines/revisions.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { anyApi, refreshAll } from '../../operation/connections.ts';
@@ -13,15 +14,17 @@ import { networks, ownBalancers } from '../../rollout/changes/network.ts';
 import { rejectAll, rejectionsOf } from '../../rollout/changes/reject-changes.ts';
 import type { ClusterChange, Rejection } from '../../rollout/changes/rejection.ts';
 import { minorSteps } from '../../rollout/changes/releases.ts';
-import { clusterChange } from '../../rollout/changes/running.ts';
+import { clusterChange, runningWith } from '../../rollout/changes/running.ts';
 import { restartsRuntime } from '../../rollout/plan/has-changes.ts';
 import { changesRuntime, IS_DENIED, startingImages } from '../../rollout/runtime.ts';
 import { type PlannedNode, planNodeChanges, type Survey, surveyNode } from '../../rollout/survey.ts';
 import { planWorker } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
+import { below, type Json, numberAt, sameJson, textAt } from '../../util/json.ts';
 import { checkOidcIssuers } from '../apply/check/issuers.ts';
 import { findMovedContainerdDirs } from '../apply/check/runtime-places.ts';
+import { findProviderIdChange } from '../apply/control-plane/provider-ids.ts';
 import { rejectBlockedPlan } from '../apply/obstacles.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 import { stillStored } from '../encryption-status.ts';
@@ -51,7 +54,7 @@ export async function checkClusterFile(
     await run.step('checking the cluster file', async () => {
       try {
         rejectAll(await findHarmfulChanges(desired, recovery));
-        await checkMachines(run, desired);
+        await checkMachines(run, desired, recovery);
       } catch (error) {
         if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
         throw replaceHint(error, 'undo these edits of the cluster file, and run `bootstrap recover` again');
@@ -110,7 +113,11 @@ const newUpgrades = (change: ClusterChange): readonly Rejection[] =>
     return steps && steps === change.controlPlane.length ? [{ field, what, way }] : [];
   });
 
-async function checkMachines({ signal }: Run, { loaded, connections }: ConnectedCluster): Promise<void> {
+async function checkMachines(
+  { signal }: Run,
+  { loaded, connections }: ConnectedCluster,
+  { objects = [] }: Recovery,
+): Promise<void> {
   const options = { diff: await loadUnifiedDiff(), now: Date.now };
   const planNode = async (node: ManagedNode) => {
     const worker = connections.workers.find((each) => each === node);
@@ -126,7 +133,13 @@ async function checkMachines({ signal }: Run, { loaded, connections }: Connected
       if (planned.facts.current === undefined) return [];
       const obstacles = loaded.cluster.bundle ? [] : await findMissingImages(planned);
       obstacles.push(...planned.kubeletObstacles);
-      const rejections = restartsRuntime(planned.plan) ? await findMovedContainerdDirs(node) : [];
+      const stored = objects.find(({ path }) => path === PATHS.nodes.named(node.nodeName));
+      const rejections = findProviderIdChange(
+        node.name,
+        textAt(stored?.data, 'spec', 'providerID'),
+        node.node.providerID,
+      );
+      if (restartsRuntime(planned.plan)) rejections.push(...(await findMovedContainerdDirs(node)));
       return [{ ...planned, rejections, obstacles: obstacles.map((what) => `${node.name}: ${what}`) }];
     } catch (error) {
       // `apply` reports or repairs a broken machine
@@ -136,9 +149,38 @@ async function checkMachines({ signal }: Run, { loaded, connections }: Connected
   };
   const machines = [...connections.controlPlane, ...connections.workers];
   const changing = (await mapConcurrent(machines, inspect, MACHINES_AT_ONCE)).flat();
-  rejectAll(changing.flatMap(({ rejections }) => rejections));
+  rejectAll([...changing.flatMap(({ rejections }) => rejections), ...findCapacityChanges(changing)]);
   const surveyed = new Map(changing.map((each) => [each.node.name, each]));
   rejectBlockedPlan([...changing, await checkOidcIssuers({ loaded, connections, changing, surveyed, signal })]);
+}
+
+const CAPACITY_FIELDS = [
+  'maxPods',
+  'podsPerCore',
+  'systemReserved',
+  'kubeReserved',
+  'reservedSystemCPUs',
+  'evictionHard',
+  'cpuManagerPolicy',
+  'memoryManagerPolicy',
+];
+
+/** Only a working API shows whether the pods of a node survive these settings. A rollout that has begun can continue. */
+function findCapacityChanges(nodes: readonly PlannedNode[]): readonly Rejection[] {
+  const maxPods = (config: Json | undefined) => numberAt(config, 'maxPods') || 110;
+  const fields = nodes.flatMap(({ node, running: { kubelet: now }, plan }) => {
+    if (!now || plan.recorded) return [];
+    const { kubelet: desired } = runningWith(node.fileSet);
+    return CAPACITY_FIELDS.filter((field) => {
+      if (field === 'maxPods' && maxPods(desired) >= maxPods(now)) return false;
+      return !nodes.some(({ running }) => sameJson(below(running.kubelet, field), below(desired, field)));
+    });
+  });
+  return [...new Set(fields)].map((field) => ({
+    field: `spec.kubelet.config.${field}`,
+    what: 'kubelets may stop running pods, which cannot be checked during a recovery',
+    way: 'keep the previous value until `bootstrap recover` has finished',
+  }));
 }
 
 /** Only images that an edit adds: the registry of the others may run in this cluster. */

@@ -270,7 +270,7 @@ async function findPendingServers({ connections, run, journal }: RotationContext
  * A kube-apiserver reports a key ID before it switches to that key, and also if the switch fails. Its health check waits for the switch,
  * and returns the result (apiserver, encryptionconfig/config.go: kmsv2PluginProbe.check). Call this after reading the metrics.
  */
-async function usesReportedKmsKey(api: ApiClient, signal: AbortSignal): Promise<boolean> {
+export async function usesReportedKmsKey(api: ApiClient, signal: AbortSignal): Promise<boolean> {
   return (await api.request('GET', '/healthz/kms-providers', { signal })).status === 200;
 }
 

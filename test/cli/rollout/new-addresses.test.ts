@@ -1,4 +1,4 @@
-import { existsSync, readdirSync } from 'node:fs';
+import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
@@ -47,6 +47,7 @@ describe.runIf(HAS_TOOLS)('one of three nodes gets a new address', { timeout: TI
     for (const [edit, reason] of [
       [{ apiServer: { extraArgs: { 'etcd-prefix': '/other' } } }, 'not below /other'],
       [{ imageRepository: 'missing.invalid' }, 'cannot be pulled'],
+      [{ kubelet: { config: { systemReserved: { memory: '1Gi' } } } }, 'may stop running pods'],
     ] as const) {
       given().clusterFile(edit);
       const { stderr } = bootstrap(76, 'recover', '--yes');
@@ -56,8 +57,9 @@ describe.runIf(HAS_TOOLS)('one of three nodes gets a new address', { timeout: TI
     }
   });
 
-  test('and is recovered completely although a chart is missing', async () => {
-    given().clusterFile({ charts: [{ name: 'web', namespace: 'web', chart: 'missing.tgz' }] });
+  test('and is recovered completely although a chart is invalid', async () => {
+    writeFileSync(join(given().dir, 'web.tgz'), 'not an archive');
+    given().clusterFile({ charts: [{ name: 'web', namespace: 'web', version: '1.0.0', chart: 'web.tgz' }] });
     expect(bootstrap(65, 'recover', '--yes').stderr).toContain('The cluster is recovered');
     given().clusterFile();
     for (const name of given().names) expect(await marksOn(given(), name)).toEqual(['a']);

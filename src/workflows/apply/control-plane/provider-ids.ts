@@ -6,6 +6,7 @@ import { nameOf } from '../../../kubernetes/manifest.ts';
 import { PATHS } from '../../../kubernetes/objects.ts';
 import { readyApi } from '../../../operation/connections.ts';
 import { rejectAll } from '../../../rollout/changes/reject-changes.ts';
+import type { Rejection } from '../../../rollout/changes/rejection.ts';
 import { removeNodeObject } from '../../../rollout/drain.ts';
 import { changeOf, deletionOf } from '../../../rollout/objects/diff-objects.ts';
 import { listed } from '../../../util/text.ts';
@@ -38,15 +39,7 @@ export const updateProviderIds: Task = async ({
     return [{ name, nodeName, wanted, current: object.spec?.providerID, isNew, isWaiting }];
   });
   const running = registered.filter(({ isNew }) => !isNew);
-  rejectAll(
-    running
-      .filter(({ wanted, current }) => wanted && current && wanted !== current)
-      .map(({ name, wanted, current }) => ({
-        field: 'spec.nodes[].providerID',
-        what: `the Node ${name} has the ID ${current}, which cannot be changed to ${wanted}`,
-        way: `restore it. For a new machine, run \`bootstrap nodes replace ${name} --provider-id ID\``,
-      })),
-  );
+  rejectAll(running.flatMap(({ name, current, wanted }) => findProviderIdChange(name, current, wanted)));
   const lacking = running
     .filter(({ wanted, current, isWaiting }) => !wanted && !current && !isWaiting)
     .map(({ name }) => name);
@@ -72,3 +65,14 @@ export const updateProviderIds: Task = async ({
     },
   };
 };
+
+export function findProviderIdChange(
+  name: string,
+  current: string | undefined,
+  wanted: string | undefined,
+): Rejection[] {
+  if (!wanted || !current || wanted === current) return [];
+  const what = `the Node ${name} has the ID ${current}, which cannot be changed to ${wanted}`;
+  const way = `restore it. For a new machine, run \`bootstrap nodes replace ${name} --provider-id ID\``;
+  return [{ field: 'spec.nodes[].providerID', what, way }];
+}
