@@ -389,3 +389,15 @@ test.each<[string, readonly string[], readonly string[], unknown]>([
   const move = { members, voters: 3, clientUrls: [] };
   expect(outcome(() => etcdDataState({ ...observed(...nodes), move }, verdict(damaged)))).toEqual(expected);
 });
+
+test.each([
+  [['', 'away', 'away'], /keep only 1 .* file, with the profile single instead of ha$/],
+  [['', '', 'away'], /keep only 1 .* instead of ha\. The node that you leave out must stay off/],
+  [['', '', '', 'away', 'away'], /keep only 3 .* in that file$/],
+  [['', '', '', '', 'away'], /keep only 3 .* file\. The node that you leave out/],
+])('the advice for machines that are lost in a move leads to a valid cluster file: %j', (nodes, advice) => {
+  const seen = observed(...nodes);
+  const members = seen.nodes.map((node) => ({ node, from: urlOf('old'), to: urlOf(node) }));
+  const move = { members, voters: nodes.length, clientUrls: [] };
+  expect(outcome(() => etcdDataState({ ...seen, move }, NO_DAMAGE))).toMatch(advice);
+});
