@@ -129,6 +129,8 @@ test('only node-objects.ts reads Nodes and Leases, except for locks and for chan
   expect(users.map(({ file }) => file).sort()).toEqual(
     [
       'src/kubernetes/objects.ts',
+      // serves them from etcd data
+      'src/health/etcd-data/stored-objects.ts',
       'src/health/state/node-objects.ts',
       // the lock
       'src/operation/object-lock.ts',

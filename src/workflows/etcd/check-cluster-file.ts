@@ -2,8 +2,8 @@ import { nodeNames } from '../../config/cluster.ts';
 import { loadUnifiedDiff } from '../../config/unified-diff.ts';
 import { apiOfStored, type StoredObject } from '../../health/etcd-data/stored-objects.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
+import { findNode } from '../../health/state/node-objects.ts';
 import { imagesIn, readManifest } from '../../kubernetes/manifest.ts';
-import { PATHS } from '../../kubernetes/objects.ts';
 import { REVISIONS } from '../../machines/revisions.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { anyApi, refreshAll } from '../../operation/connections.ts';
@@ -21,7 +21,7 @@ import { type PlannedNode, planNodeChanges, type Survey, surveyNode } from '../.
 import { planWorker } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
-import { below, type Json, numberAt, sameJson, textAt } from '../../util/json.ts';
+import { below, type Json, numberAt, sameJson } from '../../util/json.ts';
 import { checkOidcIssuers } from '../apply/check/issuers.ts';
 import { findMovedContainerdDirs } from '../apply/check/runtime-places.ts';
 import { findProviderIdChange } from '../apply/control-plane/provider-ids.ts';
@@ -133,12 +133,8 @@ async function checkMachines(
       if (planned.facts.current === undefined) return [];
       const obstacles = loaded.cluster.bundle ? [] : await findMissingImages(planned);
       obstacles.push(...planned.kubeletObstacles);
-      const stored = objects.find(({ path }) => path === PATHS.nodes.named(node.nodeName));
-      const rejections = findProviderIdChange(
-        node.name,
-        textAt(stored?.data, 'spec', 'providerID'),
-        node.node.providerID,
-      );
+      const stored = await findNode(apiOfStored(objects), node.name);
+      const rejections = findProviderIdChange(node.name, stored?.spec?.providerID, node.node.providerID);
       if (restartsRuntime(planned.plan)) rejections.push(...(await findMovedContainerdDirs(node)));
       return [{ ...planned, rejections, obstacles: obstacles.map((what) => `${node.name}: ${what}`) }];
     } catch (error) {

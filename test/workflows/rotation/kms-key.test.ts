@@ -2,15 +2,15 @@ import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http2';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
-import { openApi } from '../../src/clients/api-client.ts';
-import { serverIn } from '../../src/render/kubeconfig.ts';
-import { type Pem, SecretPem } from '../../src/util/secret.ts';
-import { sha256 } from '../../src/util/sha256.ts';
-import { encryptionMetrics, usesReportedKmsKey } from '../../src/workflows/rotation/encryption.ts';
-import { realApi } from '../support/real-api.ts';
-import { needTool } from '../support/tools.ts';
-import { identityIn } from '../world/identity.ts';
-import { eventually } from '../world/world.ts';
+import { openApi } from '../../../src/clients/api-client.ts';
+import { serverIn } from '../../../src/render/kubeconfig.ts';
+import { type Pem, SecretPem } from '../../../src/util/secret.ts';
+import { sha256 } from '../../../src/util/sha256.ts';
+import { encryptionMetrics, usesReportedKmsKey } from '../../../src/workflows/rotation/encryption.ts';
+import { realApi } from '../../support/real-api.ts';
+import { needTool } from '../../support/tools.ts';
+import { identityIn } from '../../world/identity.ts';
+import { eventually } from '../../world/world.ts';
 
 // @module-tag slow: 30 s
 
@@ -47,7 +47,13 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('a real API serve
     const kubeconfig = join(dir, 'super-admin.conf');
     const { ca, cert = '', key = '' } = identityIn(kubeconfig);
     const reach = { host: '127.0.0.1', port: serverIn(readFileSync(kubeconfig, 'utf8'))?.port ?? 0 };
-    const api = openApi({ reach, identity: 'localhost', ca: ca as Pem, cert: cert as Pem, key: new SecretPem(`${key}`) });
+    const api = openApi({
+      reach,
+      identity: 'localhost',
+      ca: ca as Pem,
+      cert: cert as Pem,
+      key: new SecretPem(`${key}`),
+    });
     onTestFinished(() => api.close());
     const hasSwitched = () => usesReportedKmsKey(api, new AbortController().signal);
     expect(await hasSwitched()).toBe(true);
