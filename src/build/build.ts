@@ -25,6 +25,7 @@ const APART: Readonly<Record<string, { readonly imported: RegExp; readonly sourc
   handlebars: { imported: /^handlebars$/, source: 'handlebars' },
   csv: { imported: /^csv-parse\/sync$/, source: 'csv-parse/sync' },
   diff: { imported: /^diff$/, source: 'diff' },
+  ws: { imported: /^ws$/, source: 'ws' },
   prompts: { imported: /^@clack\/prompts$/, source: '@clack/prompts' },
 };
 

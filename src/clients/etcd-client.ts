@@ -121,6 +121,16 @@ export async function etcdRead(etcd: HttpClient, options?: CallOptions): Promise
   await call(etcd, 'kv/range', { key: base64('health'), count_only: true }, options);
 }
 
+/** The IDs of the members to which this one is connected; undefined if its metrics do not show them (etcd, rafthttp/peer_status.go). */
+export async function connectedPeers(
+  etcd: HttpClient,
+  { seconds = 5, signal }: CallOptions = {},
+): Promise<ReadonlySet<string> | undefined> {
+  const { text } = await etcd.request({ method: 'GET', path: '/metrics', milliseconds: seconds * 1000, signal });
+  const peers = [...text.matchAll(/^etcd_network_active_peers\{.*Remote="([0-9a-f]+)".*\} [1-9]/gm)];
+  return peers.length ? new Set(peers.map(([, id]) => BigInt(`0x${id}`).toString())) : undefined;
+}
+
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
 /** The end of the key range with this prefix. */
 const rangeEnd = (beginning: string): string =>

@@ -49,13 +49,16 @@ export function addressesIn({ nodes, pods }: ApiView): readonly string[] {
   return [...new Set([...ofNodes.map((each) => each.address ?? ''), ...advertised])].filter(Boolean);
 }
 
+/** The kubelet sends no heartbeats (node_lifecycle_controller.go), so the API does not show the state of its pods. */
+export const hasStoppedReporting = (node: Node): boolean => conditionOf(node, 'Ready')?.status === 'Unknown';
+
 /** The health of a kubelet according to its Node object, which the node controller updates if the kubelet stops reporting. */
 function kubeletThroughApi({ nodes }: ApiView, node: string): Health {
   const object = nodes.get(node.toLowerCase());
   if (!object) return notOk('the API has no Node with this name');
   const ready = conditionOf(object, 'Ready');
-  if (ready?.status === 'Unknown')
-    return notOk(`it has not reported to the API since ${ready.lastHeartbeatTime || 'an unknown time'}`);
+  if (hasStoppedReporting(object))
+    return notOk(`it has not reported to the API since ${ready?.lastHeartbeatTime || 'an unknown time'}`);
   // a missing pod network is reported separately
   if (isReady(object) || withoutPodNetwork([object]).length) return { ok: true, failing: [], seen: 'ok' };
   return notOk(ready?.message || 'it is not ready');

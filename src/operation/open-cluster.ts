@@ -178,6 +178,16 @@ export async function withDirectApiChange<T>(
   }
 }
 
+/** Like `withApi`, without SSH. @throws BootstrapError `unreachable` if no API server is ready */
+export async function withDirectApi<T>(
+  run: Run,
+  { loaded, rendered }: RenderedCluster,
+  work: (api: ApiClient) => Promise<T>,
+): Promise<T> {
+  const api = await findApi(loaded.cluster, rendered.identities, retryFor(0, run.signal), () => {});
+  return work(api).finally(() => api.close());
+}
+
 /**
  * Like `withDirectApiChange`, for a command that changes the cluster directory, also if no API server is ready.
  * @param work gets the API, or the reason why there is none

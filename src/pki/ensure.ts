@@ -8,6 +8,7 @@ import { keyAlgorithm, privateKey, publicPem } from './keys.ts';
 import { day, days, lifeState, RENEWED_CA_ADVICE } from './life.ts';
 import { findExcludedName } from './name-constraints.ts';
 import { type AuthorityName, type CertifiedAuthority, makePki, type Pki, type PkiParts } from './pki.ts';
+import { readReplacement } from './replacement.ts';
 import type { PkiFile, PkiStore } from './store.ts';
 import { failWith, type ParsedPki, readStoredPki, SERVICE_ACCOUNT } from './stored.ts';
 import { type Issuing, issueAuthority, issueLeaf } from './x509.ts';
@@ -71,13 +72,15 @@ export async function ensurePki(inventory: PkiInventory, store: PkiStore, option
   await store.write(certificates);
 
   const kept = verdicts.filter(({ change }) => !change);
+  const identities = makePki({
+    authorities: new Map([...authorities].map(([name, ca]) => [name, asAuthority(ca)])),
+    serviceAccount,
+    leaves,
+    tokens,
+  });
+  const pki: Pki = { ...identities, replacement: readReplacement(store) };
   return {
-    pki: makePki({
-      authorities: new Map([...authorities].map(([name, ca]) => [name, asAuthority(ca)])),
-      serviceAccount,
-      leaves,
-      tokens,
-    }),
+    pki,
     changes,
     /** Certificates that should be renewed, but the key of their CA is not here; paths as in `changes`. */
     elsewhere: kept.filter(({ isDue }) => isDue).map(({ leaf }) => `pki/${leaf.entry.path}.crt`),

@@ -70,6 +70,13 @@ export async function noteGeneration(
   return generations;
 }
 
+/** Like `noteGeneration`, for a change that outdates other copies of the directory although the state is the same. */
+export async function addGeneration(store: PkiStore, trust: Trust, origin: Omit<Generation, 'id'>): Promise<void> {
+  const known = readGenerations(store.read(GENERATIONS)?.text ?? '');
+  const added = { id: idAfter(known.at(-1), trust), ...origin };
+  await store.write([{ path: GENERATIONS, content: generationsText([...known, added]) }]);
+}
+
 /** The relation of two histories of a cluster; `unrelated` if they have diverged. */
 type Standing =
   | { readonly kind: 'same' | 'ahead' | 'unrelated' }

@@ -4,6 +4,7 @@ import type { Certificate } from './certificate.ts';
 import type { Encryption } from './encryption.ts';
 import type { Endpoints } from './endpoints.ts';
 import type { AuthorityEntry, LeafEntry } from './inventory.ts';
+import type { Replacement } from './replacement.ts';
 
 export type AuthorityName = 'kubernetes' | 'etcd' | 'front-proxy';
 
@@ -63,6 +64,8 @@ export interface Pki {
     | undefined;
   /** The current and previous API endpoints; undefined if the endpoint has never changed. */
   readonly endpoints?: Endpoints;
+  /** Set while a machine is replaced with user-data. */
+  readonly replacement?: Replacement | undefined;
   /** Logins for registries by name, as `USER:PASSWORD`; undefined if the caller needs only identities. */
   readonly logins?: ReadonlyMap<string, SecretText>;
   readonly bucket?: BucketKeys | undefined;

@@ -7,6 +7,7 @@ import { findUnknowns, knownFiles } from './check/rules.ts';
 import { asWarnings, type RenderContext } from './context.ts';
 import { draftCluster } from './draft-node.ts';
 import { type KnownInputs, nodeOutput } from './file-set.ts';
+import { joining } from './initial-cluster.ts';
 import { authorityOf, personKubeconfig } from './kubeconfig.ts';
 import type { ServedNode } from './layout.ts';
 import { withChainForPods } from './pki-files.ts';
@@ -64,8 +65,11 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
     throw new BootstrapError('cluster-file', 'the cluster cannot be rendered', { diagnostics });
   }
   const nodes = plans.map((plan) => nodeOutput(plan, pki, known));
+  const { replacement } = pki;
   return {
-    fileSets: nodes.map(({ fileSet }) => fileSet),
+    fileSets: nodes.map(({ fileSet }) =>
+      fileSet.node === replacement?.node ? joining(fileSet, replacement.initialCluster) : fileSet,
+    ),
     served: nodes.flatMap(({ fileSet: { node }, served: pods }) => (pods.length ? [{ node, pods }] : [])),
     warnings: diagnostics,
   };

@@ -10,10 +10,10 @@ import {
 import { deleteObject, patchObject, pendingIfSilent, readObject, rejection, retryFor } from '../clients/api-retry.ts';
 import { podsOn, watchObjects } from '../clients/api-watch.ts';
 import { listNodes } from '../health/state/node-objects.ts';
+import { hasStoppedReporting } from '../health/through-api.ts';
 import { fullName, nameOf } from '../kubernetes/manifest.ts';
 import type { ApiStatus, Node, Pod } from '../kubernetes/objects.ts';
 import {
-  conditionOf,
   controllerOf,
   isFinished,
   isMirrorPod,
@@ -91,7 +91,7 @@ export async function drainNode(
     first ??= new Set(all.map(uidOf));
     const isDue = (pod: Pod) => first?.has(uidOf(pod)) || !toleratesCordon(pod);
     const pods = all.filter(isDue);
-    const isReporting = !isSilent(object);
+    const isReporting = !hasStoppedReporting(object);
     const kept = (await mapConcurrent(pods, (pod) => evict(api, pod, signal))).flatMap((one) => one ?? []);
     remaining = isReporting ? [] : kept.map(({ pod }) => pod);
     isBlocked = kept.some(({ byBudget }) => byBudget);
@@ -205,9 +205,6 @@ async function patchNode(api: ApiClient, node: string, what: string, body: JsonM
   const answer = await patchObject(api, PATHS.nodes.named(node.toLowerCase()), body, retryFor(30, signal));
   if (!isSuccess(answer) && !isMissing(answer)) throw rejection(answer, `${what} the node ${node}`);
 }
-
-/** The kubelet sends no heartbeats (node_lifecycle_controller.go), so terminated pods are not reported. */
-const isSilent = (node: Node): boolean => conditionOf(node, 'Ready')?.status === 'Unknown';
 
 const isEvictable = (pod: Pod): boolean =>
   !isMirrorPod(pod) && !isFinished(pod) && controllerOf(pod)?.kind !== 'DaemonSet';

@@ -1,8 +1,9 @@
+import { join } from 'node:path';
 import { ignoreProbeError } from '../clients/probe-error.ts';
 import { type Cluster, s3Of } from '../config/cluster.ts';
 import { addonFindings } from '../health/addons.ts';
 import { checkAggregatedApis } from '../health/api-checks.ts';
-import { finding } from '../health/causes/table.ts';
+import { type Finding, finding } from '../health/causes/table.ts';
 import { readyz } from '../health/component-health.ts';
 import { type DirectoryTrust, revisionsWithRemovedTrust } from '../health/generations.ts';
 import { observePodNetwork } from '../health/network/findings.ts';
@@ -10,7 +11,7 @@ import { unenforcedPolicies } from '../health/network/policies.ts';
 import { isReached, type NodeState } from '../health/node-state.ts';
 import { findRecordedTestFailures } from '../health/smoke-test/record.ts';
 import type { ClusterObservation } from '../health/status/observe.ts';
-import { nodeThroughApi, servedThroughApi } from '../health/through-api.ts';
+import { type ApiView, hasStoppedReporting, nodeThroughApi, servedThroughApi } from '../health/through-api.ts';
 import { checkWorkloads } from '../health/work/workloads.ts';
 import { formerRevisions } from '../machines/node-facts.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
@@ -22,12 +23,15 @@ import { compareWithNodeRecords, withCluster } from '../operation/open-cluster.t
 import type { ReaderInput } from '../operation/reader.ts';
 import { withReader } from '../operation/reader.ts';
 import type { Run } from '../operation/run.ts';
+import { isEncrypted } from '../pki/age/keys.ts';
 import { sameEndpoint } from '../pki/endpoints.ts';
+import { readReplacement } from '../pki/replacement.ts';
 import { currentRecord } from '../pki/rotation/journal.ts';
 import { readJournal } from '../pki/rotation/overlay.ts';
 import { openPlainStore } from '../pki/store.ts';
 import { API_SERVER_CERTIFICATE } from '../render/layout.ts';
 import { valueIfKnown } from '../util/fact.ts';
+import { shellQuoted } from '../util/posix-quote.ts';
 import { oneLine } from '../util/text.ts';
 import { endpointsOf, reachableAt } from './desired/endpoints.ts';
 import { missingCertificates, SERVING_CERTIFICATE_HINT, withoutEarlyChecks } from './desired/kubelet-certificates.ts';
@@ -72,11 +76,15 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     });
     // a stale directory does not know which objects exist, and what was removed later
     const current = (health.findings ?? []).filter(({ cause }) => !outdated || cause !== 'objects-missing');
+    const hasNoLogin =
+      !reached.length &&
+      cluster.controlPlaneNodes.some(({ name, transport }) => transport === 'ssh' && connections.unreachable.has(name));
     return {
       ...health,
       ...(outdated ? { outdated } : { removedTrust: removedTrustOn(health.nodes, rendered.trust) }),
       ...aboutCluster(space, cluster),
       generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
+      commandsWithoutSsh: hasNoLogin ? commandsWithoutSsh(space) : undefined,
       endpoints,
       notes: [
         ...(health.notes ?? []),
@@ -87,6 +95,27 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       findings: [...current, ...addons, ...ofKubelets],
       fileSets: (held?.rendered ?? rendered).fileSets,
     };
+  });
+}
+
+function commandsWithoutSsh({ dir, show }: Workspace): readonly string[] {
+  const file = (name: string) => shellQuoted(show(join(dir, name)));
+  if (!isEncrypted(join(dir, 'pki'))) return [`bootstrap status --kubeconfig ${file('admin.conf')}`];
+  // then admin.conf contains no key
+  return [
+    `bootstrap kubeconfig reader --out ${file('reader.conf')}`,
+    `bootstrap status --kubeconfig ${file('reader.conf')}`,
+  ];
+}
+
+/** The kubelet of a control-plane node uses the local API server, so it also stops reporting if that or its etcd member fails. */
+function findDownNodes({ dir }: Workspace, cluster: Cluster, view: ApiView): readonly Finding[] {
+  const replaced = readReplacement(openPlainStore(dir))?.node;
+  return cluster.controlPlaneNodes.flatMap(({ name }) => {
+    const object = view.nodes.get(name.toLowerCase());
+    if (object && !hasStoppedReporting(object)) return [];
+    const evidence = { hasEtcdMember: cluster.etcd.kind === 'local', isReplaced: name === replaced };
+    return finding('error', 'node-down', evidence, { node: name });
   });
 }
 
@@ -142,6 +171,7 @@ export function observeThroughApi(
       ...(looks.length && { looks: [{ from: undefined, tries: looks.length, failed: looks.filter(({ ok }) => !ok) }] }),
       podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(handleNetworkProbeError),
       findings: [
+        ...findDownNodes(space, cluster, view).filter(({ node = '' }) => chosen.has(node)),
         ...(await addonFindings(api, cluster)),
         ...(await checkAggregatedApis(api, run.signal)),
         ...((await findRecordedTestFailures(api).catch(ignoreProbeError)) ?? []),

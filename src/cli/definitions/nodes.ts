@@ -19,6 +19,10 @@ export const NODES_REPLACE_OPTIONS = {
   ...FILE_CHANGE,
   '--address <address>': 'address of the new machine, if it has changed',
   '--provider-id <id>': 'ID of the new machine in the cloud; required if the node has a providerID',
+  '--user-data': {
+    text: 'without SSH: prepare etcd through the API for a control-plane machine that you create from new user-data',
+    conflicts: ['apply', 'waitForSsh', 'acceptNewHostKeys'],
+  },
 } as const satisfies OptionTable;
 
 export const NODES_DRAIN_OPTIONS = {
@@ -71,7 +75,11 @@ export function nodesCommand(root: CliCommand): void {
     )
     .argument('<name>', 'its name in the cluster file')
     .runs(async () => (await import('../commands/nodes/change.ts')).replace)
-    .examples('bootstrap nodes replace cp2', 'bootstrap nodes replace cp2 --address 10.0.0.22');
+    .examples(
+      'bootstrap nodes replace cp2',
+      'bootstrap nodes replace cp2 --address 10.0.0.22',
+      'bootstrap nodes replace cp2 --user-data',
+    );
   nodes
     .forCluster('drain', 'evict the pods of nodes, so that you can shut down their machines', NODES_DRAIN_OPTIONS)
     .argument('<name...>', 'their names')

@@ -81,6 +81,7 @@ export type Part =
   | (typeof CLUSTER_PARTS)[number]
   | 'runtime'
   | 'kubelet'
+  | 'login'
   | 'space'
   | 'files'
   | 'node'

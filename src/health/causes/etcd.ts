@@ -33,15 +33,22 @@ export const ETCD_CAUSES = {
     action: 'plan',
     breaks: [...NEED_ADDRESS, 'files'],
   }),
-  'etcd-damaged': cause<{ readonly detail: string; readonly source: 'members' | 'members-for-several' | 'best-copy' }>({
+  'etcd-damaged': cause<{
+    readonly detail: string;
+    readonly source: 'members' | 'members-for-several' | 'best-copy';
+    /** It has no write-ahead log at all. */
+    readonly isEmpty?: boolean;
+  }>({
     code: 'etcd-damaged',
-    what: ({ detail }) => detail,
-    repair: ({ source }, { node }) => {
+    what: ({ detail, isEmpty }) =>
+      isEmpty ? 'it has started without its etcd data, as on a machine that was created again' : detail,
+    repair: ({ source, isEmpty }, { node }) => {
+      const first = isEmpty ? `check whether its disk is mounted: \`findmnt\` on ${node}. If the data is lost, ` : '';
       const kept = 'the damaged data is moved aside';
       if (source === 'best-copy')
-        return `\`bootstrap recover\` restores etcd from the newest intact database or snapshot; ${kept}`;
+        return `${first}\`bootstrap recover\` restores etcd from the newest intact database or snapshot; ${kept}`;
       const command = source === 'members' ? `nodes replace ${node}` : 'recover';
-      return `\`bootstrap ${command}\` rebuilds the member from the others, while the pods of ${node} keep running; ${kept}`;
+      return `${first}\`bootstrap ${command}\` rebuilds the member from the others, while the pods of ${node} keep running; ${kept}`;
     },
     breaks: ['etcd', 'writes', 'agreement'],
   }),

@@ -2,6 +2,25 @@ import { bytesInWords, listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import { cause, type Part, type ProblemPlace, WHOLE_NODE } from './cause.ts';
 
+/** Through the API, a machine that is off looks like one that was created again. */
+export function downNodeHint(node: string, hasEtcdMember: boolean): string {
+  const replace = hasEtcdMember
+    ? `If it is lost or was created again, run \`bootstrap nodes replace ${node} --user-data\`; with SSH, leave --user-data out`
+    : `If it is lost, create a new one from \`bootstrap user-data --node ${node}\``;
+  return `check that the machine of ${node} is running. ${replace}`;
+}
+
+export const finishReplacementHint = (node: string): string =>
+  `\`bootstrap nodes replace ${node} --user-data\` resumes its replacement, and prints the remaining steps`;
+
+interface LoginFailure {
+  readonly hint: string | undefined;
+  readonly timedOut: boolean;
+}
+
+const loginHint = ({ hint, timedOut }: LoginFailure, node: string): string =>
+  `${hint ?? `check that ${node} is running and has its address, and that \`ssh\` works with the settings in spec.nodes[].ssh`}${timedOut ? `; ${slowHint()}` : ''}`;
+
 export type DiskUser = 'etcd' | 'the kubelet' | 'the container runtime' | 'bootstrap';
 
 interface FileSystem {
@@ -56,12 +75,26 @@ const runtimeLog = ({ node }: ProblemPlace): string =>
 
 /** Causes in the machine, below Kubernetes. */
 export const MACHINE_CAUSES = {
-  unreachable: cause<{ readonly why: string; readonly hint: string | undefined; readonly timedOut: boolean }>({
+  'no-login': cause<LoginFailure & { readonly first: string; readonly commands: readonly string[] }>({
+    code: 'unreachable',
+    what: () => 'no machine accepts an SSH login, so the state of the cluster is unknown',
+    repair: ({ commands, first, ...failure }) =>
+      `to check the cluster without SSH, run ${commands.map((command) => `\`${command}\``).join(', then ')}. To use SSH: ${loginHint(failure, first)}`,
+    breaks: ['login'],
+  }),
+  unreachable: cause<LoginFailure & { readonly why: string }>({
     code: 'unreachable',
     what: ({ why }) => `it is unreachable: ${why}`,
-    repair: ({ hint, timedOut }, { node }) =>
-      `${hint ?? `check that ${node} is running and has its address, and that \`ssh\` works with the settings in spec.nodes[].ssh`}${timedOut ? `; ${slowHint()}` : ''}`,
+    repair: (failure, { node }) => loginHint(failure, node),
     breaks: [...WHOLE_NODE, 'peers'],
+    follows: ['login'],
+  }),
+  'node-down': cause<{ readonly hasEtcdMember: boolean; readonly isReplaced: boolean }>({
+    code: 'node',
+    what: ({ isReplaced }) => (isReplaced ? 'its replacement is not finished' : 'this control-plane node is down'),
+    repair: ({ hasEtcdMember, isReplaced }, { node }) =>
+      isReplaced ? finishReplacementHint(node) : downNodeHint(node, hasEtcdMember),
+    breaks: [...WHOLE_NODE, 'files', 'endpoint'],
   }),
   'address-missing': cause<{ readonly address: string; readonly others: readonly string[] }>({
     code: 'machine',

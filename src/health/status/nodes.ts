@@ -85,6 +85,8 @@ function dataFindings(
 ): readonly Finding[] {
   const etcd = components.find(({ component }) => component === 'etcd');
   if (!etcd || etcd.state === 'ok' || etcd.state === 'starting' || contact.facts.etcdData.length) return [];
+  // that finding reports the missing data, and its repair also moves the remaining files aside
+  if (etcd.cause === 'etcd-damaged' && revision.current !== undefined) return [];
   const hasData = ({ contact: { facts } }: ReachedNode) => facts.etcdData.length > 0 && facts.current !== undefined;
   const reached = nodes.filter(isReached).filter(({ node }) => members.includes(node));
   const others = reached.filter(hasData).map(({ node }) => node);

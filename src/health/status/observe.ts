@@ -46,6 +46,8 @@ export interface ClusterObservation extends ClusterSummary {
   readonly cluster?: Cluster;
   /** The kubeconfig for suggested commands. */
   readonly kubeconfig?: string;
+  /** The commands that check the cluster without SSH; undefined if it has no API, or a machine is connected. */
+  readonly commandsWithoutSsh?: readonly string[] | undefined;
   /** When the pods of flannel that are ready became so, in milliseconds since the epoch; by the name of their Node. */
   readonly flannel?: ReadonlyMap<string, number> | undefined;
   /** The last error of the pod that should hold the virtual IP; only read if the endpoint does not work. */

@@ -47,7 +47,8 @@ function componentFinding(
     case 'etcd-damaged': {
       const fromMembers = data.damaged.size > 1 ? 'members-for-several' : 'members';
       const source = canRebuild(data, members, nodes.length) ? fromMembers : 'best-copy';
-      return finding('error', cause, { detail, source }, on);
+      const isEmpty = isReached(seen) && !seen.contact.facts.etcdData.length;
+      return finding('error', cause, { detail, source, isEmpty }, on);
     }
     case 'etcd-blocked':
     case 'etcd-disputed':

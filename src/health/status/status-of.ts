@@ -49,6 +49,7 @@ export function statusOf(
   const findings = [
     ...(applied ? [] : [nothingApplied(observed.nodes)]),
     ...trustFindings(observed),
+    ...loginFindings(observed),
     ...(etcd && applied ? etcdFindings(etcd, observed) : []),
     ...pairs
       .flatMap(([status, node]) => nodeFindings(status, node, observed, wanted.get(node.node)))
@@ -95,6 +96,14 @@ export function statusOf(
     ],
     problems: diagnose(findings, advice, { controlPlane: observed.members, workers, failedRepairs }),
   };
+}
+
+/** A cluster from user-data may have no SSH at all. */
+function loginFindings({ nodes, commandsWithoutSsh: commands }: ClusterObservation): readonly Finding[] {
+  const [first] = nodes;
+  if (!commands || first?.contact.kind !== 'unreachable' || nodes.some(isReached)) return [];
+  const { hint, timedOut } = first.contact;
+  return [finding('error', 'no-login', { first: first.node, hint, timedOut, commands })];
 }
 
 /** The checks of the network quote the error of a pod that explains their result. */

@@ -2,7 +2,7 @@ import { addLearner, disarmWhere, promoteMember, removeMember, updateMember } fr
 import type { ManagedNode } from '../../health/managed-node.ts';
 import type { EtcdMemberView } from '../../health/quorum.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { type CheckResult, checkResult } from '../../util/wait.ts';
+import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { waitAtGate } from './gates.ts';
 import { movedMember, type PendingMember } from './members.ts';
 import type { ApplyContext, Observer } from './observer.ts';
@@ -46,6 +46,26 @@ export async function promoteWhenReady({ observer, onEvent }: ApplyContext, join
     if (!(error instanceof BootstrapError)) throw error;
     return false;
   }
+}
+
+/**
+ * Promotes the learner of a node that has got all its files from user-data, and waits for its API server.
+ * @throws BootstrapError `failed` after the timeout
+ */
+export async function promoteRunningLearner(context: ApplyContext, joining: PendingMember): Promise<void> {
+  const { observer, onEvent, signal, readySeconds } = context;
+  const { node } = joining;
+  const look = async () => {
+    if (!(await promoteWhenReady(context, joining))) return checkResult(['its etcd learner to catch up']);
+    return checkResult((await observer.cluster()).readyApis.has(node) ? [] : ['its apiserver']);
+  };
+  const onPending = (pending: readonly string[]) => onEvent({ kind: 'readiness', node, pending });
+  const [awaited] = await waitFor(look, { seconds: readySeconds, signal, onPending });
+  if (awaited === undefined) return;
+  throw new BootstrapError('failed', `timed out waiting for ${awaited}`, {
+    node,
+    hint: '`bootstrap status` shows why',
+  });
 }
 
 /**

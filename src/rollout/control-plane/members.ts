@@ -79,15 +79,21 @@ export function memberChanges(
   };
 }
 
-/** Nodes with etcd data whose member the quorum does not list. */
+/**
+ * Nodes with etcd data whose member the quorum does not list.
+ * @param replaced a node whose learner was added for a new machine. Until that has started, the data is from the old member
+ */
 export function outsiders(
   controlPlane: readonly ManagedNode[],
   { nodes, view: { etcd } }: Pick<Survey, 'nodes' | 'view'>,
+  replaced?: string,
 ): readonly string[] {
   if (etcd.leader === undefined) return [];
+  const isListed = (own: DesiredMember) =>
+    etcd.members.some((member) => isOf(own, member) && (member.name !== '' || own.node !== replaced));
   return controlPlane
     .flatMap(desiredMembers)
-    .filter((own) => nodes.get(own.node)?.facts.etcdData.length && !etcd.members.some((member) => isOf(own, member)))
+    .filter((own) => nodes.get(own.node)?.facts.etcdData.length && !isListed(own))
     .map(({ node }) => node);
 }
 
@@ -106,10 +112,13 @@ export function movedMember(node: ManagedNode, members: readonly EtcdMemberView[
   return member && members.length > 1 && !isAt(member, own.peerUrls) ? { member, to: own.peerUrls } : undefined;
 }
 
-type DesiredMember = Pick<PendingMember, 'node' | 'peerUrls' | 'entries'> & { readonly name: string };
+export type DesiredMember = Pick<PendingMember, 'node' | 'peerUrls' | 'entries'> & { readonly name: string };
 
 /** The desired etcd member of a node; none with an external etcd. */
-export function desiredMembers({ name: node, fileSet }: ManagedNode): readonly DesiredMember[] {
+export function desiredMembers({
+  name: node,
+  fileSet,
+}: Pick<ManagedNode, 'name' | 'fileSet'>): readonly DesiredMember[] {
   const etcd = runningWith(fileSet).processes.get('etcd');
   if (!etcd) return [];
   const name = etcdSetting(etcd, 'name') ?? node;
@@ -126,7 +135,7 @@ const samePlaces = (one: readonly string[], other: readonly string[]) =>
 /** Whether these are the member's peer URLs in etcd. */
 export const isAt = ({ peerUrls }: EtcdMemberView, urls: readonly string[]): boolean => samePlaces(peerUrls, urls);
 
-const isOf = ({ name, peerUrls }: DesiredMember, member: EtcdMemberView): boolean =>
+export const isOf = ({ name, peerUrls }: DesiredMember, member: EtcdMemberView): boolean =>
   member.name === name || member.peerUrls.some((url) => peerUrls.includes(url));
 
 function takenOut(nodes: readonly string[]): BootstrapError {

@@ -27,7 +27,7 @@ import {
 import { currentRevisionFiles, type PlannedNode, survey } from '../survey.ts';
 import { interrupted, takeSteps } from '../take-steps.ts';
 import { exceptionOf, startAllAtOnce } from './all-at-once.ts';
-import { moveMember, removeEtcdMember } from './change-members.ts';
+import { moveMember, promoteRunningLearner, removeEtcdMember } from './change-members.ts';
 import { canDowngradeEtcd, type EtcdMinorUpgrade, etcdMinorUpgrades } from './etcd-minor-upgrade.ts';
 import type { ApplyContext, Observer } from './observer.ts';
 import { type Planned, planAll, type RolloutRequest } from './plan.ts';
@@ -49,6 +49,9 @@ export async function rollOutPlan(context: ApplyContext, asked: RolloutRequest, 
   for (const node of planned.controlPlane) if (members.misplaced.includes(node.name)) await moveMember(context, node);
   for (const member of members.dead) await removeEtcdMember(context, member);
   const steps = await stageRevisions(context, request, planned);
+  for (const joining of members.joining)
+    if (joining.member && !steps.some((step) => step.joining === joining))
+      await promoteRunningLearner(context, joining);
   if (plan.mode === 'rolling') await takeSteps(rollingSteps(context, request, steps), context.signal);
   else if (steps.length) {
     await rejectIfRunning(context, request, plan, steps);

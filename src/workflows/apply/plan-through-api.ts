@@ -93,7 +93,10 @@ type CertificateRenewals = ReadonlyMap<string, FileChange['certificates']>;
 
 type NodeApiView = ReturnType<typeof buildNodeApiView>;
 
-function buildNodeApiView(fileSet: NodeFiles, context: ReaderContext) {
+type FileSources = Pick<ReaderContext, 'view' | 'rendered' | 'isRendered'>;
+
+/** The current and the desired files of a node. */
+export function buildNodeApiView(fileSet: NodeFiles, context: FileSources) {
   const { contact, contents: manifests, health } = nodeThroughApi(context.view, fileSet);
   const isKnown = contact.kind === 'api' && contact.isKnown;
   const wanted = keepingFirstFlags(fileSet, manifests.get(ETCD_MANIFEST));
@@ -106,10 +109,10 @@ function buildNodeApiView(fileSet: NodeFiles, context: ReaderContext) {
  * Rejects changes that would break a running cluster. @returns the emulation that would end, if `apply` would keep it
  * @throws BootstrapError `refused`
  */
-async function rejectHarmfulChanges(
+export async function rejectHarmfulChanges(
   nodes: readonly NodeApiView[],
   chosen: ReadonlySet<string>,
-  { view }: ReaderContext,
+  { view }: FileSources,
 ): Promise<EmulationEnd | undefined> {
   const there = nodes.flatMap(({ wanted, files, isReady }) => {
     const now = runningBy(new Map(files.map(({ path, content }) => [path, content])));
@@ -162,7 +165,7 @@ function planNodeFromApi(
 function inferCurrentFiles(
   { node, files }: NodeFiles,
   manifests: ReadonlyMap<string, Buffer>,
-  { rendered, isRendered }: ReaderContext,
+  { rendered, isRendered }: FileSources,
 ): readonly NodeFile[] {
   const wanted = files.flatMap((file) => {
     if (isOfControlPlane(file)) {

@@ -43,14 +43,15 @@ export function discardDamaged(run: Run, request: RebuildRequest): Promise<Reado
   return withChange(
     run,
     { space, loaded, needed, ...(dryRun && { locks: NO_LOCKS }) },
-    async ({ connections }, { record }) => {
+    async ({ connections, rendered }, { record }) => {
+      const replaced = rendered.identities.replacement?.node;
       const { controlPlane, observer } = connections;
       const look = async () => {
         const observed = await observeMembers(loaded.cluster, connections);
         const restored = [...observed.facts].filter(([, facts]) => hasRestored(facts)).map(([name]) => name);
         if (chosen !== undefined) rejectIfRestoring(restored);
         const judged = await judgeData(connections, observed);
-        const removed = outsiders(controlPlane, observed.found).map((name) => [name, REMOVED] as const);
+        const removed = outsiders(controlPlane, observed.found, replaced).map((name) => [name, REMOVED] as const);
         const verdict = { ...judged, damaged: new Map([...judged.damaged, ...removed]) };
         const damaged = membersToDiscard(verdict, observed.members, observed.nodes.length, chosen);
         const { answering } = observed.found.view.etcd;

@@ -2,14 +2,18 @@ import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { etcdRead, readSnapshot } from '../../clients/etcd-client.ts';
+import type { HttpClient } from '../../clients/https-client.ts';
+import { DamagedDatabase } from '../../health/etcd-data/bbolt.ts';
+import { contentsOf } from '../../health/etcd-data/contents.ts';
 import { CORRUPT } from '../../health/etcd-data/damage.ts';
 import { PIECE_SECONDS } from '../../health/etcd-data/members.ts';
 import { etcdReports, type MemberReport } from '../../health/etcd-report.ts';
+import { type EtcdThroughApi, withEtcdThroughApi } from '../../health/etcd-through-api.ts';
 import type { NodeAgent, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
 import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
 import { type Connections, clientOf, refreshAll } from '../../operation/connections.ts';
 import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
-import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import { type ConnectedCluster, withDirectApi } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { isEncrypted, readOpened } from '../../pki/age/keys.ts';
 import { encrypting, type Take } from '../../pki/age/stream.ts';
@@ -43,8 +47,8 @@ export interface SnapshotNote {
   readonly serviceAccountKey: string;
   /** The generation of trusted CAs and keys at that time (`pki/generations`). */
   readonly generation: string | null;
-  /** Left out by earlier releases. */
-  readonly instance?: Instance;
+  /** Left out by earlier releases. Null if it is unknown, because only the nodes record it. */
+  readonly instance?: Instance | null;
   /** Verified by restoring it and counting its keys. */
   readonly proven: boolean;
   /** Why it could not be verified. */
@@ -52,6 +56,18 @@ export interface SnapshotNote {
 }
 
 type SnapshotInput = RenderedCluster & Pick<ConnectedCluster, 'connections'>;
+
+type ApiSnapshotInput = RenderedCluster & { readonly etcd: EtcdThroughApi };
+
+type Verification = Partial<TriedSnapshot> & Pick<SnapshotNote, 'why'>;
+
+/** What differs between a snapshot over SSH and one through the API. */
+interface SnapshotAccess {
+  reports(): Promise<readonly MemberReport[]>;
+  client(node: string): HttpClient | Promise<HttpClient>;
+  verify(node: string, snapshot: SnapshotFile): Promise<Verification>;
+  instance(): Promise<Instance | null>;
+}
 
 /** Relative to the cluster directory. */
 const FOLDER = 'snapshots';
@@ -72,17 +88,13 @@ const KEPT_SNAPSHOTS = 5;
 
 /** Takes an etcd snapshot before a change that could damage the data. If that fails, it only warns. Keeps the newest five. */
 export async function takeSnapshot(run: Run, input: SnapshotInput): Promise<void> {
-  const { space, loaded } = input;
-  if (loaded.cluster.etcd.kind === 'external') {
+  if (input.loaded.cluster.etcd.kind === 'external') {
     run.note('etcd is external: no snapshot is taken');
     return;
   }
   await run.step('taking a snapshot of etcd', async () => {
     try {
-      const file = snapshotFile(input, AUTOMATIC);
-      const note = await saveSnapshot(run, input, file);
-      run.note(`snapshot of etcd: ${space.show(file)}, ${snapshotText(note)}`);
-      await removeOld(dirname(file));
+      await saveAutomaticSnapshot(run, input);
     } catch (error) {
       if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
       run.warn(
@@ -91,6 +103,15 @@ export async function takeSnapshot(run: Run, input: SnapshotInput): Promise<void
       );
     }
   });
+}
+
+/** Like `takeSnapshot`. @throws BootstrapError if that fails */
+export async function saveAutomaticSnapshot(run: Run, input: SnapshotInput | ApiSnapshotInput): Promise<void> {
+  const file = snapshotFile(input, AUTOMATIC);
+  const access = 'connections' in input ? overSsh(run, input) : throughApi(input.etcd);
+  const note = await downloadSnapshot(run, input, access, file);
+  run.note(`snapshot of etcd: ${input.space.show(file)}, ${snapshotText(note)}`);
+  await removeOld(dirname(file));
 }
 
 /** A timestamp for file names: `2026-12-21T000412Z`. */
@@ -113,7 +134,7 @@ export async function writeSnapshot(dir: string, file: string, produce: (take: T
 
 /** The instance of a snapshot according to its metadata, or its cluster according to the name that a node has given it. */
 export const originOf = (file: string, note: SnapshotNote | undefined): Partial<BackupOrigin> | undefined =>
-  note ? { instance: note.instance ?? '' } : originIn(file);
+  note && note.instance !== null ? { instance: note.instance ?? '' } : originIn(file);
 
 export const noteFile = (file: string): string => `${file.replace(ENDING, '')}.json`;
 
@@ -133,20 +154,64 @@ export function snapshotText({ bytes, revision, keys, proven, why }: SnapshotNot
 }
 
 /**
- * Saves an etcd snapshot, encrypted if the directory's keys are. Verifies that it can be restored, and writes its metadata.
+ * Saves an etcd snapshot, encrypted if the directory's keys are. Verifies that it can be restored, and writes its metadata. If no
+ * control-plane node is connected, it uses the API instead.
  * @throws BootstrapError if no member responds, or the snapshot is incomplete
  */
 export async function saveSnapshot(run: Run, input: SnapshotInput, file: string): Promise<SnapshotNote> {
-  const { loaded, rendered, connections } = input;
+  if (input.connections.nodeClients.size) return downloadSnapshot(run, input, overSsh(run, input), file);
+  run.note('no control-plane node can be reached over SSH: connecting to etcd through the API');
+  return withDirectApi(run, input, (api) =>
+    withEtcdThroughApi(api, input.rendered, run.signal, (etcd) => downloadSnapshot(run, input, throughApi(etcd), file)),
+  );
+}
+
+function overSsh(run: Run, { loaded, connections }: SnapshotInput): SnapshotAccess {
+  return {
+    reports: async () => {
+      await refreshAll(connections);
+      const names = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+      // also considers members without a node in the cluster file
+      const reports = await etcdReports(names, connections.nodeClients, 'answers');
+      return reports.filter(({ node }) => connections.nodeClients.has(node));
+    },
+    client: (node) => clientOf(connections, node).etcdClient(),
+    verify: (node, snapshot) => tryOut(run, connections, node, snapshot),
+    instance: async () => (await instanceOn(connections.controlPlane)) ?? '',
+  };
+}
+
+function throughApi(etcd: EtcdThroughApi): SnapshotAccess {
+  const verify: SnapshotAccess['verify'] = async (node, snapshot) => {
+    try {
+      const { revision, values } = await contentsOf(snapshot);
+      return {
+        revision,
+        keys: values.size,
+        why: 'its checksum and its records are intact, but a trial restore needs SSH',
+      };
+    } catch (error) {
+      if (!(error instanceof DamagedDatabase)) throw error;
+      throw new BootstrapError('failed', `the snapshot from ${node} is damaged: ${error.message}`, {
+        hint: 'do not use it. With SSH, `bootstrap status` checks the data of the members',
+      });
+    }
+  };
+  return { ...etcd, verify, instance: async () => null };
+}
+
+async function downloadSnapshot(
+  run: Run,
+  input: RenderedCluster,
+  access: SnapshotAccess,
+  file: string,
+): Promise<SnapshotNote> {
+  const { loaded, rendered } = input;
   const { cluster } = loaded;
-  await refreshAll(connections);
-  const names = cluster.controlPlaneNodes.map(({ name }) => name);
-  const reports = await etcdReports(names, connections.nodeClients, 'answers');
-  // also considers members without a node in the cluster file
-  const source = sourceOf(reports.filter(({ node }) => connections.nodeClients.has(node)));
+  const source = sourceOf(await access.reports());
   if (!source.serves) run.warn('etcd has no quorum: the snapshot is from one member, and may lack the latest changes');
   const { status, node } = source;
-  const etcd = await clientOf(connections, node).etcdClient();
+  const etcd = await access.client(node);
   const { signal } = run;
   // a linearizable read: afterwards the member has all writes that were confirmed before
   if (source.serves) await etcdRead(etcd, { signal });
@@ -164,7 +229,7 @@ export async function saveSnapshot(run: Run, input: SnapshotInput, file: string)
   };
   await writeSnapshot(input.space.dir, file, download);
   const sha256 = hash.digest('hex');
-  const tried = await tryOut(run, connections, node, { read: () => readOpened(file), size: bytes, sha256 });
+  const tried = await access.verify(node, { read: () => readOpened(file), size: bytes, sha256 });
   const { identities, trust } = rendered;
   const note: SnapshotNote = {
     cluster: cluster.name,
@@ -182,7 +247,7 @@ export async function saveSnapshot(run: Run, input: SnapshotInput, file: string)
     ),
     serviceAccountKey: tokenKeysIn(identities.serviceAccount.publicKeys)[0]?.split(' ').at(-1) ?? '',
     generation: trust.generations.at(-1)?.id ?? null,
-    instance: (await instanceOn(connections.controlPlane)) ?? '',
+    instance: await access.instance(),
     proven: tried.why === null,
     why: tried.why,
   };
@@ -237,7 +302,7 @@ async function tryOut(
   { controlPlane }: Connections,
   node: string,
   snapshot: SnapshotFile,
-): Promise<Partial<TriedSnapshot> & Pick<SnapshotNote, 'why'>> {
+): Promise<Verification> {
   const agent = controlPlane.find(({ name }) => name === node)?.agent;
   if (!agent) return { why: `${node} cannot be reached` };
   try {

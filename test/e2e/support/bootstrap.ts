@@ -25,6 +25,10 @@ export interface Running {
 /** Starts `bootstrap` in the cluster directory with access to all hosts. Its output is also written to the logs. */
 export const startBootstrap = (...args: readonly string[]): Running => startProgram(PROGRAM, args);
 
+/** Like `startBootstrap`, in this network namespace. */
+export const startBootstrapIn = (namespace: string, args: readonly string[]): Running =>
+  startProgram(['nsenter', `--net=/run/netns/${namespace}`, ...PROGRAM], args);
+
 /** Builds the release of this commit. @returns a function that runs it like `bootstrap` */
 export function earlierRelease(commit: string, ...currentFiles: readonly string[]): typeof bootstrap {
   const dir = join(HOME, commit);

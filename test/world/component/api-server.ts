@@ -51,6 +51,13 @@ export async function apiServer(flags: Flags): Promise<void> {
       .then((said) => send(response, said, ending))
       .catch((error: unknown) => console.error(`E wrap.go:56] ${String(error)}`));
   });
+  server.on('upgrade', (request, socket, head) => {
+    socket.on('error', () => socket.destroy());
+    // loaded late, because few tests need it
+    import('./port-forward.ts')
+      .then(({ forwardPort }) => forwardPort(serving, request, socket, head))
+      .catch(() => socket.destroy());
+  });
   publishTrust(flags, etcd, clients, front);
   // after SIGTERM: not ready, no new connections, running requests are completed (apiserver/pkg/server/genericapiserver.go)
   process.on('SIGTERM', () => {

@@ -7,7 +7,7 @@ import { count, listed } from '../../../util/text.ts';
 import { createNodeRemovalTask, deleteRemovedNodes } from '../../../workflows/apply/finish/removed-nodes.ts';
 import { replaceTasks } from '../../../workflows/apply/task.ts';
 import { requireHealthyClusterAtEnd } from '../../../workflows/apply/verify/result.ts';
-import { applyChange, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
+import { applyChange, type Change, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
 import { discardDamaged } from '../../../workflows/etcd/rebuild-members.ts';
 import { addNodes, removeNodes, replaceNode, restOfRemoval } from '../../../workflows/nodes/change-nodes.ts';
 import { reset, resetTarget } from '../../../workflows/nodes/reset.ts';
@@ -23,6 +23,7 @@ import { openCluster } from '../../workspace.ts';
 import { nodeFaults, readNodes } from '../init/new-node.ts';
 import { discardText } from '../recover.ts';
 import { resetText } from '../reset.ts';
+import { replaceWithUserData } from './replace-with-user-data.ts';
 
 type ReplaceOptions = OptionsOf<typeof NODES_REPLACE_OPTIONS>;
 
@@ -59,10 +60,25 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
   return changeFile(options, 'nodes add', decide, showing(options));
 }
 
-/** `nodes replace NAME`: sets a node up again. On the same machine, damaged etcd data is moved aside first. */
+/** `nodes replace NAME`: sets a node up again. */
 export async function replace(options: ReplaceOptions, name = ''): Promise<number> {
-  const io = processIo(options);
   const addresses = options.address?.split(',').filter(Boolean);
+  const decide = (input: ChangeInput) => replaceNode(input, name, addresses, options.providerId);
+  if (options.userData) return replaceWithUserData(options, name, decide);
+  return replaceOverSsh(options, name, decide).catch((error: unknown) => {
+    if (!(error instanceof BootstrapError) || error.code !== 'unreachable') throw error;
+    const hints = [error.hint, 'to replace a control-plane machine without SSH, add --user-data'];
+    throw replaceHint(error, hints.filter(Boolean).join('\n  '));
+  });
+}
+
+/** On the same machine, damaged etcd data is moved aside first. */
+async function replaceOverSsh(
+  options: ReplaceOptions,
+  name: string,
+  decide: (input: ChangeInput) => Change,
+): Promise<number> {
+  const io = processIo(options);
   const discard = async (run: Run, { space, loaded }: ClusterDirectory, isEdit: boolean) => {
     const { cluster } = loaded;
     const needed = new Set(cluster.controlPlaneNodes.map((node) => node.name));
@@ -83,7 +99,6 @@ export async function replace(options: ReplaceOptions, name = ''): Promise<numbe
     });
   };
   let isDamaged = false;
-  const decide = (input: ChangeInput) => replaceNode(input, name, addresses, options.providerId);
   if (options.dryRun && options.apply !== false) {
     const opened = await openCluster(options);
     const { isEdit } = await checkChange(opened.space, options, decide);

@@ -1,3 +1,4 @@
+import { promoteNewMember, warnOfDownNodes } from '../../nodes/replacement/tasks.ts';
 import { grantKubeVipServiceAccess } from '../objects/kube-vip.ts';
 import { pullNetworkImages } from '../prepare/images.ts';
 import { runDeferredRestarts } from '../repair/tasks.ts';
@@ -9,6 +10,8 @@ import { takeEtcdSnapshot } from './snapshot.ts';
 import { updateControlPlane } from './update.ts';
 /** Installs the new revisions of the control-plane nodes. */
 export const CONTROL_PLANE_PHASE = definePhase('control-plane', [
+  warnOfDownNodes,
+  promoteNewMember,
   takeEtcdSnapshot,
   testBeforeChange,
   updateProviderIds,

@@ -1,5 +1,6 @@
 import { uploadDirectoryAfterChange } from '../../backup/tasks.ts';
 import { resetRestoredNetwork } from '../../etcd/restored-network.ts';
+import { finishReplacement, forgetReplacement } from '../../nodes/replacement/tasks.ts';
 import { updateCoreDns } from '../objects/coredns.ts';
 import { restartPodsAfterCaExpiry } from '../objects/restored-trust.ts';
 import { testCoreDnsCanaryPod } from '../objects/workloads/tasks.ts';
@@ -23,6 +24,8 @@ export const FINISH_PHASE = definePhase('finish', [
   restartPodsAfterCaExpiry,
   upgradeInstalledPackages,
   deleteRemovedNodes,
+  finishReplacement,
+  forgetReplacement,
   deleteRevisionsWithOldKeys,
   publishStaticPods,
   storeDirectoryInSecret,

@@ -76,9 +76,11 @@ export const labelAndTaintControlPlane = defineApiTask(async (input) => {
   );
   const willRegister = ({ node }: { readonly node: string }) =>
     !diff?.unregistered.includes(node) || !off.some((each) => each.node.name === node);
+  // a machine from user-data registers although none of its files change
+  const awaitsNodes = input.access === 'api' || Boolean(input.controlPlane?.members.joining.length);
   return {
     step: 'labels of the control-plane nodes',
-    when: input.access === 'api' && diff?.unregistered.length ? alwaysRun : shouldApplyObjects,
+    when: awaitsNodes && diff?.unregistered.length ? alwaysRun : shouldApplyObjects,
     run: (context) => applyObjectsWithLock(context, input, { objects: [], nodes: desired.nodes.filter(willRegister) }),
   };
 });

@@ -1,0 +1,99 @@
+import type { Cluster } from '../../../config/cluster.ts';
+import { quorumOf } from '../../../health/quorum.ts';
+import { EXIT_STATUS } from '../../../util/errors.ts';
+import { type Change, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
+import {
+  changesMembers,
+  prepareReplacement,
+  type ReplacementPlan,
+} from '../../../workflows/nodes/replacement/prepare.ts';
+import { processIo, type TextOptions } from '../../io.ts';
+import { reportDiagnostics, wrap } from '../../output/format.ts';
+import { type ChangeOptions, changedLines } from '../../rollout/change-file.ts';
+import { confirm, rejectIfCannotAsk, rolloutTimes } from '../../rollout/rollout-request.ts';
+import { withRun } from '../../run.ts';
+import { unlock } from '../../unlock.ts';
+import { workspace } from '../../workspace.ts';
+
+/** `nodes replace NAME --user-data`: prepares the cluster for a new machine that the user creates. */
+export async function replaceWithUserData(
+  options: ChangeOptions,
+  node: string,
+  decide: (input: ChangeInput) => Change,
+): Promise<number> {
+  const io = processIo(options);
+  const { dryRun = false, force = false, yes } = options;
+  const times = rolloutTimes(options);
+  if (!dryRun) rejectIfCannotAsk(io, { yes });
+  const space = workspace(options);
+  const change = await checkChange(space, options, decide);
+  const { cluster, warnings } = change.loaded;
+  await unlock(io, space, cluster);
+  reportDiagnostics(warnings, io);
+  const edit = await changedLines(io, space, change);
+  const describe = (plan: ReplacementPlan) => [...edit, ...planLines(plan, cluster, io)];
+  const plan = await withRun(io, { command: 'bootstrap nodes replace', locked: dryRun ? undefined : space }, (run) =>
+    prepareReplacement(run, {
+      ...{ space, change, node, dryRun, force, times },
+      confirm: (planned) => {
+        io.note(describe(planned).join('\n'));
+        return confirm(io, 'Continue?', { yes });
+      },
+    }),
+  );
+  const isPending = dryRun && changesMembers(plan);
+  const data = { ...change.data, changed: change.isEdit, prepared: !isPending, needsMachine: needsMachine(plan) };
+  io.result(data, () => (isPending ? describe(plan) : nextLines(plan, io)));
+  return isPending ? EXIT_STATUS.difference : 0;
+}
+
+function needsMachine({ step }: ReplacementPlan): boolean {
+  return step.kind === 'prepared' ? !step.hasStarted : step.kind !== 'joined';
+}
+
+function planLines(
+  { step, drains, observed }: ReplacementPlan,
+  { loadBalancer }: Cluster,
+  io: TextOptions,
+): readonly string[] {
+  const { node, peerUrls } = observed.own;
+  const actions = ['take a snapshot of etcd'];
+  if (drains) actions.push(`drain ${node}`);
+  if (step.kind === 'remove')
+    actions.push(
+      `permanently remove its etcd member, which ${step.member.healthy ? 'is healthy' : 'does not respond'}`,
+    );
+  actions.push('delete its Node object and its remaining pods', `add an etcd learner at ${peerUrls.join(', ')}`);
+
+  const voters = observed.others.length;
+  const notes = [`Until the new machine has joined, etcd has ${voters} voting members, and needs ${quorumOf(voters)}.`];
+  if (step.kind === 'remove' && !step.member.healthy)
+    notes.push('If the old machine may still run pods, turn it off first: they are started on other nodes.');
+  const isMoved = step.kind === 'remove' && step.member.peerUrls.join() !== peerUrls.join();
+  if (isMoved && ['local', 'haproxy-keepalived'].includes(loadBalancer.type))
+    notes.push(
+      'The load balancers on the other machines keep the old address until you replace these machines too, or run `bootstrap apply` with SSH.',
+    );
+  return [
+    `To prepare a new machine for ${node}:`,
+    ...actions.flatMap((action) => wrap(action, io, '  - ')),
+    ...wrap(notes.join(' '), io),
+  ];
+}
+
+function nextLines(plan: ReplacementPlan, io: TextOptions): readonly string[] {
+  const { node } = plan.observed.own;
+  if (!needsMachine(plan))
+    return wrap(`The new machine of ${node} is running: \`bootstrap apply --objects\` finishes the replacement.`, io);
+  const steps = [
+    `\`bootstrap user-data --node ${node}\`, with your usual options: earlier user-data cannot join`,
+    'delete the old machine, and create the new one from this user-data, with an empty etcd disk',
+    '`bootstrap apply --objects` waits for the machine, and finishes the replacement',
+  ];
+  return [
+    `etcd is prepared for a new machine for ${node}.`,
+    '',
+    'Next',
+    ...steps.flatMap((step, i) => wrap(step, io, `  ${i + 1}. `)),
+  ];
+}

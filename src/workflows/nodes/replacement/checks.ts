@@ -1,0 +1,70 @@
+import type { ApiClient } from '../../../clients/api-client.ts';
+import type { Cluster } from '../../../config/cluster.ts';
+import { finishReplacementHint } from '../../../health/causes/machines.ts';
+import type { ApiView } from '../../../health/through-api.ts';
+import type { NodeFiles } from '../../../node-files/node-files.ts';
+import { networkRejections } from '../../../rollout/changes/network.ts';
+import { rejectAll } from '../../../rollout/changes/reject-changes.ts';
+import { type Blocked, MIN_NODES_TO_REPLACE } from '../../../rollout/control-plane/replacement.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { buildNodeApiView, rejectHarmfulChanges } from '../../apply/plan-through-api.ts';
+import type { ObservedReplacement } from './observe.ts';
+
+export const LOST_QUORUM_HINT =
+  'If etcd has lost its quorum, start the other machines. If they are lost too, `bootstrap recover` restores the cluster; it needs SSH';
+
+/** @throws BootstrapError `usage` for a node without an etcd member; `refused` if the other nodes can never be a quorum */
+export function rejectUnsuitableNode({ controlPlaneNodes, etcd }: Cluster, node: string): void {
+  if (etcd.kind !== 'local' || !controlPlaneNodes.some(({ name }) => name === node))
+    throw new BootstrapError('usage', `${node} has no etcd member, so --user-data has nothing to prepare`, {
+      hint: `use --no-apply instead. Then drain and delete the old machine, run \`kubectl delete node ${node.toLowerCase()}\`, create the new machine from \`bootstrap user-data --node ${node}\`, and run \`bootstrap apply --objects\``,
+    });
+  if (controlPlaneNodes.length >= MIN_NODES_TO_REPLACE) return;
+  const message = `etcd has no quorum without ${node}: --user-data needs at least ${MIN_NODES_TO_REPLACE} control-plane nodes`;
+  throw new BootstrapError('refused', message, {
+    hint: 'run `bootstrap etcd snapshot` if the cluster still works. Then create the new machine with SSH access and without the user-data, and run `bootstrap recover`',
+  });
+}
+
+/**
+ * The new machine gets the current cluster file, so its changes must pass the rules of `apply`. They are checked for all nodes, because
+ * the API may have no pods of the old machine.
+ * @throws BootstrapError `refused`
+ */
+export async function rejectHarmfulSettings(
+  api: ApiClient,
+  cluster: Cluster,
+  fileSets: readonly NodeFiles[],
+  view: ApiView,
+): Promise<void> {
+  const context = { view, rendered: () => undefined, isRendered: () => false };
+  const nodes = fileSets.map((fileSet) => buildNodeApiView(fileSet, context));
+  const upgrade = await rejectHarmfulChanges(nodes, new Set(fileSets.map(({ node }) => node)), context);
+  if (upgrade)
+    throw new BootstrapError(
+      'refused',
+      `the cluster runs ${upgrade.from}, but the cluster file has ${cluster.version.text}`,
+      {
+        hint: `set spec.kubernetesVersion to ${upgrade.from}. An upgrade to the next minor version needs SSH`,
+      },
+    );
+  rejectAll(await networkRejections(api, cluster.networking));
+}
+
+export function blockedError(
+  { code, reasons }: Blocked,
+  { own, recorded, reports }: ObservedReplacement,
+): BootstrapError {
+  const hints: Readonly<Record<Blocked['code'], string>> = {
+    'no-quorum': `check that the API servers can connect to the kubelets, and that \`bootstrap apply --objects\` has run. ${LOST_QUORUM_HINT}`,
+    'other-replacement': finishReplacementHint(recorded?.node ?? ''),
+    'members-differ':
+      'restore the other nodes in the cluster file, or replace them first. To add or remove nodes, run `bootstrap apply`, which needs SSH',
+    unsafe:
+      'repair or replace the unhealthy node first, then run the same command again. If several machines are lost, `bootstrap apply` replaces them; it needs SSH',
+  };
+  const lines = [`${own.node} cannot be replaced now: ${reasons.join('; ')}`];
+  if (code === 'no-quorum')
+    lines.push(...reports.flatMap(({ node, problem }) => (problem ? `  ${node}: ${problem}` : [])));
+  return new BootstrapError('refused', lines.join('\n'), { hint: hints[code] });
+}

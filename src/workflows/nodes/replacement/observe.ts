@@ -1,0 +1,81 @@
+import type { ApiClient } from '../../../clients/api-client.ts';
+import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
+import { connectedPeers } from '../../../clients/etcd-client.ts';
+import type { HttpClient } from '../../../clients/https-client.ts';
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import type { MemberReport } from '../../../health/etcd-report.ts';
+import type { EtcdThroughApi } from '../../../health/etcd-through-api.ts';
+import { etcdView } from '../../../health/quorum.ts';
+import { type ApiView, lookThroughApi, nodeThroughApi } from '../../../health/through-api.ts';
+import type { NodeFiles } from '../../../node-files/node-files.ts';
+import { readReplacement } from '../../../pki/replacement.ts';
+import type { PkiStore } from '../../../pki/store.ts';
+import { desiredMembers } from '../../../rollout/control-plane/members.ts';
+import type { ReplacementFacts } from '../../../rollout/control-plane/replacement.ts';
+import { scaled } from '../../../util/timeouts.ts';
+
+/** A cluster in which the machine of `node` is replaced. */
+export interface ReplacementAccess {
+  readonly node: string;
+  readonly api: ApiClient;
+  readonly etcd: EtcdThroughApi;
+  readonly store: PkiStore;
+  readonly fileSets: readonly NodeFiles[];
+  readonly signal: AbortSignal;
+}
+
+export interface ObservedReplacement extends ReplacementFacts {
+  readonly reports: readonly MemberReport[];
+  readonly objects: ApiView;
+}
+
+/** The endpoint may still lead to the API server of the old machine, which has no etcd. A retry must not use the same connection. */
+export function withNewConnections(api: ApiClient): ApiClient {
+  return {
+    ...api,
+    request: (method, path, options) => api.request(method, path, { seconds: 5, ...options, fresh: true }),
+  };
+}
+
+/** @throws ProbeError if the API does not respond for a minute */
+export const readObjects = (api: ApiClient, signal: AbortSignal): Promise<ApiView> =>
+  lookThroughApi(retryingApi(withNewConnections(api), retryFor(scaled(60), signal)), { signal });
+
+/** @throws like `readObjects` */
+export async function observeReplacement(access: ReplacementAccess): Promise<ObservedReplacement> {
+  const { node, api, etcd, store, fileSets, signal } = access;
+  const desired = fileSets.flatMap((fileSet) => desiredMembers({ name: fileSet.node, fileSet }));
+  const own = desired.find((each) => each.node === node);
+  if (!own) throw new Error(`${node} has no etcd member`);
+  const objects = await readObjects(api, signal);
+  // last, so that the decision follows without a delay
+  const reports = await etcd.reports();
+  // an old machine that is cut off from the others disagrees with them, which must not prevent its replacement
+  const view = etcdView(reports.filter((report) => report.node !== node || report.serves));
+  const leader = view.members.find((member) => member.leader && member.healthy)?.endpointNode;
+  const peers = leader && (await connectedPeers(etcd.client(leader), { signal }).catch(ignoreProbeError));
+  const isApiReady = (fileSet: NodeFiles) => {
+    const { health } = nodeThroughApi(objects, fileSet);
+    return health.kubelet?.ok && health['kube-apiserver']?.ok;
+  };
+  return {
+    own,
+    others: desired.filter((each) => each !== own),
+    recorded: readReplacement(store),
+    view,
+    disconnected: view.members.filter(({ id, leader }) => peers && !leader && !peers.has(id)).map(({ id }) => id),
+    readyApis: new Set(fileSets.filter(isApiReady).map((fileSet) => fileSet.node)),
+    reports,
+    objects,
+  };
+}
+
+/** A healthy voting member on another node. It exists whenever a decision allows a change. */
+export function otherVoter(
+  { node, etcd }: ReplacementAccess,
+  { view }: ReplacementFacts,
+): { readonly id: string; readonly node: string; readonly client: HttpClient } {
+  const found = view.members.find(({ voter, healthy, endpointNode }) => voter && healthy && endpointNode !== node);
+  if (!found?.endpointNode) throw new Error('no other etcd member is healthy');
+  return { id: found.id, node: found.endpointNode, client: etcd.client(found.endpointNode) };
+}

@@ -1,0 +1,163 @@
+import { execFileSync } from 'node:child_process';
+import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { needTool } from '../../support/tools.ts';
+import { begin, parsed, readyPods, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
+import { runEtcdctl } from '../../world/etcdctl.ts';
+import { at, listAt, textAt } from '../../world/json.ts';
+import { eventually } from '../../world/world.ts';
+
+// @module-tag slow: 60 s
+const START = 'systemctl daemon-reload && systemctl enable kubelet && systemctl start kubelet';
+const NO_SSH = { nodes: Object.fromEntries(['cp1', 'cp2', 'cp3'].map((name) => [name, { ssh: { port: 1 } }])) };
+
+describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
+  'a cluster without SSH',
+  { timeout: TIMEOUT_MS },
+  () => {
+    const given = sharedWorld(3);
+    const bootstrap = (command: string, status = 0, dir = given().dir) => run(dir, command.split(' '), { status });
+    const said = (command: string, status = 0, dir = given().dir) => {
+      const { stdout, stderr } = bootstrap(command, status, dir);
+      return `${stderr}${stdout}`.replace(/\s+/g, ' ');
+    };
+    const memberList = () => runEtcdctl(given(), 'member', 'list');
+    const members = () =>
+      memberList()
+        .trim()
+        .split('\n')
+        .map((line) => (line.endsWith('true') ? 'learner' : line.split(', ')[2]))
+        .sort();
+    const isRecorded = () => existsSync(join(given().dir, 'pki/replacement.json'));
+    const causes = (command: string) =>
+      listAt(parsed(bootstrap(`${command} -o json`, 2)), 'problems').filter(
+        (each) => at(each, 'causedBy') === null && at(each, 'severity') === 'error',
+      );
+
+    async function createMachine(name: string): Promise<void> {
+      const file = textAt(parsed(bootstrap(`user-data --format tar --node ${name} -o json`)), 'nodes', 0, 'file');
+      const node = given().node(name);
+      await node.kill();
+      for (const path of ['var/lib/etcd', 'var/lib/bootstrap', 'var/lib/kubelet/pki', 'var/log/pods', 'etc/kubernetes'])
+        rmSync(join(node.root, path), { recursive: true, force: true });
+      execFileSync('tar', ['-xpf', join(given().dir, file), '-C', node.root]);
+      await node.start();
+      await node.ssh(START);
+    }
+
+    test('`status` reports once that no login works, and names the command that does', async () => {
+      const world = given();
+      world.clusterFile(NO_SSH);
+      for (const name of world.names) await createMachine(name);
+      bootstrap('apply --objects --yes');
+      await eventually('all pods are ready', async () => (await readyPods(world)).length === 12);
+      const text = said('status', 2);
+      expect(text.match(/what to do|check that sshd/g)).toHaveLength(2);
+      expect(run(world.dir, /`bootstrap (.*?)`/.exec(text)?.[1]?.split(' ') ?? []).stdout).toContain(
+        '3 of 3 members healthy',
+      );
+      expect(said('nodes replace cp2 --yes', 69)).toContain('add --user-data');
+    });
+
+    test('`etcd snapshot` saves a snapshot that etcdctl restores', () => {
+      const note = parsed(bootstrap('etcd snapshot -o json'));
+      expect(note).toMatchObject({ proven: false, instance: null, keys: expect.any(Number) });
+      const restored = join(given().dir, '../restored');
+      const etcdutl = join(given().node('cp1').root, 'usr/bin/etcdutl');
+      execFileSync(etcdutl, ['snapshot', 'restore', textAt(note, 'file'), '--data-dir', restored], { stdio: 'pipe' });
+      expect(existsSync(join(restored, 'member/snap/db'))).toBe(true);
+    });
+
+    test('nothing changes in a dry run, without consent, without a snapshot, or with harmful settings', () => {
+      const file = join(given().dir, 'cluster.yaml');
+      const state = () => [memberList(), readFileSync(file, 'utf8'), isRecorded()];
+      const before = state();
+      const replace = 'nodes replace cp2 --user-data --provider-id test://new';
+      expect(said(`${replace} --dry-run`, 2)).toContain(
+        'drain cp2 - permanently remove its etcd member, which is healthy',
+      );
+      expect(said(replace, 64)).toContain('must be confirmed');
+      expect(said(`${replace} --yes --gate false`, 76)).toContain('false exited');
+      expect(said(`${replace} --yes --set spec.apiServer.extraArgs.etcd-prefix=/other`, 76)).toContain('would break');
+      const folder = join(given().dir, 'snapshots/automatic');
+      writeFileSync(folder, '');
+      expect(said(`${replace} --yes`, 1)).toContain('snapshots/automatic');
+      rmSync(folder);
+      expect(state()).toEqual(before);
+    });
+
+    test('a machine that was created again gets one advice, with and without SSH', async () => {
+      const world = given();
+      await createMachine('cp2');
+      // as the node controller would
+      const body = { status: { conditions: [{ type: 'Ready', status: 'Unknown' }] } };
+      await world
+        .api('cp1')
+        .request('/api/v1/nodes/cp2/status', { method: 'PATCH', type: 'application/merge-patch+json', body });
+      const advice = '`bootstrap nodes replace cp2 --user-data`';
+      expect(causes('status --kubeconfig admin.conf')).toMatchObject([
+        { node: 'cp2', hint: expect.stringContaining(advice) },
+      ]);
+      expect(said('apply --objects --yes')).toMatch(
+        new RegExp(`warning: the control-plane node cp2 is down.*${advice}`),
+      );
+      world.clusterFile();
+      expect(causes('status')).toMatchObject([
+        { node: 'cp2', hint: expect.stringMatching(/findmnt.*`bootstrap nodes replace cp2`/) },
+      ]);
+      world.clusterFile(NO_SSH);
+    });
+
+    test('the preparation resumes after it was killed, and blocks other replacements and older copies', async () => {
+      const { dir } = given();
+      const copy = join(dir, '../copy');
+      cpSync(dir, copy, { recursive: true });
+      const killed = begin(dir, ['nodes', 'replace', 'cp2', '--user-data', '--yes']);
+      killed.child.stderr?.on('data', () => /^cp2 .*removed/m.test(killed.said()) && killed.child.kill('SIGKILL'));
+      const { stderr } = await killed.ended;
+      expect(members(), stderr).not.toContain('cp2');
+      expect(readdirSync(join(dir, 'snapshots/automatic'))).toContainEqual(expect.stringMatching(/\.db$/));
+      expect(said('nodes replace cp3 --user-data --yes', 76)).toContain('the replacement of cp2 is not finished');
+      expect(said('nodes replace cp2 --user-data --yes --trust-cluster-file', 76, copy)).toContain('out of date');
+      bootstrap('nodes replace cp2 --user-data --yes');
+      const prepared = memberList();
+      expect(said('nodes replace cp2 --user-data --yes')).toContain('`bootstrap user-data --node cp2`');
+      expect(said('apply --objects --yes --timeout 1s', 1)).toContain('waiting for etcd to start on the new machine');
+      expect([memberList(), members()]).toEqual([prepared, ['cp1', 'cp3', 'learner']]);
+    });
+
+    test('a new machine that is lost before it votes is not promoted, and gets a new learner', async () => {
+      await createMachine('cp2');
+      await eventually('the learner has started', () => memberList().includes('cp2'));
+      expect(said('nodes replace cp2 --user-data --yes')).toContain('The new machine of cp2 is running');
+      await given().node('cp2').kill();
+      expect(said('apply --objects --yes --timeout 1s', 1)).toContain('to connect to the leader again');
+      bootstrap('nodes replace cp2 --user-data --yes');
+      expect(memberList()).toContain('unstarted');
+    });
+
+    test('`apply --objects` finishes the replacement', async () => {
+      await createMachine('cp2');
+      expect(said('apply --objects --yes')).toContain('the replacement is finished');
+      expect([members(), isRecorded()]).toEqual([given().names, false]);
+      expect(await readyPods(given(), 'cp2')).toHaveLength(12);
+    });
+
+    test('`apply` over SSH takes over the replacement of a healthy machine', async () => {
+      bootstrap('nodes replace cp3 --user-data --yes');
+      await createMachine('cp3');
+      await eventually('the learner has started', () => memberList().includes('cp3'));
+      given().clusterFile();
+      bootstrap('apply --yes');
+      expect([members(), isRecorded()]).toEqual([given().names, false]);
+      bootstrap('plan');
+    });
+
+    test('`nodes replace` over SSH adds the old machine again', () => {
+      bootstrap('nodes replace cp3 --user-data --yes');
+      bootstrap('nodes replace cp3 --yes');
+      expect([members(), isRecorded()]).toEqual([given().names, false]);
+    });
+  },
+);
