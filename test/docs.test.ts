@@ -123,7 +123,7 @@ describe('commands', () => {
     [/user-data/, ['user-data']],
     [/serve\//, ['serve']],
     [/static-pods\/add/, ['pods add']],
-    [/change-nodes/, ['nodes replace']],
+    [/change-nodes|nodes\/(?:change|replacement)/, ['nodes replace']],
     [/reset\.ts/, ['reset']],
     [/check-snapshot/, ['etcd restore']],
     [/recover\.ts|backup\/directory|stored-directory/, ['recover']],

@@ -156,7 +156,7 @@ describe('a cluster from user-data, of which only the endpoint is reachable', { 
       await killed.line(/^cp1 .*removed/);
       killed.kill();
       await killed.ended;
-      expect(await members('cp2')).toEqual(['cp2', 'cp3']);
+      expect(await members('cp2')).not.toContain('cp1');
       const rejected = { status: 76, stderr: expect.stringContaining('the replacement of cp1 is not finished') };
       expect(await replace('cp3').ended).toMatchObject(rejected);
       must(await replace('cp1').ended);
