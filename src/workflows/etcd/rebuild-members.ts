@@ -81,6 +81,9 @@ export function discardDamaged(run: Run, request: RebuildRequest): Promise<Reado
           const discard = async (permit: Permit) => {
             for (const moved of await discardMembers(run, connections, new Map([[node, damage]]), permit))
               kept.set(...moved);
+            // the replacement has deleted its Node, and a kubelet registers only when it starts
+            const agent = controlPlane.find(({ name }) => name === node)?.agent;
+            if (agent && node === replaced) await permit.use(agent).restartProcesses([]);
           };
           // `look` has checked the quorum
           await disruptNode(run, { node, begin: only(discard) });
