@@ -8,7 +8,7 @@ import { leftOut, needTool } from '../support/tools.ts';
 import { run as runIn, TIMEOUT_MS } from '../world/commands.ts';
 import { startWorld } from '../world/world.ts';
 
-const [[INIT = ''] = [], TESTS, WITHOUT_MACHINES = [], QUICK_START = []] = blocksOf('README.md', 'sh').map((block) =>
+const [[INIT = ''] = [], TESTS, FOR_CLOUD = [], ROTATION = [], QUICK_START = []] = blocksOf('README.md', 'sh').map((block) =>
   block
     .trim()
     .replace(/\s*\\\n\s*/g, ' ')
@@ -40,26 +40,41 @@ const USER_DATA = 'user-data/cp3.yaml.gz';
 const CERTIFICATE = 'nodes/cp3/etc/kubernetes/pki/apiserver.crt';
 const MANIFEST = 'nodes/cp3/etc/kubernetes/manifests/kube-apiserver.yaml';
 
+/** As in a clone, there is no program `bootstrap`. */
+const PATH = process.env['PATH']?.replaceAll(/[^:]*support\/bin:/g, '');
+
+function expectOneScreen(output: string): void {
+  const rows = output.trimEnd().split('\n').map((line) => Math.ceil(line.length / 80) || 1);
+  expect(rows.reduce((sum, each) => sum + each), output).toBeLessThanOrEqual(24);
+  expect(output).not.toMatch(/(?:^|[ `])bootstrap (?:apply|certs|plan|render|user-data)/m);
+}
+
 /** Runs a line, and returns which of these three files it has written. */
 function listChanges(clone: string, line: string): readonly string[] {
   const paths = [USER_DATA, CERTIFICATE, MANIFEST];
   const readAll = () =>
     paths.map((path) => join(clone, 'demo', path)).map((path) => existsSync(path) && readFileSync(path, 'hex'));
   const before = readAll();
-  execFileSync('unshare', [...WITHOUT_NETWORK, 'bash', '-c', line], { cwd: clone, stdio: 'pipe' });
+  const command = [...WITHOUT_NETWORK, 'bash', '-c', `exec 2>&1; ${line}`];
+  expectOneScreen(execFileSync('unshare', command, { cwd: clone, encoding: 'utf8', env: { ...process.env, PATH } }));
   const after = readAll();
   return paths.filter((_, i) => after[i] !== before[i]);
 }
 
-function expectDemo(clone: string, init: string): void {
-  runShell(clone, init);
+function expectDemo(clone: string): void {
+  expect(listChanges(clone, INIT.replace('npm ci && ', ''))).toEqual([CERTIFICATE, MANIFEST]);
   const [listing = ''] = blocksOf('README.md', 'text');
   const shown = runShell(clone, `echo ${listing.replaceAll('\n', ' ')}`)
     .trim()
     .split(' ');
   expect(shown).toContain(`demo/${MANIFEST}`);
   expect(shown.filter((path) => !existsSync(join(clone, path)))).toEqual([]);
-  expect(WITHOUT_MACHINES.map((line) => listChanges(clone, line))).toEqual([[USER_DATA], [CERTIFICATE], [MANIFEST]]);
+  expect(FOR_CLOUD.flatMap((line) => listChanges(clone, line))).toEqual([USER_DATA]);
+  const readCas = () => readFileSync(join(clone, 'demo/nodes/cp3/etc/kubernetes/pki/ca-bundle.crt'), 'utf8');
+  const oldCa = readCas();
+  expect(ROTATION.map((line) => listChanges(clone, line))).toEqual([[CERTIFICATE], [MANIFEST], [CERTIFICATE], [MANIFEST], []]);
+  expect(readCas()).not.toContain(oldCa);
+  expect(existsSync(join(clone, 'demo/pki/rotation.json'))).toBe(false);
 }
 
 test.runIf(canRunOffline())(
@@ -68,7 +83,7 @@ test.runIf(canRunOffline())(
   () => {
     const clone = emptyDir();
     symlinkSync(join(ROOT, 'dist'), join(clone, 'dist'));
-    expectDemo(clone, INIT.replace('npm ci && ', ''));
+    expectDemo(clone);
   },
 );
 
@@ -82,7 +97,8 @@ test.runIf(canRunOffline())(
     for (const path of files.filter((each) => each && existsSync(join(ROOT, each))))
       cpSync(join(ROOT, path), join(clone, path));
     runShell(clone, 'git init --quiet && git add .');
-    expectDemo(clone, INIT);
+    runShell(clone, INIT.replace(/ && .*/, ''));
+    expectDemo(clone);
     expect(runShell(clone, 'git ls-files --modified --others --exclude-standard')).toBe('');
   },
 );
