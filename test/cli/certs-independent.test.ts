@@ -1,9 +1,10 @@
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { generateIdentity, identityToRecipient } from 'age-encryption';
 import { describe, expect, test } from 'vitest';
 import { workspace } from '../../src/cli/workspace.ts';
 import { loadUnchecked } from '../../src/operation/load-cluster.ts';
-import { bootstrap, emptyDir, snapshot } from '../support/cli.ts';
+import { bootstrap, bootstrapWith, emptyDir, snapshot } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
 // @module-tag slow: 10 s
@@ -106,6 +107,19 @@ describe('problems that do not affect certificates', () => {
   });
 });
 
+test('a renewal names only the ways of delivery that work', async () => {
+  const { dir, edit, run } = cluster();
+  const identity = await generateIdentity();
+  const renew = () => bootstrapWith({ BOOTSTRAP_AGE_IDENTITY: identity }, dir, 'certs', 'renew').stdout;
+  edit(BAD_FLAG);
+  expect(renew()).toMatch(/Over SSH: bootstrap certs renew --apply\n.*your own tools/);
+  edit('');
+  run(0, 'render');
+  const encrypt = ['pki', 'encrypt', '--recipient', await identityToRecipient(identity)];
+  expect(bootstrapWith({ BOOTSTRAP_AGE_IDENTITY: identity }, dir, ...encrypt)).toMatchObject({ status: 0 });
+  expect(renew()).toMatch(/Over SSH: bootstrap apply\n$/);
+});
+
 describe('render', () => {
   test.each([
     ['with a record of the input', true],
@@ -143,6 +157,13 @@ describe('render', () => {
     expect(snapshot(dir)).toEqual(before);
     expect(renews(65, 'render', ...DUE)).toContain('kube-api-burst');
     expect(read(SCHEDULER)).not.toContain('kube-api-burst');
+  });
+
+  test('succeeds in a checkout without nodes/ despite a broken common template', () => {
+    const { dir, write, run } = cluster();
+    rmSync(join(dir, 'nodes'), { recursive: true });
+    write('../common/templates/manifests/etcd.yaml.hbs', '{{#if');
+    expect(run(0, 'render')).toContain('only certificates and keys are updated');
   });
 
   test('succeeds in a checkout without nodes/ if it has renewed certificates despite an invalid setting', () => {

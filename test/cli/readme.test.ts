@@ -8,11 +8,12 @@ import { leftOut, needTool } from '../support/tools.ts';
 import { run as runIn, TIMEOUT_MS } from '../world/commands.ts';
 import { startWorld } from '../world/world.ts';
 
-const [[INIT = ''] = [], TESTS, FOR_CLOUD = [], ROTATION = [], QUICK_START = []] = blocksOf('README.md', 'sh').map((block) =>
-  block
-    .trim()
-    .replace(/\s*\\\n\s*/g, ' ')
-    .split('\n'),
+const [[INIT = ''] = [], TESTS, FOR_CLOUD = [], ROTATION = [], QUICK_START = []] = blocksOf('README.md', 'sh').map(
+  (block) =>
+    block
+      .trim()
+      .replace(/\s*\\\n\s*/g, ' ')
+      .split('\n'),
 );
 
 const CERTIFICATES = read('README.md').match(/(?<=`)bootstrap certs .*? --apply(?=`)/g) ?? [];
@@ -44,8 +45,14 @@ const MANIFEST = 'nodes/cp3/etc/kubernetes/manifests/kube-apiserver.yaml';
 const PATH = process.env['PATH']?.replaceAll(/[^:]*support\/bin:/g, '');
 
 function expectOneScreen(output: string): void {
-  const rows = output.trimEnd().split('\n').map((line) => Math.ceil(line.length / 80) || 1);
-  expect(rows.reduce((sum, each) => sum + each), output).toBeLessThanOrEqual(24);
+  const rows = output
+    .trimEnd()
+    .split('\n')
+    .map((line) => Math.ceil(line.length / 80) || 1);
+  expect(
+    rows.reduce((sum, each) => sum + each),
+    output,
+  ).toBeLessThanOrEqual(24);
   expect(output).not.toMatch(/(?:^|[ `])bootstrap (?:apply|certs|plan|render|user-data)/m);
 }
 
@@ -72,7 +79,13 @@ function expectDemo(clone: string): void {
   expect(FOR_CLOUD.flatMap((line) => listChanges(clone, line))).toEqual([USER_DATA]);
   const readCas = () => readFileSync(join(clone, 'demo/nodes/cp3/etc/kubernetes/pki/ca-bundle.crt'), 'utf8');
   const oldCa = readCas();
-  expect(ROTATION.map((line) => listChanges(clone, line))).toEqual([[CERTIFICATE], [MANIFEST], [CERTIFICATE], [MANIFEST], []]);
+  expect(ROTATION.map((line) => listChanges(clone, line))).toEqual([
+    [CERTIFICATE],
+    [MANIFEST],
+    [CERTIFICATE],
+    [MANIFEST],
+    [],
+  ]);
   expect(readCas()).not.toContain(oldCa);
   expect(existsSync(join(clone, 'demo/pki/rotation.json'))).toBe(false);
 }

@@ -37,11 +37,8 @@ function renderData({ rendered, published }: Rendered): Data {
   return published ? { ...data, served: servedData(published.changes) } : data;
 }
 
-async function renderText(
-  { space, rendered, published }: Rendered,
-  dryRun: boolean,
-  io: Io,
-): Promise<readonly string[]> {
+async function renderText(result: Rendered, dryRun: boolean, io: Io): Promise<readonly string[]> {
+  const { space, rendered, published } = result;
   const files = renderedLines(rendered, { dryRun, summary: false });
   const pods = published ? describePublished(space.show(serveFolder({ space })), published, { dryRun }) : [];
   if (io.quiet) return [...files.slice(-1), ...pods.slice(0, 1)];
@@ -50,7 +47,7 @@ async function renderText(
     const diff = await renderedDiff(rendered, io.color);
     if (diff) lines.unshift(diff);
   } else if (!published && (rendered.nodes.changes.length || rendered.objects?.length)) {
-    lines.push(...deliverySteps(rendered, io));
+    lines.push(...deliverySteps(result, io));
   }
   return lines;
 }

@@ -1,5 +1,5 @@
 import { loadUnifiedDiff } from '../../config/unified-diff.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type CertificateFacts, factsIn } from '../../pki/facts.ts';
 import type { DirectoryChange } from '../../publish/directory.ts';
 import type { JsonMap } from '../../util/json.ts';
@@ -71,13 +71,22 @@ export function renderedLines(
 
 /** The ways from changed files and API objects to a running cluster. */
 export function deliverySteps(
-  { nodes, objects }: RenderedDirectory,
+  { loaded, rendered }: RenderedCluster,
   { clusterFlags = '' }: TextOptions,
 ): readonly string[] {
-  const lines = ['', 'Next, if the cluster is running', `  Over SSH: bootstrap apply${clusterFlags}`];
-  if (nodes.changes.length) lines.push('  Or deliver nodes/ with your own tools: see docs/guides/deliver-files.md');
+  const { nodes, objects } = rendered;
+  // `apply` rejects a cluster with errors
+  const command = loaded.context.onlyCertificates ? 'certs renew --apply' : 'apply';
+  const lines = ['', 'Next, if the cluster is running', `  Over SSH: bootstrap ${command}${clusterFlags}`];
+  if (nodes.changes.length) lines.push(...ownToolsStep(rendered));
   if (objects?.length) lines.push(`  API objects without SSH: bootstrap apply --objects${clusterFlags}`);
   return lines;
+}
+
+/** With encrypted keys, `nodes/` has certificates without their keys, which would break the nodes. */
+export function ownToolsStep({ placed, fileSets }: RenderedDirectory): readonly string[] {
+  const isComplete = placed.every(({ files }, i) => files.length === fileSets[i]?.files.length);
+  return isComplete ? ['  Or deliver nodes/ with your own tools: see docs/guides/deliver-files.md'] : [];
 }
 
 /** Lists the files that changed in the cluster directory, if any. */

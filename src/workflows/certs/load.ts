@@ -24,6 +24,8 @@ export interface CertifiableCluster extends CheckedCluster {
   readonly tolerated: readonly Diagnostic[];
   /** The errors with which files or API objects cannot be rendered. */
   readonly errors: readonly Diagnostic[];
+  /** False if only templates in `common/`, or those of API objects, have errors. */
+  readonly hasOwnErrors: boolean;
 }
 
 /**
@@ -62,7 +64,19 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   const ofFiles = unchecked.broken.flatMap(({ changesFiles, diagnostics }) => (changesFiles ? diagnostics : []));
   const errors = uniqueDiagnostics([...errorsIn(all), ...ofFiles]);
   const warnings = uniqueDiagnostics([...asWarnings(all), ...tolerated]);
-  return { cluster, context, input, addons, charts, renderCharts, prunes, warnings, tolerated, errors };
+  return {
+    cluster,
+    context,
+    input,
+    addons,
+    charts,
+    renderCharts,
+    prunes,
+    warnings,
+    tolerated,
+    errors,
+    hasOwnErrors: ownErrors.length > 0,
+  };
 }
 
 /** Adds warnings about `addons/`, and about the files that a renewal does not update. */

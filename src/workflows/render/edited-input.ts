@@ -23,8 +23,8 @@ export async function rejectionOfEdit(
   if (!loaded.errors.length) return undefined;
   const state = await inputState(space, options, loaded);
   if (state === 'unchanged') return undefined;
-  // a pipeline whose checkout has no record must be able to commit renewed certificates
-  if (state === 'unknown' && isRenewalDue(space, loaded, options)) return undefined;
+  // a pipeline whose checkout has no record must be able to commit renewed certificates, also those of its other clusters
+  if (state === 'unknown' && (!loaded.hasOwnErrors || isRenewalDue(space, loaded, options))) return undefined;
   return clusterFileError(space.show(space.clusterFile), loaded.errors);
 }
 

@@ -3,6 +3,7 @@ import { dirname, join, relative, resolve } from 'node:path';
 import { allNodes } from '../../config/cluster.ts';
 import { readBytes } from '../../config/read-file.ts';
 import { nodeFilesDigest } from '../../node-files/node-files.ts';
+import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import { type RenderedCluster, renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import { keepFolderOutOfGit } from '../../operation/gitignore.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
@@ -95,8 +96,10 @@ function sourceDigest(
     nodeFilesDigest({ ...fileSet, files }),
     node.hostname,
     prepareArguments(cluster, node, rejectsSwap(node)),
-    cluster.bundle?.url,
   ];
+  const { bundle } = cluster;
+  if (bundle?.url && existsSync(bundle.file))
+    parts.push(bundle.url, sha256(openOfflineBundle(bundle.file).read(CHECKSUMS_FILE)));
   if (canInstallPackages && cluster.packages) {
     const { drain: _, ...installed } = cluster.packages;
     parts.push(installed, cluster.version.text);

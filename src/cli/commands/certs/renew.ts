@@ -1,5 +1,5 @@
 import { restartsBy } from '../../../health/certificates/uses.ts';
-import { inventoryOf, type RenderedDirectory } from '../../../operation/cluster-directory.ts';
+import { inventoryOf, type RenderedCluster, type RenderedDirectory } from '../../../operation/cluster-directory.ts';
 import { renewServedCertificate } from '../../../operation/served-pods.ts';
 import type { Renewal } from '../../../pki/assess.ts';
 import { readCertificate } from '../../../pki/certificate.ts';
@@ -40,7 +40,8 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
   };
   const { dryRun = false } = options;
   const request = { space, loaded, renewal, onKey: keyProgress(io) };
-  const resultOf = (rendered: RenderedDirectory) => renewalResult(rendered, inventory, renewal, dryRun);
+  const resultOf = (rendered: RenderedDirectory) =>
+    renewalResult({ space, loaded, rendered }, inventory, renewal, dryRun);
   const report = ({ warnings }: RenderedDirectory) => {
     io.progress('');
     reportDiagnostics([...loaded.warnings, ...warnings], io);
@@ -97,8 +98,7 @@ function reportFailedWorkers(io: Io, failed: ReadonlyMap<string, BootstrapError>
   return EXIT_STATUS[code];
 }
 
-interface RenewalResult {
-  readonly rendered: RenderedDirectory;
+interface RenewalResult extends RenderedCluster {
   readonly renewal: Renewal;
   readonly dryRun: boolean;
   /** All certificates of the cluster, except for the CAs. */
@@ -110,7 +110,7 @@ interface RenewalResult {
 }
 
 function renewalResult(
-  rendered: RenderedDirectory,
+  { space, loaded, rendered }: RenderedCluster,
   { leaves }: PkiInventory,
   renewal: Renewal,
   dryRun: boolean,
@@ -121,7 +121,7 @@ function renewalResult(
     return entry ? [{ change, entry }] : [];
   });
   const others = rendered.pki.filter((change) => !renewed.some((each) => each.change === change));
-  return { rendered, renewal, dryRun, leaves, renewed, others };
+  return { space, loaded, rendered, renewal, dryRun, leaves, renewed, others };
 }
 
 /** @param isApplied the files are installed next, so the text does not describe that */
@@ -146,7 +146,7 @@ function renewedText(result: RenewalResult, io: TextOptions, { isApplied = false
   if (isApplied || (!changes && !isServed)) return lines.join('\n');
   lines.push(...wrap(manifestsText(rendered, dryRun), columns));
   lines.push(...wrap(`Applying it ${restartWords(restartsOf(rendered))}.`, columns));
-  if (!dryRun) lines.push(...deliverySteps(rendered, io));
+  if (!dryRun) lines.push(...deliverySteps(result, io));
   return lines.join('\n');
 }
 

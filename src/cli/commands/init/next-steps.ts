@@ -10,6 +10,7 @@ import { listed } from '../../../util/text.ts';
 import { type InitResult, lostAuthorities } from '../../../workflows/init/init.ts';
 import type { TextOptions } from '../../io.ts';
 import { wrap } from '../../output/format.ts';
+import { ownToolsStep } from '../../output/render-text.ts';
 
 const isNewCluster = ({ draft }: InitResult): boolean =>
   draft.file.kind === 'generated' && draft.origin.kind === 'created';
@@ -54,7 +55,7 @@ export function nextSteps(result: InitResult, { clusterFlags: flags = '', verbos
         `  bootstrap apply${flags}    applies it, one control-plane node at a time`,
       ];
     case 'created':
-      return [...editingSteps(result, flags, verbose), ...installationSteps(result.loaded.cluster, flags, verbose)];
+      return [...editingSteps(result, flags, verbose), ...installationSteps(result, flags, verbose)];
   }
 }
 
@@ -83,7 +84,11 @@ function editingSteps({ space, loaded }: InitResult, flags: string, verbose = fa
 
 const PACKAGES = `packages: {repository: "${PUBLIC_PACKAGES.repository}", containerd: {aptRepository: "${PUBLIC_PACKAGES.containerd.aptRepository}"}}`;
 
-function installationSteps(cluster: Cluster, flags: string, verbose = false): readonly string[] {
+function installationSteps(
+  { loaded: { cluster }, rendered }: InitResult,
+  flags: string,
+  verbose = false,
+): readonly string[] {
   const isHere = allNodes(cluster).every(({ transport }) => transport === 'local');
   const sudo = isHere && process.getuid?.() !== 0 ? 'sudo ' : '';
   const steps = [`  Install it on ${targetOf(cluster, isHere)}:`];
@@ -96,7 +101,7 @@ function installationSteps(cluster: Cluster, flags: string, verbose = false): re
   steps.push(`    ${sudo}bootstrap apply${flags}`);
   if (isHere) return steps;
   steps.push('  Or without SSH, generate user-data for new machines:', `    bootstrap user-data${flags}`);
-  steps.push('  Or deliver nodes/ with your own tools: see docs/guides/deliver-files.md');
+  steps.push(...ownToolsStep(rendered));
   return steps;
 }
 
