@@ -50,6 +50,8 @@ const sum = (amounts: readonly number[]): number => amounts.reduce((total, each)
 /** What a Node will report as allocatable with these settings; infinite if its capacity is unknown. */
 export function computeAllocatable({ status }: Node, settings: KubeletSettings, resource: Resource): number {
   const { config, flag } = settings;
+  // the files in that directory are unknown, and take precedence
+  if (flag('config-dir')) return thousandthsOf(status?.allocatable?.[resource]) || Infinity;
   const capacities = status?.capacity ?? {};
   if (resource === 'pods') {
     const most = Number(flag('max-pods') ?? below(config, 'maxPods')) || DEFAULT_MAX_PODS;

@@ -31,6 +31,8 @@ export interface NetworkTestInput {
   readonly first: NodeBaseline;
   /** The UIDs of the test pods of this run. */
   readonly testPods: Set<string>;
+  /** The nodes with a new kube-proxy or flannel. Each must respond, unless it did not before. */
+  readonly requiredPeers?: ReadonlySet<string>;
   readonly signal: AbortSignal;
 }
 
@@ -118,6 +120,12 @@ async function testPeerConnections(
 ): Promise<TestOutcome> {
   const { cluster, api, first, testPods, signal } = input;
   const { source: uid = '', excusedByPolicy } = network;
+  const lost = [...network.pods].filter(
+    ([name, error]) => name !== input.machine.nodeName && (error || network.onlySmall?.includes(name)),
+  );
+  first.lostPeers ??= lost.map(([name]) => name);
+  const required = lost.filter(([name]) => input.requiredPeers?.has(name) && !first.lostPeers?.includes(name));
+  if (required.length) return judgePeerConnections({ ...network, pods: new Map(required) }, untested);
   const outcome = judgePeerConnections(network, untested);
   // with flannel, each node has an address to which no policy applies
   if (cluster.networking.plugin === 'flannel') return outcome;

@@ -22,6 +22,8 @@ export interface NodeBaseline {
   allocatable?: Json;
   isReady?: boolean;
   hasNetworkPolicy?: boolean;
+  /** The nodes to which it could not connect. */
+  lostPeers?: readonly string[];
   /** The first connection to another node that has worked: from where, and the `readPolicyDigest` of that time. */
   connection?: { source: string; policies: string };
 }

@@ -13,7 +13,6 @@ import { applyApiObjects, lockObjects } from './objects/api-objects.ts';
 import { checkNewEndpoint, checkNewEndpointWithoutSsh } from './objects/endpoints.ts';
 import { removeKubeVipObjects } from './objects/kube-vip.ts';
 import { OBJECTS_PHASE } from './objects/phase.ts';
-import { testNetworkPodsOnWorkers } from './objects/workloads/tasks.ts';
 import { createGitCommitTasks } from './prepare/commit.ts';
 import { prePullImages } from './prepare/images.ts';
 import { PREPARE_PHASE } from './prepare/phase.ts';
@@ -33,7 +32,6 @@ export const APPLY: PhaseListBuilder = ({ loadBalancer }) => [
   CONTROL_PLANE_PHASE,
   // kube-proxy needs the load balancer of its machine before its configuration changes
   ...(loadBalancer.type === 'local' ? [WORKERS_PHASE, OBJECTS_PHASE] : [OBJECTS_PHASE, WORKERS_PHASE]),
-  definePhase('objects', [testNetworkPodsOnWorkers]),
   FINISH_PHASE,
   VERIFY_PHASE,
 ];

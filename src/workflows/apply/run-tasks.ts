@@ -62,7 +62,7 @@ export async function runTasks(
   };
   const change = () =>
     runChangeTasks(tasks, context).catch(async (error: unknown) => {
-      await handleApplyFailure(input, context, error).finally(context.change.rememberRollback);
+      await handleApplyFailure(input, context, error);
       throw error;
     });
   const details = {

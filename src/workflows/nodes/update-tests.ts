@@ -17,7 +17,7 @@ import {
   explainFailures,
   failIfTestUnfinished,
   testCluster,
-  testEarlierCanaries,
+  testEarlierNodes,
   testNode,
 } from '../verify/change-test.ts';
 import type { ClusterUnderTest } from '../verify/smoke-test.ts';
@@ -92,7 +92,7 @@ export async function beginUpdateTests(
       const checks = await testNode(test, { machine, restarted: [], hasNewThresholds: false }, 'end');
       // the cordon itself can keep CoreDNS from running
       const failures = checks.filter(({ state }) => state === 'failed');
-      const earlier = failures.length ? [] : await testEarlierCanaries(test, name);
+      const earlier = failures.length ? [] : await testEarlierNodes(test, name);
       if (!failures.length && !earlier.length) return;
       await end([...test.baseline.failures, ...failures, ...earlier]);
       if (earlier.length) await reject(`an earlier node has failed, and ${name} stays cordoned:`, earlier);

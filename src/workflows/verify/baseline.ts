@@ -159,6 +159,7 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
     firstSights,
     undeleted: new Set(),
     testPods: new Set(),
+    requiredPeers: new Set(),
     existingToken: {},
   };
   const seconds = Math.min(FAILURE_GRACE_SECONDS, request.readySeconds);
@@ -197,6 +198,7 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
     postponed,
     changed,
     runningPods: new Map(),
+    settling: new Map(),
     reported: new Set(),
   };
   const unrecorded = checks.filter(({ key }) => !baseline.failures.some((each) => each.key === key));

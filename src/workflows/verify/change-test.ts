@@ -69,6 +69,8 @@ export interface TestSession extends SmokeTestContext {
     /** kube-proxy, flannel or CoreDNS. */
     hasNetwork: boolean;
   };
+  /** The nodes that have passed, but may still come under pressure, with the `performance.now()` by which that shows. */
+  readonly settling: Map<string, number>;
   /** By node. */
   readonly runningPods: Map<string, PodsBeforeRestart>;
   /** The keys of the steps that were reported as not tested. */
@@ -276,15 +278,18 @@ function endPodComparison({ runningPods }: TestSession, node: string): void {
   if (before) runningPods.set(node, { ...before, kinds: before.kinds.filter((kind) => kind !== 'recreated') });
 }
 
-/** Before the next node changes: whether the canaries that have passed still work. */
-export async function testEarlierCanaries(test: TestSession, next: string): Promise<Failures> {
+/** Before the next node changes: whether the canaries and the latest nodes still work. */
+export async function testEarlierNodes(test: TestSession, next: string): Promise<Failures> {
   const {
     connections,
     baseline,
     changed,
     run: { signal },
   } = test;
-  const nodes = baseline.nodes.filter((name) => name !== next && isInChangeScope(changed, name));
+  const nodes = [...new Set([...baseline.nodes, ...test.settling.keys()])].filter(
+    (name) => name !== next && isInChangeScope(changed, name),
+  );
+  for (const [node, settledAt] of test.settling) if (settledAt <= performance.now()) test.settling.delete(node);
   if (!nodes.length) return [];
   const read = async (state: ClusterState) => {
     const api = valueIfKnown(await state.readyApi(0));
@@ -339,12 +344,16 @@ export async function testNode(
   if (isCanary) parts.push(hasNewThresholds ? watchPressure : checkPods);
   const failures = await runTestsUntilRegression(test, parts);
   endPodComparison(test, machine.name);
+  if (!failures.length && hasNewThresholds) test.settling.set(machine.name, began + NODE_PRESSURE_DELAY_MS);
   return failures;
 }
 
 /** These nodes use a new kube-proxy, flannel or CoreDNS from now on. */
-export function markNetworkChanged({ changed }: TestSession, nodes: Iterable<string>): void {
-  for (const node of nodes) changed.nodes.add(node.toLowerCase());
+export function markNetworkChanged({ changed, requiredPeers }: TestSession, nodes: Iterable<string>): void {
+  for (const node of nodes) {
+    changed.nodes.add(node.toLowerCase());
+    requiredPeers.add(node.toLowerCase());
+  }
   changed.hasNetwork = true;
 }
 
@@ -366,18 +375,17 @@ export function testNetworkChange(test: TestSession, node: string): Promise<Fail
 function runAllTests(test: TestSession, judge: VerdictOptions, nodes: readonly string[], awaited: readonly string[]) {
   const readComponents = async (state: ClusterState) => {
     const problems = await findClusterProblems(test, 'quick', state);
+    // the state of a node that cannot be read is unknown
+    const unreachable = problems.filter(
+      ({ cause, node = '' }) =>
+        cause === 'unreachable' &&
+        awaited.includes(FAILED_READS_CHECK_KEY) &&
+        awaited.some((key) => isCheckKeyForAnyNode(key, [node])),
+    );
+    const hidden = unreachable.map((each) => buildFailedRead(withSubject(each)));
     const old = problems
-      .filter(({ key }) => awaited.includes(key))
+      .filter(({ key, node }) => awaited.includes(key) && !unreachable.some((each) => each.node === node))
       .map((each) => ({ ...convertProblemToCheck(each), seconds: undefined }));
-    // a node that cannot be read shows none of its problems
-    const hidden = problems
-      .filter(
-        ({ cause, node = '' }) =>
-          cause === 'unreachable' &&
-          awaited.includes(FAILED_READS_CHECK_KEY) &&
-          awaited.some((key) => isCheckKeyForAnyNode(key, [node])),
-      )
-      .map((each) => buildFailedRead(withSubject(each)));
     const stopped = await readStoppedPods(test, [...test.runningPods.keys()], state);
     return [
       ...findFailedComponents(test, problems).filter(({ key }) => !awaited.includes(key)),
@@ -389,7 +397,10 @@ function runAllTests(test: TestSession, judge: VerdictOptions, nodes: readonly s
   return runTestsUntilRegression(test, [
     () => awaitVerdicts(judge, () => testEndpoint(test)),
     () => testNodesInParallel(test, judge, nodes),
-    () => awaitComponentChecks(test, judge, readComponents),
+    async () => {
+      await pause(Math.max(0, Math.max(...test.settling.values()) - performance.now()), test.run.signal);
+      return awaitComponentChecks(test, judge, readComponents);
+    },
   ]);
 }
 
@@ -430,7 +441,8 @@ export async function retestAfterRollback(test: TestSession, failures: Failures)
   });
   const nodes = new Set(keys.flatMap((key) => parseNodeFromStepKey(key) ?? []));
   const remaining = await runAllTests(test, { ...buildVerdictOptions(test, 'end'), describe }, [...nodes], keys);
-  return remaining.some(({ key }) => key === FAILED_READS_CHECK_KEY) ? [...remaining, ...ofComponents] : remaining;
+  if (!remaining.some(({ key }) => key === FAILED_READS_CHECK_KEY)) return remaining;
+  return [...remaining, ...ofComponents.map((check) => ({ ...check, ...delayedOutcome(check.text) }))];
 }
 
 /** The failures as lines, followed by what `status` and the logs of the components show about them. Never throws. */

@@ -48,6 +48,8 @@ export interface SmokeTestContext extends ClusterUnderTest {
   readonly undeleted: Set<string>;
   /** The UIDs of their pods. */
   readonly testPods: Set<string>;
+  /** See `NetworkTestInput`. */
+  readonly requiredPeers: Set<string>;
   readonly existingToken: ExistingToken;
 }
 
@@ -80,6 +82,7 @@ async function buildWorkloadTestInput(
     ...{ cluster: loaded.cluster, machine, name, api, signal },
     program,
     testPods,
+    requiredPeers: tester.requiredPeers,
     otherApis: otherApis.filter((api) => api !== undefined),
     apiServer: own && own.identity !== 'kubernetes' ? { host: own.identity, port: own.port } : undefined,
     first: getOrCreate(firstSights, machine.name, () => ({})),

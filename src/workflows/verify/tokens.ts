@@ -55,6 +55,6 @@ export async function testExistingToken(
     if (error instanceof ProbeError || !(error instanceof BootstrapError)) throw error;
     return blockedOutcome(error.message);
   }
-  const text = `${api.what} rejects them; its flags api-audiences and service-account-issuer must keep their previous values`;
+  const text = `${api.what} rejects them; its flags api-audiences and service-account-issuer must keep their previous values. \`bootstrap apply --retry --skip-work-checks\` accepts that pods need new tokens`;
   return { ...failedOutcome(text), seconds: ANSWER_GRACE_SECONDS };
 }

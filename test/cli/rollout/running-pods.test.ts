@@ -1,3 +1,4 @@
+import { readFileSync, writeFileSync } from 'node:fs';
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
 import { begin, run, sharedWorld } from '../../world/commands.ts';
@@ -49,12 +50,12 @@ describe.runIf(HAS_TOOLS)('with pods on two workers', { timeout: TIMEOUT_MS }, (
     expect(status, stderr).toBe(1);
     expect(stderr).toContain('the restart has stopped running pods: default/a (NodeAffinity');
     expect(listNodesWith(101)).toEqual(['cp1']);
+    setMaxPods(101, { scheduler: { extraArgs: { v: 1 } } });
     expect(command(76, ...APPLY).stderr).toContain('w1 has rolled back the same change');
   });
 
-  test('a correction elsewhere needs no --retry, and only the worker that fails the last test is rolled back', async () => {
-    setMaxPods(101, { scheduler: { extraArgs: { v: 1 } } });
-    const applying = begin(given().dir, [...APPLY, '--node', 'w1', '--node', 'w2']);
+  test('only the worker that fails the last test is rolled back', async () => {
+    const applying = begin(given().dir, [...APPLY, '--retry', '--node', 'w1', '--node', 'w2']);
     await eventually('w2 has the change', () => listNodesWith(101).includes('w2'), 120);
     given().node('w2').breakNetwork('api');
     await eventually('w2 is rolled back', () => !listNodesWith(101).includes('w2'), 120);
@@ -63,6 +64,16 @@ describe.runIf(HAS_TOOLS)('with pods on two workers', { timeout: TIMEOUT_MS }, (
     expect(status, stderr).toBe(1);
     expect(stderr).toMatch(/w2: the Service of the API.*this works again/s);
     expect(listNodesWith(101)).toEqual(['cp1', 'w1']);
+  });
+
+  test('a correction elsewhere needs no --retry, unless a later run was rolled back without a trace in the API', () => {
+    const tryChange = () => command(76, ...APPLY, '--node', 'w2', '--gate', 'false').stderr;
+    expect(tryChange()).toContain('w2 has rolled back the same change');
+    setMaxPods(101);
+    expect(tryChange()).toContain('false exited with status 1');
+    const record = `${given().node('w2').root}/var/lib/bootstrap/reverted`;
+    writeFileSync(record, readFileSync(record, 'utf8').replace(/\t\d{4}-/, '\t2999-'));
+    expect(tryChange()).toContain('w2 has rolled back the same change');
   });
 
   test('`rollback` shows the older change that it would undo too', () => {

@@ -7,6 +7,7 @@ import {
   awaitAllPods,
   awaitHeartbeats,
   type PodRolloutInput,
+  readUpdatedNodes,
 } from '../../../src/workflows/apply/objects/workloads/pods.ts';
 
 const [own] = ownWorkloads({ proxy: {}, networking: {}, dns: {} } as Cluster);
@@ -73,4 +74,8 @@ test.each([
     verdict,
     'old',
   ]);
+});
+
+test('only a node with a new pod counts as changed', async () => {
+  await roll(async (job) => void expect(await readUpdatedNodes(job)).toEqual(['w1']), { hash: 'new' });
 });

@@ -6,7 +6,7 @@ import { emptyPlan } from '../../../src/rollout/plan/make-plan.ts';
 import { takeSteps } from '../../../src/rollout/take-steps.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import type { TaskInput } from '../../../src/workflows/apply/input.ts';
-import { listPostponedTestSteps } from '../../../src/workflows/apply/verify/test-plan.ts';
+import { listPostponedTestSteps, undoesRecentChange } from '../../../src/workflows/apply/verify/test-plan.ts';
 import { findSubstitute } from '../../../src/workflows/verify/canaries.ts';
 import { testExistingToken, testTokenVolume } from '../../../src/workflows/verify/tokens.ts';
 
@@ -110,4 +110,42 @@ test('a worker that takes the place of a canary is changed alone', async () => {
     4,
   );
   expect(events.join(' ')).toBe('w1 done w2 done w3 w4 done done');
+});
+
+test('after a change of flannel, each changed node that responded before must respond', async () => {
+  const items = [1, 2, 3, 4].map((i) => ({
+    metadata: { name: `w${i}` },
+    spec: { podCIDR: `10.244.${i}.0/24` },
+    status: { conditions: [{ type: 'Ready', status: 'True' }] },
+  }));
+  const api = serve((path) => ({ items: path.endsWith('/nodes') ? items : [] }));
+  const [dropped, requiredPeers] = [['10.244.4.0'], new Set(['w4'])];
+  const probe = async (targets: readonly { address: string }[]) =>
+    targets.map(({ address }) =>
+      dropped.includes(address) ? { error: 'no response' } : { response: Buffer.alloc(0) },
+    );
+  const cluster = {
+    controlPlaneNodes: [],
+    workers: [],
+    dns: {},
+    proxy: {},
+    networking: { plugin: 'flannel', serviceSubnets: ['10.96.0.0/12'] },
+  };
+  const machine = { name: 'w1', nodeName: 'w1', fileSet: { files: [] }, probe };
+  const input = { api, signal, cluster, machine, first: {}, requiredPeers } as unknown as NetworkTestInput;
+  const testPeers = async () => (await testNodeNetwork(input)).at(-1);
+  expect(await testPeers()).toMatchObject({ state: 'passed' });
+  dropped.push('10.244.3.0');
+  expect(await testPeers()).toMatchObject({ state: 'passed' });
+  requiredPeers.add('w3');
+  expect(await testPeers()).toMatchObject({ state: 'failed', peers: ['w3'] });
+});
+
+test.each([
+  ['good', 5, true],
+  ['good', 90, false],
+  ['other', 5, false],
+])('the files "%s", %i minutes after a change, make the old tokens valid again: %s', (desired, minutes, expected) => {
+  const revisions = ['good', 'bad'].map((digest, i) => ({ number: i + 1, digest, at: '1970-01-01T00:00:00Z', by: '' }));
+  expect(undoesRecentChange({ revisions, current: 2, clock: minutes * 60_000 }, desired)).toBe(expected);
 });

@@ -39,7 +39,11 @@ const rejectRolledBackChange: Task = async (input) => {
     .filter(({ wasRolledBack }) => wasRolledBack)
     .map(({ own }) => own.workload);
   const runtimes = await listNodesThatRevertedContainerd(input);
-  if (![...repeated, ...workloads, ...runtimes].some(Boolean) || (await isChangeCorrected(input))) return undefined;
+  const times = input.changing
+    .filter((_, i) => repeated[i])
+    .flatMap(({ node }) => input.surveyed.get(node.name)?.facts.reverted?.at ?? []);
+  if (![...repeated, ...workloads, ...runtimes].some(Boolean) || (await isChangeCorrected(input, times)))
+    return undefined;
   const hint = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
   const check = () => {
     if (workloads.length)

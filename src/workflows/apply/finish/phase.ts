@@ -3,7 +3,7 @@ import { resetRestoredNetwork } from '../../etcd/restored-network.ts';
 import { finishReplacement, forgetReplacement } from '../../nodes/replacement/tasks.ts';
 import { updateCoreDns } from '../objects/coredns.ts';
 import { restartPodsAfterCaExpiry } from '../objects/restored-trust.ts';
-import { testCoreDnsCanaryPod } from '../objects/workloads/tasks.ts';
+import { testCoreDnsCanaryPod, testNetworkPodsOnWorkers } from '../objects/workloads/tasks.ts';
 import { upgradeInstalledPackages } from '../prepare/packages.ts';
 import { definePhase } from '../task.ts';
 import { failIfChartsSkipped, installAddons } from './addons.ts';
@@ -16,6 +16,7 @@ import { deleteRemovedNodes } from './removed-nodes.ts';
 import { storeDirectoryInSecret } from './stored-directory.ts';
 /** Everything that needs the new revisions on all nodes. */
 export const FINISH_PHASE = definePhase('finish', [
+  testNetworkPodsOnWorkers,
   setLabelsAndTaints,
   addNoExecuteTaints,
   updateCoreDns,

@@ -13,7 +13,7 @@ interface ChangedNode {
 
 export interface RollbackFacts {
   /** The result of the last test. */
-  readonly failures: readonly Pick<CheckOutcome, 'node' | 'step' | 'cause'>[];
+  readonly failures: readonly Pick<CheckOutcome, 'node' | 'step' | 'cause' | 'state'>[];
   /** The steps that only work if all nodes agree. */
   readonly postponed: readonly Step[];
   /** The nodes that have confirmed the change, and still have it. */
@@ -61,6 +61,7 @@ const rollBack = (nodes: readonly ChangedNode[], workloads: boolean): RollbackDe
 
 const stop = (): RollbackDecision => ({ kind: 'stop' });
 const testAgain = (): RollbackDecision => ({ kind: 'test' });
+const onlyWorkloads = () => rollBack([], true);
 const everything = ({ nodes, hasWorkloads }: RollbackFacts) => rollBack(nodes, hasWorkloads);
 
 function failingNodes(facts: RollbackFacts): RollbackDecision {
@@ -79,14 +80,17 @@ const ROLLBACK_RULES: readonly Rule[] = [
   [(facts) => facts.mustWiden || isOfControlPlane(facts), everything],
   [
     ({ failures, hasWorkloads }) => hasWorkloads && failures.every(({ step }) => NETWORK_STEPS.includes(step)),
-    () => rollBack([], true),
+    onlyWorkloads,
   ],
   [({ failures, postponed }) => failures.some(({ step }) => postponed.some((each) => each === step)), everything],
   [(facts) => listFailingNodes(facts).length > 0, failingNodes],
+  [({ hasWorkloads }) => hasWorkloads, onlyWorkloads],
 ];
 
 /** The next step. The caller takes it and asks again, until that is `stop`. */
-export function decideRollback(facts: RollbackFacts): RollbackDecision {
+export function decideRollback(given: RollbackFacts): RollbackDecision {
+  // a check that could not be read or run does not show that more must be rolled back
+  const facts = { ...given, failures: given.failures.filter(({ state }) => state === 'failed') };
   const decide = ROLLBACK_RULES.find(([applies]) => applies(facts))?.[1] ?? everything;
   return decide(facts);
 }

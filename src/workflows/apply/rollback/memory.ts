@@ -9,13 +9,15 @@ import { isOfPki, withoutDigests } from '../../../rollout/renewed-files.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { jsonText } from '../../../util/json.ts';
 import { sha256 } from '../../../util/sha256.ts';
+import { isoSeconds } from '../../../util/text.ts';
+import { isAboutStoppedPods } from '../../verify/running-pods.ts';
 import type { TaskInput } from '../input.ts';
 import { REVERTED_ANNOTATION } from '../objects/workloads/plan.ts';
 import { alwaysRun, type Task } from '../task.ts';
 
 /**
  * Nodes and workloads record what they have rolled back, also without an API. This annotation of the ConfigMap `kube-system/bootstrap` has
- * the digest of the entire change. Their records no longer count once any part of that is corrected.
+ * the digest of the entire change, and the time. Their records no longer count once any part of that is corrected.
  */
 const CHANGE_ANNOTATION = 'rolled-back-change';
 
@@ -34,11 +36,15 @@ function computeChangeDigest({ loaded, rendered }: TaskInput): string {
   ).slice(0, 16);
 }
 
-/** Whether the settings differ from those of the last run that was rolled back; false if these are unknown. */
-export async function isChangeCorrected(input: TaskInput): Promise<boolean> {
+/**
+ * Whether the settings differ from those of the last run that was rolled back; false if these are unknown.
+ * @param rolledBackAt the times in the records of the nodes. A later rollback belongs to a run that could not record its digest
+ */
+export async function isChangeCorrected(input: TaskInput, rolledBackAt: readonly string[]): Promise<boolean> {
   const api = input.loaded.cluster.controlPlaneNodes.length ? await input.read.anyApi() : undefined;
-  const digest = api && (await recordAnnotation(api, CHANGE_ANNOTATION).catch(unlessRejected));
-  return Boolean(digest) && digest !== computeChangeDigest(input);
+  const text = api && (await recordAnnotation(api, CHANGE_ANNOTATION).catch(unlessRejected));
+  const [digest, recordedAt = ''] = text?.split(' ') ?? [];
+  return Boolean(digest) && rolledBackAt.every((at) => at <= recordedAt) && digest !== computeChangeDigest(input);
 }
 
 /** Without the API, the records of the nodes are enough. Never throws. */
@@ -49,14 +55,23 @@ async function annotate({ connections }: TaskInput, name: string, value: string 
 }
 
 /** Makes the run record its digest if it rolls anything back. */
-export const rememberRolledBackChange: Task = (input) => ({
-  run: async ({ change }) => {
-    if (!input.loaded.cluster.controlPlaneNodes.length) return;
-    change.rememberRollback = async () => {
-      if (change.hasRolledBack) await annotate(input, CHANGE_ANNOTATION, computeChangeDigest(input));
-    };
-  },
-});
+export const rememberRolledBackChange: Task = (input) => {
+  // the nodes date their records by their own clocks
+  const aheadMs = Math.max(0, ...[...input.surveyed.values()].map(({ facts }) => facts.clock - Date.now()));
+  return {
+    run: async ({ change }) => {
+      if (!input.loaded.cluster.controlPlaneNodes.length) return;
+      change.rememberRollback = async () => {
+        if (!change.hasRolledBack) return;
+        // only different files on that node can correct a restart that stops its pods
+        const text = change.failures.some(isAboutStoppedPods)
+          ? undefined
+          : `${computeChangeDigest(input)} ${isoSeconds(Date.now() + aheadMs)}`;
+        await annotate(input, CHANGE_ANNOTATION, text);
+      };
+    },
+  };
+};
 
 /** After a successful run, the change has been corrected or withdrawn, or it works. */
 export const forgetRolledBackChange: Task = async (input) => {

@@ -29,9 +29,10 @@ export function describeRollbackEnd({ last, remaining, kept, hasStoppedPods }: R
     return { lines: ['packages that have passed their test are not rolled back'], hint: FAILED_TEST_HINT };
   const [failure] = remaining;
   if (failure) {
-    const result = failure.isUnread
-      ? 'the test after the rollback could not be finished'
-      : 'the rollback has not helped, so the cause may lie elsewhere';
+    const result =
+      failure.isUnread || failure.state !== 'failed'
+        ? 'the test after the rollback could not be finished'
+        : 'the rollback has not helped, so the cause may lie elsewhere';
     return { lines: [`${result}: ${describeCheck(failure)}`], hint: FAILED_TEST_HINT };
   }
   const lines = kept.length ? [`not rolled back, because the tests pass: ${kept.join(', ')}`] : [];

@@ -1,4 +1,5 @@
 import { unlessRejected } from '../../../health/addons.ts';
+import { objectName } from '../../../render/cluster/object.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
 import { type CheckWithVerdict, describeChecks } from '../../verify/await-verdict.ts';
@@ -27,6 +28,21 @@ function listChangedNodes({ changing }: TaskInput, { results }: TaskContext): re
  * @throws BootstrapError that replaces `error`, if a test has failed
  */
 export async function handleApplyFailure(input: TaskInput, context: TaskContext, error: unknown): Promise<void> {
+  const { run, change, results } = context;
+  try {
+    await rollBackIfBlamed(input, context, error);
+  } finally {
+    await change.rememberRollback?.();
+    for (const { own, isTested } of change.workloads.values())
+      if (own.kind === 'DaemonSet' && !isTested && results.objects.includes(objectName(own)))
+        run.warn(
+          `the rollout of ${own.workload} is paused, and not fully tested`,
+          'only new pods get the change, until `bootstrap apply` resumes it',
+        );
+  }
+}
+
+async function rollBackIfBlamed(input: TaskInput, context: TaskContext, error: unknown): Promise<void> {
   const { run, change, signal } = context;
   const { test, failures } = change;
   if (!test || signal.aborted || !(error instanceof BootstrapError)) return;
@@ -80,9 +96,9 @@ async function rollBackAndRetest(input: TaskInput, context: TaskContext, test: T
       const known = failures;
       failures = await run.step('testing again', () => testAgain(test, known, nodes.length + workloads.size > 0));
       lines.push(
-        ...describeChecks(failures.filter(({ verdict }) => verdict === 'roll-back')).map(
-          (line) => `also broken: ${line}`,
-        ),
+        ...describeChecks(
+          failures.filter(({ key, verdict }) => verdict === 'roll-back' && !known.some((each) => each.key === key)),
+        ).map((line) => `also broken: ${line}`),
       );
       [last, sinceTest] = ['tested', 'nothing'];
       continue;
@@ -99,7 +115,8 @@ async function rollBackAndRetest(input: TaskInput, context: TaskContext, test: T
   }
   if (last === 'tested' && (!nodes.length || nodes.length < input.changing.filter(hasSettingsChange).length))
     await restoreSettingsConfigMaps(input, context).catch(unlessRejected);
-  const kept = [...nodes.map(({ node }) => node.name), ...[...workloads.keys()].map(({ workload }) => workload)];
+  const tested = [...workloads.values()].filter(({ isTested }) => isTested);
+  const kept = [...nodes.map(({ node }) => node.name), ...tested.map(({ own }) => own.workload)];
   const end = describeRollbackEnd({
     last,
     remaining: failures,

@@ -3,6 +3,7 @@ import { hasClientsToMove } from '../../../health/endpoints/reach.ts';
 import { kubeletConfigIn } from '../../../health/pods/desired.ts';
 import type { StopKind } from '../../../health/pods/stopped.ts';
 import type { Step } from '../../../health/smoke-test/steps.ts';
+import type { NodeFacts } from '../../../machines/node-facts.ts';
 import { releaseName } from '../../../render/cluster/charts.ts';
 import { workloads } from '../../../render/cluster/cluster-objects.ts';
 import { objectName } from '../../../render/cluster/object.ts';
@@ -179,4 +180,18 @@ export function computeSettingsDigest({ loaded: { cluster, context }, rendered }
   const objects = workloads(cluster, context).map(({ data }) => data);
   const contents = [...new Set(files.map((file) => sha256(file.content)))].sort();
   return sha256(jsonText([contents, objects, cluster.packages?.containerdVersion ?? ''])).slice(0, 16);
+}
+
+/** Kubelets replace the tokens of their pods within this time. */
+const TOKEN_REFRESH_MS = 60 * 60_000;
+
+/** Whether a node returns to the files that it had a short time ago. Running pods then have tokens from before the change that is undone. */
+export function undoesRecentChange(
+  { revisions, current = 0, clock }: Pick<NodeFacts, 'revisions' | 'current' | 'clock'>,
+  desiredDigest: string,
+): boolean {
+  const [before, last] = revisions
+    .filter(({ number, takenBack }) => number === current || (number < current && !takenBack))
+    .slice(-2);
+  return before?.digest === desiredDigest && clock - Date.parse(last?.at ?? '') < TOKEN_REFRESH_MS;
 }

@@ -23,7 +23,7 @@ import {
   failIfTestUnfinished,
   recordRunningPods,
   testCluster,
-  testEarlierCanaries,
+  testEarlierNodes,
   testNode,
 } from '../../verify/change-test.ts';
 import type { ChangeProgress } from '../change.ts';
@@ -42,6 +42,7 @@ import {
   planPackageTests,
   planTestsForReconfiguredNodes,
   planWorkloadTests,
+  undoesRecentChange,
 } from './test-plan.ts';
 
 /** Tests each of these nodes before its change is confirmed. */
@@ -51,7 +52,7 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
     isCanary: (name) => byName.has(name) && change.test?.baseline.nodes.includes(name) === true,
     checkEarlierNodes: async (next) => {
       const { test } = change;
-      const failures = test && byName.has(next) ? await testEarlierCanaries(test, next) : [];
+      const failures = test && byName.has(next) ? await testEarlierNodes(test, next) : [];
       if (!test || !failures.length) return;
       // workers that are updated in parallel find the same failure
       const lines = change.failures.length ? [] : [await describeRegressions(test, failures)];
@@ -144,6 +145,12 @@ export const testBeforeChange: Task = async (input) => {
     const options = { isFinishing: isInterrupted || !input.changing.length };
     if (!input.retry)
       await rejectStillFailingChange(test, 'correct cluster.yaml, or add --retry to continue anyway', options);
+    if (
+      input.controlPlane?.nodes.some(
+        ({ facts, node, plan }) => !plan.recorded && undoesRecentChange(facts, node.digest),
+      )
+    )
+      test.existingToken.issued = undefined;
     change.test = test;
     change.previousSettings = await readSettingsConfigMaps(input, plan);
   };

@@ -1,5 +1,5 @@
 import type { ApiClient } from '../../../../clients/api-client.ts';
-import { ProbeError } from '../../../../clients/probe-error.ts';
+import { ignoreProbeError, ProbeError } from '../../../../clients/probe-error.ts';
 import { errorOf, MAX_PODS, type OwnWorkload } from '../../../../health/network/pods.ts';
 import { mirrorPodOf } from '../../../../health/pods/mirror-pod.ts';
 import { testWorkloadAdmission } from '../../../../health/smoke-test/admission.ts';
@@ -59,6 +59,13 @@ const isLeaving = (node: Node): boolean =>
 function listUpdatedNodes({ own, workingNodes }: PodRolloutInput, { nodes, current }: Rollout): readonly Node[] {
   const updated = new Set(own.kind === 'DaemonSet' ? current.map(targetOf) : []);
   return nodes.filter((node) => updated.has(nameOf(node)) && workingNodes.has(nameOf(node)) && !isLeaving(node));
+}
+
+/** The names of these nodes; all that worked before if the API does not show them. */
+export async function readUpdatedNodes(job: PodRolloutInput): Promise<Iterable<string>> {
+  if (job.own.kind !== 'DaemonSet') return [];
+  const rollout = await readRollout(job.api, job.own).catch(ignoreProbeError);
+  return rollout ? listUpdatedNodes(job, rollout).map(nameOf) : job.workingNodes;
 }
 
 /** `peers` has the nodes, which may be unable to receive a rollback. */

@@ -21,7 +21,7 @@ import type { ApiTaskInput } from '../../input.ts';
 import { defineApiTask } from '../../task.ts';
 import { openApiWithObjectLock } from '../api-objects.ts';
 import { type WorkloadPlan, writeRolloutAnnotation } from './plan.ts';
-import { awaitAllPods, awaitCanaryPod, awaitHeartbeats } from './pods.ts';
+import { awaitAllPods, awaitCanaryPod, awaitHeartbeats, readUpdatedNodes } from './pods.ts';
 import { readObjectsForRollback, restartPods, rollBackWorkloads } from './roll-back.ts';
 
 /** Changes of kube-proxy, flannel and CoreDNS are tested with their first new pods, and rolled back if these fail. */
@@ -222,7 +222,6 @@ async function testWorkersAndRelease(
     }
   }
   workload.isTested = true;
-  if (change.test) markNetworkChanged(change.test, workload.workingNodes);
   for (const object of workload.objects.filter(({ kind }) => kind === 'DaemonSet'))
     await applyOne(await openApiWithObjectLock(input), object, retryFor(scaled(60), signal));
 }
@@ -281,6 +280,7 @@ export const finishRollouts = defineApiTask(async (input) => {
         .filter((node) => !workload.passedNodes.has(node));
       const pending = (await awaitAllPods(job)) ?? (await awaitHeartbeats(job, untested));
       if (pending?.verdict === 'roll-back') await rollBackAndFail(input, context, workload, [pending]);
+      if (change.test) markNetworkChanged(change.test, await readUpdatedNodes(job));
       if (pending) change.undelivered.push(pending.text);
       else await writeRolloutAnnotation(api, workload.own, undefined);
     }
