@@ -10,6 +10,7 @@ const { via, dir = '.', from = 1, timeout = '10m', _: [mode, ...operands] } = op
 
 const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 const isManifest = (file) => file.startsWith('/etc/kubernetes/manifests/');
+const KUBELET_PAIR = '/etc/kubernetes/pki/kubelet/client';
 const READ_BY_KUBELET = /^\/(etc\/systemd|var\/lib\/kubelet)\/|^\/etc\/kubernetes\/(kubelet\.conf|pki\/ca-bundle\.crt)$/;
 
 async function run(command, input = '') {
@@ -60,6 +61,8 @@ async function deliverFiles(node) {
   const root = path.join(dir, 'nodes', node);
   const files = (await glob('**', { cwd: root, dot: true })).map((file) => `/${file}`).sort();
   if (!files.length) throw new Error(`${root} has no files: check the node's name and --dir`);
+  if (files.includes(`${KUBELET_PAIR}.crt`) && !files.includes(`${KUBELET_PAIR}.key`))
+    throw new Error(`${root} lacks its keys: run \`bootstrap pki decrypt\` and \`bootstrap render\``);
   const manifests = files.filter(isManifest);
   const isNew = (await runOn(node, '[ -e /etc/kubernetes/kubelet.conf ] || echo new')).trim() === 'new';
 
@@ -75,13 +78,15 @@ async function deliverFiles(node) {
   echo(`${node}: waiting until its pods are ready`);
   const pods = `kubectl --kubeconfig ${quoted(path.join(dir, 'super-admin.conf'))} get pods -A --field-selector spec.nodeName=${node.toLowerCase()}`;
   const states = '{range .items[*]}{..bootstrap/manifest-digest}={..conditions[?(@.type=="Ready")].status} {end}';
-  for (const file of manifests) {
+  // Your own pods, in NAMESPACE_NAME.yaml, may never be ready.
+  for (const file of manifests.filter((each) => !each.includes('_'))) {
     const digest = YAML.parse(fs.readFileSync(root + file, 'utf8')).metadata.annotations['bootstrap/manifest-digest'];
     await run(`until ${pods} -o jsonpath='${states}' | grep -q ${digest}=True; do sleep 2; done`);
   }
 }
 
-async function followSteps({ directory, steps = [], outcome, why }) {
+async function followSteps({ directory, steps = [], outcome, why, error }) {
+  if (error) throw new Error(`bootstrap has not started a phase: ${error.message}`);
   if (!Number.isInteger(from) || from < 1 || from > steps.length + 1) throw new Error(`--from ${from}: no such step`);
   for (let number = from; number <= steps.length; number++) {
     const { action, text, nodes, files, commands } = steps[number - 1];

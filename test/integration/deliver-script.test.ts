@@ -3,7 +3,7 @@ import { chmodSync, existsSync, mkdirSync, readFileSync, statSync, writeFileSync
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { emptyDir } from '../support/cli.ts';
-import { ROOT } from '../support/manual.ts';
+import { blocksOf, ROOT } from '../support/manual.ts';
 
 const KEY = '/etc/kubernetes/pki/ca.key';
 const MANIFEST = '/etc/kubernetes/manifests/web.yaml';
@@ -47,6 +47,27 @@ describe.runIf(process.platform === 'linux')('deliver.mjs', () => {
     expect(stat(MANIFEST)).toMatchObject({ ino, ctimeMs });
     expect([KEY, dirname(MANIFEST)].map((path) => stat(path).mode & 0o777)).toEqual([0o600, 0o700]);
     expect(readFileSync(join(dir, 'calls'), 'utf8').match(/restart kubelet/g)).toHaveLength(1);
+  });
+
+  test('and the recipe for rsync deliver no certificates without their keys', () => {
+    const { dir, write, deliver } = site();
+    write('nodes/w1/etc/kubernetes/pki/kubelet/client.crt', 'renewed');
+    expect(deliver('files', 'w1')).toMatchObject({ status: 1, stderr: expect.stringContaining('lacks its keys') });
+    const recipe = `ssh() { exit 9; }; ${blocksOf('docs/guides/deliver-files.md', 'sh')[0]}`;
+    expect(spawnSync('sh', ['-c', recipe, 'deliver.sh', 'w1'], { cwd: dir, encoding: 'utf8' })).toMatchObject({
+      status: 1,
+      stdout: 'nodes/w1 lacks its keys\n',
+    });
+    expect(existsSync(join(dir, 'machines'))).toBe(false);
+  });
+
+  test('fails if bootstrap has rejected the phase', () => {
+    const { write, deliver } = site();
+    write('phase.json', JSON.stringify({ error: { message: 'the phase trust is not complete' } }));
+    expect(deliver('steps', 'phase.json')).toMatchObject({
+      status: 1,
+      stderr: expect.stringContaining('not complete'),
+    });
   });
 
   test('stops at a manual step and at the first failure', () => {

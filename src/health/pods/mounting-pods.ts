@@ -1,5 +1,5 @@
 import type { ClusterNode } from '../../config/cluster.ts';
-import { MANIFESTS } from '../../render/layout.ts';
+import { KUBERNETES, MANIFESTS } from '../../render/layout.ts';
 import { podsOfSource } from '../../render/static-pods/plan-static-pods.ts';
 import { manifestFile, parsePodName, podNameOf } from '../../render/static-pods/static-pod.ts';
 import { isWithin, normalPath } from '../../render/view/common.ts';
@@ -13,6 +13,8 @@ export interface MountingPod {
   readonly name: string;
   /** Its path on the node; undefined if the kubelet gets the pod by URL. */
   readonly manifest: string | undefined;
+  /** It mounts the files only as part of `/` or `/etc`, as monitoring agents do, so it is unlikely to use them. */
+  readonly isIncidental: boolean;
   /** Its restart policy lets it exit permanently. */
   readonly mayFinish: boolean;
 }
@@ -22,11 +24,15 @@ export function findMountingPods(node: ClusterNode, paths: readonly string[]): r
   const found: MountingPod[] = [];
   for (const { source } of node.staticPods.filter(({ isStopped }) => !isStopped))
     for (const pod of podsOfSource(source)) {
-      if (!pod.hostPaths.some((mount) => paths.some((path) => isWithin(path, normalPath(mount.path))))) continue;
+      const mounts = pod.hostPaths
+        .map(({ path }) => normalPath(path))
+        .filter((mount) => paths.some((path) => isWithin(path, mount)));
+      if (!mounts.length) continue;
       found.push({
         node: node.name,
         name: podNameOf(pod.namespace, pod.name),
         manifest: source.via === 'file' ? manifestFile(pod) : undefined,
+        isIncidental: !mounts.some((mount) => isWithin(mount, KUBERNETES)),
         mayFinish: ['Never', 'OnFailure'].includes(textAt(pod.manifest, 'spec', 'restartPolicy')),
       });
     }

@@ -96,7 +96,9 @@ async function findRestarts(context: PhaseContext, reader: ApiReader): Promise<R
   return {
     workloads: [
       ...workloadsOf(findings).map(workloadLabel),
-      ...listAffectedPods(context, findRotationChanges).map(staticPodLabel),
+      ...listAffectedPods(context, findRotationChanges)
+        .filter(({ isIncidental }) => !isIncidental)
+        .map(staticPodLabel),
     ],
     manual: [
       ...findings.flatMap(({ workload, object }) =>

@@ -3,12 +3,13 @@ import { allNodes } from '../../config/cluster.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { kubeletConfigIn } from '../../health/pods/desired.ts';
 import type { HostPort } from '../../kubernetes/addresses.ts';
+import { nameOf } from '../../kubernetes/manifest.ts';
 import type { Reach } from '../../machines/transport.ts';
 import { lastDeployed } from '../../pki/rotation/journal.ts';
 import { argValue } from '../../render/flag-use.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
-import { approve } from '../../rollout/objects/kubelet-requests.ts';
+import { approve, type KubeletRequest } from '../../rollout/objects/kubelet-requests.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { below } from '../../util/json.ts';
@@ -62,10 +63,10 @@ export async function renewServingCertificates(context: RotationContext): Promis
     const node = [...connections.controlPlane, ...connections.workers].find(({ name }) => name === kubelet.node);
     const served = await readServed(context, connections.waysTo(kubelet.node, kubelet.address));
     if (served === 'other') continue;
-    if (served === 'old' && node && signsRequests(context)) await renewCertificate(context, node, kubelet);
     // an interrupted run may have removed the old certificate
-    else if (served === 'none' && signsRequests(context) && (await approveRequest(context, kubelet)) === 'approved')
-      await awaitCertificate(context, kubelet);
+    const isWaiting = served === 'none' && (await findRequest(context, kubelet)) !== undefined;
+    if (served === 'old' && node && signsRequests(context)) await renewCertificate(context, node, kubelet);
+    else if (isWaiting && signsRequests(context)) await awaitCertificate(context, kubelet);
     else findings.push(describeProblem(context, kubelet, served));
   }
   reportFindings(context, findings);
@@ -138,23 +139,28 @@ async function renewCertificate(
   });
 }
 
-function awaitCertificate(context: RotationContext, kubelet: RequestingKubelet): Promise<void> {
+/** @throws BootstrapError `refused` if only the user can approve its request, so that no other kubelet loses its certificate */
+async function awaitCertificate(context: RotationContext, kubelet: RequestingKubelet): Promise<void> {
+  const { run, connections } = context;
+  const findings: RotationFinding[] = [];
   const listPending = async () => {
-    if ((await readServed(context, context.connections.waysTo(kubelet.node, kubelet.address))) === 'other') return [];
-    const request = await approveRequest(context, kubelet);
-    const reason = typeof request === 'object' ? `; its request is not approved: ${request.problem}` : '';
-    return [`${kubelet.node}: its kubelet has no new serving certificate${reason}`];
+    if ((await readServed(context, connections.waysTo(kubelet.node, kubelet.address))) === 'other') return [];
+    const request = await findRequest(context, kubelet);
+    if (request?.problem !== undefined) {
+      const message = `its request for a serving certificate is not approved: ${request.problem}`;
+      const hint = `if the request is correct, run \`kubectl certificate approve ${nameOf(request.object)}\``;
+      findings.push(kubeletFinding(kubelet.node, message, hint));
+      return [];
+    }
+    if (request) await approve(await apiOf(context), request, { signal: run.signal });
+    return [`${kubelet.node}: its kubelet has no new serving certificate`];
   };
-  return awaitPhaseChecks(context.run, (options) => poll(options, listPending));
+  await awaitPhaseChecks(run, (options) => poll(options, listPending));
+  reportFindings(context, findings);
 }
 
-async function approveRequest(context: RotationContext, { node }: RequestingKubelet) {
+async function findRequest(context: RotationContext, { node }: RequestingKubelet): Promise<KubeletRequest | undefined> {
   const { run, rendered } = context;
-  const api = await apiOf(context);
-  const requests = await listPendingKubeletCsrs(api, run.loaded.cluster, rendered.identities);
-  const request = requests.find((each) => each.node === node.toLowerCase());
-  if (!request) return 'none';
-  if (request.problem !== undefined) return { problem: request.problem };
-  await approve(api, request, { signal: run.signal });
-  return 'approved';
+  const requests = await listPendingKubeletCsrs(await apiOf(context), run.loaded.cluster, rendered.identities);
+  return requests.find((each) => each.node === node.toLowerCase());
 }

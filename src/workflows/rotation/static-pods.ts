@@ -99,7 +99,8 @@ const notRunning = (pod: MountingPod): RotationFinding => ({
 
 /** Only the cluster CA blocks: most pods that mount the other CAs and keys merely mount the directory of all of them. */
 function outdated({ journal }: PhaseContext, pod: MountingPod, isPausing: boolean): RotationFinding {
-  const blocks = journal.subjects.includes('kubernetes') && nextPhase(journal) !== undefined && !isPausing;
+  const blocks =
+    journal.subjects.includes('kubernetes') && nextPhase(journal) !== undefined && !isPausing && !pod.isIncidental;
   return {
     kind: 'static-pod',
     severity: blocks ? 'error' : 'warning',

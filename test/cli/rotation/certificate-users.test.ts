@@ -1,4 +1,4 @@
-import { spawn } from 'node:child_process';
+import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
@@ -66,6 +66,16 @@ test('the steps of a phase restart the pods that mount its files, and renew requ
   expect(phases.map(renewed)).toEqual([[], ['cp1', 'w2']]);
 });
 
+test('the wait after the restart of a static pod accepts only a new pod that is ready', async () => {
+  const { json, run } = await offlineCluster({ staticPods: [{ ...PODS[0], nodes: ['w1'] }] });
+  run(0, 'init');
+  const { commands } = json(...NEXT).steps.find(({ text }: DeliveryStep) => text.includes('tunnel-w1'));
+  const accepts = (state: string) =>
+    spawnSync('sh', ['-c', `kubectl() { echo ${state}; }; sleep() { exit 1; }; ${commands[0]}`]).status === 0;
+  const states = ['', '2020-01-01T00:00:00Z true', '2999-01-01T00:00:00Z true false', '2999-01-01T00:00:00Z true'];
+  expect(states.map(accepts)).toEqual([false, false, false, true]);
+});
+
 test('a renewal lists the static pods that mount a renewed file', async () => {
   const { run } = await offlineCluster({ staticPods: PODS });
   const named = (...command: string[]) => run(0, ...command).match(/(?<=static pod )\w+(?= on cp1 mounts)/g);
@@ -108,21 +118,22 @@ test.runIf(HAS_TOOLS)(
   { tags: ['slow'], timeout: 600_000 },
   async () => {
     const world = await startWorld({ nodes: 1 });
-    world.clusterFile({ staticPods: PODS });
+    world.clusterFile({ staticPods: [...PODS, mounting('exporter', '/')] });
     run(world.dir, ['init', '--apply', '--yes'], { status: 0 });
     const rejected = () =>
       run(world.dir, ['certs', 'rotate-ca', 'kubernetes', '--apply', '--yes'], { status: 76 }).stderr.match(
-        /(?<=static pod )\w+/g,
+        /(?<=^ +static pod )\w+/gm,
       );
     const deliverTrust = (...options: string[]) =>
       done(rotate(world, ['rotate-ca', 'kubernetes'], '--pause-before', 'issue', ...options));
     const pods = () => world.node('cp1').pods();
     const before = pods();
     expect(rejected()).toEqual(['tunnel', 'leaf']);
-    await deliverTrust();
+    expect(await deliverTrust()).toContain('warning: static pod exporter');
     expect(rejected()).toEqual(['tunnel']);
     expect(pods()['tunnel']).toEqual(before['tunnel']);
 
+    world.clusterFile({ staticPods: PODS });
     await deliverTrust('--restart-workloads');
     const restarted = pods()['tunnel'];
     expect(restarted).not.toEqual(before['tunnel']);

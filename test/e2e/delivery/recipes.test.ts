@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { blocksOf } from '../../support/manual.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { servedCertificate } from '../support/certificates.ts';
-import { must, NAMES, NODE_ADDRESSES, newHosts, toggleLogLevel } from '../support/cluster.ts';
+import { edit, must, NAMES, NODE_ADDRESSES, newHosts, toggleLogLevel } from '../support/cluster.ts';
 import { kubectl } from '../support/kube.ts';
 import { CLUSTER, HOME, ROOT } from '../support/places.ts';
 import { restarted, runningInstances } from '../support/processes.ts';
@@ -38,10 +38,18 @@ describe.each([
   test('installs a cluster', async () => {
     await newHosts();
     saveRecipes();
+    // never ready, which must not stop a delivery
+    const spec = { hostNetwork: true, containers: [{ name: 'idle', image: 'missing:1', imagePullPolicy: 'Never' }] };
+    const manifest = { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'idle' }, spec };
+    edit({ 'spec.staticPods': [{ manifest, nodes: ['cp1'] }] });
     must(await bootstrap('render'));
     await deliver();
     must(await bootstrap('apply', '--objects', '--yes'));
-    await until('all pods are ready', () => kubectl('wait', 'pods', '-A', '--all', '--for=condition=Ready'), 240);
+    await until(
+      'all pods are ready',
+      () => kubectl('wait', 'pods', '-nkube-system', '--all', '--for=condition=Ready'),
+      240,
+    );
   });
 
   test('delivers a new flag to one API server at a time', async () => {
@@ -50,7 +58,7 @@ describe.each([
     const { watched } = await withTestClients(deliver);
     expect(watched).toMatchObject({ fewestMembers: 3, fewestApis: 2 });
     for (const node of NAMES) expect(await inHost(node, 'pgrep -ax kube-apiserver')).toContain(flag);
-    await until('all pods are ready', () => kubectl('wait', 'pods', '-A', '--all', '--for=condition=Ready'));
+    await until('all pods are ready', () => kubectl('wait', 'pods', '-nkube-system', '--all', '--for=condition=Ready'));
   });
 
   test('renews the certificates without a restart', async () => {

@@ -10,12 +10,20 @@ import {
   checkServingCertificates,
   renewServingCertificates,
 } from '../../../src/workflows/rotation/serving-certificates.ts';
+import { clusterOf } from '../../support/render-fixtures.ts';
 import { type MadeAuthority, madeAuthority } from './authorities.ts';
 
 const [old, fresh, other] = await Promise.all([madeAuthority(), madeAuthority(), madeAuthority()]);
 
+const cluster = clusterOf({
+  nodes: [
+    { name: 'cp1', addresses: ['192.0.2.11'] },
+    { name: 'w1', role: 'worker', addresses: ['192.0.2.21'] },
+  ],
+});
+
 /** A worker after the phase issue, whose kubelet gets a certificate of the new CA when it restarts. */
-async function kubeletWith(issuer: MadeAuthority, { isExternal = false } = {}) {
+async function kubeletWith(issuer: MadeAuthority, { isExternal = false, isApproved = true } = {}) {
   const tls = async (ca: MadeAuthority) => {
     const { certificate, key } = await ca.issue({ commonName: 'system:node:w1' });
     return { cert: certificate, key: key.reveal() };
@@ -31,9 +39,14 @@ async function kubeletWith(issuer: MadeAuthority, { isExternal = false } = {}) {
   const ignore = async () => {};
   const restartKubeletWithout = async (file: string) => {
     removed.push(file);
-    server.setSecureContext(await tls(fresh));
+    server.setSecureContext(isApproved ? await tls(fresh) : {});
+  };
+  const request = {
+    metadata: { name: 'csr-1' },
+    spec: { signerName: 'kubernetes.io/kubelet-serving', username: 'system:node:w1' },
   };
   const context = {
+    api: { list: async (path: string) => (path.endsWith('/certificatesigningrequests') ? [request] : []) },
     journal: markWorkersDone(enterPhase(beginJournal(['kubernetes'], new Date()), 'issue', new Date()), ['w1']),
     run: {
       signal: new AbortController().signal,
@@ -43,8 +56,8 @@ async function kubeletWith(issuer: MadeAuthority, { isExternal = false } = {}) {
       store: { read: (path: string) => ({ text: (path === 'ca.crt' ? old : fresh).certificate }) },
       loaded: {
         cluster: {
-          controlPlaneNodes: [],
-          workers: [{ name: 'w1', addresses: ['127.0.0.1'], kubelet: { extraArgs: [] } }],
+          ...cluster,
+          workers: cluster.workers.map((worker) => ({ ...worker, addresses: ['127.0.0.1'] })),
         },
       },
     },
@@ -82,4 +95,11 @@ test('if the cluster cannot sign a new certificate, the old one is kept and bloc
   const { context, removed } = await kubeletWith(old, { isExternal: true });
   await expect(renewServingCertificates(context)).rejects.toThrow('sign its request with the external CA');
   expect(removed).toEqual([]);
+});
+
+test('a request that only the user can approve stops every run', async () => {
+  const { context, removed } = await kubeletWith(old, { isApproved: false });
+  for (const _ of [1, 2])
+    await expect(renewServingCertificates(context)).rejects.toThrow('kubectl certificate approve csr-1');
+  expect(removed).toHaveLength(1);
 });

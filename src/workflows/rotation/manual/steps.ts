@@ -4,7 +4,7 @@ import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
 import { ETCD_MANIFEST } from '../../../health/managed-node.ts';
 import { nameOnNode } from '../../../health/manifest.ts';
 import { type DesiredPod, desiredPods } from '../../../health/pods/desired.ts';
-import { type MountingPod, restartCommandOf } from '../../../health/pods/mounting-pods.ts';
+import { type MountingPod, restartCommandOf, runtimeNameOf } from '../../../health/pods/mounting-pods.ts';
 import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
 import { nodeNamed } from '../../../operation/nodes.ts';
 import { changesSigner, currentRecord, isRollback, removesTrust } from '../../../pki/rotation/journal.ts';
@@ -15,7 +15,7 @@ import { MANIFEST_DIGEST } from '../../../render/stamp.ts';
 import { parsePodName } from '../../../render/static-pods/static-pod.ts';
 import { securePort } from '../../../render/view/common.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
-import { count, groupByKey, listed } from '../../../util/text.ts';
+import { count, groupByKey, isoSeconds, listed } from '../../../util/text.ts';
 import { isCoreDns } from '../../apply/objects/api-objects.ts';
 import type { PhaseContext } from '../context.ts';
 import type { PhaseChanges } from '../phase-changes.ts';
@@ -71,7 +71,7 @@ export function listDeliverySteps(
       step('manual', 'Store a copy of pki/ with your backups: without SSH, the copy in the bucket is not updated'),
     );
   steps.push(...controlPlane.flatMap((each) => updateControlPlaneNode(context, each, pods)));
-  steps.push(...updateWorkers(workers, pods));
+  steps.push(...updateWorkers(context, workers, pods));
   if (renewsKubelets) {
     // until then, a kubelet that renews its certificate can get another one of the previous CA
     steps.push(...awaitReload(context, 'every controller-manager signs with the copied key'));
@@ -124,21 +124,26 @@ function updateControlPlaneNode(
     );
   }
   for (const pod of pods.filter((each) => each.node === fileSet.node))
-    steps.push(restartStaticPod(pod), ...awaitStaticPod(context, fileSet, pod));
+    steps.push(restartStaticPod(pod), ...awaitStaticPod(context, pod));
   if (removed.length) steps.push(step('remove', 'Remove the files that are no longer used', { nodes, files: removed }));
   // after the pods: a kubelet that has just started gives removed pods no time to shut down
   if (changed.some(isReadByKubelet)) steps.push(restartKubelet(nodes));
   return steps;
 }
 
-function updateWorkers(workers: readonly PhaseChanges[], pods: readonly MountingPod[]): readonly PlannedStep[] {
+function updateWorkers(
+  context: PhaseContext,
+  workers: readonly PhaseChanges[],
+  pods: readonly MountingPod[],
+): readonly PlannedStep[] {
   const groups = groupByKey(workers.map((each) => [pathsOf(each.changed).join(), each]));
   return [...groups.values()].flatMap((group) => {
     const nodes = group.map(({ fileSet }) => fileSet.node);
     const changed = group[0]?.changed ?? [];
     const steps = [...copyCertificates(nodes, changed)];
     if (changed.some(isManifest)) steps.push(copyManifests(nodes, changed.filter(isManifest)));
-    steps.push(...pods.filter(({ node }) => nodes.includes(node)).map(restartStaticPod));
+    for (const pod of pods.filter(({ node }) => nodes.includes(node)))
+      steps.push(restartStaticPod(pod), ...awaitStaticPod(context, pod));
     if (changed.some(isReadByKubelet)) steps.push(restartKubelet(nodes));
     return steps;
   });
@@ -174,14 +179,16 @@ const restartStaticPod = (pod: MountingPod): PlannedStep =>
     commands: [restartCommandOf(pod)],
   });
 
-function awaitStaticPod(
-  context: PhaseContext,
-  fileSet: NodeFiles,
-  { name, mayFinish }: MountingPod,
-): readonly PlannedStep[] {
-  const pod = desiredPods(fileSet).find(({ component }) => component === name);
-  if (!pod || mayFinish) return [];
-  return [step('wait', `Wait until ${pod.name} is ready`, { commands: [awaitPod(context, pod)], summary: '' })];
+/** The old pod has the same digest, and may still be terminating. On a worker, admission may reject mirror pods outside of kube-system. */
+function awaitStaticPod(context: PhaseContext, pod: MountingPod): readonly PlannedStep[] {
+  const { namespace, name } = runtimeNameOf(pod);
+  const isOnWorker = context.run.loaded.cluster.workers.some((worker) => worker.name === pod.node);
+  const hasMirrorPod = namespace === 'kube-system' || (!isOnWorker && pod.manifest !== undefined);
+  if (pod.mayFinish || !hasMirrorPod) return [];
+  const begun = isoSeconds(Date.parse(currentRecord(context.journal).begun));
+  const read = `${kubectlOf(context)} get pod ${name} -n ${namespace} -o jsonpath='{..running.startedAt} {..ready}'`;
+  const commands = [`until ${read} | awk '$1 > "${begun}" && !/false/' | grep -q true; do sleep 2; done`];
+  return [step('wait', `Wait until the new pod ${name} is ready`, { commands, summary: '' })];
 }
 
 /**
@@ -252,9 +259,13 @@ function approveServingCertificates(context: PhaseContext, applyFlags: string): 
     'done',
   ];
   return [
-    step('wait', 'Repeat that until it has approved a new serving certificate for each kubelet', {
-      commands: [loop.join('\n')],
-    }),
+    step(
+      'wait',
+      'Repeat that until it has approved a new serving certificate for each kubelet. If a request stays pending, check it and run `kubectl certificate approve NAME`',
+      {
+        commands: [loop.join('\n')],
+      },
+    ),
   ];
 }
 
