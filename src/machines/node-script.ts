@@ -54,13 +54,13 @@ function assembleNodeScript(packageDir: string): NodeScript {
   };
 }
 
-/** A function of a script: on one line, or up to the closing bracket at the start of a line. */
-const FUNCTION = /^(\w+)\(\) (?:\{ (?!#).*\}.*|[{(].*\n(?:.*\n)*?[})])\n/gm;
+/** A function of a script with the comment above it: on one line, or up to the closing bracket at the start of a line. */
+const FUNCTION = /^(?:#(?!!).*\n)*(\w+)\(\) (?:\{ (?!#).*\}.*|[{(].*\n(?:.*\n)*?[})])\n/gm;
 
-/** Removes the functions that neither these functions nor the top level of a script without comments refer to. */
+/** Removes the functions that neither these functions nor the top level of a script refer to. */
 export function onlyFunctions(script: string, entries: readonly string[]): string {
   const bodies = new Map([...script.matchAll(FUNCTION)].map(([body, name]) => [name, body]));
-  const wordsOf = (text = '') => text.match(/\w+/g) ?? [];
+  const wordsOf = (text = '') => text.replace(/^ *#.*/gm, '').match(/\w+/g) ?? [];
   const used = new Set([...entries, ...wordsOf(script.replace(FUNCTION, ''))]);
   // the loop also visits the words that it adds
   for (const name of used) for (const word of wordsOf(bodies.get(name))) used.add(word);

@@ -14,7 +14,7 @@ apt_kubelet() {
 apt_find() {
   spec='' versions=''
   for package; do
-    for candidate in $(apt-cache $sources madison "$package" 2>/dev/null | sed -n 's/^[^|]*| *\([^ ]*\) *|.* Packages$/\1/p'); do
+    for candidate in $(apt_versions "$package"); do
       fits "$candidate" && dpkg --compare-versions "${candidate#?:}" ge "${minimum:-0}~" && spec=$package=$candidate && return
       versions="$versions $candidate"
     done

@@ -80,9 +80,8 @@ apt_containerd() {
 
 # URL, without the distribution. The key has the name from Docker's instructions: apt rejects a source that is listed with two keys.
 add_apt_repository() {
-  # shellcheck source=/dev/null
   read -r family suite <<EOF
-$(. "$root/etc/os-release" && if [ -n "${UBUNTU_CODENAME:-}" ]; then echo "ubuntu $UBUNTU_CODENAME"; else echo "$ID ${VERSION_CODENAME:-}"; fi)
+$(apt_suite)
 EOF
   [ -n "$suite" ] || {
     ! apt_find $names || return 1

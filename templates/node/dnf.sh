@@ -33,13 +33,8 @@ dnf_run() {
 
 # Docker's package restarts containerd when it is updated. It can come from any repository, and the plugin versionlock is optional.
 dnf_hold() {
-  conf=$root/etc/dnf/dnf.conf
   if find_program containerd && held=$(rpm -qf --qf '%{NAME}' "$tool" 2>/dev/null); then
-    grep -qs '^\[main]' "$conf" || printf '\n[main]\n' >>"$conf"
-    # dnf ignores all but the last line with the same option
-    try sed -i --follow-symlinks -E "/^exclude(pkgs)? *=/{/[=, ]$held([, ]|\$)/!s/= */=$held /}" "$conf" || return 1
-    sed -n '/^\[main]/,/^\[/p' "$conf" | grep -qE '^exclude(pkgs)? *=' ||
-      try sed -i --follow-symlinks "/^\[main]/a excludepkgs=$held" "$conf" || return 1
+    try dnf_exclude "$held" || return 1
   fi
   ! has_old_excludes || try sed -i 's/ cri-tools kubernetes-cni$//' "$root/etc/yum.repos.d/kubernetes.repo" || return 1
   try mkdir -p -- "$state" && try touch -- "$state/containerd.held"
@@ -58,21 +53,16 @@ own_dnf_source() {
     base=$(sed -n 's/^baseurl=//p' "$root/etc/yum.repos.d/kubernetes.repo")
 }
 
-# rpm keeps an expired key even if the repository has extended it (kubernetes/release#3840).
+# Replaces the key of the Kubernetes repository by its newest copy.
 renew_key() {
   ! own_dnf_source || take_newest_key "$root$DNF_KEY" "${base}repodata/repomd.xml.key"
   urls=$(sed -n 's/^gpgkey *= *//p' "$root/etc/yum.repos.d/kubernetes.repo" 2>/dev/null)
-  [ -n "$urls" ] && scratch=$(mktemp -d) || return 1
-  rpm --dbpath "$scratch" --import $urls >/dev/null 2>&1 &&
-    for key in $(rpm --dbpath "$scratch" -qa 'gpg-pubkey*'); do rpm -e --allmatches "${key%-*}" >/dev/null 2>&1; done
-  rm -rf -- "$scratch"
-  rpm --import $urls >/dev/null 2>&1
+  [ -n "$urls" ] && reimport_keys $urls >/dev/null 2>&1
 }
 
 # PACKAGE: downloads it, and sets $spec.
 dnf_fetch() {
-  spec=$1${wanted:+-$wanted}
-  case $wanted in *.*.* | '') ;; *) spec="$spec.*" ;; esac
+  dnf_spec "$1"
   dnf_run install --downloadonly "$spec"
 }
 

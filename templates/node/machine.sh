@@ -1,6 +1,6 @@
 # shellcheck shell=sh
 # What pods need of a machine: kernel modules, IPv4 forwarding, a suitable containerd configuration, no swap, open ports.
-# preflight.sh, packages.sh and the user-data are sent with this text in place of the line that reads it; user-data without
+# preflight.sh, packages.sh and the user-data are sent with this text in place of the line that reads it; packed user-data without
 # comments and indentation, so no string may depend on them. `# if FEATURE`: see user-data/install.sh.
 
 # Set by tests, instead of /.

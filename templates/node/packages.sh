@@ -59,6 +59,8 @@ why() {
   esac
 }
 
+# shellcheck source=package-common.sh source-path=SCRIPTDIR
+. "${0%/*}/package-common.sh"
 # shellcheck source=bundle.sh source-path=SCRIPTDIR
 . "${0%/*}/bundle.sh"
 # shellcheck source=containerd-package.sh source-path=SCRIPTDIR

@@ -57,9 +57,6 @@ do_prepare_repository() {
   printf '%s %s %s\n' "${wanted:--}" "$kind" "$spec" >"$state/$program.next"
 }
 
-# VERSION: whether this package version matches $wanted: 1.36.6-1.1 matches 1.36.6.
-fits() { case $1 in "$wanted" | "$wanted"[-.+~]* | [0-9]:"$wanted" | [0-9]:"$wanted"[-.+~]*) return 0 ;; esac; [ -z "$wanted" ]; }
-
 # PROGRAM VERSION SHA256 URL: URL is '' if the file was sent to the node.
 do_prepare_file() {
   [ $# = 4 ] || exit 64

@@ -32,16 +32,8 @@ take_newest_key() {
   return 1
 }
 
-# FILE: if the cluster file has keys, reduces the file to these, with their new expiry dates. A download must not add a trusted key.
-keep_own_keys() (
-  [ -f "$state/key" ] || exit 0
-  has gpg && GNUPGHOME=$(mktemp -d) || exit 1
-  export GNUPGHOME
-  trap 'rm -rf -- "$GNUPGHOME"' EXIT
-  try gpg --batch --no-autostart --import "$state/key"
-  try gpg --batch --no-autostart --import-options merge-only --import "$1"
-  gpg --batch --armor --export >"$1" 2>/dev/null && [ -s "$1" ]
-)
+# FILE: if the cluster file has keys, reduces the file to these.
+keep_own_keys() { [ ! -f "$state/key" ] || keep_trusted_keys "$state/key" "$1" >/dev/null 2>&1; }
 
 # REPOSITORY
 refuse_expired_key() {

@@ -1,12 +1,14 @@
 #!/bin/sh
 # Installs the files from the user-data at first boot, and again at the next boot if it was interrupted or has failed. Requires a
-# POSIX shell, coreutils, gzip and systemd. Comments are removed, because the size of user-data is limited. So are lines
-# that end with `# if FEATURE` if the machine does not use that feature, and functions that no remaining line calls (first-boot.ts).
+# POSIX shell, coreutils, gzip and systemd. User-data omits the lines that end with `# if FEATURE` in the source if the machine
+# does not use that feature, and functions that no remaining line calls (src/publish/user-data/scripts.ts).
 #
 # /etc/bootstrap (mode 0700) is created by the user-data and deleted at the end:
 #   install.sh   this script
-#   settings     see settings.sh
-#   payload      see src/publish/user-data/payload.ts
+#   settings     the variables for this machine
+#   files/<path> the files of the node
+#   list         their modes and owners, in the order of installation
+#   payload      instead of these two, in packed user-data (src/publish/user-data/payload.ts)
 #   fetch.sh     instead of a payload that has to be downloaded
 #   bundle.sh    for machines without internet access
 #   packages.sh  installs spec.packages
@@ -98,9 +100,8 @@ pem() {
   echo "-----END $1-----"
 }
 
-# Unpacks the payload: list, files/<path>, and the index of the revision.
-unpack() {
-  what='the payload cannot be unpacked; nothing was changed'
+# Unpacks the payload: list and files/<path>.
+read_payload() {
   gzip -dc "$here/payload" >all
   sed '/^end$/q' all >list
   tail -c +$(($(wc -c <list) + 1)) all | {
@@ -112,10 +113,18 @@ unpack() {
           : >"$out" ;;
         text) take "$one" >>"$out" ;;
         pem) take "$one" | pem "$two" >>"$out" ;;
-        data) take "$one" | pem "$two" | base64 -w 0 >>"$out" ;;
+        part) take "$one" | pem "$two" >>part ;;
+        data) take "$one" | pem "$two" >>part; base64 -w 0 part >>"$out"; rm part ;;
       esac
     done
   } 3<list
+}
+
+# Copies the files into the new revision, writes its index, and verifies their checksum.
+unpack() {
+  what='the payload cannot be unpacked; nothing was changed'
+  read_payload # if payload
+  cp -R "$here/list" "$here/files" . # if files
   cp list all
   while IFS=$tab read -r op mode owner kind path; do
     case $op in
@@ -127,7 +136,8 @@ unpack() {
       *) [ "$op" != end ] || echo end ;;
     esac
   done <list >index
-  has_sum all "$sha256" || untouched 'the payload is damaged'
+  has_sum all "$sha256" || untouched 'the payload is damaged' # if payload
+  has_sum all "$sha256" || untouched 'the files in the user-data are damaged or were edited: generate it again' # if files
   rm all
 }
 
@@ -188,6 +198,7 @@ record() {
 finish() {
   what="$here cannot be deleted"
   unlock
+  rm -rf "$here/files" # if files
   rm -rf "$work" "$here/payload" "$here/key" "$here" "$retry"
 }
 
@@ -236,7 +247,8 @@ else
   [ ! -f "$here/bundle.sh" ] || . "$here/bundle.sh" # if bundle
   case $(systemd show -p LoadState kubelet.service) in
     *not-found)
-      gzip -dc "$here/payload" | grep -aq '/system/kubelet.service$' || # if unit
+      gzip -dc "$here/payload" | grep -aq '/system/kubelet.service$' || # if unit payload
+        grep -q '/system/kubelet.service$' "$here/list" || # if unit files
         untouched 'kubelet.service not found: install the kubelet in the image' ;;
     *) systemd stop kubelet.service ;;
   esac

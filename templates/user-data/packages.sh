@@ -1,31 +1,40 @@
 # The part of install.sh for spec.packages: installs containerd and the kubelet from repositories, with the same files as
 # templates/node/packages.sh, which is too large for user-data. cloud-init's own modules cannot download a key or hold a package.
-# /etc/bootstrap/packages.asc is the key of the repository, if the cluster file has one.
+# /etc/bootstrap/packages.asc is the key of the repository, if the cluster file has one. In the source, lines for `stock` images replace
+# those for `custom` ones if space is short.
 # shellcheck shell=sh
 
-what='containerd and the kubelet cannot be installed'
-umask 022
+# shellcheck source=../node/package-common.sh source-path=SCRIPTDIR
+. "${0%/*}/../node/package-common.sh"
 
 # FILE: downloads $url.
 get() { if command -v curl; then curl -fsL --connect-timeout 20 --retry 5 -o "$1" "$url"; else /usr/lib/apt/apt-helper download-file "$url" "$1"; fi >/dev/null 2>&1; }
 
-# FILE PATH: saves the key of the newest minor version, because older ones keep an expired copy (kubernetes/release#3818).
-get_key() {
-  mkdir -p "${1%/*}"
-  cp "$here/packages.asc" "$1" 2>/dev/null || # if key
-  for each in $(seq $((minor + 9)) -1 "$minor"); do
+# FILE PATH: downloads the key of the newest minor version, because older ones keep an expired copy (kubernetes/release#3818).
+get_newest_key() {
+  for each in $(seq $((minor + 12)) -1 "$minor"); do
     url=$repository/v1.$each/$2
-    get "$1" && grep -q PGP "$1" && break
-    rm -f "$1"
+    get "$1" && grep -q PGP "$1" && return
   done
-  chmod 644 "$1" || fail "cannot download $url; the next boot retries"
+  false
+}
+
+# PATH: saves the key of the repository as $key.
+save_key() {
+  mkdir -p "${key%/*}" "${list%/*}"
+  get_newest_key "$here/pgp" "$1" || fail "cannot download $url; the next boot retries" # if no-key
+  # the key of the cluster file may have been extended since
+  { command -v gpg && get_newest_key "$here/pgp" "$1" && keep_trusted_keys "$here/packages.asc" "$here/pgp"; } >/dev/null 2>&1 || # if key custom
+    cp "$here/packages.asc" "$here/pgp" # if key
+  cat "$here/pgp" >"$key"
 }
 
 # VERSION…: sets $name and $spec to the first package for which `has_package` succeeds. `-` is any version.
 find_package() {
   for each; do
     for name in $runtime; do
-      spec="$name$op$each*"
+      spec="$name$op$each*" # if stock
+      wanted=${each%.} && exact_spec "$name" # if custom
       [ "$each" != - ] || spec=$name
       has_package "$spec" && return
     done
@@ -36,8 +45,8 @@ find_package() {
 # REPOSITORY: it is added unless the machine's sources have the first version. If it is unreachable, these may have another one.
 # shellcheck disable=SC2086 # words
 find_runtime() {
-  spec='' list=''
-  [ ! "$runtime" ] || find_package "${versions%% *}" || {
+  list=
+  find_package "${versions%% *}" || {
     [ ! "$1" ] || add_repository || {
       # apt and dnf would fail because of it
       rm -f "$list"
@@ -48,65 +57,115 @@ find_runtime() {
   }
 }
 
-# a machine keeps its own containerd, but one that an earlier boot has installed may not be held or enabled yet
-find_program containerd || : >"$here/new"
-[ -e "$here/new" ] || [ ! "$any" ] || runtime=
-if command -v apt-get >/dev/null && [ -d "$root/etc/apt" ]; then
+# PACKAGE: sets $spec to its newest version that matches $wanted, also with an epoch or a suffix of the distribution.
+apt_spec() {
+  spec="$1=$wanted-*"
+  for found in $(apt_versions "$1"); do ! fits "$found" || { spec=$1=$found && return; }; done
+}
+
+# Defines the steps for Debian and Ubuntu.
+use_apt() {
+  op='=' # if stock
+  key=$root/etc/apt/keyrings/kubernetes-apt-keyring.asc list=$root/etc/apt/sources.list.d/kubernetes.list
+  export DEBIAN_FRONTEND=noninteractive
+  # after a power failure
+  [ "$root" ] || dpkg --force-confold --configure -a || :
   add() {
-    DEBIAN_FRONTEND=noninteractive apt-get -qy -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold --no-install-recommends \
+    apt-get -qy -o DPkg::Lock::Timeout=300 -o Dpkg::Options::=--force-confold --no-install-recommends \
       --allow-downgrades --allow-change-held-packages install "$@"
   }
-  key=$root/etc/apt/keyrings/kubernetes-apt-keyring.asc
-  if [ "$repository" ]; then
-    get_key "$key" deb/Release.key
-    echo "deb [signed-by=$key] $repository/v1.$minor/deb/ /" >"$root/etc/apt/sources.list.d/kubernetes.list"
-  fi
-  # after a power failure
-  [ "$root" ] || dpkg --configure -a || :
   # automatic updates often have the locks at first boot
   retry() { for _ in $(seq 30); do "$@" && return; sleep 5; done; false; }
-  retry apt-get -q update || :
+  update() {
+    # the image has the same source with a different key, so apt rejects all sources until ours is removed
+    ! apt-get -s install 2>&1 | grep Conflicting || rm -f "$list"
+    retry apt-get -q update || :
+  }
   has_package() { apt-get -s install "$1" >/dev/null 2>&1; }
+  exact_spec() { apt_spec "$1"; } # if custom
+  add_kubelet() {
+    if [ "$repository" ]; then
+      save_key deb/Release.key
+      # apt 3 needs the older copy of the key for an index that was signed before the key was extended. gpgv reads the first copy
+      url=$repository/v1.$minor/deb/Release.key # if no-key
+      ! get "$here/own" || { echo; cat "$here/own"; } >>"$key" # if no-key
+      echo "deb [signed-by=$key] $repository/v1.$minor/deb/ /" >"$list"
+    fi
+    update
+    spec="$kubelet=$kubelet_version-*" # if stock
+    wanted=$kubelet_version && exact_spec "$kubelet" # if custom
+    add "$spec" && retry apt-mark hold "$kubelet"
+  }
   add_repository() {
     apt-cache madison containerd.io | grep -q . || {
-      # shellcheck source=/dev/null
-      each=$(. "$root/etc/os-release" && [ "${UBUNTU_CODENAME:-}" ] && echo "ubuntu $UBUNTU_CODENAME" || echo "$ID $VERSION_CODENAME")
-      key=${key%/*}/docker.asc url=$runtime_apt/${each% *}/gpg
-      mkdir -p "${key%/*}"
+      each=$(apt_suite)
+      key=${key%/*}/docker.asc url=$runtime_apt/${each% *}/gpg list=$root/etc/apt/sources.list.d/containerd.list
+      mkdir -p "${key%/*}" "${list%/*}"
       get "$key" || return
-      list=$root/etc/apt/sources.list.d/containerd.list
       echo "deb [signed-by=$key] $runtime_apt/$each stable" >"$list"
-      retry apt-get -q update
+      update
       apt-cache madison containerd.io | grep -q .
     }
   }
-  op='='
-  find_runtime "$runtime_apt"
-  add "$kubelet=$kubelet_version-*" ${spec:+"$spec"}
-  retry apt-mark hold "$kubelet" ${spec:+"$name"}
-else
+  add_runtime() {
+    find_runtime "$runtime_apt"
+    add "$spec" && retry apt-mark hold "$name"
+  }
+}
+
+# Defines the steps for the Red Hat family.
+use_dnf() {
+  op=- # if stock
+  key=$root/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes list=$root/etc/yum.repos.d/kubernetes.repo
   # PACKAGE [main]: an earlier boot may have held it in dnf.conf
   add() { dnf -y --setopt=disable_excludes="${2:-kubernetes}" install "$1"; }
-  key=$root/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes
-  if [ "$repository" ]; then
-    get_key "$key" rpm/repodata/repomd.xml.key
-    printf '%s\n' '[kubernetes]' name=kubernetes "baseurl=$repository/v1.$minor/rpm/" gpgcheck=1 "gpgkey=file://$key" \
-      'exclude=kubelet kubeadm kubectl' >"$root/etc/yum.repos.d/kubernetes.repo"
-  fi
-  add "$kubelet-$kubelet_version"
+  update() { :; } # if custom
   # only a missing package is a reason to take another version
   has_package() { said=$(add "$1" main 2>&1) || case $said in *' match'*) false ;; *) fail "$said; the next boot retries" ;; esac; }
+  exact_spec() { dnf_spec "$1"; } # if custom
+  add_kubelet() {
+    if [ "$repository" ]; then
+      save_key rpm/repodata/repomd.xml.key
+      printf '%s\n' '[kubernetes]' name=kubernetes "baseurl=$repository/v1.$minor/rpm/" gpgcheck=1 "gpgkey=file://$key" \
+        'exclude=kubelet kubeadm kubectl' >"$list"
+    fi
+    add "$kubelet-$kubelet_version" && return # if custom
+    [ "$repository" ] && reimport_keys "$key" && # if custom
+      add "$kubelet-$kubelet_version"
+  }
   add_repository() {
     url=$runtime_repo each=$root/etc/yum.repos.d/${runtime_repo##*/}
+    # the file of the image may refer to a mirror
+    [ ! -s "$each" ] || return 0 # if custom
     ! grep -qsx ID=fedora "$root/etc/os-release" || url=$(echo "$url" | sed s,/linux/rhel/,/linux/fedora/,)
     # `makecache` succeeds where dnf skips unavailable repositories, as on Amazon Linux 2023
     get "$each" && list=$each && dnf -y list containerd.io
   }
-  op=-
-  find_runtime "$runtime_repo"
-  # user-data has no room to merge this with an `exclude` of the image, which takes precedence
-  [ ! "$runtime" ] || sed -i "/main]/aexclude=$name" "$root/etc/dnf/dnf.conf" || :
-fi
+  add_runtime() {
+    find_runtime "$runtime_repo"
+    dnf_exclude "$name" # if custom
+    sed -i "/main]/aexclude=$name" "$root/etc/dnf/dnf.conf" || : # if stock
+  }
+}
+
+# Fails unless the image has the right kubelet. Such a machine does not depend on the package.
+keep_kubelet() {
+  [ "$("$root/usr/bin/kubelet" --version 2>&1)" = "Kubernetes v$kubelet_version" ] || : >"$here/new-kubelet"
+  [ ! -e "$here/new-kubelet" ] || return 1
+  (add_kubelet) || { say 'using the kubelet of the image'; update; }
+}
+
+what='containerd and the kubelet cannot be installed'
+umask 022
+command -v "$manager" >/dev/null || untouched "$manager not found: this user-data is for a different --distribution" # if distribution
+# a machine keeps its own containerd, but one that an earlier boot has installed may not be held or enabled yet
+find_program containerd || : >"$here/new"
+[ -e "$here/new" ] || [ ! "$any" ] || runtime=
+use_dnf # if dnf
+! command -v apt-get >/dev/null || [ ! -d "$root/etc/apt" ] || use_apt # if apt
+keep_kubelet || # if custom
+  add_kubelet
+[ ! "$runtime" ] || add_runtime
 add cri-tools 2>/dev/null || :
 [ ! "$runtime" ] || systemd enable --now containerd.service
 umask 077

@@ -18,6 +18,7 @@ sums=''   # the SHA-256 of its SHA256SUMS
 
 # packages.sh
 repository='' # '' for the sources of the machine
+manager=''    # with --distribution: apt-get or dnf
 minor=''
 kubelet=''
 kubelet_version=''

@@ -1,9 +1,8 @@
 import type { Format } from '../../src/publish/user-data/encode.ts';
 import { PROVIDERS, type ProviderName } from '../../src/publish/user-data/providers.ts';
-import { userDataOf } from '../../src/publish/user-data/user-data.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import { clusterOf, file } from '../support/spec.ts';
-import { realBundles, SCRIPTS } from '../support/user-data-machine.ts';
+import { realBundles, userDataFor } from '../support/user-data-machine.ts';
 
 /** Key types of a cluster with three control-plane nodes. All secrets are in the user-data. */
 const KEYS = [
@@ -38,7 +37,7 @@ async function sizesOf(algorithm: string, serviceAccount: string): Promise<Sizes
   return async (provider, format) => {
     const wish = { provider, format, compress: 'auto', secrets: { kind: 'inline' }, own: undefined } as const;
     try {
-      const { document } = await userDataOf(cluster, node, fileSet, wish, SCRIPTS);
+      const { document } = await userDataFor(cluster, node, fileSet, wish);
       return { bytes: document.counted, fits: true };
     } catch (error) {
       const bytes = /^cp1: (\d+) bytes/.exec(error instanceof BootstrapError ? error.message : '')?.[1];

@@ -1,16 +1,18 @@
 import { execFileSync } from 'node:child_process';
-import { chmodSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { createHash } from 'node:crypto';
+import { chmodSync, mkdirSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
 import { replay } from '../recorded/recorded.ts';
 import { makeAptBox, sha256Of } from '../support/apt-box.ts';
-import { bootstrap, clusterDir, emptyDir, HA_OPTIONS } from '../support/cli.ts';
+import { BOOTSTRAP, bootstrap, clusterDir, emptyDir, HA_OPTIONS } from '../support/cli.ts';
+import { companyPki } from '../support/company-ca.ts';
 import { file } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
 import { type ScratchBoot, scratchBoot } from '../support/user-data-machine.ts';
 
-// @module-tag slow: 25 s
+// @module-tag slow: 40 s
 
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}, {name: w1, role: worker, addresses: [10.0.0.21]}]';
 const SMALL = `kubernetesVersion: v1.36.2\npki: {serviceAccountAlgorithm: ECDSA-P256}\n${ONE}`;
@@ -32,16 +34,105 @@ function warnings(dir: string, ...args: readonly string[]): string {
 }
 
 /** Writes the files of cp1's cloud-config like cloud-init, and returns the machine before its first boot. */
-function machineFor(dir: string, root?: string): ScratchBoot {
+function machineFor(dir: string, root?: string, ...args: readonly string[]): ScratchBoot {
   const boot = scratchBoot(root === undefined ? {} : { root });
   onTestFinished(() => boot.remove());
   // the real one would wait for all disks of this machine
   if (root !== undefined) symlinkSync('/bin/true', join(boot.beside, 'instead/sync'));
-  const { write_files: files } = parse(bootstrap(dir, 'user-data', '--node', 'cp1', '--out', '-').stdout);
+  const { write_files: files } = parse(bootstrap(dir, 'user-data', '--node', 'cp1', '--out', '-', ...args).stdout);
   for (const { path, content, encoding, permissions } of files)
     boot.write(path, Buffer.from(content, encoding ? 'base64' : 'utf8'), Number.parseInt(permissions, 8));
   return boot;
 }
+
+function nodesOf(dir: string, ...args: readonly string[]): { file: string; layout: string; leftOut: string[] }[] {
+  const { status, stdout, stderr } = bootstrap(dir, 'user-data', '-o', 'json', ...args);
+  expect(status, stderr).toBe(0);
+  return JSON.parse(stdout).nodes;
+}
+
+const ETCD = '/etc/kubernetes/manifests/etcd.yaml';
+
+describe('readable user-data', () => {
+  const FILES = 'files: [{path: /etc/motd, content: " Grüße\\r\\n  second line"}, {path: /etc/binary, content: "\\0"}]';
+
+  test.each(['inline', 'none'])('installs the same bytes as packed user-data, with --secrets %s', (secrets) => {
+    const dir = cluster(`${FILES}\netcd: {backup: {schedule: daily}}\nkubelet: {installUnit: true}`);
+    const [readable, packed] = ['--readable', '--packed'].map((layout) => {
+      const boot = machineFor(dir, undefined, layout, '--secrets', secrets);
+      expect(boot.run()).toMatchObject({ status: 0 });
+      // it contains the time
+      const { '/var/lib/bootstrap/revisions/1/meta': _, ...files } = boot.tree();
+      return files;
+    });
+    expect(readable).toEqual(packed);
+  });
+
+  test('shows flags, files and comments, also with --merge, and a changed flag changes four lines', () => {
+    const dir = cluster(FILES);
+    writeFileSync(join(dir, 'own.yaml'), '#cloud-config\nlocale: C\n');
+    const [before = '', after = ''] = [2, 3].map((level) => {
+      const options = ['--merge', 'own.yaml', '--set', `spec.apiServer.extraArgs.v=${level}`];
+      return bootstrap(dir, 'user-data', '--readable', '--node', 'cp1', '--out', '-', ...options).stdout;
+    });
+    for (const text of [`files${ETCD}\n`, '- kube-apiserver\n', 'second line', '# Installs the files'])
+      expect(before).toContain(text);
+    const changed = after.split('\n').filter((line) => !before.includes(line));
+    expect(changed.map((line) => /[a-z][\w/-]*/.exec(line)?.[0])).toEqual([
+      'digest',
+      'sha256',
+      'bootstrap/manifest-digest',
+      'v',
+    ]);
+  });
+
+  test('installs nothing if a file is edited or missing', () => {
+    const boot = machineFor(cluster(), undefined, '--readable');
+    boot.write(`/etc/bootstrap/files${ETCD}`, 'edited');
+    expect(boot.run()).toMatchObject({ status: 1, stderr: expect.stringContaining('were edited') });
+    rmSync(boot.at(`/etc/bootstrap/files${ETCD}`));
+    expect(boot.run()).toMatchObject({ status: 1, stderr: expect.stringContaining('nothing was changed') });
+    expect(boot.has('/etc/kubernetes')).toBe(false);
+  });
+
+  test("is the default if it fits the named provider under the file's usual name", () => {
+    const dir = cluster('packages: {}');
+    const chosen = (...args: readonly string[]) =>
+      nodesOf(dir, '--node', 'cp1', ...args).map(({ layout, file }) => `${layout} ${file}`)[0];
+    expect(chosen()).toBe('packed user-data/cp1.yaml');
+    expect(bootstrap(dir, 'user-data').stderr).toContain('add --readable');
+    expect(chosen('--provider', 'gcp')).toBe('readable user-data/cp1.yaml');
+    expect(chosen('--provider', 'gcp', '--packed')).toBe('packed user-data/cp1.yaml');
+    expect(chosen('--provider', 'aws')).toBe('packed user-data/cp1.yaml.gz');
+    expect(chosen('--provider', 'openstack')).toBe('packed user-data/cp1.yaml');
+    expect(chosen('--provider', 'openstack', '--readable')).toBe('readable user-data/cp1.yaml.gz');
+  });
+});
+
+test('a node from user-data does not start etcd while the data that it once had is missing', () => {
+  const boot = machineFor(cluster());
+  expect(boot.run().status).toBe(0);
+  symlinkSync('/bin/true', join(boot.beside, 'instead/sleep'));
+  const unit = boot.read('/etc/systemd/system/bootstrap-etcd-data.service').replaceAll('/bin/sh ', `sh ${boot.root}`);
+  const [check = '', watch = ''] = unit.match(/(?<==-)sh .*/g) ?? [];
+  const startsEtcd = () => {
+    boot.run({}, ['sh', '-c', check]);
+    return boot.has(ETCD);
+  };
+  const manifests = boot.tree('/etc/kubernetes/manifests');
+  expect(startsEtcd(), 'before its first start').toBe(true);
+  boot.write('/var/lib/etcd/member/wal/0.wal', '');
+  boot.run({}, ['sh', '-c', watch]);
+  expect(startsEtcd(), 'with its data').toBe(true);
+  rmSync(boot.at('/var/lib/etcd'), { recursive: true });
+  expect([startsEtcd(), startsEtcd()]).toEqual([false, false]);
+  boot.write('/var/lib/etcd/member/wal/0.wal', '');
+  expect(startsEtcd(), 'with its disk mounted again').toBe(true);
+  expect(boot.tree('/etc/kubernetes/manifests')).toEqual(manifests);
+  rmSync(boot.at('/var/lib/etcd'), { recursive: true });
+  boot.write('/var/lib/bootstrap/current', '2\n');
+  expect(startsEtcd(), 'when node.sh has taken over').toBe(true);
+});
 
 describe('spec.packages in user-data', () => {
   test.runIf(needTool('apt-get'))('installs and holds the right versions with apt', { timeout: 60_000 }, () => {
@@ -129,7 +220,7 @@ describe('spec.packages in user-data', () => {
     const tried = ['containerd-2.3.*', 'containerd.io-2.3.*'];
     const installed = readFileSync(join(boot.beside, 'bin/calls'), 'utf8').match(/\S+$/gm);
     expect(installed).toEqual(['kubelet-1.36.2', ...tried, 'containerd.io', ...tried, 'cri-tools']);
-    expect(boot.read('/etc/dnf/dnf.conf')).toBe('[main]\nexclude=containerd.io\n');
+    expect(boot.read('/etc/dnf/dnf.conf')).toBe('[main]\nexcludepkgs=containerd.io\n');
     expect(boot.systemctl()).toContain('enable --now containerd.service');
   });
 
@@ -234,7 +325,8 @@ describe('spec.etcd.backup in user-data', () => {
 
 describe('user-data for AWS', () => {
   test('checks the UID of the etcd user only if there is one', () => {
-    const script = (spec: string) => machineFor(cluster(spec)).read('/etc/bootstrap/install.sh');
+    const script = (spec: string) =>
+      machineFor(cluster(spec), undefined, '--readable').read('/etc/bootstrap/install.sh');
     expect(script('')).not.toContain('check_user');
     expect(script('profiles: [hardened]').match(/\bcheck_user\b/g)).toHaveLength(2);
   });
@@ -244,13 +336,64 @@ describe('user-data for AWS', () => {
     bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages');
     expect(machineFor(dir).read('/etc/bootstrap/install.sh')).toContain('firewall-cmd');
     expect(warnings(dir, '--provider', 'aws', '--out', dir)).toBe('');
-    // the size varies by some bytes with the keys. If this fails, cluster files that use this room lose their packages
-    expect(16_384 - readFileSync(join(dir, 'cp1.yaml.gz')).length).toBeGreaterThan(810);
+    // If this fails, cluster files that use the room of earlier releases lose their packages
+    const filler = createHash('shake256', { outputLength: 720 }).digest('base64');
+    const full = ['--set', `spec.files=[{path: /etc/filler, content: "${filler}"}]`];
+    expect(warnings(dir, '--provider', 'aws', ...full)).not.toContain('spec.packages');
     const backup = ['--provider', 'aws', '--set', 'spec.etcd.backup.schedule=daily'];
     expect(warnings(dir, ...backup)).toMatch(
       /^warning: cp1, cp2 and cp3: .* spec\.etcd\.backup.*use --secrets fetch.*\n$/,
     );
     expect(warnings(dir, ...backup, ...FETCH)).toBe('');
+  });
+
+  const leftOut = (dir: string, ...args: readonly string[]): string[][] =>
+    nodesOf(dir, '--provider', 'aws', ...args).map((each) => each.leftOut);
+
+  test('is described on one screen, also after a review, and the last line is a command', () => {
+    const dir = emptyDir();
+    bootstrap(dir, 'init', '--dir', 'demo', ...HA_OPTIONS, '--install-packages');
+    bootstrap(dir, 'user-data', '--dir', 'demo', '--readable');
+    const { stdout, stderr } = bootstrap(dir, 'user-data', '--dir', 'demo', '--provider', 'aws');
+    const lines = (stdout + stderr).trimEnd().split('\n');
+    expect(lines.length).toBeLessThan(24);
+    expect(lines.filter((line) => line.length > 80 || line.includes('…'))).toEqual([]);
+    expect(lines.at(-1)).toMatch(/^ {4}bootstrap apply --objects --dir demo$/);
+  });
+
+  test.runIf(needTool('unshare'))('keeps the packages during a rotation of all CAs', () => {
+    const dir = emptyDir();
+    bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages');
+    // a rotation looks for an API at the example addresses
+    const rotate = [process.execPath, BOOTSTRAP, 'certs', 'rotate-ca', 'all', '--next-phase'];
+    execFileSync('unshare', ['-rn', ...rotate], { cwd: dir, stdio: 'pipe' });
+    expect(leftOut(dir).flat()).not.toContain('packages');
+    expect(leftOut(dir, '--distribution', 'debian').flat()).not.toContain('custom-images');
+    const boot = machineFor(dir, undefined, '--set', 'spec.packages=null');
+    expect(boot.run().status).toBe(0);
+    expect(boot.read('/etc/kubernetes/admin.conf')).toBe(
+      readFileSync(join(dir, 'nodes/cp1/etc/kubernetes/admin.conf'), 'utf8'),
+    );
+  });
+
+  test.runIf(needTool('openssl'))("keeps the packages with a company's ECDSA CA", () => {
+    const [dir, company] = [emptyDir(), companyPki(emptyDir())];
+    company.issue('root');
+    company.issue('team', { by: 'root' });
+    company.concat('pki/ca.crt', 'team.crt', 'root.crt');
+    company.concat('pki/ca.key', 'team.key');
+    expect(bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages', '--pki', company.path('pki')).status).toBe(0);
+    expect(leftOut(dir).flat()).not.toContain('packages');
+  });
+
+  test('leaves out the same parts on all control-plane nodes, also if only one is selected', () => {
+    const dir = emptyDir();
+    bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages');
+    const filler = createHash('shake256', { outputLength: 1200 }).digest('base64');
+    const larger = ['--set', `spec.nodes[2].scheduler.extraEnvs=[{name: FILLER, value: "${filler}"}]`];
+    const lost = ['packages', 'custom-images'];
+    expect(leftOut(dir, ...larger)).toEqual([lost, lost, lost]);
+    expect(leftOut(dir, ...larger, '--node', 'cp1')).toEqual([lost]);
   });
 
   test('causes a warning for a virtual IP address', () => {

@@ -70,6 +70,8 @@ describe('user-data', () => {
     expect(parse(stdout).write_files.map(({ path }: { path: string }) => path)).toEqual([
       '/etc/bootstrap/install.sh',
       '/etc/bootstrap/settings',
+      '/etc/bootstrap/root/var/lib/bootstrap/etcd-data.sh',
+      '/etc/bootstrap/root/etc/systemd/system/bootstrap-etcd-data.service',
       '/etc/bootstrap/root/etc/systemd/system/kubelet.service.d/30-user-data.conf',
       '/etc/bootstrap/payload',
     ]);
@@ -124,6 +126,9 @@ describe('user-data', () => {
       ['--url https://x/', '--secrets fetch'],
       ['--secrets fetch --url https://x/one', 'need different URLs'],
       ['--secrets fetch --url ftp://x/', 'http'],
+      ['--readable --packed', '--packed'],
+      ['--readable --format tar', 'cloud-config'],
+      ['--readable --provider aws', 'remove --provider'],
       ['--iso', '--provider nocloud'],
       ['--format tar --secrets fetch --url https://x/', 'tar'],
       ['--format tar --provider aws', '--format tar'],

@@ -11,6 +11,17 @@
 #   values/RELEASE                 the values of a chart in a new cluster
 #   update, update/values/RELEASE  the exit status and the values after `apply` in the cluster of the earlier release
 
+- changelog: user-data has new scripts
+  releases: [2285306, cb1ff91, bd70f61, c781eeff, 564c1ee7, 9c30d526]
+  differences:
+    - "*: user-data/*/{etcd-data.sh,bootstrap-etcd-data.service,30-user-data.conf}: added"
+    - "*: user-data/*/etc/bootstrap/payload: removed"
+- changelog: user-data has new scripts
+  releases: [c781eeff, 564c1ee7, 9c30d526]
+  differences:
+    - "*: user-data/*/30-user-data.conf line[{[Unit],Wants=bootstrap-etcd-data.service}]: added**"
+    - "*: user-data/*/etc/bootstrap/{install,fetch,packages,machine}.sh bytes: * → *"
+
 # 0.4.0
 
 - changelog: the defaults are now kube-vip 1.2.4 and flannel 0.28.10

@@ -35,6 +35,11 @@ export async function unpackUserData(dir: string, name: string): Promise<UserDat
     ? execFileSync('openssl', [...decrypt, join(dir, upload)])
     : data.files.get(`${HERE}/payload`)?.content;
   if (payload) addPayload(data, gunzipSync(payload));
+  const list = data.files.get(`${HERE}/list`);
+  if (list) addPayload(data, list.content);
+  // like a payload, they only carry the files
+  for (const path of data.files.keys())
+    if (path === `${HERE}/list` || path.startsWith(`${HERE}/files/`)) data.files.delete(path);
   return data;
 }
 
@@ -94,17 +99,26 @@ function addCloudInit(data: UserData, text: string): void {
 function addPayload({ files, settings }: UserData, payload: Buffer): void {
   let offset = payload.indexOf('\nend\n') + '\nend\n'.length;
   let file = { content: Buffer.alloc(0), mode: '' };
+  let parts = '';
   for (const line of payload.subarray(0, offset).toString().trimEnd().split('\n').slice(0, -1)) {
     const [kind, one = '', two = '', three = '', path = ''] = line.split('\t');
     if (kind === 'd') settings[`directory[${three}]`] = `${one} ${two}`;
     else if (kind === 'f') {
-      file = { content: Buffer.alloc(0), mode: two === 'root:root' ? one : `${one} ${two}` };
+      file = {
+        content: Buffer.from(files.get(`${HERE}/files${path}`)?.content ?? ''),
+        mode: two === 'root:root' ? one : `${one} ${two}`,
+      };
       files.set(path, file);
     } else {
       const bytes = payload.subarray(offset, offset + Number(one));
       offset += bytes.length;
       const pem = `-----BEGIN ${two}-----\n${bytes.toString('base64').replaceAll(/.{1,64}/g, '$&\n')}-----END ${two}-----\n`;
-      const restored = kind === 'text' ? bytes : Buffer.from(kind === 'pem' ? pem : btoa(pem));
+      if (kind === 'part') {
+        parts += pem;
+        continue;
+      }
+      const restored = kind === 'text' ? bytes : Buffer.from(kind === 'pem' ? pem : btoa(parts + pem));
+      parts = '';
       file.content = Buffer.concat([file.content, restored]);
     }
   }

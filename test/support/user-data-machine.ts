@@ -16,19 +16,17 @@ import {
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
-import type { Cluster } from '../../src/config/cluster.ts';
+import type { Cluster, ClusterNode } from '../../src/config/cluster.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../src/node-files/node-files.ts';
 import { ensurePki } from '../../src/pki/ensure.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
-import {
-  type FirstBootFile,
-  firstBootFiles,
-  INSTALL,
-  readInstallScripts,
-} from '../../src/publish/user-data/first-boot.ts';
+import { type FirstBootFile, firstBootFiles, INSTALL } from '../../src/publish/user-data/first-boot.ts';
+import { userDataOf } from '../../src/publish/user-data/fit.ts';
 import { packPayload } from '../../src/publish/user-data/payload.ts';
+import { readInstallScripts } from '../../src/publish/user-data/scripts.ts';
 import { type Secrets, type UserDataMachine, withoutSecretFiles } from '../../src/publish/user-data/seal.ts';
+import type { UserData, UserDataSettings } from '../../src/publish/user-data/user-data.ts';
 import { renderCluster } from '../../src/render/render.ts';
 import { replay, SYSTEMCTL, showUnit } from '../recorded/recorded.ts';
 import { generateKey } from './keys.ts';
@@ -84,6 +82,17 @@ export function machineOf(fileSet: NodeFiles, more: Partial<UserDataMachine> = {
 export function bootFiles(machine: UserDataMachine, secrets: Secrets = { kind: 'inline' }): readonly FirstBootFile[] {
   const payload = packPayload(secrets.kind === 'none' ? withoutSecretFiles(machine.fileSet) : machine.fileSet);
   return firstBootFiles(machine, secrets, payload, SCRIPTS);
+}
+
+export async function userDataFor(
+  cluster: Cluster,
+  node: ClusterNode,
+  fileSet: NodeFiles,
+  settings: UserDataSettings,
+): Promise<UserData> {
+  const [data] = await userDataOf({ cluster, settings, scripts: SCRIPTS }, [{ node, fileSet }]);
+  if (!data) throw new Error('no user-data');
+  return data;
 }
 
 export interface Ended {

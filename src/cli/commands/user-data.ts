@@ -75,7 +75,7 @@ function print(result: UserDataResult, { settings, output }: UserDataRequest, { 
   for (const line of adviceText(result, settings, io)) io.note(line);
   if (contents.controlPlane && s3Of(cluster))
     io.note('Uploads to the bucket start after the first `bootstrap apply` over SSH.');
-  const lacking = made.filter(({ leftOut }) => leftOut.includes('packages')).map(({ node }) => node);
+  const lacking = made.filter(({ leftOut }) => leftOut.includes('packages'));
   if (lacking.length) io.note(['', ...wrap(withoutPackages(lacking, settings), io, '', 2)].join('\n'));
 }
 
@@ -110,6 +110,9 @@ function settingsOf(options: UserDataOptions, own: Own | undefined): UserDataSet
     reject(`--url cannot be used with --secrets ${secrets}`, 'add --secrets fetch, or remove --url');
   if (own && format !== 'cloud-config')
     reject(`--merge only works with --format cloud-config, not ${format}`, 'remove one of them');
+  const layout = (['readable', 'packed'] as const).find((name) => options[name]);
+  if (layout && format !== 'cloud-config')
+    reject(`--${layout} only works with --format cloud-config, not ${format}`, 'remove one of them');
   if (format === 'tar' && provider !== 'none')
     reject(`--provider ${provider} cannot be used with --format tar`, 'remove one of them');
   if (iso && provider !== 'nocloud') reject('--iso only works with --provider nocloud', 'add --provider nocloud');
@@ -132,5 +135,7 @@ function settingsOf(options: UserDataOptions, own: Own | undefined): UserDataSet
     compress,
     secrets: secrets === 'fetch' ? { kind: 'fetch', url: url ?? '' } : { kind: secrets },
     own,
+    layout,
+    distribution: options.distribution,
   };
 }

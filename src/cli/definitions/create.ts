@@ -1,5 +1,10 @@
 import { COMPRESS, USER_DATA_FORMATS } from '../../publish/user-data/encode.ts';
-import { PROVIDERS, type ProviderName } from '../../publish/user-data/providers.ts';
+import {
+  type Distribution,
+  PACKAGE_MANAGERS,
+  PROVIDERS,
+  type ProviderName,
+} from '../../publish/user-data/providers.ts';
 import type { CliCommand } from '../command-parts.ts';
 import { collect, collectList, type OptionTable } from '../option-table.ts';
 import { APPLYING, BUNDLE, NEW_MACHINES, NODES, nodeOption, RENEW, YES } from '../shared-options.ts';
@@ -102,6 +107,15 @@ export const USER_DATA_OPTIONS = {
     choices: Object.keys(PROVIDERS) as readonly ProviderName[],
     default: 'none',
   },
+  '--readable': {
+    text: 'files and scripts as text that you can review (default if that fits the named provider)',
+    conflicts: ['packed'],
+  },
+  '--packed': 'compressed files and minified scripts, even if the readable form fits',
+  '--distribution <name>': {
+    text: 'of the machines, or the one it derives from; saves the space of the other package manager',
+    choices: Object.keys(PACKAGE_MANAGERS) as readonly Distribution[],
+  },
   '--compress <how>': { text: 'compression; auto: if the provider supports it', choices: COMPRESS, default: 'auto' },
   '--secrets <how>': {
     text: 'inline: in the user-data; none: installed later by `apply`; fetch: downloaded by the machine, encrypted',
@@ -121,6 +135,7 @@ export function userDataCommand(root: CliCommand): void {
     .alias('cloud-init')
     .runs(async () => (await import('../commands/user-data.ts')).userData)
     .examples(
+      'bootstrap user-data --readable',
       'bootstrap user-data --provider aws',
       'bootstrap user-data --format ignition --node cp1 --out - > cp1.ign',
       'bootstrap user-data --workers pool1',

@@ -1,10 +1,10 @@
-import { type CloudProvider, type Handed, KEPT_ON_THE_MACHINE, PROVIDERS } from '../../publish/user-data/providers.ts';
-import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
+import { KEPT_ON_THE_MACHINE, PROVIDERS } from '../../publish/user-data/providers.ts';
+import type { UserData, UserDataSettings } from '../../publish/user-data/user-data.ts';
 import type { CreatedToken } from '../../rollout/token.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
 import type { Contents, UserDataResult } from '../../workflows/user-data/generate.ts';
-import { canFetch } from '../../workflows/user-data/warnings.ts';
+import { waysToShrink } from '../../workflows/user-data/warnings.ts';
 import { TO_STDOUT, type Written } from '../../workflows/user-data/write-files.ts';
 import type { Data, TextOptions } from '../io.ts';
 import { table, wrap } from './format.ts';
@@ -14,7 +14,7 @@ export function userDataText(written: readonly Written[], settings: UserDataSett
   const { limit } = PROVIDERS[settings.provider];
   const rows = written.map(({ made: { node, document }, file, iso }) => {
     const bytes = document.counted;
-    const used = limit === undefined ? [] : [String(limit), `${Math.round((bytes / limit) * 100)} %`];
+    const used = limit === undefined ? [] : [String(limit), `${Math.floor((bytes / limit) * 100)} %`];
     return [node, String(bytes), ...used, iso ?? file];
   });
   return table(['NODE', 'BYTES', ...(limit === undefined ? [] : ['LIMIT', 'USED']), 'FILE'], rows);
@@ -32,7 +32,7 @@ export function userDataData(
     provider,
     secrets: secrets.kind,
     ...(token && { token: { id: token.id, expires: token.expires } }),
-    nodes: written.map(({ made: { node, document, upload }, file, metaData, iso, ...files }) => ({
+    nodes: written.map(({ made: { node, document, upload, layout, leftOut }, file, metaData, iso, ...files }) => ({
       node,
       file,
       metaData,
@@ -40,89 +40,99 @@ export function userDataData(
       form: document.form,
       bytes: document.counted,
       limit,
+      layout: format === 'cloud-config' ? layout : undefined,
+      leftOut,
       upload: upload && { file: files.upload, sha256: upload.sealed.sha256 },
     })),
   };
 }
 
 /** What the user-data contains, and the next steps. */
-export function adviceText(
-  { made, written, contents: holds }: UserDataResult,
-  settings: UserDataSettings,
-  io: TextOptions,
-) {
-  const added = new Set(made.flatMap((each) => each.added));
-  const { columns, clusterFlags = '' } = io;
-  const provider = PROVIDERS[settings.provider];
-  const lines: string[] = [];
-  const say = (text: string) => lines.push(...wrap(text, columns, '', 2));
-  const sayIndented = (text: string) => lines.push(...wrap(text, columns, '  '));
-  if (holds.token) {
-    const { id, expires } = holds.token;
-    const until = expires === undefined ? 'until you delete it' : `until ${expires}`;
-    say(
-      `The user-data contains the bootstrap token ${id}, with which machines can join the cluster ${until}. To extend it, run this command again: the user-data stays the same.`,
-    );
-    if (holds.sharedSecrets.length) {
-      say(
-        `It also contains these files with passwords or other secrets, unencrypted: ${listed(holds.sharedSecrets, 9)}.`,
-      );
-      if (settings.format !== 'tar') sayIndented(provider.readBy);
-    }
-  } else if (settings.secrets.kind === 'inline' && holds.secrets) {
-    const kept = settings.format === 'cloud-config' ? ` ${KEPT_ON_THE_MACHINE}` : '';
-    lines.push(`The user-data contains private keys${holds.authority ? ', including the key of the cluster CA' : ''}.`);
-    if (settings.format !== 'tar') {
-      sayIndented(`${provider.readBy}${kept}`);
-      sayIndented(`${provider.narrow ?? ''} --secrets fetch or --secrets none leaves the keys out.`.trim());
-    }
-  }
-  if (added.has('packages')) lines.push('The machines install containerd and the kubelet at first boot.');
-  if (added.has('backup')) lines.push('Control-plane nodes take the scheduled snapshots of spec.etcd.backup.');
-  if (added.has('metadata'))
-    say(
-      'Control-plane nodes use iptables to block pods without hostNetwork from the metadata service. If such pods need it, use --allow-metadata.',
-    );
-  if (settings.secrets.kind === 'none')
-    say('The user-data contains no secrets: kubelets start when `bootstrap apply` has installed them.');
-  const [first] = written;
-  if (!first) return lines;
+export function adviceText(result: UserDataResult, settings: UserDataSettings, io: TextOptions): readonly string[] {
+  const paragraphs = [...aboutSecrets(result.contents, settings), ...aboutContents(result.made, settings)];
+  const lines = paragraphs.flatMap((text) => wrap(text, io.columns, '', 2));
+  if (!result.written.length) return lines;
   lines.push('', 'Next');
-  for (const { made, upload } of written) {
-    if (!made.upload) continue;
-    const { origin, pathname } = new URL(made.upload.url);
-    sayIndented(`upload ${upload} to ${origin}${pathname}`);
+  for (const [text, command] of nextSteps(result, settings, io.clusterFlags ?? '')) {
+    lines.push(...wrap(text, io.columns, '  '));
+    // not wrapped, so that it can be copied
+    if (command) lines.push(`    ${command}`);
   }
-  if (settings.secrets.kind === 'fetch') sayIndented('delete the uploaded files when all machines are running');
-  if (first.file !== TO_STDOUT)
-    sayIndented(
-      handOver({ file: first.iso ?? first.file, form: first.made.document.form, format: settings.format }, provider),
-    );
-  sayIndented(lastStep(settings, holds, clusterFlags));
   return lines;
 }
 
-function lastStep({ secrets }: UserDataSettings, { controlPlane, token }: Contents, flags: string): string {
-  if (secrets.kind === 'none') return `bootstrap apply${flags}, when all machines are running`;
-  if (controlPlane)
-    return `bootstrap apply --objects${flags}, when all machines are running: creates RBAC objects, CoreDNS and kube-proxy`;
-  return token
-    ? 'kubectl get nodes, when the machines are running'
-    : `bootstrap status${flags}, when all machines are running`;
+function* aboutSecrets(contents: Contents, { provider, format, secrets }: UserDataSettings): Generator<string> {
+  const { readBy, narrow } = PROVIDERS[provider];
+  const { token, sharedSecrets, authority } = contents;
+  if (token) {
+    const until = token.expires ?? 'you delete it';
+    yield `The user-data contains the bootstrap token ${token.id}, with which machines can join the cluster until ${until}. To extend it, run this command again: the user-data stays the same.`;
+    if (!sharedSecrets.length) return;
+    yield `It also contains these files with passwords or other secrets, unencrypted: ${listed(sharedSecrets, 9)}.`;
+    if (format !== 'tar') yield readBy;
+  } else if (secrets.kind === 'none') {
+    yield 'The user-data contains no secrets: kubelets start when `bootstrap apply` has installed them.';
+  } else if (secrets.kind === 'inline' && contents.secrets) {
+    const sentences = [
+      `The user-data contains private keys${authority ? ', including the key of the cluster CA' : ''}.`,
+    ];
+    if (format !== 'tar') {
+      sentences.push(readBy);
+      if (narrow) sentences.push(narrow);
+      if (format === 'cloud-config') sentences.push(KEPT_ON_THE_MACHINE);
+      sentences.push('--secrets fetch or none leaves the keys out.');
+    }
+    yield sentences.join(' ');
+  }
+}
+
+function* aboutContents(made: readonly UserData[], { format, provider, layout }: UserDataSettings): Generator<string> {
+  const added = new Set(made.flatMap((each) => each.added));
+  if (added.has('packages')) yield 'The machines install containerd and the kubelet at first boot.';
+  if (added.has('backup')) yield 'Control-plane nodes take the scheduled snapshots of spec.etcd.backup.';
+  if (added.has('metadata'))
+    yield 'Control-plane nodes use iptables to block pods without hostNetwork from the metadata service. If such pods need it, use --allow-metadata.';
+  if (format !== 'cloud-config' || layout || made.every((each) => each.layout === 'readable')) return;
+  if (provider === 'none') yield 'The files are packed. For larger user-data that you can review, add --readable.';
+  else yield 'The files are packed. To review them, use --readable instead of --provider.';
+}
+
+type Step = readonly [text: string, command?: string];
+
+function* nextSteps({ written, contents }: UserDataResult, settings: UserDataSettings, flags: string): Generator<Step> {
+  for (const { made, upload } of written) {
+    if (!made.upload) continue;
+    const { origin, pathname } = new URL(made.upload.url);
+    yield [`upload ${upload} to ${origin}${pathname}`];
+  }
+  const [first] = written;
+  if (first && first.file !== TO_STDOUT) yield handOver(first, settings);
+  const when = 'when all machines are running';
+  if (settings.secrets.kind === 'none') yield [`${when}, install the secrets:`, `bootstrap apply${flags}`];
+  else if (contents.controlPlane)
+    yield [`${when}, create RBAC objects, CoreDNS and kube-proxy:`, `bootstrap apply --objects${flags}`];
+  else
+    yield [`${when}, check that they have joined:`, contents.token ? 'kubectl get nodes' : `bootstrap status${flags}`];
+  if (settings.secrets.kind === 'fetch') yield ['delete the uploaded files'];
 }
 
 /** A tar file is not passed to the provider, but unpacked in an image or by an installer. */
-function handOver(handed: Handed, provider: CloudProvider): string {
-  if (handed.format !== 'tar') return provider.handOver(handed);
-  return `tar -xpf ${shellQuoted(handed.file)} -C / on the machine, as root, then systemctl enable --now kubelet`;
+function handOver({ made, iso, file }: Written, { format, provider, isGroup }: UserDataSettings): Step {
+  if (format === 'tar')
+    return ['on the machine, as root:', `tar -xpf ${shellQuoted(file)} -C / && systemctl enable --now kubelet`];
+  const how = PROVIDERS[provider].handOver({ file: iso ?? file, form: made.document.form, format });
+  const [command, options] = how.split(' … ');
+  if (options === undefined) return [how];
+  const what = isGroup
+    ? 'create the machines'
+    : `create each machine with its address from the cluster file and its own user-data`;
+  return [`${what}; for ${made.node}, add this to your \`${command}\` command:`, options];
 }
 
-/** The last lines of the output, because a stock image would start without a kubelet. */
-export function withoutPackages(nodes: readonly string[], settings: UserDataSettings): string {
-  const ways = [
-    ...(canFetch(settings) ? ['use --secrets fetch with --url, which moves the keys out of the user-data'] : []),
-    ...(settings.own ? ['shorten the file of --merge'] : []),
-    'remove static pods or files from these nodes',
-  ];
-  return `Before you start ${listed(nodes)}: the image must contain containerd and the kubelet, because the user-data has no room for spec.packages. To make room, ${ways.join('; or ')}.`;
+/** The last lines of the output if packages are left out, because a stock image would start without a kubelet. */
+export function withoutPackages(lacking: readonly UserData[], settings: UserDataSettings): string {
+  const ways = [...waysToShrink(lacking, settings)];
+  if (settings.own) ways.push('shorten the file of --merge');
+  ways.push('remove static pods or files from these nodes');
+  return `Before you start ${listed(lacking.map(({ node }) => node))}: the image must contain containerd and the kubelet, because the user-data has no room for spec.packages. To make room, ${ways.join('; or ')}.`;
 }

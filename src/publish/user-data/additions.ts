@@ -8,13 +8,42 @@ import { FLEX_VOLUME_HINT, needsWritableUsr, usesContainerd } from '../../render
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Format } from './encode.ts';
-import type { InstallScripts } from './first-boot.ts';
 import type { RecordFile } from './payload.ts';
-import { PROVIDERS, type ProviderName } from './providers.ts';
+import { type Distribution, PACKAGE_MANAGERS, PROVIDERS, type ProviderName } from './providers.ts';
+import type { InstallScripts } from './scripts.ts';
 
-/** What user-data installs in addition to the files of the node, in the order in which it is left out if the provider has no space. */
-export const ADDITIONS = ['backup', 'packages', 'containerd', 'metadata'] as const;
+/**
+ * What user-data installs in addition to the files of the node if the provider has space, the most important first. `custom-images` is
+ * the code of `packages` that stock images do not need. The names are part of the JSON output.
+ */
+export const ADDITIONS = ['metadata', 'containerd', 'packages', 'backup', 'custom-images', 'etcd-check'] as const;
 export type Addition = (typeof ADDITIONS)[number];
+
+/** Additions that do not work without another one. Docker's containerd runs no pods until it is configured. */
+export const REQUIRES: Readonly<Partial<Record<Addition, Addition>>> = {
+  packages: 'containerd',
+  'custom-images': 'packages',
+};
+
+/** The features of templates/user-data/packages.sh. */
+export function packageFeatures(
+  { packages }: Cluster,
+  added: readonly Addition[],
+  distribution: Distribution | undefined,
+): Readonly<Record<string, boolean>> {
+  const manager = distribution && PACKAGE_MANAGERS[distribution];
+  const hasKey = packages?.kubelet.kind === 'repository' && packages.kubelet.key !== '';
+  return {
+    packages: added.includes('packages'),
+    custom: added.includes('custom-images'),
+    stock: !added.includes('custom-images'),
+    key: hasKey,
+    'no-key': !hasKey,
+    distribution: manager !== undefined,
+    apt: manager !== 'dnf',
+    dnf: manager !== 'apt-get',
+  };
+}
 
 /** The first-boot files and settings that install spec.packages. */
 export interface PackageInstaller {
@@ -28,6 +57,7 @@ export function packageInstaller(
   cluster: Cluster,
   node: ClusterNode,
   scripts: InstallScripts,
+  distribution?: Distribution,
 ): PackageInstaller | undefined {
   const { packages, version, upgradedFrom, bundle } = cluster;
   if (!packages || bundle) return undefined;
@@ -43,13 +73,13 @@ export function packageInstaller(
       containerdChoices(version)
         .map((each) => `${each}.`)
         .join(' ');
-    const settings = {
+    const settings: Record<string, string> = {
       ...{ repository: kubelet.url, minor: String(minor), kubelet: kubelet.name, kubelet_version: text.slice(1) },
       ...{ runtime: usesContainerd(node) ? names : '', versions, any: containerdVersion ? '' : '-' },
       ...{ runtime_repo: dnf, runtime_apt: apt },
     };
-    const script = scripts.only({ key: kubelet.key !== '' }).packages;
-    return { files: { 'packages.sh': proxyExport(cluster) + script, ...key }, settings };
+    if (distribution) settings['manager'] = PACKAGE_MANAGERS[distribution];
+    return { files: { 'packages.sh': proxyExport(cluster) + scripts.packages, ...key }, settings };
   }
   // single files need the script of `apply`, which is larger
   const programs = [
@@ -88,20 +118,50 @@ interface FileAdditions {
   readonly backup: readonly Generation[] | undefined;
   /** Addresses that pods must not connect to. */
   readonly blocked: readonly string[];
+  /** The directory that exists while etcd has its data, if the node checks for it at boot. */
+  readonly etcdData: string | undefined;
 }
 
-/** The files that start the backup timer and block the metadata service, whenever the kubelet starts. */
-export function additionalFiles({ backup, blocked }: FileAdditions, scripts: InstallScripts): readonly RecordFile[] {
-  const lines = [
-    ...(backup ? ['[Unit]', 'Wants=bootstrap-backup.timer'] : []),
-    ...(blocked.length ? ['[Service]', ...blocked.map(blockingLine)] : []),
-  ];
-  const texts = {
-    ...(lines.length > 0 && { [DROP_IN]: `${lines.join('\n')}\n` }),
-    ...(backup && { [`${NODE_STATE}/node.sh`]: scripts.backup }),
-    ...(backup?.length && { [`${NODE_STATE}/generations`]: generationsText(backup.slice(0, 1)) }),
-  };
-  return Object.entries(texts).map(([path, text]) => ({ path, content: Buffer.from(text), mode: 0o600 }));
+const ETCD_DATA_SERVICE = 'bootstrap-etcd-data.service';
+const ETCD_DATA_SCRIPT = `${NODE_STATE}/etcd-data.sh`;
+
+/** The files that start the backup timer and the check for etcd data with the kubelet, and block the metadata service. */
+export function additionalFiles(
+  { backup, blocked, etcdData }: FileAdditions,
+  scripts: InstallScripts,
+): readonly RecordFile[] {
+  const texts = new Map<string, string>();
+  const dropIn: string[] = [];
+  if (backup || etcdData) dropIn.push('[Unit]');
+  if (backup) {
+    dropIn.push('Wants=bootstrap-backup.timer');
+    texts.set(`${NODE_STATE}/node.sh`, scripts.backup);
+    if (backup.length) texts.set(`${NODE_STATE}/generations`, generationsText(backup.slice(0, 1)));
+  }
+  if (etcdData) {
+    dropIn.push(`Wants=${ETCD_DATA_SERVICE}`);
+    texts.set(ETCD_DATA_SCRIPT, scripts.etcdData);
+    texts.set(`/etc/systemd/system/${ETCD_DATA_SERVICE}`, etcdDataUnit(etcdData));
+  }
+  if (blocked.length) dropIn.push('[Service]', ...blocked.map(blockingLine));
+  if (dropIn.length) texts.set(DROP_IN, `${dropIn.join('\n')}\n`);
+  return [...texts].map(([path, text]) => ({ path, content: Buffer.from(text), mode: 0o600 }));
+}
+
+/**
+ * The kubelet waits only for `check`. The unit remains active, so that a restart of the kubelet during a restore does not run it again.
+ */
+function etcdDataUnit(directory: string): string {
+  // systemd.service(5), "Command lines"
+  const word = JSON.stringify(directory).replace(/[$%]/g, '$&$&');
+  return `[Unit]
+After=bootstrap-recover.service remote-fs.target
+Before=kubelet.service
+[Service]
+RemainAfterExit=yes
+ExecStartPre=-/bin/sh ${ETCD_DATA_SCRIPT} check ${word}
+ExecStart=-/bin/sh ${ETCD_DATA_SCRIPT} watch ${word}
+`;
 }
 
 /**

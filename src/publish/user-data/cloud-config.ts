@@ -56,11 +56,8 @@ export const CLOUD_CONFIG = '#cloud-config';
 
 type Scalar = string | number | boolean | null;
 
-/**
- * Characters that YAML 1.1 treats as line breaks (CR, NEL, LS, PS) or that PyYAML rejects or drops: a block literal would not
- * preserve them.
- */
-const NOT_LITERAL = /[^\t\n\x20-\x7e\xa0-\u2027\u202a-\ud7ff\ue000-\ufefe\uff00-\ufffd\u{10000}-\u{10ffff}]/u;
+/** Characters that need escapes: YAML 1.1 changes or rejects some, and a MIME part with the others would have to be base64. */
+const NOT_LITERAL = /[^\t\n\x20-\x7e]/;
 
 /** Writes each scalar so that YAML 1.1 and 1.2 read it the same way. The library only approximates PyYAML's version of YAML 1.1. */
 const SCALAR: ScalarTag = {
@@ -73,6 +70,8 @@ const SCALAR: ScalarTag = {
     if (ctx.inFlow) return flowValue(value);
     if (typeof value === 'string' && !ctx.implicitKey && isLiteral(value))
       return stringifyString({ ...item, value, type: 'BLOCK_LITERAL' }, ctx, onComment, onChompKeep);
+    if (typeof value === 'string' && !ctx.implicitKey && (value.includes('\n') || NOT_LITERAL.test(value)))
+      return quotedLines(value, ctx.indent);
     return emitYaml(value).trimEnd();
   },
 };
@@ -97,6 +96,22 @@ export function cloudConfigText(data: Readonly<Record<string, Json>>): string {
     },
   });
   return `${CLOUD_CONFIG}\n${document.toString({ lineWidth: 0, indentSeq: false, flowCollectionPadding: false })}`;
+}
+
+/** A double-quoted scalar in ASCII that keeps the lines of the text, so that a diff shows only the changed ones. */
+function quotedLines(text: string, indent: string): string {
+  const escaped = (character: string) => `\\U${character.codePointAt(0)?.toString(16).padStart(8, '0')}`;
+  const lines = Buffer.from(text)
+    .toString()
+    .split(/(?<=\n)/);
+  // a parser would take a leading space for indentation
+  const quoted = lines.map((line) =>
+    JSON.stringify(line)
+      .slice(1, -1)
+      .replace(/[^ -~]/gu, escaped)
+      .replace(/^ /, '\\ '),
+  );
+  return `"${quoted.join(`\\\n${indent} `)}"`;
 }
 
 /** Parsers treat leading and trailing white space in block literals differently. */

@@ -1,4 +1,4 @@
-import { constants, deflateRawSync, gzipSync, type ZlibOptions } from 'node:zlib';
+import { constants, deflateRawSync, gunzipSync, gzipSync, type ZlibOptions } from 'node:zlib';
 import { BootstrapError } from '../../util/errors.ts';
 import type { CloudProvider, Form } from './providers.ts';
 
@@ -31,6 +31,12 @@ export function encode(document: Buffer, provider: CloudProvider, compress: Comp
   if (compress === 'gzip') return compressed;
   const isWanted = format === 'tar' || provider.auto === 'smaller' || !fits(plain, provider);
   return isWanted && compressed.counted < plain.counted ? compressed : plain;
+}
+
+/** The document in a file that has an extension of {@link encode}. @throws if it is damaged */
+export function decode(content: Buffer, file: string): Buffer {
+  if (file.endsWith(EXTENSIONS['gzip+base64'])) return gunzipSync(Buffer.from(content.toString(), 'base64'));
+  return file.endsWith(EXTENSIONS.gzip) ? gunzipSync(content) : content;
 }
 
 export function fits({ counted }: Encoded, { limit }: CloudProvider): boolean {

@@ -1,8 +1,8 @@
-import { join } from 'node:path';
-import { onlyFunctions, readScript } from '../../machines/node-script.ts';
+import { isUtf8 } from 'node:buffer';
 import { CONTAINERD_DROP_IN, KUBELET_DROP_IN, MODULES_FILE, SYSCTLS_FILE } from '../../render/layout.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
-import type { Payload } from './payload.ts';
+import type { Payload, PlainFiles } from './payload.ts';
+import type { InstallScripts } from './scripts.ts';
 import { BY, type Secrets, type UserDataMachine } from './seal.ts';
 
 /** The directory for the files of the first boot. Only root can read it, and the machine deletes it at the end. */
@@ -25,7 +25,7 @@ export const INSTALL = `${FIRST_BOOT_DIR}/install.sh`;
 export function firstBootFiles(
   machine: UserDataMachine,
   secrets: Secrets,
-  payload: Payload,
+  payload: Payload | PlainFiles,
   scripts: InstallScripts,
 ): readonly FirstBootFile[] {
   const text = (name: string, content: string, mode = 0o600): FirstBootFile => ({
@@ -41,6 +41,15 @@ export function firstBootFiles(
     ...Object.entries(machine.packages?.files ?? {}).map(([name, content]) => text(name, content)),
     ...(machine.additional ?? []).map(({ path, content }) => text(`root${path}`, content.toString())),
   ];
+  if ('files' in payload) {
+    const files = payload.files.map(({ path, content }) => ({
+      path: `${FIRST_BOOT_DIR}/files${path}`,
+      content,
+      mode: 0o600,
+      isText: isUtf8(content) && !content.includes(0),
+    }));
+    return [...common, text('list', payload.list.toString()), ...files];
+  }
   if (secrets.kind !== 'fetch')
     return [...common, { path: `${FIRST_BOOT_DIR}/payload`, content: payload.content, mode: 0o600, isText: false }];
   return [
@@ -58,7 +67,7 @@ const READERS = [
   [CONTAINERD_DROP_IN, 'containerd.service'],
 ] as const;
 
-function settings(machine: UserDataMachine, secrets: Secrets, payload: Payload): string {
+function settings(machine: UserDataMachine, secrets: Secrets, payload: Payload | PlainFiles): string {
   const readers = READERS.filter(([file]) => machine.fileSet.files.some(({ path }) => path === file));
   const values = {
     secrets: secrets.kind,
@@ -128,7 +137,6 @@ type Feature =
   | 'no-secrets'
   | 'fetch'
   | 'bundle'
-  | 'packages'
   | 'unit'
   | 'root-dir'
   | 'restart'
@@ -143,7 +151,7 @@ type Feature =
 
 /** The features that a machine uses. @param configuresContainerd false: containerd keeps the configuration of the image */
 export function featuresOf(
-  { fileSet, prepare, offline, packages }: UserDataMachine,
+  { fileSet, prepare, offline }: UserDataMachine,
   secrets: Secrets['kind'],
   configuresContainerd: boolean,
 ): Readonly<Record<Feature, boolean>> {
@@ -154,7 +162,6 @@ export function featuresOf(
     'no-secrets': secrets === 'none',
     fetch: secrets === 'fetch',
     bundle: offline !== undefined,
-    packages: packages !== undefined,
     unit: fileSet.files.some(({ path }) => path.endsWith('/system/kubelet.service')),
     'root-dir': fileSet.files.some(({ path, content }) => path === KUBELET_DROP_IN && content.includes('--root-dir')),
     restart: READERS.some(([file]) => has(file)),
@@ -168,67 +175,3 @@ export function featuresOf(
     port: prepares('port'),
   };
 }
-
-/** The scripts of the first boot without comments, empty lines and indentation, because the size of user-data is limited. */
-export interface InstallScripts {
-  readonly install: string;
-  /** Defines `prepare_machine`; part of `install`. */
-  readonly machine: string;
-  /** An additional part of `install` that downloads the payload. */
-  readonly fetch: string;
-  /** An additional part of `install` that installs an offline bundle. */
-  readonly bundle: string;
-  /** An additional part of `install` that installs packages from repositories. */
-  readonly packages: string;
-  /** The script with which `apply` installs packages. */
-  readonly installer: string;
-  /** node.sh with only the verbs for scheduled snapshots. The first change by `apply` replaces it. */
-  readonly backup: string;
-  /** The same scripts with only the code for these features. */
-  only(features: Readonly<Record<string, boolean>>): InstallScripts;
-}
-
-/** @param packageDir the root directory of the package, with `templates/` */
-export function readInstallScripts(packageDir: string): InstallScripts {
-  const read = (name: string) => readScript(join(packageDir, 'templates', name)).replace(/^ *(?:#(?!!).*)?\n/gm, '');
-  const texts = new Map(
-    ['install', 'fetch', 'bundle', 'packages'].map((name) => [name, read(`user-data/${name}.sh`)]),
-  ).set('machine', read('node/machine.sh'));
-  // these have multi-line strings
-  const whole = (name: string) => read(`node/${name}`).replace(/^#.*\n| # if [\w-]+$/gm, '');
-  const installer = whole('packages.sh');
-  const backup = onlyFunctions(whole('node.sh'), ['do_backup', 'do_try_snapshot']);
-  const only = (features: Readonly<Record<string, boolean>>): InstallScripts => {
-    const text = (name: string) =>
-      (texts.get(name) ?? '').replace(/^(.*) # if ([\w-]+)\n/gm, (_, line: string, feature: string) =>
-        features[feature] === false ? '' : `${line}\n`,
-      );
-    // the parts call functions of install.sh
-    const called = ['fetch', 'bundle', 'packages'].flatMap((part) =>
-      features[part] === false ? [] : (text(part).match(/[\w-]+/g) ?? []),
-    );
-    return {
-      install: compact(onlyFunctions(text('install'), called)),
-      machine: compact(onlyFunctions(text('machine'), ['prepare_machine'])),
-      fetch: compact(text('fetch')),
-      bundle: compact(text('bundle')),
-      packages: compact(text('packages')),
-      ...{ installer, backup, only },
-    };
-  };
-  return only({});
-}
-
-/**
- * Removes indentation and line breaks, except before functions. This is safe: the scripts have no here-documents, and only awk has a
- * multi-line string, in which `;` also separates rules.
- */
-const compact = (script: string): string =>
-  script
-    .replace(/^ +/gm, '')
-    .replace(/ \\\n/g, ' ')
-    // the pattern of a `case`
-    .replace(/^([^(\n]*\))\n/gm, '$1 ')
-    .replace(/(; then|; do|^else| in| \{| \|\|| &&| ;;)\n/gm, '$1 ')
-    .replace(/\n(fi|done|\}|else)(?=\s)/g, '; $1')
-    .replace(/(?<!^#!.*|awk .*)\n(?!\w+\(\) |' |$)/g, '; ');

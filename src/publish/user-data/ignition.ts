@@ -10,12 +10,12 @@ import {
   FIRST_BOOT_UNIT,
   type FirstBootFile,
   firstBootFiles,
-  type InstallScripts,
   PREPARE_SCRIPT,
   PREPARE_SERVICE,
   PREPARE_UNIT,
 } from './first-boot.ts';
 import { copyOf, isNumber, type Payload, type RecordFile, revisionDirectories, revisionRecords } from './payload.ts';
+import type { InstallScripts } from './scripts.ts';
 import { type Secrets, type UserDataMachine, withoutSecretFiles } from './seal.ts';
 
 const VERSION = '3.4.0';

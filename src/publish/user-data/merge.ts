@@ -9,6 +9,8 @@ import type { Json } from '../../util/json.ts';
 import { oneOf } from '../../util/text.ts';
 import { CLOUD_CONFIG, cloudConfigText } from './cloud-config.ts';
 import { FIRST_BOOT_DIR, INSTALL } from './first-boot.ts';
+import { checkKubeletVariables } from './ignored-args.ts';
+import { cloudConfigWarnings, scriptWarnings } from './merge-warnings.ts';
 
 /** A file of the user that becomes a part of the user-data, unchanged. */
 export interface Own {
@@ -44,10 +46,20 @@ export function readOwn(file: string, content: Buffer): Own {
     const supported = `a text in UTF-8 that begins with ${oneOf([...TYPES.keys()])}`;
     throw new BootstrapError('usage', `${file}:1: is not ${supported}, without a byte-order mark`);
   }
-  if (type === 'text/cloud-config') return { type, content: text, warnings: [], config: readCloudConfig(file, text) };
-  const at: Located = { path: '', origin: { kind: 'file', place: { file, line: 1, column: 1 } } };
-  const warnings = type.includes('include') ? [warningAt(at, 'the content of this URL is not checked')] : [];
-  return { type, content: text, warnings };
+  if (type === 'text/cloud-config') {
+    const config = readCloudConfig(file, text);
+    const warnings = [...cloudConfigWarnings(config), ...checkKubeletVariables(file, text, config)];
+    return { type, content: text, warnings, config };
+  }
+  return { type, content: text, warnings: partWarnings(file, type, text) };
+}
+
+function partWarnings(file: string, type: string, text: string): readonly Diagnostic[] {
+  const placeOf = (line: number): Located => ({ path: '', origin: { kind: 'file', place: { file, line, column: 1 } } });
+  if (type.includes('include')) return [warningAt(placeOf(1), 'the content of this URL is not checked')];
+  if (type === 'text/part-handler')
+    return [warningAt(placeOf(1), 'the node is not installed if this handler takes cloud-configs or shell scripts')];
+  return [...scriptWarnings(text, placeOf), ...checkKubeletVariables(file, text, undefined)];
 }
 
 /** cloud-init ignores an invalid cloud-config, and merges lists only with lists (cloudinit/mergers). */
@@ -82,23 +94,33 @@ function isCommand(item: Tree): boolean {
 }
 
 /**
- * Combines bootstrap's cloud-config with the user's file. cloud-init merges them: the user's files and commands come first, so
- * that they can install what bootstrap needs; only bootstrap's `bootcmd` comes earlier. A script replaces bootstrap's `runcmd`:
- * see {@link withParts}.
+ * @param hostname that the machine needs, if any
  * @param paths of the file set's files
- * @throws BootstrapError `usage` with each conflicting setting
+ * @throws BootstrapError `usage` with each setting of the user's file that conflicts with the cluster
  */
-export function mergeOwn(config: CloudConfig, own: Own, paths: ReadonlySet<string>, isGroup = false): string {
-  const { runcmd: _, ...ours } = config;
-  if (!own.config) return withParts(cloudConfigText(ours), [own]);
-  const diagnostics = [...conflicts(ours, own.config, paths), ...(isGroup ? fixedNames(own.config) : [])];
+export function checkOwn(
+  { config }: Own,
+  hostname: string | undefined,
+  paths: ReadonlySet<string>,
+  isGroup = false,
+): void {
+  if (!config) return;
+  const diagnostics = [...conflicts(hostname, config, paths), ...(isGroup ? fixedNames(config) : [])];
   const [first] = diagnostics;
   if (first?.at && 'place' in first.at.origin)
     throw new BootstrapError('usage', `${first.at.origin.place.file}: conflicts with the cluster`, { diagnostics });
-  const { bootcmd, fqdn, ...rest } = ours;
+}
+
+/**
+ * Combines bootstrap's cloud-config with the user's file. The user's commands run before the installation, so that they can install what
+ * it needs. A script replaces bootstrap's `runcmd`: see {@link withParts}.
+ */
+export function mergeOwn(config: CloudConfig, own: Own): string {
+  const ours: Record<string, Json> = { ...config };
+  delete ours['runcmd'];
   // any domain works, because a flag sets the node name of the kubelet
-  const later = fqdn === undefined || at(own.config, ['fqdn']) ? rest : { ...rest, fqdn };
-  return withParts(cloudConfigText(later), [own], bootcmd === undefined ? undefined : cloudConfigText({ bootcmd }));
+  if (at(own.config, ['fqdn'])) delete ours['fqdn'];
+  return withParts(cloudConfigText(ours), [own]);
 }
 
 /** Directories that are reserved for bootstrap. */
@@ -112,7 +134,7 @@ function fixedNames(config: MapTree): readonly Diagnostic[] {
 }
 
 /** Settings that conflict with the cluster. */
-function* conflicts({ hostname }: CloudConfig, config: MapTree, paths: ReadonlySet<string>): Generator<Diagnostic> {
+function* conflicts(hostname: string | undefined, config: MapTree, paths: ReadonlySet<string>): Generator<Diagnostic> {
   const theirs = at(config, ['hostname']);
   if (theirs && hostname !== undefined && asText(theirs) !== hostname)
     yield errorAt(theirs, `is ${show(theirs)}, but this machine needs ${JSON.stringify(hostname)}`, 'remove it');
@@ -123,6 +145,12 @@ function* conflicts({ hostname }: CloudConfig, config: MapTree, paths: ReadonlyS
     if (dir) yield errorAt(place, `${path}: only bootstrap may write to ${dir}`, 'use a different directory');
     else if (paths.has(path))
       yield errorAt(place, `${path}: the cluster provides this file`, 'change it in the cluster file, or remove it');
+    else if ([...paths].some((each) => isWithin(each, path) || isWithin(path, each)))
+      yield errorAt(
+        place,
+        `${path}: a file of the cluster cannot be installed if this file exists`,
+        'use a different path',
+      );
   }
 }
 
@@ -180,19 +208,14 @@ export function mimeDocument(parts: readonly MimePart[]): string {
  * Adds the user's own parts before bootstrap's cloud-config, and a script that runs the first boot. cloud-init joins all `runcmd` items
  * into one script (cloudinit/util.py, shellify), which any of them can end. It runs scripts in the order of their names, even if one
  * fails (cloudinit/subp.py, runparts): the user's `part-001` and `runcmd`, then `start`.
- * @param first a cloud-config whose lists come before those of all others
+ * bootstrap's `bootcmd` and `write_files` come first, because cloud-init stops at the first file that it cannot write (cloud-init#6042).
  */
-export function withParts(
-  cloudConfig: string,
-  own: readonly Pick<MimePart, 'type' | 'content'>[],
-  first?: string,
-): string {
+export function withParts(cloudConfig: string, own: readonly Pick<MimePart, 'type' | 'content'>[]): string {
   const type = 'text/cloud-config';
   return mimeDocument([
     ...own.map((part, i) => ({ ...part, filename: `part-${String(i + 1).padStart(3, '0')}` })),
     { type: 'text/x-shellscript', filename: 'start', content: `#!/bin/sh\nsh ${INSTALL}` },
-    { type, filename: 'cloud-config', content: cloudConfig },
-    ...(first === undefined ? [] : [{ type, filename: 'bootcmd', content: first, isFirst: true }]),
+    { type, filename: 'cloud-config', content: cloudConfig, isFirst: true },
   ]);
 }
 

@@ -19,13 +19,32 @@ export interface Payload {
  * Packs the files of a file set. The result starts with a list in the order of installation. It has a line for each directory (`d`,
  * mode, owner, path) and each file (`f`, mode, owner, kind of effect, path). Each file is followed by lines for its segments; the
  * last line is `end`. The bytes of all segments follow, and everything is compressed.
- * A segment is `text`, `pem` (a PEM block, stored as DER), or `data` (the base64 of such a block, as in kubeconfigs). DER needs
+ * A segment is `text`, `pem` (a PEM block, stored as DER), or `data` (the base64 of such a block, as in kubeconfigs, together
+ * with the blocks of the `part` segments before it). DER needs
  * three quarters of the size of PEM. It also lets gzip find identical names, keys and extensions in different certificates, which
  * base64 hides by shifting them by six bits.
  * @throws BootstrapError `refused` for a path that cannot be represented in the list
  */
 export function packPayload(fileSet: NodeFiles): Payload {
-  const files = inPlacingOrder(fileSet.files).map((file) => ({ file, segments: segmentsOf(file.content) }));
+  const { head, bytes, sha256 } = listOf(fileSet, segmentsOf);
+  return { content: compressFully(Buffer.concat([head, ...bytes])), sha256 };
+}
+
+/** The files of one machine for readable user-data: each under its own name, and the list of a payload without segments. */
+export interface PlainFiles extends Pick<Payload, 'sha256'> {
+  readonly list: Buffer;
+  readonly files: readonly NodeFile[];
+}
+
+/** @throws BootstrapError `refused` for a path that cannot be represented in the list */
+export function plainFiles(fileSet: NodeFiles): PlainFiles {
+  const { head, sha256 } = listOf(fileSet, () => []);
+  // manifests first and keys last, for the reader
+  return { list: head, files: [...inPlacingOrder(fileSet.files)].reverse(), sha256 };
+}
+
+function listOf(fileSet: NodeFiles, split: (content: Buffer) => readonly Segment[]) {
+  const files = inPlacingOrder(fileSet.files).map((file) => ({ file, segments: split(file.content) }));
   const directories = fileSet.directories.map(({ path, mode, owner }) => ['d', mode.toString(8), owner, path]);
   for (const line of [...directories, ...fileSet.files.map(fileLine)]) checkLine(fileSet.node, line);
   const list = [
@@ -37,7 +56,7 @@ export function packPayload(fileSet: NodeFiles): Payload {
   const bytes = files.flatMap(({ segments }) => segments.map((segment) => segment.bytes));
   const hash = createHash('sha256').update(head);
   for (const { file } of files) hash.update(file.content);
-  return { content: compressFully(Buffer.concat([head, ...bytes])), sha256: hash.digest('hex') };
+  return { head, bytes, sha256: hash.digest('hex') };
 }
 
 function fileLine({ path, mode, owner, effect }: NodeFile): readonly string[] {
@@ -45,7 +64,7 @@ function fileLine({ path, mode, owner, effect }: NodeFile): readonly string[] {
 }
 
 interface Segment {
-  readonly kind: 'text' | 'pem' | 'data';
+  readonly kind: 'text' | 'pem' | 'part' | 'data';
   readonly label: string;
   readonly bytes: Buffer;
 }
@@ -65,9 +84,9 @@ function segmentsOf(content: Buffer): readonly Segment[] {
   const segments: Segment[] = [];
   let end = 0;
   for (const match of text.matchAll(CANDIDATES)) {
-    const segment = readPem('pem', match[0]) ?? readPem('data', Buffer.from(match[0], 'base64').toString('latin1'));
-    if (!segment || restoreSegment(segment) !== match[0]) continue;
-    segments.push(...plain(text.slice(end, match.index)), segment);
+    const found = blocksOf(match[0]);
+    if (!found.length) continue;
+    segments.push(...plain(text.slice(end, match.index)), ...found);
     end = match.index + match[0].length;
   }
   return [...segments, ...plain(text.slice(end))];
@@ -77,18 +96,24 @@ function plain(text: string): readonly Segment[] {
   return text === '' ? [] : [{ kind: 'text', label: '', bytes: Buffer.from(text, 'latin1') }];
 }
 
-function readPem(kind: 'pem' | 'data', text: string): Segment | undefined {
-  const match = BLOCK.exec(text);
-  if (!match || match[0] !== text) return undefined;
-  const lines = text.trimEnd().split('\n').slice(1, -1);
-  return { kind, label: match[1] ?? '', bytes: Buffer.from(lines.join(''), 'base64') };
+/** The segments for a PEM block, or for the base64 of several blocks. None if the node would not restore exactly this text. */
+function blocksOf(text: string): readonly Segment[] {
+  const isPem = text.startsWith('-');
+  const decoded = isPem ? text : Buffer.from(text, 'base64').toString('latin1');
+  const blocks = [...decoded.matchAll(new RegExp(BLOCK, 'g'))].map(([block, label = '']): Segment => {
+    const lines = block.trimEnd().split('\n').slice(1, -1);
+    return { kind: 'pem', label, bytes: Buffer.from(lines.join(''), 'base64') };
+  });
+  const restored = blocks.map(pemOf).join('');
+  if (isPem) return restored === text ? blocks : [];
+  if (btoa(restored) !== text) return [];
+  return blocks.map((block, i) => ({ ...block, kind: i === blocks.length - 1 ? 'data' : 'part' }));
 }
 
-/** Restores a segment like the node does: lines of 64 characters (RFC 7468 section 2). */
-function restoreSegment({ kind, label, bytes }: Segment): string {
+/** Restores a block like the node does: lines of 64 characters (RFC 7468 section 2). */
+function pemOf({ label, bytes }: Segment): string {
   const lines = bytes.toString('base64').match(/.{1,64}/g) ?? [];
-  const pem = [`-----BEGIN ${label}-----`, ...lines, `-----END ${label}-----`, ''].join('\n');
-  return kind === 'data' ? Buffer.from(pem, 'latin1').toString('base64') : pem;
+  return [`-----BEGIN ${label}-----`, ...lines, `-----END ${label}-----`, ''].join('\n');
 }
 
 /** The first revision on a machine (templates/node/node.sh). */

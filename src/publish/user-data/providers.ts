@@ -13,6 +13,10 @@ export type ProviderName =
   | 'nocloud'
   | 'none';
 
+/** By the values of `--distribution`, which also stand for their derivatives. */
+export const PACKAGE_MANAGERS = { debian: 'apt-get', ubuntu: 'apt-get', rhel: 'dnf', fedora: 'dnf' } as const;
+export type Distribution = keyof typeof PACKAGE_MANAGERS;
+
 export type Form = 'plain' | 'gzip' | 'gzip+base64';
 
 /** A file that the user passes to a provider. */
@@ -40,7 +44,7 @@ export interface CloudProvider {
   readonly gzip: 'binary' | 'base64' | 'no';
   /** Whether `--compress auto` compresses whenever that is smaller, or only if the document is too large otherwise. */
   readonly auto: 'smaller' | 'needed';
-  /** The command of the provider's own tool that passes the file, or an API call if the tool does not support it. */
+  /** How to pass the file: `COMMAND … OPTIONS` of the provider's own tool, or a description if that does not support it. */
   readonly handOver: (handed: Handed) => string;
   /** Who can read the user-data there, in complete sentences. */
   readonly readBy: string;
@@ -53,8 +57,7 @@ export interface CloudProvider {
 }
 
 /** Applies to every machine that cloud-init has set up (cloudinit/helpers.py: user-data.txt; cloudinit/sources: obj.pkl). */
-export const KEPT_ON_THE_MACHINE =
-  'cloud-init keeps a copy in /var/lib/cloud/instances, which only root can read: run `cloud-init clean` before you create an image or a snapshot of the disk.';
+export const KEPT_ON_THE_MACHINE = 'cloud-init keeps a copy on the disk.';
 
 const ADDRESS = '169.254.169.254';
 const METADATA = `Every process on the machine that can connect to ${ADDRESS} can read it`;
@@ -76,9 +79,9 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     auto: 'smaller',
     // with file:// it would be read as text: aws/aws-cli#814, boto/botocore#416
     handOver: ({ file }) => `aws ec2 run-instances … --user-data ${posixQuoted(`fileb://${file}`)}`,
-    readBy: `${METADATA}, and so can all users of the account with the permission ec2:DescribeInstanceAttribute or with access to the launch template.`,
+    readBy: `Processes on the machine can read it at ${ADDRESS}, and so can users with ec2:DescribeInstanceAttribute or access to the launch template.`,
     narrow:
-      'Require IMDSv2 with a hop limit of 1 (`--metadata-options HttpTokens=required,HttpPutResponseHopLimit=1`): then only pods with hostNetwork can connect to it. Restrict the permissions ec2:DescribeInstanceAttribute and ec2:DescribeLaunchTemplateVersions.',
+      'Restrict these permissions, and require IMDSv2 with a hop limit of 1 (`--metadata-options HttpTokens=required,HttpPutResponseHopLimit=1`).',
     metadata: [ADDRESS, 'fd00:ec2::254'],
     virtualIp: NO_ARP,
   },

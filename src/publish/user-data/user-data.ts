@@ -7,14 +7,15 @@ import { BACKUP_SERVICE, BACKUP_TIMER, BUCKET_DIR } from '../../render/layout.ts
 import { prepareArguments, rejectsSwap } from '../../render/machine-options.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
-import { ADDITIONS, type Addition, additionalFiles, packageInstaller } from './additions.ts';
+import { ADDITIONS, type Addition, additionalFiles, packageFeatures, packageInstaller } from './additions.ts';
 import { cloudConfig, cloudConfigText } from './cloud-config.ts';
 import { type Compress, type Encoded, encode, type Format, fits } from './encode.ts';
-import { featuresOf, firstBootFiles, type InstallScripts } from './first-boot.ts';
+import { featuresOf, firstBootFiles } from './first-boot.ts';
 import { ignitionConfig } from './ignition.ts';
-import { mergeOwn, type Own } from './merge.ts';
-import { packPayload, tarOf } from './payload.ts';
-import { PROVIDERS, type ProviderName } from './providers.ts';
+import { checkOwn, mergeOwn, type Own } from './merge.ts';
+import { packPayload, plainFiles, tarOf } from './payload.ts';
+import { type Distribution, PROVIDERS, type ProviderName } from './providers.ts';
+import type { InstallScripts, Layout } from './scripts.ts';
 import {
   type SealedPayload,
   type Secrets,
@@ -38,6 +39,10 @@ export interface UserDataSettings {
   /** Pods on control-plane nodes can connect to the metadata service, although it returns their keys. */
   readonly allowsMetadata?: boolean | undefined;
   readonly generations?: readonly Generation[];
+  /** Default: readable if that fits a named provider. */
+  readonly layout?: Layout | undefined;
+  /** Of the machines. Default: any. */
+  readonly distribution?: Distribution | undefined;
 }
 
 export interface UserData {
@@ -51,61 +56,119 @@ export interface UserData {
   /** What the machine should get, but the provider has no space for. */
   readonly leftOut: readonly Addition[];
   readonly added: readonly Addition[];
+  readonly layout: Layout;
+  /** Of the node's files in it. */
+  readonly digest: string;
 }
 
-/**
- * Generates the user-data of one node. The same input results in the same bytes.
- * @throws BootstrapError if it exceeds the provider's limit, with the most effective solution, or if the user's own part
- *   conflicts with it
- */
-export async function userDataOf(
-  cluster: Cluster,
-  node: ClusterNode,
-  whole: NodeFiles,
-  settings: UserDataSettings,
-  scripts: InstallScripts,
-): Promise<UserData> {
-  const { format, secrets, provider: name, generations = [] } = settings;
+/** What the user-data of all nodes is generated from. */
+export interface UserDataInput {
+  readonly cluster: Cluster;
+  readonly settings: UserDataSettings;
+  readonly scripts: InstallScripts;
+}
+
+export interface RenderedNode {
+  readonly node: ClusterNode;
+  readonly fileSet: NodeFiles;
+}
+
+/** @throws BootstrapError `usage` if the format or the user's own part conflicts with the cluster */
+export function checkSettings({ cluster, settings }: UserDataInput, { node, fileSet }: RenderedNode): void {
+  const { format, own, isGroup } = settings;
   if (cluster.bundle?.url && format !== 'cloud-config')
     throw new BootstrapError('usage', `spec.bundle.url has no effect with --format ${format}`, {
       hint: 'add the packages and images to the image of the machines, and use --set spec.bundle.url=null',
     });
-  const isBackup = ({ path }: NodeFile) => path === BACKUP_SERVICE || path === BACKUP_TIMER;
-  const { metadata = [] } = PROVIDERS[name];
-  const packages = format === 'cloud-config' ? packageInstaller(cluster, node, scripts) : undefined;
-  const isReadable = node.role === 'control-plane' && secrets.kind !== 'none' && format !== 'tar';
-  const applies: Readonly<Record<Addition, boolean>> = {
-    // without secrets, `apply` follows
-    backup: secrets.kind !== 'none' && whole.files.some(isBackup),
-    packages: packages !== undefined,
-    containerd: true,
-    metadata: isReadable && metadata.length > 0 && !settings.allowsMetadata,
-  };
-  const wanted = ADDITIONS.filter((each) => applies[each]);
-  for (let dropped = 0; ; dropped++) {
-    const has = (addition: Addition) => wanted.includes(addition, dropped);
-    // the first `apply` tests the bucket, and uploads the keys without which a snapshot is useless
-    const files = whole.files.filter((file) => (has('backup') || !isBackup(file)) && dirname(file.path) !== BUCKET_DIR);
-    const additional = { backup: has('backup') ? generations : undefined, blocked: has('metadata') ? metadata : [] };
-    const machine = {
-      ...machineOf(cluster, node, makeNodeFiles(whole.node, whole.directories, files), settings.isGroup),
-      packages: has('packages') ? packages : undefined,
-      additional: additionalFiles(additional, scripts),
-    };
-    const made = await documentOf(
-      machine,
-      settings,
-      scripts.only(featuresOf(machine, secrets.kind, has('containerd'))),
-    );
-    const about = { node: node.name, hostname: machine.hostname, added: wanted.slice(dropped) };
-    if (fits(made.document, PROVIDERS[name])) return { ...about, ...made, leftOut: wanted.slice(0, dropped) };
-    if (dropped === wanted.length) throw tooLarge(cluster, node.name, made.document, settings);
-  }
+  if (own) checkOwn(own, hostnameOf(node, isGroup), new Set(fileSet.files.map(({ path }) => path)), isGroup);
 }
 
-async function documentOf(machine: UserDataMachine, settings: UserDataSettings, scripts: InstallScripts) {
-  const { fileSet } = machine;
-  const payload = packPayload(settings.secrets.kind === 'none' ? withoutSecretFiles(fileSet) : fileSet);
+const isBackup = ({ path }: NodeFile) => path === BACKUP_SERVICE || path === BACKUP_TIMER;
+
+/** The additions that a machine gets if the provider has space for all. */
+function additionsOf(
+  { cluster, settings, scripts }: UserDataInput,
+  { node, fileSet }: RenderedNode,
+): readonly Addition[] {
+  const { format, secrets, provider, allowsMetadata } = settings;
+  const installer = format === 'cloud-config' ? packageInstaller(cluster, node, scripts) : undefined;
+  // without secrets, `apply` follows
+  const isComplete = secrets.kind !== 'none';
+  const servesKeys = node.role === 'control-plane' && isComplete && format !== 'tar';
+  const applies: Readonly<Record<Addition, boolean>> = {
+    metadata: servesKeys && PROVIDERS[provider].metadata !== undefined && !allowsMetadata,
+    containerd: true,
+    packages: installer !== undefined,
+    backup: isComplete && fileSet.files.some(isBackup),
+    'etcd-check': isComplete && etcdDataDirOf(cluster, node) !== undefined,
+    'custom-images': installer !== undefined && !('installer.sh' in installer.files),
+  };
+  return ADDITIONS.filter((each) => applies[each]);
+}
+
+/**
+ * Generates the user-data of one node, whatever its size. The same input results in the same bytes.
+ * @param allowed the additions that it may contain
+ */
+export async function buildUserData(
+  input: UserDataInput,
+  target: RenderedNode,
+  allowed: readonly Addition[],
+  layout: Layout,
+): Promise<UserData> {
+  const { cluster, settings } = input;
+  const { node, fileSet } = target;
+  const { distribution, generations = [] } = settings;
+  const { metadata = [] } = PROVIDERS[settings.provider];
+  const wanted = additionsOf(input, target);
+  const added = wanted.filter((each) => allowed.includes(each));
+  const has = (addition: Addition) => added.includes(addition);
+  // the first `apply` tests the bucket, and uploads the keys without which a snapshot is useless
+  const files = fileSet.files.filter((file) => (has('backup') || !isBackup(file)) && dirname(file.path) !== BUCKET_DIR);
+  const bare = machineOf(cluster, node, makeNodeFiles(fileSet.node, fileSet.directories, files), settings.isGroup);
+  const features = {
+    ...featuresOf(bare, settings.secrets.kind, has('containerd')),
+    ...packageFeatures(cluster, added, distribution),
+  };
+  const scripts = input.scripts.only(features, layout);
+  const additional = {
+    backup: has('backup') ? generations : undefined,
+    blocked: has('metadata') ? metadata : [],
+    etcdData: has('etcd-check') ? etcdLogOf(bare) : undefined,
+  };
+  const machine = {
+    ...bare,
+    packages: has('packages') ? packageInstaller(cluster, node, scripts, distribution) : undefined,
+    additional: additionalFiles(additional, scripts),
+  };
+  const { document, upload } = await documentOf(machine, settings, scripts, layout);
+  const leftOut = wanted.filter((each) => !has(each));
+  return {
+    node: node.name,
+    document,
+    upload,
+    hostname: machine.hostname,
+    leftOut,
+    added,
+    layout,
+    digest: machine.digest,
+  };
+}
+
+/** The directory that shows that the member has data, as for `facts_etcd` in templates/node/parts/etcd-data.sh. */
+function etcdLogOf({ fileSet, etcdDataDir }: UserDataMachine): string {
+  const manifest = fileSet.files.find(({ path }) => path.endsWith('/manifests/etcd.yaml'));
+  return manifest?.content.includes('--wal-dir=') ? `${etcdDataDir}/member` : `${etcdDataDir}/member/wal`;
+}
+
+async function documentOf(
+  machine: UserDataMachine,
+  settings: UserDataSettings,
+  scripts: InstallScripts,
+  layout: Layout,
+) {
+  const fileSet = settings.secrets.kind === 'none' ? withoutSecretFiles(machine.fileSet) : machine.fileSet;
+  const payload = packPayload(fileSet);
   const { secrets, upload } = secretsOf(settings, fileSet.node, payload.content);
   const provider = PROVIDERS[settings.provider];
   const made = (content: Buffer) => ({
@@ -114,10 +177,9 @@ async function documentOf(machine: UserDataMachine, settings: UserDataSettings, 
   });
   switch (settings.format) {
     case 'cloud-config': {
-      const ours = cloudConfig(machine.hostname, firstBootFiles(machine, secrets, payload, scripts));
-      if (!settings.own) return made(Buffer.from(cloudConfigText(ours)));
-      const paths = new Set(fileSet.files.map(({ path }) => path));
-      return made(Buffer.from(mergeOwn(ours, settings.own, paths, settings.isGroup)));
+      const files = layout === 'readable' && secrets.kind !== 'fetch' ? plainFiles(fileSet) : payload;
+      const ours = cloudConfig(machine.hostname, firstBootFiles(machine, secrets, files, scripts));
+      return made(Buffer.from(settings.own ? mergeOwn(ours, settings.own) : cloudConfigText(ours)));
     }
     case 'ignition': {
       const ignition = (packed: boolean) =>
@@ -131,13 +193,22 @@ async function documentOf(machine: UserDataMachine, settings: UserDataSettings, 
   }
 }
 
+function hostnameOf(node: ClusterNode, isGroup = false): string | undefined {
+  const hasOverride = node.kubelet.extraArgs.some(
+    ({ name, values }) => name === 'hostname-override' && values !== null,
+  );
+  return hasOverride || isGroup ? undefined : (node.hostname ?? node.name);
+}
+
+const etcdDataDirOf = (cluster: Cluster, node: ClusterNode): string | undefined =>
+  node.role === 'control-plane' && cluster.etcd.kind === 'local' ? node.etcd.dataDir : undefined;
+
 function machineOf(cluster: Cluster, node: ClusterNode, fileSet: NodeFiles, isGroup = false): UserDataMachine {
-  const isTold = node.kubelet.extraArgs.some(({ name, values }) => name === 'hostname-override' && values !== null);
   return {
     fileSet,
     digest: nodeFilesDigest(fileSet),
-    hostname: isTold || isGroup ? undefined : (node.hostname ?? node.name),
-    etcdDataDir: node.role === 'control-plane' && cluster.etcd.kind === 'local' ? node.etcd.dataDir : undefined,
+    hostname: hostnameOf(node, isGroup),
+    etcdDataDir: etcdDataDirOf(cluster, node),
     prepare: prepareArguments(cluster, node, rejectsSwap(node)).join(' '),
     offline: cluster.bundle?.url
       ? { bundle: cluster.bundle.url, sums: sha256(openOfflineBundle(cluster.bundle.file).read(CHECKSUMS_FILE)) }
@@ -155,25 +226,4 @@ function secretsOf(
   const name = sealedName(node, sealed);
   const url = urlFor(secrets.url, node, name);
   return { secrets: { kind: 'fetch', url, sealed }, upload: { name, url, sealed } };
-}
-
-/** The size depends on the content of the cluster file, so this is an error in it. */
-function tooLarge({ pki }: Cluster, node: string, { counted }: Encoded, settings: UserDataSettings): BootstrapError {
-  const { title, limit = 0, limitNote, counts, gzip } = PROVIDERS[settings.provider];
-  const { own, secrets, format } = settings;
-  const isOwnMost = (own?.content.length ?? 0) > limit;
-  const isFetched = secrets.kind === 'fetch';
-  // the most effective ones first
-  const possible = [
-    isOwnMost && 'a smaller --merge',
-    settings.compress === 'none' && gzip !== 'no' && 'leave out --compress none',
-    !isFetched && pki.algorithm.startsWith('RSA') && 'spec.pki.algorithm: ECDSA-P256',
-    !isFetched && !settings.isGroup && format !== 'tar' && '--secrets fetch --url URL: the machine downloads its files',
-    own !== undefined && !isOwnMost && 'a smaller --merge',
-    'a provider with a higher limit',
-  ].filter(Boolean);
-  const size = `${counted} bytes of user-data${counts === 'base64' ? ' in base64' : ''}`;
-  const most = `${limit}${limitNote ? ` (${limitNote})` : ''}`;
-  const message = `${node}: ${size}, ${counted - limit} more than the limit of ${title}: ${most}`;
-  return new BootstrapError('cluster-file', message, { hint: `most effective: ${possible.slice(0, 2).join(', or ')}` });
 }

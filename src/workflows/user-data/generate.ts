@@ -10,8 +10,9 @@ import {
 import { withDirectApiChange } from '../../operation/open-cluster.ts';
 import { USER_DATA } from '../../operation/outdated-user-data.ts';
 import type { Run } from '../../operation/run.ts';
-import { readInstallScripts } from '../../publish/user-data/first-boot.ts';
-import { type UserData, userDataOf } from '../../publish/user-data/user-data.ts';
+import { userDataOf } from '../../publish/user-data/fit.ts';
+import { readInstallScripts } from '../../publish/user-data/scripts.ts';
+import type { RenderedNode, UserData } from '../../publish/user-data/user-data.ts';
 import { secretPaths, withToken } from '../../publish/user-data/worker-group.ts';
 import { PKI } from '../../render/layout.ts';
 import { type CreatedToken, extendToken } from '../../rollout/token.ts';
@@ -91,11 +92,21 @@ async function documentsOf(
 ): Promise<readonly UserData[]> {
   const scripts = readInstallScripts(space.packageDir);
   const settings = { ...request.settings, generations: rendered.trust.generations };
-  const made: UserData[] = [];
-  for (const node of allNodes(cluster)) {
+  const input = { cluster, settings, scripts };
+  const all = allNodes(cluster).flatMap((node) => {
     const fileSet = rendered.fileSets.find((each) => each.node === node.name);
-    if (!fileSet || !request.nodes.has(node.name)) continue;
-    made.push(await userDataOf(cluster, node, token ? withToken(fileSet, token.token) : fileSet, settings, scripts));
+    return fileSet ? { node, fileSet } : [];
+  });
+  const isChosen = ({ node }: RenderedNode) => request.nodes.has(node.name);
+  const controlPlane = all.filter(({ node }) => node.role === 'control-plane');
+  const made: UserData[] = [];
+  if (controlPlane.some(isChosen)) {
+    const peers = controlPlane.filter((each) => !isChosen(each));
+    made.push(...(await userDataOf(input, controlPlane.filter(isChosen), peers)));
+  }
+  for (const { node, fileSet } of all.filter(isChosen)) {
+    if (node.role === 'control-plane') continue;
+    made.push(...(await userDataOf(input, [{ node, fileSet: token ? withToken(fileSet, token.token) : fileSet }])));
   }
   return made;
 }

@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { mayKubeletSetLabel } from '../../kubernetes/node-labels.ts';
@@ -6,6 +6,8 @@ import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { warnIfUnpublished } from '../../operation/served-pods.ts';
 import { type Addition, unsupportedSettings } from '../../publish/user-data/additions.ts';
+import { decode } from '../../publish/user-data/encode.ts';
+import type { Layout } from '../../publish/user-data/scripts.ts';
 import type { UserData, UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { checkGroupTemplates } from '../../publish/user-data/worker-group.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
@@ -53,14 +55,31 @@ const LEFT_OUT: Readonly<Record<Addition, readonly [what: string, otherwise: str
   packages: ['install spec.packages', 'the image must have containerd and the kubelet'],
   containerd: ['configure containerd', 'the image must enable its CRI plugin, SystemdCgroup and /opt/cni/bin'],
   metadata: ['block pods from the metadata service', 'pods can read its keys'],
+  'etcd-check': [
+    'check for missing etcd data at boot',
+    'the check starts when `bootstrap apply` changes the node over SSH',
+  ],
+  'custom-images': ['support images with their own kubelet, package keys, versions or excludes', 'use a stock image'],
 };
 
-/** Whether `--secrets fetch` is possible, and would make the user-data smaller. */
-export const canFetch = ({ secrets, isGroup }: UserDataSettings): boolean => secrets.kind === 'inline' && !isGroup;
+/** The options that would make this user-data smaller. */
+export function waysToShrink(
+  made: readonly UserData[],
+  { secrets, isGroup, distribution }: UserDataSettings,
+): readonly string[] {
+  const ways: string[] = [];
+  const usesRepositories = made.some(({ added, leftOut }) => [...added, ...leftOut].includes('custom-images'));
+  if (secrets.kind === 'inline' && !isGroup) ways.push('use --secrets fetch with --url');
+  if (usesRepositories && !distribution) ways.push('save about 0.5 KiB with --distribution');
+  return ways;
+}
 
 function tooLargeFor(made: readonly UserData[], settings: UserDataSettings): readonly Diagnostic[] {
-  const nodes = groupByKey(made.flatMap(({ node, leftOut }) => leftOut.map((each) => [each, node] as const)));
-  const fix = canFetch(settings) ? 'use --secrets fetch with --url' : 'make it smaller';
+  // the warning about the packages covers their part
+  const reported = ({ leftOut }: UserData) =>
+    leftOut.filter((each) => each !== 'custom-images' || !leftOut.includes('packages'));
+  const nodes = groupByKey(made.flatMap((data) => reported(data).map((each) => [each, data.node] as const)));
+  const fix = waysToShrink(made, settings).join(', or ') || 'make it smaller';
   return [...nodes].map(([addition, names]) => {
     const [what, otherwise] = LEFT_OUT[addition];
     const message = `${listed(names)}: the user-data does not ${what}, because it would be too large for the provider`;
@@ -70,14 +89,24 @@ function tooLargeFor(made: readonly UserData[], settings: UserDataSettings): rea
 
 /** Cloud-configs of the same nodes from runs with other options, which are easily taken for the new ones. */
 function olderFiles(made: readonly UserData[], out: string, { show }: Workspace): readonly Diagnostic[] {
-  const older = made.flatMap(({ node, document }) =>
+  const older = made.flatMap(({ node, document, digest, layout }) =>
     ['yaml', 'mime']
       .flatMap((type) => [type, `${type}.gz`, `${type}.gz.b64`])
       .filter((extension) => /^(?:yaml|mime)/.test(document.extension) && extension !== document.extension)
       .map((extension) => join(out, `${node}.${extension}`))
-      .filter((path) => existsSync(path)),
+      .filter((path) => existsSync(path) && !isOtherLayout(path, digest, layout)),
   );
   return older.length
     ? [warning(`${listed(older.map(show))}: left from an earlier run`, 'delete what you no longer use')]
     : [];
+}
+
+/** Whether a cloud-config has the same files of the node in the other layout, like a copy for a review. */
+function isOtherLayout(path: string, digest: string, layout: Layout): boolean {
+  try {
+    const text = decode(readFileSync(path), path).toString();
+    return text.includes(`digest=${digest}`) && text.includes('path: /etc/bootstrap/list') !== (layout === 'readable');
+  } catch {
+    return false;
+  }
 }

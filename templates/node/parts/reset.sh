@@ -67,7 +67,7 @@ find_installed() {
   done
   words
   for file in "$units"/bootstrap-confirm.timer "$units"/bootstrap-confirm.service "$units"/bootstrap-recover.service \
-    "$units"/bootstrap-user-data.service; do
+    "$units"/bootstrap-user-data.service "$units"/bootstrap-etcd-data.service; do
     [ ! -f "$file" ] || own_units=$own_units${file##*/}$nl
   done
   for place in $METRICS; do

@@ -73,14 +73,19 @@ describe('new machines become control-plane nodes automatically', { timeout: 15 
 });
 
 describe('the example of docs/guides/user-data.md', { timeout: 15 * 60_000 }, () => {
-  test('turns Debian images with containerd and no kubelet into a control plane, using spec.packages', async () => {
+  test('turns Debian images with containerd and no kubelet into a control plane, from readable and packed user-data', async () => {
     await newHosts();
     edit({ 'spec.packages': { repository: 'https://pkgs.k8s.io/core:/stable:' } });
     const [example] =
       /^#cloud-config\n.*?(?=^```)/ms.exec(readFileSync(join(ROOT, 'docs/guides/user-data.md'), 'utf8')) ?? [];
     const file = join(HOME, 'example.yaml');
     writeFileSync(file, example ?? '');
-    must(await bootstrap('user-data', '--provider', 'nocloud', '--out', OUT, '--merge', file));
+    const options = ['--provider', 'nocloud', '--out', OUT, '--merge', file];
+    must(await bootstrap('user-data', ...options));
+    must(await bootstrap('user-data', ...options, '--node', 'cp3', '--packed'));
+    const isReadable = (name: string) =>
+      readFileSync(join(OUT, name, 'user-data'), 'utf8').includes('- kube-apiserver');
+    expect(NAMES.map(isReadable)).toEqual([true, true, false]);
     const began = await bootWith(NAMES, ['cloud-image', 'stock-containerd']);
     must(await bootstrap('apply', '--objects', '--yes'));
     await allReady();
@@ -93,6 +98,33 @@ describe('the example of docs/guides/user-data.md', { timeout: 15 * 60_000 }, ()
     for (const name of NAMES)
       expect(await inHost(name, 'apt-mark showhold; ls -d /srv/volumes'), name).toBe('kubelet\n/srv/volumes\n');
     expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
+    await waitUntilHealthy();
+  });
+
+  /** Runs a command on cp3 while etcd is stopped, and reboots. @returns whether etcd is started */
+  async function startsEtcdAfter(command: string): Promise<boolean> {
+    await inHost('cp3', `systemctl stop kubelet; crictl ps -q --name etcd | xargs -r crictl stop; ${command}`);
+    await rig('kill', 'cp3');
+    await rig('start', 'cp3');
+    await until(
+      'the kubelet runs',
+      async () => (await inHost('cp3', 'systemctl is-active kubelet || :')) === 'active\n' || undefined,
+    );
+    return (await inHost('cp3', 'ls /etc/kubernetes/manifests')).includes('etcd.yaml');
+  }
+
+  test('a node that boots without its etcd data starts etcd only when the data is back', async () => {
+    expect(await startsEtcdAfter('mv /var/lib/etcd/member /var/lib/etcd/away')).toBe(false);
+    expect(await startsEtcdAfter('mv /var/lib/etcd/away /var/lib/etcd/member')).toBe(true);
+    await waitUntilHealthy();
+    expect(await bootstrap('plan', '-q')).toMatchObject({ status: 0 });
+  });
+
+  test('if the data is lost, `apply` adds the node as a new member', async () => {
+    expect(await startsEtcdAfter('rm -r /var/lib/etcd/member')).toBe(false);
+    must(await bootstrap('apply', '--yes'));
+    expect(await etcdMembers()).toMatchObject({ healthy: 3 });
+    expect(await startsEtcdAfter(':')).toBe(true);
     await waitUntilHealthy();
   });
 });

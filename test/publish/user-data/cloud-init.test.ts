@@ -10,10 +10,10 @@ import { revisionIndex } from '../../../src/node-files/revision-index.ts';
 import { readOwn } from '../../../src/publish/user-data/merge.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
 import { withoutSecretFiles } from '../../../src/publish/user-data/seal.ts';
-import { type UserData, type UserDataSettings, userDataOf } from '../../../src/publish/user-data/user-data.ts';
+import type { UserData, UserDataSettings } from '../../../src/publish/user-data/user-data.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
-import { filesOf, realCluster, SCRIPTS, SINGLE } from '../../support/user-data-machine.ts';
+import { filesOf, realCluster, SINGLE, userDataFor } from '../../support/user-data-machine.ts';
 import { type CloudMachine, canBoot, cloudMachine } from './cloud-machine.ts';
 
 // @module-tag slow: 65 s
@@ -53,7 +53,7 @@ async function userData(
     ...{ format: 'cloud-config', provider: 'nocloud', compress: 'gzip', secrets: { kind: 'inline' }, own: undefined },
     ...wish,
   };
-  return userDataOf(of.cluster, node, first, all, SCRIPTS);
+  return userDataFor(of.cluster, node, first, all);
 }
 
 const own = (text: string) => readOwn('own', Buffer.from(text));
@@ -194,43 +194,57 @@ function traces(): readonly string[] {
   return [...lines, packPayload(fileSet).content.toString('base64').slice(1000, 1060)];
 }
 
+const ETCD_CHECK = [
+  'root/etc/systemd/system/bootstrap-etcd-data.service',
+  'root/etc/systemd/system/kubelet.service.d/30-user-data.conf',
+  'root/var/lib/bootstrap/etcd-data.sh',
+];
+
 /** The directory must be inaccessible for other users before the first secret is written to it. */
-function expectClosedFirst(events: ReturnType<CloudMachine['boot']>['events']): void {
+function expectClosedFirst(events: ReturnType<CloudMachine['boot']>['events'], names: readonly string[]): void {
   const [first, ...others] = events;
   expect(first).toEqual({ kind: 'folder', path: '/etc/bootstrap', mode: 0o700 });
   expect(others.filter((event) => 'path' in event && event.path === '/etc/bootstrap')).toEqual([]);
   const made = events.flatMap((event) => (event.kind === 'made' ? [event.path] : []));
   expect([...new Set(made)].sort()).toEqual(
-    ['install.sh', 'payload', 'settings'].map((name) => `/etc/bootstrap/${name}`),
+    ['install.sh', 'settings', ...names, ...ETCD_CHECK].map((name) => `/etc/bootstrap/${name}`).sort(),
   );
 }
 
 describe.runIf(canBoot())('a machine with the real cloud-init', { timeout: 240_000 }, () => {
-  test('gets the same files as from apply, once, and does not change at its next boot', async () => {
-    const machine = machineWith(await userData());
-    const isTraced = needTool('strace');
-    const first = machine.boot(isTraced);
-    if (isTraced) expectClosedFirst(first.events);
-    expect(first).toMatchObject({
-      statuses: 'local: 0, init: 0, config: 0, final: 0',
-      hostname: 'cp1',
-      errors: [],
-      systemctl: START,
-    });
-    expect(first.output).toContain(DONE);
-    expect(first.console).toContain(`${DONE}\n`);
-    expectMaster(machine);
-    const readable = readableByOthers(machine);
-    expect(readable.length).toBeGreaterThan(10);
-    const secrets = traces();
-    expect(secrets.length).toBeGreaterThan(5);
-    for (const [path, text] of readable) for (const secret of secrets) expect(text.includes(secret), path).toBe(false);
+  test.each(['readable', 'packed'] as const)(
+    'gets the same files as from apply from %s user-data, and only once',
+    async (layout) => {
+      const machine = machineWith(await userData({ layout }));
+      const isTraced = needTool('strace');
+      const first = machine.boot(isTraced);
+      if (isTraced)
+        expectClosedFirst(
+          first.events,
+          layout === 'packed' ? ['payload'] : ['list', ...fileSet.files.map(({ path }) => `files${path}`)],
+        );
+      expect(first).toMatchObject({
+        statuses: 'local: 0, init: 0, config: 0, final: 0',
+        hostname: 'cp1',
+        errors: [],
+        systemctl: START,
+      });
+      expect(first.output).toContain(DONE);
+      expect(first.console).toContain(`${DONE}\n`);
+      expectMaster(machine);
+      const readable = readableByOthers(machine);
+      expect(readable.length).toBeGreaterThan(10);
+      const secrets = traces();
+      expect(secrets.length).toBeGreaterThan(5);
+      for (const [path, text] of readable)
+        for (const secret of secrets) expect(text.includes(secret), path).toBe(false);
 
-    const second = machine.boot();
-    expect(second).toMatchObject({ statuses: first.statuses, errors: [], systemctl: [], console: '' });
-    expectMaster(machine);
-    expect(machine.has('etc/bootstrap')).toBe(false);
-  });
+      const second = machine.boot();
+      expect(second).toMatchObject({ statuses: first.statuses, errors: [], systemctl: [], console: '' });
+      expectMaster(machine);
+      expect(machine.has('etc/bootstrap')).toBe(false);
+    },
+  );
 
   test('reports an error in its status, its output and on its console, and tries again at its next boot', async () => {
     const machine = machineWith(await userData());
@@ -305,6 +319,13 @@ describe.runIf(canBoot())('a machine with the real cloud-init', { timeout: 240_0
     expect(theirs['/etc/theirs']).toBe('file 644 one\ntwo\n');
     expect(theirs['/etc/theirs-bootcmd']).toBe('file 644 theirs\n');
     expect(theirs['/etc/theirs-saw']).toContain('No such file or directory');
+  });
+
+  test("becomes a control-plane node even if the owner of a user's file does not exist", async () => {
+    const theirs = own('#cloud-config\nwrite_files: [{path: /etc/theirs, owner: "newcomer:newcomer"}]\n');
+    const machine = machineWith(await userData({ own: theirs }));
+    expect(machine.boot().errors.join()).toContain('newcomer');
+    expectMaster(machine);
   });
 
   test("becomes a control-plane node even if the user's script fails, and reports the failure", async () => {

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { gzipSync } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
 import { cloudConfigText } from '../../../src/publish/user-data/cloud-config.ts';
-import { mergeOwn, type Own, readOwn } from '../../../src/publish/user-data/merge.ts';
+import { checkOwn, mergeOwn, type Own, readOwn } from '../../../src/publish/user-data/merge.ts';
 import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 import { needTool } from '../../support/tools.ts';
 import { handled } from './python.ts';
@@ -18,7 +18,10 @@ const read = (text: string): Own => readOwn('own.yaml', Buffer.from(text));
 
 const cloudConfig = (body: string): Own => read(`#cloud-config\n${body}`);
 
-const merged = (body: string, ours: Parameters<typeof mergeOwn>[0] = OURS) => mergeOwn(ours, cloudConfig(body), PATHS);
+function merged(body: string, ours: Parameters<typeof mergeOwn>[0] = OURS): string {
+  checkOwn(cloudConfig(body), ours['hostname']?.toString(), PATHS);
+  return mergeOwn(ours, cloudConfig(body));
+}
 
 /** The errors for the user, or the message with its hint. */
 function told(action: () => unknown): readonly string[] {
@@ -35,13 +38,13 @@ function told(action: () => unknown): readonly string[] {
 describe.runIf(needTool('cloud-init'))('cloud-init', () => {
   const config = (...parameters: Parameters<typeof merged>) => handled(merged(...parameters)).config;
 
-  it("puts the user's files and commands before bootstrap's, except for bootcmd, and keeps everything else unchanged", () => {
+  it("puts bootstrap's files and bootcmd before the user's, and keeps everything else unchanged", () => {
     const theirs =
       'package_update: true\nruncmd: [echo hello]\nbootcmd: [date]\nwrite_files: [{path: /etc/motd, content: hi}]\nhostname: cp1\nusers: [default]\n';
     expect(config(theirs)).toEqual({
       hostname: 'cp1',
       bootcmd: [...OURS.bootcmd, 'date'],
-      write_files: [{ path: '/etc/motd', content: 'hi' }, ...OURS.write_files],
+      write_files: [...OURS.write_files, { path: '/etc/motd', content: 'hi' }],
       runcmd: ['echo hello'],
       package_update: true,
       users: ['default'],
@@ -107,6 +110,43 @@ describe('a user-supplied cloud-config', () => {
     ]);
   });
 
+  it('cannot write a file in place of a directory of the cluster', () => {
+    expect(told(() => merged('write_files: [{path: /etc/kubernetes}]'))[0]).toContain('cannot be installed');
+  });
+
+  it.each([
+    [
+      'cloud_final_modules: [scripts-per-boot]',
+      'lacks scripts_user',
+      'cloud_final_modules: [scripts-per-boot, [scripts-user, always]]',
+    ],
+    [
+      'cloud_init_modules: []',
+      'lacks bootcmd and write_files',
+      'cloud_init_modules: [cc_bootcmd, {name: write_files}]',
+    ],
+    [
+      'write_files: [{path: /a, owner: "root:ops"}]',
+      'defer: true',
+      'write_files: [{path: /a, owner: ops, defer: true}, {path: /b, owner: "root:root"}]',
+    ],
+    [
+      'write_files: [{path: /etc/cloud/cloud-init.disabled}]',
+      'can stop cloud-init',
+      'write_files: [{path: /etc/cloud/cloud.cfg.d/a.cfg}]',
+    ],
+    ['write_files: [{path: /a, content: "#!/bin/sh\\r\\n"}]', 'CRLF', 'runcmd:\r\n- |\r\n  date\r\n  id\r\n'],
+    ['users: [{ssh_authorized_keys: ["${ssh_key}"]}]', 'template variable', 'runcmd: ["echo ${HOME}"]'],
+    ['ssh_authorized_keys: ["{{ key }}"]', 'template variable', 'ssh_authorized_keys: [ssh-ed25519 AAAA]'],
+    ['bootcmd: [[/sbin/reboot]]', 'power_state', 'power_state: {mode: reboot}'],
+    ['runcmd: [date && systemctl poweroff]', 'power_state', 'runcmd: [rm /run/reboot-required, echo no reboot]'],
+    ['runcmd: [[cloud-init, status, --wait]]', 'waits for cloud-init', 'runcmd: [cloud-init status]'],
+    ['runcmd: [cloud-init clean]', 'can stop cloud-init', 'runcmd: ["# cloud-init clean"]'],
+  ])('causes a warning if it contains %s', (harmful, message, harmless) => {
+    expect(cloudConfig(harmful).warnings.map(describeDiagnostic)).toEqual([expect.stringContaining(message)]);
+    expect(cloudConfig(harmless).warnings).toEqual([]);
+  });
+
   it('cannot set a different host name', () => {
     expect(told(() => merged('hostname: cp2'))).toEqual([
       'own.yaml:2:11: hostname: is "cp2", but this machine needs "cp1"; remove it',
@@ -126,9 +166,16 @@ describe('a user-supplied file', () => {
   ])("is included unchanged before bootstrap's part if it begins with %j", (content, type) => {
     const own = read(content);
     expect(own).toMatchObject({ type, content });
-    const document = mergeOwn(OURS, own, PATHS);
+    const document = mergeOwn(OURS, own);
     expect(document).toContain(cloudConfigText(OURS));
     expect(document.indexOf(content)).toBeLessThan(document.indexOf('#cloud-config'));
+  });
+
+  it('causes a warning at each line that endangers the installation', () => {
+    expect(read('#!/bin/sh\r\ndate\r\nreboot\r\n').warnings.map(describeDiagnostic)).toEqual([
+      expect.stringMatching(/^own.yaml:1:1: .*CRLF/),
+      expect.stringMatching(/^own.yaml:3:1: stops the machine/),
+    ]);
   });
 
   it('is reported as not checked if it refers to other URLs', () => {

@@ -43,13 +43,12 @@ describe.runIf(needTool('cloud-init'))('a document of several parts', () => {
   it('merges the lists of all cloud-configs, including those from other URLs', () => {
     const theirs =
       '#cloud-config\nhostname: other\npackages: [a]\nruncmd: [theirs]\nwrite_files: [{path: /a}]\nbootcmd: [theirs]\n';
-    const ours = '#cloud-config\nhostname: cp1\nruncmd: [ours]\nwrite_files: [{path: /b}]\n';
-    const first = '#cloud-config\nbootcmd: [ours]\n';
-    expect(handled(withParts(ours, [{ type: 'text/cloud-config', content: theirs }], first)).config).toEqual({
+    const ours = '#cloud-config\nhostname: cp1\nruncmd: [ours]\nwrite_files: [{path: /b}]\nbootcmd: [ours]\n';
+    expect(handled(withParts(ours, [{ type: 'text/cloud-config', content: theirs }])).config).toEqual({
       hostname: 'cp1',
       packages: ['a'],
-      runcmd: ['theirs', 'ours'],
-      write_files: [{ path: '/a' }, { path: '/b' }],
+      runcmd: ['ours', 'theirs'],
+      write_files: [{ path: '/b' }, { path: '/a' }],
       bootcmd: ['ours', 'theirs'],
     });
   });

@@ -1,10 +1,10 @@
 import { randomBytes } from 'node:crypto';
 import { beforeAll, describe, expect, test } from 'vitest';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';
-import { type UserDataSettings, userDataOf } from '../../../src/publish/user-data/user-data.ts';
+import type { UserDataSettings } from '../../../src/publish/user-data/user-data.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { clusterOf, file } from '../../support/spec.ts';
-import { realBundles, SCRIPTS } from '../../support/user-data-machine.ts';
+import { realBundles, userDataFor } from '../../support/user-data-machine.ts';
 
 const KEYS = {
   rsa: ['RSA-2048', 'RSA-2048'],
@@ -49,7 +49,7 @@ async function made(keys: Keys, wish: Partial<UserDataSettings>) {
   const cluster = clusterOf(file(specOf(keys)));
   const [node] = cluster.controlPlaneNodes;
   if (!node) throw new Error('no node');
-  return userDataOf(cluster, node, bundleOf(keys), { ...WISH, ...wish }, SCRIPTS);
+  return userDataFor(cluster, node, bundleOf(keys), { ...WISH, ...wish });
 }
 
 async function refused(keys: Keys, wish: Partial<UserDataSettings> = {}): Promise<BootstrapError> {

@@ -1,0 +1,124 @@
+import type { Cluster } from '../../config/cluster.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { ADDITIONS, type Addition, REQUIRES } from './additions.ts';
+import { type Encoded, fits } from './encode.ts';
+import { PROVIDERS } from './providers.ts';
+import type { Layout } from './scripts.ts';
+import {
+  buildUserData,
+  checkSettings,
+  type RenderedNode,
+  type UserData,
+  type UserDataInput,
+  type UserDataSettings,
+} from './user-data.ts';
+
+/**
+ * Generates user-data within the provider's limit, with the same additions and layout for all nodes.
+ * @param peers nodes that must get the same additions in another run; no user-data is returned for them
+ * @throws BootstrapError if a node exceeds the limit, with the most effective solution, or if the user's own part conflicts with it
+ */
+export async function userDataOf(
+  input: UserDataInput,
+  nodes: readonly RenderedNode[],
+  peers: readonly RenderedNode[] = [],
+): Promise<readonly UserData[]> {
+  for (const node of nodes) checkSettings(input, node);
+  const packed = await fitAdditions(input, nodes, peers);
+  const made = await chooseLayout(input, packed);
+  const own = made.slice(0, nodes.length);
+  const large = own.find((each) => !allFit(input, [each]));
+  if (large?.layout === 'readable') throw tooLargeToRead(large, input.settings);
+  if (large) throw tooLarge(input.cluster, large.node, large.document, input.settings);
+  return own;
+}
+
+/** One way to generate the user-data of some nodes. */
+interface Variant {
+  readonly nodes: readonly RenderedNode[];
+  readonly additions: readonly Addition[];
+  readonly made: readonly UserData[];
+}
+
+async function variantOf(
+  input: UserDataInput,
+  nodes: readonly RenderedNode[],
+  additions: readonly Addition[],
+  layout: Layout,
+): Promise<Variant> {
+  return {
+    nodes,
+    additions,
+    made: await Promise.all(nodes.map((node) => buildUserData(input, node, additions, layout))),
+  };
+}
+
+const allFit = ({ settings }: UserDataInput, made: readonly UserData[]): boolean =>
+  made.every(({ document }) => fits(document, PROVIDERS[settings.provider]));
+
+/** Takes each addition, in the order of their importance, if all nodes have space for it. */
+async function fitAdditions(
+  input: UserDataInput,
+  nodes: readonly RenderedNode[],
+  peers: readonly RenderedNode[],
+): Promise<Variant> {
+  const complete = await variantOf(input, [...nodes, ...peers], ADDITIONS, 'packed');
+  if (allFit(input, complete.made)) return complete;
+  const all = [...nodes];
+  for (const peer of peers) {
+    // a peer that never fits needs other options anyway
+    if (allFit(input, [await buildUserData(input, peer, [], 'packed')])) all.push(peer);
+  }
+  let best = await variantOf(input, all, [], 'packed');
+  for (const addition of ADDITIONS) {
+    const required = REQUIRES[addition];
+    if (required && !best.additions.includes(required)) continue;
+    const next = await variantOf(input, all, [...best.additions, addition], 'packed');
+    if (allFit(input, next.made)) best = next;
+  }
+  return best;
+}
+
+/** The readable layout never costs an addition. As the default, it must not need another encoding either: scripts use the file's name. */
+async function chooseLayout(input: UserDataInput, packed: Variant): Promise<readonly UserData[]> {
+  const { layout, format, provider } = input.settings;
+  if (layout === 'packed' || format !== 'cloud-config' || !allFit(input, packed.made)) return packed.made;
+  // the limit is unknown
+  if (layout === undefined && provider === 'none') return packed.made;
+  const { made } = await variantOf(input, packed.nodes, packed.additions, 'readable');
+  if (layout === 'readable') return made;
+  const keepsNames = made.every(({ document }, i) => document.form === packed.made[i]?.document.form);
+  return keepsNames && allFit(input, made) ? made : packed.made;
+}
+
+function tooLargeToRead({ node, document }: UserData, { provider }: UserDataSettings): BootstrapError {
+  const { title, limit } = PROVIDERS[provider];
+  return new BootstrapError(
+    'usage',
+    `--readable: ${node} needs ${document.counted} bytes, but the limit of ${title} is ${limit}`,
+    {
+      hint: 'remove --readable; to review the files, remove --provider instead',
+    },
+  );
+}
+
+/** The size depends on the content of the cluster file, so this is an error in it. */
+function tooLarge({ pki }: Cluster, node: string, { counted }: Encoded, settings: UserDataSettings): BootstrapError {
+  const { title, limit = 0, limitNote, counts, gzip } = PROVIDERS[settings.provider];
+  const { own, secrets, format } = settings;
+  const isOwnMost = (own?.content.length ?? 0) > limit;
+  const isFetched = secrets.kind === 'fetch';
+  // the most effective ones first
+  const possible = [
+    isOwnMost && 'a smaller --merge',
+    settings.compress === 'none' && gzip !== 'no' && 'leave out --compress none',
+    !isFetched && pki.algorithm.startsWith('RSA') && 'spec.pki.algorithm: ECDSA-P256',
+    !isFetched && !settings.isGroup && format !== 'tar' && '--secrets fetch --url URL: the machine downloads its files',
+    own !== undefined && !isOwnMost && 'a smaller --merge',
+    'a provider with a higher limit',
+  ].filter(Boolean);
+  const size = `${counted} bytes of user-data${counts === 'base64' ? ' in base64' : ''}`;
+  const most = `${limit}${limitNote ? ` (${limitNote})` : ''}`;
+  const message = `${node}: ${size}, ${counted - limit} more than the limit of ${title}: ${most}`;
+  return new BootstrapError('cluster-file', message, { hint: `most effective: ${possible.slice(0, 2).join(', or ')}` });
+}

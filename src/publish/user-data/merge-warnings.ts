@@ -1,0 +1,123 @@
+import { posix } from 'node:path';
+import { asBoolean, asList, asText, at, entriesOf, type MapTree, type Tree } from '../../config/tree.ts';
+import { type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
+
+/** Warnings about a cloud-config of the user that may prevent the installation of the node, or the login to it. */
+export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
+  const commands = ['bootcmd', 'runcmd'].flatMap((key) => asList(at(config, [key])));
+  return [
+    ...missingModules(config),
+    ...asList(at(config, ['write_files'])).flatMap((file) => [...fileWarnings(file)]),
+    ...commands.flatMap((command) =>
+      scriptWarnings(asText(command) ?? asList(command).map(asText).join(' '), () => command),
+    ),
+    ...placeholders(config),
+  ];
+}
+
+/** The modules that install the node, and retry that. A list in the user-data replaces the list of the image. */
+const MODULES = {
+  cloud_init_modules: ['bootcmd', 'write_files'],
+  cloud_final_modules: ['scripts_per_boot', 'scripts_user'],
+};
+
+function* missingModules(config: MapTree): Generator<Diagnostic> {
+  for (const [stage, needed] of Object.entries(MODULES)) {
+    const list = at(config, [stage]);
+    if (!list) continue;
+    const names = asList(list).map(moduleName);
+    const missing = needed.filter((name) => !names.includes(name)).join(' and ');
+    if (missing)
+      yield warningAt(
+        list,
+        `lacks ${missing}, which the installation of the node needs`,
+        `add ${missing}, or remove the list`,
+      );
+  }
+}
+
+/** An entry is a name, a list that begins with it, or a map (cloudinit/config/modules.py). */
+function moduleName(entry: Tree): string {
+  const name = asText(entry) ?? asText(asList(entry)[0]) ?? asText(at(entry, ['name'])) ?? '';
+  return name.replaceAll('-', '_').replace(/^cc_/, '');
+}
+
+/** The later stages of cloud-init read these files. */
+const CLOUD_INIT_FILES = ['/etc/cloud/cloud-init.disabled', '/etc/cloud/cloud.cfg'];
+
+function* fileWarnings(file: Tree): Generator<Diagnostic> {
+  const content = at(file, ['content']);
+  const text = asText(content) ?? '';
+  if (content && /^#!.*\r/.test(text)) yield warningAt(content, CRLF.message, CRLF.hint);
+  if (asBoolean(at(file, ['defer']))) return;
+  const owner = at(file, ['owner']);
+  const names = asText(owner)?.split(':') ?? [];
+  if (owner && names.some((name) => name !== 'root' && name !== '')) {
+    const message =
+      'cloud-init creates users after it writes files, and skips your remaining files if the image lacks this owner';
+    yield warningAt(owner, message, 'add `defer: true`');
+  }
+  const path = posix.resolve('/', asText(at(file, ['path'])) ?? '');
+  const setsModules = path.startsWith('/etc/cloud/') && text.includes('cloud_final_modules');
+  if (setsModules || CLOUD_INIT_FILES.includes(path))
+    yield warningAt(file, `${path} can stop cloud-init before it installs the node`, 'add `defer: true`');
+}
+
+const CRLF = {
+  pattern: /\r/,
+  message: 'has Windows line endings (CRLF), which can break a script',
+  hint: 'convert them to LF',
+};
+
+/** The user's commands run before the installation. */
+const SCRIPT_RULES = [
+  CRLF,
+  {
+    pattern:
+      /(?:^|[;&|]|\b(?:then|sudo|systemctl|sh -c) )\s*['"]?(?:\/[\w/]*\/)?(?:reboot|poweroff|halt|shutdown)(?![\w.=-])/,
+    message: 'stops the machine before the node is installed',
+    hint: 'use `power_state` in a cloud-config, which runs afterwards',
+  },
+  {
+    pattern: /\bcloud-init status\b.* (?:--wait|-w)\b|\b(?:while|until) .*\/boot-finished\b/,
+    message: 'waits for cloud-init, which waits for this command, so the node is never installed',
+    hint: 'remove it',
+  },
+  {
+    pattern:
+      /\bcloud-init clean\b|\/cloud-init\.disabled\b|\b(?:stop|mask|purge|remove) .*\bcloud-(?:init|final)\b|\brm .*\/var\/lib\/cloud\b/,
+    message: 'can stop cloud-init before it installs the node',
+    hint: 'run it after the first boot',
+  },
+] as const;
+
+/** Warnings about commands of the user. @param placeOf called with the number of a line, from 1 */
+export function scriptWarnings(script: string, placeOf: (line: number) => Located): readonly Diagnostic[] {
+  const lines = script.split('\n').map((line) => line.replace(/^\s*#[^\r]*/, ''));
+  return SCRIPT_RULES.flatMap(({ pattern, message, hint }) => {
+    const index = lines.findIndex((line) => pattern.test(line));
+    return index < 0 ? [] : warningAt(placeOf(index + 1), message, hint);
+  });
+}
+
+/** Settings in which no shell or module of cloud-init replaces variables. */
+const LITERAL_SETTINGS = /^(?:ssh[_-].*|users?|groups|password|chpasswd|packages|fqdn|timezone|mounts|ca[_-]certs)$/;
+
+/** Variables of Terraform or Jinja, which remain if the user passes a template instead of its result. */
+function* placeholders(config: MapTree): Generator<Diagnostic> {
+  const values = entriesOf(config).flatMap(([key, value]) => (LITERAL_SETTINGS.test(key) ? scalarsOf(value) : []));
+  for (const value of values) {
+    // the message omits the value, which may be a password
+    if (/\$\{.+\}|\{\{.+\}\}/.test(asText(value) ?? ''))
+      yield warningAt(
+        value,
+        'contains a template variable, which is not replaced',
+        'fill in the template before you merge it',
+      );
+  }
+}
+
+function scalarsOf(tree: Tree): readonly Tree[] {
+  if (tree.kind === 'scalar') return [tree];
+  return [...asList(tree), ...entriesOf(tree).map(([, value]) => value)].flatMap(scalarsOf);
+}
