@@ -12,7 +12,7 @@ if [ "$1" = watch ]; then
   : >etcd-started
   sync .
 elif [ -f etcd-started ] && [ ! -d transaction ] && grep -qx 1 current; then
-  # the boot does not wait for a disk with `nofail`
+  # the unit waits only for disks that systemd mounts
   for _ in $(seq 30); do [ -d "$root$2" ] || sleep 1; done
   if [ ! -d "$root$2" ]; then
     touch held-back

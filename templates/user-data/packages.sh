@@ -23,8 +23,9 @@ get_newest_key() {
 save_key() {
   mkdir -p "${key%/*}" "${list%/*}"
   get_newest_key "$here/pgp" "$1" || fail "cannot download $url; the next boot retries" # if no-key
-  # the key of the cluster file may have been extended since
-  { command -v gpg && get_newest_key "$here/pgp" "$1" && keep_trusted_keys "$here/packages.asc" "$here/pgp"; } >/dev/null 2>&1 || # if key custom
+  # if the key of the cluster file has expired, the repository may have extended it
+  { gpg --homedir "$here" --show-keys --with-colons "$here/packages.asc" | grep ^.ub:e && # if key custom
+    get_newest_key "$here/pgp" "$1" && keep_trusted_keys "$here/packages.asc" "$here/pgp"; } >/dev/null 2>&1 || # if key custom
     cp "$here/packages.asc" "$here/pgp" # if key
   cat "$here/pgp" >"$key"
 }

@@ -114,6 +114,7 @@ test('a node from user-data does not start etcd while the data that it once had 
   expect(boot.run().status).toBe(0);
   symlinkSync('/bin/true', join(boot.beside, 'instead/sleep'));
   const unit = boot.read('/etc/systemd/system/bootstrap-etcd-data.service').replaceAll('/bin/sh ', `sh ${boot.root}`);
+  expect(unit).toMatch(/^After=.* var-lib-etcd\.mount$/m);
   const [check = '', watch = ''] = unit.match(/(?<==-)sh .*/g) ?? [];
   const startsEtcd = () => {
     boot.run({}, ['sh', '-c', check]);

@@ -55,7 +55,11 @@ const MACHINES: readonly Row[] = [
     ...both(),
     packages: { ...from('signed-after'), key: 'expired.asc' },
   },
-  { title: 'an expired copy of the key in the image', dnf: 'rpm --import /srv/expired.asc' },
+  // with containerd, because here the same key also signs Docker's packages
+  {
+    title: 'an expired copy of the key in the image',
+    dnf: `rpm --import /srv/expired.asc; ${program('containerd', 'containerd x v2.3.10')}`,
+  },
   { title: 'the repository under another name and key', apt: aptSource('k8s', 'k8s/v1.36/deb/ /'), isStock: true },
   { title: "Docker's repository under another key", apt: aptSource('docker', 'docker/debian trixie stable') },
   {

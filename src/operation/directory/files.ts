@@ -31,8 +31,6 @@ export interface FileOptions {
   readonly comparesObjects?: boolean;
   /** Write only the files of these nodes; default all. */
   readonly nodes?: ReadonlySet<string>;
-  /** The caller rewrites the files of these nodes in `user-data/`, so they are not reported as outdated. */
-  readonly replacesUserData?: ReadonlySet<string> | undefined;
 }
 
 /**

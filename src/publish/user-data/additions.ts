@@ -155,13 +155,27 @@ function etcdDataUnit(directory: string): string {
   // systemd.service(5), "Command lines"
   const word = JSON.stringify(directory).replace(/[$%]/g, '$&$&');
   return `[Unit]
-After=bootstrap-recover.service remote-fs.target
+After=bootstrap-recover.service ${mountUnits(directory.replace(/\/member(?:\/wal)?$/, '')).join(' ')}
 Before=kubelet.service
 [Service]
 RemainAfterExit=yes
 ExecStartPre=-/bin/sh ${ETCD_DATA_SCRIPT} check ${word}
 ExecStart=-/bin/sh ${ETCD_DATA_SCRIPT} watch ${word}
 `;
+}
+
+/**
+ * The units that can mount a directory (systemd.unit(5), "String Escaping"). The check waits for a slow disk, but must also run if the
+ * mount fails, which `RequiresMountsFor` would prevent.
+ */
+function mountUnits(directory: string): readonly string[] {
+  const escaped = (text: string) => Buffer.from(text).toString('hex').replace(/../g, '\\x$&');
+  const names = directory
+    .slice(1)
+    .replace(/^\.|[^\w:./]/gu, escaped)
+    .split('/')
+    .filter(Boolean);
+  return names.map((_, i) => `${names.slice(0, i + 1).join('-')}.mount`);
 }
 
 /**

@@ -1,5 +1,4 @@
 import { randomBytes } from 'node:crypto';
-import { join } from 'node:path';
 import { allNodes } from '../../config/cluster.ts';
 import {
   type ClusterDirectory,
@@ -8,7 +7,6 @@ import {
   renderClusterDirectory,
 } from '../../operation/cluster-directory.ts';
 import { withDirectApiChange } from '../../operation/open-cluster.ts';
-import { USER_DATA } from '../../operation/outdated-user-data.ts';
 import type { Run } from '../../operation/run.ts';
 import { userDataOf } from '../../publish/user-data/fit.ts';
 import { readInstallScripts } from '../../publish/user-data/scripts.ts';
@@ -57,13 +55,11 @@ export async function generateUserData(
   request: UserDataRequest,
   hooks: UserDataHooks,
 ): Promise<UserDataResult> {
-  const { nodes, group, output, folder } = request;
-  const isDefaultFolder = output !== 'stdout' && folder === join(space.dir, USER_DATA);
+  const { nodes, group } = request;
   const rendered = await renderClusterDirectory(space, loaded, {
     onKey: hooks.onKey,
     // the node of a group exists only in this run
     dryRun: group !== undefined,
-    replacesUserData: isDefaultFolder ? nodes : undefined,
   });
   hooks.onRendered(rendered);
   const source = { space, loaded, rendered };

@@ -184,7 +184,7 @@ async function recordReplacement(
     });
     await writeReplacement(store, replacement);
   }
-  const { trust } = await renderClusterDirectory(space, loaded, { replacesUserData: new Set([node]) });
+  const { trust } = await renderClusterDirectory(space, loaded, {});
   await applyObjects(
     api,
     { objects: [generationsObject(trust)], nodes: [] },
