@@ -106,8 +106,11 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyRes
   else if (from !== undefined && state.kind === 'none') throw await restoresNothing(run, request, found, from, []);
   request.tell(state, found.move ?? found.observed.move);
   const replacesData = state.kind !== 'none' || state.damaged.size > 0;
+  const { length: members } = found.observed.members;
+  // an interrupted recovery may have restored only the first member
+  const hasBegun = replacesData || isResumed || (members === 1 && loaded.cluster.controlPlaneNodes.length > 1);
   const finishOnce = async () => {
-    const applied = await (replacesData ? finishRecovery(run, request) : finish()).catch(async (error: unknown) => {
+    const applied = await (hasBegun ? finishRecovery(run, request) : finish()).catch(async (error: unknown) => {
       // only an interrupted run is resumed
       if (!run.signal.aborted && error instanceof BootstrapError && error.code === 'failed')
         await unmarkRestored(space);

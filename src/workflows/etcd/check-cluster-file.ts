@@ -3,13 +3,14 @@ import { loadUnifiedDiff } from '../../config/unified-diff.ts';
 import { apiOfStored, type StoredObject } from '../../health/etcd-data/stored-objects.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { findNode } from '../../health/state/node-objects.ts';
+import { computeAllocatable, type Resource } from '../../kubernetes/allocatable.ts';
 import { imagesIn, readManifest } from '../../kubernetes/manifest.ts';
 import { REVISIONS } from '../../machines/revisions.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { anyApi, refreshAll } from '../../operation/connections.ts';
 import { type ConnectedCluster, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { MANIFESTS } from '../../render/layout.ts';
+import { KUBELET_CONFIG, KUBELET_DROP_IN, MANIFESTS } from '../../render/layout.ts';
 import { networks, ownBalancers } from '../../rollout/changes/network.ts';
 import { rejectAll, rejectionsOf } from '../../rollout/changes/reject-changes.ts';
 import type { ClusterChange, Rejection } from '../../rollout/changes/rejection.ts';
@@ -21,7 +22,7 @@ import { type PlannedNode, planNodeChanges, type Survey, surveyNode } from '../.
 import { planWorker } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
-import { below, type Json, numberAt, sameJson } from '../../util/json.ts';
+import { type JsonMap, sameJson } from '../../util/json.ts';
 import { checkOidcIssuers } from '../apply/check/issuers.ts';
 import { findMovedContainerdDirs } from '../apply/check/runtime-places.ts';
 import { findProviderIdChange } from '../apply/control-plane/provider-ids.ts';
@@ -43,7 +44,7 @@ interface Recovery {
  */
 export async function checkClusterFile(
   run: Run,
-  { space, loaded }: ClusterDirectory,
+  { space, loaded, force = false }: ClusterDirectory & { readonly force?: boolean | undefined },
   recovery: Recovery,
 ): Promise<void> {
   // they are otherwise read when they are first needed
@@ -54,7 +55,7 @@ export async function checkClusterFile(
     await run.step('checking the cluster file', async () => {
       try {
         rejectAll(await findHarmfulChanges(desired, recovery));
-        await checkMachines(run, desired, recovery);
+        await checkMachines(run, desired, recovery, force);
       } catch (error) {
         if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
         throw replaceHint(error, 'undo these edits of the cluster file, and run `bootstrap recover` again');
@@ -117,6 +118,7 @@ async function checkMachines(
   { signal }: Run,
   { loaded, connections }: ConnectedCluster,
   { objects = [] }: Recovery,
+  force: boolean,
 ): Promise<void> {
   const options = { diff: await loadUnifiedDiff(), now: Date.now };
   const planNode = async (node: ManagedNode) => {
@@ -134,7 +136,14 @@ async function checkMachines(
       const obstacles = loaded.cluster.bundle ? [] : await findMissingImages(planned);
       obstacles.push(...planned.kubeletObstacles);
       const stored = await findNode(apiOfStored(objects), node.name);
-      const rejections = findProviderIdChange(node.name, stored?.spec?.providerID, node.node.providerID);
+      // a snapshot may still have the Node of a machine that was replaced since
+      const isEdited = /provider-?id/i.test(
+        changedLines(planned, KUBELET_CONFIG) + changedLines(planned, KUBELET_DROP_IN),
+      );
+      const rejections = isEdited
+        ? findProviderIdChange(node.name, stored?.spec?.providerID, node.node.providerID)
+        : [];
+      if (!force) rejections.push(...findCapacityChange(planned));
       if (restartsRuntime(planned.plan)) rejections.push(...(await findMovedContainerdDirs(node)));
       return [{ ...planned, rejections, obstacles: obstacles.map((what) => `${node.name}: ${what}`) }];
     } catch (error) {
@@ -145,38 +154,47 @@ async function checkMachines(
   };
   const machines = [...connections.controlPlane, ...connections.workers];
   const changing = (await mapConcurrent(machines, inspect, MACHINES_AT_ONCE)).flat();
-  rejectAll([...changing.flatMap(({ rejections }) => rejections), ...findCapacityChanges(changing)]);
+  rejectAll(changing.flatMap(({ rejections }) => rejections));
   const surveyed = new Map(changing.map((each) => [each.node.name, each]));
-  rejectBlockedPlan([...changing, await checkOidcIssuers({ loaded, connections, changing, surveyed, signal })]);
+  rejectBlockedPlan([...changing, await checkOidcIssuers({ loaded, connections, changing, surveyed, force, signal })]);
 }
 
-const CAPACITY_FIELDS = [
-  'maxPods',
-  'podsPerCore',
-  'systemReserved',
-  'kubeReserved',
-  'reservedSystemCPUs',
-  'evictionHard',
-  'cpuManagerPolicy',
-  'memoryManagerPolicy',
-];
+/** Lines that a plan adds to or removes from this file. */
+const changedLines = ({ plan }: PlannedNode, file: string): string =>
+  plan.changes
+    .find(({ path }) => path === file)
+    ?.diff?.match(/^[-+].*/gm)
+    ?.join('\n') ?? '';
 
-/** Only a working API shows whether the pods of a node survive these settings. A rollout that has begun can continue. */
-function findCapacityChanges(nodes: readonly PlannedNode[]): readonly Rejection[] {
-  const maxPods = (config: Json | undefined) => numberAt(config, 'maxPods') || 110;
-  const fields = nodes.flatMap(({ node, running: { kubelet: now }, plan }) => {
-    if (!now || plan.recorded) return [];
-    const { kubelet: desired } = runningWith(node.fileSet);
-    return CAPACITY_FIELDS.filter((field) => {
-      if (field === 'maxPods' && maxPods(desired) >= maxPods(now)) return false;
-      return !nodes.some(({ running }) => sameJson(below(running.kubelet, field), below(desired, field)));
-    });
+/** Without an API, the capacity is unknown. Any size shows whether a reservation grows. */
+const ANY_NODE = { status: { capacity: { cpu: '64', memory: '256Gi', 'ephemeral-storage': '1Ti' } } };
+
+/**
+ * Whether new kubelet settings leave less for pods, or place them differently.
+ * @param flagDiff the changed lines of the kubelet's drop-in
+ */
+export function mayStopPods(now: JsonMap, desired: JsonMap | undefined, flagDiff: string): boolean {
+  const settings = (config: JsonMap | undefined, sign: '-' | '+') => ({
+    config,
+    flag: (name: string) => new RegExp(`^[${sign}].*--${name}=([^\\s"]+)`, 'm').exec(flagDiff)?.[1],
   });
-  return [...new Set(fields)].map((field) => ({
-    field: `spec.kubelet.config.${field}`,
-    what: 'kubelets may stop running pods, which cannot be checked during a recovery',
-    way: 'keep the previous value until `bootstrap recover` has finished',
-  }));
+  const [before, after] = [settings(now, '-'), settings(desired, '+')];
+  const shrinks = (resource: Resource) =>
+    computeAllocatable(ANY_NODE, after, resource) < computeAllocatable(ANY_NODE, before, resource);
+  if ((['cpu', 'memory', 'ephemeral-storage', 'pods'] as const).some(shrinks)) return true;
+  return ['cpuManagerPolicy', 'memoryManagerPolicy'].some((field) => !sameJson(now[field], desired?.[field]));
+}
+
+/** Only a working API shows whether the pods of a node survive these settings. */
+function findCapacityChange(planned: PlannedNode): readonly Rejection[] {
+  const { node, running, plan } = planned;
+  if (!running.kubelet || plan.recorded) return [];
+  if (!mayStopPods(running.kubelet, runningWith(node.fileSet).kubelet, changedLines(planned, KUBELET_DROP_IN)))
+    return [];
+  const what = `the new resource settings of ${node.name} may stop running pods, which cannot be checked during a recovery`;
+  return [
+    { field: 'spec.kubelet', what, way: 'keep the previous values until the recovery has finished, or use --force' },
+  ];
 }
 
 /** Only images that an edit adds: the registry of the others may run in this cluster. */

@@ -1,7 +1,7 @@
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
-import { failIfChartsSkipped, installAddons } from '../apply/finish/addons.ts';
+import { failIfChartsSkipped, installAddons, installCilium } from '../apply/finish/addons.ts';
 import {
   downloadAndInstallPackages,
   installPackagesOnlyIfMissing,
@@ -18,6 +18,8 @@ const OPTIONAL_TASKS = new Map<AnyTask, readonly AnyTask[]>([
   [downloadAndInstallPackages, [installPackagesOnlyIfMissing]],
   [upgradeInstalledPackages, []],
   [installAddons, []],
+  // it plans all charts
+  [installCilium, []],
   [failIfChartsSkipped, []],
 ]);
 
@@ -36,10 +38,7 @@ export async function finishRecovery(run: Run, request: ApplyClusterRequest): Pr
     flatMapTasks(tasks(cluster), (task) => OPTIONAL_TASKS.get(task) ?? [task]);
   const partial = await applyUnlessBlocked(run, { ...request, tasks: required });
   if (partial instanceof BootstrapError)
-    throw withState(
-      partial,
-      'The etcd data was replaced, but the recovery is not finished. Correct this, and run `bootstrap recover` again',
-    );
+    throw withState(partial, 'The recovery is not finished. Correct this, and run `bootstrap recover` again');
   throw withState(complete, 'The cluster is recovered. Correct this, and run `bootstrap apply`');
 }
 
