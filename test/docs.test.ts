@@ -115,7 +115,7 @@ describe('commands', () => {
   /** The commands that can print the messages of a file. The first match applies; none for flags of other programs. */
   const PRINTED_BY: readonly (readonly [file: RegExp, commands: readonly string[]])[] = [
     [/cli\/(?:definitions|shared-options|habits|program)|kubernetes\/|render\/|config\/field-changes/, []],
-    [/from-kubeadm|commands\/init|read-kubeadm/, ['init']],
+    [/from-kubeadm|(?:commands|workflows)\/init|read-kubeadm/, ['init']],
     // a flag of kubelogin
     [/config\/access/, []],
     [/merge-kubeconfig/, ['kubeconfig']],
