@@ -57,7 +57,7 @@ describe('an application that fills its nodes', () => {
     await reserveMemory('spec', 1 / 10);
     const { status, output } = await apply('a reservation fits');
     expect(status, output).toBe(0);
-    expect(output).not.toContain('not tested');
+    expect.soft(output).not.toContain('not tested');
     expect(await listDisturbedNodes()).toEqual([]);
     keepClusterFile();
   });

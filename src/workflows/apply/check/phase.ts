@@ -7,6 +7,7 @@ import { checkOidcIssuers } from './issuers.ts';
 import { warnOfCidrMismatch } from './networks.ts';
 import { rejectLossOfPods } from './pod-capacity.ts';
 import { rejectMovedContainerdDirs } from './runtime-places.ts';
+import { warnOfPodsThatNeedOldLabels } from './selected-labels.ts';
 import { checkUpgrade } from './upgrade-checks.ts';
 /** Rejects what cannot work. */
 export const CHECK_PHASE = definePhase('check', [
@@ -19,5 +20,6 @@ export const CHECK_PHASE = definePhase('check', [
   checkMirrors,
   rejectMovedContainerdDirs,
   rejectLossOfPods,
+  warnOfPodsThatNeedOldLabels,
   checkOidcIssuers,
 ]);

@@ -1,0 +1,58 @@
+import { listPodsOn } from '../../../clients/api-client.ts';
+import { unlessRejected } from '../../../health/addons.ts';
+import { fullName } from '../../../kubernetes/manifest.ts';
+import { isFinished, type Pod } from '../../../kubernetes/objects.ts';
+import { compareMarks } from '../../../rollout/objects/mark-nodes.ts';
+import { mapConcurrent } from '../../../util/concurrency.ts';
+import { below, isMap, type JsonMap } from '../../../util/json.ts';
+import { listed } from '../../../util/text.ts';
+import { readNodes } from '../finish/node-marks.ts';
+import { defineApiTask } from '../task.ts';
+
+/** Whether a node with these labels meets the `nodeSelector` and the required node affinity of a pod. Pure. */
+function matchesNodeLabels({ spec }: Pod, labels: JsonMap): boolean {
+  if (Object.entries(spec?.nodeSelector ?? {}).some(([key, value]) => labels[key] !== value)) return false;
+  const terms = spec?.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms;
+  if (!terms) return true;
+  return terms.some(({ matchExpressions = [] }) =>
+    matchExpressions.every(({ key = '', operator = '', values = [] }) => {
+      const value = labels[key] ?? undefined;
+      const isListed = values.some((each) => each === value);
+      const results: Record<string, boolean> = {
+        In: isListed,
+        NotIn: !isListed,
+        Exists: value !== undefined,
+        DoesNotExist: value === undefined,
+        Gt: Number(value) > Number(values[0]),
+        Lt: Number(value) < Number(values[0]),
+      };
+      return results[operator];
+    }),
+  );
+}
+
+/** A kubelet that restarts rejects the pods that no longer match the labels of its node (kubernetes#124586). */
+export const warnOfPodsThatNeedOldLabels = defineApiTask(async (input) => {
+  const { ofControlPlane, ofWorkers, nodes } = await input.read.marks();
+  const changes = [...ofControlPlane, ...ofWorkers.map(({ marks }) => marks)].flatMap((marks) => {
+    const node = nodes?.get(marks.node);
+    const patch = node && below(compareMarks(node, marks).patch, 'metadata', 'labels');
+    const before = node?.metadata?.labels ?? {};
+    return isMap(patch) && Object.keys(patch).length
+      ? [{ name: marks.node, before, after: { ...before, ...patch } }]
+      : [];
+  });
+  const api = changes.length ? (await readNodes(input, 0))?.api : undefined;
+  if (!api) return undefined;
+  const warnings = await mapConcurrent(changes, async ({ name, before, after }) => {
+    const pods = (await listPodsOn(api, name, input.signal).catch(unlessRejected)) ?? [];
+    const lost = pods.filter(
+      (pod) => !isFinished(pod) && matchesNodeLabels(pod, before) && !matchesNodeLabels(pod, after),
+    );
+    if (!lost.length) return [];
+    return [
+      `${name}: its new labels do not match ${listed(lost.map(fullName), 10)}. The next restart of its kubelet stops such pods, regardless of PodDisruptionBudgets`,
+    ];
+  });
+  return { warnings: warnings.flat() };
+});
