@@ -20,7 +20,7 @@ export type Distribution = keyof typeof PACKAGE_MANAGERS;
 export type Form = 'plain' | 'gzip' | 'gzip+base64';
 
 /** A file that the user passes to a provider. */
-export interface Handed {
+interface Handed {
   readonly file: string;
   readonly form: Form;
   readonly format: Format;
