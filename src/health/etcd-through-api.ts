@@ -1,8 +1,9 @@
 import { join } from 'node:path';
 import type { ApiClient } from '../clients/api-client.ts';
 import { openEtcd } from '../clients/etcd-client.ts';
-import type { HttpClient } from '../clients/https-client.ts';
+import { type HttpClient, type LeafOptions, servedLeaf } from '../clients/https-client.ts';
 import { forwardToPod, type PortForward } from '../clients/port-forward.ts';
+import { ignoreProbeError } from '../clients/probe-error.ts';
 import { makeRunDir, removeRunDir } from '../machines/run-program.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
@@ -21,10 +22,13 @@ export interface EtcdThroughApi {
   /** In the order of the cluster file. No member counts as dead, because its kubelet may be what does not respond. */
   reports(): Promise<readonly MemberReport[]>;
   client(node: string): HttpClient;
+  /** The fingerprint of the certificate that a member serves; undefined if that is unknown. */
+  servedFingerprint(node: string): Promise<string | undefined>;
 }
 
 interface ForwardedMember {
   readonly member: string;
+  readonly handshake: LeafOptions;
   readonly forward: PortForward;
   readonly client: HttpClient;
 }
@@ -54,10 +58,17 @@ export async function withEtcdThroughApi<T>(
       const tls = etcd.scheme === 'https' ? { ...own, identity: etcd.identity } : undefined;
       const client = openEtcd({ what: `etcd of ${node}`, reach: { path }, tls });
       const target = { namespace: 'kube-system', pod: nameOnNode('etcd', node), port: etcd.port };
-      members.set(node, { member: etcd.member, client, forward: await forwardToPod(api, target, path) });
+      // with TLS 1.2, the handshake fails without a client certificate
+      const handshake = { reach: { path }, client: { certificate: own.cert, key: own.key }, signal };
+      members.set(node, { member: etcd.member, handshake, client, forward: await forwardToPod(api, target, path) });
     }
     return await work({
       reports: () => Promise.all([...members].map(report)),
+      servedFingerprint: async (node) => {
+        const handshake = members.get(node)?.handshake;
+        if (!handshake) return undefined;
+        return (await servedLeaf(`etcd of ${node}`, handshake).catch(ignoreProbeError))?.fingerprint;
+      },
       client: (node) => {
         const found = members.get(node);
         if (!found) throw new Error(`${node} has no etcd member`);

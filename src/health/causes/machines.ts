@@ -2,10 +2,16 @@ import { bytesInWords, listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import { cause, type Part, type ProblemPlace, WHOLE_NODE } from './cause.ts';
 
+interface DownNode {
+  readonly hasEtcdMember: boolean;
+  readonly hasProviderId: boolean;
+}
+
 /** Through the API, a machine that is off looks like one that was created again. */
-export function downNodeHint(node: string, hasEtcdMember: boolean): string {
+export function downNodeHint(node: string, { hasEtcdMember, hasProviderId }: DownNode): string {
+  const id = hasProviderId ? ' --provider-id NEW_ID' : '';
   const replace = hasEtcdMember
-    ? `If it is lost or was created again, run \`bootstrap nodes replace ${node} --user-data\`; with SSH, leave --user-data out`
+    ? `If it is lost or was created again, run \`bootstrap nodes replace ${node} --user-data${id}\`; with SSH, leave --user-data out`
     : `If it is lost, create a new one from \`bootstrap user-data --node ${node}\``;
   return `check that the machine of ${node} is running. ${replace}`;
 }
@@ -89,11 +95,11 @@ export const MACHINE_CAUSES = {
     breaks: [...WHOLE_NODE, 'peers'],
     follows: ['login'],
   }),
-  'node-down': cause<{ readonly hasEtcdMember: boolean; readonly isReplaced: boolean }>({
+  'node-down': cause<DownNode & { readonly isReplaced: boolean }>({
     code: 'node',
     what: ({ isReplaced }) => (isReplaced ? 'its replacement is not finished' : 'this control-plane node is down'),
-    repair: ({ hasEtcdMember, isReplaced }, { node }) =>
-      isReplaced ? finishReplacementHint(node) : downNodeHint(node, hasEtcdMember),
+    repair: ({ isReplaced, ...down }, { node }) =>
+      isReplaced ? finishReplacementHint(node) : downNodeHint(node, down),
     breaks: [...WHOLE_NODE, 'files', 'endpoint'],
   }),
   'address-missing': cause<{ readonly address: string; readonly others: readonly string[] }>({

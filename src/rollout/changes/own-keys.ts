@@ -5,6 +5,7 @@ import { REVISIONS } from '../../machines/revisions.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { IDENTITY, type Provider } from '../../pki/encryption.ts';
 import { onHost } from '../../render/check/mounts.ts';
+import { ENCRYPTION_CONFIG } from '../../render/layout.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { groupByKey, listed } from '../../util/text.ts';
@@ -74,6 +75,21 @@ export async function loadOwnKeys(running: Running, { agent, fileSet, revisions 
 /** The most specific entry applies (k8s.io/apiserver, encryptionconfig: transformerFromOverrides). */
 const findKeys = (keys: OwnKeys, resource: string) =>
   keys.get(resource) ?? keys.get(`*.${resource.split('.').slice(1).join('.')}`) ?? keys.get('*.*');
+
+/**
+ * The providers in the EncryptionConfiguration of a file set, whether it is generated or the user's. Empty if it has none.
+ * @returns also those of Secrets and ConfigMaps, but no wildcards
+ */
+export function providersIn({ files }: NodeFiles, running: Running): ReadonlyMap<string, readonly Provider[]> {
+  const path = findKeyFile(running) ?? ENCRYPTION_CONFIG;
+  const file = files.find((each) => each.path === path);
+  const keys = file && parseOwnKeys(file.content);
+  if (!keys) return new Map();
+  const resources = ['secrets', 'configmaps', ...keys.keys()].filter((resource) => !resource.includes('*'));
+  return new Map(
+    resources.map((resource) => [resource, (findKeys(keys, resource) ?? UNENCRYPTED).map(({ provider }) => provider)]),
+  );
+}
 
 interface LostKey {
   readonly resource: string;

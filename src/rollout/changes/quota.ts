@@ -2,7 +2,7 @@ import { etcdSetting } from '../../health/process.ts';
 import { DEFAULT_QUOTA, NO_SPACE } from '../../health/quorum.ts';
 import { bytesInWords } from '../../util/text.ts';
 import type { ClusterView } from '../control-plane/observer.ts';
-import type { Rule } from './rejection.ts';
+import type { Rejection, Rule } from './rejection.ts';
 import type { Running } from './running.ts';
 
 /** In bytes. A negative value disables it (etcd, server/storage/quota.go). */
@@ -16,11 +16,16 @@ function quotaOf({ processes }: Running): number {
 export const etcdQuota: Rule = ({ controlPlane, etcd }) =>
   controlPlane.flatMap(({ node, now, wanted }) => {
     const { dbSize = 0 } = etcd.members.find(({ endpointNode }) => endpointNode === node) ?? {};
-    const quota = quotaOf(wanted);
-    if (quota === quotaOf(now) || quota > dbSize) return [];
-    const what = `the database of ${node} has ${bytesInWords(dbSize)}, so with a quota of ${bytesInWords(quota)} the cluster would accept no writes`;
-    return [{ field: 'spec.etcd.local.extraArgs.quota-backend-bytes', what }];
+    return quotaOf(wanted) === quotaOf(now) ? [] : quotaRejections(node, wanted, dbSize);
   });
+
+/** @param dbSize of the node's member, in bytes */
+export function quotaRejections(node: string, wanted: Running, dbSize: number): readonly Rejection[] {
+  const quota = quotaOf(wanted);
+  if (quota > dbSize) return [];
+  const what = `the database of ${node} has ${bytesInWords(dbSize)}, so with a quota of ${bytesInWords(quota)} the cluster would accept no writes`;
+  return [{ field: 'spec.etcd.local.extraArgs.quota-backend-bytes', what }];
+}
 
 /** Whether a change is the way out of the alarm NOSPACE, which otherwise prevents all changes. */
 export const relievesAlarm = ({ members }: ClusterView['etcd'], now: Running, wanted: Running): boolean =>

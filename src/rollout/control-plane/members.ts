@@ -44,7 +44,7 @@ export const NO_MEMBER_CHANGES: MemberChanges = { dead: [], joining: [], leaving
  * @throws BootstrapError `refused` if a node has the data of a removed member
  */
 export function memberChanges(
-  { controlPlane, nodes, chosen }: Pick<RolloutRequest, 'controlPlane' | 'nodes' | 'chosen'>,
+  { controlPlane, nodes, chosen, replaced }: Pick<RolloutRequest, 'controlPlane' | 'nodes' | 'chosen' | 'replaced'>,
   { nodes: seen, view }: Pick<Survey, 'nodes' | 'view'>,
 ): MemberChanges {
   const { etcd } = view;
@@ -55,7 +55,7 @@ export function memberChanges(
     const hasData = Boolean(seen.get(node.name)?.facts.etcdData.length);
     return own ? [{ ...own, member, hasData }] : [];
   });
-  const removed = outsiders(controlPlane, { nodes: seen, view });
+  const removed = outsiders(controlPlane, { nodes: seen, view }, replaced);
   if (removed.length) throw takenOut(removed);
   const joins = wanted.flatMap(({ member, hasData, ...own }): readonly PendingMember[] => {
     if (!chosen.has(own.node)) return [];

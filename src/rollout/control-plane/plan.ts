@@ -24,6 +24,8 @@ export interface RolloutRequest
   readonly cluster: string;
   /** Nodes that are updated. */
   readonly chosen: ReadonlySet<string>;
+  /** The node of an unfinished `nodes replace --user-data`. */
+  readonly replaced?: string | undefined;
   readonly diff: UnifiedDiff;
   /** The API, through one of the control-plane nodes; undefined if no kube-apiserver is ready. */
   readonly api: (view: Survey['view']) => ReturnType<ClusterChange['api']>;

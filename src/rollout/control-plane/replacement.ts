@@ -14,6 +14,10 @@ export interface ReplacementFacts {
   readonly disconnected: readonly string[];
   /** Nodes whose API server is ready. */
   readonly readyApis: ReadonlySet<string>;
+  /** Nodes on which all components are healthy. */
+  readonly healthyNodes: ReadonlySet<string>;
+  /** The machine of this node runs pods with other manifests than the desired ones. */
+  readonly hasOutdatedPods: boolean;
 }
 
 export interface Blocked {
@@ -53,7 +57,8 @@ export function nextPreparationStep(facts: ReplacementFacts): PreparationStep {
     return { kind: 'prepared', hasStarted };
   }
   const isNew = facts.recorded?.node === facts.own.node && facts.recorded.oldMemberId !== member.id;
-  if (isNew && (member.healthy || !facts.disconnected.includes(member.id))) return { kind: 'joined' };
+  const isRunning = member.healthy || !facts.disconnected.includes(member.id);
+  if (isNew && isRunning && !facts.hasOutdatedPods) return { kind: 'joined' };
   return { kind: 'remove', member };
 }
 
@@ -92,8 +97,11 @@ function findObstacle(facts: ReplacementFacts, member: EtcdMemberView | undefine
   if (view.leader === undefined) return blocked('no-quorum', ['no quorum of etcd members responds']);
 
   const missing = others.filter((other) => !staying.some((each) => each.voter && isAt(each, other.peerUrls)));
-  const unfinished = missing.find(({ node }) => node === recorded?.node);
-  if (unfinished) return blocked('other-replacement', [`the replacement of ${unfinished.node} is not finished`]);
+  const previous = others.find(({ node }) => node === recorded?.node);
+  // a working machine would get the settings with which the previous one fails
+  const spreadsFailure = previous && member?.healthy && !facts.healthyNodes.has(previous.node);
+  if (previous && (missing.includes(previous) || spreadsFailure))
+    return blocked('other-replacement', [`the replacement of ${previous.node} is not finished`]);
   // the new member only starts if its --initial-cluster lists exactly the members of etcd
   const unknown = staying.filter((each) => !others.some((other) => isOf(other, each)));
   const differences = [

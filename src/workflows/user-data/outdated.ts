@@ -10,8 +10,10 @@ import { type ClusterOptions, loadChecked, type Workspace } from '../../operatio
 import { USER_DATA } from '../../operation/outdated-user-data.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { groupEntry, withToken } from '../../publish/user-data/worker-group.ts';
+import { joining } from '../../render/initial-cluster.ts';
 import { BUCKET_DIR } from '../../render/layout.ts';
 import { prepareArguments, rejectsSwap } from '../../render/machine-options.ts';
+import { desiredMembers } from '../../rollout/control-plane/members.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isMap, parseJson } from '../../util/json.ts';
@@ -91,6 +93,14 @@ function sourceDigest(
   let fileSet = rendered.fileSets.find((each) => each.node === name);
   if (!node || !fileSet) return undefined;
   if (isGroup) fileSet = withToken(fileSet, '');
+  // the end of a replacement removes the flags for joining, which does not outdate the user-data of the new machine
+  const members = rendered.fileSets
+    .slice(0, cluster.controlPlaneNodes.length)
+    .flatMap((each) => desiredMembers({ name: each.node, fileSet: each }));
+  fileSet = joining(
+    fileSet,
+    members.flatMap(({ entries }) => entries),
+  );
   const files = fileSet.files.filter(({ path }) => dirname(path) !== BUCKET_DIR);
   const parts: unknown[] = [
     nodeFilesDigest({ ...fileSet, files }),

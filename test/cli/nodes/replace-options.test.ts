@@ -1,4 +1,4 @@
-import { readFileSync, writeFileSync } from 'node:fs';
+import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { bootstrapHere, emptyDir } from '../../support/cli.ts';
@@ -22,4 +22,25 @@ test.each([
   const ran = await bootstrapHere(dir, 'nodes', 'replace', ...args, '--address', '10.0.0.99', '--user-data', '--yes');
   expect([ran.status, ran.stderr.replace(/\s+/g, ' ')]).toEqual([status, expect.stringMatching(message)]);
   expect(readFileSync(join(dir, 'cluster.yaml'), 'utf8')).toBe(FILE);
+});
+
+const record = (dir: string) => {
+  const path = join(dir, 'pki/replacement.json');
+  writeFileSync(path, JSON.stringify({ node: 'cp1', initialCluster: ['cp1=https://10.0.0.11:2380'] }));
+  return path;
+};
+
+test('a resumed replacement needs no provider ID, and its end does not outdate the user-data', async () => {
+  const dir = emptyDir();
+  writeFileSync(join(dir, 'cluster.yaml'), FILE.replace('name: cp1', "name: cp1, providerID: 'test://one'"));
+  await bootstrapHere(dir, 'init');
+  const replace = async () => (await bootstrapHere(dir, 'nodes', 'replace', 'cp1', '--user-data', '--yes')).stderr;
+  expect(await replace()).toContain('add --provider-id');
+  const path = record(dir);
+  expect(await replace()).toContain('no quorum without cp1');
+  expect((await bootstrapHere(dir, 'user-data')).status).toBe(0);
+  rmSync(path);
+  const { stdout, stderr } = await bootstrapHere(dir, 'render');
+  expect(stdout + stderr).toContain('etcd');
+  expect(stdout + stderr).not.toContain('user-data/cp1');
 });

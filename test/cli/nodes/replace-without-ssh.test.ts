@@ -8,9 +8,13 @@ import { runEtcdctl } from '../../world/etcdctl.ts';
 import { at, listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 60 s
+// @module-tag slow: 100 s
 const START = 'systemctl daemon-reload && systemctl enable kubelet && systemctl start kubelet';
-const NO_SSH = { nodes: Object.fromEntries(['cp1', 'cp2', 'cp3'].map((name) => [name, { ssh: { port: 1 } }])) };
+const ENCRYPTED = { encryption: { provider: 'secretbox' } };
+const NO_SSH = {
+  ...ENCRYPTED,
+  nodes: Object.fromEntries(['cp1', 'cp2', 'cp3'].map((name) => [name, { ssh: { port: 1 } }])),
+};
 
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   'a cluster without SSH',
@@ -80,6 +84,12 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(said(replace, 64)).toContain('must be confirmed');
       expect(said(`${replace} --yes --gate false`, 76)).toContain('false exited');
       expect(said(`${replace} --yes --set spec.apiServer.extraArgs.etcd-prefix=/other`, 76)).toContain('would break');
+      expect(said(`${replace} --yes --set spec.encryption.resources=[secrets,configmaps]`, 76)).toMatch(
+        /differ from those that were last applied.*have stored no configmaps/,
+      );
+      expect(said(`${replace} --yes --set spec.etcd.local.extraArgs.quota-backend-bytes=4096`, 76)).toContain(
+        'would accept no writes',
+      );
       const folder = join(given().dir, 'snapshots/automatic');
       writeFileSync(folder, '');
       expect(said(`${replace} --yes`, 1)).toContain('snapshots/automatic');
@@ -102,7 +112,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(said('apply --objects --yes')).toMatch(
         new RegExp(`warning: the control-plane node cp2 is down.*${advice}`),
       );
-      world.clusterFile();
+      world.clusterFile(ENCRYPTED);
       expect(causes('status')).toMatchObject([
         { node: 'cp2', hint: expect.stringMatching(/findmnt.*`bootstrap nodes replace cp2`/) },
       ]);
@@ -144,11 +154,22 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(await readyPods(given(), 'cp2')).toHaveLength(12);
     });
 
+    test('`apply --objects` reports a machine with earlier certificates', async () => {
+      bootstrap('nodes replace cp2 --user-data --yes');
+      await createMachine('cp2');
+      const current = join(given().dir, 'pki/nodes/cp2/etcd');
+      cpSync(current, `${given().dir}-etcd`, { recursive: true });
+      rmSync(join(current, 'server.crt'));
+      bootstrap('render');
+      expect(said('apply --objects --yes', 1)).toContain('its user-data was outdated: the certificate of etcd');
+      cpSync(`${given().dir}-etcd`, current, { recursive: true });
+    });
+
     test('`apply` over SSH takes over the replacement of a healthy machine', async () => {
       bootstrap('nodes replace cp3 --user-data --yes');
       await createMachine('cp3');
       await eventually('the learner has started', () => memberList().includes('cp3'));
-      given().clusterFile();
+      given().clusterFile(ENCRYPTED);
       bootstrap('apply --yes');
       expect([members(), isRecorded()]).toEqual([given().names, false]);
       bootstrap('plan');
@@ -156,6 +177,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
 
     test('`nodes replace` over SSH adds the old machine again', () => {
       bootstrap('nodes replace cp3 --user-data --yes');
+      expect(said('apply --yes', 76)).toContain('`bootstrap nodes replace cp3`');
       bootstrap('nodes replace cp3 --yes');
       expect([members(), isRecorded()]).toEqual([given().names, false]);
     });

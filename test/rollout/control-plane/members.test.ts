@@ -270,3 +270,17 @@ describe('with three members and a fourth machine', () => {
     expect(desiredMembers(external)).toEqual([]);
   });
 });
+
+test('the learner for a new machine does not hide the data of the old one', () => {
+  const names = ['cp1', 'cp2', 'cp3'];
+  const { nodes, view } = seen({ members: names, up: new Set(['cp1', 'cp2']), data: new Set(names) });
+  const changes = (name: string, replaced: string) => {
+    const members = view.etcd.members.map((each) =>
+      each.id === '3' ? { ...each, name, learner: true, voter: false } : each,
+    );
+    return memberChanges({ ...wanted(names), replaced }, { nodes, view: { ...view, etcd: { ...view.etcd, members } } });
+  };
+  expect(() => changes('', 'cp3')).toThrow('cp3 has etcd data, but is no longer a member');
+  expect(changes('cp3', 'cp3').joining).toHaveLength(1);
+  expect(changes('', 'cp2').joining).toHaveLength(1);
+});

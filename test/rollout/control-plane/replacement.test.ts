@@ -28,6 +28,8 @@ function facts(text: string, { last, ...changes }: Changes = {}): ReplacementFac
     view: { ...view, members: view.members.map((each, i) => (i === states.length - 1 ? { ...each, ...last } : each)) },
     disconnected: [],
     readyApis: new Set(['cp1']),
+    healthyNodes: new Set(['cp1', 'cp2']),
+    hasOutdatedPods: false,
     ...changes,
   };
 }
@@ -35,6 +37,7 @@ function facts(text: string, { last, ...changes }: Changes = {}): ReplacementFac
 const UNSTARTED = { ...record('cp3'), last: { name: '', healthy: false } };
 const MOVED = { own: desired(3, 33) };
 const GONE = { disconnected: ['3'] };
+const CP2_FAILS = { ...record('cp2'), healthyNodes: new Set(['cp1']) };
 const OF_CP1 = { own: desired(1), others: [desired(2), desired(3)], readyApis: new Set(['cp2']) };
 
 describe('the preparation of etcd for a new machine', () => {
@@ -66,6 +69,14 @@ describe('the preparation of etcd for a new machine', () => {
     ['the new member before its kubelet reports', 'healthy healthy hidden', record('cp3'), 'joined'],
     ['the new member on a lost machine', 'healthy healthy lost', { ...record('cp3'), ...GONE }, 'remove'],
     ['the new member, and yet another address', 'healthy healthy healthy', { ...record('cp3'), ...MOVED }, 'remove'],
+    [
+      'the new member, and corrected settings',
+      'healthy healthy healthy',
+      { ...record('cp3'), hasOutdatedPods: true },
+      'remove',
+    ],
+    ['a previous machine that fails', 'healthy healthy healthy', CP2_FAILS, 'other-replacement'],
+    ['a previous machine that fails, and a lost member', 'healthy healthy lost', CP2_FAILS, 'remove'],
     ['no quorum', 'healthy lost lost', {}, 'no-quorum'],
     ['another lost member', 'healthy lost healthy', {}, 'unsafe'],
     ['another member that cannot be checked', 'healthy hidden healthy', {}, 'unsafe'],

@@ -1,7 +1,10 @@
 import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
 import type { DamagedMembers } from '../../../health/etcd-data/damage.ts';
 import type { ClusterDirectory } from '../../../operation/cluster-directory.ts';
+import { nodeNamed } from '../../../operation/nodes.ts';
 import type { Run } from '../../../operation/run.ts';
+import { readReplacement } from '../../../pki/replacement.ts';
+import { openPlainStore } from '../../../pki/store.ts';
 import { BootstrapError, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
 import { count, listed } from '../../../util/text.ts';
 import { createNodeRemovalTask, deleteRemovedNodes } from '../../../workflows/apply/finish/removed-nodes.ts';
@@ -9,6 +12,7 @@ import { replaceTasks } from '../../../workflows/apply/task.ts';
 import { requireHealthyClusterAtEnd } from '../../../workflows/apply/verify/result.ts';
 import { applyChange, type Change, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
 import { discardDamaged } from '../../../workflows/etcd/rebuild-members.ts';
+import { nodeFaults, readNodes } from '../../../workflows/init/new-node.ts';
 import { addNodes, removeNodes, replaceNode, restOfRemoval } from '../../../workflows/nodes/change-nodes.ts';
 import { reset, resetTarget } from '../../../workflows/nodes/reset.ts';
 import type { OptionsOf } from '../../command-parts.ts';
@@ -20,7 +24,6 @@ import { type ChangeOptions, changedLines, changeFile } from '../../rollout/chan
 import { confirm, consentFor, rolloutTimes } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
 import { openCluster } from '../../workspace.ts';
-import { nodeFaults, readNodes } from '../init/new-node.ts';
 import { discardText } from '../recover.ts';
 import { resetText } from '../reset.ts';
 import { replaceWithUserData } from './replace-with-user-data.ts';
@@ -63,7 +66,12 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
 /** `nodes replace NAME`: sets a node up again. */
 export async function replace(options: ReplaceOptions, name = ''): Promise<number> {
   const addresses = options.address?.split(',').filter(Boolean);
-  const decide = (input: ChangeInput) => replaceNode(input, name, addresses, options.providerId);
+  const decide = (input: ChangeInput) => {
+    // the run that has begun the replacement has set the ID of the new machine
+    const isResumed = options.userData && readReplacement(openPlainStore(input.space.dir))?.node === name;
+    const knownId = isResumed ? nodeNamed(input.cluster, name).providerID : undefined;
+    return replaceNode(input, name, addresses, options.providerId ?? knownId);
+  };
   if (options.userData) return replaceWithUserData(options, name, decide);
   return replaceOverSsh(options, name, decide).catch((error: unknown) => {
     if (!(error instanceof BootstrapError) || error.code !== 'unreachable') throw error;

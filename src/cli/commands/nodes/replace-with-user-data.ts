@@ -1,5 +1,6 @@
 import type { Cluster } from '../../../config/cluster.ts';
 import { quorumOf } from '../../../health/quorum.ts';
+import { load } from '../../../operation/load-cluster.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { type Change, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
 import {
@@ -35,6 +36,7 @@ export async function replaceWithUserData(
   const plan = await withRun(io, { command: 'bootstrap nodes replace', locked: dryRun ? undefined : space }, (run) =>
     prepareReplacement(run, {
       ...{ space, change, node, dryRun, force, times },
+      before: load(space, options).cluster,
       confirm: (planned) => {
         io.note(describe(planned).join('\n'));
         return confirm(io, 'Continue?', { yes });
@@ -84,9 +86,12 @@ function planLines(
 function nextLines(plan: ReplacementPlan, io: TextOptions): readonly string[] {
   const { node } = plan.observed.own;
   if (!needsMachine(plan))
-    return wrap(`The new machine of ${node} is running: \`bootstrap apply --objects\` finishes the replacement.`, io);
+    return wrap(
+      `The new machine of ${node} is running: \`bootstrap apply --objects\` finishes the replacement. To start again instead, turn that machine off, and repeat this command.`,
+      io,
+    );
   const steps = [
-    `\`bootstrap user-data --node ${node}\`, with your usual options: earlier user-data cannot join`,
+    `\`bootstrap user-data --node ${node}\`, with your usual options; do not use earlier user-data`,
     'delete the old machine, and create the new one from this user-data, with an empty etcd disk',
     '`bootstrap apply --objects` waits for the machine, and finishes the replacement',
   ];

@@ -55,6 +55,7 @@ async function buildRolloutRequest(input: NodePlanningInput): Promise<RolloutReq
     nodes: cluster.controlPlaneNodes.map(({ name }) => name),
     hasOwnEtcd: cluster.etcd.kind === 'local',
     chosen,
+    replaced: rendered.identities.replacement?.node,
     diff: await loadUnifiedDiff(),
     now: Date.now,
     deliver: stageDesiredFiles,

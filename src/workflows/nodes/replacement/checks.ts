@@ -1,13 +1,7 @@
-import type { ApiClient } from '../../../clients/api-client.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { finishReplacementHint } from '../../../health/causes/machines.ts';
-import type { ApiView } from '../../../health/through-api.ts';
-import type { NodeFiles } from '../../../node-files/node-files.ts';
-import { networkRejections } from '../../../rollout/changes/network.ts';
-import { rejectAll } from '../../../rollout/changes/reject-changes.ts';
 import { type Blocked, MIN_NODES_TO_REPLACE } from '../../../rollout/control-plane/replacement.ts';
 import { BootstrapError } from '../../../util/errors.ts';
-import { buildNodeApiView, rejectHarmfulChanges } from '../../apply/plan-through-api.ts';
 import type { ObservedReplacement } from './observe.ts';
 
 export const LOST_QUORUM_HINT =
@@ -24,31 +18,6 @@ export function rejectUnsuitableNode({ controlPlaneNodes, etcd }: Cluster, node:
   throw new BootstrapError('refused', message, {
     hint: 'run `bootstrap etcd snapshot` if the cluster still works. Then create the new machine with SSH access and without the user-data, and run `bootstrap recover`',
   });
-}
-
-/**
- * The new machine gets the current cluster file, so its changes must pass the rules of `apply`. They are checked for all nodes, because
- * the API may have no pods of the old machine.
- * @throws BootstrapError `refused`
- */
-export async function rejectHarmfulSettings(
-  api: ApiClient,
-  cluster: Cluster,
-  fileSets: readonly NodeFiles[],
-  view: ApiView,
-): Promise<void> {
-  const context = { view, rendered: () => undefined, isRendered: () => false };
-  const nodes = fileSets.map((fileSet) => buildNodeApiView(fileSet, context));
-  const upgrade = await rejectHarmfulChanges(nodes, new Set(fileSets.map(({ node }) => node)), context);
-  if (upgrade)
-    throw new BootstrapError(
-      'refused',
-      `the cluster runs ${upgrade.from}, but the cluster file has ${cluster.version.text}`,
-      {
-        hint: `set spec.kubernetesVersion to ${upgrade.from}. An upgrade to the next minor version needs SSH`,
-      },
-    );
-  rejectAll(await networkRejections(api, cluster.networking));
 }
 
 export function blockedError(

@@ -5,7 +5,10 @@ import type { HttpClient } from '../../../clients/https-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import type { MemberReport } from '../../../health/etcd-report.ts';
 import type { EtcdThroughApi } from '../../../health/etcd-through-api.ts';
+import { digestIn } from '../../../health/manifest.ts';
+import { desiredPods } from '../../../health/pods/desired.ts';
 import { etcdView } from '../../../health/quorum.ts';
+import { componentsOf } from '../../../health/status/components.ts';
 import { type ApiView, lookThroughApi, nodeThroughApi } from '../../../health/through-api.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import { readReplacement } from '../../../pki/replacement.ts';
@@ -27,6 +30,8 @@ export interface ReplacementAccess {
 export interface ObservedReplacement extends ReplacementFacts {
   readonly reports: readonly MemberReport[];
   readonly objects: ApiView;
+  /** The files of the new machine. */
+  readonly fileSet: NodeFiles;
 }
 
 /** The endpoint may still lead to the API server of the old machine, which has no etcd. A retry must not use the same connection. */
@@ -46,7 +51,8 @@ export async function observeReplacement(access: ReplacementAccess): Promise<Obs
   const { node, api, etcd, store, fileSets, signal } = access;
   const desired = fileSets.flatMap((fileSet) => desiredMembers({ name: fileSet.node, fileSet }));
   const own = desired.find((each) => each.node === node);
-  if (!own) throw new Error(`${node} has no etcd member`);
+  const fileSet = fileSets.find((each) => each.node === node);
+  if (!own || !fileSet) throw new Error(`${node} has no etcd member`);
   const objects = await readObjects(api, signal);
   // last, so that the decision follows without a delay
   const reports = await etcd.reports();
@@ -65,9 +71,28 @@ export async function observeReplacement(access: ReplacementAccess): Promise<Obs
     view,
     disconnected: view.members.filter(({ id, leader }) => peers && !leader && !peers.has(id)).map(({ id }) => id),
     readyApis: new Set(fileSets.filter(isApiReady).map((fileSet) => fileSet.node)),
+    healthyNodes: new Set(
+      fileSets.filter((each) => !unhealthyComponents(objects, each).length).map((each) => each.node),
+    ),
+    hasOutdatedPods: outdatedPods(objects, fileSet).length > 0,
+    fileSet,
     reports,
     objects,
   };
+}
+
+/** `etcd: not ready yet` for each. */
+export function unhealthyComponents(objects: ApiView, fileSet: NodeFiles): readonly string[] {
+  return componentsOf(nodeThroughApi(objects, fileSet), { kind: 'none' }, Date.now())
+    .filter(({ state }) => state !== 'ok')
+    .map(({ component, state, detail }) => `${component}: ${detail || state}`);
+}
+
+/** The components that run with another manifest than the one in this file set. */
+export function outdatedPods({ pods }: ApiView, fileSet: NodeFiles): readonly string[] {
+  return desiredPods(fileSet)
+    .filter(({ name, digest }) => pods.has(name) && digestIn(pods.get(name)?.metadata?.annotations) !== digest)
+    .map(({ component }) => component);
 }
 
 /** A healthy voting member on another node. It exists whenever a decision allows a change. */

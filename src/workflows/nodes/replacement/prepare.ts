@@ -1,6 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { deleteObject, pendingIfSilent, retryFor } from '../../../clients/api-retry.ts';
 import { addLearner, moveLeader, removeMember } from '../../../clients/etcd-client.ts';
+import type { Cluster } from '../../../config/cluster.ts';
 import { withEtcdThroughApi } from '../../../health/etcd-through-api.ts';
 import { generationsObject } from '../../../health/generations.ts';
 import { hasStoppedReporting } from '../../../health/through-api.ts';
@@ -32,7 +33,8 @@ import { checkResult, waitFor } from '../../../util/wait.ts';
 import { drainAndReport } from '../../apply/finish/removed-nodes.ts';
 import type { CheckedChange } from '../../change-cluster-file.ts';
 import { saveAutomaticSnapshot } from '../../etcd/snapshot.ts';
-import { blockedError, LOST_QUORUM_HINT, rejectHarmfulSettings, rejectUnsuitableNode } from './checks.ts';
+import { blockedError, LOST_QUORUM_HINT, rejectUnsuitableNode } from './checks.ts';
+import { withoutApiOf } from './endpoint.ts';
 import {
   type ObservedReplacement,
   observeReplacement,
@@ -40,11 +42,14 @@ import {
   type ReplacementAccess,
   withNewConnections,
 } from './observe.ts';
+import { rejectHarmfulSettings } from './settings.ts';
 
 export interface PrepareRequest {
   readonly space: Workspace;
   /** The edit of the cluster file, which is written after the confirmation. */
   readonly change: CheckedChange;
+  /** The cluster without that edit. */
+  readonly before: Cluster;
   readonly node: string;
   readonly dryRun: boolean;
   readonly force: boolean;
@@ -82,9 +87,16 @@ export async function prepareReplacement(run: Run, request: PrepareRequest): Pro
   rejectUnsuitableNode(loaded.cluster, node);
   const directory = await run.step('rendering', () => renderInMemory({ space, loaded }));
   const { fileSets } = directory.rendered;
+  const reachable = await withoutApiOf(request.before, node);
+  let needed = 'the API endpoint';
+  if (loaded.cluster.endpoint && !reachable.endpoint) {
+    needed = 'the API server of another node, or point the endpoint to one';
+    run.warn(`the API endpoint leads only to ${node}, so its clients cannot connect until the new machine has joined`);
+  }
+  const connection = { ...directory, loaded: { ...loaded, cluster: reachable }, seconds: scaled(PATIENCE_SECONDS) };
   let isConnected = false;
   try {
-    return await withDirectApiChange(run, { ...directory, seconds: scaled(PATIENCE_SECONDS) }, (api, record, lock) =>
+    return await withDirectApiChange(run, connection, (api, record, lock) =>
       withEtcdThroughApi(api, directory.rendered, signal, async (etcd) => {
         isConnected = true;
         const locked = dryRun ? undefined : await lockedApi(lock, withNewConnections(api));
@@ -92,7 +104,7 @@ export async function prepareReplacement(run: Run, request: PrepareRequest): Pro
         await beginApiChange(api, directory);
         const access = { node, api, etcd, store: openPkiStore(space.dir), fileSets, signal };
         const plan = await run.step('checking etcd', () => planReplacement(run, access));
-        await rejectHarmfulSettings(api, loaded.cluster, fileSets, plan.observed.objects);
+        await rejectHarmfulSettings({ ...access, ...directory }, plan.observed);
         if (plan.drains && !request.force) await rejectLossesOn(api, [node], signal);
         if (!locked) return plan;
         const preparation = { ...request, ...directory, ...access, api: locked };
@@ -105,7 +117,7 @@ export async function prepareReplacement(run: Run, request: PrepareRequest): Pro
     );
   } catch (error) {
     if (isConnected || !(error instanceof BootstrapError) || error.code !== 'unreachable') throw error;
-    throw replaceHint(error, `check that this machine can connect to the API endpoint. ${LOST_QUORUM_HINT}`);
+    throw replaceHint(error, `check that this machine can connect to ${needed}. ${LOST_QUORUM_HINT}`);
   }
 }
 

@@ -4,22 +4,22 @@ import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { downNodeHint, finishReplacementHint } from '../../../health/causes/machines.ts';
 import { withEtcdThroughApi } from '../../../health/etcd-through-api.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
-import { componentsOf } from '../../../health/status/components.ts';
-import { hasStoppedReporting, nodeThroughApi } from '../../../health/through-api.ts';
+import { hasStoppedReporting } from '../../../health/through-api.ts';
 import { nameOf } from '../../../kubernetes/manifest.ts';
+import { factsIn } from '../../../pki/facts.ts';
 import { REPLACEMENT } from '../../../pki/replacement.ts';
 import { openPkiStore } from '../../../pki/store.ts';
 import { renderCluster } from '../../../render/render.ts';
 import { nextPromotionStep } from '../../../rollout/control-plane/replacement.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { type Pending, pendingLine } from '../../../util/failed-check.ts';
-import { secondsText } from '../../../util/text.ts';
+import { listed, secondsText } from '../../../util/text.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { ApiTaskContext } from '../../apply/context.ts';
 import type { ApiTaskInput } from '../../apply/input.ts';
 import { openApiWithObjectLock } from '../../apply/objects/api-objects.ts';
 import { alwaysRun, defineApiTask, type Task } from '../../apply/task.ts';
-import { observeReplacement, otherVoter, readObjects } from './observe.ts';
+import { observeReplacement, otherVoter, outdatedPods, readObjects, unhealthyComponents } from './observe.ts';
 
 /** With SSH, the plan reports these nodes. */
 export const warnOfDownNodes = defineApiTask(async (input) => {
@@ -27,11 +27,11 @@ export const warnOfDownNodes = defineApiTask(async (input) => {
   const { controlPlaneNodes, etcd } = input.loaded.cluster;
   const objects = (await listNodes(input.api, { signal: input.signal }).catch(ignoreProbeError)) ?? [];
   const down = objects.filter(hasStoppedReporting).map(nameOf);
-  for (const { name } of controlPlaneNodes)
+  for (const { name, providerID } of controlPlaneNodes)
     if (down.includes(name.toLowerCase()))
       input.warn(
         `the control-plane node ${name} is down: its kubelet no longer reports to the API`,
-        downNodeHint(name, etcd.kind === 'local'),
+        downNodeHint(name, { hasEtcdMember: etcd.kind === 'local', hasProviderId: Boolean(providerID) }),
       );
   return undefined;
 });
@@ -81,11 +81,18 @@ export const finishReplacement = defineApiTask((input) => {
       const objects = await readObjects(api, signal);
       // an earlier task has waited for it
       if (!objects.nodes.has(node.toLowerCase())) throw notReadyError(node, context, ['its kubelet to register']);
-      return componentsOf(nodeThroughApi(objects, fileSet), { kind: 'none' }, Date.now())
-        .filter(({ state }) => state !== 'ok')
-        .map(({ component, state, detail }) => `${component}: ${detail || state}`);
+      return unhealthyComponents(objects, fileSet);
     });
+    const outdated = outdatedPods(await readObjects(api, signal), fileSet).map((pod) => `the manifest of ${pod}`);
+    // a renewal changes no manifest
+    const served = await withEtcdThroughApi(api, replacement, signal, (etcd) => etcd.servedFingerprint(node));
+    const [issued] = factsIn(store.read(`nodes/${node}/etcd/server.crt`)?.text);
+    if (served && served !== issued?.fingerprint) outdated.push('the certificate of etcd');
     await store.remove([REPLACEMENT]);
+    if (outdated.length)
+      throw new BootstrapError('failed', `${node} has joined, but its user-data was outdated: ${listed(outdated, 5)}`, {
+        hint: `to install the current files, run \`bootstrap nodes replace ${node} --user-data\` again, and generate new user-data`,
+      });
     context.run.note('the new machine is healthy, and the replacement is finished', node);
   };
   return { when: alwaysRun, run };

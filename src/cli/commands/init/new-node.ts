@@ -1,1 +1,0 @@
-export { nodeFaults, readNodes } from '../../../workflows/init/new-node.ts';

@@ -1,0 +1,18 @@
+import { allNodes, type Cluster } from '../../../config/cluster.ts';
+import { sameAddress } from '../../../kubernetes/addresses.ts';
+
+/**
+ * The cluster without the addresses at which only the API server of this node responds: that stops working when its member is removed.
+ * @param cluster with the addresses of the old machine
+ */
+export async function withoutApiOf(cluster: Cluster, node: string): Promise<Cluster> {
+  const others = { ...cluster, controlPlaneNodes: cluster.controlPlaneNodes.filter(({ name }) => name !== node) };
+  if (!cluster.endpoint) return others;
+  const { lookup } = await import('node:dns/promises');
+  const resolved = await lookup(cluster.endpoint.host, { all: true }).catch(() => []);
+  const isOnlyOwn = ({ address }: { readonly address: string }) => {
+    const owners = allNodes(cluster).filter(({ addresses }) => addresses.some((each) => sameAddress(each, address)));
+    return owners.length > 0 && owners.every(({ name }) => name === node);
+  };
+  return resolved.length && resolved.every(isOnlyOwn) ? { ...others, endpoint: undefined } : others;
+}
