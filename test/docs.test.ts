@@ -126,7 +126,7 @@ describe('commands', () => {
     [/change-nodes|nodes\/(?:change|replacement)/, ['nodes replace']],
     [/reset\.ts/, ['reset']],
     [/check-snapshot/, ['etcd restore']],
-    [/recover\.ts|backup\/directory|stored-directory/, ['recover']],
+    [/recover\.ts|check-cluster-file|backup\/directory|stored-directory/, ['recover']],
     [/rotation\/(?:prepare|restarts-ahead)/, ['certs rotate-ca']],
     [/rotation\/(?:findings|manual)|certs\/(?:rotate|next-phase)/, ROTATIONS],
     // the second one names `bootstrap apply` before its options

@@ -33,7 +33,7 @@ type Index = Readonly<Record<string, string>>;
 const OBJECT = 'api:';
 const INPUT = 'input:';
 
-/** The digest of the input of the last complete run. Releases before 0.5.0 recorded none. */
+/** The digest of the input of the last complete run. Releases up to 0.4.0 recorded none. */
 export const recordedInput = (root: string): string | undefined => readIndex(root)[INPUT];
 
 /** The API objects of the last run by their names; empty if none are recorded. */

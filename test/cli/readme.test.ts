@@ -77,6 +77,7 @@ function expectDemo(clone: string): void {
   expect(shown).toContain(`demo/${MANIFEST}`);
   expect(shown.filter((path) => !existsSync(join(clone, path)))).toEqual([]);
   expect(FOR_CLOUD.flatMap((line) => listChanges(clone, line))).toEqual([USER_DATA]);
+  expect(readFileSync(join(clone, 'demo/user-data/cp3.yaml'), 'utf8')).toContain('--advertise-address=192.0.2.13');
   const readCas = () => readFileSync(join(clone, 'demo/nodes/cp3/etc/kubernetes/pki/ca-bundle.crt'), 'utf8');
   const oldCa = readCas();
   expect(ROTATION.map((line) => listChanges(clone, line))).toEqual([

@@ -12,12 +12,12 @@
 #   update, update/values/RELEASE  the exit status and the values after `apply` in the cluster of the earlier release
 
 - changelog: user-data has new scripts
-  releases: [2285306, cb1ff91, bd70f61, c781eeff, 564c1ee7, 9c30d526]
+  releases: [2285306, cb1ff91, bd70f61, c781eeff, 564c1ee7, 9c30d526, 4ed19357]
   differences:
     - "*: user-data/*/{etcd-data.sh,bootstrap-etcd-data.service,30-user-data.conf}: added"
     - "*: user-data/*/etc/bootstrap/payload: removed"
 - changelog: user-data has new scripts
-  releases: [c781eeff, 564c1ee7, 9c30d526]
+  releases: [c781eeff, 564c1ee7, 9c30d526, 4ed19357]
   differences:
     - "*: user-data/*/30-user-data.conf line[{[Unit],Wants=bootstrap-etcd-data.service}]: added**"
     - "*: user-data/*/etc/bootstrap/{install,fetch,packages,machine}.sh bytes: * → *"
