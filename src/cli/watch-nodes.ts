@@ -16,6 +16,7 @@ export function watchNodes(command: string, options: CommonOptions) {
       for (const path of paths) changed.add(path);
     },
     async warnOfOutdatedUserData(): Promise<void> {
+      // without loading the workflow, which most clusters do not need
       if (!written || !existsSync(join(written.dir, 'user-data'))) return;
       const { findOutdatedUserData } = await import('../workflows/user-data/outdated.ts');
       const files = (await findOutdatedUserData(written, options, [...changed])).map(written.show);

@@ -13,10 +13,6 @@ import { type FileOptions, renderFiles } from './directory/files.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
 import type { ObjectChange } from './rendered-objects.ts';
 
-export { countedKeys, inventoryOf, rosterEntry, rosterOf } from './directory/certificates.ts';
-export { removedNodeNames } from './directory/files.ts';
-export { guardPki, otherPkiHint } from './directory/guard-pki.ts';
-
 export type RenderDirectoryOptions = CertificateOptions & FileOptions;
 
 /** The rendered files, or with `dryRun` what would be written. */

@@ -6,6 +6,9 @@ import { BootstrapError } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';
 import type { Workspace } from './load-cluster.ts';
 
+/** The default folder of `bootstrap user-data` in the cluster directory. */
+export const USER_DATA = 'user-data';
+
 /** A pull request may contain links to files whose content a plan would show. @throws BootstrapError outside of the cluster directory */
 export function rejectOutsidePaths(
   { dir, show, trusted }: Workspace,

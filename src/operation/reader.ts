@@ -33,7 +33,7 @@ import { BootstrapError, replaceHint } from '../util/errors.ts';
 import { jsonText, textAt } from '../util/json.ts';
 import type { Pem } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
-import { inventoryOf } from './cluster-directory.ts';
+import { inventoryOf } from './directory/certificates.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
 import { rejectOutsidePaths } from './own-files.ts';
 import type { Run } from './run.ts';

@@ -2,7 +2,7 @@ import type { Cluster } from '../config/cluster.ts';
 import { withSpec } from '../config/edit-lists.ts';
 import { at } from '../config/tree.ts';
 import { KNOWN_MINORS, newestPatch, packageVersionProblem, parseVersion } from '../kubernetes/version.ts';
-import { inventoryOf } from '../operation/cluster-directory.ts';
+import { inventoryOf } from '../operation/directory/certificates.ts';
 import type { HistoryEntry } from '../operation/history.ts';
 import type { ClusterOptions, Workspace } from '../operation/load-cluster.ts';
 import type { Run } from '../operation/run.ts';

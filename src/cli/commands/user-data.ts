@@ -3,7 +3,7 @@ import { join, resolve } from 'node:path';
 import { s3Of } from '../../config/cluster.ts';
 import { load } from '../../operation/load-cluster.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
-import { USER_DATA } from '../../operation/outdated-user-data.ts';
+import { USER_DATA } from '../../operation/own-files.ts';
 import { type Own, readOwn } from '../../publish/user-data/merge.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { groupEntry } from '../../publish/user-data/worker-group.ts';

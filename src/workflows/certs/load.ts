@@ -1,5 +1,5 @@
 import { clusterFileError } from '../../config/load.ts';
-import { inventoryOf } from '../../operation/cluster-directory.ts';
+import { inventoryOf } from '../../operation/directory/certificates.ts';
 import {
   type CheckedCluster,
   type ClusterOptions,

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { clusterFileError } from '../../config/load.ts';
-import { inventoryOf } from '../../operation/cluster-directory.ts';
+import { inventoryOf } from '../../operation/directory/certificates.ts';
 import type { ClusterOptions, Workspace } from '../../operation/load-cluster.ts';
 import { rejectOutsidePaths } from '../../operation/own-files.ts';
 import { listPki } from '../../pki/list.ts';

@@ -7,7 +7,7 @@ import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import { type RenderedCluster, renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import { keepFolderOutOfGit } from '../../operation/gitignore.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
-import { USER_DATA } from '../../operation/outdated-user-data.ts';
+import { USER_DATA } from '../../operation/own-files.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { groupEntry, withToken } from '../../publish/user-data/worker-group.ts';
 import { joining } from '../../render/initial-cluster.ts';

@@ -1,5 +1,6 @@
 import { dirname, join, resolve } from 'node:path';
-import { countedKeys, guardPki, inventoryOf } from '../../../operation/cluster-directory.ts';
+import { countedKeys, inventoryOf } from '../../../operation/directory/certificates.ts';
+import { guardPki } from '../../../operation/directory/guard-pki.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { subjectText } from '../../../pki/certificate.ts';
 import { type LeafRequest, makeRequests, type Requests } from '../../../pki/external/requests.ts';

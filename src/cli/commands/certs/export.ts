@@ -1,5 +1,6 @@
 import { join, resolve } from 'node:path';
-import { inventoryOf, renderClusterDirectory } from '../../../operation/cluster-directory.ts';
+import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
+import { inventoryOf } from '../../../operation/directory/certificates.ts';
 import { keepOutOfGit } from '../../../operation/gitignore.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { isEncrypted } from '../../../pki/age/keys.ts';

@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, join, relative, resolve } from 'node:path';
-import { inventoryOf } from '../../../operation/cluster-directory.ts';
+import { inventoryOf } from '../../../operation/directory/certificates.ts';
 import { subjectText } from '../../../pki/certificate.ts';
 import { type Accepted, acceptGiven, type GivenFile, takeIn } from '../../../pki/external/accept.ts';
 import { stillMissing } from '../../../pki/external/requests.ts';

@@ -1,5 +1,6 @@
 import { restartsBy } from '../../../health/certificates/uses.ts';
-import { inventoryOf, type RenderedCluster, type RenderedDirectory } from '../../../operation/cluster-directory.ts';
+import type { RenderedCluster, RenderedDirectory } from '../../../operation/cluster-directory.ts';
+import { inventoryOf } from '../../../operation/directory/certificates.ts';
 import { renewServedCertificate } from '../../../operation/served-pods.ts';
 import type { Renewal } from '../../../pki/assess.ts';
 import { readCertificate } from '../../../pki/certificate.ts';

@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { writeGitignore } from '../../../operation/gitignore.ts';
 import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
-import { USER_DATA } from '../../../operation/outdated-user-data.ts';
+import { USER_DATA } from '../../../operation/own-files.ts';
 import { openAddonFiles, rekeyAddonFiles, sealedAddonFiles } from '../../../pki/age/addon-files.ts';
 import { decryptKeys, encryptKeys, isEncrypted, openCopies, rekeyKeys, type Sealed } from '../../../pki/age/keys.ts';
 import { readRecipients, SEALED } from '../../../pki/store.ts';

@@ -7,12 +7,8 @@ import { generationsObject } from '../../../health/generations.ts';
 import { hasStoppedReporting } from '../../../health/through-api.ts';
 import { nodeNameOf, PATHS } from '../../../kubernetes/objects.ts';
 import type { Permit } from '../../../machines/permit.ts';
-import {
-  type RenderedCluster,
-  renderClusterDirectory,
-  renderInMemory,
-  rosterOf,
-} from '../../../operation/cluster-directory.ts';
+import { type RenderedCluster, renderClusterDirectory, renderInMemory } from '../../../operation/cluster-directory.ts';
+import { rosterOf } from '../../../operation/directory/certificates.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { type LockedApi, lockedApi } from '../../../operation/object-lock.ts';
 import { beginApiChange, withDirectApiChange } from '../../../operation/open-cluster.ts';

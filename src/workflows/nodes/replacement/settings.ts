@@ -1,7 +1,7 @@
 import { readApiRecord } from '../../../health/generations.ts';
 import { storedWith } from '../../../health/stored-encryption.ts';
 import type { RenderedCluster } from '../../../operation/cluster-directory.ts';
-import { rosterOf } from '../../../operation/cluster-directory.ts';
+import { rosterOf } from '../../../operation/directory/certificates.ts';
 import type { Provider } from '../../../pki/encryption.ts';
 import { endsWithState } from '../../../pki/generation.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';

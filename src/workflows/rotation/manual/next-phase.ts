@@ -1,4 +1,5 @@
-import { inventoryOf, renderClusterDirectory, renderIfPossible } from '../../../operation/cluster-directory.ts';
+import { renderClusterDirectory, renderIfPossible } from '../../../operation/cluster-directory.ts';
+import { inventoryOf } from '../../../operation/directory/certificates.ts';
 import { withOptionalApi } from '../../../operation/open-cluster.ts';
 import { renewServedCertificate } from '../../../operation/served-pods.ts';
 import { isEncrypted } from '../../../pki/age/keys.ts';
