@@ -68,7 +68,7 @@ test.runIf(needTool('dpkg') && needTool('unshare'))(
       return execFileSync('unshare', [...namespaces, 'chroot', machine, ...args], { encoding: 'utf8' });
     };
     dpkg('--install', join(release, deb));
-    expect(run('/usr/bin/bootstrap', 'init', '--dir', '/tmp', ...HA_OPTIONS)).toContain('bootstrap plan --dir tmp ');
+    expect(run('/usr/bin/bootstrap', 'init', '--dir', '/tmp', ...HA_OPTIONS)).toContain('bootstrap render --dir tmp\n');
     expect(run('/usr/bin/bootstrap-kubernetes', 'config', 'validate', '--dir', '/tmp')).toContain('is valid: 3 nodes');
     expect(existsSync(join(machine, 'tmp/nodes/cp1/etc/kubernetes/manifests/kube-apiserver.yaml'))).toBe(true);
     // both read files inside the executable

@@ -89,6 +89,6 @@ describe('a suggested command', () => {
       /`bootstrap init --profile ha,hardened .* --dir lab`/,
     );
     const { stdout } = bootstrap(dir, 'init', '--dir', 'lab', ...HA_OPTIONS);
-    expect(stdout).toContain('after changes, run `bootstrap plan --dir lab`');
+    expect(stdout).toContain('bootstrap render --dir lab\n');
   });
 });

@@ -31,7 +31,7 @@ describe('user-data', () => {
     const { stdout } = run(dir, []);
     expect(stdout).toMatch(/^NODE {2}BYTES {2}FILE\ncp1 +\d+ +user-data\/cp1\.yaml\ncp2 .*\ncp3 .*\n$/);
     const out = join(dir, 'user-data');
-    expect(filesOf(out)).toEqual(['.gitignore', 'cp1.yaml', 'cp2.yaml', 'cp3.yaml']);
+    expect(filesOf(out)).toEqual(['.gitignore', '.sources.json', 'cp1.yaml', 'cp2.yaml', 'cp3.yaml']);
     expect([out, join(out, 'cp1.yaml')].map(modeOf)).toEqual(['700', '600']);
     expect(readFileSync(join(out, '.gitignore'), 'utf8')).toBe('*\n');
     const { hostname, runcmd } = parse(readFileSync(join(out, 'cp2.yaml'), 'utf8'));

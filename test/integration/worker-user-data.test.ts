@@ -14,6 +14,13 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`user-data --wor
     expect(await generate()).not.toContain('other secrets');
   });
 
+  test('is named as outdated only after a change that affects the group', async () => {
+    api.setSpec({ scheduler: { extraArgs: { v: 4 } } });
+    expect(await api.run(0, 'render')).not.toContain('outdated');
+    api.setSpec({ nodeGroups: { pool: { kubelet: { config: { maxPods: 50 } } } } });
+    expect(await api.run(0, 'render')).toContain('outdated: user-data/pool.yaml;');
+  });
+
   test('lists registry logins and sensitive files, and labels that the machines do not get', async () => {
     const login = [BOOTSTRAP, 'images', 'login', 'harbor', '--username', 'ann'];
     const pool = {

@@ -472,7 +472,7 @@ describe('an encrypted cluster directory', () => {
     const { stdout, stderr } = succeeds(bootstrapWith(as(ann), dir, ...fetch));
     const [, bundle = ''] = /upload user-data\/(\S+)/.exec(stderr) ?? [];
     expect(stdout).toContain(`https://files.example.com/${bundle}`);
-    expect(filesOf(join(dir, 'user-data'))).toEqual(['.gitignore', bundle]);
+    expect(filesOf(join(dir, 'user-data'))).toEqual(['.gitignore', '.sources.json', bundle]);
   });
 
   test.runIf(needTool('age'))('contains files that `age` can decrypt, and accepts identities of `age-keygen`', () => {
