@@ -115,9 +115,11 @@ const phaseBegunAt = ({ journal }: PhaseContext): number => Date.parse(currentRe
 /** In milliseconds since 1970, by the clock of the node, like the start of its containers. A worker may have got the phase much later. */
 async function filesChangedAt(context: PhaseContext, node: ManagedNode): Promise<number> {
   const { clock, revisions, current } = await node.agent.facts(factsRequest(node));
-  const begun = phaseBegunAt(context) + clock - Date.now();
+  const { begun, printed, placed = begun } = currentRecord(context.journal);
+  // a revision is copied to all control-plane nodes before the first one installs it; a user restarts pods before confirming a phase
+  const installed = Date.parse(printed ? begun : placed) + clock - Date.now();
   const revision = revisions.find(({ number }) => number === current);
-  return revision ? Math.max(begun, Date.parse(revision.at)) : begun;
+  return revision ? Math.max(installed, Date.parse(revision.at)) : installed;
 }
 
 interface RunningPod {
