@@ -28,7 +28,10 @@ function cluster(spec = ''): string {
 
 /** The warnings of `user-data`. */
 function warnings(dir: string, ...args: readonly string[]): string {
-  const { status, stderr } = bootstrap(dir, 'user-data', '-q', '--out', emptyDir(), ...args);
+  const out = emptyDir();
+  const { status, stderr } = bootstrap(dir, 'user-data', '-q', '--out', out, ...args);
+  // the next run would name these files as outdated
+  rmSync(out, { recursive: true });
   expect(status, stderr).toBe(0);
   return stderr;
 }
@@ -336,7 +339,7 @@ describe('user-data for AWS', () => {
     const dir = emptyDir();
     bootstrap(dir, 'init', ...HA_OPTIONS, '--install-packages');
     expect(machineFor(dir).read('/etc/bootstrap/install.sh')).toContain('firewall-cmd');
-    expect(warnings(dir, '--provider', 'aws', '--out', dir)).toBe('');
+    expect(warnings(dir, '--provider', 'aws')).toBe('');
     // If this fails, cluster files that use the room of earlier releases lose their packages
     const filler = createHash('shake256', { outputLength: 720 }).digest('base64');
     const full = ['--set', `spec.files=[{path: /etc/filler, content: "${filler}"}]`];

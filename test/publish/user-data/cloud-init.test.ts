@@ -161,7 +161,10 @@ function placed(machine: CloudMachine): Readonly<Record<string, string>> {
 }
 
 function expectMaster(machine: CloudMachine): void {
-  expect(placed(machine)).toEqual(filesOf(fileSet));
+  expect(placed(machine)).toEqual({
+    ...filesOf(fileSet),
+    '/etc/systemd/system/kubelet.service.d/30-user-data.conf': 'file 600 [Unit]\nWants=bootstrap-etcd-data.service\n',
+  });
   for (const { path, mode } of fileSet.directories)
     expect(lstatSync(join(machine.dir, path)).mode & 0o7777, path).toBe(mode);
   for (const { path } of fileSet.files)
