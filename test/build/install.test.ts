@@ -23,7 +23,7 @@ function expectWorking(folder: string): void {
   const PATH = `${join(folder, 'bin')}:${process.env['PATH']}`;
   const options = { cwd: emptyDir(), env: { ...process.env, PATH }, encoding: 'utf8' } as const;
   const said = execFileSync('bootstrap-kubernetes', ['init', ...HA_OPTIONS], options);
-  expect(said).toContain('  bootstrap-kubernetes plan ');
+  expect(said).toContain('  bootstrap-kubernetes render');
   expect(execFileSync('bootstrap', ['config', 'validate'], options)).toMatch(/^cluster.yaml is valid: 3 nodes/);
 }
 

@@ -75,8 +75,9 @@ export function withClusterFlags(text: string, flags = ''): string {
 /** The start of a list of commands without backticks. */
 const LISTED = /^next\b/im;
 
-/** A command on a line of its own. Wrapped text can also begin with "bootstrap", as in "bootstrap token". */
-const INDENTED = /^( +(?:\d+\. +|\$ |sudo )?)bootstrap (?=(?:apply|certs|etcd|nodes|plan|render|status|user-data)\b)/gm;
+/** A command on a line of its own, or in a column after a label. Wrapped text can also begin with "bootstrap", as in "bootstrap token". */
+const INDENTED =
+  /^( +(?:\d+\. +|\$ |sudo )?|[\w ]+: {2,})bootstrap (?=(?:apply|certs|etcd|nodes|plan|render|status|user-data)\b)/gm;
 
 /**
  * Replaces `bootstrap` in suggested commands by the way it was started.
