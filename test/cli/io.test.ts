@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os';
 import { delimiter, join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { processIo } from '../../src/cli/io.ts';
+import { advisedAs } from '../../src/cli/output/format.ts';
 
 /** Fills the clipboard, paints a green "ok" over the line, and turns the direction of writing. */
 const EVIL = '\x1b]52;c;ZXZpbA==\x07\r\x1b[2K\x9b32mok\x1b[0m\u202e';
@@ -99,4 +100,8 @@ test('data and documents are printed unchanged', () => {
   expect(JSON.parse(said())).toEqual({ [EVIL]: EVIL });
   io.document(Buffer.from(EVIL));
   expect(said()).toBe(EVIL);
+});
+
+test('commands after a label name the program as it was started', () => {
+  expect(advisedAs('Roll back:  bootstrap certs rotate-ca', './b')).toBe('Roll back:  ./b certs rotate-ca');
 });
