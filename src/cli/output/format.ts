@@ -75,7 +75,7 @@ export function withClusterFlags(text: string, flags = ''): string {
 /** The start of a list of commands without backticks. */
 const LISTED = /^next\b/im;
 
-/** A command on a line of its own, or in a column after a label. Wrapped text can also begin with "bootstrap", as in "bootstrap token". */
+/** An indented command, or a command after a label. Wrapped text can also begin with "bootstrap", as in "bootstrap token". */
 const INDENTED =
   /^( +(?:\d+\. +|\$ |sudo )?|[\w ]+: {2,})bootstrap (?=(?:apply|certs|etcd|nodes|plan|render|status|user-data)\b)/gm;
 

@@ -71,7 +71,7 @@ function findRecreation(before: RunningPod, pod: Pod, events: readonly ApiEvent[
 
 /**
  * @param pod undefined if it no longer exists. DaemonSets and StatefulSets delete a rejected pod immediately, so only its events remain
- * @returns undefined if it still runs, or has stopped for a reason of its own
+ * @returns undefined if it still runs, or if the restart is not why it stopped
  */
 export function judgePodStop(
   before: RunningPod,
