@@ -10,7 +10,6 @@ const names = (constraint: string) => [IS_CA, `nameConstraints=critical,${constr
 
 /** A directory with a cluster CA below `team` and `root`. One of these has the extensions. */
 function withLimit(limited: string, extensions: readonly string[]): string {
-  needTool('openssl');
   const dir = emptyDir();
   const { issue, concat } = companyPki(dir);
   issue('root', { extensions: limited === 'root' ? extensions : [IS_CA] });
@@ -21,7 +20,7 @@ function withLimit(limited: string, extensions: readonly string[]): string {
   return dir;
 }
 
-describe('the issuers of a company CA', () => {
+describe.runIf(needTool('openssl'))('the issuers of a company CA', () => {
   it.each([
     ['team', [`${IS_CA},pathlen:0`], true],
     ['team', [`${IS_CA},pathlen:1`], false],
