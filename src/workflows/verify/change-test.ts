@@ -253,7 +253,7 @@ export async function recordRunningPods(
     if (pods.isKnown) runningPods.set(node, { pods: pods.value, kinds });
     return checkResult(pods.isKnown ? [] : [pods.error.message]);
   };
-  // the gates have passed, so there is no time for more than a retry
+  // only one retry: the result of the quorum gates must still be current at the restart
   const [error] = await waitFor(look, { seconds: 1, signal: run.signal });
   if (error) run.warn(`not checked: whether the pods on ${node} keep running: ${error}`);
 }

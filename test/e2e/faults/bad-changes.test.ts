@@ -1,4 +1,5 @@
 import { afterAll, describe, expect, test } from 'vitest';
+import { useApplication } from '../support/application.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { edit } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
@@ -27,6 +28,8 @@ interface BadChange {
   readonly isFoundEarly?: boolean;
   /** The number of nodes that a kubelet setting must reach. */
   readonly restartedKubelets?: number;
+  /** On how many nodes the application may lose its pod. Default: none. */
+  readonly lostPods?: number;
 }
 
 const flags = (component: string, extraArgs: object) => () => edit({ [`spec.${component}.extraArgs`]: extraArgs });
@@ -42,11 +45,13 @@ const CHANGES: readonly BadChange[] = [
     change: kubelet({ cpuManagerPolicy: 'static', kubeReserved: { cpu: '100m' } }),
     exits: 0,
     evidence: /drain/,
+    lostPods: ALL_NODES.length,
   },
   {
     title: 'the kubelet evicts pods at a threshold that is always met',
     change: kubelet({ evictionHard: { 'nodefs.available': '99%' } }),
-    evidence: /short of disk space/,
+    evidence: /short of disk space|has stopped running pods/,
+    lostPods: 1,
     isFoundEarly: true,
   },
   {
@@ -139,11 +144,12 @@ describe('a valid setting that breaks a cluster', () => {
   let tried = 0;
   let passed = 0;
   useRolloutCluster();
+  const listDisturbedNodes = useApplication();
   afterAll(() => figure('bad changes', 'the probe passes afterwards', `${passed} of ${tried}`));
 
   test.each(CHANGES.map((each) => [each.title, each] as const))(
     'leaves it working if %s',
-    async (_, { title, change, later, exits = 1, evidence, isFoundEarly, restartedKubelets }) => {
+    async (_, { title, change, later, exits = 1, evidence, isFoundEarly, restartedKubelets, lostPods = 0 }) => {
       tried++;
       const kubelets = await readKubeletInstances();
       await change();
@@ -152,16 +158,18 @@ describe('a valid setting that breaks a cluster', () => {
       const restarted = (await readKubeletInstances()).filter((instance) => !kubelets.includes(instance));
       await later?.();
       const error = await probeAllNodes();
+      const disturbed = await listDisturbedNodes();
       figure(
         'bad changes',
         title,
-        `exit status ${applied.status} after ${Math.round(applied.seconds)} s; probe: ${error || 'passed'}`,
+        `exit status ${applied.status} after ${Math.round(applied.seconds)} s; probe: ${error || 'passed'}; lost pods: ${disturbed.length}`,
       );
       if (error) discardCluster();
       expect(error, applied.stderr).toBe('');
       passed++;
       expect.soft(applied.status, applied.stderr).toBe(exits);
       expect.soft(applied.stdout + applied.stderr).toMatch(evidence);
+      expect.soft(disturbed.length, applied.stderr).toBeLessThanOrEqual(lostPods);
       if (isFoundEarly) expect.soft(applied.stderr).not.toMatch(/revision \d+ is healthy/);
       if (restartedKubelets) expect.soft(restarted, applied.stderr).toHaveLength(restartedKubelets);
       await revertChange();

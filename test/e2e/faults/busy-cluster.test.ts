@@ -1,6 +1,7 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import { seededRandom } from '../../support/random.ts';
+import { useApplication } from '../support/application.ts';
 import { bootstrap, type Running, startBootstrap } from '../support/bootstrap.ts';
 import { must, NAMES } from '../support/cluster.ts';
 import {
@@ -180,6 +181,7 @@ describe('a good change arrives in a busy cluster, and leaves nothing behind', (
   const random = seededRandom();
   const cases = ROLLOUTS.map((each, i) => [`rollout ${i + 1}: ${each.title}`, each, random() * 2 ** 31] as const);
   useRolloutCluster();
+  const listDisturbedNodes = useApplication();
 
   test.each(cases)('%s', async (title, rollout, seed) => {
     const objects = await listObjects();
@@ -191,6 +193,7 @@ describe('a good change arrives in a busy cluster, and leaves nothing behind', (
     );
     keepClusterFile();
     expect(await probeAllNodes()).toBe('');
+    expect(await listDisturbedNodes()).toEqual([]);
     // a kubelet can take 90 s to create a mirror pod that was denied
     await expect.poll(listObjects, { timeout: 120_000, interval: 3000 }).toEqual(objects);
     if (!isFinished) must(await bootstrap(...APPLY));

@@ -13,8 +13,8 @@ import {
 } from '../support/rollout-cluster.ts';
 
 const SCENARIO = 'rollout speed';
-/** The last release without a smoke test. */
-const RELEASE = '9c30d526';
+/** The previous release. */
+const RELEASE = '4ed19357';
 
 async function timeChange(program: typeof bootstrap, field: string): Promise<number> {
   incrementField(field);

@@ -1,10 +1,5 @@
-import { afterAll, beforeEach, describe, expect, test } from 'vitest';
-import {
-  deleteApplication,
-  ensureApplication,
-  listApplicationPods,
-  readMemoryKibibytes,
-} from '../support/application.ts';
+import { describe, expect, test } from 'vitest';
+import { readMemoryKibibytes, useApplication } from '../support/application.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { edit, must } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
@@ -38,16 +33,8 @@ const reserveMemory = async (place: string, share: number) =>
   edit({ [`${place}.kubelet.config.systemReserved.memory`]: `${Math.round((await readMemoryKibibytes()) * share)}Ki` });
 
 describe('an application that fills its nodes', () => {
-  let before: readonly string[] = [];
-  const listDisturbedNodes = async () => {
-    const now = await listApplicationPods();
-    return before.filter((pod) => !now.includes(pod)).map((pod) => pod.split(' ')[0]);
-  };
   useRolloutCluster();
-  beforeEach(async () => {
-    before = await ensureApplication();
-  });
-  afterAll(deleteApplication);
+  const listDisturbedNodes = useApplication({ graceSeconds: 30 });
 
   test('keeps running if a reservation is too large, and if it fits', async () => {
     await reserveMemory('spec', 1 / 3);
@@ -60,6 +47,38 @@ describe('an application that fills its nodes', () => {
     expect.soft(output).not.toContain('not tested');
     expect(await listDisturbedNodes()).toEqual([]);
     keepClusterFile();
+  });
+
+  test('keeps running if the nodes get too few pods per core', async () => {
+    edit({ 'spec.kubelet.config.podsPerCore': 1 });
+    const { output, ...result } = await apply('one pod per core');
+    expect(result, output).toEqual({ status: 76, reached: [] });
+    expect(await listDisturbedNodes()).toEqual([]);
+    await revertChange();
+  });
+
+  test('is mentioned in the plan if a new taint or label would stop pods', async () => {
+    const overrides = JSON.stringify({ spec: { nodeSelector: { pool: 'workers' } } });
+    await kubectl(
+      'run',
+      'selective',
+      '--image=busybox:1.37.0',
+      `--overrides=${overrides}`,
+      '--command',
+      '--',
+      'sleep',
+      '1000',
+    );
+    await kubectl('wait', 'pod/selective', '--for=condition=Ready');
+    edit({
+      'spec.nodeGroups.workers.labels.pool': 'other',
+      'spec.nodeGroups.workers.taints': [{ key: 'dedicated', value: 'x', effect: 'NoExecute' }],
+    });
+    const { stdout, stderr } = await bootstrap('plan');
+    await kubectl('delete', 'pod/selective', '--now');
+    expect(stdout + stderr).toContain('its new labels do not match default/selective');
+    expect(stdout + stderr).toMatch(/w2: the new taint \S+ evicts \d pod/);
+    await revertChange();
   });
 
   test('keeps running if the firewall of the last worker drops a new port of flannel', async () => {
@@ -140,6 +159,7 @@ describe('an application that fills its nodes', () => {
     ['apiServer.extraArgs.api-audiences', 'other', 'tokens of running pods'],
     ['kubelet.config.serverTLSBootstrap', true, 'reading its log'],
     ['kubelet.config.clusterDNS', ['10.32.0.99'], 'cluster DNS does not work'],
+    ['apiServer.extraEnvs', [{ name: 'HTTPS_PROXY', value: 'http://10.99.0.99:3128' }], 'rolled back'],
   ])('is not disturbed by %s, which stops at the first node', async (field, value, evidence) => {
     edit({ [`spec.${field}`]: value });
     const { status, output, reached } = await apply(field);

@@ -1,3 +1,4 @@
+import { afterAll, beforeEach } from 'vitest';
 import type { Pod } from '../../../src/kubernetes/objects.ts';
 import { kubectl, kubeJson } from './kube.ts';
 import { createObjects } from './probe.ts';
@@ -12,7 +13,7 @@ export const readMemoryKibibytes = async (): Promise<number> =>
   Number.parseInt((await kubeJson('get', 'node', 'w1')).status.capacity.memory, 10);
 
 /** `NODE UID CONTAINER` of its ready pods. */
-export async function listApplicationPods(): Promise<readonly string[]> {
+async function listApplicationPods(): Promise<readonly string[]> {
   const pods: readonly Pod[] = (await kubeJson('get', 'pods', '-l', SELECTOR)).items;
   return pods
     .filter(({ status }) => status?.phase === 'Running' && status.containerStatuses?.[0]?.ready)
@@ -24,7 +25,7 @@ export async function listApplicationPods(): Promise<readonly string[]> {
 }
 
 /** Runs one pod on each node, with two thirds of its memory, and a budget that allows one disruption. @returns `listApplicationPods` */
-export async function ensureApplication(): Promise<readonly string[]> {
+async function ensureApplication(terminationGracePeriodSeconds: number): Promise<readonly string[]> {
   const metadata = { name: NAME, labels: LABELS };
   const selector = { matchLabels: LABELS };
   const memory = `${Math.round(((await readMemoryKibibytes()) * 2) / 3)}Ki`;
@@ -33,7 +34,11 @@ export async function ensureApplication(): Promise<readonly string[]> {
   ];
   const template = {
     metadata: { labels: LABELS },
-    spec: { containers, tolerations: [{ key: 'node-role.kubernetes.io/control-plane' }] },
+    spec: {
+      containers,
+      terminationGracePeriodSeconds,
+      tolerations: [{ key: 'node-role.kubernetes.io/control-plane' }],
+    },
   };
   if (!(await kubectl('get', 'deployments', '-l', SELECTOR, '-o', 'name')))
     await createObjects(
@@ -47,4 +52,18 @@ export async function ensureApplication(): Promise<readonly string[]> {
   return until('the application runs on all nodes', readAll, 180);
 }
 
-export const deleteApplication = () => kubectl('delete', 'deployments,pdb', '-l', SELECTOR);
+/**
+ * Runs the application before each test. Its pods take their entire grace period to stop.
+ * @returns a function that lists the nodes whose pod has stopped or restarted during the test
+ */
+export function useApplication({ graceSeconds = 1 } = {}) {
+  let before: readonly string[] = [];
+  beforeEach(async () => {
+    before = await ensureApplication(graceSeconds);
+  });
+  afterAll(() => kubectl('delete', 'deployments,pdb,pods', '-l', SELECTOR, '--now', '--ignore-not-found'));
+  return async () => {
+    const now = await listApplicationPods();
+    return before.filter((pod) => !now.includes(pod)).map((pod) => pod.split(' ')[0]);
+  };
+}
