@@ -13,3 +13,8 @@ test.each([
 ])('a recovery judges whether a kubelet with %s may stop pods', (_, desired, flags, expected) => {
   expect(mayStopPods(reserves('1Gi'), desired, flags)).toBe(expected);
 });
+
+test('a recovery notices a threshold that is larger only on small nodes', () => {
+  const evictsAt = (threshold: string) => ({ evictionHard: { 'memory.available': threshold } });
+  expect(mayStopPods(evictsAt('5%'), evictsAt('2Gi'), '')).toBe(true);
+});

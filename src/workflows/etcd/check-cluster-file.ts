@@ -25,8 +25,10 @@ import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { type JsonMap, sameJson } from '../../util/json.ts';
 import { checkOidcIssuers } from '../apply/check/issuers.ts';
 import { findMovedContainerdDirs } from '../apply/check/runtime-places.ts';
+import { checkMachinesForUpgrade } from '../apply/check/upgrade-checks.ts';
 import { findProviderIdChange } from '../apply/control-plane/provider-ids.ts';
 import { rejectBlockedPlan } from '../apply/obstacles.ts';
+import { revertsKubeletEdit } from '../apply/verify/test-plan.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 import { stillStored } from '../encryption-status.ts';
 
@@ -54,8 +56,9 @@ export async function checkClusterFile(
     const desired = { ...opened, ...(await resolveEndpoints(run, { ...opened, chosen: machines })) };
     await run.step('checking the cluster file', async () => {
       try {
-        rejectAll(await findHarmfulChanges(desired, recovery));
-        await checkMachines(run, desired, recovery, force);
+        const change = await readClusterChange(desired, recovery);
+        rejectAll(await findHarmfulChanges(change, recovery));
+        await checkMachines(run, desired, recovery, { force, isUpgrade: newUpgrades(change).length > 0 });
       } catch (error) {
         if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
         throw replaceHint(error, 'undo these edits of the cluster file, and run `bootstrap recover` again');
@@ -64,10 +67,10 @@ export async function checkClusterFile(
   });
 }
 
-async function findHarmfulChanges(
+async function readClusterChange(
   { cluster, rendered, connections }: ConnectedCluster,
   { found, isMove, objects }: Recovery,
-): Promise<readonly Rejection[]> {
+): Promise<ClusterChange> {
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   await refreshAll(connections);
   const api = objects ? undefined : await anyApi(connections);
@@ -84,7 +87,10 @@ async function findHarmfulChanges(
     endpointAnswers: async () => !isMove && cluster.endpoint !== undefined,
     api: async () => api,
   };
-  const change = afterRecovery(await clusterChange(request, found, connections.observer), nodes);
+  return afterRecovery(await clusterChange(request, found, connections.observer), nodes);
+}
+
+async function findHarmfulChanges(change: ClusterChange, { isMove, objects }: Recovery): Promise<readonly Rejection[]> {
   let rejections = await rejectionsOf(change);
   // no client can use the old virtual IP
   if (isMove) rejections = [...rejections.filter(({ field }) => field !== 'spec.loadBalancer'), ...newUpgrades(change)];
@@ -118,7 +124,7 @@ async function checkMachines(
   { signal }: Run,
   { loaded, connections }: ConnectedCluster,
   { objects = [] }: Recovery,
-  force: boolean,
+  { force, isUpgrade }: { readonly force: boolean; readonly isUpgrade: boolean },
 ): Promise<void> {
   const options = { diff: await loadUnifiedDiff(), now: Date.now };
   const planNode = async (node: ManagedNode) => {
@@ -157,6 +163,9 @@ async function checkMachines(
   rejectAll(changing.flatMap(({ rejections }) => rejections));
   const surveyed = new Map(changing.map((each) => [each.node.name, each]));
   rejectBlockedPlan([...changing, await checkOidcIssuers({ loaded, connections, changing, surveyed, force, signal })]);
+  if (!isUpgrade) return;
+  const existing = changing.map(({ node }) => node);
+  rejectBlockedPlan([await checkMachinesForUpgrade(loaded.cluster, { machines: existing, signal, force })]);
 }
 
 /** Lines that a plan adds to or removes from this file. */
@@ -166,8 +175,11 @@ const changedLines = ({ plan }: PlannedNode, file: string): string =>
     ?.diff?.match(/^[-+].*/gm)
     ?.join('\n') ?? '';
 
-/** Without an API, the capacity is unknown. Any size shows whether a reservation grows. */
-const ANY_NODE = { status: { capacity: { cpu: '64', memory: '256Gi', 'ephemeral-storage': '1Ti' } } };
+/** Without an API, the capacity is unknown. Thresholds can be percentages, so a small node can shrink while a large one grows. */
+const SAMPLE_NODES = [
+  { status: { capacity: { cpu: '2', memory: '4Gi', 'ephemeral-storage': '20Gi' } } },
+  { status: { capacity: { cpu: '64', memory: '256Gi', 'ephemeral-storage': '1Ti' } } },
+];
 
 /**
  * Whether new kubelet settings leave less for pods, or place them differently.
@@ -180,7 +192,7 @@ export function mayStopPods(now: JsonMap, desired: JsonMap | undefined, flagDiff
   });
   const [before, after] = [settings(now, '-'), settings(desired, '+')];
   const shrinks = (resource: Resource) =>
-    computeAllocatable(ANY_NODE, after, resource) < computeAllocatable(ANY_NODE, before, resource);
+    SAMPLE_NODES.some((node) => computeAllocatable(node, after, resource) < computeAllocatable(node, before, resource));
   if ((['cpu', 'memory', 'ephemeral-storage', 'pods'] as const).some(shrinks)) return true;
   return ['cpuManagerPolicy', 'memoryManagerPolicy'].some((field) => !sameJson(now[field], desired?.[field]));
 }
@@ -188,7 +200,7 @@ export function mayStopPods(now: JsonMap, desired: JsonMap | undefined, flagDiff
 /** Only a working API shows whether the pods of a node survive these settings. */
 function findCapacityChange(planned: PlannedNode): readonly Rejection[] {
   const { node, running, plan } = planned;
-  if (!running.kubelet || plan.recorded) return [];
+  if (!running.kubelet || (plan.recorded && !revertsKubeletEdit(planned))) return [];
   if (!mayStopPods(running.kubelet, runningWith(node.fileSet).kubelet, changedLines(planned, KUBELET_DROP_IN)))
     return [];
   const what = `the new resource settings of ${node.name} may stop running pods, which cannot be checked during a recovery`;

@@ -1,14 +1,15 @@
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
-import { failIfChartsSkipped, installAddons, installCilium } from '../apply/finish/addons.ts';
+import { announceLossOfPods, rejectLossOfPods } from '../apply/check/pod-capacity.ts';
+import { failIfChartsSkipped, installAddons, installCilium, installOnlyCilium } from '../apply/finish/addons.ts';
 import {
   downloadAndInstallPackages,
   installPackagesOnlyIfMissing,
   upgradeInstalledPackages,
 } from '../apply/prepare/packages.ts';
 import type { ApplyResult } from '../apply/run-tasks.ts';
-import { type AnyTask, flatMapTasks, type PhaseListBuilder } from '../apply/task.ts';
+import { type AnyTask, flatMapTasks, type PhaseListBuilder, replaceTasks } from '../apply/task.ts';
 import { requireHealthyClusterAtEnd } from '../apply/verify/result.ts';
 import { planBucketTest, testBucket } from '../backup/tasks.ts';
 
@@ -18,8 +19,7 @@ const OPTIONAL_TASKS = new Map<AnyTask, readonly AnyTask[]>([
   [downloadAndInstallPackages, [installPackagesOnlyIfMissing]],
   [upgradeInstalledPackages, []],
   [installAddons, []],
-  // it plans all charts
-  [installCilium, []],
+  [installCilium, [installOnlyCilium]],
   [failIfChartsSkipped, []],
 ]);
 
@@ -29,11 +29,12 @@ const OPTIONAL_TASKS = new Map<AnyTask, readonly AnyTask[]>([
  * @throws BootstrapError the error of `apply`, with the state of the recovery
  */
 export async function finishRecovery(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
-  const tasks = requireHealthyClusterAtEnd(request.tasks);
+  // `checkClusterFile` has rejected kubelet settings that leave less room
+  const tasks = replaceTasks(requireHealthyClusterAtEnd(request.tasks), [rejectLossOfPods, announceLossOfPods]);
   const complete = await applyUnlessBlocked(run, { ...request, tasks });
   if (!(complete instanceof BootstrapError)) return complete;
 
-  run.note('the cluster file cannot be applied completely; trying without addons and package upgrades');
+  run.warn(complete.message, 'the recovery continues without addons and package upgrades');
   const required: PhaseListBuilder = (cluster) =>
     flatMapTasks(tasks(cluster), (task) => OPTIONAL_TASKS.get(task) ?? [task]);
   const partial = await applyUnlessBlocked(run, { ...request, tasks: required });

@@ -69,7 +69,7 @@ export interface TestSession extends SmokeTestContext {
     /** kube-proxy, flannel or CoreDNS. */
     hasNetwork: boolean;
   };
-  /** The nodes that have passed, but may still come under pressure, with the `performance.now()` by which that shows. */
+  /** The nodes that have just passed. They are checked again before the next one, and until this `performance.now()`. */
   readonly settling: Map<string, number>;
   /** By node. */
   readonly runningPods: Map<string, PodsBeforeRestart>;
@@ -249,8 +249,8 @@ export async function recordRunningPods(
 ): Promise<void> {
   runningPods.delete(node);
   const look = async () => {
-    const pods = await toFact(readyApi(connections, 0).then((api) => readRunningPods(api, node, run.signal)));
-    if (pods.isKnown) runningPods.set(node, { pods: pods.value, kinds });
+    const pods = await toFact(readyApi(connections, 0).then((api) => readRunningPods(api, node, kinds, run.signal)));
+    if (pods.isKnown) runningPods.set(node, pods.value);
     return checkResult(pods.isKnown ? [] : [pods.error.message]);
   };
   // only one retry: the result of the quorum gates must still be current at the restart
@@ -344,7 +344,7 @@ export async function testNode(
   if (isCanary) parts.push(hasNewThresholds ? watchPressure : checkPods);
   const failures = await runTestsUntilRegression(test, parts);
   endPodComparison(test, machine.name);
-  if (!failures.length && hasNewThresholds) test.settling.set(machine.name, began + NODE_PRESSURE_DELAY_MS);
+  if (!failures.length) test.settling.set(machine.name, began + (hasNewThresholds ? NODE_PRESSURE_DELAY_MS : 0));
   return failures;
 }
 

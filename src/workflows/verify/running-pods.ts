@@ -1,6 +1,7 @@
 import { type ApiClient, listPodsOn } from '../../clients/api-client.ts';
 import { judgePodStop, type RunningPod, type StopKind, summarizePod } from '../../health/pods/stopped.ts';
 import { failedOutcome } from '../../health/smoke-test/steps.ts';
+import { readNode } from '../../health/state/node-objects.ts';
 import { isMirrorPod, isServing, PATHS, uidOf } from '../../kubernetes/objects.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { listed, oneLine } from '../../util/text.ts';
@@ -18,9 +19,18 @@ export interface PodsBeforeRestart {
 export async function readRunningPods(
   api: ApiClient,
   node: string,
+  kinds: readonly StopKind[],
   signal: AbortSignal,
-): Promise<readonly RunningPod[]> {
-  return (await listPodsOn(api, node, signal)).filter((pod) => isServing(pod) && !isMirrorPod(pod)).map(summarizePod);
+): Promise<PodsBeforeRestart> {
+  const pods = (await listPodsOn(api, node, signal))
+    .filter((pod) => isServing(pod) && !isMirrorPod(pod))
+    .map(summarizePod);
+  const object = kinds.includes('evicted') ? await readNode(api, node, { signal }) : undefined;
+  const isEvicting = object?.status?.conditions?.some(
+    ({ type, status }) => type?.endsWith('Pressure') && status === 'True',
+  );
+  // the new thresholds may be the remedy
+  return { pods, kinds: isEvicting ? kinds.filter((kind) => kind !== 'evicted') : kinds };
 }
 
 /** During its grace period, only the events of a pod show that it is being recreated. Such a setting hits all pods, so a few are enough. */

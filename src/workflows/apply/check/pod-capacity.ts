@@ -22,14 +22,14 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import type { NodeToUpdate } from '../input.ts';
 import type { Task } from '../task.ts';
-import { hasSettingsChange, listChangedKubeletFields } from '../verify/test-plan.ts';
+import { hasSettingsChange, listChangedKubeletFields, revertsKubeletEdit } from '../verify/test-plan.ts';
 
 const CAPACITY_FIELDS =
   /Reserved$|^(reservedSystemCPUs|evictionHard|mergeDefaultEvictionSettings|maxPods|podsPerCore)$/;
 
 /** Whether the node may get smaller, or its static pods larger. Other changes need no reads. */
 function mayLoseCapacity(node: NodeToUpdate): boolean {
-  if (!hasSettingsChange(node)) return false;
+  if (!hasSettingsChange(node)) return revertsKubeletEdit(node);
   if (listChangedKubeletFields(node).some((field) => CAPACITY_FIELDS.test(field))) return true;
   return node.plan.changes.some(({ kind, path, effect, diff }) => {
     if (effect.kind !== 'manifest') return path === KUBELET_DROP_IN;
@@ -100,3 +100,6 @@ export const rejectLossOfPods: Task = async ({ changing, loaded, read, force, si
     },
   };
 };
+
+/** For a recovery or an automatic rollback, which must not stop half way. */
+export const announceLossOfPods: Task = (input) => rejectLossOfPods({ ...input, force: true });

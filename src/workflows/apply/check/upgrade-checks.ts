@@ -26,7 +26,10 @@ export const createUpgradeCheck =
 
 export const checkUpgrade = createUpgradeCheck();
 
-async function checkMachinesForUpgrade(cluster: Cluster, { machines, signal, force }: TaskInput): Promise<PlannedTask> {
+export async function checkMachinesForUpgrade(
+  cluster: Cluster,
+  { machines, signal, force }: Pick<TaskInput, 'machines' | 'signal' | 'force'>,
+): Promise<PlannedTask> {
   const { failed, reports } = await inspectAll(machines, buildLocalCheckOptions, signal);
   const { failing, unsupported } = upgradeProblems(cluster, reports);
   const staying = await mapConcurrent(unsupported, async (each) =>

@@ -92,16 +92,29 @@ export const installAddons = defineApiTask(async (input) => {
   };
 });
 
+/** @param select leaves out what `applyCilium` must not touch */
+const createCiliumTask = (read: typeof compareAddons, select = (run: AddonsRun) => run) =>
+  defineApiTask(async (input) => {
+    const planned = input.loaded.cluster.networking.plugin === 'cilium' ? await read(input) : undefined;
+    if (!planned) return undefined;
+    return {
+      step: 'Cilium',
+      when: shouldApplyObjects,
+      run: async (context) => applyCilium(select(await lockAndPrepareAddonInstall(input, context, planned))),
+    };
+  });
+
 /** Workers need the pod network, and it needs the current API endpoint. Its changes are in the plan of `installAddons`. */
-export const installCilium = defineApiTask(async (input) => {
-  const planned = input.loaded.cluster.networking.plugin === 'cilium' ? await input.read.addons() : undefined;
-  if (!planned) return undefined;
-  return {
-    step: 'Cilium',
-    when: shouldApplyObjects,
-    run: async (context) => applyCilium(await lockAndPrepareAddonInstall(input, context, planned)),
-  };
-});
+export const installCilium = createCiliumTask((input) => input.read.addons());
+
+/** Without the plan and the CRDs of the other addons, which may be invalid. */
+export const installOnlyCilium = createCiliumTask(
+  async ({ loaded, warn }) => ({
+    desired: { files: loaded.addons() ?? [], charts: await loaded.renderCharts(), prunes: () => false, warn },
+    plan: undefined,
+  }),
+  (run) => ({ ...run, files: [], charts: run.charts.filter(({ isCilium }) => isCilium) }),
+);
 
 /** Fails if a chart has changed and Helm is missing, after the tasks that do not need it. */
 export const failIfChartsSkipped = defineApiTask(() => {

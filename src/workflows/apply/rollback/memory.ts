@@ -7,7 +7,7 @@ import { readyApi } from '../../../operation/connections.ts';
 import { workloads } from '../../../render/cluster/cluster-objects.ts';
 import { isOfPki, withoutDigests } from '../../../rollout/renewed-files.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
-import { jsonText } from '../../../util/json.ts';
+import { type Json, jsonText, parseJson, textAt } from '../../../util/json.ts';
 import { sha256 } from '../../../util/sha256.ts';
 import { isoSeconds } from '../../../util/text.ts';
 import { isAboutStoppedPods } from '../../verify/running-pods.ts';
@@ -17,34 +17,42 @@ import { alwaysRun, type Task } from '../task.ts';
 
 /**
  * Nodes and workloads record what they have rolled back, also without an API. This annotation of the ConfigMap `kube-system/bootstrap` has
- * the digest of the entire change, and the time. Their records no longer count once any part of that is corrected.
+ * the digests of the entire change, and the time. Their records no longer count once any part of that is corrected.
  */
 const CHANGE_ANNOTATION = 'rolled-back-change';
 
-/** Unlike `computeSettingsDigest`, it includes addons and charts, and survives a renewal that restarts pods. */
-function computeChangeDigest({ loaded, rendered }: TaskInput): string {
+/** The digests of each node's files, and of the other settings. They survive a renewal that restarts pods. */
+function computeChangeDigests({ loaded, rendered }: TaskInput): Map<string, string> {
   const { cluster, context } = loaded;
   const describeFile = ({ content, effect }: NodeFile) => {
     const pod = effect.kind === 'manifest' && readManifest(content);
     return sha256(pod ? jsonText(withoutDigests(pod)) : content);
   };
-  const files = rendered.fileSets.map((each) => each.files.filter(({ path }) => !isOfPki(path)).map(describeFile));
-  const objects = [...workloads(cluster, context), ...(loaded.addons() ?? []).flatMap((addon) => addon.objects)];
-  const charts = loaded.charts().map(({ sourceDigest }) => sourceDigest);
-  return sha256(
-    jsonText([files, objects.map(({ data }) => data), charts, cluster.packages?.containerdVersion ?? '']),
-  ).slice(0, 16);
+  const addons = (loaded.addons() ?? []).flatMap((addon) => addon.objects);
+  const parts = new Map<string, Json>([
+    ['workloads', workloads(cluster, context).map(({ data }) => data)],
+    ['containerd', cluster.packages?.containerdVersion ?? ''],
+    ['addons', [addons.map(({ data }) => data), loaded.charts().map(({ sourceDigest }) => sourceDigest)]],
+  ]);
+  for (const { node, files } of rendered.fileSets)
+    parts.set(`node/${node}`, files.filter(({ path }) => !isOfPki(path)).map(describeFile));
+  return new Map([...parts].map(([part, content]) => [part, sha256(jsonText(content)).slice(0, 8)]));
 }
 
 /**
- * Whether the settings differ from those of the last run that was rolled back; false if these are unknown.
+ * Whether the settings differ from those of the last run that was rolled back; false if these are unknown. An added or removed
+ * node is not a correction.
  * @param rolledBackAt the times in the records of the nodes. A later rollback belongs to a run that could not record its digest
  */
 export async function isChangeCorrected(input: TaskInput, rolledBackAt: readonly string[]): Promise<boolean> {
   const api = input.loaded.cluster.controlPlaneNodes.length ? await input.read.anyApi() : undefined;
   const text = api && (await recordAnnotation(api, CHANGE_ANNOTATION).catch(unlessRejected));
-  const [digest, recordedAt = ''] = text?.split(' ') ?? [];
-  return Boolean(digest) && rolledBackAt.every((at) => at <= recordedAt) && digest !== computeChangeDigest(input);
+  const record = parseJson(text ?? '');
+  if (rolledBackAt.some((at) => at > textAt(record, 'at'))) return false;
+  return [...computeChangeDigests(input)].some(([part, digest]) => {
+    const recorded = textAt(record, 'digests', part);
+    return recorded !== '' && recorded !== digest;
+  });
 }
 
 /** Without the API, the records of the nodes are enough. Never throws. */
@@ -64,9 +72,11 @@ export const rememberRolledBackChange: Task = (input) => {
       change.rememberRollback = async () => {
         if (!change.hasRolledBack) return;
         // only different files on that node can correct a restart that stops its pods
-        const text = change.failures.some(isAboutStoppedPods)
-          ? undefined
-          : `${computeChangeDigest(input)} ${isoSeconds(Date.now() + aheadMs)}`;
+        if (change.failures.some(isAboutStoppedPods)) return annotate(input, CHANGE_ANNOTATION, undefined);
+        const digests = computeChangeDigests(input);
+        // otherwise, each routine update of an addon would repeat the change
+        if (!(await input.read.addons().catch(unlessRejected))?.plan?.changes.length) digests.delete('addons');
+        const text = JSON.stringify({ at: isoSeconds(Date.now() + aheadMs), digests: Object.fromEntries(digests) });
         await annotate(input, CHANGE_ANNOTATION, text);
       };
     },

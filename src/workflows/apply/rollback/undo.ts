@@ -7,6 +7,7 @@ import { BootstrapError, errorText } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
 import { listed } from '../../../util/text.ts';
 import { earlierNode, keepNewKeys, rollbackTasks } from '../../earlier-revisions.ts';
+import { announceLossOfPods } from '../check/pod-capacity.ts';
 import type { TaskContext } from '../context.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import { rollBackWorkloads } from '../objects/workloads/roll-back.ts';
@@ -89,7 +90,7 @@ async function rollBackNodes(
     });
     const tasks = rollbackTasks(
       (node) => targets.get(node) ?? 0,
-      [noteRollbacks, before],
+      [announceLossOfPods, noteRollbacks, before],
       {
         isSameRun: true,
         order: names,

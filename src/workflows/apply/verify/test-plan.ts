@@ -7,7 +7,7 @@ import type { NodeFacts } from '../../../machines/node-facts.ts';
 import { releaseName } from '../../../render/cluster/charts.ts';
 import { workloads } from '../../../render/cluster/cluster-objects.ts';
 import { objectName } from '../../../render/cluster/object.ts';
-import { KUBELET_DROP_IN, POD_COMPONENTS } from '../../../render/layout.ts';
+import { KUBELET_CONFIG, KUBELET_DROP_IN, POD_COMPONENTS } from '../../../render/layout.ts';
 import { processChanges } from '../../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../../rollout/plan/types.ts';
 import { isOfPki } from '../../../rollout/renewed-files.ts';
@@ -27,6 +27,12 @@ export const SETTINGS_CONFIG_MAPS = ['ConfigMap kube-system/kubelet-config', 'Co
 /** Whether the node ran before, and gets new settings. Restoring its files is not a change. */
 export const hasSettingsChange = ({ plan }: NodeToUpdate): boolean =>
   !plan.recorded && (plan.currentRevision !== undefined || plan.changes.some(({ before }) => before));
+
+/** Whether a running kubelet loses settings that were edited on its node. Its pods may depend on them. */
+export const revertsKubeletEdit = ({ plan }: NodeToUpdate): boolean =>
+  plan.recorded &&
+  plan.kubelet !== 'start' &&
+  plan.changes.some(({ path, before, diff }) => before && diff && [KUBELET_CONFIG, KUBELET_DROP_IN].includes(path));
 
 export function listChangedKubeletFields({ node, running }: NodeToUpdate): readonly string[] {
   const configs = [running.kubelet, kubeletConfigIn(node.fileSet)] as const;
@@ -80,7 +86,10 @@ export function listUnannouncedStops(
 
 /** The nodes on which our own processes get new settings, in the order of the rollout. */
 export function planTestsForReconfiguredNodes({ controlPlane, workers }: TaskInput): readonly PlannedTest[] {
-  return [...(controlPlane?.nodes ?? []), ...workers].filter(hasSettingsChange).flatMap((each) => {
+  const nodes = [...(controlPlane?.nodes ?? []), ...workers].filter(
+    (each) => hasSettingsChange(each) || revertsKubeletEdit(each),
+  );
+  return nodes.flatMap((each) => {
     const restarted = listRestarts(each);
     // the test cannot pass on an unhealthy node, so the next one gets it too
     const kind = [restarted, listChangedKubeletFields(each), controlPlane?.plan.unhealthy.has(each.node.name)].join();
