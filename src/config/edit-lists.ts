@@ -46,7 +46,7 @@ export interface EntryFields {
   readonly nodes?: readonly string[] | undefined;
   readonly stopped?: true | readonly string[] | undefined;
   readonly addresses?: readonly string[];
-  readonly providerID?: string;
+  readonly providerID?: string | undefined;
 }
 
 /** A value to set in the cluster file; undefined removes it, together with a list or map that is then empty. */

@@ -107,7 +107,7 @@ export async function drainNode(
     const text = `${node} is not drained after ${secondsText((performance.now() - began) / 1000)}: ${pendingLine(pending)}`;
     throw new BootstrapError(isBlocked ? 'refused' : 'failed', text, {
       timedOut: anyTimedOut(pending),
-      hint: `it stays cordoned until \`bootstrap nodes uncordon ${node}\`; run the same command again to resume`,
+      hint: `it stays cordoned until \`bootstrap nodes uncordon ${node}\` or \`kubectl uncordon\`; run the same command again to resume`,
     });
   }
   return remaining;

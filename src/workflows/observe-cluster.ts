@@ -111,12 +111,11 @@ function commandsWithoutSsh({ dir, show }: Workspace): readonly string[] {
 /** The kubelet of a control-plane node uses the local API server, so it also stops reporting if that or its etcd member fails. */
 function findDownNodes({ dir }: Workspace, cluster: Cluster, view: ApiView): readonly Finding[] {
   const replaced = readReplacement(openPlainStore(dir))?.node;
-  return cluster.controlPlaneNodes.flatMap(({ name, providerID }) => {
+  return cluster.controlPlaneNodes.flatMap(({ name }) => {
     const object = view.nodes.get(name.toLowerCase());
     if (object && !hasStoppedReporting(object)) return [];
     const evidence = {
       hasEtcdMember: cluster.etcd.kind === 'local',
-      hasProviderId: Boolean(providerID),
       isReplaced: name === replaced,
     };
     return finding('error', 'node-down', evidence, { node: name });

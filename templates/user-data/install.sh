@@ -152,6 +152,21 @@ check_user() {
   case $who in "$name" | UNKNOWN) ;; *) untouched "UID $uid belongs to $who, who could read the etcd data; see docs/hardening.md to change the UID" ;; esac
 }
 
+etcd_flag() { sed -n "s/.* --$1=//p" files/etc/kubernetes/manifests/etcd.yaml; }
+
+# User-data that joins etcd works only once. A second machine would become the voting member of the first one, without its log, and
+# could make the others lose acknowledged writes. Only reads; without curl or a response, the installation continues.
+check_learner() {
+  [ ! -d "$root$etcd/member" ] || return 0
+  for peer in $(etcd_flag initial-cluster | tr , ' '); do
+    curl -gsf -m 5 --noproxy '*' --cacert "files$(etcd_flag peer-trusted-ca-file)" --cert "files$(etcd_flag peer-cert-file)" \
+      --key "files$(etcd_flag peer-key-file)" "${peer#*=}/members" || :
+  done >members
+  [ ! -s members ] || tr '{' '\n' <members | grep -F "$(etcd_flag initial-advertise-peer-urls | cut -d, -f1)" | grep -q 'isLearner.:true' ||
+    untouched "etcd has no learner for this machine: run \`bootstrap nodes replace $(etcd_flag name) --user-data\`"
+  rm members
+}
+
 # Installs the files in the order of the list: certificates and configuration first, manifests last. Each file gets its name only
 # when it is complete and has its permissions, so that no process ever reads an incomplete one.
 place() {
@@ -257,6 +272,7 @@ else
   cd "$work"
   unpack
   check_user # if etcd-user
+  check_learner # if learner
   place
   # shellcheck disable=SC2086 # words
   { prepare_machine $prepare || :; } 2>&1 | while read -r line; do say "$line"; done

@@ -1,6 +1,8 @@
 import { expect, test } from 'vitest';
+import { type ApiClient, buildApi } from '../../src/clients/api-client.ts';
 import type { Cluster } from '../../src/config/cluster.ts';
 import { withoutApiOf } from '../../src/workflows/nodes/replacement/endpoint.ts';
+import { withNewConnections } from '../../src/workflows/nodes/replacement/observe.ts';
 import { compareWithStored } from '../../src/workflows/nodes/replacement/settings.ts';
 
 test.each([
@@ -27,4 +29,14 @@ test.each([
   ['a new first key', ['aescbc:b', 'aescbc:a'], ['aescbc:a'], /stored no secrets with aescbc:b/],
 ])('the encryption of a new machine is compared with the stored objects: %s', (_, providers, stored, expected) => {
   expect(compareWithStored('secrets', providers, stored).join()).toMatch(expected);
+});
+
+test('a read that reaches the API server without etcd is repeated on a new connection', async () => {
+  let connections = 0;
+  const api = buildApi('the API', async (_method, _path, options) => {
+    if (options?.fresh) connections++;
+    return { status: connections < 2 ? 500 : 200, body: { kind: 'Node' } } as never;
+  });
+  const client = withNewConnections(api as ApiClient, new AbortController().signal);
+  expect(await client.get('/api/v1/nodes/cp1')).toEqual({ kind: 'Node' });
 });

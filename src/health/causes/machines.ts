@@ -4,14 +4,12 @@ import { cause, type Part, type ProblemPlace, WHOLE_NODE } from './cause.ts';
 
 interface DownNode {
   readonly hasEtcdMember: boolean;
-  readonly hasProviderId: boolean;
 }
 
 /** Through the API, a machine that is off looks like one that was created again. */
-export function downNodeHint(node: string, { hasEtcdMember, hasProviderId }: DownNode): string {
-  const id = hasProviderId ? ' --provider-id NEW_ID' : '';
+export function downNodeHint(node: string, { hasEtcdMember }: DownNode): string {
   const replace = hasEtcdMember
-    ? `If it is lost or was created again, run \`bootstrap nodes replace ${node} --user-data${id}\`; with SSH, leave --user-data out`
+    ? `If it is lost or was created again, run \`bootstrap nodes replace ${node} --user-data\`; with SSH, leave --user-data out`
     : `If it is lost, create a new one from \`bootstrap user-data --node ${node}\``;
   return `check that the machine of ${node} is running. ${replace}`;
 }

@@ -34,7 +34,7 @@ const PARTS = ['fetch', 'bundle', 'packages'] as const;
 
 /**
  * @param packageDir the root directory of the package, with `templates/`
- * @returns the packed scripts with all features
+ * @returns the packed scripts with all features of a new cluster
  */
 export function readInstallScripts(packageDir: string): InstallScripts {
   const texts = new Map<string, string>();
@@ -49,7 +49,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     const isReadable = layout === 'readable';
     // a downloaded payload is always packed
     const hasFiles = isReadable && !wanted['fetch'];
-    const features: Features = { ...wanted, files: hasFiles, payload: !hasFiles };
+    const features: Features = { learner: false, ...wanted, files: hasFiles, payload: !hasFiles };
     const code = (name: string, entries: readonly string[] = []) =>
       onlyFunctions(select(read(name), features), entries);
     // the parts call functions of install.sh

@@ -99,6 +99,8 @@ function additionsOf(
     metadata: servesKeys && PROVIDERS[provider].metadata !== undefined && !allowsMetadata,
     containerd: true,
     packages: installer !== undefined,
+    'learner-check':
+      isComplete && format === 'cloud-config' && hasEtcdFlag(fileSet, '--initial-cluster-state=existing'),
     backup: isComplete && fileSet.files.some(isBackup),
     'etcd-check': isComplete && etcdDataDirOf(cluster, node) !== undefined,
     'custom-images': installer !== undefined && !('installer.sh' in installer.files),
@@ -129,6 +131,7 @@ export async function buildUserData(
   const features = {
     ...featuresOf(bare, settings.secrets.kind, has('containerd')),
     ...packageFeatures(cluster, added, distribution),
+    learner: has('learner-check'),
   };
   const scripts = input.scripts.only(features, layout);
   const additional = {
@@ -155,10 +158,12 @@ export async function buildUserData(
   };
 }
 
+const hasEtcdFlag = ({ files }: NodeFiles, flag: string): boolean =>
+  files.some(({ path, content }) => path.endsWith('/manifests/etcd.yaml') && content.includes(flag));
+
 /** The directory that shows that the member has data, as for `facts_etcd` in templates/node/parts/etcd-data.sh. */
 function etcdLogOf({ fileSet, etcdDataDir }: UserDataMachine): string {
-  const manifest = fileSet.files.find(({ path }) => path.endsWith('/manifests/etcd.yaml'));
-  return manifest?.content.includes('--wal-dir=') ? `${etcdDataDir}/member` : `${etcdDataDir}/member/wal`;
+  return hasEtcdFlag(fileSet, '--wal-dir=') ? `${etcdDataDir}/member` : `${etcdDataDir}/member/wal`;
 }
 
 async function documentOf(

@@ -8,6 +8,7 @@ import { keptWarning } from '../../rollout/objects/apply-objects.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { withNewConnections } from '../nodes/replacement/observe.ts';
 import { createChangeProgress } from './change.ts';
 import type { ApiTaskContext } from './context.ts';
 import { rejectBlockedPlan } from './obstacles.ts';
@@ -49,7 +50,8 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   const { rendered } = await run.step('rendering', () => renderInMemory({ space, loaded }));
   request.showRendered(rendered);
   const end = performance.now() + seconds * 1000;
-  return withDirectApiChange(run, { ...request, rendered }, async (api, record, objectLock) => {
+  return withDirectApiChange(run, { ...request, rendered }, async (direct, record, objectLock) => {
+    const api = rendered.identities.replacement ? withNewConnections(direct, signal) : direct;
     const registerRetry = retryFor(Math.max(0, (end - performance.now()) / 1000), signal);
     const common = { space, loaded, rendered, signal, warn, ...(!dryRun && { objectLock }) };
     const input = addApiReaders({ ...common, access: 'api', api, chosen: new Set() });

@@ -76,7 +76,7 @@ export function removeNodes(
 export const restOfRemoval = ({ name, addresses }: ClusterNode, willReset: boolean): string =>
   `bootstrap nodes remove ${shellQuoted(name)} --address ${addresses[0]}${willReset ? ' --reset' : ''}`;
 
-/** Moves a node to another machine, or to the same one after it was reinstalled. */
+/** Moves a node to another machine, or to the same one after it was reinstalled. @param providerID '' removes it */
 export function replaceNode(
   { cluster, current }: Pick<ChangeInput, 'cluster' | 'current'>,
   name: string,
@@ -90,14 +90,16 @@ export function replaceNode(
     });
   const [before] = node.addresses;
   const isMoved = addresses !== undefined && addresses.join() !== node.addresses.join();
-  const hasNewId = providerID !== undefined && providerID !== node.providerID;
-  const fields = { ...(isMoved && { addresses }), ...(hasNewId && { providerID }) };
+  const hasNewId = providerID !== undefined && providerID !== (node.providerID ?? '');
+  const fields = { ...(isMoved && { addresses }), ...(hasNewId && { providerID: providerID || undefined }) };
   const oldId = node.providerID ? ` --provider-id ${shellQuoted(node.providerID)}` : '';
   const way = isMoved && node.ssh.host !== before ? `; ssh still connects to ${node.ssh.host}` : '';
   return {
     text:
       isMoved || hasNewId ? withFields('nodes', current, indexOf({ cluster, current }, name), fields) : current.text,
-    said: isMoved ? `${name} is at ${addresses.join(', ')}${way}` : `${name} is ${hasNewId ? providerID : 'unchanged'}`,
+    said: isMoved
+      ? `${name} is at ${addresses.join(', ')}${way}`
+      : `${name} is ${hasNewId ? providerID || 'now without a provider ID' : 'unchanged'}`,
     data: { nodes: [name] },
     nodes: node.role === 'worker' ? [name] : undefined,
     staysWanted: true,

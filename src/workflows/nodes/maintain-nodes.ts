@@ -1,5 +1,6 @@
+import { ignoreProbeError } from '../../clients/probe-error.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
+import { anyApi, type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
 import { beginApiChange, NO_LOCKS, type RecordChange, withApi, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
@@ -88,7 +89,7 @@ export function withMaintenance<T>(
   return withChange(
     run,
     { ...input, locks: dryRun ? NO_LOCKS : locks },
-    async ({ connections, rendered }, { record }) => {
+    async ({ connections, rendered }, { record, objectLock }) => {
       const { controlPlane, observer } = connections;
       const { signal, onEvent } = run;
       const times = { gateSeconds: GATE_SECONDS, readySeconds: seconds, confirmSeconds: 0 };
@@ -100,6 +101,11 @@ export function withMaintenance<T>(
           { node, controlPlane: names.includes(node) ? role : undefined, ...change },
         );
       await refreshAll(connections);
+      if (hasControlPlane && !dryRun) {
+        // a replacement without SSH cannot see the locks on the nodes
+        const api = await anyApi(connections);
+        if (api) await objectLock.hold(api, 0).catch(ignoreProbeError);
+      }
       return work({ space, loaded, rendered, connections, record, disrupt });
     },
   );

@@ -55,6 +55,7 @@ const LEFT_OUT: Readonly<Record<Addition, readonly [what: string, otherwise: str
   packages: ['install spec.packages', 'the image must have containerd and the kubelet'],
   containerd: ['configure containerd', 'the image must enable its CRI plugin, SystemdCgroup and /opt/cni/bin'],
   metadata: ['block pods from the metadata service', 'pods can read its keys'],
+  'learner-check': ['check that etcd expects a new machine', 'never create a second machine from it'],
   'etcd-check': [
     'check for missing etcd data at boot',
     'the check starts when `bootstrap apply` changes the node over SSH',

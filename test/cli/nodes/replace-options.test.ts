@@ -30,12 +30,12 @@ const record = (dir: string) => {
   return path;
 };
 
-test('a resumed replacement needs no provider ID, and its end does not outdate the user-data', async () => {
+test('a replacement needs no provider ID, and its end does not outdate the user-data', async () => {
   const dir = emptyDir();
   writeFileSync(join(dir, 'cluster.yaml'), FILE.replace('name: cp1', "name: cp1, providerID: 'test://one'"));
   await bootstrapHere(dir, 'init');
   const replace = async () => (await bootstrapHere(dir, 'nodes', 'replace', 'cp1', '--user-data', '--yes')).stderr;
-  expect(await replace()).toContain('add --provider-id');
+  expect(await replace()).toContain('no quorum without cp1');
   const path = record(dir);
   expect(await replace()).toContain('no quorum without cp1');
   expect((await bootstrapHere(dir, 'user-data')).status).toBe(0);

@@ -2,7 +2,9 @@ import { execFileSync } from 'node:child_process';
 import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { parse } from 'yaml';
 import { needTool } from '../../support/tools.ts';
+import { scratchBoot } from '../../support/user-data-machine.ts';
 import { begin, parsed, readyPods, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { runEtcdctl } from '../../world/etcdctl.ts';
 import { at, listAt, textAt } from '../../world/json.ts';
@@ -16,7 +18,7 @@ const NO_SSH = {
   nodes: Object.fromEntries(['cp1', 'cp2', 'cp3'].map((name) => [name, { ssh: { port: 1 } }])),
 };
 
-describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
+describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && needTool('curl'))(
   'a cluster without SSH',
   { timeout: TIMEOUT_MS },
   () => {
@@ -97,6 +99,31 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(state()).toEqual(before);
     });
 
+    test('the provider ID of the old machine is removed', () => {
+      given().clusterFile({
+        ...NO_SSH,
+        nodes: { ...NO_SSH.nodes, cp2: { ssh: { port: 1 }, providerID: 'test://old' } },
+      });
+      expect(said('nodes replace cp2 --user-data --dry-run', 2)).toMatch(/ - [^+]*providerID\W+test:..old/);
+      given().clusterFile(NO_SSH);
+    });
+
+    test('no replacement starts while another copy of the directory reboots a node', async () => {
+      const copy = join(given().dir, '../job');
+      given().clusterFile(ENCRYPTED);
+      cpSync(given().dir, copy, { recursive: true });
+      given().clusterFile(NO_SSH);
+      const gate = join(copy, 'gate');
+      writeFileSync(gate, '#!/bin/sh\n: >"$0.waits"\nwhile [ -e "$0.waits" ]; do sleep 1; done\nexit 1\n', {
+        mode: 0o755,
+      });
+      const reboot = begin(copy, ['nodes', 'reboot', 'cp1', '--yes', '--gate', gate, '--trust-cluster-file']);
+      await eventually('the reboot has begun', () => existsSync(`${gate}.waits`));
+      expect(said('nodes replace cp2 --user-data --yes', 75)).toContain('nodes reboot');
+      rmSync(`${gate}.waits`);
+      await reboot.ended;
+    });
+
     test('a machine that was created again gets one advice, with and without SSH', async () => {
       const world = given();
       await createMachine('cp2');
@@ -112,6 +139,9 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(said('apply --objects --yes')).toMatch(
         new RegExp(`warning: the control-plane node cp2 is down.*${advice}`),
       );
+      // as a cloud controller would
+      await world.api('cp1').request('/api/v1/nodes/cp2', { method: 'DELETE' });
+      expect(said('apply --objects --yes --timeout 1s', 1)).toContain('the control-plane node cp2 is down');
       world.clusterFile(ENCRYPTED);
       expect(causes('status')).toMatchObject([
         { node: 'cp2', hint: expect.stringMatching(/findmnt.*`bootstrap nodes replace cp2`/) },
@@ -147,11 +177,27 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(memberList()).toContain('unstarted');
     });
 
-    test('`apply --objects` finishes the replacement', async () => {
+    /** Runs the installer of this user-data in an empty directory. */
+    function firstBoot(userData: string): string {
+      const boot = scratchBoot();
+      for (const { path, content } of parse(userData).write_files) boot.write(path, content);
+      const { stderr } = boot.run();
+      const hasEtcd = boot.has('/etc/kubernetes/manifests/etcd.yaml');
+      boot.remove();
+      return hasEtcd ? 'installed' : stderr;
+    }
+
+    test('`apply --objects` finishes the replacement, and its user-data then installs no second machine', async () => {
+      const file = textAt(parsed(bootstrap('user-data --readable --node cp2 -o json')), 'nodes', 0, 'file');
+      const userData = readFileSync(join(given().dir, file), 'utf8');
+      expect(firstBoot(userData)).toBe('installed');
       await createMachine('cp2');
       expect(said('apply --objects --yes')).toContain('the replacement is finished');
       expect([members(), isRecorded()]).toEqual([given().names, false]);
       expect(await readyPods(given(), 'cp2')).toHaveLength(12);
+      expect(firstBoot(userData)).toContain(
+        'no learner for this machine: run `bootstrap nodes replace cp2 --user-data`',
+      );
     });
 
     test('`apply --objects` reports a machine with earlier certificates', async () => {

@@ -175,7 +175,10 @@ describe('a cluster from user-data, of which only the endpoint is reachable', { 
       must(await replace('cp2').ended);
       await rig('kill', 'cp2');
       await startOldMachine('cp2');
-      expect((await bootstrap('apply', '--objects', '--yes', '--timeout', '5s')).status).toBe(1);
+      expect(await bootstrap('apply', '--objects', '--yes', '--timeout', '15s')).toMatchObject({
+        status: 1,
+        stderr: expect.stringContaining('is not ready after'),
+      });
       expect(await members('cp1')).toEqual(['cp1', 'cp3', 'learner']);
       expect(await kubectl('get', 'nodes')).not.toContain('cp2');
       await createMachine('cp2');
@@ -204,6 +207,16 @@ describe('a cluster from user-data, of which only the endpoint is reachable', { 
     );
     edit({ 'spec.ssh': sshToRig() });
     must(await withSsh('plan'));
+  });
+
+  test('starts no empty voting member on a second machine from the user-data of a replacement', async () => {
+    await bootWith(['cp2']);
+    await until(
+      'the first boot stops',
+      () => inHost('cp2', 'grep "no learner for this" /var/log/cloud-init-output.log'),
+      60,
+    );
+    await inHost('cp2', '! test -e /etc/kubernetes/manifests/etcd.yaml');
   });
 });
 

@@ -67,10 +67,12 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
 export async function replace(options: ReplaceOptions, name = ''): Promise<number> {
   const addresses = options.address?.split(',').filter(Boolean);
   const decide = (input: ChangeInput) => {
+    if (!options.userData) return replaceNode(input, name, addresses, options.providerId);
     // the run that has begun the replacement has set the ID of the new machine
-    const isResumed = options.userData && readReplacement(openPlainStore(input.space.dir))?.node === name;
+    const isResumed = readReplacement(openPlainStore(input.space.dir))?.node === name;
     const knownId = isResumed ? nodeNamed(input.cluster, name).providerID : undefined;
-    return replaceNode(input, name, addresses, options.providerId ?? knownId);
+    // a cloud assigns the ID only when it creates the machine from its user-data
+    return replaceNode(input, name, addresses, options.providerId ?? knownId ?? '');
   };
   if (options.userData) return replaceWithUserData(options, name, decide);
   return replaceOverSsh(options, name, decide).catch((error: unknown) => {

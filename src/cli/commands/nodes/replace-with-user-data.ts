@@ -71,6 +71,10 @@ function planLines(
   const notes = [`Until the new machine has joined, etcd has ${voters} voting members, and needs ${quorumOf(voters)}.`];
   if (step.kind === 'remove' && !step.member.healthy)
     notes.push('If the old machine may still run pods, turn it off first: they are started on other nodes.');
+  if (step.kind === 'remove' && step.member.healthy)
+    notes.push(
+      `Before you continue, check the warnings of \`bootstrap user-data --node ${node}\`, with your usual options.`,
+    );
   const isMoved = step.kind === 'remove' && step.member.peerUrls.join() !== peerUrls.join();
   if (isMoved && ['local', 'haproxy-keepalived'].includes(loadBalancer.type))
     notes.push(

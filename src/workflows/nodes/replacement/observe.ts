@@ -1,5 +1,5 @@
-import type { ApiClient } from '../../../clients/api-client.ts';
-import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
+import { type ApiClient, buildApi } from '../../../clients/api-client.ts';
+import { requestWithRetry, retryFor } from '../../../clients/api-retry.ts';
 import { connectedPeers } from '../../../clients/etcd-client.ts';
 import type { HttpClient } from '../../../clients/https-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
@@ -20,6 +20,7 @@ import { scaled } from '../../../util/timeouts.ts';
 /** A cluster in which the machine of `node` is replaced. */
 export interface ReplacementAccess {
   readonly node: string;
+  /** From `withNewConnections`. */
   readonly api: ApiClient;
   readonly etcd: EtcdThroughApi;
   readonly store: PkiStore;
@@ -34,26 +35,26 @@ export interface ObservedReplacement extends ReplacementFacts {
   readonly fileSet: NodeFiles;
 }
 
-/** The endpoint may still lead to the API server of the old machine, which has no etcd. A retry must not use the same connection. */
-export function withNewConnections(api: ApiClient): ApiClient {
-  return {
-    ...api,
-    request: (method, path, options) => api.request(method, path, { seconds: 5, ...options, fresh: true }),
+/** The endpoint may still lead to the API server of the old machine, which has no etcd. So reads are retried, and no connection is reused. */
+export function withNewConnections(api: ApiClient, signal: AbortSignal): ApiClient {
+  const request: ApiClient['request'] = (method, path, options) => {
+    const once = { ...options, seconds: options?.seconds ?? 5, fresh: true };
+    const isRead = method === 'GET' || options?.query?.['dryRun'] !== undefined;
+    return isRead
+      ? requestWithRetry(api, method, path, once, retryFor(scaled(60), signal))
+      : api.request(method, path, once);
   };
+  return { ...api, ...buildApi(api.what, request) };
 }
 
-/** @throws ProbeError if the API does not respond for a minute */
-export const readObjects = (api: ApiClient, signal: AbortSignal): Promise<ApiView> =>
-  lookThroughApi(retryingApi(withNewConnections(api), retryFor(scaled(60), signal)), { signal });
-
-/** @throws like `readObjects` */
+/** @throws ProbeError if the API does not respond */
 export async function observeReplacement(access: ReplacementAccess): Promise<ObservedReplacement> {
   const { node, api, etcd, store, fileSets, signal } = access;
   const desired = fileSets.flatMap((fileSet) => desiredMembers({ name: fileSet.node, fileSet }));
   const own = desired.find((each) => each.node === node);
   const fileSet = fileSets.find((each) => each.node === node);
   if (!own || !fileSet) throw new Error(`${node} has no etcd member`);
-  const objects = await readObjects(api, signal);
+  const objects = await lookThroughApi(api, { signal });
   // last, so that the decision follows without a delay
   const reports = await etcd.reports();
   // an old machine that is cut off from the others disagrees with them, which must not prevent its replacement

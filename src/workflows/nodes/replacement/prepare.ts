@@ -92,10 +92,11 @@ export async function prepareReplacement(run: Run, request: PrepareRequest): Pro
   const connection = { ...directory, loaded: { ...loaded, cluster: reachable }, seconds: scaled(PATIENCE_SECONDS) };
   let isConnected = false;
   try {
-    return await withDirectApiChange(run, connection, (api, record, lock) =>
-      withEtcdThroughApi(api, directory.rendered, signal, async (etcd) => {
+    return await withDirectApiChange(run, connection, (direct, record, lock) =>
+      withEtcdThroughApi(direct, directory.rendered, signal, async (etcd) => {
         isConnected = true;
-        const locked = dryRun ? undefined : await lockedApi(lock, withNewConnections(api));
+        const api = withNewConnections(direct, signal);
+        const locked = dryRun ? undefined : await lockedApi(lock, api);
         // the previous holder of the lock may have added a generation
         await beginApiChange(api, directory);
         const access = { node, api, etcd, store: openPkiStore(space.dir), fileSets, signal };

@@ -3,8 +3,9 @@ import { promoteMember } from '../../../clients/etcd-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { downNodeHint, finishReplacementHint } from '../../../health/causes/machines.ts';
 import { withEtcdThroughApi } from '../../../health/etcd-through-api.ts';
+import { readApiRecord } from '../../../health/generations.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
-import { hasStoppedReporting } from '../../../health/through-api.ts';
+import { hasStoppedReporting, lookThroughApi } from '../../../health/through-api.ts';
 import { nameOf } from '../../../kubernetes/manifest.ts';
 import { factsIn } from '../../../pki/facts.ts';
 import { REPLACEMENT } from '../../../pki/replacement.ts';
@@ -19,20 +20,25 @@ import type { ApiTaskContext } from '../../apply/context.ts';
 import type { ApiTaskInput } from '../../apply/input.ts';
 import { openApiWithObjectLock } from '../../apply/objects/api-objects.ts';
 import { alwaysRun, defineApiTask, type Task } from '../../apply/task.ts';
-import { observeReplacement, otherVoter, outdatedPods, readObjects, unhealthyComponents } from './observe.ts';
+import { observeReplacement, otherVoter, outdatedPods, unhealthyComponents } from './observe.ts';
 
 /** With SSH, the plan reports these nodes. */
 export const warnOfDownNodes = defineApiTask(async (input) => {
   if (input.access !== 'api') return undefined;
   const { controlPlaneNodes, etcd } = input.loaded.cluster;
-  const objects = (await listNodes(input.api, { signal: input.signal }).catch(ignoreProbeError)) ?? [];
-  const down = objects.filter(hasStoppedReporting).map(nameOf);
-  for (const { name, providerID } of controlPlaneNodes)
-    if (down.includes(name.toLowerCase()))
+  const objects = await listNodes(input.api, { signal: input.signal }).catch(ignoreProbeError);
+  if (!objects) return undefined;
+  // a cloud controller deletes the Node of a lost machine, and those of a new cluster may not exist yet
+  const isNewCluster = !(await readApiRecord(input.api)).generations.length;
+  for (const { name } of controlPlaneNodes) {
+    const object = objects.find((each) => nameOf(each) === name.toLowerCase());
+    const isExpected = isNewCluster || name === input.rendered.identities.replacement?.node;
+    if (object ? hasStoppedReporting(object) : !isExpected)
       input.warn(
-        `the control-plane node ${name} is down: its kubelet no longer reports to the API`,
-        downNodeHint(name, { hasEtcdMember: etcd.kind === 'local', hasProviderId: Boolean(providerID) }),
+        `the control-plane node ${name} is down: its kubelet does not report to the API`,
+        downNodeHint(name, { hasEtcdMember: etcd.kind === 'local' }),
       );
+  }
   return undefined;
 });
 
@@ -78,16 +84,22 @@ export const finishReplacement = defineApiTask((input) => {
   const { node, api, store, signal } = replacement;
   const run = async (context: ApiTaskContext) => {
     await awaitNewMachine(context, node, async () => {
-      const objects = await readObjects(api, signal);
+      const objects = await lookThroughApi(api, { signal });
       // an earlier task has waited for it
       if (!objects.nodes.has(node.toLowerCase())) throw notReadyError(node, context, ['its kubelet to register']);
       return unhealthyComponents(objects, fileSet);
     });
-    const outdated = outdatedPods(await readObjects(api, signal), fileSet).map((pod) => `the manifest of ${pod}`);
+    const outdated = outdatedPods(await lookThroughApi(api, { signal }), fileSet).map(
+      (pod) => `the manifest of ${pod}`,
+    );
     // a renewal changes no manifest
     const served = await withEtcdThroughApi(api, replacement, signal, (etcd) => etcd.servedFingerprint(node));
     const [issued] = factsIn(store.read(`nodes/${node}/etcd/server.crt`)?.text);
-    if (served && served !== issued?.fingerprint) outdated.push('the certificate of etcd');
+    if (!served)
+      context.run.warn(
+        `not checked: whether ${node} serves its current certificates, because the port-forward to its etcd fails`,
+      );
+    else if (served !== issued?.fingerprint) outdated.push('the certificate of etcd');
     await store.remove([REPLACEMENT]);
     if (outdated.length)
       throw new BootstrapError('failed', `${node} has joined, but its user-data was outdated: ${listed(outdated, 5)}`, {
