@@ -1,15 +1,16 @@
 import type { ApiPath, ApiStatus } from '../kubernetes/objects.ts';
 import { pause } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
-import type { FailedCheck } from '../util/failed-check.ts';
+import type { FailedCheck, Pending } from '../util/failed-check.ts';
 import { isMap, type JsonMap } from '../util/json.ts';
-import type { CheckResult } from '../util/wait.ts';
+import { type CheckResult, checkResult, type WaitOptions, waitFor } from '../util/wait.ts';
 import {
   type ApiAnswer,
   type ApiClient,
   type ApiRequest,
   bodyOf,
   buildApi,
+  type CallOptions,
   isMissing,
   isSuccess,
   messageOf,
@@ -130,4 +131,13 @@ export function pendingIfSilent(error: unknown): CheckResult<FailedCheck> {
   if (error instanceof ProbeError)
     return { kind: 'pending', pending: [{ code: 'unchecked', text: error.message, timedOut: error.timedOut }] };
   throw error;
+}
+
+/** Repeats a check until nothing is pending. A kube-apiserver that does not respond counts as pending. */
+export function poll(
+  options: WaitOptions,
+  look: (call: CallOptions) => Promise<readonly Pending[]>,
+): Promise<readonly Pending[]> {
+  const { signal } = options;
+  return waitFor<Pending>(() => look({ seconds: 15, signal }).then(checkResult).catch(pendingIfSilent), options);
 }

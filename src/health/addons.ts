@@ -7,7 +7,7 @@ import { type ConfigMap, conditionOf, type Node, PATHS } from '../kubernetes/obj
 import { releaseName } from '../render/cluster/charts.ts';
 import { type ClusterObject, objectName, objectPath } from '../render/cluster/object.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { unlessRejected } from '../util/errors.ts';
 import { isMap, parseJson } from '../util/json.ts';
 import { listed, oneLine } from '../util/text.ts';
 import { type Finding, finding } from './causes/table.ts';
@@ -94,11 +94,6 @@ export async function unready(api: ReadingApi, objects: readonly ObjectRef[], re
 /** Why the workloads that an addon waits for are not ready; empty if they are, or if reading them is not allowed. */
 export async function unreadyIn(api: ReadingApi, record: AddonRecord | undefined): Promise<readonly string[]> {
   return (await unready(api, record?.awaited ?? [], retryFor(0)).catch(unlessRejected)) ?? [];
-}
-
-/** For `catch`: ignores the errors of the API. */
-export function unlessRejected(error: unknown): undefined {
-  if (!(error instanceof BootstrapError)) throw error;
 }
 
 /** Addons and charts that never became ready. Skips releases that are no longer in the cluster file. */

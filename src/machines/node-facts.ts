@@ -353,3 +353,6 @@ export function readLock(fields: Fields | undefined): LockFacts | undefined {
   const [token = '', since = '', left, who = ''] = fields;
   return { token, who, since, secondsLeft: Number(left) };
 }
+
+export const newestRevision = ({ revisions }: NodeFacts): number =>
+  Math.max(0, ...revisions.map(({ number }) => number));

@@ -174,3 +174,8 @@ export function systemErrorReason(error: unknown): string {
   if (!(error instanceof Error)) return String(error);
   return /^[A-Z0-9_]+: (.+?), \w+(?: '|$)/.exec(error.message)?.[1] ?? error.message;
 }
+
+/** For `catch`: ignores the errors of the API. */
+export function unlessRejected(error: unknown): undefined {
+  if (!(error instanceof BootstrapError)) throw error;
+}

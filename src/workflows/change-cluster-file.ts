@@ -21,7 +21,9 @@ import { BootstrapError, errorText } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
 import { type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
 import type { ApplyResult } from './apply/run-tasks.ts';
-import { COPIES, type Entry, podEntriesOf } from './static-pods/entries.ts';
+
+/** The directory for copies of manifests, relative to the cluster directory. */
+export const COPIES = 'static-pods';
 
 /** The exact content of the cluster file. */
 export interface CurrentFile extends ClusterFileText {
@@ -33,8 +35,6 @@ export interface ChangeInput {
   readonly space: Workspace;
   readonly cluster: Cluster;
   readonly current: CurrentFile;
-  /** Entries of `spec.staticPods`. @throws BootstrapError if they are not defined in the cluster file itself */
-  readonly entries: readonly Entry[];
 }
 
 export interface Change {
@@ -85,14 +85,7 @@ export async function checkChange(
   const current = readCurrent(space);
   const { cluster } = await loadChecked(space, options, { text: asRead(current.text) });
   chosenNodes(cluster, options.node);
-  const change = await decide({
-    space,
-    cluster,
-    current,
-    get entries() {
-      return podEntriesOf(space, cluster);
-    },
-  });
+  const change = await decide({ space, cluster, current });
   const { text, files = [], sources, explained } = change;
   const isEdit = text !== current.text;
   const write = async () => {

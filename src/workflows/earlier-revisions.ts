@@ -8,6 +8,7 @@ import {
 } from '../health/generations.ts';
 import { factsRequest, type ManagedNode } from '../health/managed-node.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
+import { newestRevision } from '../machines/node-facts.ts';
 import { revisionFiles } from '../machines/revisions.ts';
 import type { NodeFile } from '../node-files/node-files.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
@@ -27,7 +28,13 @@ import type { NodeUpdateTask, Phase, Task } from './apply/task.ts';
 import { definePhase, flatMapTasks } from './apply/task.ts';
 import { drainForKubeletPolicyChange } from './apply/workers/drains.ts';
 import { createWorkerUpdateTask } from './apply/workers/update.ts';
-import { newestRevision, type RollbackTarget } from './rollback-targets.ts';
+
+/** Saved while a rollback runs. Without it, the same command would roll finished nodes back a second time. */
+export interface RollbackTarget {
+  readonly revision: number;
+  /** The newest revision of the node. After a later `apply`, the target no longer applies. */
+  readonly newest: number;
+}
 
 /**
  * A node whose desired files are those of a revision that is stored on it, with the certificates that were only renewed since.

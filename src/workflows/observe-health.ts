@@ -4,7 +4,6 @@ import type { ApiClient } from '../clients/api-client.ts';
 import { retryFor } from '../clients/api-retry.ts';
 import { ignoreProbeError, ProbeError } from '../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../config/cluster.ts';
-import { unlessRejected } from '../health/addons.ts';
 import { checkAggregatedApis, checkWrites } from '../health/api-checks.ts';
 import type { Part } from '../health/causes/cause.ts';
 import type { Problem } from '../health/causes/diagnose.ts';
@@ -36,6 +35,7 @@ import { type ClusterObject, objectName, objectPath } from '../render/cluster/ob
 import { apiEndpoint } from '../render/view/common.ts';
 import { diffObject } from '../rollout/objects/diff-objects.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
+import { unlessRejected } from '../util/errors.ts';
 import { valueIfKnown } from '../util/fact.ts';
 import { listAt, textAt } from '../util/json.ts';
 import { groupByKey, listed, oneLine } from '../util/text.ts';

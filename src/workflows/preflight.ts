@@ -1,14 +1,9 @@
-import type { Cluster, ClusterNode } from '../config/cluster.ts';
+import type { Cluster } from '../config/cluster.ts';
 import type { ManagedNode } from '../health/managed-node.ts';
 import { runtimeOf } from '../health/node-state.ts';
 import { hasRunningContainer } from '../health/pods/verdict.ts';
-import {
-  findingLines,
-  type PreflightFinding,
-  preflightFindings,
-  unavailableImages,
-} from '../health/preflight/checks.ts';
-import { questionsFor } from '../health/preflight/probes.ts';
+import { type PreflightFinding, unavailableImages } from '../health/preflight/checks.ts';
+import { runPreflight } from '../health/preflight/run.ts';
 import { fullImageName } from '../kubernetes/manifest.ts';
 import { openAgent } from '../machines/open-agent.ts';
 import { openPackages } from '../machines/packages.ts';
@@ -26,17 +21,12 @@ import { withChange } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
 import { proxyExport } from '../render/containerd.ts';
 import { imagesByNode, usedImages } from '../render/images.ts';
-import { PORTS, REGISTRY_HOSTS } from '../render/layout.ts';
+import { PORTS } from '../render/layout.ts';
 import { managesContainerd, prepareArguments } from '../render/machine-options.ts';
-import { isWithin } from '../render/view/common.ts';
 import { GATE_SECONDS } from '../rollout/control-plane/gates.ts';
 import { disruptNode, only, withoutGates } from '../rollout/disrupt-node.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
-import { inOrderOf } from '../util/order.ts';
-import { withSlowHint } from '../util/timeouts.ts';
-import type { TaskInput } from './apply/input.ts';
-import type { PlannedTask, Task } from './apply/task.ts';
 
 export interface PreflightRequest {
   readonly space: Workspace;
@@ -45,69 +35,6 @@ export interface PreflightRequest {
   /** Asks the user before problems are fixed; undefined to fix nothing. @throws if the answer is no */
   readonly confirm: ((fixable: readonly PreflightFinding[]) => Promise<void>) | undefined;
 }
-
-/** Runs the preflight checks on these machines. @param among the nodes that they must be able to connect to */
-export async function runPreflight(
-  cluster: Cluster,
-  machines: readonly Pick<ManagedNode, 'node' | 'look'>[],
-  signal: AbortSignal,
-  among?: readonly ClusterNode[],
-): Promise<readonly PreflightFinding[]> {
-  const { failed, reports } = await inspectAll(machines, (node) => questionsFor(cluster, node, among), signal);
-  return [...failed, ...preflightFindings(cluster, reports)];
-}
-
-/** @returns the reports of the machines, and an error for each machine that cannot be checked */
-export async function inspectAll(
-  machines: readonly Pick<ManagedNode, 'node' | 'look'>[],
-  questions: (node: ClusterNode) => PreflightQuestions,
-  signal: AbortSignal,
-) {
-  const failed: PreflightFinding[] = [];
-  const inspect = async ({ node, look }: (typeof machines)[number]) => {
-    try {
-      return [await look(questions(node))];
-    } catch (error) {
-      if (signal.aborted || !(error instanceof BootstrapError)) throw error;
-      const what = `it cannot be checked: ${errorTextOn(node.name, error)}`;
-      const hint = withSlowHint(error.timedOut, error.hint ?? 'run the command again');
-      failed.push({ node: node.name, severity: 'error', what, hint, fix: undefined });
-      return [];
-    }
-  };
-  const seen = await mapConcurrent(machines, inspect, MACHINES_AT_ONCE);
-  const names = machines.map(({ node }) => node.name);
-  return { failed: inOrderOf(names, failed, ({ node }) => node), reports: seen.flat() };
-}
-
-/** Checks the machines that were never set up as nodes. @param isAdvice failed checks are only warnings */
-export async function preflightTask(input: TaskInput, isAdvice: boolean): Promise<PlannedTask> {
-  const { loaded, machines, newMachines, connections, signal } = input;
-  const fresh = machines.filter(({ name }) => newMachines.has(name));
-  // a machine that is unreachable from here does not prevent others from joining
-  const connected = [...connections.controlPlane, ...connections.workers].map(({ node }) => node);
-  // their ports are opened after these checks
-  const closed = new Set((await input.read.closedFirewalls()).map(({ name }) => name));
-  const reachable = connected.filter(({ name }) => !closed.has(name));
-  const problems = await runPreflight(loaded.cluster, fresh, signal, reachable);
-  const failed = problems.filter(({ severity }) => severity === 'error' && !isAdvice);
-  return {
-    failedChecks: findingLines(failed),
-    warnings: findingLines(problems.filter((each) => !failed.includes(each))),
-  };
-}
-
-export const runPreflightChecks: Task = (input) => preflightTask(input, input.force === true);
-
-/** Without `spec.registries`, `apply` does not configure containerd, which may then ignore the mirrors that a running node gets. */
-export const checkMirrors: Task = async ({ loaded: { cluster }, changing, newMachines, signal }) => {
-  const machines = changing
-    .filter(({ plan }) => plan.changes.some(({ path, after }) => after && isWithin(path, REGISTRY_HOSTS)))
-    .map(({ node }) => node)
-    .filter(({ name, node }) => !newMachines.has(name) && !managesContainerd(cluster, node));
-  const found = await runPreflight(cluster, machines, signal, []);
-  return { warnings: findingLines(found.filter(({ fix }) => fix === 'settings')) };
-};
 
 /** Runs the preflight checks, and fixes what is safe to fix. @returns the remaining problems */
 export function preflight(run: Run, request: PreflightRequest): Promise<readonly PreflightFinding[]> {

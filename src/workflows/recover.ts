@@ -17,6 +17,7 @@ import { BootstrapError } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { listed } from '../util/text.ts';
 import { type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
+import { preflightTask, runPreflightChecks } from './apply/check/preflight.ts';
 import { startCreatingObjects } from './apply/control-plane/early-objects.ts';
 import { createControlPlaneTask, updateControlPlane } from './apply/control-plane/update.ts';
 import { failIfChartsSkipped } from './apply/finish/addons.ts';
@@ -53,7 +54,6 @@ import { type RestorePoint, restore, restorePointOf, statusesOf } from './etcd/r
 import { isMarkedRestored, markRestored, unmarkRestored } from './etcd/restored-mark.ts';
 import { fetchChecked, type Selected, type Selecting, selectNamed, selectNewest } from './etcd/select-data.ts';
 import { readNote, snapshotsIn, takenAt, timeInName } from './etcd/snapshot.ts';
-import { preflightTask, runPreflightChecks } from './preflight.ts';
 
 export interface RecoverRequest extends ApplyClusterRequest, Pick<RebuildRequest, 'confirmDiscard'> {
   /** The snapshot to restore, as in `etcd snapshots`, or the database of a member; undefined for the newest data. */

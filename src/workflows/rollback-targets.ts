@@ -1,23 +1,13 @@
 import { existsSync, mkdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import type { NodeFacts } from '../machines/node-facts.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import { removeFiles, writeFileAtomic } from '../util/atomic-file.ts';
 import { below, isMap, parseJson } from '../util/json.ts';
-
-/** Saved while a rollback runs. Without it, the same command would roll finished nodes back a second time. */
-export interface RollbackTarget {
-  readonly revision: number;
-  /** The newest revision of the node. After a later `apply`, the target no longer applies. */
-  readonly newest: number;
-}
+import type { RollbackTarget } from './earlier-revisions.ts';
 
 type Directory = Pick<Workspace, 'dir'>;
 
 const fileIn = ({ dir }: Directory) => join(dir, 'nodes', '.rollback.json');
-
-export const newestRevision = ({ revisions }: NodeFacts): number =>
-  Math.max(0, ...revisions.map(({ number }) => number));
 
 /** By node; empty if no rollback was interrupted. */
 export function readTargets(space: Directory): ReadonlyMap<string, RollbackTarget> {

@@ -1,7 +1,7 @@
-import { unlessRejected } from '../health/addons.ts';
 import { GENERATIONS_PATH } from '../health/generations.ts';
 import type { ManagedNode, WorkerNode } from '../health/managed-node.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
+import { newestRevision } from '../machines/node-facts.ts';
 import { historyIn } from '../operation/history.ts';
 import type { NodeSelection } from '../operation/nodes.ts';
 import type { ConnectedCluster } from '../operation/open-cluster.ts';
@@ -11,7 +11,7 @@ import { rejectMovedCluster } from '../rollout/changes/addresses.ts';
 import type { Plan } from '../rollout/plan/types.ts';
 import { describeKeptFiles } from '../rollout/step.ts';
 import { survey } from '../rollout/survey.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../util/errors.ts';
 import { mapInOrderOf } from '../util/order.ts';
 import { listed } from '../util/text.ts';
 import { withSlowHint } from '../util/timeouts.ts';
@@ -22,9 +22,9 @@ import type { Task } from './apply/task.ts';
 import { definePhase } from './apply/task.ts';
 import { verifyClusterHealthy } from './apply/verify/result.ts';
 import { testAfterChange } from './apply/verify/tests.ts';
-import { earlierNode, rollbackTasks } from './earlier-revisions.ts';
+import { earlierNode, type RollbackTarget, rollbackTasks } from './earlier-revisions.ts';
 import { withRevisions } from './read-history.ts';
-import { forgetTargets, newestRevision, type RollbackTarget, readTargets, saveTargets } from './rollback-targets.ts';
+import { forgetTargets, readTargets, saveTargets } from './rollback-targets.ts';
 
 export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed' | 'show'>, NodeSelection {
   /** The revision to roll every node back to. Default: on each node, the one before its current revision. */

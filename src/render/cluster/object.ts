@@ -96,3 +96,7 @@ export function objectPath({ apiVersion, kind, namespace, name, resource }: Omit
   // colons are valid in paths, and common in the names of RBAC objects
   return `${group}${inside}/${known.plural}/${encodeURIComponent(name).replaceAll('%3A', ':')}`;
 }
+
+/** These objects are applied just before their test: running pods reload the Corefile. */
+export const isCoreDns = ({ kind, name }: Pick<ClusterObject, 'kind' | 'name'>): boolean =>
+  (kind === 'Deployment' || kind === 'ConfigMap') && name === 'coredns';

@@ -1,7 +1,6 @@
 import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, readObject, requestWithRetry, retryFor } from '../../clients/api-retry.ts';
 import type { Cluster } from '../../config/cluster.ts';
-import { unlessRejected } from '../../health/addons.ts';
 import { PROXY_CONFIG } from '../../health/endpoints/clients.ts';
 import { isFor } from '../../health/endpoints/report.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
@@ -13,6 +12,7 @@ import { PATHS } from '../../kubernetes/objects.ts';
 import { keptEndpoints, sameEndpoint } from '../../pki/endpoints.ts';
 import { serverIn } from '../../render/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
+import { unlessRejected } from '../../util/errors.ts';
 import { below, type Json, type JsonMap, parseJson } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import {

@@ -1,10 +1,11 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
 import { listRevisions } from '../../clients/helm.ts';
-import { type AddonInventory, readAddonInventory, unlessRejected, unready } from '../../health/addons.ts';
+import { type AddonInventory, readAddonInventory, unready } from '../../health/addons.ts';
 import { releaseName } from '../../render/cluster/charts.ts';
 import { objectName } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
+import { unlessRejected } from '../../util/errors.ts';
 import { type DesiredAddons, lineOf } from './addon-run.ts';
 import { fileWith, rivalsOf } from './chart-definitions.ts';
 

@@ -1,12 +1,13 @@
 import type { ReadingApi } from '../../clients/api-client.ts';
 import { readObject, retryFor } from '../../clients/api-retry.ts';
-import { type ObjectRef, unlessRejected } from '../../health/addons.ts';
+import type { ObjectRef } from '../../health/addons.ts';
 import { type ApiObject, isTerminating } from '../../kubernetes/objects.ts';
 import { deleteCommand, isProtectedKind, PROTECTED_KINDS } from '../../kubernetes/protected-kinds.ts';
 import type { AddonObject } from '../../render/cluster/addons.ts';
 import { objectName, objectPath } from '../../render/cluster/object.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
+import { unlessRejected } from '../../util/errors.ts';
 import { keyOf } from './addon-run.ts';
 import { openDiscovery, resolveObject } from './discovery.ts';
 

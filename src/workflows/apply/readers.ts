@@ -1,10 +1,10 @@
 import type { ApiClient } from '../../clients/api-client.ts';
-import { unlessRejected } from '../../health/addons.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
 import { GENERATIONS_PATH } from '../../health/generations.ts';
 import { anyApi } from '../../operation/connections.ts';
 import type { ClusterObjects } from '../../render/cluster/object.ts';
 import { once } from '../../util/cache.ts';
+import { unlessRejected } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { compareAddons } from './finish/addons.ts';
 import { planLabelsAndTaints } from './finish/node-marks.ts';

@@ -1,12 +1,11 @@
 import { keysBelow } from '../../clients/etcd-client.ts';
 import { type Cluster, nodeNames } from '../../config/cluster.ts';
-import { unlessRejected } from '../../health/addons.ts';
 import type { Copy, IntactData } from '../../health/etcd-data/compare.ts';
 import { nodesIn } from '../../health/etcd-data/contents.ts';
 import { DATABASE, type MemberAccess, readMember } from '../../health/etcd-data/members.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { oneLine } from '../../util/text.ts';
 import { type Instance, instanceOn } from '../backup/instances.ts';
 import { rootOf, servingEtcd } from '../encryption-status.ts';

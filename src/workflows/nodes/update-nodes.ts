@@ -1,4 +1,3 @@
-import { unlessRejected } from '../../health/addons.ts';
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
 import { desiredPods } from '../../health/pods/desired.ts';
 import { readNode } from '../../health/state/node-objects.ts';
@@ -14,7 +13,7 @@ import { type StepOutcome, takeSteps } from '../../rollout/take-steps.ts';
 import { createWorkerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce, type MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError, replaceHint } from '../../util/errors.ts';
+import { BootstrapError, replaceHint, unlessRejected } from '../../util/errors.ts';
 import { toFact } from '../../util/fact.ts';
 import { anyTimedOut, type Pending } from '../../util/failed-check.ts';
 import { count, secondsText } from '../../util/text.ts';

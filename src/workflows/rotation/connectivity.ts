@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { bodyOf } from '../../clients/api-client.ts';
+import { poll } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import { firstAnswer } from '../../health/node-client.ts';
@@ -33,7 +34,7 @@ import {
   TEST_USER,
   withApiServer,
 } from './servers.ts';
-import { awaitPhaseChecks, poll } from './wait.ts';
+import { awaitPhaseChecks } from './wait.ts';
 
 /** Waits until all components of the control plane can connect to each other. Workers are checked when they are updated. */
 export async function awaitConnectivity({ run, journal, rendered, connections }: RotationContext): Promise<void> {

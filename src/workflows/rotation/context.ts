@@ -10,9 +10,9 @@ import { currentRecord, isNotDeployed, type Journal } from '../../pki/rotation/j
 import { sidesOf } from '../../pki/rotation/overlay.ts';
 import type { Phase, Subject } from '../../pki/rotation/phases.ts';
 import type { PkiStore } from '../../pki/store.ts';
+import type { CaPair } from '../../pki/trust-bundles.ts';
 import type { Pem } from '../../util/secret.ts';
 import type { ApplyRequest } from '../apply/run-tasks.ts';
-import type { CaPair } from './trust-findings.ts';
 
 export interface RotationSettings {
   readonly subjects: readonly Subject[];

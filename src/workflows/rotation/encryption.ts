@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { basename, dirname } from 'node:path/posix';
 import { isDeepStrictEqual } from 'node:util';
 import { type ApiClient, bodyOf, isSuccess, reasonOf } from '../../clients/api-client.ts';
-import { requestWithRetry, retryFor } from '../../clients/api-retry.ts';
+import { poll, requestWithRetry, retryFor } from '../../clients/api-retry.ts';
 import { seenIn } from '../../clients/probe-error.ts';
 import type { EncryptionSettings } from '../../config/cluster.ts';
 import { fullName, nameOf } from '../../kubernetes/manifest.ts';
@@ -42,7 +42,7 @@ import {
 } from '../encryption-status.ts';
 import { withControlPlane } from './apply-phase.ts';
 import type { RotationContext, RotationRun } from './context.ts';
-import { awaitPhaseChecks, poll } from './wait.ts';
+import { awaitPhaseChecks } from './wait.ts';
 
 /**
  * The encryption before and after a rotation: from the current state of the control-plane nodes to the cluster file, with a new

@@ -3,13 +3,13 @@ import { nameOf } from '../../kubernetes/manifest.ts';
 import { readyApi } from '../../operation/connections.ts';
 import { currentRecord, type Journal, markPodsUpdated } from '../../pki/rotation/journal.ts';
 import { writeJournal } from '../../pki/rotation/prepare.ts';
+import type { CaPair } from '../../pki/trust-bundles.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { caPair, type RotationContext } from './context.ts';
 import { listNodesForRotation } from './findings.ts';
-import type { CaPair } from './trust-findings.ts';
 
 /**
  * Milliseconds after which every container that starts gets a changed kube-root-ca.crt. The kubelet updates the volumes of running pods

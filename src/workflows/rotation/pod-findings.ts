@@ -5,7 +5,7 @@ import { getOrCreate } from '../../util/cache.ts';
 import { count, listed } from '../../util/text.ts';
 import { type ApiReader, listForRotation, type RotationFinding } from './findings.ts';
 import { workloadLabel } from './restart-workloads.ts';
-import { ROOT_CA } from './trust-findings.ts';
+import { ROOT_CA } from './wait-for-trust.ts';
 
 /** The objects that may have a token or the CA of the API, and the ReplicaSets between pods and their Deployments. */
 export async function listApiClients(reader: ApiReader) {

@@ -6,6 +6,7 @@ import { formatHostPort, type HostPort } from '../../kubernetes/addresses.ts';
 import type { Reach } from '../../machines/transport.ts';
 import { nextPhase, removesTrust } from '../../pki/rotation/journal.ts';
 import type { Subject } from '../../pki/rotation/phases.ts';
+import { comesFrom } from '../../pki/trust-bundles.ts';
 import { publishedIndex } from '../../publish/serve/published.ts';
 import { authorityOf, tokenOf } from '../../render/kubeconfig.ts';
 import { bearer, podsPath, podUrl } from '../../render/view/kubelet.ts';
@@ -17,7 +18,6 @@ import { listed } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { caPair, type RotationContext } from './context.ts';
 import { findingText, type RotationFinding, restartWorkloadsOrReject } from './findings.ts';
-import { comesFrom } from './trust-findings.ts';
 
 /** The nodes whose kubelets verify `bootstrap serve` with a CA that is rotated. */
 export function pollingNodes(cluster: Cluster, subjects: readonly Subject[]): readonly string[] {

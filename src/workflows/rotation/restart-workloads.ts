@@ -4,10 +4,10 @@ import { watchObjects } from '../../clients/api-watch.ts';
 import { PROXY_DAEMON_SET } from '../../health/network/pods.ts';
 import { rolloutOf, type Workload, type WorkloadObject } from '../../health/workload-rollout.ts';
 import type { ApiPath } from '../../kubernetes/objects.ts';
+import { isCoreDns } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isoSeconds } from '../../util/text.ts';
 import { checkResult, type WaitOptions, waitFor } from '../../util/wait.ts';
-import { isCoreDns } from '../apply/objects/api-objects.ts';
 
 /** The annotation that `kubectl rollout restart` sets. */
 const RESTARTED_AT = 'kubectl.kubernetes.io/restartedAt';

@@ -1,4 +1,5 @@
 import { createPublicKey } from 'node:crypto';
+import { isTokenAccepted, mintToken, resignToken } from '../../clients/service-account-tokens.ts';
 import { privateKey, publicPem } from '../../pki/keys.ts';
 import { isRollback, type Journal, placedAt } from '../../pki/rotation/journal.ts';
 import { freshTokenKey, sidesOf } from '../../pki/rotation/overlay.ts';
@@ -7,7 +8,7 @@ import { type Pem, SecretPem } from '../../util/secret.ts';
 import type { RotationContext, RotationRun } from './context.ts';
 import { apiOf, type ContextWithApi, type PhaseContext } from './context.ts';
 import { restartWorkloadsOrReject } from './findings.ts';
-import { isTokenAccepted, mintToken, resignToken, surveyTokens } from './tokens.ts';
+import { surveyTokens } from './tokens.ts';
 
 const REPEAT = { hint: 'run the same command again: it repeats this check' };
 

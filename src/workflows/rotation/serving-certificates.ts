@@ -1,3 +1,4 @@
+import { poll } from '../../clients/api-retry.ts';
 import { servedCertificate } from '../../clients/https-client.ts';
 import { allNodes } from '../../config/cluster.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
@@ -6,6 +7,7 @@ import type { HostPort } from '../../kubernetes/addresses.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
 import type { Reach } from '../../machines/transport.ts';
 import { lastDeployed } from '../../pki/rotation/journal.ts';
+import { comesFrom } from '../../pki/trust-bundles.ts';
 import { argValue } from '../../render/flag-use.ts';
 import { authorityOf } from '../../render/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
@@ -21,8 +23,7 @@ import { type RotationFinding, reportFindings } from './findings.ts';
 import type { Evidence } from './manual/evidence.ts';
 import { restartOnNode } from './restart-on-node.ts';
 import { kubeletFinding } from './survey.ts';
-import { comesFrom } from './trust-findings.ts';
-import { awaitPhaseChecks, poll, waitUntil } from './wait.ts';
+import { awaitPhaseChecks, waitUntil } from './wait.ts';
 
 /** A kubelet with `serverTLSBootstrap`. It keeps the serving certificate that it has requested until that is about to expire. */
 export interface RequestingKubelet {

@@ -1,3 +1,4 @@
+import { poll } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes } from '../../config/cluster.ts';
 import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
@@ -22,7 +23,7 @@ import {
 import { type RotationFinding, rejectBlocking, reportFindings } from './findings.ts';
 import { findPhaseChanges } from './phase-changes.ts';
 import { restartOnNode } from './restart-on-node.ts';
-import { awaitPhaseChecks, poll } from './wait.ts';
+import { awaitPhaseChecks } from './wait.ts';
 
 /** Whether the cluster file has static pods that this rotation may have to restart. */
 export const mayRestartStaticPods = ({ run, journal }: Pick<PhaseContext, 'run' | 'journal'>): boolean =>

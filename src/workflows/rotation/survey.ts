@@ -3,6 +3,7 @@ import { fullName, nameOf } from '../../kubernetes/manifest.ts';
 import { type CertificateSigningRequest, decodeBase64, PATHS } from '../../kubernetes/objects.ts';
 import { commonNameOf } from '../../pki/certificate.ts';
 import { day } from '../../pki/life.ts';
+import { type CaPair, certificatesOf, comesFrom } from '../../pki/trust-bundles.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isoSeconds } from '../../util/text.ts';
 import {
@@ -13,14 +14,8 @@ import {
   sortFindings,
 } from './findings.ts';
 import { listApiClients, podFindings } from './pod-findings.ts';
-import {
-  AUTHENTICATION,
-  type CaPair,
-  certificatesOf,
-  comesFrom,
-  surveyAuthentication,
-  surveyClusterCa,
-} from './trust-findings.ts';
+import { surveyAuthentication, surveyClusterCa } from './trust-findings.ts';
+import { AUTHENTICATION } from './wait-for-trust.ts';
 
 export interface SurveyInput extends ApiReader {
   /** The CAs that are rotated. The API does not use the etcd CA. */

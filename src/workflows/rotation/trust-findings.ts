@@ -3,24 +3,15 @@ import {
   type ApiObject,
   type ConfigMap,
   decodeBase64,
-  type Namespace,
   PATHS,
   type Secret,
   type WebhookConfiguration,
 } from '../../kubernetes/objects.ts';
-import { type Certificate, certificatesIn, isIssuedBy } from '../../pki/certificate.ts';
-import { pemBlocks, unlessDamaged } from '../../pki/pem-blocks.ts';
+import { type CaPair, trustsOnlyOld } from '../../pki/trust-bundles.ts';
 import { listAt, textAt } from '../../util/json.ts';
-import type { Pem } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
 import { type ApiReader, listForRotation, type RotationFinding } from './findings.ts';
-
-export const ROOT_CA = 'kube-root-ca.crt';
-export const AUTHENTICATION = 'extension-apiserver-authentication';
-export const AUTHENTICATION_PATH = PATHS.configMaps.named('kube-system', AUTHENTICATION);
-
-/** Kubernetes creates no ConfigMaps in a namespace that is being deleted. */
-export const isActiveNamespace = ({ status }: Namespace): boolean => status?.phase !== 'Terminating';
+import { AUTHENTICATION, AUTHENTICATION_PATH, isActiveNamespace, ROOT_CA } from './wait-for-trust.ts';
 
 /** An object in the API that contains trusted CAs. */
 interface TrustPlace extends Omit<RotationFinding, 'message'> {
@@ -158,43 +149,3 @@ function webhookPlace(objectKind: string, object: WebhookConfiguration): TrustPl
   const bundles = (object.webhooks ?? []).map(({ name, clientConfig }) => [name, decodeBase64(clientConfig?.caBundle)]);
   return serverPlace('webhook', objectKind, object, Object.fromEntries(bundles), 'the caBundle of {}');
 }
-
-/**
- * The CA that is removed (called old in messages) and its replacement, as PEM with usually one certificate. In a rollback of the
- * rotation, the new one is removed.
- */
-export interface CaPair {
-  readonly old: Pem;
-  readonly fresh: Pem;
-}
-
-/**
- * Whether a bundle trusts the old CA, but not the new one. CAs are compared by name and key, because all certificates of the same
- * CA verify the same leaf certificates.
- * @param bundle PEM from any source; invalid parts are ignored, like in Go
- */
-export function trustsOnlyOld(bundle: string, { old, fresh }: CaPair): boolean {
-  const held = certificatesOf(bundle);
-  const holds = (pem: Pem) => certificatesOf(pem).some((ca) => held.some((one) => sameCa(one, ca)));
-  return holds(old) && !holds(fresh);
-}
-
-/** Whether a bundle trusts all of these CAs; with `exactly`, also whether it trusts no others. */
-export function trustsAll(bundle: string, wanted: Pem, how: 'at-least' | 'exactly'): boolean {
-  const [held, all] = [certificatesOf(bundle), certificatesOf(wanted)];
-  const isThere = (ca: Certificate, some: readonly Certificate[]) => some.some((one) => sameCa(one, ca));
-  const hasAll = all.every((ca) => isThere(ca, held));
-  return hasAll && (how === 'at-least' || held.every((ca) => isThere(ca, all)));
-}
-
-/** Whether one of these CAs has signed a certificate. */
-export const comesFrom = (leaf: Certificate, ca: Pem): boolean =>
-  certificatesOf(ca).some((issuer) => isIssuedBy(leaf, issuer));
-
-/** The valid certificates in a text from any source; everything else is ignored. */
-export function certificatesOf(text: string): readonly Certificate[] {
-  return (unlessDamaged(() => pemBlocks(text)) ?? []).flatMap(({ pem }) => certificatesIn(pem));
-}
-
-const sameCa = (a: Certificate, b: Certificate): boolean =>
-  a.subject.equals(b.subject) && a.publicKeyInfo.equals(b.publicKeyInfo);

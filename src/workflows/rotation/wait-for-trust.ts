@@ -1,13 +1,20 @@
 import type { ApiClient } from '../../clients/api-client.ts';
+import { poll } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
 import { nameOf } from '../../kubernetes/manifest.ts';
-import { type ConfigMap, PATHS } from '../../kubernetes/objects.ts';
+import { type ConfigMap, type Namespace, PATHS } from '../../kubernetes/objects.ts';
+import { trustsAll } from '../../pki/trust-bundles.ts';
 import type { Pending } from '../../util/failed-check.ts';
 import type { Pem } from '../../util/secret.ts';
 import { count, listed } from '../../util/text.ts';
 import type { WaitOptions } from '../../util/wait.ts';
-import { AUTHENTICATION, AUTHENTICATION_PATH, isActiveNamespace, ROOT_CA, trustsAll } from './trust-findings.ts';
-import { poll } from './wait.ts';
+
+export const ROOT_CA = 'kube-root-ca.crt';
+export const AUTHENTICATION = 'extension-apiserver-authentication';
+export const AUTHENTICATION_PATH = PATHS.configMaps.named('kube-system', AUTHENTICATION);
+
+/** Kubernetes creates no ConfigMaps in a namespace that is being deleted. */
+export const isActiveNamespace = ({ status }: Namespace): boolean => status?.phase !== 'Terminating';
 
 /**
  * Waits until kube-root-ca.crt contains exactly these CAs in every namespace. The leading kube-controller-manager writes it, and

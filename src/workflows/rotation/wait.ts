@@ -1,19 +1,8 @@
-import type { CallOptions } from '../../clients/api-client.ts';
-import { pendingIfSilent } from '../../clients/api-retry.ts';
 import { pause } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingText } from '../../util/failed-check.ts';
-import { checkResult, type WaitOptions, waitFor } from '../../util/wait.ts';
+import type { WaitOptions } from '../../util/wait.ts';
 import type { RotationRun } from './context.ts';
-
-/** Repeats a check until nothing is pending. A kube-apiserver that does not respond counts as pending. */
-export function poll(
-  options: WaitOptions,
-  look: (call: CallOptions) => Promise<readonly Pending[]>,
-): Promise<readonly Pending[]> {
-  const { signal } = options;
-  return waitFor<Pending>(() => look({ seconds: 15, signal }).then(checkResult).catch(pendingIfSilent), options);
-}
 
 /** Waits and shows the progress. Fails if something is still pending at the end. */
 export async function awaitPhaseChecks(

@@ -13,7 +13,8 @@ import { BootstrapError, type Diagnostic, errorAt, type Located } from '../../ut
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count } from '../../util/text.ts';
 import type { Change, ChangeInput, CurrentFile } from '../change-cluster-file.ts';
-import { COPIES, placeOf } from './entries.ts';
+import { COPIES } from '../change-cluster-file.ts';
+import { placeOf, podEntriesOf } from './entries.ts';
 
 export interface Manifest {
   /** Its name in messages. */
@@ -49,7 +50,8 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
   const copyName = parts.every(isObjectName) ? `${parts.join('_')}.yaml` : 'pod.yaml';
   const placed = placeManifest(input.space, manifest, copyName);
   if (!errors.length) rejectDifferentCopy(input, manifest, placed, pod, names);
-  const { current, entries } = input;
+  const { current } = input;
+  const entries = podEntriesOf(input.space, input.cluster);
   const via = options.via ?? 'file';
   const wanted = wantedNodes(input, options.node);
   const common = {
@@ -112,14 +114,14 @@ function wantedNodes({ cluster }: ChangeInput, names: readonly string[] | undefi
 
 /** An existing copy must be identical. @throws BootstrapError `cluster-file` if it belongs to another pod */
 function rejectDifferentCopy(
-  { space, entries }: ChangeInput,
+  { space, cluster }: ChangeInput,
   manifest: Manifest,
   { path, isCopy }: ReturnType<typeof placeManifest>,
   pod: StaticPod,
   names: readonly string[],
 ): void {
   if (!isCopy || !existsSync(path) || readFileSync(path).equals(manifest.bytes)) return;
-  const other = entries.find((each) => each.file === path);
+  const other = podEntriesOf(space, cluster).find((each) => each.file === path);
   const [message, hint] = other
     ? [
         `${names[0]} already exists: ${placeOf(other)} uses ${space.show(path)}, whose content is different`,

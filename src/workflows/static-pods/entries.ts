@@ -10,9 +10,6 @@ import { podNameOf } from '../../render/static-pods/static-pod.ts';
 import { BootstrapError, describeOrigin, type Located } from '../../util/errors.ts';
 import { groupByKey, listed, nearest } from '../../util/text.ts';
 
-/** The directory for copies of manifests, relative to the cluster directory. */
-export const COPIES = 'static-pods';
-
 /** An entry of `spec.staticPods` in the cluster file. */
 export interface Entry {
   readonly index: number;

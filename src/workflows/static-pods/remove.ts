@@ -5,14 +5,16 @@ import { nodeOptions } from '../../operation/nodes.ts';
 import { parsePodName } from '../../render/static-pods/static-pod.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { Change, ChangeInput } from '../change-cluster-file.ts';
-import { affectedNodes, COPIES, type Entry, type FoundEntry, findEntries } from './entries.ts';
+import { COPIES } from '../change-cluster-file.ts';
+import { affectedNodes, type Entry, type FoundEntry, findEntries, podEntriesOf } from './entries.ts';
 
 /** Removes a pod's entries, or only these nodes from them. */
 export function removePod(
-  { space, cluster, current, entries: all }: ChangeInput,
+  { space, cluster, current }: ChangeInput,
   name: string,
   nodes: readonly string[] = [],
 ): Change {
+  const all = podEntriesOf(space, cluster);
   const { podName, entries, pods } = findEntries({ cluster, entries: all }, name, 'remove', nodes);
   const left = (entry: FoundEntry) => entry.nodes.filter((node) => !entry.selected.includes(node));
   const gone = entries.filter((entry) => !left(entry).length);
@@ -70,11 +72,12 @@ const VERBS = {
  * node; `bootstrap serve` no longer publishes it. @param nodes only on these, if there are any
  */
 export function setStopped(
-  { cluster, current, entries: all }: ChangeInput,
+  { space, cluster, current }: ChangeInput,
   verb: 'stop' | 'start',
   name: string,
   nodes: readonly string[] = [],
 ): Change {
+  const all = podEntriesOf(space, cluster);
   const { podName, entries, pods } = findEntries({ cluster, entries: all }, name, verb, nodes);
   const text = entries.reduce((now, entry) => {
     const stopped = stoppedAfter(entry, verb, entry.selected);

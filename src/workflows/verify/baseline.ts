@@ -1,7 +1,6 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor, retryingApi } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
-import { unlessRejected } from '../../health/addons.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
 import { deleteTestObjects } from '../../health/smoke-test/objects.ts';
 import {
@@ -15,7 +14,7 @@ import { chooseTestImage, WORKLOAD_STEPS } from '../../health/smoke-test/workloa
 import { readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { getOrCreate } from '../../util/cache.ts';
-import { BootstrapError, errorText } from '../../util/errors.ts';
+import { BootstrapError, errorText, unlessRejected } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
 import {
   awaitVerdicts,

@@ -1,4 +1,3 @@
-import { unlessRejected } from '../../health/addons.ts';
 import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { fatalMessage } from '../../health/pods/problems.ts';
@@ -10,7 +9,7 @@ import { checkClusterWork, checkKubeletWork, checkStandbys } from '../../health/
 import { newClusterState, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { mapConcurrent, pause } from '../../util/concurrency.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { requireFact, toFact, valueIfKnown } from '../../util/fact.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';

@@ -1,5 +1,4 @@
 import type { ApiClient } from '../../clients/api-client.ts';
-import { unlessRejected } from '../../health/addons.ts';
 import { probeEndpoint } from '../../health/endpoints/reach.ts';
 import type { ManagedNode } from '../../health/managed-node.ts';
 import { firstAnswer } from '../../health/node-client.ts';
@@ -28,7 +27,7 @@ import { formatHostPort } from '../../kubernetes/addresses.ts';
 import { type Connections, newClusterState, readyApi } from '../../operation/connections.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError, errorTextOn } from '../../util/errors.ts';
+import { BootstrapError, errorTextOn, unlessRejected } from '../../util/errors.ts';
 import { requireFact } from '../../util/fact.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';

@@ -1,14 +1,13 @@
 import { bodyOf, isSuccess, messageOf } from '../../clients/api-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
-import { unlessRejected } from '../../health/addons.ts';
+import { isTokenAccepted, mintToken } from '../../clients/service-account-tokens.ts';
 import { TEST_POD, WRITE_SECONDS } from '../../health/api-checks.ts';
 import { type AdmissionInput, judgeAdmissionRejection } from '../../health/smoke-test/admission.ts';
 import { NAMESPACE } from '../../health/smoke-test/objects.ts';
 import { blockedOutcome, failedOutcome, PASSED, type TestOutcome } from '../../health/smoke-test/steps.ts';
 import { PATHS, type Pod } from '../../kubernetes/objects.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';
-import { isTokenAccepted, mintToken } from '../rotation/tokens.ts';
 
 /** Tests one API server. The test pod cannot: its controller may use a different one, and its token is new. */
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { readCertificate } from '../../../src/pki/certificate.ts';
+import { comesFrom, trustsAll, trustsOnlyOld } from '../../../src/pki/trust-bundles.ts';
 import type { Pem } from '../../../src/util/secret.ts';
-import { comesFrom, trustsAll, trustsOnlyOld } from '../../../src/workflows/rotation/trust-findings.ts';
 import { madeAuthority } from './authorities.ts';
 
 const [old, fresh, other] = await Promise.all([madeAuthority(), madeAuthority(), madeAuthority('etcd')]);

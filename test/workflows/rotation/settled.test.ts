@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import type { Pem } from '../../../src/util/secret.ts';
-import { AUTHENTICATION_PATH } from '../../../src/workflows/rotation/trust-findings.ts';
 import {
+  AUTHENTICATION_PATH,
   forgetOldAuthentication,
   waitForAuthentication,
   waitForRootCas,

@@ -3,16 +3,16 @@ import { inspect } from 'node:util';
 import { describe, expect, test } from 'vitest';
 import type { ApiRequest } from '../../../src/clients/api-client.ts';
 import type { ObjectApi } from '../../../src/clients/api-retry.ts';
-import { privateKey, publicKeys, publicPem } from '../../../src/pki/keys.ts';
-import type { JsonMap } from '../../../src/util/json.ts';
 import {
   isTokenAccepted,
   keyIdOf,
   mintToken,
   SecretToken,
   signedWith,
-  surveyTokens,
-} from '../../../src/workflows/rotation/tokens.ts';
+} from '../../../src/clients/service-account-tokens.ts';
+import { privateKey, publicKeys, publicPem } from '../../../src/pki/keys.ts';
+import type { JsonMap } from '../../../src/util/json.ts';
+import { surveyTokens } from '../../../src/workflows/rotation/tokens.ts';
 import { listsServer, object } from '../../support/api-lists.ts';
 import { generateKey } from '../../support/keys.ts';
 import { base64 } from './authorities.ts';

@@ -1,11 +1,11 @@
 import { checkForEarlierCluster } from '../../backup/tasks.ts';
-import { checkMirrors, runPreflightChecks } from '../../preflight.ts';
 import { lockObjects } from '../objects/api-objects.ts';
 import { definePhase } from '../task.ts';
 import { rejectPartialFirstBoot } from './first-boot.ts';
 import { checkOidcIssuers } from './issuers.ts';
 import { warnOfCidrMismatch } from './networks.ts';
 import { rejectLossOfPods } from './pod-capacity.ts';
+import { checkMirrors, runPreflightChecks } from './preflight.ts';
 import { rejectMovedContainerdDirs } from './runtime-places.ts';
 import { warnOfPodsThatNeedOldLabels } from './selected-labels.ts';
 import { checkUpgrade } from './upgrade-checks.ts';

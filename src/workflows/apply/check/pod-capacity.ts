@@ -1,5 +1,4 @@
 import { type ApiClient, listPodsOn } from '../../../clients/api-client.ts';
-import { unlessRejected } from '../../../health/addons.ts';
 import { nameOnNode } from '../../../health/manifest.ts';
 import { kubeletConfigIn } from '../../../health/pods/desired.ts';
 import { readNode } from '../../../health/state/node-objects.ts';
@@ -18,7 +17,7 @@ import { podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { startingPods } from '../../../rollout/plan/has-changes.ts';
 import { kubeletFlag } from '../../../rollout/plan/kubelet-state.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
-import { BootstrapError } from '../../../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import type { NodeToUpdate } from '../input.ts';
 import type { Task } from '../task.ts';

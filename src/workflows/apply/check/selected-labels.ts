@@ -1,9 +1,9 @@
 import { listPodsOn } from '../../../clients/api-client.ts';
-import { unlessRejected } from '../../../health/addons.ts';
 import { fullName } from '../../../kubernetes/manifest.ts';
 import { isFinished, type Pod } from '../../../kubernetes/objects.ts';
 import { compareMarks } from '../../../rollout/objects/mark-nodes.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
+import { unlessRejected } from '../../../util/errors.ts';
 import { below, isMap, type JsonMap } from '../../../util/json.ts';
 import { listed } from '../../../util/text.ts';
 import { readNodes } from '../finish/node-marks.ts';

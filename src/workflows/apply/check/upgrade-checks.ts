@@ -1,8 +1,8 @@
 import type { Cluster, ClusterNode } from '../../../config/cluster.ts';
 import type { ManagedNode } from '../../../health/managed-node.ts';
 import { findingLines, upgradeProblems } from '../../../health/preflight/checks.ts';
+import { inspectAll } from '../../../health/preflight/run.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
-import { inspectAll } from '../../preflight.ts';
 import type { TaskInput } from '../input.ts';
 import { rejectBlockedPlan } from '../obstacles.ts';
 import { shouldInstallContainerd } from '../prepare/package-changes.ts';

@@ -1,6 +1,5 @@
 import { listPodsOn, type ReadingApi } from '../../../clients/api-client.ts';
 import { retryFor } from '../../../clients/api-retry.ts';
-import { unlessRejected } from '../../../health/addons.ts';
 import { tolerates } from '../../../health/schedulable.ts';
 import { isFinished, isMirrorPod, type Node, type NodeTaint, type Pod } from '../../../kubernetes/objects.ts';
 import type { Permit } from '../../../machines/permit.ts';
@@ -9,7 +8,7 @@ import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
 import { markNode, missingTaints, taintText } from '../../../rollout/objects/mark-nodes.ts';
 import { takeSteps } from '../../../rollout/take-steps.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
-import { BootstrapError } from '../../../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { count, listed, secondsText } from '../../../util/text.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { ApiTaskContext } from '../context.ts';

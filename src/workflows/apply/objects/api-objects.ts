@@ -7,7 +7,7 @@ import { isTurnedOff } from '../../../machines/node-facts.ts';
 import { readyApi } from '../../../operation/connections.ts';
 import { type LockedApi, lockedApi } from '../../../operation/object-lock.ts';
 import type { Run } from '../../../operation/run.ts';
-import { type ClusterObject, type ClusterObjects, objectPath } from '../../../render/cluster/object.ts';
+import { type ClusterObject, type ClusterObjects, isCoreDns, objectPath } from '../../../render/cluster/object.ts';
 import {
   type ApplyObjectsOptions,
   applyObjects,
@@ -126,10 +126,6 @@ async function isNewCluster(input: ApiTaskInput): Promise<boolean> {
   const retry = retryFor(scaled(60), connections.signal);
   return !(await readObject(await readyApi(connections), CLUSTER_INFO_PATH, CLUSTER_INFO, retry));
 }
-
-/** They are applied by the tasks in coredns.ts, just before their test: running pods reload the Corefile. */
-export const isCoreDns = ({ kind, name }: Pick<ClusterObject, 'kind' | 'name'>): boolean =>
-  (kind === 'Deployment' || kind === 'ConfigMap') && name === 'coredns';
 
 export const planApplyingObjects = (
   input: ApiTaskInput,

@@ -2,14 +2,14 @@ import { pendingIfSilent, readObject, retryFor } from '../../../clients/api-retr
 import { watchObjects } from '../../../clients/api-watch.ts';
 import { FLANNEL_PODS, PROXY_DAEMON_SET, PROXY_PODS, startingNetworkPods } from '../../../health/network/pods.ts';
 import { rolloutOf } from '../../../health/workload-rollout.ts';
-import { objectName, objectPath } from '../../../render/cluster/object.ts';
+import { isCoreDns, objectName, objectPath } from '../../../render/cluster/object.ts';
 import type { Pending } from '../../../util/failed-check.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { ApiTaskContext } from '../context.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { defineApiTask } from '../task.ts';
-import { isCoreDns, openApiWithObjectLock, planApplyingObjects } from './api-objects.ts';
+import { openApiWithObjectLock, planApplyingObjects } from './api-objects.ts';
 
 /** Seconds after which CoreDNS is created or updated anyway. */
 const NETWORK_TIMEOUT_SECONDS = scaled(60);

@@ -1,11 +1,11 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
-import { unlessRejected } from '../../../health/addons.ts';
 import { GENERATIONS_PATH } from '../../../health/generations.ts';
 import { type ApiEvent, PATHS } from '../../../kubernetes/objects.ts';
 import { anyApi, readyApi } from '../../../operation/connections.ts';
 import { type HistoryEntry, historyIn } from '../../../operation/history.ts';
 import { cordonNode } from '../../../rollout/drain.ts';
 import { pause } from '../../../util/concurrency.ts';
+import { unlessRejected } from '../../../util/errors.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';

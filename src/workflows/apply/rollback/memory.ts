@@ -1,5 +1,4 @@
 import { allNodes } from '../../../config/cluster.ts';
-import { unlessRejected } from '../../../health/addons.ts';
 import { annotateRecord, recordAnnotation } from '../../../health/generations.ts';
 import { readManifest } from '../../../kubernetes/manifest.ts';
 import type { NodeFile } from '../../../node-files/node-files.ts';
@@ -7,6 +6,7 @@ import { readyApi } from '../../../operation/connections.ts';
 import { workloads } from '../../../render/cluster/cluster-objects.ts';
 import { isOfPki, withoutDigests } from '../../../rollout/renewed-files.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
+import { unlessRejected } from '../../../util/errors.ts';
 import { type Json, jsonText, parseJson, textAt } from '../../../util/json.ts';
 import { sha256 } from '../../../util/sha256.ts';
 import { isoSeconds } from '../../../util/text.ts';

@@ -1,6 +1,5 @@
-import { unlessRejected } from '../../../health/addons.ts';
 import { objectName } from '../../../render/cluster/object.ts';
-import { BootstrapError } from '../../../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
 import { type CheckWithVerdict, describeChecks } from '../../verify/await-verdict.ts';
 import { endTestSession } from '../../verify/baseline.ts';

@@ -1,6 +1,6 @@
-import { unlessRejected } from '../../../health/addons.ts';
 import { type ClusterObject, objectName, objectPath } from '../../../render/cluster/object.ts';
 import type { Plan } from '../../../rollout/plan/types.ts';
+import { unlessRejected } from '../../../util/errors.ts';
 import { below, withEntries } from '../../../util/json.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';

@@ -1,10 +1,9 @@
 import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
-import { unlessRejected } from '../../../health/addons.ts';
 import { readTestRecord } from '../../../health/smoke-test/record.ts';
 import { anyApi } from '../../../operation/connections.ts';
 import type { NodeTests } from '../../../rollout/step.ts';
 import { hasActivationStarted } from '../../../rollout/step.ts';
-import { BootstrapError } from '../../../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { describeChecks } from '../../verify/await-verdict.ts';

@@ -1,4 +1,11 @@
 import { askKubelet, type KubeletLook } from '../../../clients/kubelet-client.ts';
+import {
+  isTokenAccepted,
+  keyIdOf,
+  mintToken,
+  resignToken,
+  signedWith,
+} from '../../../clients/service-account-tokens.ts';
 import { allNodes } from '../../../config/cluster.ts';
 import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
 import { isUpToDate, readApiRecord } from '../../../health/generations.ts';
@@ -13,6 +20,7 @@ import { serverTrustOf } from '../../../pki/chain.ts';
 import { privateKey, publicKeyOf } from '../../../pki/keys.ts';
 import { changesSigner, currentRecord, isNotDeployed, removesTrust } from '../../../pki/rotation/journal.ts';
 import { sidesOf } from '../../../pki/rotation/overlay.ts';
+import { trustsAll } from '../../../pki/trust-bundles.ts';
 import { authorityOf, keyPairOf } from '../../../render/kubeconfig.ts';
 import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../../render/stamp.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
@@ -25,9 +33,8 @@ import { signingDuration } from '../cas.ts';
 import { caPair, type DirectContext } from '../context.ts';
 import { listNodesForRotation } from '../findings.ts';
 import { CLOCK_TOLERANCE_MS, isSignedSince, kubeletFinding, lastKubeletCertificates } from '../survey.ts';
-import { isTokenAccepted, keyIdOf, mintToken, resignToken, signedWith } from '../tokens.ts';
-import { bundlesInClusterInfo, ROOT_CA, trustsAll } from '../trust-findings.ts';
-import { waitForAuthentication, waitForRootCas } from '../wait-for-trust.ts';
+import { bundlesInClusterInfo } from '../trust-findings.ts';
+import { ROOT_CA, waitForAuthentication, waitForRootCas } from '../wait-for-trust.ts';
 import type { Evidence } from './evidence.ts';
 
 /** Checks what the API shows of the current phase. @throws ProbeError if it stops responding */

@@ -8,6 +8,7 @@ import { formatHostPort } from '../../../kubernetes/addresses.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import type { KeyPair } from '../../../pki/pki.ts';
 import { currentRecord, isNotDeployed, removesTrust } from '../../../pki/rotation/journal.ts';
+import { comesFrom } from '../../../pki/trust-bundles.ts';
 import { authorityOf } from '../../../render/kubeconfig.ts';
 import { bindAddress } from '../../../render/view/common.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
@@ -19,7 +20,6 @@ import type { PhaseContext } from '../context.ts';
 import { pollingNodes } from '../pod-server.ts';
 import { type Server, type ServerNode, serversOf, TEST_USER } from '../servers.ts';
 import { kubeletFinding } from '../survey.ts';
-import { comesFrom } from '../trust-findings.ts';
 import type { Evidence } from './evidence.ts';
 
 /**

@@ -9,6 +9,7 @@ import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
 import { nodeNamed } from '../../../operation/nodes.ts';
 import { changesSigner, currentRecord, isRollback, removesTrust } from '../../../pki/rotation/journal.ts';
 import { clusterObjects } from '../../../render/cluster/cluster-objects.ts';
+import { isCoreDns } from '../../../render/cluster/object.ts';
 import { manifestPath } from '../../../render/draft-node.ts';
 import { ROOT } from '../../../render/node-files.ts';
 import { MANIFEST_DIGEST } from '../../../render/stamp.ts';
@@ -16,14 +17,13 @@ import { parsePodName } from '../../../render/static-pods/static-pod.ts';
 import { securePort } from '../../../render/view/common.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { count, groupByKey, isoSeconds, listed } from '../../../util/text.ts';
-import { isCoreDns } from '../../apply/objects/api-objects.ts';
 import type { PhaseContext } from '../context.ts';
 import type { PhaseChanges } from '../phase-changes.ts';
 import { pollingNodes } from '../pod-server.ts';
 import { listRequestingKubelets, signsRequests } from '../serving-certificates.ts';
 import { listAffectedPods } from '../static-pods.ts';
-import { AUTHENTICATION } from '../trust-findings.ts';
 import { describeUserKubeconfigs } from '../user-kubeconfigs.ts';
+import { AUTHENTICATION } from '../wait-for-trust.ts';
 
 /** One thing that the user does to deliver a phase. */
 export interface DeliveryStep {

@@ -1,12 +1,11 @@
 import { type ApiClient, isSuccess } from '../../../../clients/api-client.ts';
 import { patchObject, rejection, retryFor } from '../../../../clients/api-retry.ts';
-import { unlessRejected } from '../../../../health/addons.ts';
 import { annotateRecord } from '../../../../health/generations.ts';
 import type { OwnWorkload } from '../../../../health/network/pods.ts';
 import { objectName, objectPath } from '../../../../render/cluster/object.ts';
 import { PORTS } from '../../../../render/layout.ts';
 import { applyOne } from '../../../../rollout/objects/server-side-apply.ts';
-import { BootstrapError, errorText } from '../../../../util/errors.ts';
+import { BootstrapError, errorText, unlessRejected } from '../../../../util/errors.ts';
 import { below, isMap, type JsonMap, jsonText, parseJson, textAt, withEntries } from '../../../../util/json.ts';
 import { isoSeconds, listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';

@@ -1,0 +1,36 @@
+import { findingLines } from '../../../health/preflight/checks.ts';
+import { runPreflight } from '../../../health/preflight/run.ts';
+import { REGISTRY_HOSTS } from '../../../render/layout.ts';
+import { managesContainerd } from '../../../render/machine-options.ts';
+import { isWithin } from '../../../render/view/common.ts';
+import type { TaskInput } from '../input.ts';
+import type { PlannedTask, Task } from '../task.ts';
+
+/** Checks the machines that were never set up as nodes. @param isAdvice failed checks are only warnings */
+export async function preflightTask(input: TaskInput, isAdvice: boolean): Promise<PlannedTask> {
+  const { loaded, machines, newMachines, connections, signal } = input;
+  const fresh = machines.filter(({ name }) => newMachines.has(name));
+  // a machine that is unreachable from here does not prevent others from joining
+  const connected = [...connections.controlPlane, ...connections.workers].map(({ node }) => node);
+  // their ports are opened after these checks
+  const closed = new Set((await input.read.closedFirewalls()).map(({ name }) => name));
+  const reachable = connected.filter(({ name }) => !closed.has(name));
+  const problems = await runPreflight(loaded.cluster, fresh, signal, reachable);
+  const failed = problems.filter(({ severity }) => severity === 'error' && !isAdvice);
+  return {
+    failedChecks: findingLines(failed),
+    warnings: findingLines(problems.filter((each) => !failed.includes(each))),
+  };
+}
+
+export const runPreflightChecks: Task = (input) => preflightTask(input, input.force === true);
+
+/** Without `spec.registries`, `apply` does not configure containerd, which may then ignore the mirrors that a running node gets. */
+export const checkMirrors: Task = async ({ loaded: { cluster }, changing, newMachines, signal }) => {
+  const machines = changing
+    .filter(({ plan }) => plan.changes.some(({ path, after }) => after && isWithin(path, REGISTRY_HOSTS)))
+    .map(({ node }) => node)
+    .filter(({ name, node }) => !newMachines.has(name) && !managesContainerd(cluster, node));
+  const found = await runPreflight(cluster, machines, signal, []);
+  return { warnings: findingLines(found.filter(({ fix }) => fix === 'settings')) };
+};
