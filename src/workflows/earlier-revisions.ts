@@ -25,7 +25,7 @@ import { rejectMovedContainerdDirs } from './apply/check/runtime-places.ts';
 import { createControlPlaneTask, FILES_ONLY_ROLLOUT_OPTIONS } from './apply/control-plane/update.ts';
 import { prePullStaticPodImages } from './apply/prepare/images.ts';
 import type { NodeUpdateTask, Phase, Task } from './apply/task.ts';
-import { definePhase, flatMapTasks } from './apply/task.ts';
+import { definePhase } from './apply/task.ts';
 import { drainForKubeletPolicyChange } from './apply/workers/drains.ts';
 import { createWorkerUpdateTask } from './apply/workers/update.ts';
 
@@ -116,7 +116,7 @@ export function rollbackTasks(
     ...(rollback.order ? nodes.toReversed() : nodes),
     definePhase('finish', [drainForKubeletPolicyChange]),
   ];
-  return flatMapTasks(phases, (task) => [despiteObstacles(task)]);
+  return phases.map((phase) => ({ ...phase, tasks: phase.tasks.map((task) => despiteObstacles(task)) }));
 }
 
 function despiteObstacles(task: Task | NodeUpdateTask): Task | NodeUpdateTask {

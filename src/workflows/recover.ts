@@ -20,6 +20,7 @@ import { type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
 import { preflightTask, runPreflightChecks } from './apply/check/preflight.ts';
 import { startCreatingObjects } from './apply/control-plane/early-objects.ts';
 import { createControlPlaneTask, updateControlPlane } from './apply/control-plane/update.ts';
+import { editTasks, insertBefore, removeTask, replaceTask } from './apply/edit-tasks.ts';
 import { failIfChartsSkipped } from './apply/finish/addons.ts';
 import { createCoreDns, updateCoreDns } from './apply/objects/coredns.ts';
 import { APPLY } from './apply/phases.ts';
@@ -30,7 +31,7 @@ import {
 } from './apply/prepare/packages.ts';
 import { recordGeneration } from './apply/record/generation.ts';
 import type { ApplyResult } from './apply/run-tasks.ts';
-import { alwaysRun, type PhaseListBuilder, replaceTasks, type Task } from './apply/task.ts';
+import { alwaysRun, type PhaseListBuilder, type Task } from './apply/task.ts';
 import { awaitClusterReadyForPods } from './apply/verify/pod-network.ts';
 import { checkRemainingProblems, requireHealthyClusterAtEnd } from './apply/verify/result.ts';
 import { testAfterChange, testBeforeChange } from './apply/verify/tests.ts';
@@ -384,25 +385,25 @@ function emptyClusterTasks(sha256: string): PhaseListBuilder {
     run: () =>
       Promise.all(connections.controlPlane.map(({ agent }) => agent.awaitRestore(sha256, timeInName(Date.now())))),
   });
-  return replaceTasks(
+  return editTasks(
     APPLY,
-    [runPreflightChecks, (input) => preflightTask(input, true)],
-    [testBucket, (input) => planBucketTest(input, true)],
-    [checkForEarlierCluster],
-    [downloadAndInstallPackages, installPackagesOnlyIfMissing],
-    [recordInstance, instanceTask('recovered')],
-    [recordGeneration, awaitRestore, recordGeneration],
-    [updateControlPlane, createControlPlaneTask({ createsNewEtcd: true })],
-    [upgradeInstalledPackages],
+    replaceTask(runPreflightChecks, (input) => preflightTask(input, true)),
+    replaceTask(testBucket, (input) => planBucketTest(input, true)),
+    removeTask(checkForEarlierCluster),
+    replaceTask(downloadAndInstallPackages, installPackagesOnlyIfMissing),
+    replaceTask(recordInstance, instanceTask('recovered')),
+    insertBefore(recordGeneration, awaitRestore),
+    replaceTask(updateControlPlane, createControlPlaneTask({ createsNewEtcd: true })),
+    removeTask(upgradeInstalledPackages),
     // the data is restored first
-    [startCreatingObjects],
-    [createCoreDns],
-    [updateCoreDns],
-    [awaitClusterReadyForPods],
-    [testBeforeChange],
-    [testAfterChange],
-    [checkRemainingProblems],
-    [failIfChartsSkipped],
+    removeTask(startCreatingObjects),
+    removeTask(createCoreDns),
+    removeTask(updateCoreDns),
+    removeTask(awaitClusterReadyForPods),
+    removeTask(testBeforeChange),
+    removeTask(testAfterChange),
+    removeTask(checkRemainingProblems),
+    removeTask(failIfChartsSkipped),
   );
 }
 

@@ -14,10 +14,11 @@ import { isoSeconds, listed } from '../util/text.ts';
 import { type ApplyClusterRequest, applyCluster, type PlanClusterRequest, planCluster } from './apply/apply.ts';
 import { checkUpgrade, createUpgradeCheck } from './apply/check/upgrade-checks.ts';
 import { createControlPlaneTask, updateControlPlane } from './apply/control-plane/update.ts';
+import { editTasks, removeTask, replaceTask } from './apply/edit-tasks.ts';
 import { APPLY } from './apply/phases.ts';
 import { downloadAndInstallPackages, upgradeInstalledPackages } from './apply/prepare/packages.ts';
 import type { ApplyResult } from './apply/run-tasks.ts';
-import { definePhase, type PhaseListBuilder, replaceTasks, type Task } from './apply/task.ts';
+import { definePhase, type PhaseListBuilder, type Task } from './apply/task.ts';
 import { applyChange, type Change, type ChangeInput, type CheckedChange, checkChange } from './change-cluster-file.ts';
 
 /** The newest known releases of the minor version in the cluster file and of the next one, if they are newer. */
@@ -170,13 +171,17 @@ function noDowngrade({ from }: EmulationEnd, but: string): BootstrapError {
 }
 
 /** The first steps of an upgrade over several minors, and its undoing. */
-export const WITHOUT_PACKAGES = replaceTasks(APPLY, [downloadAndInstallPackages], [upgradeInstalledPackages]);
+export const WITHOUT_PACKAGES = editTasks(
+  APPLY,
+  removeTask(downloadAndInstallPackages),
+  removeTask(upgradeInstalledPackages),
+);
 
 /** The tasks of each step of an upgrade: the first step already checks the machines for the last version. */
 export function stepTasks(way: readonly string[], keepsPackages: boolean): PhaseListBuilder {
   const last = parseVersion(way.at(-1) ?? '');
   const checks = 'error' in last ? checkUpgrade : createUpgradeCheck(last);
-  return replaceTasks(keepsPackages ? WITHOUT_PACKAGES : APPLY, [checkUpgrade, checks]);
+  return editTasks(keepsPackages ? WITHOUT_PACKAGES : APPLY, replaceTask(checkUpgrade, checks));
 }
 
 /** The plan would end the emulation of the previous minor version, which the cluster file does not ask for. */
@@ -205,9 +210,8 @@ const guardEmulation =
   (cluster) => {
     if (cluster.isUpgradeFinished) return [definePhase('check', [rejectUntriedFinish]), ...tasks(cluster)];
     // a version from a command-line option cannot be kept in the cluster file
-    return (versionOption(cluster) ? tasks : replaceTasks(tasks, [updateControlPlane, updateUnlessEmulationEnds]))(
-      cluster,
-    );
+    if (versionOption(cluster)) return tasks(cluster);
+    return editTasks(tasks, replaceTask(updateControlPlane, updateUnlessEmulationEnds))(cluster);
   };
 
 /** For `catch`: planning has stopped before any change, because the files must be rendered again with the emulation. */

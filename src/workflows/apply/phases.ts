@@ -4,6 +4,7 @@ import { rejectChangedNetworks } from './check/networks.ts';
 import { CHECK_PHASE } from './check/phase.ts';
 import { CONTROL_PLANE_PHASE } from './control-plane/phase.ts';
 import { takeEtcdSnapshot, takeSnapshotIfDirExists } from './control-plane/snapshot.ts';
+import { editTasks, insertAfter, replaceTask } from './edit-tasks.ts';
 import { installAddons } from './finish/addons.ts';
 import { showAndApproveKubeletCsrs } from './finish/kubelet-certificates.ts';
 import { setLabelsAndTaints } from './finish/node-marks.ts';
@@ -19,7 +20,7 @@ import { PREPARE_PHASE } from './prepare/phase.ts';
 import { RECORD_IDENTITY_PHASE } from './record/phase.ts';
 import { REPAIR_PHASE } from './repair/phase.ts';
 import type { AnyTask, Phase } from './task.ts';
-import { definePhase, insertTasksAfter, type PhaseListBuilder, replaceTasks } from './task.ts';
+import { definePhase, type PhaseListBuilder } from './task.ts';
 import { VERIFY_PHASE } from './verify/phase.ts';
 import { WORKERS_PHASE } from './workers/phase.ts';
 
@@ -40,18 +41,19 @@ export const APPLY: PhaseListBuilder = ({ loadBalancer }) => [
 export function buildApiOnlyPhases(tasks: PhaseListBuilder, cluster: Cluster): readonly Phase[] {
   // kube-vip takes a new address only after it has got its permissions
   const place = hasKubeVip(cluster) ? checkNewEndpoint : prePullImages;
-  return replaceTasks(insertTasksAfter(tasks, lockObjects, rejectChangedNetworks), [place, checkNewEndpointWithoutSsh])(
-    cluster,
-  );
+  const edits = [insertAfter(lockObjects, rejectChangedNetworks), replaceTask(place, checkNewEndpointWithoutSsh)];
+  return editTasks(tasks, ...edits)(cluster);
 }
 
 /** `apply --frozen`, which writes only to those folders of the cluster directory that exist. */
 export function buildFrozenApplyPhases(options: { readonly allowOlder: boolean }): PhaseListBuilder {
   const [commitBefore, commitAfter] = createGitCommitTasks(options);
-  return replaceTasks(
-    insertTasksAfter(APPLY, prePullImages, commitBefore),
-    [takeEtcdSnapshot, takeSnapshotIfDirExists],
-    [publishStaticPods, publishPodsToExistingDir, commitAfter],
+  return editTasks(
+    APPLY,
+    insertAfter(prePullImages, commitBefore),
+    replaceTask(takeEtcdSnapshot, takeSnapshotIfDirExists),
+    replaceTask(publishStaticPods, publishPodsToExistingDir),
+    insertAfter(publishPodsToExistingDir, commitAfter),
   );
 }
 

@@ -83,31 +83,3 @@ export const definePhase = (name: Phase['name'], tasks: readonly AnyTask[]): Pha
 
 /** The phases of a command, whose order may depend on the cluster. */
 export type PhaseListBuilder = (cluster: Cluster) => readonly Phase[];
-
-/** The same phases, with a list of tasks in the place of each task. */
-export const flatMapTasks = (
-  phases: readonly Phase[],
-  replace: (task: AnyTask) => readonly AnyTask[],
-): readonly Phase[] => phases.map((each) => ({ ...each, tasks: each.tasks.flatMap(replace) }));
-
-/** @param replacements a task, followed by those that replace it */
-export function replaceTasks(
-  list: PhaseListBuilder,
-  ...replacements: readonly (readonly AnyTask[])[]
-): PhaseListBuilder {
-  return (cluster) =>
-    flatMapTasks(list(cluster), (task) => replacements.find(([old]) => old === task)?.slice(1) ?? [task]);
-}
-
-/** @throws Error if the phases lack `anchor`, because a safety check must not get lost */
-export function insertTasksAfter(
-  list: PhaseListBuilder,
-  anchor: AnyTask,
-  ...added: readonly AnyTask[]
-): PhaseListBuilder {
-  return (cluster) => {
-    const phases = list(cluster);
-    if (!phases.some(({ tasks }) => tasks.includes(anchor))) throw new Error('the place for a task is missing');
-    return flatMapTasks(phases, (task) => (task === anchor ? [task, ...added] : [task]));
-  };
-}

@@ -2,6 +2,7 @@ import type { Run } from '../../operation/run.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
 import { announceLossOfPods, rejectLossOfPods } from '../apply/check/pod-capacity.ts';
+import { editTasks, removeTask, replaceTask } from '../apply/edit-tasks.ts';
 import { failIfChartsSkipped, installAddons, installCilium, installOnlyCilium } from '../apply/finish/addons.ts';
 import {
   downloadAndInstallPackages,
@@ -9,19 +10,18 @@ import {
   upgradeInstalledPackages,
 } from '../apply/prepare/packages.ts';
 import type { ApplyResult } from '../apply/run-tasks.ts';
-import { type AnyTask, flatMapTasks, type PhaseListBuilder, replaceTasks } from '../apply/task.ts';
 import { requireHealthyClusterAtEnd } from '../apply/verify/result.ts';
 import { planBucketTest, testBucket } from '../backup/tasks.ts';
 
-/** Tasks that a recovery does not need, and that cannot be checked before it, each with its replacements. */
-const OPTIONAL_TASKS = new Map<AnyTask, readonly AnyTask[]>([
-  [testBucket, [(input) => planBucketTest(input, true)]],
-  [downloadAndInstallPackages, [installPackagesOnlyIfMissing]],
-  [upgradeInstalledPackages, []],
-  [installAddons, []],
-  [installCilium, [installOnlyCilium]],
-  [failIfChartsSkipped, []],
-]);
+/** Leaves out what a recovery does not need, and what cannot be checked before it. */
+const WITHOUT_OPTIONAL_TASKS = [
+  replaceTask(testBucket, (input) => planBucketTest(input, true)),
+  replaceTask(downloadAndInstallPackages, installPackagesOnlyIfMissing),
+  removeTask(upgradeInstalledPackages),
+  removeTask(installAddons),
+  replaceTask(installCilium, installOnlyCilium),
+  removeTask(failIfChartsSkipped),
+];
 
 /**
  * The `apply` that follows a change of the etcd data: it adds the missing members, and updates workers and API objects. If it cannot
@@ -30,13 +30,12 @@ const OPTIONAL_TASKS = new Map<AnyTask, readonly AnyTask[]>([
  */
 export async function finishRecovery(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
   // `checkClusterFile` has rejected kubelet settings that leave less room
-  const tasks = replaceTasks(requireHealthyClusterAtEnd(request.tasks), [rejectLossOfPods, announceLossOfPods]);
+  const tasks = editTasks(requireHealthyClusterAtEnd(request.tasks), replaceTask(rejectLossOfPods, announceLossOfPods));
   const complete = await applyUnlessBlocked(run, { ...request, tasks });
   if (!(complete instanceof BootstrapError)) return complete;
 
   run.warn(complete.message, 'the recovery continues without addons and package upgrades');
-  const required: PhaseListBuilder = (cluster) =>
-    flatMapTasks(tasks(cluster), (task) => OPTIONAL_TASKS.get(task) ?? [task]);
+  const required = editTasks(tasks, ...WITHOUT_OPTIONAL_TASKS);
   const partial = await applyUnlessBlocked(run, { ...request, tasks: required });
   if (partial instanceof BootstrapError)
     throw withState(partial, 'The recovery is not finished. Correct this, and run `bootstrap recover` again');

@@ -7,8 +7,8 @@ import { readReplacement } from '../../../pki/replacement.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { BootstrapError, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
 import { count, listed } from '../../../util/text.ts';
+import { editTasks, replaceTask } from '../../../workflows/apply/edit-tasks.ts';
 import { createNodeRemovalTask, deleteRemovedNodes } from '../../../workflows/apply/finish/removed-nodes.ts';
-import { replaceTasks } from '../../../workflows/apply/task.ts';
 import { requireHealthyClusterAtEnd } from '../../../workflows/apply/verify/result.ts';
 import { applyChange, type Change, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
 import { discardDamaged } from '../../../workflows/etcd/rebuild-members.ts';
@@ -138,10 +138,8 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
   const carryOut: typeof applyChange = async (run, request, change) => {
     const { space, loaded } = request;
     if (willReset) await awaitMachines(run, targets, options);
-    const tasks = replaceTasks(request.tasks, [
-      deleteRemovedNodes,
-      createNodeRemovalTask({ removed: targets, willReset }),
-    ]);
+    const removeNodes = createNodeRemovalTask({ removed: targets, willReset });
+    const tasks = editTasks(request.tasks, replaceTask(deleteRemovedNodes, removeNodes));
     const applied = await showing(options)(run, { ...request, force, tasks }, change);
     if (!willReset) return applied;
     const consent = consentFor(space, { ...loaded.cluster, workers: targets }, new Set(names), options.yes);

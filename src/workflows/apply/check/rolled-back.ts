@@ -5,12 +5,13 @@ import { isRenewal, userPaths } from '../../../rollout/renewed-files.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
+import { editTasks, insertAfter } from '../edit-tasks.ts';
 import type { NodeToUpdate, PlanRequest, TaskInput } from '../input.ts';
 import { lockObjects } from '../objects/api-objects.ts';
 import { listNodesThatRevertedContainerd } from '../prepare/package-changes.ts';
 import { forgetRolledBackChange, isChangeCorrected, rememberRolledBackChange } from '../rollback/memory.ts';
 import type { PhaseListBuilder, Task } from '../task.ts';
-import { definePhase, insertTasksAfter } from '../task.ts';
+import { definePhase } from '../task.ts';
 
 /** The reasons for a rollback that are not the fault of the revision, with the words that earlier releases record for them. */
 const INTERRUPTION_REASONS: ReadonlyMap<RollbackCode, string> = new Map([
@@ -74,7 +75,7 @@ export function addRolledBackChangeCheck(
   tasks: PhaseListBuilder,
   { retry }: Pick<PlanRequest, 'retry'>,
 ): PhaseListBuilder {
-  const checked = retry ? tasks : insertTasksAfter(tasks, lockObjects, rejectRolledBackChange);
-  const remembering = insertTasksAfter(checked, lockObjects, rememberRolledBackChange);
+  const checked = retry ? tasks : editTasks(tasks, insertAfter(lockObjects, rejectRolledBackChange));
+  const remembering = editTasks(checked, insertAfter(lockObjects, rememberRolledBackChange));
   return (cluster) => [...remembering(cluster), definePhase('record', [forgetRolledBackChange])];
 }

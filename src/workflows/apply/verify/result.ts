@@ -6,6 +6,7 @@ import { runningWith } from '../../../rollout/changes/running.ts';
 import { planChanges } from '../../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import type { TaskContext } from '../context.ts';
+import { editTasks, replaceTask } from '../edit-tasks.ts';
 import type { TaskInput } from '../input.ts';
 import { isKubeletOrRuntimeMissing } from '../prepare/package-changes.ts';
 import { finalizeRepairs } from '../repair/follow-ups.ts';
@@ -15,7 +16,7 @@ import {
   selectProblemsToReport,
   selectRootCauses,
 } from '../repair/problems.ts';
-import { alwaysRun, type PhaseListBuilder, type PlannedTask, replaceTasks, type Task } from '../task.ts';
+import { alwaysRun, type PhaseListBuilder, type PlannedTask, type Task } from '../task.ts';
 import type { HealthGoal } from './await-health.ts';
 import { awaitHealth, awaitRepairsAndRunFollowUps } from './await-health.ts';
 import { planTestsForReconfiguredNodes } from './test-plan.ts';
@@ -114,7 +115,7 @@ export const checkRemainingProblems: Task = (input) => planFinalHealthCheck(inpu
 export const verifyClusterHealthy: Task = (input) => planFinalHealthCheck(input, { mustBeHealthy: true });
 
 export const requireHealthyClusterAtEnd = (tasks: PhaseListBuilder): PhaseListBuilder =>
-  replaceTasks(tasks, [checkRemainingProblems, verifyClusterHealthy]);
+  editTasks(tasks, replaceTask(checkRemainingProblems, verifyClusterHealthy));
 
 /** A pipeline that retries must not succeed only because the failed revision could not be rolled back. */
 function rejectFailedRevisions({ surveyed, chosen, changing }: TaskInput, problems: readonly Problem[]): void {
