@@ -1,28 +1,21 @@
 import { execFileSync, spawnSync } from 'node:child_process';
-import { cpSync, existsSync, mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { cpSync, existsSync, readFileSync, symlinkSync } from 'node:fs';
+import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { bootstrapHere, emptyDir } from '../support/cli.ts';
+import { emptyDir } from '../support/cli.ts';
 import { blocksOf, ROOT, read } from '../support/manual.ts';
 import { leftOut, needTool } from '../support/tools.ts';
 import { run as runIn, TIMEOUT_MS } from '../world/commands.ts';
 import { startWorld } from '../world/world.ts';
 
-const [[INIT = ''] = [], TESTS, FOR_CLOUD = [], ROTATION = [], QUICK_START = []] = blocksOf('README.md', 'sh').map(
-  (block) =>
-    block
-      .trim()
-      .replace(/\s*\\\n\s*/g, ' ')
-      .split('\n'),
+const [[INIT = ''] = [], TESTS, FOR_CLOUD = [], ROTATION = []] = blocksOf('README.md', 'sh').map((block) =>
+  block
+    .trim()
+    .replace(/\s*\\\n\s*/g, ' ')
+    .split('\n'),
 );
 
 const CERTIFICATES = read('README.md').match(/(?<=`)bootstrap certs .*? --apply(?=`)/g) ?? [];
-
-async function run(dir: string, command = ''): Promise<string> {
-  const { status, stdout, stderr } = await bootstrapHere(dir, ...command.split(' ').slice(1));
-  expect(status, `${command}\n${stderr}`).toBe(0);
-  return stdout;
-}
 
 const runShell = (cwd: string, line: string) =>
   execFileSync('bash', ['-c', line], { cwd, encoding: 'utf8', stdio: 'pipe' });
@@ -44,6 +37,11 @@ const MANIFEST = 'nodes/cp3/etc/kubernetes/manifests/kube-apiserver.yaml';
 /** As in a clone, there is no program `bootstrap`. */
 const PATH = process.env['PATH']?.replaceAll(/[^:]*support\/bin:/g, '');
 
+function runOffline(clone: string, script: string): string {
+  const command = [...WITHOUT_NETWORK, 'bash', '-c', `exec 2>&1; ${script}`];
+  return execFileSync('unshare', command, { cwd: clone, encoding: 'utf8', env: { ...process.env, PATH } });
+}
+
 function expectOneScreen(output: string): void {
   const rows = output
     .trimEnd()
@@ -62,8 +60,7 @@ function listChanges(clone: string, line: string): readonly string[] {
   const readAll = () =>
     paths.map((path) => join(clone, 'demo', path)).map((path) => existsSync(path) && readFileSync(path, 'hex'));
   const before = readAll();
-  const command = [...WITHOUT_NETWORK, 'bash', '-c', `exec 2>&1; ${line}`];
-  expectOneScreen(execFileSync('unshare', command, { cwd: clone, encoding: 'utf8', env: { ...process.env, PATH } }));
+  expectOneScreen(runOffline(clone, line));
   const after = readAll();
   return paths.filter((_, i) => after[i] !== before[i]);
 }
@@ -143,16 +140,13 @@ test.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   },
 );
 
-test('the profile produces the line of the manifest', async () => {
-  const [, path = '', line = '', result = ''] =
-    /Add to `command` in `prod\/(\S+)`.*?\| `(.*?)` \| `(.*?)` \|/s.exec(read('README.md')) ?? [];
-  const dir = emptyDir();
-  const template = await run(dir, /`(bootstrap templates show .*?)`/.exec(read('README.md'))?.[1]);
-  mkdirSync(dirname(join(dir, 'prod', path)), { recursive: true });
-  writeFileSync(join(dir, 'prod', path), template.replace(/^( *)- --leader-elect=true\n/m, `$&$1${line}\n`));
-  writeFileSync(join(dir, 'prod/profiles/team.yaml'), blocksOf('README.md', 'yaml')[0] ?? '');
-  await run(dir, QUICK_START[0]?.replace('--profile ha', '--profile team'));
-  expect(readFileSync(join(dir, 'prod/nodes/cp3/etc/kubernetes/manifests/kube-scheduler.yaml'), 'utf8')).toContain(
-    result,
-  );
+test.runIf(canRunOffline())('the profile example runs as printed, and adds its flag', { timeout: TIMEOUT_MS }, () => {
+  const clone = emptyDir();
+  symlinkSync(join(ROOT, 'dist'), join(clone, 'dist'));
+  runOffline(clone, INIT.replace('npm ci && ', ''));
+  const example = blocksOf('README.md', 'sh').find((block) => block.includes('kind: Profile'));
+  const [, line] = /the new line `(.*?)`/.exec(read('README.md')) ?? [];
+  const output = runOffline(clone, `set -eo pipefail\n${example}`);
+  expect(output).toContain(`+    ${line}\n`);
+  expect(output).not.toContain('warning');
 });

@@ -124,6 +124,6 @@ export async function problemsOfExample(example: Example): Promise<readonly stri
   const { stdout } = await bootstrapHere(dir, 'config', 'validate', '-o', 'json', '--trust-cluster-file');
   const { faults = [{ path: '', message: stdout }] } = JSON.parse(stdout);
   const problems: readonly string[] = faults.map(({ path, message }: Record<string, string>) => `${path}: ${message}`);
-  // the README has its template in a table, which test/cli/readme.test.ts renders
+  // the README writes its template with a command, which test/cli/readme.test.ts runs
   return problems.filter((problem) => example.page !== 'README.md' || !problem.includes('not used by any template'));
 }
