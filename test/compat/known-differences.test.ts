@@ -4,9 +4,17 @@ import { CLUSTERS } from './clusters.ts';
 import { differencesOf, fieldsOfFile } from './effects.ts';
 import { KNOWN, missingQuotes, RELEASES, unlisted, unused } from './known-differences.ts';
 
-test('each known difference quotes the changelog', () => {
+const WITH_REASON = KNOWN.filter(({ reason }) => reason);
+
+test('each known difference quotes the changelog or has a reason', () => {
   expect(missingQuotes(read('CHANGELOG.md'))).toEqual([]);
-  expect(missingQuotes('# Changelog')).toHaveLength(KNOWN.length);
+  expect(missingQuotes('# Changelog')).toHaveLength(KNOWN.length - WITH_REASON.length);
+});
+
+test('a new difference cannot have a reason instead of a line in the changelog', () => {
+  expect(WITH_REASON.flatMap(({ releases }) => releases)).not.toContain(RELEASES.at(-1));
+  // raise this number only when you shorten the changelog of a released version
+  expect(WITH_REASON.flatMap(({ differences }) => differences)).toHaveLength(63);
 });
 
 test('known differences and cluster files name only releases', () => {

@@ -6,7 +6,8 @@ export const RELEASES = ['2285306', 'cb1ff91', 'bd70f61', 'c781eeff', '564c1ee7'
 
 /** An entry of known-differences.yaml. */
 export interface Known {
-  readonly changelog: string;
+  readonly changelog?: string;
+  readonly reason?: string;
   readonly releases: readonly string[];
   readonly differences: readonly string[];
 }
@@ -37,5 +38,6 @@ export const unused = (differences: readonly string[], patterns: readonly string
 /** The quotes that are in no line of this changelog. Links count as their text. */
 export function missingQuotes(changelog: string): readonly string[] {
   const text = changelog.replaceAll(/\[([^\]]*)\]\([^)]*\)/g, '$1');
-  return KNOWN.map((each) => each.changelog).filter((quote) => !quote || !text.includes(quote));
+  const quotes = KNOWN.filter(({ reason }) => !reason).map((each) => each.changelog ?? '');
+  return quotes.filter((quote) => !quote || !text.includes(quote));
 }

@@ -1,6 +1,7 @@
 # What this version produces differently from a release. effects.test.ts fails for any other difference, and prints it in this form.
 #
 #   changelog    words of the line in CHANGELOG.md that announces the difference
+#   reason       instead of `changelog`, for a difference that an earlier version announced and that needs no action. Not for new entries
 #   releases     the releases that differ in this way; each pattern must match for each of them
 #   differences  `CLUSTER: NAME FIELD: CHANGE`. `*` is text without spaces, `**` any text, `{a,b}` one of the alternatives
 #
@@ -60,7 +61,7 @@
   differences:
     - "chart-values: update status: 0 → 65"
 
-- changelog: New nodes and bundles get containerd 2.3
+- reason: New nodes and bundles get containerd 2.3
   releases: [c781eeff, 564c1ee7]
   differences:
     - "*: user-data/*/settings any: added -"
@@ -68,18 +69,18 @@
     - "*: user-data/*/settings runtime_apt: added"
     - "*: user-data/*/settings runtime_version: removed"
     - "*: user-data/*/settings versions: added 2.3. **"
-- changelog: New nodes and bundles get containerd 2.3
+- reason: New nodes and bundles get containerd 2.3
   releases: [564c1ee7]
   differences:
     - "packages-merge: user-data/*/settings runtime_min: removed 2.2.0"
 
-- changelog: On AWS, it has room for the packages again
+- reason: On AWS, it has room for the packages again
   releases: [564c1ee7]
   differences:
     - "aws-{merge,small-encrypted}: user-data/aws/cp1/etc/bootstrap/packages.sh: added"
     - "aws-{merge,small-encrypted}: user-data/*/settings {kubelet,kubelet_version,minor,repository,runtime,runtime_repo}: added **"
 
-- changelog: the first boot runs as a separate script
+- reason: the first boot runs as a separate script
   releases: [cb1ff91, bd70f61, c781eeff, 564c1ee7]
   differences:
     - '*-merge: user-data/* runcmd[4]: removed "sh /etc/bootstrap/install.sh"'
@@ -93,12 +94,12 @@
     - 'chart-values: values/db appendonly: "yes" → true'
     - "chart-values: values/db mode: 750 → 488"
 
-- changelog: "Cilium gets `underlayProtocol: ipv6` on nodes without IPv4"
+- reason: "Cilium gets `underlayProtocol: ipv6` on nodes without IPv4"
   releases: [c781eeff]
   differences:
     - 'cilium-ipv6: {values,update/values}/cilium underlayProtocol: added "ipv6"'
 
-- changelog: do not replace the CRDs of others
+- reason: Charts do not replace the CRDs of others
   releases: [c781eeff]
   differences:
     - '{chart-values,cilium-ipv6}: api/configmaps/kube-system/bootstrap-addons data.records: ** → **\"crds\":[]**'
@@ -117,7 +118,7 @@
     - 'company: api/nodes/w1 metadata.labels.accelerator: added "a100"'
     - "company: api/nodes/w1 spec.taints[0]: added"
 
-- changelog: HAProxy no longer drops an API server that is only busy
+- reason: HAProxy no longer drops an API server that is only busy
   releases: [cb1ff91, bd70f61, c781eeff]
   differences:
     - "*: nodes/*/haproxy.cfg line[http-check expect rstatus ^(200|40[134])$]: removed"
@@ -126,7 +127,7 @@
     - "*: nodes/*/haproxy.cfg line[http-check send meth GET uri {*/cluster-info?timeout=2s,/livez}]: added"
     - "*: nodes/*/haproxy.yaml metadata.annotations.bootstrap/inputs-digest: * → *"
 
-- changelog: "`bootstrap-backup.service` has a new description"
+- reason: "`bootstrap-backup.service` has a new description"
   releases: [cb1ff91, bd70f61, c781eeff]
   differences:
     - "*: nodes/*/bootstrap-backup.service line[Description=Takes a snapshot of etcd]: removed"
@@ -134,23 +135,23 @@
 
 # 0.2.0, both builds
 
-- changelog: are called `kubernetes-admin@CLUSTER` and `kubernetes-super-admin@CLUSTER`
+- reason: The admin users are called `kubernetes-admin@CLUSTER` and `kubernetes-super-admin@CLUSTER`
   releases: [2285306, cb1ff91, bd70f61]
   differences:
     - '*: admin.conf {contexts[*].context.user,users[0].name}: "kubernetes-admin" → "kubernetes-admin@prod"'
     - '*: super-admin.conf {contexts[*].context.user,users[0].name}: "kubernetes-super-admin" → "kubernetes-super-admin@prod"'
 
-- changelog: "`hosts.toml` no longer sets `override_path`"
+- reason: "`hosts.toml` no longer sets `override_path`"
   releases: [bd70f61]
   differences:
     - "mirrors-monitoring: nodes/*/quay.io/hosts.toml line[override_path = true]: removed"
 
-- changelog: An API server uses only the etcd member of its node
+- reason: An API server uses only the etcd member of its node
   releases: [cb1ff91, bd70f61]
   differences:
     - '*: nodes/*/kube-apiserver.yaml *.command[--etcd-servers]: * → "--etcd-servers=https://127.0.0.1:2379"'
 
-- changelog: the API server keeps the capability `NET_BIND_SERVICE`
+- reason: With `hardened`, the API server keeps the capability `NET_BIND_SERVICE`
   releases: [cb1ff91, bd70f61]
   differences:
     - 'hardened-kube-vip: nodes/*/kube-apiserver.yaml *.capabilities.add[0]: added "NET_BIND_SERVICE"'
@@ -160,26 +161,26 @@
   differences:
     - "*: user-data/*/kubelet.service.d/30-user-data.conf: added"
 
-- changelog: installs `spec.packages`, registry mirrors and the backup timer
+- reason: User-data installs `spec.packages`, registry mirrors and the backup timer
   releases: [cb1ff91, bd70f61]
   differences:
     - "packages-merge: user-data/*/etc/bootstrap/packages.sh: added"
     - "packages-merge: user-data/*/settings {any,kubelet,kubelet_version,minor,repository,runtime,runtime_apt,runtime_repo,versions}: added**"
     - "hardened-kube-vip: user-data/*/var/lib/bootstrap/{generations,node.sh}: added"
     - "hardened-kube-vip: user-data/* lacks[/etc/systemd/system/bootstrap-backup.{service,timer}]: removed"
-- changelog: installs `spec.packages`, registry mirrors and the backup timer
+- reason: User-data installs `spec.packages`, registry mirrors and the backup timer
   releases: [bd70f61]
   differences:
     - "mirrors-monitoring: user-data/*/settings prepare: swap → swap mirrors"
 
-- changelog: User-data prepares the machine
+- reason: User-data prepares the machine
   releases: [2285306, cb1ff91]
   differences:
     - "*: user-data/*/settings prepare: added swap"
     - "single: user-data/ignition/cp1 systemd.units[bootstrap-machine.service]: added"
     - "single: user-data/ignition/cp1/etc/{bootstrap/machine.sh,systemd/system/bootstrap-machine.service}: added"
 
-- changelog: User-data sets the full host name, and retries a first boot that was interrupted
+- reason: User-data sets the full host name, and retries a first boot that was interrupted
   releases: [2285306, cb1ff91]
   differences:
     - '*: user-data/* bootcmd[1]: added "sh -c cd /var/lib/cloud && **"'
@@ -187,33 +188,33 @@
     - "*: user-data/* prefer_fqdn_over_hostname: removed false"
     - "*: user-data/*/settings node: removed cp*"
 
-- changelog: With `--merge`, user-data is a MIME document
+- reason: With `--merge`, user-data is a MIME document
   releases: [cb1ff91]
   differences:
     - 'packages-merge: user-data/* file: "cp1.yaml.gz.b64" → "cp1.mime.gz.b64"'
 
-- changelog: An API server keeps serving while it shuts down
+- reason: An API server keeps serving while it shuts down
   releases: [2285306, cb1ff91]
   differences:
     - '*: nodes/*/kube-apiserver.yaml *.command[--shutdown-delay-duration]: added "--shutdown-delay-duration={3s,30s}"'
     - "*: nodes/*/kube-apiserver.yaml spec.terminationGracePeriodSeconds: added {33,60}"
-- changelog: An API server keeps serving while it shuts down
+- reason: An API server keeps serving while it shuts down
   releases: [cb1ff91]
   differences:
     - "haproxy-workers: nodes/*/haproxy.cfg line[http-check {connect default,expect error-status L7OKC **,send meth GET uri /readyz*}]: added"
 
-- changelog: mount the CA directories of Red Hat, and those below `/usr` only if they need them
+- reason: Components mount the CA directories of Red Hat, and those below `/usr` only if they need them
   releases: [2285306, cb1ff91]
   differences:
     - "*: nodes/*/kube-{apiserver,controller-manager}.yaml *.{volumes,volumeMounts}[etc-pki-{ca-trust,tls-certs}]: added"
     - "*: nodes/*/kube-{apiserver,controller-manager}.yaml *.{volumes,volumeMounts}[{usr,usr-local}-share-ca-certificates]: removed"
 
-- changelog: Kubelets register with the name of the node
+- reason: Kubelets register with the name of the node
   releases: [2285306, cb1ff91]
   differences:
     - '*: nodes/*/20-bootstrap.conf line[--hostname-override=* \]: added'
 
-- changelog: Cluster DNS works with systemd-resolved, and CoreDNS runs on different nodes
+- reason: Cluster DNS works with systemd-resolved, and CoreDNS runs on different nodes
   releases: [2285306, cb1ff91]
   differences:
     - "*: nodes/*/20-bootstrap.conf line[{[Unit],After=systemd-resolved.service,**resolv.conf**,case $$(readlink **}]: added"
@@ -221,32 +222,32 @@
     - "*: api/deployments/kube-system/coredns spec.template.spec.topologySpreadConstraints[0]: added"
     - "*: api/deployments/kube-system/coredns spec.template.metadata.annotations.bootstrap/inputs-digest: added *"
 
-- changelog: The configuration of kube-proxy names its default mode
+- reason: The configuration of kube-proxy names its default mode
   releases: [2285306, cb1ff91]
   differences:
     - '*: api/configmaps/kube-system/kube-proxy data.config.conf.mode: added "iptables"'
     - "*: api/daemonsets/kube-system/kube-proxy spec.template.metadata.annotations.bootstrap/inputs-digest: {added *,* → *}"
 
-- changelog: flannel and kube-vip use the network interface of the cluster. kube-vip has a memory limit
+- reason: flannel and kube-vip use the network interface of the cluster. kube-vip has a memory limit
   releases: [cb1ff91]
   differences:
     - "*: api/daemonsets/kube-flannel/* *.{args[--iface],args[--iface-can-reach],env[NODE_IP]}: added**"
     - "*: nodes/*/kube-vip.yaml *.{args[--config-file],volumeMounts[config],volumes[config],resources.limits.memory}: added**"
     - 'hardened-kube-vip: nodes/*/20-bootstrap.conf line[{** route show match **,echo interface: **,-4 \,10.0.0.10}]: added'
 
-- changelog: keepalived moves the virtual IP address sooner
+- reason: keepalived moves the virtual IP address sooner
   releases: [cb1ff91]
   differences:
     - "*: nodes/*/keepalived.conf line[{priority 100,weight -50}]: removed"
     - "*: nodes/*/keepalived.conf line[{priority 240,weight -200}]: added"
     - "*: nodes/*/keepalived.yaml metadata.annotations.bootstrap/inputs-digest: * → *"
 
-- changelog: The digest of a static pod no longer depends on the order of its keys
+- reason: The digest of a static pod no longer depends on the order of its keys
   releases: [2285306, cb1ff91]
   differences:
     - "overrides: nodes/cp1/*/default_web.yaml {bytes,metadata.annotations.bootstrap/manifest-digest}: * → *"
 
-- changelog: Startup probes run every 2 s, etcd has 5 s to stop, API servers close watches after 3 s, and their kubelets sync pods every 10 s
+- reason: Startup probes run every 2 s, etcd has 5 s to stop, API servers close watches after 3 s, and their kubelets sync pods every 10 s
   releases: [2285306]
   differences:
     - "*: nodes/* *.startupProbe.{failureThreshold: 24 → 120,initialDelaySeconds: removed 10,periodSeconds: 10 → 2}"
@@ -254,7 +255,7 @@
     - '*: nodes/*/kube-apiserver.yaml *.command[--shutdown-watch-termination-grace-period]: added "*=3s"'
     - '*: nodes/*/kubelet/config.yaml syncFrequency: added "10s"'
 
-- changelog: etcd is updated to the newest patch of its minor version
+- reason: etcd is updated to the newest patch of its minor version
   releases: [2285306]
   differences:
     - '*: nodes/*/etcd.yaml spec.containers[etcd].image: "*/etcd:3.6.*" → "*/etcd:3.6.*"'
@@ -264,12 +265,12 @@
   differences:
     - "*: nodes/*/kube-{controller-manager,scheduler}.yaml metadata.annotations.bootstrap/inputs-digest: * → *"
 
-- changelog: Every cluster gets the role `bootstrap:readers`
+- reason: Every cluster gets the role `bootstrap:readers`
   releases: [2285306]
   differences:
     - "*: api/{clusterroles,clusterrolebindings,roles/kube-system,rolebindings/kube-system}/bootstrap:readers: added"
 
-- changelog: The ConfigMap `kube-system/bootstrap` records
+- reason: The ConfigMap `kube-system/bootstrap` records the cluster's history
   releases: [2285306]
   differences:
     - "*: api/configmaps/kube-system/bootstrap: added"
