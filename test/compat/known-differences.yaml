@@ -74,13 +74,13 @@
   differences:
     - "packages-merge: user-data/*/settings runtime_min: removed 2.2.0"
 
-- reason: On AWS, it has room for the packages again
+- reason: On AWS, user-data has room for the packages again
   releases: [564c1ee7]
   differences:
     - "aws-{merge,small-encrypted}: user-data/aws/cp1/etc/bootstrap/packages.sh: added"
     - "aws-{merge,small-encrypted}: user-data/*/settings {kubelet,kubelet_version,minor,repository,runtime,runtime_repo}: added **"
 
-- reason: the first boot runs as a separate script
+- reason: With `--merge`, the first boot runs as a separate script
   releases: [cb1ff91, bd70f61, c781eeff, 564c1ee7]
   differences:
     - '*-merge: user-data/* runcmd[4]: removed "sh /etc/bootstrap/install.sh"'
