@@ -91,11 +91,11 @@ test('only disrupt-node.ts issues a permit, and nothing stops or restarts withou
     'src/rollout/control-plane/roll-out.ts',
     'src/workflows/apply/objects/restored-trust.ts',
     'src/workflows/apply/prepare/packages.ts',
-    'src/workflows/etcd/restore.ts',
-    'src/workflows/etcd/restored-network.ts',
+    'src/workflows/recovery/restore.ts',
+    'src/workflows/apply/finish/restored-network.ts',
     'src/workflows/nodes/reset.ts',
     'src/workflows/preflight.ts',
-    'src/workflows/recover.ts',
+    'src/workflows/recovery/recover.ts',
   ]);
 });
 
@@ -111,10 +111,10 @@ test('only run-program.ts starts programs', () => {
 });
 
 test('`status` imports nothing from `apply`', () => {
-  const reached = new Set(['src/workflows/observe-cluster.ts']);
+  const reached = new Set(['src/workflows/status/observe-cluster.ts']);
   for (const file of reached)
     for (const path of sources.find((each) => each.file === file)?.imports ?? []) reached.add(path);
-  expect(reached).toContain('src/workflows/observe-health.ts');
+  expect(reached).toContain('src/workflows/status/observe-health.ts');
   expect([...reached].filter((file) => file.startsWith('src/workflows/apply/'))).toEqual([]);
 });
 
@@ -128,14 +128,14 @@ test('only node-objects.ts reads Nodes and Leases, except for locks and for chan
   const users = sources.filter(({ file }) => !['build', 'generated'].includes(folderOf(file))).filter(usesPaths);
   expect(users.map(({ file }) => file).sort()).toEqual(
     [
-      'src/kubernetes/objects.ts',
+      'src/kubernetes/api/objects.ts',
       // serves them from etcd data
-      'src/health/etcd-data/stored-objects.ts',
+      'src/health/etcd/data/stored-objects.ts',
       'src/health/state/node-objects.ts',
       // the lock
       'src/operation/object-lock.ts',
       // changes, their dry runs and watches
-      'src/health/api-checks.ts',
+      'src/health/checks/api-checks.ts',
       'src/rollout/drain.ts',
       'src/rollout/objects/apply-objects.ts',
       'src/rollout/objects/mark-nodes.ts',

@@ -18,7 +18,7 @@ const outdir = join(root, 'dist');
 /** Modules that are built as separate files, without code of the main bundle. */
 const APART: Readonly<Record<string, { readonly imported: RegExp; readonly source: string }>> = {
   main: { imported: /^\.\.\/main\.ts$/, source: './src/cli/main.ts' },
-  forge: { imported: /\/forge-library\.ts$/, source: './src/pki/forge-library.ts' },
+  forge: { imported: /\/forge-library\.ts$/, source: './src/pki/x509/forge-library.ts' },
   age: { imported: /\/age-library\.ts$/, source: './src/pki/age/age-library.ts' },
   flags: { imported: /^\.\/data\.ts$/, source: './src/kubernetes/data.ts' },
   'plan-schema': { imported: /\/generated\/validate-plan\.ts$/, source: './src/generated/validate-plan.ts' },

@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdtempSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { VERSIONS } from '../kubernetes/default-versions.ts';
+import { VERSIONS } from '../kubernetes/versions/default-versions.ts';
 import { sha256 } from '../util/sha256.ts';
 import { installedLayer } from './packages.ts';
 

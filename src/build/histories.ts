@@ -1,8 +1,8 @@
 import { existsSync } from 'node:fs';
 import { readFile, writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
-import { ETCD_MINORS } from '../kubernetes/etcd-releases.ts';
-import { KNOWN_MINORS } from '../kubernetes/version.ts';
+import { ETCD_MINORS } from '../kubernetes/versions/etcd-releases.ts';
+import { KNOWN_MINORS } from '../kubernetes/versions/version.ts';
 
 /** Kind → name → type or state, null = removed; some kinds have only names. */
 type Tables = Readonly<Record<string, Readonly<Record<string, string | null>> | readonly string[]>>;

@@ -1,4 +1,4 @@
-import { textOf } from '../config/read-file.ts';
+import { textOf } from '../config/read/read-file.ts';
 import { writeGitignore } from '../operation/gitignore.ts';
 import { isEncrypted } from '../pki/age/keys.ts';
 import { openPlainStore, SEALED } from '../pki/store.ts';

@@ -1,6 +1,6 @@
 import { relative } from 'node:path';
 import { CommanderError } from 'commander';
-import type { KeyPool } from '../pki/keys.ts';
+import type { KeyPool } from '../pki/x509/keys.ts';
 import { correctClaims, forgetChanges, withoutFalseClaim } from '../util/changed.ts';
 import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 import { convertFileError } from '../util/file-error.ts';

@@ -54,7 +54,7 @@ const warned = new Set<string>();
 
 /** Snapshots contain all Secrets of the cluster. */
 async function warnOfPlainSnapshots(io: Io, { dir, show }: Pick<Workspace, 'dir' | 'show'>): Promise<void> {
-  const { plainSnapshots } = await import('../workflows/etcd/seal-snapshots.ts');
+  const { plainSnapshots } = await import('../workflows/backup/seal-snapshots.ts');
   const [first, ...more] = plainSnapshots(dir);
   if (first === undefined || warned.has(dir)) return;
   warned.add(dir);

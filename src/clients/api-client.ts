@@ -1,4 +1,4 @@
-import { type ApiPath, type ApiStatus, type List, PATHS, type Pod } from '../kubernetes/objects.ts';
+import { type ApiPath, type ApiStatus, type List, PATHS, type Pod } from '../kubernetes/api/objects.ts';
 import type { Reach } from '../machines/transport.ts';
 import { isMap, type Json, type JsonMap, jsonText, parseJson } from '../util/json.ts';
 import type { SecretPem } from '../util/secret.ts';

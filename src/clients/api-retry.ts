@@ -1,4 +1,4 @@
-import type { ApiPath, ApiStatus } from '../kubernetes/objects.ts';
+import type { ApiPath, ApiStatus } from '../kubernetes/api/objects.ts';
 import { pause } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import type { FailedCheck, Pending } from '../util/failed-check.ts';

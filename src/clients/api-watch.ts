@@ -1,6 +1,6 @@
 import { setMaxListeners } from 'node:events';
 import { posix } from 'node:path';
-import { type ApiObject, PATHS } from '../kubernetes/objects.ts';
+import { type ApiObject, PATHS } from '../kubernetes/api/objects.ts';
 import { pause } from '../util/concurrency.ts';
 import type { Watch } from '../util/wait.ts';
 import { bodyOf } from './api-client.ts';

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
-import { decodeBase64, PATHS, type Secret } from '../kubernetes/objects.ts';
+import { decodeBase64, PATHS, type Secret } from '../kubernetes/api/objects.ts';
 import { MEBIBYTE, makeRunDir, removeRunDir, runProgram } from '../machines/run-program.ts';
 import { BootstrapError } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';

@@ -4,9 +4,9 @@ import { Agent, type ClientRequest, type IncomingMessage, request as requestHttp
 import { connect as connectRaw, isIP, type Socket } from 'node:net';
 import { connect as connectTls, createSecureContext, type SecureContext, TLSSocket } from 'node:tls';
 import type { Reach } from '../machines/transport.ts';
-import { type Certificate, readCertificate } from '../pki/certificate.ts';
-import { type CertificateFacts, factsOf } from '../pki/facts.ts';
-import { PemError } from '../pki/pem-blocks.ts';
+import { type Certificate, readCertificate } from '../pki/x509/certificate.ts';
+import { type CertificateFacts, factsOf } from '../pki/x509/facts.ts';
+import { PemError } from '../pki/x509/pem-blocks.ts';
 import { newCache } from '../util/cache.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { logAction } from '../util/log.ts';

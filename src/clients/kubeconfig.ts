@@ -1,8 +1,8 @@
 import { dirname, resolve } from 'node:path';
-import { readTextFile } from '../config/read-file.ts';
-import { readKubernetesYaml } from '../config/read-yaml.ts';
+import { readTextFile } from '../config/read/read-file.ts';
+import { readKubernetesYaml } from '../config/read/read-yaml.ts';
 import { toJson } from '../config/tree.ts';
-import { contains, type HostPort, isAddress, parseCidr } from '../kubernetes/addresses.ts';
+import { contains, type HostPort, isAddress, parseCidr } from '../kubernetes/values/addresses.ts';
 import { BootstrapError, describeDiagnostic } from '../util/errors.ts';
 import { type Json, listAt, textAt } from '../util/json.ts';
 import { SecretPem } from '../util/secret.ts';

@@ -1,4 +1,4 @@
-import { PATHS } from '../kubernetes/objects.ts';
+import { PATHS } from '../kubernetes/api/objects.ts';
 import type { ApiClient, CallOptions } from './api-client.ts';
 import { seenIn } from './probe-error.ts';
 

@@ -1,6 +1,6 @@
 import { once } from 'node:events';
 import { createServer, type Socket } from 'node:net';
-import { PATHS } from '../kubernetes/objects.ts';
+import { PATHS } from '../kubernetes/api/objects.ts';
 import { parseJson, textAt } from '../util/json.ts';
 import { oneLine } from '../util/text.ts';
 import type { Connectable } from './https-client.ts';

@@ -1,8 +1,8 @@
 import { checkServerIdentity, type TLSSocket } from 'node:tls';
-import { type Certificate, certificatesIn } from '../pki/certificate.ts';
-import { judgeCertificate } from '../pki/judge.ts';
-import { lifeState } from '../pki/life.ts';
-import { pemOf } from '../pki/pem-blocks.ts';
+import { judgeCertificate } from '../pki/checks/judge.ts';
+import { lifeState } from '../pki/checks/life.ts';
+import { type Certificate, certificatesIn } from '../pki/x509/certificate.ts';
+import { pemOf } from '../pki/x509/pem-blocks.ts';
 
 /**
  * Verifies the server of a connection as kubectl does. OpenSSL verifies it first, but rejects some certificates of company CAs that Go

@@ -1,6 +1,6 @@
 import { createHash, type KeyObject, sign } from 'node:crypto';
-import { PATHS, type TokenRequest, type TokenReview } from '../kubernetes/objects.ts';
-import { signatureDigest } from '../pki/keys.ts';
+import { PATHS, type TokenRequest, type TokenReview } from '../kubernetes/api/objects.ts';
+import { signatureDigest } from '../pki/x509/keys.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { parseJson, textAt } from '../util/json.ts';
 import { Secret } from '../util/secret.ts';

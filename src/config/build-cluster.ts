@@ -1,12 +1,9 @@
 import { resolve } from 'node:path';
-import { cidrsIn, contains, parseEndpoint } from '../kubernetes/addresses.ts';
-import { containerdChoices, minimumContainerd } from '../kubernetes/containerd-releases.ts';
-import { parseDuration } from '../kubernetes/duration.ts';
-import { type KubernetesVersion, parseVersion } from '../kubernetes/version.ts';
+import { cidrsIn, contains, parseEndpoint } from '../kubernetes/values/addresses.ts';
+import { parseDuration } from '../kubernetes/values/duration.ts';
+import { containerdChoices, minimumContainerd } from '../kubernetes/versions/containerd-releases.ts';
+import { type KubernetesVersion, parseVersion } from '../kubernetes/versions/version.ts';
 import type { Json } from '../util/json.ts';
-import { buildAccess } from './access.ts';
-import { hostCACertDirs } from './ca-directories.ts';
-import { buildCharts } from './charts.ts';
 import {
   type Cluster,
   type ClusterEtcd,
@@ -34,10 +31,13 @@ import {
   type StaticPodSource,
   type Taint,
 } from './cluster.ts';
-import { parseJumpHost } from './formats.ts';
-import { groupOf } from './node-groups.ts';
-import { sysctlText } from './numbers.ts';
-import { buildRegistries } from './registries.ts';
+import { groupOf } from './merge/node-groups.ts';
+import { sysctlText } from './read/numbers.ts';
+import { parseJumpHost } from './schema/formats.ts';
+import { buildAccess } from './sections/access.ts';
+import { hostCACertDirs } from './sections/ca-directories.ts';
+import { buildCharts } from './sections/charts.ts';
+import { buildRegistries } from './sections/registries.ts';
 import {
   asBoolean,
   asList,

@@ -1,11 +1,11 @@
-import type { HostPort } from '../kubernetes/addresses.ts';
 import type { Component } from '../kubernetes/component.ts';
-import type { KubernetesVersion } from '../kubernetes/version.ts';
+import type { HostPort } from '../kubernetes/values/addresses.ts';
+import type { KubernetesVersion } from '../kubernetes/versions/version.ts';
 import type { Located, Origin, Place } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
-import type { Access } from './access.ts';
-import type { Chart } from './charts.ts';
-import type { Registries } from './registries.ts';
+import type { Access } from './sections/access.ts';
+import type { Chart } from './sections/charts.ts';
+import type { Registries } from './sections/registries.ts';
 import { asList, asText, at, type MapTree, type Segment, type Tree } from './tree.ts';
 
 /** A profile as a part of a cluster. */

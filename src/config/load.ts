@@ -9,24 +9,25 @@ import {
 } from '../util/errors.ts';
 import { count, listed } from '../util/text.ts';
 import { buildCluster } from './build-cluster.ts';
-import { checkCertificateLinks } from './ca-directories.ts';
-import { checkCharts, withHelmValues } from './charts.ts';
 import { checkNetworking } from './checks/networking.ts';
 import { checkNodes } from './checks/nodes.ts';
 import { checkSettings } from './checks/settings.ts';
 import type { Cluster } from './cluster.ts';
-import { type GivenSources, readContents, type SourceFinder } from './contents.ts';
-import { withDefaults, withName } from './defaults.ts';
-import { checkLayers, withListForms } from './layers.ts';
-import { wrongFileKind } from './mistaken-file.ts';
-import { checkGroups, withGroups } from './node-groups.ts';
-import { checkNumbers, withFileModes } from './numbers.ts';
-import { checkRequires, type Profile, type ProfileFolder, resolveProfiles } from './profiles.ts';
-import { checkNewClusterFile, readTextFile } from './read-file.ts';
-import { readYaml } from './read-yaml.ts';
-import { checkRegistries } from './registries.ts';
-import { applySet, parsePath } from './set-option.ts';
-import { checkTags } from './template-tags.ts';
+import { withDefaults, withName } from './merge/defaults.ts';
+import { checkLayers, withListForms } from './merge/layers.ts';
+import { checkGroups, withGroups } from './merge/node-groups.ts';
+import { checkRequires, type Profile, type ProfileFolder, resolveProfiles } from './merge/profiles.ts';
+import { applySet, parsePath } from './merge/set-option.ts';
+import { type GivenSources, readContents, type SourceFinder } from './read/contents.ts';
+import { wrongFileKind } from './read/mistaken-file.ts';
+import { checkNumbers, withFileModes } from './read/numbers.ts';
+import { checkNewClusterFile, readTextFile } from './read/read-file.ts';
+import { readYaml } from './read/read-yaml.ts';
+import { checkTags } from './read/template-tags.ts';
+import { validateDocument } from './schema/validate-document.ts';
+import { checkCertificateLinks } from './sections/ca-directories.ts';
+import { checkCharts, withHelmValues } from './sections/charts.ts';
+import { checkRegistries } from './sections/registries.ts';
 import {
   asList,
   asText,
@@ -40,7 +41,6 @@ import {
   setAt,
   type Tree,
 } from './tree.ts';
-import { validateDocument } from './validate-document.ts';
 
 export interface LoadOptions {
   /** The cluster file, and its name in messages. */

@@ -1,23 +1,23 @@
 import { getOrCreate } from '../util/cache.ts';
 import type { Diagnostic } from '../util/errors.ts';
 import type { Json, JsonMap } from '../util/json.ts';
-import { checkRuntimeConfig } from './api-versions.ts';
 import { COMPONENTS, type Component } from './component.ts';
-import type { EtcdMinor } from './etcd-releases.ts';
-import { minorFacts } from './facts.ts';
-import { type FlagFacts, type FlagNotes, type FlagTable, flagTable } from './flag-table.ts';
-import { checkFlagName, checkFlagValues, checkNames } from './flags.ts';
-import { checkGates, isGateOn, readGates } from './gates.ts';
-import { availabilityIn, type Program, programText } from './history.ts';
+import { checkRuntimeConfig } from './flags/api-versions.ts';
+import { type FlagFacts, type FlagNotes, type FlagTable, flagTable } from './flags/flag-table.ts';
+import { checkFlagName, checkFlagValues, checkNames } from './flags/flags.ts';
+import { checkGates, isGateOn, readGates } from './flags/gates.ts';
 import {
   canonicalKubeletConfig,
   checkKubeletConfig,
   type FieldFinding,
   fieldTree,
   type KubeletField,
-} from './kubelet-config.ts';
-import { overrideFields } from './kubelet-flags.ts';
-import { KNOWN_MINORS } from './version.ts';
+} from './kubelet/kubelet-config.ts';
+import { overrideFields } from './kubelet/kubelet-flags.ts';
+import type { EtcdMinor } from './versions/etcd-releases.ts';
+import { minorFacts } from './versions/facts.ts';
+import { availabilityIn, type Program, programText } from './versions/history.ts';
+import { KNOWN_MINORS } from './versions/version.ts';
 
 /** The flags, gates and fields of one Kubernetes minor version, and of the etcd version used with it. */
 export interface Catalogue {

@@ -16,7 +16,7 @@ export interface CisCheck {
   readonly flag?: string;
   /** The field in the configuration of the kubelet or kube-proxy that the flag overrides; for a map, `name=value`. */
   readonly field?: string;
-  /** See `holds` in src/render/audit.ts; with the prefix `unset-or-`, an unset value also passes. */
+  /** See `holds` in src/render/check/audit.ts; with the prefix `unset-or-`, an unset value also passes. */
   readonly op: string;
   readonly value?: string;
   /** The check is about clients of the kubelet, so it passes if the kubelet has no server. */

@@ -1,4 +1,4 @@
-import { addressText, type Family } from './addresses.ts';
+import { addressText, type Family } from './values/addresses.ts';
 
 /** Types of records that contain an address (RFC 1035, RFC 3596). */
 const ADDRESS_TYPE = { 4: 1, 6: 28 } as const;

@@ -1,6 +1,6 @@
 import { warning } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
-import { checkKubeletFields, type FieldFinding, fieldTree } from './kubelet-config.ts';
+import { checkKubeletFields, type FieldFinding, fieldTree } from './kubelet/kubelet-config.ts';
 
 /** Field paths by type, with the type names of `data/1.36.json` (k8s.io/kube-proxy/config/v1alpha1/types.go and component-base of 1.36). */
 const FIELDS: Readonly<Record<string, string>> = {

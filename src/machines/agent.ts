@@ -1,6 +1,6 @@
 import type { Cluster } from '../config/cluster.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
-import type { Generation } from '../pki/generation.ts';
+import type { Generation } from '../pki/records/generation.ts';
 import type { TarFile } from '../util/tar.ts';
 import type { DirectoryCopy, FailedRepair, NodeFacts, RollbackCode } from './node-facts.ts';
 import type { Guarded } from './permit.ts';

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
-import { type Registries, urlOf } from '../config/registries.ts';
+import { type Registries, urlOf } from '../config/sections/registries.ts';
 import { revisionIndex, SCRIPT_FILE } from '../node-files/revision-index.ts';
-import { generationsText } from '../pki/generation.ts';
+import { generationsText } from '../pki/records/generation.ts';
 import { batchRequests } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { isRunning, startTime, thisMachine } from '../util/lock.ts';

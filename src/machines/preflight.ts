@@ -1,4 +1,4 @@
-import type { HostPort } from '../kubernetes/addresses.ts';
+import type { HostPort } from '../kubernetes/values/addresses.ts';
 import { type Records, runScript, type ScriptOptions } from './node-script.ts';
 import type { Transport } from './transport.ts';
 

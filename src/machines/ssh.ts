@@ -3,7 +3,7 @@ import { connect, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { setImmediate } from 'node:timers/promises';
 import type { ClusterNode, SshSettings } from '../config/cluster.ts';
-import { formatHostPort } from '../kubernetes/addresses.ts';
+import { formatHostPort } from '../kubernetes/values/addresses.ts';
 import { pause, Semaphore } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';

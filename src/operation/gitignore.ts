@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { pathBelow } from '../config/contents.ts';
+import { pathBelow } from '../config/read/contents.ts';
 import { isEncrypted } from '../pki/age/keys.ts';
 import { writeFileAtomic } from '../util/atomic-file.ts';
 import { holdsKey } from '../util/secret.ts';

@@ -1,7 +1,7 @@
 import { type ApiClient, bodyOf, isSuccess, messageOf } from '../clients/api-client.ts';
-import { GENERATIONS_PATH } from '../health/generations.ts';
-import { firstAnswer, type NodeClient } from '../health/node-client.ts';
-import type { ConfigMap } from '../kubernetes/objects.ts';
+import { firstAnswer, type NodeClient } from '../health/connect/node-client.ts';
+import { GENERATIONS_PATH } from '../health/state/generations.ts';
+import type { ConfigMap } from '../kubernetes/api/objects.ts';
 import { runProgram } from '../machines/run-program.ts';
 import { markChanged } from '../util/changed.ts';
 import { errorText } from '../util/errors.ts';

@@ -1,7 +1,7 @@
 import { dirname, join, resolve } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
-import { whyNotRead } from '../config/contents.ts';
-import { readBytes } from '../config/read-file.ts';
+import { whyNotRead } from '../config/read/contents.ts';
+import { readBytes } from '../config/read/read-file.ts';
 import { type Tree, toJson } from '../config/tree.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { sha256 } from '../util/sha256.ts';

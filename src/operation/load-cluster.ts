@@ -2,7 +2,6 @@ import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { HelmMissing, hasHelm } from '../clients/helm.ts';
 import { allNodes, type Cluster, type PackageSettings } from '../config/cluster.ts';
-import type { GivenSources } from '../config/contents.ts';
 import {
   clusterFileError,
   type InspectedCluster,
@@ -11,10 +10,11 @@ import {
   type LoadOptions,
   loadCluster,
 } from '../config/load.ts';
-import { type ProfileFolder, profileNames } from '../config/profiles.ts';
+import { type ProfileFolder, profileNames } from '../config/merge/profiles.ts';
+import type { GivenSources } from '../config/read/contents.ts';
 import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
-import type { KeyPool } from '../pki/keys.ts';
+import type { KeyPool } from '../pki/x509/keys.ts';
 import { type Addon, addonWarnings } from '../render/cluster/addons.ts';
 import type { RenderedChart } from '../render/cluster/charts.ts';
 import { missingProxy, policiesWithoutEffect } from '../render/cluster/network-addons.ts';
@@ -25,7 +25,7 @@ import { checkUserTemplates } from '../render/template/check.ts';
 import { fillSources } from '../render/template/sources.ts';
 import { TEMPLATE_NAMES } from '../render/template/template.ts';
 import { withUserTemplates } from '../render/template/user.ts';
-import { lockedFiles, type OwnAddons } from '../rollout/objects/plan-addons.ts';
+import { lockedFiles, type OwnAddons } from '../rollout/addons/plan-addons.ts';
 import { BootstrapError, type Diagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../util/errors.ts';
 import { renewLocksInThread } from '../util/lock.ts';
 import { shellQuoted } from '../util/posix-quote.ts';

@@ -1,8 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import { type ApiAnswer, type ApiClient, apiFailure, bodyOf, isSuccess } from '../clients/api-client.ts';
 import { ProbeError } from '../clients/probe-error.ts';
-import { firstAnswer, type NodeClient } from '../health/node-client.ts';
-import { type Lease, PATHS } from '../kubernetes/objects.ts';
+import { firstAnswer, type NodeClient } from '../health/connect/node-client.ts';
+import { type Lease, PATHS } from '../kubernetes/api/objects.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { isMap, type JsonMap, parseJson } from '../util/json.ts';
 import { type ProcessId, processState, thisProcess } from '../util/lock.ts';

@@ -1,7 +1,8 @@
 import type { ApiClient } from '../clients/api-client.ts';
 import { retryFor } from '../clients/api-retry.ts';
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
-import { findApi, type SeenApi } from '../health/find-api.ts';
+import { findApi, type SeenApi } from '../health/connect/find-api.ts';
+import type { ManagedNode } from '../health/connect/managed-node.ts';
 import {
   findOutdatedDirectory,
   type GenerationRecords,
@@ -9,8 +10,7 @@ import {
   readApiRecord,
   readGenerationRecords,
   rejectOutdatedDirectory,
-} from '../health/generations.ts';
-import type { ManagedNode } from '../health/managed-node.ts';
+} from '../health/state/generations.ts';
 import { withNodeLocks } from '../machines/node-locks.ts';
 import { makeNodeFiles, type NodeFiles } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';

@@ -1,21 +1,21 @@
 import type { Cluster } from '../config/cluster.ts';
-import { findOutdatedDirectory, rejectOutdatedDirectory } from '../health/generations.ts';
-import { type ManagedNode, readReachable } from '../health/managed-node.ts';
-import { parseManifest } from '../kubernetes/manifest.ts';
+import { type ManagedNode, readReachable } from '../health/connect/managed-node.ts';
+import { findOutdatedDirectory, rejectOutdatedDirectory } from '../health/state/generations.ts';
+import { parseManifest } from '../kubernetes/api/manifest.ts';
 import type { NodeAgent } from '../machines/agent.ts';
-import { BUCKET_LOGIN } from '../pki/bucket-keys.ts';
-import { readCertificate } from '../pki/certificate.ts';
-import { CHAIN } from '../pki/chain.ts';
-import { encryptionFiles, readProviders } from '../pki/encryption.ts';
-import { type Endpoints, parseEndpoints } from '../pki/endpoints.ts';
-import { GENERATIONS, readGenerations } from '../pki/generation.ts';
 import type { PkiSource } from '../pki/import.ts';
 import { AUTHORITY_PATHS, type PkiInventory, pkiInventory } from '../pki/inventory.ts';
-import { loginFile } from '../pki/logins.ts';
-import { unlessDamaged } from '../pki/pem-blocks.ts';
 import type { AuthorityName, NodeLeaf } from '../pki/pki.ts';
+import { type Endpoints, parseEndpoints } from '../pki/records/endpoints.ts';
+import { GENERATIONS, readGenerations } from '../pki/records/generation.ts';
+import { BUCKET_LOGIN } from '../pki/secrets/bucket-keys.ts';
+import { encryptionFiles, readProviders } from '../pki/secrets/encryption.ts';
+import { loginFile } from '../pki/secrets/logins.ts';
 import type { PkiFile, PkiStore } from '../pki/store.ts';
-import { loginsIn } from '../render/containerd.ts';
+import { CHAIN } from '../pki/trust/chain.ts';
+import { readCertificate } from '../pki/x509/certificate.ts';
+import { unlessDamaged } from '../pki/x509/pem-blocks.ts';
+import { leafPath } from '../render/credentials/pki-files.ts';
 import {
   BUCKET_LOGIN_FILE,
   CONTAINERD_LOGINS,
@@ -26,8 +26,8 @@ import {
   NODE_STATE,
   PKI,
 } from '../render/layout.ts';
+import { loginsIn } from '../render/machine/containerd.ts';
 import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
-import { leafPath } from '../render/pki-files.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { listAt, textAt } from '../util/json.ts';
 import { SecretPem, SecretText } from '../util/secret.ts';

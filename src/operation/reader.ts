@@ -4,31 +4,31 @@ import { type ApiClient, isSuccess, messageOf, openApi, type ReadingApi, reasonO
 import { readKubeconfig, unusedProxy } from '../clients/kubeconfig.ts';
 import { ProbeError } from '../clients/probe-error.ts';
 import type { Cluster } from '../config/cluster.ts';
+import { nameOnNode } from '../health/pods/manifest.ts';
 import {
   type DirectoryTrust,
   findOutdatedDirectory,
   type OutdatedDirectory,
   outdatedDirectoryLines,
   readApiRecord,
-} from '../health/generations.ts';
-import { nameOnNode } from '../health/manifest.ts';
-import { type ApiView, addressesIn, lookThroughApi } from '../health/through-api.ts';
-import type { HostPort } from '../kubernetes/addresses.ts';
-import { readManifest } from '../kubernetes/manifest.ts';
-import { PATHS } from '../kubernetes/objects.ts';
+} from '../health/state/generations.ts';
+import { type ApiView, addressesIn, lookThroughApi } from '../health/state/through-api.ts';
+import { readManifest } from '../kubernetes/api/manifest.ts';
+import { PATHS } from '../kubernetes/api/objects.ts';
+import type { HostPort } from '../kubernetes/values/addresses.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
-import { certificatesIn, joinPem } from '../pki/certificate.ts';
-import { findIssuers } from '../pki/chain.ts';
-import { GENERATIONS, readGenerations } from '../pki/generation.ts';
-import { day } from '../pki/life.ts';
+import { day } from '../pki/checks/life.ts';
 import { availablePki } from '../pki/list.ts';
 import type { Authority, Pki } from '../pki/pki.ts';
 import { READERS } from '../pki/reader.ts';
+import { GENERATIONS, readGenerations } from '../pki/records/generation.ts';
 import { openPkiStore, type PkiStore, withoutKeys } from '../pki/store.ts';
+import { findIssuers } from '../pki/trust/chain.ts';
+import { certificatesIn, joinPem } from '../pki/x509/certificate.ts';
+import { SERVER_TRUST_FILE } from '../render/credentials/pki-files.ts';
 import { manifestPath } from '../render/draft-node.ts';
-import { SERVER_TRUST_FILE } from '../render/pki-files.ts';
+import { INPUTS_DIGEST } from '../render/manifests/stamp.ts';
 import { renderCluster } from '../render/render.ts';
-import { INPUTS_DIGEST } from '../render/stamp.ts';
 import { BootstrapError, replaceHint } from '../util/errors.ts';
 import { jsonText, textAt } from '../util/json.ts';
 import type { Pem } from '../util/secret.ts';

@@ -1,4 +1,4 @@
-import { readManifest } from '../kubernetes/manifest.ts';
+import { readManifest } from '../kubernetes/api/manifest.ts';
 import type { Pki } from '../pki/pki.ts';
 import { clusterObjects } from '../render/cluster/cluster-objects.ts';
 import { objectName } from '../render/cluster/object.ts';

@@ -1,7 +1,7 @@
 import { join } from 'node:path';
-import { formatHostPort } from '../kubernetes/addresses.ts';
-import { certificatesIn, isIssuedBy } from '../pki/certificate.ts';
+import { formatHostPort } from '../kubernetes/values/addresses.ts';
 import { readRecipients, readStored } from '../pki/store.ts';
+import { certificatesIn, isIssuedBy } from '../pki/x509/certificate.ts';
 import {
   CERTIFICATE,
   planServed,
@@ -11,7 +11,7 @@ import {
   type ServedChange,
   type WantedServed,
 } from '../publish/serve/published.ts';
-import { authorityOf } from '../render/kubeconfig.ts';
+import { authorityOf } from '../render/credentials/kubeconfig.ts';
 import { type Diagnostic, warning } from '../util/errors.ts';
 import { sha256 } from '../util/sha256.ts';
 import { listed } from '../util/text.ts';

@@ -1,17 +1,17 @@
 import type { KeyAlgorithm } from '../config/cluster.ts';
 import { type Diagnostic, error, warning } from '../util/errors.ts';
 import { type SecretPem, SecretText } from '../util/secret.ts';
-import { assessLeaf, type LeafVerdict, obstacles, type Renewal } from './assess.ts';
-import { isSelfIssued, joinPem, readCertificate, shareAuthority } from './certificate.ts';
+import { assessLeaf, type LeafVerdict, obstacles, type Renewal } from './checks/assess.ts';
+import { day, days, lifeState, RENEWED_CA_ADVICE } from './checks/life.ts';
 import type { PkiInventory } from './inventory.ts';
-import { keyAlgorithm, privateKey, publicPem } from './keys.ts';
-import { day, days, lifeState, RENEWED_CA_ADVICE } from './life.ts';
-import { findExcludedName } from './name-constraints.ts';
 import { type AuthorityName, type CertifiedAuthority, makePki, type Pki, type PkiParts } from './pki.ts';
-import { readReplacement } from './replacement.ts';
+import { readReplacement } from './records/replacement.ts';
 import type { PkiFile, PkiStore } from './store.ts';
 import { failWith, type ParsedPki, readStoredPki, SERVICE_ACCOUNT } from './stored.ts';
-import { type Issuing, issueAuthority, issueLeaf } from './x509.ts';
+import { isSelfIssued, joinPem, readCertificate, shareAuthority } from './x509/certificate.ts';
+import { keyAlgorithm, privateKey, publicPem } from './x509/keys.ts';
+import { findExcludedName } from './x509/name-constraints.ts';
+import { type Issuing, issueAuthority, issueLeaf } from './x509/x509.ts';
 
 export interface EnsureOptions extends Sources {
   /** Certificates with less time left than this are renewed, in milliseconds. Default: `renewalWindow`. */

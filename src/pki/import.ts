@@ -2,7 +2,13 @@ import { statSync } from 'node:fs';
 import { join } from 'node:path';
 import { BootstrapError, type Diagnostic, error } from '../util/errors.ts';
 import { Secret } from '../util/secret.ts';
-import { lifeProblems } from './assess.ts';
+import { lifeProblems } from './checks/assess.ts';
+import type { PkiInventory } from './inventory.ts';
+import { type PkiFile, type PkiStore, readStored } from './store.ts';
+import { failWith, readStoredPki, SERVICE_ACCOUNT, type StoredAuthority } from './stored.ts';
+import { CHAIN, findIssuers } from './trust/chain.ts';
+import { checkGivenAuthority, describeIntermediate } from './trust/given-authority.ts';
+import { warnAboutOtherTrust } from './trust/other-trust.ts';
 import {
   certificatesIn,
   hasCertificate,
@@ -11,14 +17,8 @@ import {
   issuerText,
   joinPem,
   subjectText,
-} from './certificate.ts';
-import { CHAIN, findIssuers } from './chain.ts';
-import { checkGivenAuthority, describeIntermediate } from './given-authority.ts';
-import type { PkiInventory } from './inventory.ts';
-import { warnAboutOtherTrust } from './other-trust.ts';
-import { canonicalPem, unlessDamaged } from './pem-blocks.ts';
-import { type PkiFile, type PkiStore, readStored } from './store.ts';
-import { failWith, readStoredPki, SERVICE_ACCOUNT, type StoredAuthority } from './stored.ts';
+} from './x509/certificate.ts';
+import { canonicalPem, unlessDamaged } from './x509/pem-blocks.ts';
 
 export interface ImportedPki {
   /** The written paths, relative to the cluster directory, with slashes; empty if everything was already imported. */

@@ -1,10 +1,10 @@
 import { allNodes, type Cluster, type ClusterNode, hasKubeVip, type KeyAlgorithm } from '../config/cluster.ts';
-import { canonicalAddress, isAddress, serviceAddress } from '../kubernetes/addresses.ts';
-import { kubeletClientOrganization } from '../kubernetes/facts.ts';
+import { canonicalAddress, isAddress, serviceAddress } from '../kubernetes/values/addresses.ts';
+import { kubeletClientOrganization } from '../kubernetes/versions/facts.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { didYouMean } from '../util/text.ts';
-import { type Endpoints, keptEndpoints } from './endpoints.ts';
 import type { AuthorityName, NodeLeaf } from './pki.ts';
+import { type Endpoints, keptEndpoints } from './records/endpoints.ts';
 
 export interface DistinguishedName {
   readonly commonName: string;

@@ -1,5 +1,13 @@
 import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
-import { leafMismatches } from './assess.ts';
+import { leafMismatches } from './checks/assess.ts';
+import { judgeCertificate } from './checks/judge.ts';
+import { type LifeState, lifeState, renewalWindow } from './checks/life.ts';
+import { type AuthorityEntry, leafName, leafNode, type PkiInventory } from './inventory.ts';
+import { type AuthorityName, makePki, type Pki } from './pki.ts';
+import { NEW, readJournal } from './rotation/overlay.ts';
+import type { PkiStore } from './store.ts';
+import { readToken, SERVICE_ACCOUNT, storedLeaf } from './stored.ts';
+import { CHAIN, findIssuers } from './trust/chain.ts';
 import {
   type Certificate,
   certificatesIn,
@@ -9,18 +17,10 @@ import {
   joinPem,
   readCertificates,
   uniqueCertificates,
-} from './certificate.ts';
-import { CHAIN, findIssuers } from './chain.ts';
-import { type CertificateFacts, factsOf, type IssuerFacts } from './facts.ts';
-import { type AuthorityEntry, leafName, leafNode, type PkiInventory } from './inventory.ts';
-import { judgeCertificate } from './judge.ts';
-import { keyAlgorithm, privateKey, publicKeys } from './keys.ts';
-import { type LifeState, lifeState, renewalWindow } from './life.ts';
-import { type PemError, unlessDamaged } from './pem-blocks.ts';
-import { type AuthorityName, makePki, type Pki } from './pki.ts';
-import { NEW, readJournal } from './rotation/overlay.ts';
-import type { PkiStore } from './store.ts';
-import { readToken, SERVICE_ACCOUNT, storedLeaf } from './stored.ts';
+} from './x509/certificate.ts';
+import { type CertificateFacts, factsOf, type IssuerFacts } from './x509/facts.ts';
+import { keyAlgorithm, privateKey, publicKeys } from './x509/keys.ts';
+import { type PemError, unlessDamaged } from './x509/pem-blocks.ts';
 
 export interface PkiListOptions {
   readonly now: Date;

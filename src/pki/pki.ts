@@ -1,10 +1,10 @@
 import type { Pem, SecretPem, SecretText } from '../util/secret.ts';
-import type { BucketKeys } from './bucket-keys.ts';
-import type { Certificate } from './certificate.ts';
-import type { Encryption } from './encryption.ts';
-import type { Endpoints } from './endpoints.ts';
 import type { AuthorityEntry, LeafEntry } from './inventory.ts';
-import type { Replacement } from './replacement.ts';
+import type { Endpoints } from './records/endpoints.ts';
+import type { Replacement } from './records/replacement.ts';
+import type { BucketKeys } from './secrets/bucket-keys.ts';
+import type { Encryption } from './secrets/encryption.ts';
+import type { Certificate } from './x509/certificate.ts';
 
 export type AuthorityName = 'kubernetes' | 'etcd' | 'front-proxy';
 

@@ -1,6 +1,6 @@
 import { BootstrapError } from '../util/errors.ts';
 import type { Authority, KeyPair } from './pki.ts';
-import { type Issuing, issueClient } from './x509.ts';
+import { type Issuing, issueClient } from './x509/x509.ts';
 
 /** The group for read-only access; templates/cluster/readers.yaml defines its rights. */
 export const READERS = 'bootstrap:readers';

@@ -10,7 +10,7 @@ import {
   rmSync,
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
-import { lenientText } from '../config/read-file.ts';
+import { lenientText } from '../config/read/read-file.ts';
 import { type AtomicFile, isTemporaryName, makeDirectory, removeFiles, writeFilesAtomic } from '../util/atomic-file.ts';
 import { BootstrapError, systemErrorCode } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';

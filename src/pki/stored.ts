@@ -2,10 +2,18 @@ import type { KeyObject } from 'node:crypto';
 import { BootstrapError, type Diagnostic, error, warning } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
-import { type Certificate, isAuthority, readCertificate, readCertificates, uniqueCertificates } from './certificate.ts';
-import { CHAIN, findIssuers } from './chain.ts';
 import type { AuthorityEntry, LeafEntry, PkiInventory, TokenEntry } from './inventory.ts';
-import { warnAboutIssuers } from './issuer-limits.ts';
+import type { AuthorityName } from './pki.ts';
+import type { PkiStore, StoredFile } from './store.ts';
+import { CHAIN, findIssuers } from './trust/chain.ts';
+import { warnAboutIssuers } from './trust/issuer-limits.ts';
+import {
+  type Certificate,
+  isAuthority,
+  readCertificate,
+  readCertificates,
+  uniqueCertificates,
+} from './x509/certificate.ts';
 import {
   keyAlgorithm,
   matchesCertificate,
@@ -14,10 +22,8 @@ import {
   publicKeys,
   samePublicKey,
   signatureDigest,
-} from './keys.ts';
-import { canonicalPem, PemError, unlessDamaged } from './pem-blocks.ts';
-import type { AuthorityName } from './pki.ts';
-import type { PkiStore, StoredFile } from './store.ts';
+} from './x509/keys.ts';
+import { canonicalPem, PemError, unlessDamaged } from './x509/pem-blocks.ts';
 
 /** The parsed files under `pki/`, with all checks that do not depend on the time. */
 export interface ParsedPki {

@@ -2,8 +2,8 @@ import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import type { Catalogue } from '../kubernetes/catalogue.ts';
 import type { Diagnostic } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
-import type { FlagUse } from './flag-use.ts';
 import type { PodComponent } from './layout.ts';
+import type { FlagUse } from './manifests/flag-use.ts';
 import type { TemplateSet } from './template/template.ts';
 
 /** Data for rendering besides the cluster and its PKI; the same for every node. */

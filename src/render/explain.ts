@@ -1,14 +1,14 @@
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import { at, locate } from '../config/tree.ts';
-import { lastFlag } from '../kubernetes/command-line.ts';
+import { lastFlag } from '../kubernetes/flags/command-line.ts';
 import type { Located } from '../util/errors.ts';
 import { below, type Json, mapOf } from '../util/json.ts';
 import { didYouMean } from '../util/text.ts';
+import { patchOfField } from './check/place.ts';
 import type { RenderContext } from './context.ts';
 import { draftCluster, draftNode, type NodeDraft } from './draft-node.ts';
-import type { FlagUse } from './flag-use.ts';
 import { BLOCK_OF, type PodComponent } from './layout.ts';
-import { patchOfField } from './place.ts';
+import type { FlagUse } from './manifests/flag-use.ts';
 import { placeOfValue } from './template/scope.ts';
 import { locateSources } from './view/common.ts';
 import { flagSources } from './view/control-plane.ts';

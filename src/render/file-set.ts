@@ -1,8 +1,8 @@
 import { dirname, resolve } from 'node:path/posix';
-import { valuesByName } from '../kubernetes/command-line.ts';
 import type { Component } from '../kubernetes/component.ts';
-import { minorFacts } from '../kubernetes/facts.ts';
-import { pathsInFlag, readsFileOnlyAtStart } from '../kubernetes/file-flags.ts';
+import { valuesByName } from '../kubernetes/flags/command-line.ts';
+import { pathsInFlag, readsFileOnlyAtStart } from '../kubernetes/flags/file-flags.ts';
+import { minorFacts } from '../kubernetes/versions/facts.ts';
 import {
   type FileEffect,
   makeNodeFiles,
@@ -16,8 +16,7 @@ import { emitYaml } from '../util/yaml-emit.ts';
 import { type Mount, mountsOf, onHost } from './check/mounts.ts';
 import type { PlannedPod } from './context.ts';
 import { manifestPath, type NodeDraft } from './draft-node.ts';
-import { etcdOwner } from './etcd-user.ts';
-import type { FlagUse } from './flag-use.ts';
+import { etcdOwner } from './etcd/etcd-user.ts';
 import {
   AUTHENTICATION_AT_START,
   AUTHENTICATION_CONFIG,
@@ -32,9 +31,10 @@ import {
   POD_SERVER_CA,
   STOPPED_PODS,
 } from './layout.ts';
-import { AUTHORITY, dataReader, filesNamedIn, RELOADED, type ReadData } from './named-files.ts';
+import type { FlagUse } from './manifests/flag-use.ts';
+import { AUTHORITY, dataReader, filesNamedIn, RELOADED, type ReadData } from './manifests/named-files.ts';
+import { inputsDigest, isStartFile, stampPod } from './manifests/stamp.ts';
 import { ROOT } from './node-files.ts';
-import { inputsDigest, isStartFile, stampPod } from './stamp.ts';
 import { stampStaticPods } from './static-pods/plan-static-pods.ts';
 import { manifestFile, stoppedFile } from './static-pods/static-pod.ts';
 import { isWithin } from './view/common.ts';

@@ -1,6 +1,6 @@
 import type { Cluster } from '../config/cluster.ts';
-import { guessImages } from '../kubernetes/image-references.ts';
-import { fullImageName, imagesIn } from '../kubernetes/manifest.ts';
+import { fullImageName, imagesIn } from '../kubernetes/api/manifest.ts';
+import { guessImages } from '../kubernetes/values/image-references.ts';
 import type { OfflineBundle } from '../offline/bundle.ts';
 import { groupByKey } from '../util/text.ts';
 import type { Addon } from './cluster/addons.ts';
@@ -8,7 +8,7 @@ import { workloads } from './cluster/cluster-objects.ts';
 import { objectName } from './cluster/object.ts';
 import type { RenderContext } from './context.ts';
 import { draftCluster } from './draft-node.ts';
-import { pauseImage } from './machine-options.ts';
+import { pauseImage } from './machine/machine-options.ts';
 import { podNameOf } from './static-pods/static-pod.ts';
 import { hasApi } from './view/common.ts';
 

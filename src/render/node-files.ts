@@ -3,9 +3,9 @@ import type { Pki } from '../pki/pki.ts';
 import { type JsonMap, withEntries } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import type { NodeInput, PlannedPod } from './context.ts';
-import { backupUnits, bucketFiles } from './etcd-backup.ts';
-import { userDeclaration } from './etcd-user.ts';
-import { authorityOf, keyPairOf, personKubeconfig, tokenOf } from './kubeconfig.ts';
+import { authorityOf, keyPairOf, personKubeconfig, tokenOf } from './credentials/kubeconfig.ts';
+import { backupUnits, bucketFiles } from './etcd/etcd-backup.ts';
+import { userDeclaration } from './etcd/etcd-user.ts';
 import {
   BUCKET_LOGIN_FILE,
   ETCD_USER_FILE,
@@ -16,7 +16,7 @@ import {
   MODULES_FILE,
   SYSCTLS_FILE,
 } from './layout.ts';
-import { emitUnit, type Unit } from './systemd-unit.ts';
+import { emitUnit, type Unit } from './machine/systemd-unit.ts';
 import { machinesPlace } from './view/common.ts';
 import { bearer, podUrl } from './view/kubelet.ts';
 

@@ -5,12 +5,12 @@ import type { Pki } from '../pki/pki.ts';
 import { BootstrapError, type Diagnostic, uniqueDiagnostics } from '../util/errors.ts';
 import { findUnknowns, knownFiles } from './check/rules.ts';
 import { asWarnings, type RenderContext } from './context.ts';
+import { authorityOf, personKubeconfig } from './credentials/kubeconfig.ts';
+import { withChainForPods } from './credentials/pki-files.ts';
 import { draftCluster } from './draft-node.ts';
+import { joining } from './etcd/initial-cluster.ts';
 import { type KnownInputs, nodeOutput } from './file-set.ts';
-import { joining } from './initial-cluster.ts';
-import { authorityOf, personKubeconfig } from './kubeconfig.ts';
 import type { ServedNode } from './layout.ts';
-import { withChainForPods } from './pki-files.ts';
 import { hasApi } from './view/common.ts';
 
 export interface Rendered {

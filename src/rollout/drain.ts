@@ -10,9 +10,9 @@ import {
 import { deleteObject, patchObject, pendingIfSilent, readObject, rejection, retryFor } from '../clients/api-retry.ts';
 import { podsOn, watchObjects } from '../clients/api-watch.ts';
 import { listNodes } from '../health/state/node-objects.ts';
-import { hasStoppedReporting } from '../health/through-api.ts';
-import { fullName, nameOf } from '../kubernetes/manifest.ts';
-import type { ApiStatus, Node, Pod } from '../kubernetes/objects.ts';
+import { hasStoppedReporting } from '../health/state/through-api.ts';
+import { fullName, nameOf } from '../kubernetes/api/manifest.ts';
+import type { ApiStatus, Node, Pod } from '../kubernetes/api/objects.ts';
 import {
   controllerOf,
   isFinished,
@@ -21,7 +21,7 @@ import {
   namespaceOf,
   PATHS,
   uidOf,
-} from '../kubernetes/objects.ts';
+} from '../kubernetes/api/objects.ts';
 import type { Permit } from '../machines/permit.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';

@@ -1,4 +1,4 @@
-import type { ManagedNode } from '../health/managed-node.ts';
+import type { ManagedNode } from '../health/connect/managed-node.ts';
 import type { Permit } from '../machines/permit.ts';
 import type { RollbackGuards } from '../machines/rollback-guards.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';

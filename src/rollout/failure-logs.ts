@@ -1,8 +1,8 @@
-import type { ManagedNode } from '../health/managed-node.ts';
-import { runtimeOf } from '../health/node-state.ts';
+import type { ManagedNode } from '../health/connect/managed-node.ts';
 import { desiredPods } from '../health/pods/desired.ts';
 import { hasOwnLog } from '../health/pods/problems.ts';
 import { judgePod } from '../health/pods/verdict.ts';
+import { runtimeOf } from '../health/state/node-state.ts';
 import { isBlamed, type Pending } from '../util/failed-check.ts';
 
 /** Maximum length of a log line in messages: etcd logs complete traces in one line. */

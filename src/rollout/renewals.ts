@@ -1,8 +1,8 @@
 import { isDeepStrictEqual } from 'node:util';
-import { readManifest } from '../kubernetes/manifest.ts';
+import { readManifest } from '../kubernetes/api/manifest.ts';
 import type { RollbackGuards } from '../machines/rollback-guards.ts';
 import type { NodeFile, NodeFiles } from '../node-files/node-files.ts';
-import { type CertificateFacts, factsIn } from '../pki/facts.ts';
+import { type CertificateFacts, factsIn } from '../pki/x509/facts.ts';
 import { ENDPOINTS_FILE, KUBELET_KUBECONFIG } from '../render/layout.ts';
 import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
 import { stateOf } from './plan/file-changes.ts';

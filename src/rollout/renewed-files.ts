@@ -1,10 +1,10 @@
 import { isDeepStrictEqual } from 'node:util';
-import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../health/managed-node.ts';
-import { readManifest } from '../kubernetes/manifest.ts';
+import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../health/connect/managed-node.ts';
+import { readManifest } from '../kubernetes/api/manifest.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { revisionFiles } from '../machines/revisions.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
-import { keepingFirstFlags } from '../render/initial-cluster.ts';
+import { keepingFirstFlags } from '../render/etcd/initial-cluster.ts';
 import {
   ENDPOINTS_FILE,
   ETCD_PART,
@@ -15,8 +15,8 @@ import {
   PKI_PARTS,
   POD_SERVER_CA,
 } from '../render/layout.ts';
+import { inputsDigest, stampPod, unstampedPod } from '../render/manifests/stamp.ts';
 import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
-import { inputsDigest, stampPod, unstampedPod } from '../render/stamp.ts';
 import { isWithin } from '../render/view/common.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { type JsonMap, sameJson } from '../util/json.ts';

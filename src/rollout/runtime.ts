@@ -1,4 +1,4 @@
-import { imagesIn, readManifest, registryOf } from '../kubernetes/manifest.ts';
+import { imagesIn, readManifest, registryOf } from '../kubernetes/api/manifest.ts';
 import type { NodeAgent } from '../machines/agent.ts';
 import { runtimeWords } from '../machines/runtime-pods.ts';
 import { blame, type FailedCheck } from '../util/failed-check.ts';

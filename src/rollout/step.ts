@@ -1,6 +1,6 @@
-import type { ManagedNode } from '../health/managed-node.ts';
+import { shutdownDelay, shutdownDelayText } from '../health/components/process.ts';
+import type { ManagedNode } from '../health/connect/managed-node.ts';
 import { manifestsOf } from '../health/pods/desired.ts';
-import { shutdownDelay, shutdownDelayText } from '../health/process.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import type { Permit } from '../machines/permit.ts';
 import { transactionJournal } from '../machines/revisions.ts';

@@ -1,9 +1,9 @@
-import type { ManagedNode } from '../health/managed-node.ts';
-import { unenforcedPolicies } from '../health/network/policies.ts';
-import { readNodeState } from '../health/node-state.ts';
+import { unenforcedPolicies } from '../health/checks/network/policies.ts';
+import type { ManagedNode } from '../health/connect/managed-node.ts';
+import { readNodeState } from '../health/state/node-state.ts';
+import { readManifest } from '../kubernetes/api/manifest.ts';
+import type { ConfigMap } from '../kubernetes/api/objects.ts';
 import { CIS_CHECKS } from '../kubernetes/cis-checks.ts';
-import { readManifest } from '../kubernetes/manifest.ts';
-import type { ConfigMap } from '../kubernetes/objects.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
 import { renderClusterDirectory } from '../operation/cluster-directory.ts';
@@ -13,10 +13,10 @@ import type { NodeSelection } from '../operation/nodes.ts';
 import type { OpenRequest } from '../operation/open-cluster.ts';
 import { withCluster } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
-import { type Audited, auditNodeFiles, isKubeletUnit, type ProxyConfig } from '../render/audit.ts';
+import { type Audited, auditNodeFiles, isKubeletUnit, type ProxyConfig } from '../render/check/audit.ts';
 import { clusterObjects } from '../render/cluster/cluster-objects.ts';
 import { type ClusterObject, objectPath } from '../render/cluster/object.ts';
-import { withNames } from '../render/etcd-user.ts';
+import { withNames } from '../render/etcd/etcd-user.ts';
 import { hasApi } from '../render/view/common.ts';
 import { sha256 } from '../util/sha256.ts';
 

@@ -1,9 +1,9 @@
 import { chownSync, existsSync, readdirSync, readFileSync, realpathSync, rmdirSync, statSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
-import type { GivenSources } from '../config/contents.ts';
-import type { ClusterFileText } from '../config/edit-lists.ts';
-import { readTextFile } from '../config/read-file.ts';
+import type { ClusterFileText } from '../config/edit/edit-lists.ts';
+import type { GivenSources } from '../config/read/contents.ts';
+import { readTextFile } from '../config/read/read-file.ts';
 import { asList, asText, at } from '../config/tree.ts';
 import { renderClusterDirectory } from '../operation/cluster-directory.ts';
 import {

@@ -1,9 +1,9 @@
 import type { HttpClient } from '../clients/https-client.ts';
 import type { Cluster } from '../config/cluster.ts';
-import { FORMATS } from '../config/formats.ts';
-import { contentsOf } from '../health/etcd-data/contents.ts';
-import type { ManagedNode } from '../health/managed-node.ts';
-import { isStoredBy, snapshotWrittenWith, storedWith } from '../health/stored-encryption.ts';
+import { FORMATS } from '../config/schema/formats.ts';
+import type { ManagedNode } from '../health/connect/managed-node.ts';
+import { contentsOf } from '../health/etcd/data/contents.ts';
+import { isStoredBy, snapshotWrittenWith, storedWith } from '../health/etcd/stored-encryption.ts';
 import type { SnapshotFile } from '../machines/agent.ts';
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
 import type { Connections } from '../operation/connections.ts';
@@ -15,10 +15,10 @@ import {
   readAlso,
   readProviders,
   retiredIn,
-} from '../pki/encryption.ts';
+} from '../pki/secrets/encryption.ts';
 import type { PkiStore } from '../pki/store.ts';
-import { argValue } from '../render/flag-use.ts';
 import { ENCRYPTION_PROVIDERS } from '../render/layout.ts';
+import { argValue } from '../render/manifests/flag-use.ts';
 import { ownEncryption } from '../rollout/changes/etcd.ts';
 import type { ClusterChange } from '../rollout/changes/rejection.ts';
 import { runningWith } from '../rollout/changes/running.ts';

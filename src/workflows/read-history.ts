@@ -1,6 +1,6 @@
-import { GENERATIONS_PATH } from '../health/generations.ts';
-import { factsRequest, readReachable } from '../health/managed-node.ts';
-import { firstAnswer } from '../health/node-client.ts';
+import { factsRequest, readReachable } from '../health/connect/managed-node.ts';
+import { firstAnswer } from '../health/connect/node-client.ts';
+import { GENERATIONS_PATH } from '../health/state/generations.ts';
 import type { ClusterDirectory } from '../operation/cluster-directory.ts';
 import { apisOf, refreshAll, rejectUnreachable } from '../operation/connections.ts';
 import type { HistoryEntry } from '../operation/history.ts';

@@ -2,7 +2,7 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
 import { toJson } from '../config/tree.ts';
-import { factsRequest, type ManagedNode } from '../health/managed-node.ts';
+import { factsRequest, type ManagedNode } from '../health/connect/managed-node.ts';
 import type { ClusterDirectory } from '../operation/cluster-directory.ts';
 import { withCluster } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';

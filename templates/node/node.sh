@@ -17,7 +17,7 @@
 #     guards             what a rollback must respect; missing if there is nothing, or if an earlier release began the transaction
 #     api-starts, api-U  the starts of the API server before this revision; U is used or unused: whether it has served since
 #     deadline           boot ID and uptime of the automatic rollback
-#   generations        one line for each change of the cluster's CAs (src/pki/generation.ts)
+#   generations        one line for each change of the cluster's CAs (src/pki/records/generation.ts)
 #   lock               lease of the computer that runs `bootstrap`; measured in uptime, so changes of the clock do not extend it
 #   busy, lease        symbolic links that name the process that is changing the node
 #   reverted           the last revision that was rolled back, time and reason; in a second line, the code of the reason
@@ -52,7 +52,7 @@ state=$root/var/lib/bootstrap
 units=$root/etc/systemd/system
 identity=$root/var/lib/kubelet/pki/kubelet-client-current.pem
 tx=$state/transaction
-# The settings of spec.etcd.backup.s3 (src/render/etcd-backup.ts).
+# The settings of spec.etcd.backup.s3 (src/render/etcd/etcd-backup.ts).
 BUCKET=$root/etc/kubernetes/backup
 tab='	'
 nl='

@@ -75,7 +75,7 @@ of_kernel() {
   [ "$(line "$root/sys/fs/selinux/enforce")" != 1 ] || say selinux
 }
 
-# The kubelet must create this directory for kube-controller-manager (FLEX_VOLUME in src/kubernetes/facts.ts).
+# The kubelet must create this directory for kube-controller-manager (FLEX_VOLUME in src/kubernetes/versions/facts.ts).
 flex_volumes() {
   [ -d "$root/usr/libexec/kubernetes/kubelet-plugins/volume/exec" ] || [ ! -d "$root/usr" ] || [ -w "$root/usr" ] || say read-only-usr
 }

@@ -4,7 +4,7 @@ import { existsSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test, vi } from 'vitest';
 import { parse } from 'yaml';
-import { DEFAULT_VERSION, KNOWN_MINORS, releaseOf } from '../../src/kubernetes/version.ts';
+import { DEFAULT_VERSION, KNOWN_MINORS, releaseOf } from '../../src/kubernetes/versions/version.ts';
 import { emptyDir } from '../support/cli.ts';
 import { ROOT } from '../support/manual.ts';
 import { needTool } from '../support/tools.ts';

@@ -2,7 +2,7 @@ import { existsSync, readdirSync, statSync } from 'node:fs';
 import { isIP } from 'node:net';
 import { resolve } from 'node:path';
 import { parseArgs } from 'node:util';
-import { DEFAULT_VERSION, newestPatch, parseVersion } from '../../src/kubernetes/version.ts';
+import { DEFAULT_VERSION, newestPatch, parseVersion } from '../../src/kubernetes/versions/version.ts';
 
 export const USAGE = `Usage: npm run acceptance -- [options] USER@HOST USER@HOST USER@HOST [-- ARGUMENTS OF INIT]
 

@@ -4,7 +4,7 @@ import { gunzipSync } from 'node:zlib';
 import { afterEach, expect, test, vi } from 'vitest';
 import { helmLayer } from '../../src/build/helm.ts';
 import { billOfMaterials } from '../../src/build/texts.ts';
-import { VERSIONS } from '../../src/kubernetes/default-versions.ts';
+import { VERSIONS } from '../../src/kubernetes/versions/default-versions.ts';
 import { unpackFiles } from '../../src/util/tar.ts';
 import { emptyDir } from '../support/cli.ts';
 import { programs } from '../support/transport-fixtures.ts';

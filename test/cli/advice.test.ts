@@ -13,7 +13,7 @@ import {
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
-import { DEFAULT_VERSION, newestVersion, releaseOf } from '../../src/kubernetes/version.ts';
+import { DEFAULT_VERSION, newestVersion, releaseOf } from '../../src/kubernetes/versions/version.ts';
 import { BOOTSTRAP, bootstrapHere, emptyDir, HA_OPTIONS, type Ran } from '../support/cli.ts';
 import { withoutRootsRights } from '../support/rights.ts';
 

@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { minorFacts } from '../../src/kubernetes/facts.ts';
+import { minorFacts } from '../../src/kubernetes/versions/facts.ts';
 import { openOfflineBundle } from '../../src/offline/bundle.ts';
 import { bootstrap, bootstrapWith, emptyDir, filesOf } from '../support/cli.ts';
 import { file } from '../support/spec.ts';

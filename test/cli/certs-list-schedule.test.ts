@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { newIdentity, sealIdentities } from '../../src/pki/age/age.ts';
-import { readSystemdWord } from '../../src/render/systemd-word.ts';
+import { readSystemdWord } from '../../src/render/machine/systemd-word.ts';
 import { SecretText } from '../../src/util/secret.ts';
 import { BOOTSTRAP, bootstrap, bootstrapWith, emptyDir } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';

@@ -2,7 +2,7 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { DEFAULT_VERSION } from '../../src/kubernetes/version.ts';
+import { DEFAULT_VERSION } from '../../src/kubernetes/versions/version.ts';
 import { BOOTSTRAP, bootstrap, bootstrapProcess, clusterDir, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { file, THREE } from '../support/spec.ts';
 import { needTool, type Tool } from '../support/tools.ts';

@@ -1,7 +1,7 @@
 import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { minorFacts } from '../../src/kubernetes/facts.ts';
+import { minorFacts } from '../../src/kubernetes/versions/facts.ts';
 import { bootstrap, bootstrapWith, emptyDir } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 

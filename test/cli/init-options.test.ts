@@ -2,7 +2,7 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
-import { newestVersion } from '../../src/kubernetes/version.ts';
+import { newestVersion } from '../../src/kubernetes/versions/version.ts';
 import { bootstrap, bootstrapWith, emptyDir, HA_OPTIONS, snapshot } from '../support/cli.ts';
 import { onTerminal } from '../support/terminal.ts';
 import { needTool } from '../support/tools.ts';

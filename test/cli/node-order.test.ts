@@ -2,7 +2,7 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
 import { planText } from '../../src/cli/output/plan-text.ts';
-import { type ManagedNode, readReachable } from '../../src/health/managed-node.ts';
+import { type ManagedNode, readReachable } from '../../src/health/connect/managed-node.ts';
 import { chosenNodes } from '../../src/operation/nodes.ts';
 import { takeSteps } from '../../src/rollout/take-steps.ts';
 import { BootstrapError } from '../../src/util/errors.ts';

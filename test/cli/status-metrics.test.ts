@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { metricsText } from '../../src/cli/output/status-metrics.ts';
-import type { ClusterObservation } from '../../src/health/status/observe.ts';
-import { statusOf } from '../../src/health/status/status-of.ts';
+import type { ClusterObservation } from '../../src/health/checks/status/observe.ts';
+import { statusOf } from '../../src/health/checks/status/status-of.ts';
 import {
   BUNDLES,
   certificate,

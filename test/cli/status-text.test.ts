@@ -5,9 +5,9 @@ import { describe, expect, test } from 'vitest';
 import { statusData } from '../../src/cli/commands/status.ts';
 import type { TextOptions } from '../../src/cli/io.ts';
 import { statusText } from '../../src/cli/output/status-text.ts';
+import type { ClusterObservation } from '../../src/health/checks/status/observe.ts';
+import { statusOf } from '../../src/health/checks/status/status-of.ts';
 import type { EndpointReport } from '../../src/health/endpoints/report.ts';
-import type { ClusterObservation } from '../../src/health/status/observe.ts';
-import { statusOf } from '../../src/health/status/status-of.ts';
 import { member } from '../support/member-fixtures.ts';
 import {
   bundleOf,

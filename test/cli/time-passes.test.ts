@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, describe, expect, test, vi } from 'vitest';
-import { endOfLife } from '../../src/kubernetes/end-of-life.ts';
-import { KNOWN_MINORS, newestVersion } from '../../src/kubernetes/version.ts';
+import { endOfLife } from '../../src/kubernetes/versions/end-of-life.ts';
+import { KNOWN_MINORS, newestVersion } from '../../src/kubernetes/versions/version.ts';
 import { bootstrap, bootstrapHere, clusterDir, snapshot } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 

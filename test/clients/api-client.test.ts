@@ -2,10 +2,10 @@ import { createServer, type IncomingMessage, type RequestListener, type ServerRe
 import { beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { openApi } from '../../src/clients/api-client.ts';
 import { podsOn, watchObjects } from '../../src/clients/api-watch.ts';
-import { componentHealth, healthOf, kubeletHealth, readyz } from '../../src/health/component-health.ts';
+import { removedApis } from '../../src/health/checks/upgrade-findings.ts';
+import { componentHealth, healthOf, kubeletHealth, readyz } from '../../src/health/components/component-health.ts';
 import { mirrorPodOf, mirrorPods } from '../../src/health/pods/mirror-pod.ts';
-import { removedApis } from '../../src/health/upgrade-findings.ts';
-import { nameOf } from '../../src/kubernetes/manifest.ts';
+import { nameOf } from '../../src/kubernetes/api/manifest.ts';
 import { checkResult, waitFor } from '../../src/util/wait.ts';
 import { type TestAuthority, testAuthority } from '../support/probe-pki.ts';
 import { httpsServer, listening } from '../support/probe-servers.ts';

@@ -13,9 +13,9 @@ import {
   openEtcd,
 } from '../../src/clients/etcd-client.ts';
 import { type HttpClient, servedLeaf } from '../../src/clients/https-client.ts';
-import { listensIn } from '../../src/health/component-health.ts';
-import { etcdReport } from '../../src/health/etcd-report.ts';
-import { type EtcdView, etcdView, reasonsNotToStop } from '../../src/health/quorum.ts';
+import { listensIn } from '../../src/health/components/component-health.ts';
+import { etcdReport } from '../../src/health/etcd/etcd-report.ts';
+import { type EtcdView, etcdView, reasonsNotToStop } from '../../src/health/etcd/quorum.ts';
 import { SecretPem } from '../../src/util/secret.ts';
 import { bootstrap, HA_OPTIONS } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';

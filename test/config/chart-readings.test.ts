@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { reinterpretedValues } from '../../src/config/charts.ts';
+import { reinterpretedValues } from '../../src/config/sections/charts.ts';
 import { describeDiagnostic } from '../../src/util/errors.ts';
 import type { Json } from '../../src/util/json.ts';
 import { clusterOf, file, THREE } from '../support/spec.ts';

@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { locate } from '../../src/config/tree.ts';
-import { minorFacts } from '../../src/kubernetes/facts.ts';
+import { minorFacts } from '../../src/kubernetes/versions/facts.ts';
 import { describeOrigin } from '../../src/util/errors.ts';
 import { clusterOf, diagnosticsOf, file } from '../support/spec.ts';
 

@@ -1,7 +1,13 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
 import { parse, stringify } from 'yaml';
-import { type EntryFields, type NewEntry, withEntry, withFields, withoutEntry } from '../../src/config/edit-lists.ts';
+import {
+  type EntryFields,
+  type NewEntry,
+  withEntry,
+  withFields,
+  withoutEntry,
+} from '../../src/config/edit/edit-lists.ts';
 import { BootstrapError, describeDiagnostic } from '../../src/util/errors.ts';
 
 const named = (text: string) => ({ shown: 'cluster.yaml', text });

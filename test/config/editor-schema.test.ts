@@ -3,8 +3,8 @@ import { join } from 'node:path';
 import { Ajv2020 } from 'ajv/dist/2020.js';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
-import { editorSchemaText } from '../../src/config/editor-schema.ts';
-import { CLUSTER_SCHEMA, definition, resolveReference, type SchemaNode } from '../../src/config/schema.ts';
+import { editorSchemaText } from '../../src/config/schema/editor-schema.ts';
+import { CLUSTER_SCHEMA, definition, resolveReference, type SchemaNode } from '../../src/config/schema/schema.ts';
 import { bootstrap, emptyDir } from '../support/cli.ts';
 
 const validate = new Ajv2020({ strictSchema: false, allowUnionTypes: true }).compile(JSON.parse(editorSchemaText()));

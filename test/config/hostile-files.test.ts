@@ -2,7 +2,7 @@ import fc from 'fast-check';
 import { expect, test } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { loadCluster } from '../../src/config/load.ts';
-import { CLUSTER_SCHEMA, resolveReference, type SchemaNode } from '../../src/config/schema.ts';
+import { CLUSTER_SCHEMA, resolveReference, type SchemaNode } from '../../src/config/schema/schema.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
 import { BootstrapError, type Diagnostic, describeDiagnostic } from '../../src/util/errors.ts';
 import type { Json } from '../../src/util/json.ts';

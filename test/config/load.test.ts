@@ -2,7 +2,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { newestVersion } from '../../src/kubernetes/version.ts';
+import { newestVersion } from '../../src/kubernetes/versions/version.ts';
 import { clusterOf, diagnosticsOf, file, THREE } from '../support/spec.ts';
 
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}]';

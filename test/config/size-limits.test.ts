@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { readYaml } from '../../src/config/read-yaml.ts';
-import { parsePath } from '../../src/config/set-option.ts';
+import { parsePath } from '../../src/config/merge/set-option.ts';
+import { readYaml } from '../../src/config/read/read-yaml.ts';
 import { diagnosticsOf, file, THREE } from '../support/spec.ts';
 
 const messagesOf = (text: string) => readYaml({ file: 'a.yaml', text }).diagnostics.map(({ message }) => message);

@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import { diagnose, type Problem } from '../../src/health/causes/diagnose.ts';
 import { CAUSES, finding } from '../../src/health/causes/table.ts';
-import { outdatedRange } from '../../src/health/status/flannel.ts';
-import type { ClusterObservation } from '../../src/health/status/observe.ts';
+import { outdatedRange } from '../../src/health/checks/status/flannel.ts';
+import type { ClusterObservation } from '../../src/health/checks/status/observe.ts';
 import { BLOCKED, disk, etcdExits, FREED, FROZEN, FULL, MIB, problemsOf } from '../support/incident-fixtures.ts';
 import { read } from '../support/manual.ts';
 import { facts, NOW, nodeOf, reached, wellCluster, withMember, withNode } from '../support/status-fixtures.ts';

@@ -2,11 +2,11 @@ import { expect, test } from 'vitest';
 import { type ApiClient, buildApi } from '../../src/clients/api-client.ts';
 import { retryFor, retryingApi } from '../../src/clients/api-retry.ts';
 import { ProbeError } from '../../src/clients/probe-error.ts';
-import type { ManagedNode } from '../../src/health/managed-node.ts';
-import type { NodeClient } from '../../src/health/node-client.ts';
+import { authorizerOf } from '../../src/health/checks/work/rights.ts';
+import type { ManagedNode } from '../../src/health/connect/managed-node.ts';
+import type { NodeClient } from '../../src/health/connect/node-client.ts';
 import { createClusterState, readLeaseHolderClock } from '../../src/health/state/cluster-state.ts';
 import { findNode, listNodes, readLease } from '../../src/health/state/node-objects.ts';
-import { authorizerOf } from '../../src/health/work/rights.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import { requireFact } from '../../src/util/fact.ts';
 

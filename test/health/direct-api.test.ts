@@ -2,7 +2,7 @@ import type { RequestListener } from 'node:http';
 import { describe, expect, it } from 'vitest';
 import { type RetryOptions, retryFor } from '../../src/clients/api-retry.ts';
 import type { Cluster } from '../../src/config/cluster.ts';
-import { apiAddresses, findApi, rejectUnknownEndpoint, type SeenApi } from '../../src/health/find-api.ts';
+import { apiAddresses, findApi, rejectUnknownEndpoint, type SeenApi } from '../../src/health/connect/find-api.ts';
 import type { Pki } from '../../src/pki/pki.ts';
 import { failureOf } from '../support/failure-of.ts';
 import { type TestAuthority, testAuthority } from '../support/probe-pki.ts';

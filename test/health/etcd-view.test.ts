@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
 import type { EndpointStatus } from '../../src/clients/etcd-client.ts';
-import { type MemberReport, unreachableMember } from '../../src/health/etcd-report.ts';
-import { etcdView } from '../../src/health/quorum.ts';
+import { type MemberReport, unreachableMember } from '../../src/health/etcd/etcd-report.ts';
+import { etcdView } from '../../src/health/etcd/quorum.ts';
 import { reports, type State } from '../support/member-fixtures.ts';
 
 const THREE = ['healthy', 'healthy', 'healthy'] as const;

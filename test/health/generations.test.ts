@@ -1,6 +1,10 @@
 import { describe, expect, test } from 'vitest';
-import { findOutdatedDirectory, type GenerationRecord, outdatedDirectoryLines } from '../../src/health/generations.ts';
-import type { Generation } from '../../src/pki/generation.ts';
+import {
+  findOutdatedDirectory,
+  type GenerationRecord,
+  outdatedDirectoryLines,
+} from '../../src/health/state/generations.ts';
+import type { Generation } from '../../src/pki/records/generation.ts';
 
 const generation = (n: number): Generation => ({
   id: String(n).repeat(32),

@@ -5,8 +5,8 @@ import {
   type MemberAddresses,
   moveText,
   needsRestore,
-} from '../../src/health/etcd-data/addresses.ts';
-import { nodesIn } from '../../src/health/etcd-data/contents.ts';
+} from '../../src/health/etcd/data/addresses.ts';
+import { nodesIn } from '../../src/health/etcd/data/contents.ts';
 
 const memberAt = (name: string, site: string) => ({
   name,

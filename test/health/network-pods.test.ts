@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import type { ApiClient } from '../../src/clients/api-client.ts';
 import type { Cluster } from '../../src/config/cluster.ts';
-import { startingNetworkPods } from '../../src/health/network/pods.ts';
+import { startingNetworkPods } from '../../src/health/checks/network/pods.ts';
 import type { JsonMap } from '../../src/util/json.ts';
 
 const node = (name: string, status = 'True', message = '', taints: readonly JsonMap[] = []) => ({

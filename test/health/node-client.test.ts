@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { openNodeClient } from '../../src/health/node-client.ts';
+import { openNodeClient } from '../../src/health/connect/node-client.ts';
 import type { Transport } from '../../src/machines/transport.ts';
-import { readCertificate } from '../../src/pki/certificate.ts';
 import type { Pki } from '../../src/pki/pki.ts';
+import { readCertificate } from '../../src/pki/x509/certificate.ts';
 import { testAuthority } from '../support/probe-pki.ts';
 import { httpsServer } from '../support/probe-servers.ts';
 

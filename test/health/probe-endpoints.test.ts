@@ -1,8 +1,8 @@
 import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
-import { listensIn } from '../../src/health/component-health.ts';
-import { nodeEndpoints } from '../../src/health/process.ts';
+import { listensIn } from '../../src/health/components/component-health.ts';
+import { nodeEndpoints } from '../../src/health/components/process.ts';
 
 const COMPONENTS = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
 

@@ -1,13 +1,13 @@
 import { describe, expect, test } from 'vitest';
 import type { EndpointStatus } from '../../src/clients/etcd-client.ts';
-import { unreachableMember } from '../../src/health/etcd-report.ts';
+import { unreachableMember } from '../../src/health/etcd/etcd-report.ts';
 import {
   etcdView,
   reasonsNotToAdd,
   reasonsNotToRemove,
   reasonsNotToStop,
   withoutNoSpace,
-} from '../../src/health/quorum.ts';
+} from '../../src/health/etcd/quorum.ts';
 import { reports, type State } from '../support/member-fixtures.ts';
 
 describe('with three members', () => {

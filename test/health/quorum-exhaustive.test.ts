@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { etcdView, reasonsNotToStop } from '../../src/health/quorum.ts';
+import { etcdView, reasonsNotToStop } from '../../src/health/etcd/quorum.ts';
 import { reports, STATES, type State } from '../support/member-fixtures.ts';
 
 /** Every way that 1 to 7 members can be, up to their order: the first is the one that is to be taken down. */

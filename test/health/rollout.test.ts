@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import type { ReadingApi } from '../../src/clients/api-client.ts';
 import type { Cluster } from '../../src/config/cluster.ts';
 import { diagnose } from '../../src/health/causes/diagnose.ts';
-import { checkWorkloads } from '../../src/health/work/workloads.ts';
+import { checkWorkloads } from '../../src/health/checks/work/workloads.ts';
 
 const ready = (status: string) => ({ conditions: [{ type: 'Ready', status }] });
 const metadata = (name: string, hash: string, uid = 'own') => ({

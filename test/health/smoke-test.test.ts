@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { judgeAdmissionRejection } from '../../src/health/smoke-test/admission.ts';
-import { judgeDeploymentWithoutPod, judgeScheduling } from '../../src/health/smoke-test/pod.ts';
-import { parseTestRecord } from '../../src/health/smoke-test/record.ts';
+import { parseTestRecord } from '../../src/health/checks/smoke-test-record.ts';
+import { judgeAdmissionRejection } from '../../src/workflows/smoke-test/steps/admission.ts';
+import { judgeDeploymentWithoutPod, judgeScheduling } from '../../src/workflows/smoke-test/steps/pod.ts';
 
 test.each([
   ['pods "a" is forbidden: exceeded quota: team, requested: pods=1, used: pods=0, limited: pods=0', 'blocked'],

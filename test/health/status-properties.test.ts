@@ -3,16 +3,16 @@ import { createColors } from 'picocolors';
 import { expect, test } from 'vitest';
 import { statusData } from '../../src/cli/commands/status.ts';
 import { statusText } from '../../src/cli/output/status-text.ts';
-import type { Health } from '../../src/health/component-health.ts';
+import type { ClusterObservation, EtcdObservation } from '../../src/health/checks/status/observe.ts';
+import { statusOf } from '../../src/health/checks/status/status-of.ts';
+import type { Health } from '../../src/health/components/component-health.ts';
+import type { MirrorPod } from '../../src/health/pods/mirror-pod.ts';
 import {
   type CertificateSeen,
   type NodeComponent,
   type NodeState,
   unreachableNode,
-} from '../../src/health/node-state.ts';
-import type { MirrorPod } from '../../src/health/pods/mirror-pod.ts';
-import type { ClusterObservation, EtcdObservation } from '../../src/health/status/observe.ts';
-import { statusOf } from '../../src/health/status/status-of.ts';
+} from '../../src/health/state/node-state.ts';
 import { POD_COMPONENTS, type PodComponent } from '../../src/render/layout.ts';
 import { UNTOLD } from '../support/member-fixtures.ts';
 import { bundleOf, facts, NOW, served } from '../support/status-fixtures.ts';

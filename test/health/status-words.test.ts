@@ -1,10 +1,10 @@
 import { randomBytes, X509Certificate } from 'node:crypto';
 import { expect, test } from 'vitest';
-import { manifestPod } from '../../src/health/manifest.ts';
-import { certificatesSeen } from '../../src/health/node-state.ts';
+import { manifestPod } from '../../src/health/pods/manifest.ts';
 import { lastMessage } from '../../src/health/pods/problems.ts';
-import { readManifest } from '../../src/kubernetes/manifest.ts';
-import { issueAuthority } from '../../src/pki/x509.ts';
+import { certificatesSeen } from '../../src/health/state/node-state.ts';
+import { readManifest } from '../../src/kubernetes/api/manifest.ts';
+import { issueAuthority } from '../../src/pki/x509/x509.ts';
 import { bytesInWords, listed, oneLine, timeInWords } from '../../src/util/text.ts';
 import { generateKey } from '../support/keys.ts';
 

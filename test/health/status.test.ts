@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import type { Problem } from '../../src/health/causes/diagnose.ts';
-import type { ClusterObservation } from '../../src/health/status/observe.ts';
-import { statusOf } from '../../src/health/status/status-of.ts';
-import { endOfLife } from '../../src/kubernetes/end-of-life.ts';
+import type { ClusterObservation } from '../../src/health/checks/status/observe.ts';
+import { statusOf } from '../../src/health/checks/status/status-of.ts';
+import { endOfLife } from '../../src/kubernetes/versions/end-of-life.ts';
 import { listed } from '../../src/util/text.ts';
 import { member } from '../support/member-fixtures.ts';
 import {

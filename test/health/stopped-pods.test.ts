@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { judgePodStop, type StopKind, summarizePod } from '../../src/health/pods/stopped.ts';
-import type { ApiEvent, Pod } from '../../src/kubernetes/objects.ts';
+import type { ApiEvent, Pod } from '../../src/kubernetes/api/objects.ts';
 
 const [START, LATER] = ['2027-01-01T10:00:00Z', '2027-01-01T11:00:00Z'];
 const pod = (status: Pod['status'] = {}): Pod => ({

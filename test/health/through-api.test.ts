@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
-import { statusOf } from '../../src/health/status/status-of.ts';
-import { type ApiView, addressesIn, nodeThroughApi } from '../../src/health/through-api.ts';
+import { statusOf } from '../../src/health/checks/status/status-of.ts';
+import { type ApiView, addressesIn, nodeThroughApi } from '../../src/health/state/through-api.ts';
 import { makeNodeFiles, type NodeFiles } from '../../src/node-files/node-files.ts';
-import { stampPod } from '../../src/render/stamp.ts';
+import { stampPod } from '../../src/render/manifests/stamp.ts';
 import type { JsonMap } from '../../src/util/json.ts';
 import { emitYaml } from '../../src/util/yaml-emit.ts';
 

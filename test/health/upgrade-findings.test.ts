@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import type { ApiClient } from '../../src/clients/api-client.ts';
-import { deadWebhooks, removedIn, unreadableObjects } from '../../src/health/upgrade-findings.ts';
+import { deadWebhooks, removedIn, unreadableObjects } from '../../src/health/checks/upgrade-findings.ts';
 
 test('a used API version that the next minor version removes is listed once', () => {
   const line = (version: string, removed: string, asked: number) =>

@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
-import { trackHeartbeats } from '../../src/health/heartbeat.ts';
-import { type HeartbeatFacts, hasValidLease, judgeKubelet } from '../../src/health/verdicts/kubelet.ts';
-import { judgeNode, type NodeHealthFacts } from '../../src/health/verdicts/node.ts';
+import { trackHeartbeats } from '../../src/health/readiness/heartbeat.ts';
+import { type HeartbeatFacts, hasValidLease, judgeKubelet } from '../../src/health/readiness/kubelet.ts';
+import { judgeNode, type NodeHealthFacts } from '../../src/health/readiness/node.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import { known } from '../../src/util/fact.ts';
 import { pendingText } from '../../src/util/failed-check.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { type EtcdView, etcdClusterVersion, etcdView } from '../../src/health/quorum.ts';
+import { type EtcdView, etcdClusterVersion, etcdView } from '../../src/health/etcd/quorum.ts';
 
 /** `3.7.3 3.6.0` for each member: what it is, and what its data is written for; '' for one that does not answer. */
 function seen(members: readonly string[], isDowngrading = false): EtcdView {

@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { metricsText } from '../../src/cli/output/status-metrics.ts';
-import { statusOf } from '../../src/health/status/status-of.ts';
+import { statusOf } from '../../src/health/checks/status/status-of.ts';
 import { listAt, textAt } from '../../src/util/json.ts';
 import { emptyDir } from '../support/cli.ts';
 import { BUNDLES, NOW, wellCluster } from '../support/status-fixtures.ts';

@@ -1,8 +1,13 @@
 import { expect, test } from 'vitest';
-import { computeAllocatable, computeRequest, findShortages, type Resource } from '../../src/kubernetes/allocatable.ts';
-import { nameOf } from '../../src/kubernetes/manifest.ts';
-import type { Pod } from '../../src/kubernetes/objects.ts';
-import { thousandthsOf } from '../../src/kubernetes/quantity.ts';
+import { nameOf } from '../../src/kubernetes/api/manifest.ts';
+import type { Pod } from '../../src/kubernetes/api/objects.ts';
+import {
+  computeAllocatable,
+  computeRequest,
+  findShortages,
+  type Resource,
+} from '../../src/kubernetes/kubelet/allocatable.ts';
+import { thousandthsOf } from '../../src/kubernetes/values/quantity.ts';
 import type { JsonMap } from '../../src/util/json.ts';
 
 const NODE = {

@@ -1,5 +1,5 @@
 import { expect, it } from 'vitest';
-import { flagsIn, flagText, lastFlag, valuesByName } from '../../src/kubernetes/command-line.ts';
+import { flagsIn, flagText, lastFlag, valuesByName } from '../../src/kubernetes/flags/command-line.ts';
 
 it('flags are parsed as the components parse them, with the value after = or in the next argument', () => {
   const flags = flagsIn([

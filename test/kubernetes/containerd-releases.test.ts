@@ -1,6 +1,10 @@
 import { expect, test } from 'vitest';
-import { containerdChoices, unsupportedContainerd, unsupportedMove } from '../../src/kubernetes/containerd-releases.ts';
-import { type KubernetesVersion, parseVersion } from '../../src/kubernetes/version.ts';
+import {
+  containerdChoices,
+  unsupportedContainerd,
+  unsupportedMove,
+} from '../../src/kubernetes/versions/containerd-releases.ts';
+import { type KubernetesVersion, parseVersion } from '../../src/kubernetes/versions/version.ts';
 
 const check = (containerd: string, kubernetes: string, hasBundle = false) =>
   unsupportedContainerd(containerd, parseVersion(kubernetes) as KubernetesVersion, hasBundle);

@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { canonicalDuration, parseDuration } from '../../src/kubernetes/duration.ts';
+import { canonicalDuration, parseDuration } from '../../src/kubernetes/values/duration.ts';
 
 describe('a duration', () => {
   it.each([

@@ -1,6 +1,11 @@
 import { describe, expect, it } from 'vitest';
-import { ETCD_MINORS, etcdNeededBefore, etcdViolations, newestEtcdTag } from '../../src/kubernetes/etcd-releases.ts';
-import { isOlder, releaseOf } from '../../src/kubernetes/version.ts';
+import {
+  ETCD_MINORS,
+  etcdNeededBefore,
+  etcdViolations,
+  newestEtcdTag,
+} from '../../src/kubernetes/versions/etcd-releases.ts';
+import { isOlder, releaseOf } from '../../src/kubernetes/versions/version.ts';
 
 describe('the default etcd', () => {
   it.each(ETCD_MINORS)('the default patch release of etcd %s has no known vulnerability', (minor) => {

@@ -1,7 +1,12 @@
 import { describe, expect, it } from 'vitest';
-import { etcdMinorOfTag, newestEtcdTag } from '../../src/kubernetes/etcd-releases.ts';
-import { etcdImageTag, etcdMinorFor, kubeletClientOrganization, minorFacts } from '../../src/kubernetes/facts.ts';
-import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
+import { etcdMinorOfTag, newestEtcdTag } from '../../src/kubernetes/versions/etcd-releases.ts';
+import {
+  etcdImageTag,
+  etcdMinorFor,
+  kubeletClientOrganization,
+  minorFacts,
+} from '../../src/kubernetes/versions/facts.ts';
+import { KNOWN_MINORS } from '../../src/kubernetes/versions/version.ts';
 
 describe('the facts of a minor version', () => {
   it('exist for every supported version', () => {

@@ -1,9 +1,9 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { type Catalogue, loadCatalogue } from '../../src/kubernetes/catalogue.ts';
 import { COMPONENTS, type Component } from '../../src/kubernetes/component.ts';
-import { ETCD_MINORS } from '../../src/kubernetes/etcd-releases.ts';
-import { FILE_FLAGS, fileFlag, pathsInFlag, readsFileOnlyAtStart } from '../../src/kubernetes/file-flags.ts';
-import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
+import { FILE_FLAGS, fileFlag, pathsInFlag, readsFileOnlyAtStart } from '../../src/kubernetes/flags/file-flags.ts';
+import { ETCD_MINORS } from '../../src/kubernetes/versions/etcd-releases.ts';
+import { KNOWN_MINORS } from '../../src/kubernetes/versions/version.ts';
 
 /** Flags with names that look like files, but whose values are not paths. */
 const NO_FILES = new Set([

@@ -1,10 +1,10 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { type Catalogue, loadCatalogue } from '../../src/kubernetes/catalogue.ts';
 import { COMPONENTS, type Component } from '../../src/kubernetes/component.ts';
-import { ETCD_MINORS } from '../../src/kubernetes/etcd-releases.ts';
-import { checkType, isKnownType } from '../../src/kubernetes/flag-types.ts';
-import { isCompletelyKnown } from '../../src/kubernetes/history.ts';
-import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
+import { checkType, isKnownType } from '../../src/kubernetes/flags/flag-types.ts';
+import { ETCD_MINORS } from '../../src/kubernetes/versions/etcd-releases.ts';
+import { isCompletelyKnown } from '../../src/kubernetes/versions/history.ts';
+import { KNOWN_MINORS } from '../../src/kubernetes/versions/version.ts';
 import { etcdCheckFlags, KUBEADM_DEFAULTS } from '../support/kubeadm-defaults.ts';
 import { errorsOf } from './rules/check.ts';
 

@@ -1,8 +1,8 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { type Catalogue, loadCatalogue } from '../../src/kubernetes/catalogue.ts';
-import { readGates } from '../../src/kubernetes/gates.ts';
-import { isCompletelyKnown } from '../../src/kubernetes/history.ts';
-import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
+import { readGates } from '../../src/kubernetes/flags/gates.ts';
+import { isCompletelyKnown } from '../../src/kubernetes/versions/history.ts';
+import { KNOWN_MINORS } from '../../src/kubernetes/versions/version.ts';
 
 const INCOMPLETE = KNOWN_MINORS.filter((minor) => !isCompletelyKnown({ major: 1, minor }));
 const catalogues = new Map<number, Catalogue>();

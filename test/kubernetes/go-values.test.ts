@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { parseDuration } from '../../src/kubernetes/duration.ts';
-import { parseCsvRecord, parseGoBool, parseGoFloat, parseGoInt } from '../../src/kubernetes/go-values.ts';
-import { isQuantity } from '../../src/kubernetes/quantity.ts';
+import { parseDuration } from '../../src/kubernetes/values/duration.ts';
+import { parseCsvRecord, parseGoBool, parseGoFloat, parseGoInt } from '../../src/kubernetes/values/go-values.ts';
+import { isQuantity } from '../../src/kubernetes/values/quantity.ts';
 
 describe('values parsed like in Go', () => {
   it.each([

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import { parse } from 'yaml';
-import { guessImages } from '../../src/kubernetes/image-references.ts';
+import { guessImages } from '../../src/kubernetes/values/image-references.ts';
 
 const DIGEST = `sha256:${'ab'.repeat(32)}`;
 

@@ -1,6 +1,6 @@
 import { beforeAll, describe, expect, it } from 'vitest';
 import { type Catalogue, loadCatalogue } from '../../src/kubernetes/catalogue.ts';
-import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
+import { KNOWN_MINORS } from '../../src/kubernetes/versions/version.ts';
 import type { Json } from '../../src/util/json.ts';
 
 const catalogues = new Map<number, Catalogue>();

@@ -3,9 +3,9 @@ import { describe, expect, it } from 'vitest';
 import { type Catalogue, loadCatalogue } from '../../src/kubernetes/catalogue.ts';
 import type { Component } from '../../src/kubernetes/component.ts';
 import { histories, kubeletFields } from '../../src/kubernetes/data.ts';
-import { ETCD_MINORS } from '../../src/kubernetes/etcd-releases.ts';
-import { availableIn, isCompletelyKnown } from '../../src/kubernetes/history.ts';
-import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
+import { ETCD_MINORS } from '../../src/kubernetes/versions/etcd-releases.ts';
+import { availableIn, isCompletelyKnown } from '../../src/kubernetes/versions/history.ts';
+import { KNOWN_MINORS } from '../../src/kubernetes/versions/version.ts';
 import type { Json } from '../../src/util/json.ts';
 
 /**

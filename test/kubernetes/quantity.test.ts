@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { canonicalQuantity, compareQuantities, isQuantity } from '../../src/kubernetes/quantity.ts';
+import { canonicalQuantity, compareQuantities, isQuantity } from '../../src/kubernetes/values/quantity.ts';
 
 describe('a quantity', () => {
   it('has digits and one suffix, and can be a number', () => {

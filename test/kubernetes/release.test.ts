@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { isOlder, minorsBetween, releaseOf, releaseOfImage } from '../../src/kubernetes/version.ts';
+import { isOlder, minorsBetween, releaseOf, releaseOfImage } from '../../src/kubernetes/versions/version.ts';
 
 describe('the version of an image', () => {
   const digest = `sha256:${'0'.repeat(64)}`;

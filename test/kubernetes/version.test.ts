@@ -1,12 +1,12 @@
 import { describe, expect, it } from 'vitest';
-import { VERSIONS } from '../../src/kubernetes/default-versions.ts';
+import { VERSIONS } from '../../src/kubernetes/versions/default-versions.ts';
 import {
   DEFAULT_VERSION,
   KNOWN_MINORS,
   newestPatch,
   newestVersion,
   parseVersion,
-} from '../../src/kubernetes/version.ts';
+} from '../../src/kubernetes/versions/version.ts';
 
 describe('a Kubernetes version', () => {
   it.each([

@@ -1,12 +1,12 @@
 # Changes that `npm run mutate` makes without a test failing: file, reason, changes.
-src/health/etcd-data/compare.ts:
+src/health/etcd/data/compare.ts:
   what is not intact has no revision, and so is compared with nothing:
     - "data.kind === 'intact' => true"
     - '[] => ["Stryker was here"]'
-src/health/etcd-data/verdict.ts:
+src/health/etcd/data/verdict.ts:
   copies with the same revision can be compared, so that member agrees or is disputed:
     - "data.revision > copy.data.revision => data.revision >= copy.data.revision"
-src/health/quorum.ts:
+src/health/etcd/quorum.ts:
   a member that has returned the list, follows a leader or has a quorum has a report with a status:
     - "best?.status?.leaderId => best?.status.leaderId"
     - "best?.status => best.status"
@@ -36,7 +36,7 @@ src/rollout/control-plane/members.ts:
 src/workflows/apply/repair/table.ts:
   only the names of the control plane's pods are terminated:
     - '[] => ["Stryker was here"]'
-src/workflows/etcd/choose-data.ts:
+src/workflows/recovery/choose-data.ts:
   it moves a threshold by one revision, which real revisions miss by orders of magnitude:
     - "earlier.revision > ADDED_TIME => earlier.revision >= ADDED_TIME"
     - "earlier.revision < MICROSECONDS => earlier.revision <= MICROSECONDS"
@@ -52,14 +52,14 @@ src/workflows/etcd/choose-data.ts:
     - "time !== undefined => true"
   only unreadable data has the field `isDenied`:
     - "data.kind === 'unreadable' => true"
-src/workflows/etcd/data-state.ts:
+src/workflows/recovery/data-state.ts:
   it removes only the advice of a message:
     - "{ hint: 'check that their machines run, and have the addresses in the => {}"
   a leader is only known together with healthy voters:
     - "observed.leader !== undefined => false"
   no node is named undefined:
     - "only !== undefined => true"
-src/workflows/verify/verdict.ts:
+src/workflows/smoke-test/verdict.ts:
   both sides of the comparison use this key:
     - "node?.toLowerCase() => node?.toUpperCase()"
   no node has that name:

@@ -2,6 +2,8 @@ import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import type { EncryptionSettings } from '../../src/config/cluster.ts';
+import { beginJournal, beginRollback, enterPhase, type Journal } from '../../src/pki/rotation/journal.ts';
+import { type Phase, phasesOf } from '../../src/pki/rotation/phases.ts';
 import {
   type Encryption,
   ensureEncryption,
@@ -13,9 +15,7 @@ import {
   retireOthers,
   settle,
   writingOf,
-} from '../../src/pki/encryption.ts';
-import { beginJournal, beginRollback, enterPhase, type Journal } from '../../src/pki/rotation/journal.ts';
-import { type Phase, phasesOf } from '../../src/pki/rotation/phases.ts';
+} from '../../src/pki/secrets/encryption.ts';
 import { openPlainStore } from '../../src/pki/store.ts';
 import { temporaryDirectory } from '../support/pki-tools.ts';
 

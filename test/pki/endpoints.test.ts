@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+import { pkiInventory } from '../../src/pki/inventory.ts';
 import {
   ENDPOINTS,
   type Endpoints,
@@ -10,8 +11,7 @@ import {
   readEndpoints,
   withFormer,
   withoutFormer,
-} from '../../src/pki/endpoints.ts';
-import { pkiInventory } from '../../src/pki/inventory.ts';
+} from '../../src/pki/records/endpoints.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
 import { failureOf } from '../support/failure-of.ts';
 import { testCluster } from '../support/pki-clusters.ts';

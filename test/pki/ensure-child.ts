@@ -6,8 +6,8 @@ import { decryptKeys, encryptKeys, rekeyKeys, type Sealing } from '../../src/pki
 import { ensurePki } from '../../src/pki/ensure.ts';
 import { acceptGiven, takeIn } from '../../src/pki/external/accept.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
-import { generateKey } from '../../src/pki/keys.ts';
 import { openPkiStore } from '../../src/pki/store.ts';
+import { generateKey } from '../../src/pki/x509/keys.ts';
 import { SecretText } from '../../src/util/secret.ts';
 import { testCluster, threeMasters } from '../support/pki-clusters.ts';
 

@@ -6,7 +6,7 @@ import {
   generationsText,
   readGenerations,
   withPresent,
-} from '../../src/pki/generation.ts';
+} from '../../src/pki/records/generation.ts';
 
 const origin = { since: '2030-01-01T00:00:00Z', by: 'ann@desk', what: 'a change' };
 const history = (...states: readonly string[]): readonly Generation[] =>

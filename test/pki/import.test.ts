@@ -2,10 +2,10 @@ import { chmodSync, cpSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeF
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from 'vitest';
-import { readCertificate } from '../../src/pki/certificate.ts';
 import { type ImportedPki, importPki, pkiDirectory } from '../../src/pki/import.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
+import { readCertificate } from '../../src/pki/x509/certificate.ts';
 import { testCluster } from '../support/pki-clusters.ts';
 import {
   contents,

@@ -10,7 +10,7 @@ import {
   publicPem,
   samePublicKey,
   signatureDigest,
-} from '../../src/pki/keys.ts';
+} from '../../src/pki/x509/keys.ts';
 import { SecretPem } from '../../src/util/secret.ts';
 import { openssl } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';

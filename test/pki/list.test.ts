@@ -1,8 +1,8 @@
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, test } from 'vitest';
+import { daysLeft, leftInWords, lifeState, renewalWindow } from '../../src/pki/checks/life.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
-import { daysLeft, leftInWords, lifeState, renewalWindow } from '../../src/pki/life.ts';
 import { type ListedCertificate, listPki, type PkiListOptions } from '../../src/pki/list.ts';
 import type { Phase } from '../../src/pki/rotation/phases.ts';
 import { openPkiStore } from '../../src/pki/store.ts';

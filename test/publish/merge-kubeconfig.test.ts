@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { readManifest } from '../../src/kubernetes/manifest.ts';
+import { readManifest } from '../../src/kubernetes/api/manifest.ts';
 import { mergeKubeconfig } from '../../src/publish/merge-kubeconfig.ts';
 import type { JsonMap } from '../../src/util/json.ts';
 import { emitYaml } from '../../src/util/yaml-emit.ts';

@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest';
 import { CIS_CHECKS } from '../../src/kubernetes/cis-checks.ts';
-import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
+import { KNOWN_MINORS } from '../../src/kubernetes/versions/version.ts';
 import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import type { Authority } from '../../src/pki/pki.ts';
-import { issueAuthority } from '../../src/pki/x509.ts';
-import { type Audited, auditNodeFiles, remedyFor, type Verdict } from '../../src/render/audit.ts';
-import { withNames } from '../../src/render/etcd-user.ts';
+import { issueAuthority } from '../../src/pki/x509/x509.ts';
+import { type Audited, auditNodeFiles, remedyFor, type Verdict } from '../../src/render/check/audit.ts';
+import { withNames } from '../../src/render/etcd/etcd-user.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
 import { describeDiagnostic } from '../../src/util/errors.ts';
 import { generateKey } from '../support/keys.ts';

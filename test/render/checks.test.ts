@@ -1,5 +1,5 @@
 import { describe, expect, it } from 'vitest';
-import { newestEtcdTag } from '../../src/kubernetes/etcd-releases.ts';
+import { newestEtcdTag } from '../../src/kubernetes/versions/etcd-releases.ts';
 import { diagnosticsOf, specOf } from '../support/render-fixtures.ts';
 
 /** Faults of one control-plane node with `more`, without line and column. */

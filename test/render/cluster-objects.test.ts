@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process';
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { minorFacts } from '../../src/kubernetes/facts.ts';
+import { minorFacts } from '../../src/kubernetes/versions/facts.ts';
 import { clusterObjects } from '../../src/render/cluster/cluster-objects.ts';
 import { type ClusterObject, objectName } from '../../src/render/cluster/object.ts';
 import { builtinTemplates } from '../../src/render/template/builtin.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { ensureEncryption } from '../../src/pki/encryption.ts';
+import { ensureEncryption } from '../../src/pki/secrets/encryption.ts';
 import { inMemory, openPkiStore } from '../../src/pki/store.ts';
 import { renderCluster } from '../../src/render/render.ts';
 import { BootstrapError } from '../../src/util/errors.ts';

@@ -5,7 +5,7 @@ import { expect, test } from 'vitest';
 import { parse } from 'yaml';
 import type { Cluster } from '../../src/config/cluster.ts';
 import { inspectCluster } from '../../src/config/load.ts';
-import { parsePath } from '../../src/config/set-option.ts';
+import { parsePath } from '../../src/config/merge/set-option.ts';
 import { at } from '../../src/config/tree.ts';
 import { COMPONENTS } from '../../src/kubernetes/component.ts';
 import { draftNode } from '../../src/render/draft-node.ts';

@@ -7,7 +7,7 @@ import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import type { RenderContext } from '../../src/render/context.ts';
 import { draftNode } from '../../src/render/draft-node.ts';
 import { nodeOutput } from '../../src/render/file-set.ts';
-import { readSystemdWord } from '../../src/render/systemd-word.ts';
+import { readSystemdWord } from '../../src/render/machine/systemd-word.ts';
 import { clusterOf, contextFor, fakePki, specOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';
 

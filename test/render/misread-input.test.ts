@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { CIS_CHECKS } from '../../src/kubernetes/cis-checks.ts';
-import { remedyFor } from '../../src/render/audit.ts';
+import { remedyFor } from '../../src/render/check/audit.ts';
 import { checkCluster } from '../../src/render/render.ts';
 import { describeDiagnostic } from '../../src/util/errors.ts';
 import { contextFor, diagnosticsOf, specOf } from '../support/render-fixtures.ts';

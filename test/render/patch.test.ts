@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, it } from 'vitest';
-import { JsonPatchError, jsonPatch, mergePatch } from '../../src/render/patch.ts';
+import { JsonPatchError, jsonPatch, mergePatch } from '../../src/render/manifests/patch.ts';
 import { type Json, jsonText } from '../../src/util/json.ts';
 
 const plain = (value: Json) => JSON.parse(JSON.stringify(value)) as Json;

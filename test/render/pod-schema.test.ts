@@ -1,6 +1,6 @@
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
-import { podProblems } from '../../src/render/pod-schema.ts';
+import { podProblems } from '../../src/render/manifests/pod-schema.ts';
 import { render, specOf } from '../support/render-fixtures.ts';
 
 const external = {

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
-import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
+import { KNOWN_MINORS } from '../../src/kubernetes/versions/version.ts';
 import type { NodeFiles } from '../../src/node-files/node-files.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
 import { builtinTemplates } from '../../src/render/template/builtin.ts';

@@ -1,6 +1,6 @@
 import { Readable } from 'node:stream';
 import type { ClusterNode } from '../../src/config/cluster.ts';
-import type { ManagedNode } from '../../src/health/managed-node.ts';
+import type { ManagedNode } from '../../src/health/connect/managed-node.ts';
 import type { CompleteAgent } from '../../src/machines/agent.ts';
 import type { NodeFacts } from '../../src/machines/node-facts.ts';
 import { makeNodeFiles, type NodeFile } from '../../src/node-files/node-files.ts';

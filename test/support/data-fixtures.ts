@@ -1,4 +1,4 @@
-import { type Copy, type ReadData, readDataOf } from '../../src/health/etcd-data/compare.ts';
+import { type Copy, type ReadData, readDataOf } from '../../src/health/etcd/data/compare.ts';
 
 interface History {
   /** The revision of a write that has changed on this disk, and a number that tells this change from others. */

@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { pkiInventory } from '../../src/pki/inventory.ts';
-import { issueAuthority } from '../../src/pki/x509.ts';
+import { issueAuthority } from '../../src/pki/x509/x509.ts';
 import { generateKey } from './keys.ts';
 import { clusterOf } from './spec.ts';
 

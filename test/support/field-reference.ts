@@ -1,7 +1,7 @@
 import { stringify } from 'yaml';
-import { withDefaults } from '../../src/config/defaults.ts';
 import { FIELD_CHANGES, type FieldChange } from '../../src/config/field-changes.ts';
-import { CLUSTER_SCHEMA, definition, resolveReference, type SchemaNode } from '../../src/config/schema.ts';
+import { withDefaults } from '../../src/config/merge/defaults.ts';
+import { CLUSTER_SCHEMA, definition, resolveReference, type SchemaNode } from '../../src/config/schema/schema.ts';
 import { at, fromJson, type MapTree, toJson } from '../../src/config/tree.ts';
 
 interface Field extends SchemaNode {

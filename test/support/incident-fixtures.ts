@@ -1,7 +1,7 @@
-import { NO_CONTAINERS } from '../../src/health/containers.ts';
-import type { NodeState } from '../../src/health/node-state.ts';
-import type { ClusterObservation } from '../../src/health/status/observe.ts';
-import { statusOf } from '../../src/health/status/status-of.ts';
+import type { ClusterObservation } from '../../src/health/checks/status/observe.ts';
+import { statusOf } from '../../src/health/checks/status/status-of.ts';
+import { NO_CONTAINERS } from '../../src/health/pods/containers.ts';
+import type { NodeState } from '../../src/health/state/node-state.ts';
 import { clusterOf, specOf } from './render-fixtures.ts';
 import {
   BUNDLES,

@@ -1,6 +1,6 @@
 import { createRequire } from 'node:module';
 import type { KeyAlgorithm } from '../../src/config/cluster.ts';
-import { type KeyPool, takeKey } from '../../src/pki/keys.ts';
+import { type KeyPool, takeKey } from '../../src/pki/x509/keys.ts';
 
 export const keyPool: KeyPool = createRequire(import.meta.url)('./key-pool.cjs');
 

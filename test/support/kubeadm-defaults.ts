@@ -1,4 +1,4 @@
-import type { EtcdMinor } from '../../src/kubernetes/etcd-releases.ts';
+import type { EtcdMinor } from '../../src/kubernetes/versions/etcd-releases.ts';
 
 /**
  * The default flags of kubeadm with stacked etcd and a pod subnet (cmd/kubeadm/app/phases of 1.36; older versions have the same

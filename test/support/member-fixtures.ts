@@ -1,6 +1,6 @@
 import type { EndpointStatus, EtcdMember } from '../../src/clients/etcd-client.ts';
-import { type MemberReport, unreachableMember } from '../../src/health/etcd-report.ts';
-import type { EtcdMemberView } from '../../src/health/quorum.ts';
+import { type MemberReport, unreachableMember } from '../../src/health/etcd/etcd-report.ts';
+import type { EtcdMemberView } from '../../src/health/etcd/quorum.ts';
 
 /** What `status` does not show of a member. */
 export const UNTOLD = {

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { loadUnifiedDiff } from '../../src/config/unified-diff.ts';
+import { loadUnifiedDiff } from '../../src/config/edit/unified-diff.ts';
 import type { FileFacts, NodeFacts } from '../../src/machines/node-facts.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../src/node-files/node-files.ts';
 import { NONE_EXPIRED } from '../../src/rollout/plan/expired.ts';

@@ -1,7 +1,7 @@
-import { type ManifestSeen, type NodeState, unreachableNode } from '../../src/health/node-state.ts';
 import type { MirrorPod } from '../../src/health/pods/mirror-pod.ts';
 import type { DeclaredPod, MirrorsSeen, ObservedPods } from '../../src/health/pods/observe.ts';
 import { comparePods } from '../../src/health/pods/state.ts';
+import { type ManifestSeen, type NodeState, unreachableNode } from '../../src/health/state/node-state.ts';
 import type { RuntimeContainer, RuntimePod, RuntimePods } from '../../src/machines/runtime-pods.ts';
 import { manifestFile, parsePodName, podNameOf, stoppedFile } from '../../src/render/static-pods/static-pod.ts';
 import { bareNode } from './plan-fixtures.ts';

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
-import { readCertificate } from '../../src/pki/certificate.ts';
-import { privateKey } from '../../src/pki/keys.ts';
-import { issueAuthority, issueLeaf } from '../../src/pki/x509.ts';
+import { readCertificate } from '../../src/pki/x509/certificate.ts';
+import { privateKey } from '../../src/pki/x509/keys.ts';
+import { issueAuthority, issueLeaf } from '../../src/pki/x509/x509.ts';
 import type { SecretPem } from '../../src/util/secret.ts';
 import { generateKey } from './keys.ts';
 

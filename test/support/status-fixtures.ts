@@ -1,13 +1,13 @@
 import type { ServedCertificate, Server } from '../../src/health/certificates/served.ts';
-import type { Health } from '../../src/health/component-health.ts';
-import { type CertificateSeen, type NodeState, unreachableNode } from '../../src/health/node-state.ts';
+import type { ClusterObservation } from '../../src/health/checks/status/observe.ts';
+import type { Health } from '../../src/health/components/component-health.ts';
+import type { EtcdMemberView, EtcdView } from '../../src/health/etcd/quorum.ts';
 import type { MirrorPod } from '../../src/health/pods/mirror-pod.ts';
-import type { EtcdMemberView, EtcdView } from '../../src/health/quorum.ts';
 import type { ClusterState } from '../../src/health/state/cluster-state.ts';
-import type { ClusterObservation } from '../../src/health/status/observe.ts';
+import { type CertificateSeen, type NodeState, unreachableNode } from '../../src/health/state/node-state.ts';
 import type { NodeFacts } from '../../src/machines/node-facts.ts';
 import { makeNodeFiles, type NodeFiles, nodeFilesDigest } from '../../src/node-files/node-files.ts';
-import type { Certificate } from '../../src/pki/certificate.ts';
+import type { Certificate } from '../../src/pki/x509/certificate.ts';
 import { POD_COMPONENTS, type PodComponent } from '../../src/render/layout.ts';
 import { known } from '../../src/util/fact.ts';
 import { member } from './member-fixtures.ts';

@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import { Readable } from 'node:stream';
 import type { ClusterNode } from '../../src/config/cluster.ts';
-import { loadUnifiedDiff } from '../../src/config/unified-diff.ts';
-import type { WorkerNode } from '../../src/health/managed-node.ts';
+import { loadUnifiedDiff } from '../../src/config/edit/unified-diff.ts';
+import type { WorkerNode } from '../../src/health/connect/managed-node.ts';
 import { desiredPods } from '../../src/health/pods/desired.ts';
 import type { CompleteAgent } from '../../src/machines/agent.ts';
 import type { NodeFacts } from '../../src/machines/node-facts.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { mayStopPods } from '../../src/workflows/etcd/check-cluster-file.ts';
+import { mayStopPods } from '../../src/workflows/recovery/check-cluster-file.ts';
 
 const reserves = (memory: string) => ({ systemReserved: { memory } });
 

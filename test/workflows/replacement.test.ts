@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 import { type ApiClient, buildApi } from '../../src/clients/api-client.ts';
 import type { Cluster } from '../../src/config/cluster.ts';
+import { withNewConnections } from '../../src/workflows/apply/control-plane/observe-replacement.ts';
 import { withoutApiOf } from '../../src/workflows/nodes/replacement/endpoint.ts';
-import { withNewConnections } from '../../src/workflows/nodes/replacement/observe.ts';
 import { compareWithStored } from '../../src/workflows/nodes/replacement/settings.ts';
 
 test.each([

@@ -4,10 +4,10 @@ import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { workspace } from '../../src/cli/workspace.ts';
 import type { Cluster } from '../../src/config/cluster.ts';
-import { withSpec } from '../../src/config/edit-lists.ts';
-import { newestVersion, parseVersion } from '../../src/kubernetes/version.ts';
+import { withSpec } from '../../src/config/edit/edit-lists.ts';
+import { newestVersion, parseVersion } from '../../src/kubernetes/versions/version.ts';
 import { checkChange } from '../../src/workflows/change-cluster-file.ts';
-import { upgradeTo, versionsAhead, wayTo } from '../../src/workflows/upgrade.ts';
+import { upgradeTo, versionsAhead, wayTo } from '../../src/workflows/upgrade/upgrade.ts';
 
 const release = (text: string) => {
   const version = parseVersion(text);

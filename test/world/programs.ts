@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url';
 import { build } from 'esbuild';
 import { loadCatalogue } from '../../src/kubernetes/catalogue.ts';
 import { COMPONENTS } from '../../src/kubernetes/component.ts';
-import { KNOWN_MINORS } from '../../src/kubernetes/version.ts';
+import { KNOWN_MINORS } from '../../src/kubernetes/versions/version.ts';
 
 export interface Programs {
   readonly machine: string;

@@ -1,4 +1,4 @@
-import { isKnownType } from '../../kubernetes/flag-types.ts';
+import { isKnownType } from '../../kubernetes/flags/flag-types.ts';
 import { expectAll, type Programs } from './programs.ts';
 import type { ProgramName, Table } from './tables.ts';
 

@@ -1,9 +1,9 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { fileFlag } from '../../kubernetes/file-flags.ts';
-import { isKnownType } from '../../kubernetes/flag-types.ts';
-import { availableIn, type Histories } from '../../kubernetes/history.ts';
+import { fileFlag } from '../../kubernetes/flags/file-flags.ts';
+import { isKnownType } from '../../kubernetes/flags/flag-types.ts';
 import { KUBE_PROXY_FIELDS } from '../../kubernetes/kube-proxy-fields.ts';
+import { availableIn, type Histories } from '../../kubernetes/versions/history.ts';
 import type { Programs } from './programs.ts';
 import { differences, type MinorData, PROGRAMS, type Table } from './tables.ts';
 

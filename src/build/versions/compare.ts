@@ -1,5 +1,5 @@
-import type { DefaultVersions } from '../../kubernetes/default-versions.ts';
-import { isNearOrPast } from '../../kubernetes/end-of-life.ts';
+import type { DefaultVersions } from '../../kubernetes/versions/default-versions.ts';
+import { isNearOrPast } from '../../kubernetes/versions/end-of-life.ts';
 import { byVersion, containerdSupport, endsOfLife, kubeadmTags, newestHelm, type Upstream } from './upstream.ts';
 
 /** One value of `versions.json`, and that of upstream. */

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import type { DefaultVersions } from '../../kubernetes/default-versions.ts';
+import type { DefaultVersions } from '../../kubernetes/versions/default-versions.ts';
 import { oneOf } from '../../util/text.ts';
 
 export const VERSIONS_FILE = 'src/kubernetes/versions.json';

@@ -1,10 +1,10 @@
-import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
+import { NO_SCHEDULABLE_NODE } from '../../health/checks/schedulable.ts';
 import { planChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { type ApplyClusterRequest, applyCluster } from '../../workflows/apply/apply.ts';
 import { addRolledBackChangeCheck } from '../../workflows/apply/check/rolled-back.ts';
-import { applyKeepingEmulation } from '../../workflows/upgrade.ts';
+import { applyKeepingEmulation } from '../../workflows/upgrade/upgrade.ts';
 import type { Io } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, hasSshOptions } from '../new-machines.ts';
 import { appliedData, appliedText } from '../output/apply-text.ts';

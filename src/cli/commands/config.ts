@@ -1,7 +1,7 @@
 import type { Cluster } from '../../config/cluster.ts';
-import { editorSchemaText } from '../../config/editor-schema.ts';
-import { withCompleteLists } from '../../config/layers.ts';
-import { maskSecrets } from '../../config/masked.ts';
+import { maskSecrets } from '../../config/edit/masked.ts';
+import { withCompleteLists } from '../../config/merge/layers.ts';
+import { editorSchemaText } from '../../config/schema/editor-schema.ts';
 import { toJson } from '../../config/tree.ts';
 import { load, loadChecked, withAddonWarnings } from '../../operation/load-cluster.ts';
 import { notChecked } from '../../render/render.ts';

@@ -1,9 +1,9 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { maskSecrets } from '../../config/edit/masked.ts';
 import { changeClass, type FieldChange, fieldChange, insteadLines } from '../../config/field-changes.ts';
-import { withCompleteLists } from '../../config/layers.ts';
-import { maskSecrets } from '../../config/masked.ts';
-import { CLUSTER_SCHEMA, type SchemaNode, schemaAt } from '../../config/schema.ts';
-import { parsePath } from '../../config/set-option.ts';
+import { withCompleteLists } from '../../config/merge/layers.ts';
+import { parsePath } from '../../config/merge/set-option.ts';
+import { CLUSTER_SCHEMA, type SchemaNode, schemaAt } from '../../config/schema/schema.ts';
 import { at, itemsOf, type Segment, type Tree, toJson } from '../../config/tree.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
 import { load, prepareRendering, type Workspace } from '../../operation/load-cluster.ts';

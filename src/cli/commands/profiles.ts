@@ -1,4 +1,4 @@
-import { type ProfileFolder, profileNames, readProfile } from '../../config/profiles.ts';
+import { type ProfileFolder, profileNames, readProfile } from '../../config/merge/profiles.ts';
 import { toJson } from '../../config/tree.ts';
 import { checkProfileNames } from '../../operation/load-cluster.ts';
 import { BootstrapError, errorAt } from '../../util/errors.ts';

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
-import { type Move, moveText } from '../../health/etcd-data/addresses.ts';
-import { type DamagedMembers, damageText } from '../../health/etcd-data/damage.ts';
+import { type Move, moveText } from '../../health/etcd/data/addresses.ts';
+import { type DamagedMembers, damageText } from '../../health/etcd/data/damage.ts';
 import { renderInMemory } from '../../operation/cluster-directory.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
@@ -12,10 +12,10 @@ import { isS3Url, listBackups, snapshotAt } from '../../workflows/backup/bucket.
 import { directoryFor, downloadDirectory } from '../../workflows/backup/directory.ts';
 import { type ProvenBackup, proofOf, proveBucket, rejectIncomplete } from '../../workflows/backup/prove-backup.ts';
 import { checkChange } from '../../workflows/change-cluster-file.ts';
-import type { EtcdDataState } from '../../workflows/etcd/data-state.ts';
-import { fetchChecked } from '../../workflows/etcd/select-data.ts';
 import { moveNodes } from '../../workflows/nodes/change-nodes.ts';
-import { recover as recoverNow } from '../../workflows/recover.ts';
+import type { EtcdDataState } from '../../workflows/recovery/data-state.ts';
+import { recover as recoverNow } from '../../workflows/recovery/recover.ts';
+import { fetchChecked } from '../../workflows/recovery/select-data.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { RECOVER_OPTIONS } from '../definitions/recover.ts';
 import { type Io, processIo } from '../io.ts';

@@ -1,7 +1,7 @@
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { planData } from '../../rollout/plan/plan-data.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
-import { type RollbackRequest, rollback as rollbackNodes } from '../../workflows/rollback.ts';
+import { type RollbackRequest, rollback as rollbackNodes } from '../../workflows/rollback/rollback.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { ROLLBACK_OPTIONS } from '../definitions/change.ts';
 import { awaitNewMachines } from '../new-machines.ts';

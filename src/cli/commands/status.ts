@@ -1,11 +1,11 @@
 import { problemsData } from '../../health/causes/diagnose.ts';
+import type { NodeStatus, Status } from '../../health/checks/status/status.ts';
+import { statusOf } from '../../health/checks/status/status-of.ts';
 import { endpointData } from '../../health/endpoints/report.ts';
-import type { NodeStatus, Status } from '../../health/status/status.ts';
-import { statusOf } from '../../health/status/status-of.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { selectNodes } from '../../operation/nodes.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
-import { observeCluster, observeThroughApi } from '../../workflows/observe-cluster.ts';
+import { observeCluster, observeThroughApi } from '../../workflows/status/observe-cluster.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { STATUS_OPTIONS } from '../definitions/operate.ts';
 import { type Data, pick } from '../io.ts';

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { gzipSync } from 'node:zlib';
-import { statusOf } from '../../health/status/status-of.ts';
+import { statusOf } from '../../health/checks/status/status-of.ts';
 import { renderInMemory } from '../../operation/cluster-directory.ts';
 import { keepOutOfGit } from '../../operation/gitignore.ts';
 import { selectNodes } from '../../operation/nodes.ts';
@@ -10,9 +10,9 @@ import { BootstrapError, describeDiagnostic, diagnosticsOf } from '../../util/er
 import { packFiles } from '../../util/tar.ts';
 import { count } from '../../util/text.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
-import { timeInName } from '../../workflows/etcd/snapshot.ts';
-import { observeCluster } from '../../workflows/observe-cluster.ts';
+import { timeInName } from '../../workflows/backup/snapshot.ts';
 import { readHistory } from '../../workflows/read-history.ts';
+import { observeCluster } from '../../workflows/status/observe-cluster.ts';
 import {
   localLogs,
   nodeReports,

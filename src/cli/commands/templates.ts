@@ -1,6 +1,6 @@
 import { existsSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { resolveProfiles } from '../../config/profiles.ts';
+import { resolveProfiles } from '../../config/merge/profiles.ts';
 import { loadUnchecked, type UncheckedCluster, type Workspace } from '../../operation/load-cluster.ts';
 import { templateFiles, templateFolders } from '../../operation/template-files.ts';
 import { asWarnings } from '../../render/context.ts';

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { beginApiChange, type ConnectedCluster, withApi } from '../../operation/open-cluster.ts';
-import { authorityOf } from '../../render/kubeconfig.ts';
+import { authorityOf } from '../../render/credentials/kubeconfig.ts';
 import { caHashes, createToken, deleteToken, joinCommand, listTokens } from '../../rollout/token.ts';
 import type { CommonOptions, OptionsOf } from '../command-parts.ts';
 import type { TOKEN_CREATE_OPTIONS } from '../definitions/nodes.ts';

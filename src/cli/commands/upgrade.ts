@@ -1,6 +1,6 @@
 import type { Cluster } from '../../config/cluster.ts';
-import { endOfLife, endOfLifeNote } from '../../kubernetes/end-of-life.ts';
-import { isNewerThanKnown, releaseOf } from '../../kubernetes/version.ts';
+import { endOfLife, endOfLifeNote } from '../../kubernetes/versions/end-of-life.ts';
+import { isNewerThanKnown, releaseOf } from '../../kubernetes/versions/version.ts';
 import { loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, describeDiagnostic, EXIT_STATUS } from '../../util/errors.ts';
 import { count, listed } from '../../util/text.ts';
@@ -25,7 +25,7 @@ import {
   versionsAhead,
   WITHOUT_PACKAGES,
   wayTo,
-} from '../../workflows/upgrade.ts';
+} from '../../workflows/upgrade/upgrade.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { UPGRADE_OPTIONS } from '../definitions/change.ts';
 import { type Io, processIo } from '../io.ts';
@@ -127,7 +127,7 @@ async function rehearse(options: UpgradeOptions): Promise<number> {
   const [to = '', later] = announcedWay(io, cluster, options.to);
   // without the emulation of the current version, as after `--finish`
   const { loaded } = await checkChange(space, options, (input) => upgradeTo(input, to, false));
-  const { rehearseUpgrade } = await import('../../workflows/rehearse.ts');
+  const { rehearseUpgrade } = await import('../../workflows/upgrade/rehearse.ts');
   const found = await withRun(io, { command: 'bootstrap upgrade' }, (run) => rehearseUpgrade(run, { space, loaded }));
   const passed = found.checks.every(({ problems }) => !problems.length);
   const notShown = [...found.notShown, ...(later ? [`the steps after ${to}`] : [])];

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import lt from 'semver/functions/lt.js';
 import valid from 'semver/functions/valid.js';
-import { DEFAULT_VERSION, KNOWN_MINORS } from '../../kubernetes/version.ts';
+import { DEFAULT_VERSION, KNOWN_MINORS } from '../../kubernetes/versions/version.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { list } from '../output/format.ts';

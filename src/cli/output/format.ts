@@ -1,5 +1,5 @@
 import { isAbsolute, relative, resolve } from 'node:path';
-import { parseDuration } from '../../kubernetes/duration.ts';
+import { parseDuration } from '../../kubernetes/values/duration.ts';
 import {
   BootstrapError,
   type Diagnostic,

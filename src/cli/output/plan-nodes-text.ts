@@ -1,7 +1,7 @@
 import { posix } from 'node:path';
-import { octal } from '../../health/drift.ts';
-import { type CertificateFacts, hostIn } from '../../pki/facts.ts';
-import { day, daysLeft } from '../../pki/life.ts';
+import { octal } from '../../health/checks/drift.ts';
+import { day, daysLeft } from '../../pki/checks/life.ts';
+import { type CertificateFacts, hostIn } from '../../pki/x509/facts.ts';
 import { nodeChanges, restartsRuntime } from '../../rollout/plan/has-changes.ts';
 import { fingerprint, hasFingerprint } from '../../rollout/plan/plan-data.ts';
 import type { CertificatesChange, FileChange, NodePlan, PodChange } from '../../rollout/plan/types.ts';

@@ -1,5 +1,5 @@
 import { certificateName } from '../../health/certificates/inventory.ts';
-import { outdatedDirectoryHint, outdatedDirectoryLines } from '../../health/generations.ts';
+import { outdatedDirectoryHint, outdatedDirectoryLines } from '../../health/state/generations.ts';
 import { nodeChanges, planChanges, plansInFileOrder, processChanges } from '../../rollout/plan/has-changes.ts';
 import type { NodePlan, ObjectChange, Plan } from '../../rollout/plan/types.ts';
 import { count, groupByKey } from '../../util/text.ts';

@@ -1,4 +1,4 @@
-import type { ClusterProblem } from '../../health/problem.ts';
+import type { ClusterProblem } from '../../health/causes/problem.ts';
 import { count, listed } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
 import { severityLines, wrap } from './format.ts';

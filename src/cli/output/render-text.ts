@@ -1,6 +1,6 @@
-import { loadUnifiedDiff } from '../../config/unified-diff.ts';
+import { loadUnifiedDiff } from '../../config/edit/unified-diff.ts';
 import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { type CertificateFacts, factsIn } from '../../pki/facts.ts';
+import { type CertificateFacts, factsIn } from '../../pki/x509/facts.ts';
 import type { DirectoryChange } from '../../publish/directory.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, groupByKey, isoTime } from '../../util/text.ts';

@@ -1,5 +1,5 @@
-import { isAuthority } from '../../health/status/certificates.ts';
-import type { NodeStatus, Status } from '../../health/status/status.ts';
+import { isAuthority } from '../../health/checks/status/certificates.ts';
+import type { NodeStatus, Status } from '../../health/checks/status/status.ts';
 import { exposition, mergedSamples, type Sample, wholeSeconds } from '../../util/exposition.ts';
 
 /**

@@ -1,7 +1,7 @@
-import type { NodeComponent } from '../../health/node-state.ts';
-import { NO_SCHEDULABLE_NODE } from '../../health/schedulable.ts';
-import { skewInWords } from '../../health/status/clocks.ts';
-import type { CertificateStatus, EtcdStatus, NodeStatus, Status } from '../../health/status/status.ts';
+import { NO_SCHEDULABLE_NODE } from '../../health/checks/schedulable.ts';
+import { skewInWords } from '../../health/checks/status/clocks.ts';
+import type { CertificateStatus, EtcdStatus, NodeStatus, Status } from '../../health/checks/status/status.ts';
+import type { NodeComponent } from '../../health/state/node-state.ts';
 import { subjectsText } from '../../pki/rotation/phases.ts';
 import { bytesInWords, count, groupByKey, listed, oneLine, timeInWords } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';

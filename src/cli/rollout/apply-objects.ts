@@ -1,4 +1,4 @@
-import type { SeenApi } from '../../health/find-api.ts';
+import type { SeenApi } from '../../health/connect/find-api.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import { objectData } from '../../rollout/plan/plan-data.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';

@@ -1,4 +1,4 @@
-import { loadUnifiedDiff } from '../../config/unified-diff.ts';
+import { loadUnifiedDiff } from '../../config/edit/unified-diff.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { nodeOptions } from '../../operation/nodes.ts';
 import {

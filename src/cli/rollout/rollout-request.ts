@@ -4,7 +4,7 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { type NodeSelection, selectNodes } from '../../operation/nodes.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
-import type { Renewal } from '../../pki/assess.ts';
+import type { Renewal } from '../../pki/checks/assess.ts';
 import type { MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';

@@ -7,7 +7,7 @@ import {
   isAddress,
   overlaps,
   unusableAddress,
-} from '../../kubernetes/addresses.ts';
+} from '../../kubernetes/values/addresses.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { asList, asStrings, asText, at, type MapTree, type Tree } from '../tree.ts';
 

@@ -1,4 +1,4 @@
-import { canonicalHost, type Family, familyOf, isAddress, unusableAddress } from '../../kubernetes/addresses.ts';
+import { canonicalHost, type Family, familyOf, isAddress, unusableAddress } from '../../kubernetes/values/addresses.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { controlPlaneTrees } from '../cluster.ts';
 import { asList, asStrings, asText, at, locate, type MapTree, type Tree } from '../tree.ts';

@@ -1,3 +1,4 @@
+import { checkKubeProxyConfig } from '../../kubernetes/kube-proxy-fields.ts';
 import {
   familyOf,
   formatHostPort,
@@ -5,14 +6,13 @@ import {
   isAddress,
   parseEndpoint,
   unusableAddress,
-} from '../../kubernetes/addresses.ts';
-import { parseDuration } from '../../kubernetes/duration.ts';
-import { checkKubeProxyConfig } from '../../kubernetes/kube-proxy-fields.ts';
-import { packageVersionProblem, parseVersion, releaseOf } from '../../kubernetes/version.ts';
+} from '../../kubernetes/values/addresses.ts';
+import { parseDuration } from '../../kubernetes/values/duration.ts';
+import { packageVersionProblem, parseVersion, releaseOf } from '../../kubernetes/versions/version.ts';
 import { type Diagnostic, describeOrigin, errorAt, warningAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
-import { checkAccess } from '../access.ts';
 import { controlPlaneTrees, isWorker } from '../cluster.ts';
+import { checkAccess } from '../sections/access.ts';
 import {
   asBoolean,
   asList,

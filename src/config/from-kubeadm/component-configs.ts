@@ -1,12 +1,12 @@
 import kubeletFields from '../../generated/kubelet-fields.json' with { type: 'json' };
-import { cidrsIn, nthAddress } from '../../kubernetes/addresses.ts';
-import { parseDuration } from '../../kubernetes/duration.ts';
-import { availableIn } from '../../kubernetes/history.ts';
 import { KUBE_PROXY_FIELDS, KUBE_PROXY_ZERO_COUNTS } from '../../kubernetes/kube-proxy-fields.ts';
-import { KNOWN_MINORS } from '../../kubernetes/version.ts';
+import { cidrsIn, nthAddress } from '../../kubernetes/values/addresses.ts';
+import { parseDuration } from '../../kubernetes/values/duration.ts';
+import { availableIn } from '../../kubernetes/versions/history.ts';
+import { KNOWN_MINORS } from '../../kubernetes/versions/version.ts';
 import { type Json, sameJson } from '../../util/json.ts';
 import { didYouMean } from '../../util/text.ts';
-import { wordAsText } from '../read-yaml.ts';
+import { wordAsText } from '../read/read-yaml.ts';
 import { childPath, isNull, type MapTree, namesBelow, type Tree, toJson } from '../tree.ts';
 import { type Conversion, placeOfField } from './sort-fields.ts';
 

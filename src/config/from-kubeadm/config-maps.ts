@@ -1,4 +1,4 @@
-import { readKubernetesYaml, type YamlResult } from '../read-yaml.ts';
+import { readKubernetesYaml, type YamlResult } from '../read/read-yaml.ts';
 import { asList, asText, at, type Tree } from '../tree.ts';
 
 /** The keys under which the ConfigMaps `kubeadm-config`, `kubelet-config` and `kube-proxy` store their configuration. */

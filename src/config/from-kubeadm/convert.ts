@@ -1,10 +1,10 @@
 import { Document, isNode, isScalar, visit } from 'yaml';
 import { describeOrigin, errorAt, type Located, warningAt } from '../../util/errors.ts';
-import { FILE_HEAD } from '../editor-schema.ts';
 import { clusterFileError } from '../load.ts';
-import { wordAsText } from '../read-yaml.ts';
-import { CLUSTER_SCHEMA, definition, resolveReference, type SchemaNode, schemaChild } from '../schema.ts';
-import { applySet, parsePath, parseSet, withSets } from '../set-option.ts';
+import { applySet, parsePath, parseSet, withSets } from '../merge/set-option.ts';
+import { wordAsText } from '../read/read-yaml.ts';
+import { FILE_HEAD } from '../schema/editor-schema.ts';
+import { CLUSTER_SCHEMA, definition, resolveReference, type SchemaNode, schemaChild } from '../schema/schema.ts';
 import { asText, at, childPath, fromJson, mapValues, setAt, type Tree, toJson } from '../tree.ts';
 import { readConfigMaps, type Source } from './config-maps.ts';
 import { type KubeadmOptions, type PlacedValue, resolveDocuments } from './documents.ts';

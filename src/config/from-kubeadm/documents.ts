@@ -1,5 +1,5 @@
-import { formatHostPort, parseEndpoint, sameAddress } from '../../kubernetes/addresses.ts';
-import { DEFAULT_VERSION, newestPatch, parseVersion } from '../../kubernetes/version.ts';
+import { formatHostPort, parseEndpoint, sameAddress } from '../../kubernetes/values/addresses.ts';
+import { DEFAULT_VERSION, newestPatch, parseVersion } from '../../kubernetes/versions/version.ts';
 import { errorAt, type Located } from '../../util/errors.ts';
 import { asNumber, asText, at, fromJson, isNull, type Tree, toJson } from '../tree.ts';
 import { kubeletConfig, proxyConfig } from './component-configs.ts';

@@ -1,4 +1,4 @@
-import { familyOf, isAddress, sameAddress, unusableAddress } from '../../kubernetes/addresses.ts';
+import { familyOf, isAddress, sameAddress, unusableAddress } from '../../kubernetes/values/addresses.ts';
 import { errorAt, type Located } from '../../util/errors.ts';
 import { type Json, sameJson } from '../../util/json.ts';
 import { asList, asText, at, fromJson, type Tree, toJson } from '../tree.ts';

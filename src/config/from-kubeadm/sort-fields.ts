@@ -1,4 +1,4 @@
-import { parseDuration } from '../../kubernetes/duration.ts';
+import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import {

@@ -1,4 +1,4 @@
-import { lifeInWords } from '../../pki/life.ts';
+import { lifeInWords } from '../../pki/checks/life.ts';
 import { listed } from '../../util/text.ts';
 import { cause, type Part } from './cause.ts';
 

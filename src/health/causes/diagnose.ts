@@ -1,6 +1,5 @@
 import type { FailedRepair } from '../../machines/node-facts.ts';
 import { groupByKey, listed } from '../../util/text.ts';
-import type { ClusterProblem } from '../problem.ts';
 import {
   type Cause,
   CLUSTER_PARTS,
@@ -12,6 +11,7 @@ import {
   type RepairAction,
   type RepairNeeds,
 } from './cause.ts';
+import type { ClusterProblem } from './problem.ts';
 import { CAUSES, type Finding, finding } from './table.ts';
 
 export type RepairKind = RepairNeeds & { readonly action: Exclude<RepairAction, 'plan'> };

@@ -1,6 +1,6 @@
 import { bytesInWords, listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
-import { type Move, moveText } from '../etcd-data/addresses.ts';
+import { type Move, moveText } from '../etcd/data/addresses.ts';
 import { CLUSTER_PARTS, cause, WHOLE_NODE } from './cause.ts';
 
 interface Database {

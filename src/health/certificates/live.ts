@@ -1,7 +1,7 @@
-import { type Certificate, certificatesIn, hasCertificate, uniqueCertificates } from '../../pki/certificate.ts';
-import { type CertificateFacts, factsOf } from '../../pki/facts.ts';
-import { type LifeState, lifeState, renewalWindow } from '../../pki/life.ts';
-import { isReached, type NodeState } from '../node-state.ts';
+import { type LifeState, lifeState, renewalWindow } from '../../pki/checks/life.ts';
+import { type Certificate, certificatesIn, hasCertificate, uniqueCertificates } from '../../pki/x509/certificate.ts';
+import { type CertificateFacts, factsOf } from '../../pki/x509/facts.ts';
+import { isReached, type NodeState } from '../state/node-state.ts';
 import { type CertificateInventory, type CertificateRow, KUBELET_OWN, type PlacedFile, placesOf } from './inventory.ts';
 import { SERVING, type ServedCertificate, type Server } from './served.ts';
 import type { FileUse } from './uses.ts';

@@ -1,9 +1,9 @@
-import { flagsIn, lastFlag, wordsOf } from '../../kubernetes/command-line.ts';
-import { containerOf, readManifest } from '../../kubernetes/manifest.ts';
+import { containerOf, readManifest } from '../../kubernetes/api/manifest.ts';
+import { flagsIn, lastFlag, wordsOf } from '../../kubernetes/flags/command-line.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
-import type { Certificate } from '../../pki/certificate.ts';
-import type { NodeClient } from '../node-client.ts';
-import type { NodeComponent } from '../node-state.ts';
+import type { Certificate } from '../../pki/x509/certificate.ts';
+import type { NodeClient } from '../connect/node-client.ts';
+import type { NodeComponent } from '../state/node-state.ts';
 
 export type Server = NodeComponent | 'etcd-peer';
 

@@ -1,11 +1,11 @@
 import { dirname, resolve } from 'node:path/posix';
 import type { Component } from '../../kubernetes/component.ts';
-import { fileFlag, pathsInFlag, reloadSeconds } from '../../kubernetes/file-flags.ts';
+import { fileFlag, pathsInFlag, reloadSeconds } from '../../kubernetes/flags/file-flags.ts';
 import { mountsOf, onHost } from '../../render/check/mounts.ts';
+import type { ProcessKubeconfig } from '../../render/credentials/kubeconfig.ts';
 import type { NodeDraft } from '../../render/draft-node.ts';
-import type { FlagUse } from '../../render/flag-use.ts';
-import { KUBE_VIP_KUBECONFIG } from '../../render/kube-vip.ts';
-import type { ProcessKubeconfig } from '../../render/kubeconfig.ts';
+import { KUBE_VIP_KUBECONFIG } from '../../render/load-balancer/kube-vip.ts';
+import type { FlagUse } from '../../render/manifests/flag-use.ts';
 import { type Json, listAt, textAt } from '../../util/json.ts';
 import type { PlacedFile } from './inventory.ts';
 

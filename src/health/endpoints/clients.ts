@@ -1,14 +1,14 @@
 import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
 import { askKubelet, CUT_OFF } from '../../clients/kubelet-client.ts';
-import { type HostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
-import { nameOf } from '../../kubernetes/manifest.ts';
-import type { DaemonSet, Node } from '../../kubernetes/objects.ts';
-import { conditionOf, isReady, PATHS } from '../../kubernetes/objects.ts';
-import { serverIn } from '../../render/kubeconfig.ts';
-import { INPUTS_DIGEST } from '../../render/stamp.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
+import type { DaemonSet, Node } from '../../kubernetes/api/objects.ts';
+import { conditionOf, isReady, PATHS } from '../../kubernetes/api/objects.ts';
+import { type HostPort, parseEndpoint } from '../../kubernetes/values/addresses.ts';
+import { serverIn } from '../../render/credentials/kubeconfig.ts';
+import { INPUTS_DIGEST } from '../../render/manifests/stamp.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
+import { rolloutOf } from '../pods/workload-rollout.ts';
 import { listNodes } from '../state/node-objects.ts';
-import { rolloutOf } from '../workload-rollout.ts';
 
 export interface ObservedClients {
   /** All nodes except control-plane nodes, oldest first. */

@@ -1,14 +1,14 @@
 import { type ApiClient, openApi } from '../../clients/api-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
-import { formatHostPort, type HostPort } from '../../kubernetes/addresses.ts';
+import { formatHostPort, type HostPort } from '../../kubernetes/values/addresses.ts';
 import type { Reach } from '../../machines/transport.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { type Health, readyz, uncheckedHealth } from '../component-health.ts';
-import { superAdmin } from '../find-api.ts';
-import type { NodeClient } from '../node-client.ts';
+import { type Health, readyz, uncheckedHealth } from '../components/component-health.ts';
+import { superAdmin } from '../connect/find-api.ts';
+import type { NodeClient } from '../connect/node-client.ts';
 import { CLUSTER_INFO, PROXY_CONFIG } from './clients.ts';
 import type { EndpointReport } from './report.ts';
 

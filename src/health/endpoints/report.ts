@@ -5,7 +5,7 @@ import {
   formatHostPort,
   type HostPort,
   parseEndpoint,
-} from '../../kubernetes/addresses.ts';
+} from '../../kubernetes/values/addresses.ts';
 import {
   type Endpoints,
   keptEndpoints,
@@ -14,8 +14,8 @@ import {
   sameEndpoint,
   withFormer,
   withoutFormer,
-} from '../../pki/endpoints.ts';
-import { factsIn, hostIn } from '../../pki/facts.ts';
+} from '../../pki/records/endpoints.ts';
+import { factsIn, hostIn } from '../../pki/x509/facts.ts';
 import { API_SERVER_CERTIFICATE, ENDPOINTS_FILE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';

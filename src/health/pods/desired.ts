@@ -1,9 +1,9 @@
-import { readManifest } from '../../kubernetes/manifest.ts';
+import { readManifest } from '../../kubernetes/api/manifest.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN, PORTS } from '../../render/layout.ts';
 import { below, type JsonMap } from '../../util/json.ts';
-import { type ManifestPod, manifestPod, nameOnNode } from '../manifest.ts';
-import type { ManifestText } from '../process.ts';
+import type { ManifestText } from '../components/process.ts';
+import { type ManifestPod, manifestPod, nameOnNode } from './manifest.ts';
 
 export function manifestsOf({ files }: NodeFiles): readonly ManifestText[] {
   return files.flatMap(({ path, content, effect }) =>

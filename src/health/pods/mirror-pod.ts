@@ -1,10 +1,10 @@
 import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
-import { nameOf } from '../../kubernetes/manifest.ts';
-import type { ApiPath, List, Pod } from '../../kubernetes/objects.ts';
-import { isServing, isTerminating, namespaceOf, nodeNameOf, PATHS } from '../../kubernetes/objects.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
+import type { ApiPath, List, Pod } from '../../kubernetes/api/objects.ts';
+import { isServing, isTerminating, namespaceOf, nodeNameOf, PATHS } from '../../kubernetes/api/objects.ts';
 import { parsePodName, podNameOf } from '../../render/static-pods/static-pod.ts';
-import { digestIn } from '../manifest.ts';
 import type { DesiredPod } from './desired.ts';
+import { digestIn } from './manifest.ts';
 
 /** The state of a static pod according to the API, where the kubelet creates a mirror pod for it. */
 export interface MirrorPod {

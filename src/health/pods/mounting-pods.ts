@@ -4,7 +4,7 @@ import { podsOfSource } from '../../render/static-pods/plan-static-pods.ts';
 import { manifestFile, parsePodName, podNameOf } from '../../render/static-pods/static-pod.ts';
 import { isWithin, normalPath } from '../../render/view/common.ts';
 import { textAt } from '../../util/json.ts';
-import { nameOnNode } from '../manifest.ts';
+import { nameOnNode } from './manifest.ts';
 
 /** A pod of `spec.staticPods` on one node that mounts rendered files. Its manifest does not change with them. */
 export interface MountingPod {

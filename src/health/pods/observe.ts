@@ -1,8 +1,8 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { listPodsOn } from '../../clients/api-client.ts';
 import { allNodes, type Cluster, type StaticPodSource } from '../../config/cluster.ts';
-import { readManifest } from '../../kubernetes/manifest.ts';
-import { isMirrorPod } from '../../kubernetes/objects.ts';
+import { readManifest } from '../../kubernetes/api/manifest.ts';
+import { isMirrorPod } from '../../kubernetes/api/objects.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { MANIFESTS, type ServedNode } from '../../render/layout.ts';
@@ -13,7 +13,6 @@ import { errorText } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { oneLine } from '../../util/text.ts';
-import { type ManifestPod, manifestPod, nameOnNode, podNameIn } from '../manifest.ts';
 import {
   isReached,
   type NodeState,
@@ -21,7 +20,8 @@ import {
   type ReachedNode,
   readNodeState,
   readNodeStates,
-} from '../node-state.ts';
+} from '../state/node-state.ts';
+import { type ManifestPod, manifestPod, nameOnNode, podNameIn } from './manifest.ts';
 import { type MirrorPod, mirrorEntry } from './mirror-pod.ts';
 import { KUBELET_LINES } from './problems.ts';
 import type { DesiredPods } from './state.ts';

@@ -3,8 +3,8 @@ import { type ContainerEnd, type RuntimePods, runtimeWords } from '../../machine
 import { parsePodName } from '../../render/static-pods/static-pod.ts';
 import { parseJson, textAt } from '../../util/json.ts';
 import { oneLine } from '../../util/text.ts';
-import { digestIn } from '../manifest.ts';
 import type { DesiredPod } from './desired.ts';
+import { digestIn } from './manifest.ts';
 import { instancesOf, judgePod, type PodVerdict } from './verdict.ts';
 
 /** Number of lines of the kubelet's log that are searched. */

@@ -1,6 +1,13 @@
-import { nameOf } from '../../kubernetes/manifest.ts';
-import { type ApiEvent, isFinished, isTerminating, namespaceOf, type Pod, uidOf } from '../../kubernetes/objects.ts';
-import { timeOf } from '../network/pods.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
+import {
+  type ApiEvent,
+  isFinished,
+  isTerminating,
+  namespaceOf,
+  type Pod,
+  uidOf,
+} from '../../kubernetes/api/objects.ts';
+import { timeOf } from '../checks/network/pods.ts';
 
 /** Tells the pods that a kubelet has stopped from those that were deleted, have finished or have crashed. Everything here is pure. */
 

@@ -1,8 +1,8 @@
 import type { PodRun } from '../../machines/agent.ts';
 import type { RuntimeContainer, RuntimePod, RuntimePods } from '../../machines/runtime-pods.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
-import { digestIn } from '../manifest.ts';
 import type { DesiredPod } from './desired.ts';
+import { digestIn } from './manifest.ts';
 import type { MirrorPod } from './mirror-pod.ts';
 
 /**

@@ -1,8 +1,8 @@
 import { allNodes, type Cluster, type ClusterNode, s3Of } from '../../config/cluster.ts';
-import { unsupportedContainerd } from '../../kubernetes/containerd-releases.ts';
-import { FLEX_VOLUME } from '../../kubernetes/facts.ts';
-import { registryOf } from '../../kubernetes/manifest.ts';
-import { isVersion, releaseOf, skewOf } from '../../kubernetes/version.ts';
+import { registryOf } from '../../kubernetes/api/manifest.ts';
+import { unsupportedContainerd } from '../../kubernetes/versions/containerd-releases.ts';
+import { FLEX_VOLUME } from '../../kubernetes/versions/facts.ts';
+import { isVersion, releaseOf, skewOf } from '../../kubernetes/versions/version.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import type { Records } from '../../machines/node-script.ts';
 import type { MachineReport } from '../../machines/preflight.ts';
@@ -20,12 +20,12 @@ import {
   pauseImage,
   rejectsSwap,
   usesContainerd,
-} from '../../render/machine-options.ts';
-import { inboundTraffic, kubeletPort } from '../../render/node-ports.ts';
+} from '../../render/machine/machine-options.ts';
+import { inboundTraffic, kubeletPort } from '../../render/machine/node-ports.ts';
 import { below } from '../../util/json.ts';
 import { groupByKey, listed, oneLine } from '../../util/text.ts';
+import type { ClusterProblem } from '../causes/problem.ts';
 import { type Finding, finding } from '../causes/table.ts';
-import type { ClusterProblem } from '../problem.ts';
 
 /** A problem of a machine that prevents a cluster from starting, or will cause errors later. */
 export interface PreflightFinding extends ClusterProblem {
@@ -50,7 +50,7 @@ const MIN_DISK_KIB = 5 * GIB;
 const FSYNC_MICROSECONDS = 10_000;
 /** etcd warns above this limit: "the clock difference against peer … is too high" (rafthttp, probing_status.go). */
 export const CLOCK_WARNING_MS = 1000;
-/** Certificates are valid from five minutes before they are issued (src/pki/x509.ts), minus some time for the transfer. */
+/** Certificates are valid from five minutes before they are issued (src/pki/x509/x509.ts), minus some time for the transfer. */
 export const CLOCK_LIMIT_MS = 4 * 60_000;
 /** Disk space in bytes for revisions, and for etcd in its first minutes. */
 export const MIN_FREE_BYTES = 64 << 20;

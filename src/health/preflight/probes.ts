@@ -1,7 +1,7 @@
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
-import { isAddress } from '../../kubernetes/addresses.ts';
+import { isAddress } from '../../kubernetes/values/addresses.ts';
 import type { PreflightQuestions } from '../../machines/preflight.ts';
-import { placesIn, portsOf } from '../../render/node-ports.ts';
+import { placesIn, portsOf } from '../../render/machine/node-ports.ts';
 import { apiServiceAddress } from '../../render/view/kubelet.ts';
 
 /**

@@ -4,7 +4,7 @@ import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { inOrderOf } from '../../util/order.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
-import type { ManagedNode } from '../managed-node.ts';
+import type { ManagedNode } from '../connect/managed-node.ts';
 import { type PreflightFinding, preflightFindings } from './checks.ts';
 import { questionsFor } from './probes.ts';
 

@@ -1,11 +1,11 @@
 import { type ApiAnswer, type ApiClient, buildApi, isSuccess, reasonOf } from '../../clients/api-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
-import type { Lease } from '../../kubernetes/objects.ts';
+import type { Lease } from '../../kubernetes/api/objects.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import { type Fact, toFact } from '../../util/fact.ts';
 import { listed, oneLine } from '../../util/text.ts';
-import { factsRequest, type ManagedNode } from '../managed-node.ts';
-import type { NodeClient } from '../node-client.ts';
+import { factsRequest, type ManagedNode } from '../connect/managed-node.ts';
+import type { NodeClient } from '../connect/node-client.ts';
 
 /**
  * One look at a running cluster, which `status`, a plan, or one poll of a wait shares among all its checks. Each fact is read when it is

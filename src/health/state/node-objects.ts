@@ -1,6 +1,6 @@
 import type { ApiClient, CallOptions } from '../../clients/api-client.ts';
-import { nameOf } from '../../kubernetes/manifest.ts';
-import { type Lease, type Node, PATHS } from '../../kubernetes/objects.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
+import { type Lease, type Node, PATHS } from '../../kubernetes/api/objects.ts';
 
 /**
  * The only readers of Nodes and Leases, except for locks and for changes of these objects. With a client of a `ClusterState`, each object

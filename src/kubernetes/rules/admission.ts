@@ -1,8 +1,8 @@
 import { dirname, resolve } from 'node:path/posix';
 import { below, isMap, type Json, listAt, numberAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
-import { isDnsLabel, isLabelValue, isObjectName, isQualifiedName } from '../names.ts';
 import type { ValueProblem } from '../problem.ts';
+import { isDnsLabel, isLabelValue, isObjectName, isQualifiedName } from '../values/names.ts';
 import { checkData, checkFile, form, isSet, type Reading, readDocument, text, unique } from './documents.ts';
 import { checkKubeconfig, missing } from './kubeconfig.ts';
 import { type FieldCheck, nested, type Problems } from './rule.ts';

@@ -1,9 +1,9 @@
 import { dirname } from 'node:path/posix';
 import { below, isList, isMap, type Json, listAt, textAt } from '../../util/json.ts';
 import { oneOf, quote } from '../../util/text.ts';
-import { isBase64 } from '../kubelet-config.ts';
-import { isObjectName } from '../names.ts';
+import { isBase64 } from '../kubelet/kubelet-config.ts';
 import type { ValueProblem } from '../problem.ts';
+import { isObjectName } from '../values/names.ts';
 import { celProblem } from './cel.ts';
 import { gated, isSet, type Reading, text, unique } from './documents.ts';
 import { checkKubeconfig, hasCertificates, missing } from './kubeconfig.ts';

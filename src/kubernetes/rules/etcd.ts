@@ -1,8 +1,8 @@
 import { isMap, type Json } from '../../util/json.ts';
 import { oneOf, quote } from '../../util/text.ts';
-import { parseDuration } from '../duration.ts';
-import { readGates } from '../gates.ts';
+import { readGates } from '../flags/gates.ts';
 import type { ValueProblem } from '../problem.ts';
+import { parseDuration } from '../values/duration.ts';
 import { holds, isKeyOf, keyPair } from './pem.ts';
 import {
   atFlag,

@@ -1,8 +1,8 @@
 import { dirname } from 'node:path/posix';
 import { below, listAt, textAt } from '../../util/json.ts';
 import type { Component } from '../component.ts';
-import { parseCsvRecord } from '../go-values.ts';
-import { isQualifiedName } from '../names.ts';
+import { parseCsvRecord } from '../values/go-values.ts';
+import { isQualifiedName } from '../values/names.ts';
 import { checkAdmission } from './admission.ts';
 import { checkFile, form, type Reading, unique } from './documents.ts';
 import { API_SERVER_FILES } from './documents-apiserver.ts';

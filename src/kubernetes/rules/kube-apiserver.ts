@@ -1,8 +1,8 @@
 import { isIP } from 'node:net';
 import { oneOf, quote } from '../../util/text.ts';
-import { cidrsIn, parseCidrList } from '../addresses.ts';
-import { readRuntimeConfig } from '../api-versions.ts';
-import { goRegexpProblem, parseGoBool } from '../go-values.ts';
+import { readRuntimeConfig } from '../flags/api-versions.ts';
+import { cidrsIn, parseCidrList } from '../values/addresses.ts';
+import { goRegexpProblem, parseGoBool } from '../values/go-values.ts';
 import { holds, isKeyOf } from './pem.ts';
 import {
   atFlag,

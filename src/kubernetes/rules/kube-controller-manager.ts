@@ -1,4 +1,4 @@
-import { type Cidr, parseCidr } from '../addresses.ts';
+import { type Cidr, parseCidr } from '../values/addresses.ts';
 import { holds, isKeyOf, keyPair } from './pem.ts';
 import { atFlag, type FlagRules, REQUIRED, required, type Violation, warns, within } from './rule.ts';
 import type { Settings } from './settings.ts';

@@ -1,8 +1,8 @@
 import { isMap, type Json, type JsonMap, listAt, textAt, textsAt } from '../../util/json.ts';
 import { didYouMean, oneOf, quote } from '../../util/text.ts';
-import { parseGoBool } from '../go-values.ts';
 import type { ValueProblem } from '../problem.ts';
-import { compareQuantities, sumOfQuantities } from '../quantity.ts';
+import { parseGoBool } from '../values/go-values.ts';
+import { compareQuantities, sumOfQuantities } from '../values/quantity.ts';
 import { type FieldRules, nested, type Violation, violation } from './rule.ts';
 import type { Settings } from './settings.ts';
 

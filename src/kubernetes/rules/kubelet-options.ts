@@ -1,8 +1,8 @@
 import { quote } from '../../util/text.ts';
-import { familyOf, isAddress, isWildcard } from '../addresses.ts';
-import { isLabelValue, isQualifiedName } from '../names.ts';
-import { mayKubeletSetLabel } from '../node-labels.ts';
+import { mayKubeletSetLabel } from '../kubelet/node-labels.ts';
 import type { ValueProblem } from '../problem.ts';
+import { familyOf, isAddress, isWildcard } from '../values/addresses.ts';
+import { isLabelValue, isQualifiedName } from '../values/names.ts';
 import { eachItem, type FlagRules, notNegative, REQUIRED, required } from './rule.ts';
 import type { Settings } from './settings.ts';
 import { clientBurst } from './shared.ts';

@@ -1,9 +1,9 @@
 import { below, isList, type Json, type JsonMap, listAt, sameJson, textAt, textsAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
-import { parseDuration } from '../duration.ts';
-import { isLabelValue, isQualifiedName } from '../names.ts';
 import type { ValueProblem } from '../problem.ts';
-import { isWholeQuantity } from '../quantity.ts';
+import { parseDuration } from '../values/duration.ts';
+import { isLabelValue, isQualifiedName } from '../values/names.ts';
+import { isWholeQuantity } from '../values/quantity.ts';
 import { text } from './documents.ts';
 import { missing } from './kubeconfig.ts';
 import { contentProblem, keyPairProblem } from './pem.ts';

@@ -1,6 +1,6 @@
 import { below, textAt } from '../../util/json.ts';
-import { parseDuration } from '../duration.ts';
 import type { ValueProblem } from '../problem.ts';
+import { parseDuration } from '../values/duration.ts';
 import { atFlag, type FlagRules } from './rule.ts';
 import type { Settings } from './settings.ts';
 

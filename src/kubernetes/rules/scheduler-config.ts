@@ -1,7 +1,7 @@
 import { below, isList, isMap, type Json, listAt, numberAt, sameJson, textAt } from '../../util/json.ts';
 import { didYouMean, quote } from '../../util/text.ts';
-import { isLabelValue, isQualifiedName } from '../names.ts';
 import type { ValueProblem } from '../problem.ts';
+import { isLabelValue, isQualifiedName } from '../values/names.ts';
 import { checkData, form, gated, isSet, type Reading, unique } from './documents.ts';
 import { checkKubeconfig, missing } from './kubeconfig.ts';
 import { type FieldCheck, type FieldChecks, nested, valuesAt, violation } from './rule.ts';

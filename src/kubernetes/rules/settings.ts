@@ -1,6 +1,6 @@
 import type { Json, JsonMap } from '../../util/json.ts';
-import { parseDuration } from '../duration.ts';
-import { parseCsvRecord, parseGoBool, parseGoFloat } from '../go-values.ts';
+import { parseDuration } from '../values/duration.ts';
+import { parseCsvRecord, parseGoBool, parseGoFloat } from '../values/go-values.ts';
 
 /** A file on the node, as far as it is known before keys and certificates exist. */
 export interface KnownFile {

@@ -1,7 +1,7 @@
 import { quote } from '../../util/text.ts';
-import { parseStringMap } from '../go-values.ts';
 import type { ValueProblem } from '../problem.ts';
-import { emulatedMinor } from '../version.ts';
+import { parseStringMap } from '../values/go-values.ts';
+import { emulatedMinor } from '../versions/version.ts';
 import { isKeyOf, keyPairProblem } from './pem.ts';
 import { eachItem, excludes, type FlagCheck, type FlagRules, needs, needsGate, since, withoutGate } from './rule.ts';
 import type { Settings } from './settings.ts';

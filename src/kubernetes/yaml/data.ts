@@ -2,7 +2,7 @@ import { isMap, isScalar, isSeq, LineCounter, Scalar, type YAMLMap, YAMLParseErr
 import { errorText } from '../../util/errors.ts';
 import { type Json, mapOf } from '../../util/json.ts';
 import { bytesInWords, quote } from '../../util/text.ts';
-import { parseGoInt } from '../go-values.ts';
+import { parseGoInt } from '../values/go-values.ts';
 import { MAX_NESTING, parseKubernetesYaml, TOO_DEEP, type YamlNode } from './parser.ts';
 
 /** What aliases can add to a file. Go allows about as many values in a document (decode.go, allowedAliasRatio). */

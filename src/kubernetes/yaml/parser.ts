@@ -1,5 +1,5 @@
 import { isScalar, Pair, Scalar, YAMLMap, YAMLSeq } from 'yaml';
-import { parseYamlScalar } from '../go-values.ts';
+import { parseYamlScalar } from '../values/go-values.ts';
 import { Scanner } from './scanner.ts';
 
 /** A value in the classes of the `yaml` library. An alias is the same object as its anchor. */

@@ -1,4 +1,4 @@
-import { lenientText } from '../../config/read-file.ts';
+import { lenientText } from '../../config/read/read-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
 

@@ -1,6 +1,12 @@
 import { type Diagnostic, error, warning } from '../../util/errors.ts';
 import { SecretPem } from '../../util/secret.ts';
-import { obstacles } from '../assess.ts';
+import { obstacles } from '../checks/assess.ts';
+import { type CertificateRequirements, findMismatches, type Mismatch } from '../checks/fit.ts';
+import { day } from '../checks/life.ts';
+import type { AuthorityEntry, LeafEntry, PkiInventory } from '../inventory.ts';
+import { rejectDuringRotation } from '../rotation/journal.ts';
+import { inMemory, type PkiFile, type PkiStore } from '../store.ts';
+import { failWith, type ParsedPki, readStoredPki, type StoredLeaf } from '../stored.ts';
 import {
   type Certificate,
   hasCertificate,
@@ -9,15 +15,9 @@ import {
   noCertificate,
   readCertificate,
   subjectText,
-} from '../certificate.ts';
-import { type CertificateRequirements, findMismatches, type Mismatch } from '../fit.ts';
-import type { AuthorityEntry, LeafEntry, PkiInventory } from '../inventory.ts';
-import { matchesCertificate, privateKey, publicKeyInfoOf, publicKeyOf } from '../keys.ts';
-import { day } from '../life.ts';
-import { PemError, pemBlocks, unlessDamaged } from '../pem-blocks.ts';
-import { rejectDuringRotation } from '../rotation/journal.ts';
-import { inMemory, type PkiFile, type PkiStore } from '../store.ts';
-import { failWith, type ParsedPki, readStoredPki, type StoredLeaf } from '../stored.ts';
+} from '../x509/certificate.ts';
+import { matchesCertificate, privateKey, publicKeyInfoOf, publicKeyOf } from '../x509/keys.ts';
+import { PemError, pemBlocks, unlessDamaged } from '../x509/pem-blocks.ts';
 import { acceptRenewedAuthorities, type RenewedAuthority } from './renewed-authorities.ts';
 import { pendingKey } from './requests.ts';
 

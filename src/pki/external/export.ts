@@ -3,11 +3,11 @@ import { dirname, join } from 'node:path';
 import { makeDirectory, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, error } from '../../util/errors.ts';
 import type { SecretPem } from '../../util/secret.ts';
-import type { Certificate } from '../certificate.ts';
 import type { AuthorityEntry, PkiInventory } from '../inventory.ts';
 import type { AuthorityName } from '../pki.ts';
 import { filesToWrite, type PkiStore, readRecipients, readStored } from '../store.ts';
 import { failWith, readStoredPki } from '../stored.ts';
+import type { Certificate } from '../x509/certificate.ts';
 
 /** A CA whose certificate and key were copied. */
 export interface ExportedAuthority {

@@ -1,4 +1,9 @@
 import { type Diagnostic, error } from '../../util/errors.ts';
+import type { AuthorityEntry, PkiInventory } from '../inventory.ts';
+import type { PkiFile } from '../store.ts';
+import type { ParsedPki, StoredAuthority } from '../stored.ts';
+import { CHAIN, findIssuers } from '../trust/chain.ts';
+import { checkGivenAuthority } from '../trust/given-authority.ts';
 import {
   type Certificate,
   hasCertificate,
@@ -6,13 +11,8 @@ import {
   joinPem,
   subjectText,
   uniqueCertificates,
-} from '../certificate.ts';
-import { CHAIN, findIssuers } from '../chain.ts';
-import { derContent } from '../der.ts';
-import { checkGivenAuthority } from '../given-authority.ts';
-import type { AuthorityEntry, PkiInventory } from '../inventory.ts';
-import type { PkiFile } from '../store.ts';
-import type { ParsedPki, StoredAuthority } from '../stored.ts';
+} from '../x509/certificate.ts';
+import { derContent } from '../x509/der.ts';
 
 /** A CA certificate to import, with the name of its file. */
 export interface GivenCertificate {

@@ -1,14 +1,14 @@
 import type { KeyAlgorithm } from '../../config/cluster.ts';
 import { SecretPem } from '../../util/secret.ts';
-import { keyHasAlgorithm, leafMismatches, obstacles } from '../assess.ts';
-import type { Certificate } from '../certificate.ts';
-import type { Mismatch } from '../fit.ts';
+import { keyHasAlgorithm, leafMismatches, obstacles } from '../checks/assess.ts';
+import type { Mismatch } from '../checks/fit.ts';
+import { day } from '../checks/life.ts';
 import type { LeafEntry, PkiInventory } from '../inventory.ts';
-import { publicPem } from '../keys.ts';
-import { day } from '../life.ts';
 import type { PkiStore } from '../store.ts';
 import { failWith, type ParsedPki, readStoredPki, SERVICE_ACCOUNT, type StoredLeaf } from '../stored.ts';
-import { requestLeaf } from '../x509.ts';
+import type { Certificate } from '../x509/certificate.ts';
+import { publicPem } from '../x509/keys.ts';
+import { requestLeaf } from '../x509/x509.ts';
 
 export interface RequestOptions {
   readonly now: Date;

@@ -1,6 +1,6 @@
 import { BootstrapError } from '../../util/errors.ts';
 import { parseJson } from '../../util/json.ts';
-import type { ResourceEncryption } from '../encryption.ts';
+import type { ResourceEncryption } from '../secrets/encryption.ts';
 import type { PkiStore } from '../store.ts';
 import { type Phase, phasesOf, phaseText, SUBJECTS, type Subject } from './phases.ts';
 

@@ -1,5 +1,11 @@
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
+import { isNamed } from '../checks/fit.ts';
+import { AUTHORITY_PATHS, type AuthorityEntry, type PkiInventory } from '../inventory.ts';
+import type { PkiStore } from '../store.ts';
+import { failWith, readGivenAuthority } from '../stored.ts';
+import { CHAIN, findIssuers } from '../trust/chain.ts';
+import { checkGivenAuthority, type GivenAuthority } from '../trust/given-authority.ts';
 import {
   type Certificate,
   certificatesIn,
@@ -7,14 +13,8 @@ import {
   hasSameKey,
   isSelfIssued,
   subjectText,
-} from '../certificate.ts';
-import { CHAIN, findIssuers } from '../chain.ts';
-import { isNamed } from '../fit.ts';
-import { checkGivenAuthority, type GivenAuthority } from '../given-authority.ts';
-import { AUTHORITY_PATHS, type AuthorityEntry, type PkiInventory } from '../inventory.ts';
-import { pemBlocks, unlessDamaged } from '../pem-blocks.ts';
-import type { PkiStore } from '../store.ts';
-import { failWith, readGivenAuthority } from '../stored.ts';
+} from '../x509/certificate.ts';
+import { pemBlocks, unlessDamaged } from '../x509/pem-blocks.ts';
 import { NEW, trustedBundle } from './overlay.ts';
 
 /** A file that the user has named. */

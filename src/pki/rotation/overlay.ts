@@ -1,5 +1,8 @@
 import { BootstrapError } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
+import { AUTHORITY_PATHS } from '../inventory.ts';
+import type { PkiStore, StoredFile } from '../store.ts';
+import { CHAIN, findIssuers } from '../trust/chain.ts';
 import {
   type Certificate,
   certificatesIn,
@@ -8,12 +11,9 @@ import {
   joinPem,
   readCertificates,
   uniqueCertificates,
-} from '../certificate.ts';
-import { CHAIN, findIssuers } from '../chain.ts';
-import { AUTHORITY_PATHS } from '../inventory.ts';
-import { publicKeys, publicPem, samePublicKey } from '../keys.ts';
-import { type PemError, pemBlocks, unlessDamaged } from '../pem-blocks.ts';
-import type { PkiStore, StoredFile } from '../store.ts';
+} from '../x509/certificate.ts';
+import { publicKeys, publicPem, samePublicKey } from '../x509/keys.ts';
+import { type PemError, pemBlocks, unlessDamaged } from '../x509/pem-blocks.ts';
 import { currentRecord, isRollback, JOURNAL, type Journal, parseJournal } from './journal.ts';
 import { CAS, hasReached, type Phase } from './phases.ts';
 

@@ -1,12 +1,12 @@
 import { SecretPem } from '../../util/secret.ts';
-import { readCertificates } from '../certificate.ts';
-import { findIssuers } from '../chain.ts';
-import { authoritiesIn, type Generation, type Trust, tokenKeysIn, withPresent } from '../generation.ts';
 import { AUTHORITY_PATHS } from '../inventory.ts';
-import { publicPem } from '../keys.ts';
-import { pemBlocks } from '../pem-blocks.ts';
 import type { AuthorityName } from '../pki.ts';
+import { authoritiesIn, type Generation, type Trust, tokenKeysIn, withPresent } from '../records/generation.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
+import { findIssuers } from '../trust/chain.ts';
+import { readCertificates } from '../x509/certificate.ts';
+import { publicPem } from '../x509/keys.ts';
+import { pemBlocks } from '../x509/pem-blocks.ts';
 import { beginJournal, beginRollback, enterPhase, type Journal, markPlaced, markVerified } from './journal.ts';
 import { knownCertificates, NEW, readJournal } from './overlay.ts';
 import { hasReached, type Phase, phasesOf } from './phases.ts';

@@ -1,6 +1,6 @@
 import { existsSync, lstatSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { isObjectName } from '../../kubernetes/names.ts';
+import { isObjectName } from '../../kubernetes/values/names.ts';
 import { openedText } from '../../pki/age/age.ts';
 import type { KeyPair } from '../../pki/pki.ts';
 import { filesToWrite, readAsItIs, readStored, SEALED } from '../../pki/store.ts';

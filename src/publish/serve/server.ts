@@ -4,7 +4,7 @@ import { readFileSync } from 'node:fs';
 import type { Server as HttpServer, IncomingMessage, ServerResponse } from 'node:http';
 import { createServer, type Server } from 'node:https';
 import type { Socket } from 'node:net';
-import { formatHostPort, type HostPort } from '../../kubernetes/addresses.ts';
+import { formatHostPort, type HostPort } from '../../kubernetes/values/addresses.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Snapshot, SnapshotNode } from './snapshot.ts';
 

@@ -1,10 +1,10 @@
 import { type Cluster, type ClusterNode, holdsAddress, type PackageSettings } from '../../config/cluster.ts';
-import { containerdChoices, unsupportedContainerd } from '../../kubernetes/containerd-releases.ts';
+import { containerdChoices, unsupportedContainerd } from '../../kubernetes/versions/containerd-releases.ts';
 import { fallbackArguments } from '../../machines/packages.ts';
-import { type Generation, generationsText } from '../../pki/generation.ts';
-import { proxyExport } from '../../render/containerd.ts';
+import { type Generation, generationsText } from '../../pki/records/generation.ts';
 import { KUBELET_DROP_IN, NODE_STATE } from '../../render/layout.ts';
-import { FLEX_VOLUME_HINT, needsWritableUsr, usesContainerd } from '../../render/machine-options.ts';
+import { proxyExport } from '../../render/machine/containerd.ts';
+import { FLEX_VOLUME_HINT, needsWritableUsr, usesContainerd } from '../../render/machine/machine-options.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Format } from './encode.ts';

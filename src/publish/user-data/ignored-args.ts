@@ -1,6 +1,6 @@
 import { gunzipSync } from 'node:zlib';
 import { asList, asText, at, type Tree } from '../../config/tree.ts';
-import { findIgnoredArgs } from '../../kubernetes/kubelet-unit.ts';
+import { findIgnoredArgs } from '../../kubernetes/kubelet/kubelet-unit.ts';
 import { warningFrom } from '../../kubernetes/problem.ts';
 import type { Diagnostic } from '../../util/errors.ts';
 

@@ -1,6 +1,6 @@
 import { posix } from 'node:path';
-import { show } from '../../config/masked.ts';
-import { readYaml } from '../../config/read-yaml.ts';
+import { show } from '../../config/edit/masked.ts';
+import { readYaml } from '../../config/read/read-yaml.ts';
 import { asList, asText, at, locate, type MapTree, type Tree } from '../../config/tree.ts';
 import { NODE_STATE } from '../../render/layout.ts';
 import { isWithin } from '../../render/view/common.ts';

@@ -1,7 +1,7 @@
 import { parse } from 'yaml';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { asBoolean, asText, at, entriesOf } from '../../config/tree.ts';
-import { isWildcard } from '../../kubernetes/addresses.ts';
+import { isWildcard } from '../../kubernetes/values/addresses.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../node-files/node-files.ts';
 import type { RenderContext } from '../../render/context.ts';
 import {

@@ -1,8 +1,8 @@
 import { asStrings, asText, at } from '../../config/tree.ts';
-import { lastFlag } from '../../kubernetes/command-line.ts';
+import { lastFlag } from '../../kubernetes/flags/command-line.ts';
 import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
-import { placeOfFlag } from '../place.ts';
+import { placeOfFlag } from './place.ts';
 
 const FLAG = 'enable-admission-plugins';
 

@@ -1,12 +1,12 @@
 import type { Cluster, Patch } from '../../config/cluster.ts';
-import { maskedJson } from '../../config/masked.ts';
-import { parsePath } from '../../config/set-option.ts';
+import { maskedJson } from '../../config/edit/masked.ts';
+import { parsePath } from '../../config/merge/set-option.ts';
 import { itemsOf, type Tree } from '../../config/tree.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { below, isList, isMap, type Json, listAt, textAt } from '../../util/json.ts';
 import { flowValue } from '../../util/yaml-emit.ts';
 import type { NodeInput } from '../context.ts';
-import type { PatchedPod } from '../plan-pods.ts';
+import type { PatchedPod } from '../manifests/plan-pods.ts';
 import { placeOfField } from '../template/fill.ts';
 import { type Template, templatePlace } from '../template/template.ts';
 

@@ -1,20 +1,27 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { asStrings, asText, at, entriesOf, locate } from '../../config/tree.ts';
-import { type Cidr, canonicalHost, cidrsIn, contains, parseEndpoint, sameAddress } from '../../kubernetes/addresses.ts';
-import { lastFlag, valuesByName } from '../../kubernetes/command-line.ts';
-import { parseDuration } from '../../kubernetes/duration.ts';
-import { parseGoBool } from '../../kubernetes/go-values.ts';
+import { lastFlag, valuesByName } from '../../kubernetes/flags/command-line.ts';
 import { readProblem, warningFrom } from '../../kubernetes/problem.ts';
+import {
+  type Cidr,
+  canonicalHost,
+  cidrsIn,
+  contains,
+  parseEndpoint,
+  sameAddress,
+} from '../../kubernetes/values/addresses.ts';
+import { parseDuration } from '../../kubernetes/values/duration.ts';
+import { parseGoBool } from '../../kubernetes/values/go-values.ts';
 import type { Diagnostic } from '../../util/errors.ts';
 import { below, type JsonMap, jsonText, listAt, numberAt, textAt } from '../../util/json.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import type { NodeDraft } from '../draft-node.ts';
-import type { FlagUse } from '../flag-use.ts';
 import { PORTS, type PodComponent } from '../layout.ts';
-import { placedAtField } from '../place.ts';
+import type { FlagUse } from '../manifests/flag-use.ts';
 import { securePort } from '../view/common.ts';
 import { clusterDNS } from '../view/kubelet.ts';
 import { hasHost } from './other-nodes.ts';
+import { placedAtField } from './place.ts';
 
 interface Kubelet {
   /** With the values of its flags. */

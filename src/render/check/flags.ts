@@ -1,16 +1,16 @@
 import type { ExtraArg } from '../../config/cluster.ts';
 import { locate } from '../../config/tree.ts';
 import type { Catalogue } from '../../kubernetes/catalogue.ts';
-import { lastFlag, valuesByName } from '../../kubernetes/command-line.ts';
 import type { Component } from '../../kubernetes/component.ts';
-import { etcdMinorFor } from '../../kubernetes/facts.ts';
-import { parseGoBool } from '../../kubernetes/go-values.ts';
-import { emulatedMinor } from '../../kubernetes/version.ts';
+import { lastFlag, valuesByName } from '../../kubernetes/flags/command-line.ts';
+import { parseGoBool } from '../../kubernetes/values/go-values.ts';
+import { etcdMinorFor } from '../../kubernetes/versions/facts.ts';
+import { emulatedMinor } from '../../kubernetes/versions/version.ts';
 import { type Diagnostic, error, errorAt } from '../../util/errors.ts';
 import type { NodeInput } from '../context.ts';
-import type { FlagUse } from '../flag-use.ts';
 import type { PodComponent } from '../layout.ts';
-import { placeOfFlag } from '../place.ts';
+import type { FlagUse } from '../manifests/flag-use.ts';
+import { placeOfFlag } from './place.ts';
 
 /** Checks the name and the values of each flag against the catalogue of the component's version. */
 export function checkFlags(

@@ -1,12 +1,12 @@
 import { dirname } from 'node:path/posix';
-import { lastFlag } from '../../kubernetes/command-line.ts';
-import { execStartOf, findIgnoredArgs, unitFilesIn } from '../../kubernetes/kubelet-unit.ts';
+import { lastFlag } from '../../kubernetes/flags/command-line.ts';
+import { execStartOf, findIgnoredArgs, unitFilesIn } from '../../kubernetes/kubelet/kubelet-unit.ts';
 import { type ValueProblem, warningFrom } from '../../kubernetes/problem.ts';
 import type { Diagnostic } from '../../util/errors.ts';
 import type { NodeInput } from '../context.ts';
 import type { PlannedKubelet } from '../draft-node.ts';
 import { KUBELET_DROP_IN, KUBERNETES } from '../layout.ts';
-import { emitUnit } from '../systemd-unit.ts';
+import { emitUnit } from '../machine/systemd-unit.ts';
 import { isWithin } from '../view/common.ts';
 
 /** Reports files of the user that would configure a node of kubeadm, but that nothing reads here. */

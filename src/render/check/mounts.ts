@@ -1,18 +1,18 @@
 import { basename, dirname } from 'node:path/posix';
 import { locate } from '../../config/tree.ts';
-import { valuesByName } from '../../kubernetes/command-line.ts';
-import { fileFlag, pathsInFlag, readsFileOnlyAtStart } from '../../kubernetes/file-flags.ts';
-import { containerOf } from '../../kubernetes/manifest.ts';
+import { containerOf } from '../../kubernetes/api/manifest.ts';
+import { valuesByName } from '../../kubernetes/flags/command-line.ts';
+import { fileFlag, pathsInFlag, readsFileOnlyAtStart } from '../../kubernetes/flags/file-flags.ts';
 import { errorFrom, warningFrom } from '../../kubernetes/problem.ts';
 import { type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
-import type { FlagUse } from '../flag-use.ts';
 import { BLOCK_OF, KUBERNETES, PKI, SSL_CERTS } from '../layout.ts';
-import { placeOfFlag, settingPath } from '../place.ts';
+import type { FlagUse } from '../manifests/flag-use.ts';
 import { isWithin, normalPath } from '../view/common.ts';
 import { isSystemDirectory } from './node.ts';
+import { placeOfFlag, settingPath } from './place.ts';
 
 export type Mount = ReturnType<typeof mountsOf>[number];
 

@@ -1,19 +1,19 @@
 import type { NodeFile } from '../../config/cluster.ts';
 import { locate } from '../../config/tree.ts';
-import { parseEtcdUrl } from '../../kubernetes/addresses.ts';
-import { lastFlag } from '../../kubernetes/command-line.ts';
-import { etcdViolations } from '../../kubernetes/etcd-releases.ts';
-import { isQualifiedName } from '../../kubernetes/names.ts';
-import { mayKubeletSetLabel } from '../../kubernetes/node-labels.ts';
+import { lastFlag } from '../../kubernetes/flags/command-line.ts';
+import { mayKubeletSetLabel } from '../../kubernetes/kubelet/node-labels.ts';
 import { errorFrom } from '../../kubernetes/problem.ts';
+import { parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
+import { isQualifiedName } from '../../kubernetes/values/names.ts';
+import { etcdViolations } from '../../kubernetes/versions/etcd-releases.ts';
 import { isFilePath } from '../../node-files/revision-index.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { MANIFESTS, NODE_STATE, STOPPED_PODS } from '../layout.ts';
-import { accepts, type Listener, overlapping, podListeners } from '../listeners.ts';
-import { usesContainerd } from '../machine-options.ts';
-import { placeOfFlag } from '../place.ts';
+import { accepts, type Listener, overlapping, podListeners } from '../machine/listeners.ts';
+import { usesContainerd } from '../machine/machine-options.ts';
 import { advertiseAddress, etcdClientURL, hasApi, isWithin, localEndpoint, normalPath } from '../view/common.ts';
+import { placeOfFlag } from './place.ts';
 
 /** Directories in which the user's files would do harm. */
 const RESERVED = [

@@ -1,13 +1,13 @@
 import { allNodes, type ClusterNode } from '../../config/cluster.ts';
-import { canonicalHost, parseEtcdUrl } from '../../kubernetes/addresses.ts';
-import { lastFlag, valuesByName } from '../../kubernetes/command-line.ts';
 import type { Component } from '../../kubernetes/component.ts';
+import { lastFlag, valuesByName } from '../../kubernetes/flags/command-line.ts';
+import { canonicalHost, parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
 import type { Diagnostic } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import type { PlannedKubelet } from '../draft-node.ts';
 import { BLOCK_OF } from '../layout.ts';
-import { placedAtField } from '../place.ts';
+import { placedAtField } from './place.ts';
 
 /** What happens on a node that gets the address or name of a different one. It is an error only if the process cannot run. */
 type Effect = readonly [severity: Diagnostic['severity'], text: string];

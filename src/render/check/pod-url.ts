@@ -5,9 +5,9 @@ import { sameJson } from '../../util/json.ts';
 import type { NodeInput } from '../context.ts';
 import type { PlannedKubelet } from '../draft-node.ts';
 import { POD_SERVER_CA } from '../layout.ts';
-import { patchOfField } from '../place.ts';
 import { templateOf, templatePlace } from '../template/template.ts';
 import { podUrl } from '../view/kubelet.ts';
+import { patchOfField } from './place.ts';
 
 /** A kubelet polls only one URL. If it gets pods of spec.staticPods by URL, that is the URL of spec.serve. */
 export function checkPodUrl(input: NodeInput, kubelet: PlannedKubelet): readonly Diagnostic[] {

@@ -1,16 +1,16 @@
 import type { Patch } from '../../config/cluster.ts';
 import { at, locate } from '../../config/tree.ts';
-import { containerOf } from '../../kubernetes/manifest.ts';
-import { compareQuantities } from '../../kubernetes/quantity.ts';
+import { containerOf } from '../../kubernetes/api/manifest.ts';
+import { compareQuantities } from '../../kubernetes/values/quantity.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { below, isMap } from '../../util/json.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
+import { pkiFiles } from '../credentials/pki-files.ts';
 import { BLOCK_OF, ETCD_PART, ETCD_PKI, KUBERNETES, PKI, PKI_PARTS, type PodComponent } from '../layout.ts';
-import { type FieldDiagnostic, placeInPatch } from '../patch.ts';
-import { pkiFiles } from '../pki-files.ts';
-import { placeOfFlag, settingPath } from '../place.ts';
+import { type FieldDiagnostic, placeInPatch } from '../manifests/patch.ts';
 import { isWithin, normalPath } from '../view/common.ts';
 import { flagFiles, mountsOf, placeOfVolume } from './mounts.ts';
+import { placeOfFlag, settingPath } from './place.ts';
 
 /** If a variable is set twice, only the last value applies, so the others are mistakes. */
 export function checkEnvs({ node }: NodeInput, component: PodComponent): readonly Diagnostic[] {

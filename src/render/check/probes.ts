@@ -1,12 +1,12 @@
 import { locate } from '../../config/tree.ts';
-import { formatHostPort } from '../../kubernetes/addresses.ts';
-import { lastFlag } from '../../kubernetes/command-line.ts';
-import { containerOf } from '../../kubernetes/manifest.ts';
+import { containerOf } from '../../kubernetes/api/manifest.ts';
+import { lastFlag } from '../../kubernetes/flags/command-line.ts';
+import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
 import { below, isMap, type JsonMap, listAt, textAt } from '../../util/json.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { BLOCK_OF } from '../layout.ts';
-import { accepts, type Listener, podListeners } from '../listeners.ts';
+import { accepts, type Listener, podListeners } from '../machine/listeners.ts';
 
 const PROBES = ['startupProbe', 'livenessProbe', 'readinessProbe'] as const;
 

@@ -1,7 +1,6 @@
 import type { Cluster } from '../../config/cluster.ts';
-import { lastFlag, valuesByName } from '../../kubernetes/command-line.ts';
-import { etcdMinorFor } from '../../kubernetes/facts.ts';
-import { readGates } from '../../kubernetes/gates.ts';
+import { lastFlag, valuesByName } from '../../kubernetes/flags/command-line.ts';
+import { readGates } from '../../kubernetes/flags/gates.ts';
 import { readDocument } from '../../kubernetes/rules/documents.ts';
 import { FIELD_RULES, FLAG_RULES } from '../../kubernetes/rules/index.ts';
 import {
@@ -13,20 +12,21 @@ import {
 } from '../../kubernetes/rules/rule.ts';
 import { type KnownFile, ruleSettingsOf } from '../../kubernetes/rules/settings.ts';
 import { unknownsOf } from '../../kubernetes/rules/unknowns.ts';
-import { emulatedMinor } from '../../kubernetes/version.ts';
+import { etcdMinorFor } from '../../kubernetes/versions/facts.ts';
+import { emulatedMinor } from '../../kubernetes/versions/version.ts';
 import type { Diagnostic } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
+import { policyTemplates } from '../api-server/policies.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import type { PlannedKubelet } from '../draft-node.ts';
 import { KUBERNETES, MANIFESTS } from '../layout.ts';
 import type { DraftFile } from '../node-files.ts';
-import { placedAtField, placeOfFlag } from '../place.ts';
-import { policyTemplates } from '../policies.ts';
 import { placeOfField } from '../template/fill.ts';
 import type { TemplateName } from '../template/template.ts';
 import { isWithin } from '../view/common.ts';
 import { anonymousProbes, clusterRules } from './cluster-rules.ts';
 import { mountFor, mountsOf, onHost } from './mounts.ts';
+import { placedAtField, placeOfFlag } from './place.ts';
 
 /** The files of a node that flags can refer to: path on the host → what is known about it. */
 export type KnownFiles = (path: string) => KnownFile | undefined;

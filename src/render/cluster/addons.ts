@@ -1,7 +1,7 @@
 import { YAMLParseError } from 'yaml';
-import { textOf } from '../../config/read-file.ts';
-import { duplicateKeyWarning, ignoredTextWarning, syntaxProblem } from '../../config/read-yaml.ts';
-import { checkTagsInFile } from '../../config/template-tags.ts';
+import { textOf } from '../../config/read/read-file.ts';
+import { duplicateKeyWarning, ignoredTextWarning, syntaxProblem } from '../../config/read/read-yaml.ts';
+import { checkTagsInFile } from '../../config/read/template-tags.ts';
 import { dataDocuments, lineCounterOf } from '../../kubernetes/yaml/data.ts';
 import { BootstrapError, type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import { isMap, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';

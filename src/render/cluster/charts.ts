@@ -1,5 +1,5 @@
-import type { Chart } from '../../config/charts.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import type { Chart } from '../../config/sections/charts.ts';
 import type { BootstrapError } from '../../util/errors.ts';
 import { isMap, type JsonMap, mapOf } from '../../util/json.ts';
 import { machinesPlace } from '../view/common.ts';

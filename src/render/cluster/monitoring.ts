@@ -1,8 +1,8 @@
 import type { Cluster } from '../../config/cluster.ts';
-import { formatHostPort } from '../../kubernetes/addresses.ts';
+import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { below, textAt } from '../../util/json.ts';
-import { portArg } from '../flag-use.ts';
 import { PORTS } from '../layout.ts';
+import { portArg } from '../manifests/flag-use.ts';
 import { defaultImage, etcdProbe, loopback, securePort } from '../view/common.ts';
 import type { ClusterObject } from './object.ts';
 

@@ -1,5 +1,5 @@
-import { chartName } from '../../config/charts.ts';
 import type { Cluster } from '../../config/cluster.ts';
+import { chartName } from '../../config/sections/charts.ts';
 import { locate } from '../../config/tree.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';

@@ -1,6 +1,6 @@
 import type { Cluster, ClusterNode, Taint } from '../../config/cluster.ts';
 import { locate } from '../../config/tree.ts';
-import { apiKind } from '../../kubernetes/api-kinds.ts';
+import { apiKind } from '../../kubernetes/api/api-kinds.ts';
 import type { JsonMap } from '../../util/json.ts';
 
 /** A resource of the API. */

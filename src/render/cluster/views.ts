@@ -1,10 +1,10 @@
 import type { Cluster, ComponentSettings, ExtraArg, ExtraEnv, ExtraVolume } from '../../config/cluster.ts';
-import { formatHostPort } from '../../kubernetes/addresses.ts';
-import { canonicalDuration } from '../../kubernetes/duration.ts';
-import { etcdImageTag, minorFacts } from '../../kubernetes/facts.ts';
+import { formatHostPort } from '../../kubernetes/values/addresses.ts';
+import { canonicalDuration } from '../../kubernetes/values/duration.ts';
+import { etcdImageTag, minorFacts } from '../../kubernetes/versions/facts.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { below, type Json, type JsonMap, withEntries } from '../../util/json.ts';
-import { authorityOf } from '../kubeconfig.ts';
+import { authorityOf } from '../credentials/kubeconfig.ts';
 import { apiServerUrl, defaultImage, machinesPlace } from '../view/common.ts';
 import { clusterDNS } from '../view/kubelet.ts';
 

@@ -1,6 +1,6 @@
 import { asList, asNumber, at, locate, type Tree } from '../../config/tree.ts';
-import { isDnsLabel, isObjectName } from '../../kubernetes/names.ts';
 import { errorFrom, type ValueProblem, warningFrom } from '../../kubernetes/problem.ts';
+import { isDnsLabel, isObjectName } from '../../kubernetes/values/names.ts';
 import { type Diagnostic, errorAt, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 import { didYouMean, quote } from '../../util/text.ts';
 import { MANIFESTS } from '../layout.ts';

@@ -1,8 +1,8 @@
-import { isEnvValue, show } from '../../config/masked.ts';
-import { wordAsText } from '../../config/read-yaml.ts';
+import { isEnvValue, show } from '../../config/edit/masked.ts';
+import { wordAsText } from '../../config/read/read-yaml.ts';
 import { childPath, isNull, itemsOf, type MapTree, mapValues, type ScalarTree, type Tree } from '../../config/tree.ts';
-import { fieldsOf, type PodField } from '../../kubernetes/pod-fields.ts';
-import { isQuantity } from '../../kubernetes/quantity.ts';
+import { fieldsOf, type PodField } from '../../kubernetes/api/pod-fields.ts';
+import { isQuantity } from '../../kubernetes/values/quantity.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 

@@ -4,7 +4,7 @@ import { warningFrom } from '../../kubernetes/problem.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import type { NodeInput } from '../context.ts';
-import { inputsDigest, stampPod, withSortedKeys } from '../stamp.ts';
+import { inputsDigest, stampPod, withSortedKeys } from '../manifests/stamp.ts';
 import { hasApi, isWithin, normalPath } from '../view/common.ts';
 import { checkPod } from './check-pod.ts';
 import { checkPodNames } from './pod-conflicts.ts';

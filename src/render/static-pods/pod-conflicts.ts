@@ -1,9 +1,9 @@
 import type { ClusterNode } from '../../config/cluster.ts';
 import { locate } from '../../config/tree.ts';
-import { isWildcard } from '../../kubernetes/addresses.ts';
+import { isWildcard } from '../../kubernetes/values/addresses.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { POD_COMPONENTS } from '../layout.ts';
-import type { Listener } from '../listeners.ts';
+import type { Listener } from '../machine/listeners.ts';
 import type { PlannedStaticPod, StaticPod } from './static-pod.ts';
 
 /** `the pod default/web (web.yaml:4)`. */

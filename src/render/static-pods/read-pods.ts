@@ -1,5 +1,5 @@
-import { show } from '../../config/masked.ts';
-import { readKubernetesYaml, type YamlSource } from '../../config/read-yaml.ts';
+import { show } from '../../config/edit/masked.ts';
+import { readKubernetesYaml, type YamlSource } from '../../config/read/read-yaml.ts';
 import { at, fromJson, isNull, locate, type MapTree, type Tree, toJson } from '../../config/tree.ts';
 import { type Diagnostic, errorAt, type Located, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';

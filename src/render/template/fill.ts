@@ -1,4 +1,4 @@
-import { readKubernetesYaml } from '../../config/read-yaml.ts';
+import { readKubernetesYaml } from '../../config/read/read-yaml.ts';
 import { child, type Segment, type Tree } from '../../config/tree.ts';
 import {
   BootstrapError,

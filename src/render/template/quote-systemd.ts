@@ -1,4 +1,4 @@
-import { hexEscape, PLAIN, systemdWord } from '../systemd-word.ts';
+import { hexEscape, PLAIN, systemdWord } from '../machine/systemd-word.ts';
 import { type Argument, discourage, FillError, type FillState, joinItems, SLOT, textsOf } from './helpers.ts';
 import type { Quote } from './quote.ts';
 

@@ -1,7 +1,7 @@
 import type { Cluster, ClusterNode, NodeFile, Patch, SourceTemplate, StaticPodSource } from '../../config/cluster.ts';
-import { checkPatchType, readPatch } from '../../config/contents.ts';
-import { checkNumbers } from '../../config/numbers.ts';
-import { readKubernetesYaml } from '../../config/read-yaml.ts';
+import { checkPatchType, readPatch } from '../../config/read/contents.ts';
+import { checkNumbers } from '../../config/read/numbers.ts';
+import { readKubernetesYaml } from '../../config/read/read-yaml.ts';
 import { toJson } from '../../config/tree.ts';
 import {
   BootstrapError,

@@ -8,14 +8,14 @@ import {
   isWildcard,
   localAddress,
   parseEtcdUrl,
-} from '../../kubernetes/addresses.ts';
-import { type ImageName, VERSIONS } from '../../kubernetes/default-versions.ts';
-import { minorFacts } from '../../kubernetes/facts.ts';
-import { isDnsLabel } from '../../kubernetes/names.ts';
+} from '../../kubernetes/values/addresses.ts';
+import { isDnsLabel } from '../../kubernetes/values/names.ts';
+import { type ImageName, VERSIONS } from '../../kubernetes/versions/default-versions.ts';
+import { minorFacts } from '../../kubernetes/versions/facts.ts';
 import type { Located } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
-import { argValue, portArg } from '../flag-use.ts';
 import { PKI, PORTS, SSL_CERTS } from '../layout.ts';
+import { argValue, portArg } from '../manifests/flag-use.ts';
 
 /** The input of all views. */
 export interface ViewInput {

@@ -1,11 +1,11 @@
 import { dirname } from 'node:path/posix';
 import type { Cluster, ClusterNode, ComponentSettings } from '../../config/cluster.ts';
-import { formatHostPort } from '../../kubernetes/addresses.ts';
-import { parseDuration } from '../../kubernetes/duration.ts';
-import { etcdMinorFor, FLEX_VOLUME, minorFacts } from '../../kubernetes/facts.ts';
-import { socketDirs } from '../encryption.ts';
-import { ETCD_USER, hasLowPort, isRootless } from '../etcd-user.ts';
-import { argValue, portArg } from '../flag-use.ts';
+import { formatHostPort } from '../../kubernetes/values/addresses.ts';
+import { parseDuration } from '../../kubernetes/values/duration.ts';
+import { etcdMinorFor, FLEX_VOLUME, minorFacts } from '../../kubernetes/versions/facts.ts';
+import { socketDirs } from '../api-server/encryption.ts';
+import { policyTemplates } from '../api-server/policies.ts';
+import { ETCD_USER, hasLowPort, isRootless } from '../etcd/etcd-user.ts';
 import {
   ENCRYPTION_CONFIG,
   ETCD_PART,
@@ -17,7 +17,7 @@ import {
   type PodComponent,
   SSL_CERTS,
 } from '../layout.ts';
-import { policyTemplates } from '../policies.ts';
+import { argValue, portArg } from '../manifests/flag-use.ts';
 import type { TemplateName } from '../template/template.ts';
 import {
   ADDRESS,

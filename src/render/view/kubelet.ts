@@ -1,9 +1,9 @@
 import { allNodes, type Cluster, type ClusterNode, hasKubeVip } from '../../config/cluster.ts';
-import { canonicalAddress, formatHostPort, serviceAddress } from '../../kubernetes/addresses.ts';
-import { mayKubeletSetLabel } from '../../kubernetes/node-labels.ts';
+import { mayKubeletSetLabel } from '../../kubernetes/kubelet/node-labels.ts';
+import { canonicalAddress, formatHostPort, serviceAddress } from '../../kubernetes/values/addresses.ts';
 import { below } from '../../util/json.ts';
-import { argValue } from '../flag-use.ts';
 import { RESOLV_CONF } from '../layout.ts';
+import { argValue } from '../manifests/flag-use.ts';
 import { hasApi, type ViewInput, type ViewSources } from './common.ts';
 
 export function kubeletConfigView({ cluster, node }: Pick<ViewInput, 'cluster' | 'node'>, dropIn: string) {

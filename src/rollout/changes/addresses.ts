@@ -1,6 +1,6 @@
-import { type Move, moveText, needsRestore, observeMove } from '../../health/etcd-data/addresses.ts';
-import { reportOf } from '../../health/etcd-data/members.ts';
-import { isDisagreement } from '../../health/etcd-data/verdict.ts';
+import { type Move, moveText, needsRestore, observeMove } from '../../health/etcd/data/addresses.ts';
+import { reportOf } from '../../health/etcd/data/members.ts';
+import { isDisagreement } from '../../health/etcd/data/verdict.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Survey, Surveyed } from '../survey.ts';
 

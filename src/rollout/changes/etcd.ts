@@ -1,9 +1,9 @@
-import { etcdDataDir, etcdSetting, type Process } from '../../health/process.ts';
-import { parseEtcdUrl } from '../../kubernetes/addresses.ts';
-import { lastFlag, valuesByName } from '../../kubernetes/command-line.ts';
-import { etcdNeededBefore, etcdStopsBetween } from '../../kubernetes/etcd-releases.ts';
-import { isOlder, minorsBetween, minorText, type Release } from '../../kubernetes/version.ts';
-import { IDENTITY, type ProviderLists } from '../../pki/encryption.ts';
+import { etcdDataDir, etcdSetting, type Process } from '../../health/components/process.ts';
+import { lastFlag, valuesByName } from '../../kubernetes/flags/command-line.ts';
+import { parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
+import { etcdNeededBefore, etcdStopsBetween } from '../../kubernetes/versions/etcd-releases.ts';
+import { isOlder, minorsBetween, minorText, type Release } from '../../kubernetes/versions/version.ts';
+import { IDENTITY, type ProviderLists } from '../../pki/secrets/encryption.ts';
 import { onHost } from '../../render/check/mounts.ts';
 import { ENCRYPTION_CONFIG, MANIFESTS } from '../../render/layout.ts';
 import type { NodePlan } from '../plan/types.ts';
@@ -241,7 +241,7 @@ function logDir(process: Process): string {
 
 /**
  * During a rollout some kube-apiservers have the new files and some the old ones. Each must be able to decrypt what the others
- * write and everything stored in etcd. The phases of a key rotation ensure this (src/pki/encryption.ts: writingsIn). The stored
+ * write and everything stored in etcd. The phases of a key rotation ensure this (src/pki/secrets/encryption.ts: writingsIn). The stored
  * data is checked in etcd itself, because an etcd restore or a node rollback may have brought back old encryption keys.
  */
 export const encryption: AskingRule = async ({ encryption: wanted, running, retired, isStored }) => {

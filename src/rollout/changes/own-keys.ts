@@ -1,9 +1,9 @@
-import { readManifest } from '../../kubernetes/manifest.ts';
+import { readManifest } from '../../kubernetes/api/manifest.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import { REVISIONS } from '../../machines/revisions.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
-import { IDENTITY, type Provider } from '../../pki/encryption.ts';
+import { IDENTITY, type Provider } from '../../pki/secrets/encryption.ts';
 import { onHost } from '../../render/check/mounts.ts';
 import { ENCRYPTION_CONFIG } from '../../render/layout.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';

@@ -1,5 +1,5 @@
-import { etcdSetting } from '../../health/process.ts';
-import { DEFAULT_QUOTA, NO_SPACE } from '../../health/quorum.ts';
+import { etcdSetting } from '../../health/components/process.ts';
+import { DEFAULT_QUOTA, NO_SPACE } from '../../health/etcd/quorum.ts';
 import { bytesInWords } from '../../util/text.ts';
 import type { ClusterView } from '../control-plane/observer.ts';
 import type { Rejection, Rule } from './rejection.ts';

@@ -1,7 +1,7 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import type { RejectedField } from '../../config/field-changes.ts';
-import type { Provider, ProviderLists } from '../../pki/encryption.ts';
+import type { Provider, ProviderLists } from '../../pki/secrets/encryption.ts';
 import type { ClusterView } from '../control-plane/observer.ts';
 import type { Running } from './running.ts';
 

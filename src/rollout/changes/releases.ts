@@ -1,5 +1,11 @@
-import { lastFlag } from '../../kubernetes/command-line.ts';
-import { emulatedMinor, minorsBetween, type Release, releaseOf, releaseOfImage } from '../../kubernetes/version.ts';
+import { lastFlag } from '../../kubernetes/flags/command-line.ts';
+import {
+  emulatedMinor,
+  minorsBetween,
+  type Release,
+  releaseOf,
+  releaseOfImage,
+} from '../../kubernetes/versions/version.ts';
 import type { PodComponent } from '../../render/layout.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import type { ProcessChange } from './rejection.ts';

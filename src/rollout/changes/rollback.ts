@@ -1,6 +1,6 @@
-import { parseGoBool } from '../../kubernetes/go-values.ts';
+import { parseGoBool } from '../../kubernetes/values/go-values.ts';
 import type { RollbackGuards } from '../../machines/rollback-guards.ts';
-import { IDENTITY } from '../../pki/encryption.ts';
+import { IDENTITY } from '../../pki/secrets/encryption.ts';
 import { findKeyFile, findKeyFileToKeep, findLostKeys } from './own-keys.ts';
 import { rejectionsOf } from './reject-changes.ts';
 import type { ClusterChange } from './rejection.ts';

@@ -1,11 +1,10 @@
+import { fileTexts, manifestFor, processOf } from '../../health/components/process.ts';
 import { REACHABLE_PATHS, reachableBy } from '../../health/endpoints/report.ts';
-import { fileTexts, manifestFor, processOf } from '../../health/process.ts';
-import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/addresses.ts';
-import { readManifest } from '../../kubernetes/manifest.ts';
+import { readManifest } from '../../kubernetes/api/manifest.ts';
+import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/values/addresses.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
-import { readProviders } from '../../pki/encryption.ts';
-import { KUBE_VIP_KUBECONFIG, KUBE_VIP_MANIFEST } from '../../render/kube-vip.ts';
+import { readProviders } from '../../pki/secrets/encryption.ts';
 import {
   COMPONENT_MANIFESTS,
   ENCRYPTION_PROVIDERS,
@@ -16,6 +15,7 @@ import {
   POD_COMPONENTS,
   PORTS,
 } from '../../render/layout.ts';
+import { KUBE_VIP_KUBECONFIG, KUBE_VIP_MANIFEST } from '../../render/load-balancer/kube-vip.ts';
 import { below, type JsonMap, listAt, textAt } from '../../util/json.ts';
 import type { Observer } from '../control-plane/observer.ts';
 import type { RolloutRequest } from '../control-plane/plan.ts';

@@ -1,5 +1,5 @@
 import { seenIn } from '../../clients/probe-error.ts';
-import { deadWebhooks, removedApis, unreadableObjects } from '../../health/upgrade-findings.ts';
+import { deadWebhooks, removedApis, unreadableObjects } from '../../health/checks/upgrade-findings.ts';
 import { listed } from '../../util/text.ts';
 import type { AskingRule, ClusterChange, Rule } from './rejection.ts';
 import { minorSteps } from './releases.ts';

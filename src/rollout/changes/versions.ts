@@ -6,7 +6,7 @@ import {
   type Release,
   releaseOf,
   skewOf,
-} from '../../kubernetes/version.ts';
+} from '../../kubernetes/versions/version.ts';
 import type { PodComponent } from '../../render/layout.ts';
 import { listed } from '../../util/text.ts';
 import { etcdVersions } from './etcd.ts';

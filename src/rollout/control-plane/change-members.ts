@@ -1,6 +1,6 @@
 import { addLearner, disarmWhere, promoteMember, removeMember, updateMember } from '../../clients/etcd-client.ts';
-import type { ManagedNode } from '../../health/managed-node.ts';
-import type { EtcdMemberView } from '../../health/quorum.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
+import type { EtcdMemberView } from '../../health/etcd/quorum.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { waitAtGate } from './gates.ts';

@@ -1,4 +1,4 @@
-import { minorsBetween, type Release, releaseOf } from '../../kubernetes/version.ts';
+import { minorsBetween, type Release, releaseOf } from '../../kubernetes/versions/version.ts';
 import { mayStart } from '../changes/etcd.ts';
 import { releaseIn } from '../changes/releases.ts';
 import type { Running } from '../changes/running.ts';

@@ -1,4 +1,4 @@
-import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
+import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import {
   anyTimedOut,

@@ -1,8 +1,8 @@
-import { ETCD_MANIFEST, type ManagedNode } from '../../health/managed-node.ts';
-import { etcdSetting, type Process } from '../../health/process.ts';
-import { type EtcdMemberView, quorumOf } from '../../health/quorum.ts';
+import { etcdSetting, type Process } from '../../health/components/process.ts';
+import { ETCD_MANIFEST, type ManagedNode } from '../../health/connect/managed-node.ts';
+import { type EtcdMemberView, quorumOf } from '../../health/etcd/quorum.ts';
 import { nodeFilesDigest } from '../../node-files/node-files.ts';
-import { joining, keepingFirstFlags } from '../../render/initial-cluster.ts';
+import { joining, keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { runningWith } from '../changes/running.ts';

@@ -4,17 +4,16 @@ import { podsOn, watchObjects } from '../../clients/api-watch.ts';
 import { moveLeader } from '../../clients/etcd-client.ts';
 import type { HttpClient } from '../../clients/https-client.ts';
 import { servedToClients } from '../../health/certificates/served.ts';
-import { healthFailure, kubeletProblem } from '../../health/component-health.ts';
-import { etcdReports } from '../../health/etcd-report.ts';
-import { type HeartbeatTracker, readKubeletLease, trackHeartbeats } from '../../health/heartbeat.ts';
-import type { ManagedNode } from '../../health/managed-node.ts';
-import { type ComponentWithHealth, type EtcdLook, firstAnswer, type NodeClient } from '../../health/node-client.ts';
-import { runtimeOf } from '../../health/node-state.ts';
-import { desiredPods, kubeletHealthPort, manifestsOf } from '../../health/pods/desired.ts';
-import { type MirrorPod, mirrorPods } from '../../health/pods/mirror-pod.ts';
-import { podStartErrors } from '../../health/pods/problems.ts';
-import { judgePod } from '../../health/pods/verdict.ts';
-import { fileTexts, type ManifestText } from '../../health/process.ts';
+import { healthFailure, kubeletProblem } from '../../health/components/component-health.ts';
+import { fileTexts, type ManifestText } from '../../health/components/process.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
+import {
+  type ComponentWithHealth,
+  type EtcdLook,
+  firstAnswer,
+  type NodeClient,
+} from '../../health/connect/node-client.ts';
+import { etcdReports } from '../../health/etcd/etcd-report.ts';
 import {
   type EtcdView,
   etcdClusterVersion,
@@ -23,14 +22,20 @@ import {
   reasonsNotToRemove,
   reasonsNotToStop,
   withoutNoSpace,
-} from '../../health/quorum.ts';
+} from '../../health/etcd/quorum.ts';
+import { desiredPods, kubeletHealthPort, manifestsOf } from '../../health/pods/desired.ts';
+import { type MirrorPod, mirrorPods } from '../../health/pods/mirror-pod.ts';
+import { podStartErrors } from '../../health/pods/problems.ts';
+import { judgePod } from '../../health/pods/verdict.ts';
+import { type HeartbeatTracker, readKubeletLease, trackHeartbeats } from '../../health/readiness/heartbeat.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { leasePath, listNodes } from '../../health/state/node-objects.ts';
-import { nameOf } from '../../kubernetes/manifest.ts';
-import type { Release } from '../../kubernetes/version.ts';
+import { runtimeOf } from '../../health/state/node-state.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
+import type { Release } from '../../kubernetes/versions/version.ts';
 import type { PodRun } from '../../machines/agent.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
-import { factsIn } from '../../pki/facts.ts';
+import { factsIn } from '../../pki/x509/facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';

@@ -1,5 +1,5 @@
-import type { UnifiedDiff } from '../../config/unified-diff.ts';
-import type { ManagedNode } from '../../health/managed-node.ts';
+import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { rejectMovedCluster } from '../changes/addresses.ts';

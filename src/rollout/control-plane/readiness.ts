@@ -1,7 +1,7 @@
 import type { DesiredPod } from '../../health/pods/desired.ts';
 import type { MirrorPod } from '../../health/pods/mirror-pod.ts';
 import { judgePod, type PodVerdict } from '../../health/pods/verdict.ts';
-import { judgeNode, type NodeHealthFacts } from '../../health/verdicts/node.ts';
+import { judgeNode, type NodeHealthFacts } from '../../health/readiness/node.ts';
 import { blame, type FailedCheck, isBlamed, type Pending, pendingText } from '../../util/failed-check.ts';
 import { count } from '../../util/text.ts';
 import type { CheckResult } from '../../util/wait.ts';

@@ -1,5 +1,5 @@
-import { type EtcdMemberView, type EtcdView, quorumOf, reasonsNotToAdd } from '../../health/quorum.ts';
-import type { Replacement } from '../../pki/replacement.ts';
+import { type EtcdMemberView, type EtcdView, quorumOf, reasonsNotToAdd } from '../../health/etcd/quorum.ts';
+import type { Replacement } from '../../pki/records/replacement.ts';
 import { type DesiredMember, isAt, isOf } from './members.ts';
 
 /** What the decisions about replacing a machine without SSH are based on. */

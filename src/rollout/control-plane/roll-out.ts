@@ -1,8 +1,8 @@
 import { disarmWhere } from '../../clients/etcd-client.ts';
-import { ETCD_MANIFEST, type ManagedNode } from '../../health/managed-node.ts';
+import type { ManifestText } from '../../health/components/process.ts';
+import { ETCD_MANIFEST, type ManagedNode } from '../../health/connect/managed-node.ts';
+import { NO_SPACE } from '../../health/etcd/quorum.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
-import type { ManifestText } from '../../health/process.ts';
-import { NO_SPACE } from '../../health/quorum.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { checkResult, retryable, waitFor } from '../../util/wait.ts';

@@ -1,5 +1,5 @@
-import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
-import { minorText } from '../../kubernetes/version.ts';
+import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
+import { minorText } from '../../kubernetes/versions/version.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { FailedCheck } from '../../util/failed-check.ts';

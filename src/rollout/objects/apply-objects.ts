@@ -1,7 +1,7 @@
 import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
-import { applyRank } from '../../kubernetes/api-kinds.ts';
-import { PATHS } from '../../kubernetes/objects.ts';
+import { applyRank } from '../../kubernetes/api/api-kinds.ts';
+import { PATHS } from '../../kubernetes/api/objects.ts';
 import { type ClusterObject, type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';

@@ -10,7 +10,7 @@ import {
 } from '../../clients/api-retry.ts';
 import { childPath } from '../../config/tree.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
-import { nameOf } from '../../kubernetes/manifest.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { type ClusterObject, type ClusterObjects, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isList, isMap, type Json, type JsonMap, sameJson, withEntries } from '../../util/json.ts';

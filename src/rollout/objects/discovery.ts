@@ -1,6 +1,6 @@
 import { bodyOf, isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, rejection, requestWithRetry, retryFor } from '../../clients/api-retry.ts';
-import type { ApiGroup, ApiResourceList } from '../../kubernetes/objects.ts';
+import type { ApiGroup, ApiResourceList } from '../../kubernetes/api/objects.ts';
 import type { AddonObject } from '../../render/cluster/addons.ts';
 import type { ApiResource, ClusterObject } from '../../render/cluster/object.ts';
 import { getOrCreate } from '../../util/cache.ts';

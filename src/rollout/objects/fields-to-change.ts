@@ -1,6 +1,6 @@
 import { childPath, type Segment } from '../../config/tree.ts';
-import { isStoredAs } from '../../kubernetes/as-stored.ts';
-import type { ApiObject } from '../../kubernetes/objects.ts';
+import { isStoredAs } from '../../kubernetes/api/as-stored.ts';
+import type { ApiObject } from '../../kubernetes/api/objects.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
 import { below, isList, isMap, type Json, type JsonMap, sameJson } from '../../util/json.ts';
 import { isOverwritten } from './server-side-apply.ts';

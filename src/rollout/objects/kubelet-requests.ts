@@ -1,13 +1,13 @@
 import { type ApiClient, type CallOptions, isMissing, isSuccess } from '../../clients/api-client.ts';
 import { rejection } from '../../clients/api-retry.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
-import { canonicalAddress } from '../../kubernetes/addresses.ts';
-import { nameOf } from '../../kubernetes/manifest.ts';
-import { type CertificateSigningRequest, decodeBase64, type Node, PATHS } from '../../kubernetes/objects.ts';
-import { compareNames, isNamed } from '../../pki/fit.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
+import { type CertificateSigningRequest, decodeBase64, type Node, PATHS } from '../../kubernetes/api/objects.ts';
+import { canonicalAddress } from '../../kubernetes/values/addresses.ts';
+import { compareNames, isNamed } from '../../pki/checks/fit.ts';
 import { leafNode, type PkiInventory } from '../../pki/inventory.ts';
-import { PemError } from '../../pki/pem-blocks.ts';
-import { readSigningRequest } from '../../pki/signing-request.ts';
+import { PemError } from '../../pki/x509/pem-blocks.ts';
+import { readSigningRequest } from '../../pki/x509/signing-request.ts';
 import { withEntries } from '../../util/json.ts';
 
 const SIGNER = 'kubernetes.io/kubelet-serving';

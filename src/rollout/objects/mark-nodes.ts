@@ -1,7 +1,7 @@
 import { isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, patchObject, type RetryOptions, readObject, rejection } from '../../clients/api-retry.ts';
 import { childPath } from '../../config/tree.ts';
-import { type Node, type NodeTaint, PATHS } from '../../kubernetes/objects.ts';
+import { type Node, type NodeTaint, PATHS } from '../../kubernetes/api/objects.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { CONTROL_PLANE_LABEL, type Marks, type NodeMarks } from '../../render/cluster/object.ts';
 import { BootstrapError } from '../../util/errors.ts';

@@ -1,7 +1,7 @@
 import { type ApiAnswer, bodyOf, isMissing, isSuccess, messageOf, reasonOf } from '../../clients/api-client.ts';
 import { type ObjectApi, type RetryOptions, requestWithRetry } from '../../clients/api-retry.ts';
-import type { ApiStatus } from '../../kubernetes/objects.ts';
-import { isProtectedKind } from '../../kubernetes/protected-kinds.ts';
+import type { ApiStatus } from '../../kubernetes/api/objects.ts';
+import { isProtectedKind } from '../../kubernetes/api/protected-kinds.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isList, isMap, type Json, type JsonMap, parseJson, sameJson, withEntries } from '../../util/json.ts';

@@ -1,8 +1,8 @@
 import { certificateName } from '../../health/certificates/inventory.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
-import { type Certificate, certificatesIn, isIssuedBy } from '../../pki/certificate.ts';
-import { lifeState } from '../../pki/life.ts';
+import { lifeState } from '../../pki/checks/life.ts';
+import { type Certificate, certificatesIn, isIssuedBy } from '../../pki/x509/certificate.ts';
 import { ETCD_PKI, KUBELET_CLIENT_CERTIFICATE, PKI } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';

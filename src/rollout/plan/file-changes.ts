@@ -1,11 +1,11 @@
-import type { UnifiedDiff } from '../../config/unified-diff.ts';
-import { flagsIn, valuesByName, wordsOf } from '../../kubernetes/command-line.ts';
-import { readManifest } from '../../kubernetes/manifest.ts';
+import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
+import { readManifest } from '../../kubernetes/api/manifest.ts';
+import { flagsIn, valuesByName, wordsOf } from '../../kubernetes/flags/command-line.ts';
 import type { FileFacts, PlanFacts } from '../../machines/node-facts.ts';
 import type { FileEffect, NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import type { IndexEntry } from '../../node-files/revision-index.ts';
-import { factsIn } from '../../pki/facts.ts';
-import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../render/stamp.ts';
+import { factsIn } from '../../pki/x509/facts.ts';
+import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../render/manifests/stamp.ts';
 import { podOfFile } from '../../render/static-pods/static-pod.ts';
 import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../../util/json.ts';
 import { holdsKey } from '../../util/secret.ts';

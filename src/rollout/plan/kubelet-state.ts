@@ -1,6 +1,6 @@
 import { posix } from 'node:path';
+import { keepsExiting } from '../../health/checks/work/kubelet.ts';
 import { kubeletConfigIn } from '../../health/pods/desired.ts';
-import { keepsExiting } from '../../health/work/kubelet.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { KUBELET_DROP_IN } from '../../render/layout.ts';

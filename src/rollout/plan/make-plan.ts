@@ -1,10 +1,10 @@
-import { driftOf, isRecorded, unmanagedManifests } from '../../health/drift.ts';
-import { podNameIn } from '../../health/manifest.ts';
+import { driftOf, isRecorded, unmanagedManifests } from '../../health/checks/drift.ts';
+import { fileTexts, shutdownDelay } from '../../health/components/process.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
-import { fileTexts, shutdownDelay } from '../../health/process.ts';
-import { flagsIn, lastFlag } from '../../kubernetes/command-line.ts';
-import { unitCommand } from '../../kubernetes/kubelet-unit.ts';
-import { readManifest, sameManifest } from '../../kubernetes/manifest.ts';
+import { podNameIn } from '../../health/pods/manifest.ts';
+import { readManifest, sameManifest } from '../../kubernetes/api/manifest.ts';
+import { flagsIn, lastFlag } from '../../kubernetes/flags/command-line.ts';
+import { unitCommand } from '../../kubernetes/kubelet/kubelet-unit.ts';
 import type { KubeletAction } from '../../machines/agent.ts';
 import type { PlanFacts } from '../../machines/node-facts.ts';
 import { isTurnedOff } from '../../machines/node-facts.ts';

@@ -1,4 +1,4 @@
-import { quorumOf } from '../../health/quorum.ts';
+import { quorumOf } from '../../health/etcd/quorum.ts';
 import { hasRestored, type NodeFacts } from '../../machines/node-facts.ts';
 import { BY as BY_USER_DATA } from '../../publish/user-data/seal.ts';
 import { BootstrapError } from '../../util/errors.ts';

@@ -1,10 +1,10 @@
 import type { ClusterNode } from '../../config/cluster.ts';
 import { problemsData } from '../../health/causes/diagnose.ts';
-import { octal } from '../../health/drift.ts';
+import { octal } from '../../health/checks/drift.ts';
 import { endpointData } from '../../health/endpoints/report.ts';
-import { outdatedDirectoryLines } from '../../health/generations.ts';
-import { hostIn } from '../../pki/facts.ts';
-import { daysLeft } from '../../pki/life.ts';
+import { outdatedDirectoryLines } from '../../health/state/generations.ts';
+import { daysLeft } from '../../pki/checks/life.ts';
+import { hostIn } from '../../pki/x509/facts.ts';
 import type { Json } from '../../util/json.ts';
 import { isoTime } from '../../util/text.ts';
 import { nodeChanges, planChanges } from './has-changes.ts';

@@ -1,11 +1,11 @@
 import type { Problem } from '../../health/causes/diagnose.ts';
-import type { Drift } from '../../health/drift.ts';
+import type { Drift } from '../../health/checks/drift.ts';
 import type { EndpointReport } from '../../health/endpoints/report.ts';
-import type { OutdatedDirectory } from '../../health/generations.ts';
+import type { OutdatedDirectory } from '../../health/state/generations.ts';
 import type { KubeletAction } from '../../machines/agent.ts';
 import type { FileFacts } from '../../machines/node-facts.ts';
 import type { FileEffect } from '../../node-files/node-files.ts';
-import type { CertificateFacts } from '../../pki/facts.ts';
+import type { CertificateFacts } from '../../pki/x509/facts.ts';
 import type { Json } from '../../util/json.ts';
 import type { EmulationEnd } from '../changes/versions.ts';
 import type { Expired } from './expired.ts';

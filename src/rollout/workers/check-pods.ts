@@ -1,6 +1,5 @@
-import { kubeletProblem } from '../../health/component-health.ts';
-import { type HeartbeatTracker, trackHeartbeats } from '../../health/heartbeat.ts';
-import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
+import { kubeletProblem } from '../../health/components/component-health.ts';
+import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { type DesiredPod, desiredPods, kubeletHealthPort } from '../../health/pods/desired.ts';
 import {
   hasRunningContainer,
@@ -9,8 +8,9 @@ import {
   type PodsBefore,
   type PodVerdict,
 } from '../../health/pods/verdict.ts';
-import { hasValidLease, judgeKubelet } from '../../health/verdicts/kubelet.ts';
-import { type ComponentUptime, judgeNode } from '../../health/verdicts/node.ts';
+import { type HeartbeatTracker, trackHeartbeats } from '../../health/readiness/heartbeat.ts';
+import { hasValidLease, judgeKubelet } from '../../health/readiness/kubelet.ts';
+import { type ComponentUptime, judgeNode } from '../../health/readiness/node.ts';
 import type { PodRun } from '../../machines/agent.ts';
 import type { RuntimePod, RuntimePods } from '../../machines/runtime-pods.ts';
 import { foundFile, makeNodeFiles } from '../../node-files/node-files.ts';

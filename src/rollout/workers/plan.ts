@@ -1,5 +1,5 @@
-import type { UnifiedDiff } from '../../config/unified-diff.ts';
-import { ETCD_MANIFEST, readReachable, type WorkerNode } from '../../health/managed-node.ts';
+import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
+import { ETCD_MANIFEST, readReachable, type WorkerNode } from '../../health/connect/managed-node.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { KUBELET_CONFIG, KUBELET_KUBECONFIG } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';

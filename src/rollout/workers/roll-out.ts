@@ -1,10 +1,10 @@
-import type { LeaseFact } from '../../health/heartbeat.ts';
-import { factsRequest, type WorkerNode } from '../../health/managed-node.ts';
-import { formatHostPort } from '../../kubernetes/addresses.ts';
+import { factsRequest, type WorkerNode } from '../../health/connect/managed-node.ts';
+import type { LeaseFact } from '../../health/readiness/heartbeat.ts';
+import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import type { Permit } from '../../machines/permit.ts';
-import { sameEndpoint } from '../../pki/endpoints.ts';
-import { serverIn } from '../../render/kubeconfig.ts';
+import { sameEndpoint } from '../../pki/records/endpoints.ts';
+import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { KUBELET_KUBECONFIG, PORTS } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Pending, pendingText } from '../../util/failed-check.ts';

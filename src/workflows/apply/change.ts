@@ -1,8 +1,8 @@
-import type { OwnWorkload } from '../../health/network/pods.ts';
+import type { OwnWorkload } from '../../health/checks/network/pods.ts';
 import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
 import { below, isMap, withEntries } from '../../util/json.ts';
-import type { CheckWithVerdict } from '../verify/await-verdict.ts';
-import type { TestSession } from '../verify/change-test.ts';
+import type { CheckWithVerdict } from '../smoke-test/await-verdict.ts';
+import type { TestSession } from '../smoke-test/change-test.ts';
 import type { UnfinishedRollout, WorkloadPlan } from './objects/workloads/plan.ts';
 import type { RepairLog } from './repair/run.ts';
 

@@ -1,5 +1,5 @@
 import type { ApiClient, ReadingApi } from '../../clients/api-client.ts';
-import type { ManagedNode } from '../../health/managed-node.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';

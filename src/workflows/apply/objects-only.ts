@@ -1,5 +1,5 @@
 import { retryFor } from '../../clients/api-retry.ts';
-import type { SeenApi } from '../../health/find-api.ts';
+import type { SeenApi } from '../../health/connect/find-api.ts';
 import { type RenderedDirectory, renderInMemory } from '../../operation/cluster-directory.ts';
 import type { FailureReport } from '../../operation/connections.ts';
 import { withDirectApiChange } from '../../operation/open-cluster.ts';
@@ -8,9 +8,9 @@ import { keptWarning } from '../../rollout/objects/apply-objects.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { withNewConnections } from '../nodes/replacement/observe.ts';
 import { createChangeProgress } from './change.ts';
 import type { ApiTaskContext } from './context.ts';
+import { withNewConnections } from './control-plane/observe-replacement.ts';
 import { rejectBlockedPlan } from './obstacles.ts';
 import { buildApiOnlyPhases } from './phases.ts';
 import { planApiTasks } from './plan.ts';

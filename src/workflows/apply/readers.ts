@@ -1,6 +1,6 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
-import { GENERATIONS_PATH } from '../../health/generations.ts';
+import { GENERATIONS_PATH } from '../../health/state/generations.ts';
 import { anyApi } from '../../operation/connections.ts';
 import type { ClusterObjects } from '../../render/cluster/object.ts';
 import { once } from '../../util/cache.ts';

@@ -2,8 +2,8 @@ import { statSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { type Bucket, BucketDenied, deleteS3Object, listObjects, readS3Object } from '../../clients/s3-client.ts';
 import { bucketUrl, type S3Settings, s3Of } from '../../config/cluster.ts';
-import { FORMATS } from '../../config/formats.ts';
-import { readTextFile } from '../../config/read-file.ts';
+import { readTextFile } from '../../config/read/read-file.ts';
+import { FORMATS } from '../../config/schema/formats.ts';
 import { type ClusterDirectory, type RenderedCluster, renderInMemory } from '../../operation/cluster-directory.ts';
 import { withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
@@ -12,7 +12,6 @@ import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
 import { bytesInWords, count, groupByKey } from '../../util/text.ts';
-import { makeFolderOf, SNAPSHOT_FOLDERS, takenAt } from '../etcd/snapshot.ts';
 import {
   type BackupOrigin,
   beganEmpty,
@@ -23,6 +22,7 @@ import {
   isEarlier,
   originIn,
 } from './instances.ts';
+import { makeFolderOf, SNAPSHOT_FOLDERS, takenAt } from './snapshot.ts';
 
 export const isS3Url = (text = ''): boolean => text.startsWith('s3://');
 

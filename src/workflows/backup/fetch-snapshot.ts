@@ -1,8 +1,8 @@
 import { createHash } from 'node:crypto';
 import { basename, join, resolve } from 'node:path';
-import { DamagedDatabase } from '../../health/etcd-data/bbolt.ts';
-import { DATABASE, readDatabase } from '../../health/etcd-data/members.ts';
-import type { ManagedNode } from '../../health/managed-node.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
+import { DamagedDatabase } from '../../health/etcd/data/bbolt.ts';
+import { DATABASE, readDatabase } from '../../health/etcd/data/members.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { refreshAll } from '../../operation/connections.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
@@ -10,9 +10,9 @@ import { type ConnectedCluster, withCluster } from '../../operation/open-cluster
 import type { Run } from '../../operation/run.ts';
 import { removeFiles } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { SNAPSHOT_FOLDERS, snapshotEnding, timeInName, writeSnapshot } from '../etcd/snapshot.ts';
 import { clusterIdOf, downloadSnapshot, isS3Url } from './bucket.ts';
 import { instanceOn, originText } from './instances.ts';
+import { SNAPSHOT_FOLDERS, snapshotEnding, timeInName, writeSnapshot } from './snapshot.ts';
 
 /** Splits `NODE:/PATH`; undefined for a file or a URL. */
 export function parseNodePath(source: string): { readonly node: string; readonly path: string } | undefined {

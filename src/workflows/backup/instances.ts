@@ -1,4 +1,4 @@
-import { factsRequest, type ManagedNode, readReachable } from '../../health/managed-node.ts';
+import { factsRequest, type ManagedNode, readReachable } from '../../health/connect/managed-node.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import { groupByKey, isoSeconds } from '../../util/text.ts';
 

@@ -1,13 +1,13 @@
 import { statSync } from 'node:fs';
-import type { ManagedNode } from '../../health/managed-node.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
 import { withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { originOf, readNote, snapshotsIn, takenAt } from '../etcd/snapshot.ts';
 import { clusterIdOf, listBackups } from './bucket.ts';
 import { type Instance, originIn } from './instances.ts';
+import { originOf, readNote, snapshotsIn, takenAt } from './snapshot.ts';
 
 type Reading = Pick<Run, 'signal' | 'step'>;
 

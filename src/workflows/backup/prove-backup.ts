@@ -8,8 +8,8 @@ import { makeDirectory } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { encryptsItself } from '../encryption-status.ts';
-import { type CheckedSnapshot, checkSnapshot } from '../etcd/check-snapshot.ts';
 import { type Backup, downloadTo, type Listing, listBackups, noSnapshotAt, snapshotsAt } from './bucket.ts';
+import { type CheckedSnapshot, checkSnapshot } from './check-snapshot.ts';
 import { directoryFor, downloadDirectory } from './directory.ts';
 import { choiceLines } from './instances.ts';
 

@@ -1,6 +1,6 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { factsRequest, type ManagedNode, readReachable } from '../../health/managed-node.ts';
+import { factsRequest, type ManagedNode, readReachable } from '../../health/connect/managed-node.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
@@ -11,11 +11,11 @@ import { BootstrapError, errorText } from '../../util/errors.ts';
 import type { TarFile } from '../../util/tar.ts';
 import { listed, oneLine } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
-import { timeInName } from '../etcd/snapshot.ts';
 import { clusterIdOf } from './bucket.ts';
 import { packDirectory } from './directory.ts';
 import { fieldsOfOptions } from './directory-files.ts';
 import { instanceIn, originText } from './instances.ts';
+import { timeInName } from './snapshot.ts';
 
 /** Uploads through a node, with the settings that it has or will get. */
 export function upload({ agent, fileSet }: ManagedNode, name: string, data: Buffer, filter: 'encrypt' | 'cat') {

@@ -1,17 +1,17 @@
 import type { CertificateInventory } from '../../health/certificates/inventory.ts';
 import type { LiveInput } from '../../health/certificates/live.ts';
 import { allServed } from '../../health/certificates/served.ts';
-import type { ManagedNode } from '../../health/managed-node.ts';
-import type { NodeClient } from '../../health/node-client.ts';
-import { type NodeState, readNodeState, readNodeStates } from '../../health/node-state.ts';
-import { fileTexts } from '../../health/process.ts';
-import { nodeThroughApi, servedThroughApi } from '../../health/through-api.ts';
+import { fileTexts } from '../../health/components/process.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
+import type { NodeClient } from '../../health/connect/node-client.ts';
+import { type NodeState, readNodeState, readNodeStates } from '../../health/state/node-state.ts';
+import { nodeThroughApi, servedThroughApi } from '../../health/state/through-api.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { type StoredCertificates, withStoredCertificates } from '../../operation/open-cluster.ts';
 import { type ReaderInput, withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
 import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
-import { kubeletListeners } from '../../render/listeners.ts';
+import { kubeletListeners } from '../../render/machine/listeners.ts';
 import { sha256 } from '../../util/sha256.ts';
 
 interface CertificatesRequest extends StoredCertificates, Pick<CertificateInventory, 'plans' | 'placement'> {

@@ -8,7 +8,7 @@ import {
   type Workspace,
 } from '../../operation/load-cluster.ts';
 import { type ListedCertificate, listPki } from '../../pki/list.ts';
-import { missingLogins } from '../../pki/logins.ts';
+import { missingLogins } from '../../pki/secrets/logins.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { addonWarnings } from '../../render/cluster/addons.ts';
 import { asWarnings, type RenderContext } from '../../render/context.ts';

@@ -1,5 +1,5 @@
-import { readGenerationRecords } from '../../health/generations.ts';
-import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
+import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
+import { readGenerationRecords } from '../../health/state/generations.ts';
 import {
   type ClusterDirectory,
   type RenderDirectoryOptions,
@@ -10,7 +10,7 @@ import { type Connections, withDesiredFiles } from '../../operation/connections.
 import type { NodeSelection } from '../../operation/nodes.ts';
 import { beginChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import type { Renewal } from '../../pki/assess.ts';
+import type { Renewal } from '../../pki/checks/assess.ts';
 import { plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import type { NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { hasSameFiles, isRenewal, renewedFiles } from '../../rollout/renewed-files.ts';

@@ -14,15 +14,15 @@ import {
   type Reachable,
 } from '../../health/endpoints/report.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
-import type { HostPort } from '../../kubernetes/addresses.ts';
+import type { HostPort } from '../../kubernetes/values/addresses.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, newClusterState, withDesiredFiles } from '../../operation/connections.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import { newerCertificates } from '../../operation/read-managed-nodes.ts';
 import type { Run } from '../../operation/run.ts';
-import type { Endpoints } from '../../pki/endpoints.ts';
+import type { Endpoints } from '../../pki/records/endpoints.ts';
 import { openPkiStore } from '../../pki/store.ts';
-import { serverIn } from '../../render/kubeconfig.ts';
+import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
 import { apiPlace } from '../../render/view/common.ts';
 import { runningOn, runningWith } from '../../rollout/changes/running.ts';

@@ -1,4 +1,4 @@
-import { generationsObject } from '../../health/generations.ts';
+import { generationsObject } from '../../health/state/generations.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';

@@ -1,6 +1,6 @@
 import { compact, defragment as defragmentMember, disarm, endpointStatus } from '../../clients/etcd-client.ts';
-import { healthFailure } from '../../health/component-health.ts';
-import { etcdReports } from '../../health/etcd-report.ts';
+import { healthFailure } from '../../health/components/component-health.ts';
+import { etcdReports } from '../../health/etcd/etcd-report.ts';
 import {
   type EtcdMemberView,
   type EtcdView,
@@ -8,7 +8,7 @@ import {
   NO_SPACE,
   reasonsNotToStop,
   withoutNoSpace,
-} from '../../health/quorum.ts';
+} from '../../health/etcd/quorum.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import type { Permit } from '../../machines/permit.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
@@ -22,7 +22,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, prefixed } from '../../util/failed-check.ts';
 import { bytesInWords } from '../../util/text.ts';
 import { checkResult } from '../../util/wait.ts';
-import { noMember } from './snapshot.ts';
+import { noMember } from '../backup/snapshot.ts';
 
 /** The size of a member's database before and after, in bytes. */
 export type DefragResult = {

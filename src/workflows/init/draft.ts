@@ -1,15 +1,15 @@
 import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { editorSchemaText, SCHEMA_FILE, SCHEMA_LINE } from '../../config/editor-schema.ts';
 import type { PlacedValue } from '../../config/from-kubeadm/documents.ts';
 import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';
 import { atSource, clusterFileError } from '../../config/load.ts';
+import { editorSchemaText, SCHEMA_FILE, SCHEMA_LINE } from '../../config/schema/editor-schema.ts';
 import type { Tree } from '../../config/tree.ts';
 import { writeGitignore } from '../../operation/gitignore.ts';
 import { type CheckedCluster, type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
-import type { Endpoints } from '../../pki/endpoints.ts';
 import type { PkiSource } from '../../pki/import.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
+import type { Endpoints } from '../../pki/records/endpoints.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, uniqueDiagnostics } from '../../util/errors.ts';
 import { type Setting, withDiagnosticsAsWritten } from './settings.ts';

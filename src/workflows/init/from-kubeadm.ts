@@ -2,7 +2,7 @@ import { resolve } from 'node:path';
 import { convertKubeadm, type KubeadmConversion } from '../../config/from-kubeadm/convert.ts';
 import type { KubeadmOptions } from '../../config/from-kubeadm/documents.ts';
 import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';
-import { readTextFile } from '../../config/read-file.ts';
+import { readTextFile } from '../../config/read/read-file.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, describeOrigin } from '../../util/errors.ts';
 import type { Draft, GeneratedFile } from './draft.ts';

@@ -1,5 +1,5 @@
-import { readYaml } from '../../config/read-yaml.ts';
-import { applySet, withSets } from '../../config/set-option.ts';
+import { applySet, withSets } from '../../config/merge/set-option.ts';
+import { readYaml } from '../../config/read/read-yaml.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError, describeOrigin } from '../../util/errors.ts';

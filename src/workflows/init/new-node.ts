@@ -1,6 +1,6 @@
 import type { Taint } from '../../config/cluster.ts';
-import { FORMATS } from '../../config/formats.ts';
-import { isAddress } from '../../kubernetes/addresses.ts';
+import { FORMATS } from '../../config/schema/formats.ts';
+import { isAddress } from '../../kubernetes/values/addresses.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
 
 export const SSH_FIELDS = ['host', 'user', 'port', 'identityFile', 'jumpHost'] as const;

@@ -1,8 +1,8 @@
 import { homedir } from 'node:os';
 import { dirname, resolve } from 'node:path';
 import { stringify } from 'yaml';
-import { pathBelow } from '../../config/contents.ts';
-import { CONTROL_PLANE_TAINT, PUBLIC_PACKAGES } from '../../config/defaults.ts';
+import { CONTROL_PLANE_TAINT, PUBLIC_PACKAGES } from '../../config/merge/defaults.ts';
+import { pathBelow } from '../../config/read/contents.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';

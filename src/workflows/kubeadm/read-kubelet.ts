@@ -1,10 +1,15 @@
 import { posix } from 'node:path';
 import type { ClusterNode } from '../../config/cluster.ts';
+import { parseManifest } from '../../kubernetes/api/manifest.ts';
 import type { Catalogue } from '../../kubernetes/catalogue.ts';
-import { type Flag, flagsIn, lastFlag, valuesByName } from '../../kubernetes/command-line.ts';
-import { REPEATABLE } from '../../kubernetes/flag-types.ts';
-import { environmentFilesOf, KUBELET_UNIT_PATHS, unitCommand, unitFilesIn } from '../../kubernetes/kubelet-unit.ts';
-import { parseManifest } from '../../kubernetes/manifest.ts';
+import { type Flag, flagsIn, lastFlag, valuesByName } from '../../kubernetes/flags/command-line.ts';
+import { REPEATABLE } from '../../kubernetes/flags/flag-types.ts';
+import {
+  environmentFilesOf,
+  KUBELET_UNIT_PATHS,
+  unitCommand,
+  unitFilesIn,
+} from '../../kubernetes/kubelet/kubelet-unit.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN, MANIFESTS } from '../../render/layout.ts';
 import type { Located } from '../../util/errors.ts';

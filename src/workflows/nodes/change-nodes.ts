@@ -1,5 +1,5 @@
 import { allNodes, type ClusterNode } from '../../config/cluster.ts';
-import { itemsInFile, type NewEntry, withEntry, withFields, withoutEntry } from '../../config/edit-lists.ts';
+import { itemsInFile, type NewEntry, withEntry, withFields, withoutEntry } from '../../config/edit/edit-lists.ts';
 import { asText, at } from '../../config/tree.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
 import { BootstrapError } from '../../util/errors.ts';

@@ -1,8 +1,8 @@
 import { allNodes, type ClusterNode } from '../../config/cluster.ts';
 import { listNodes as listNodeObjects } from '../../health/state/node-objects.ts';
-import { nameOf } from '../../kubernetes/manifest.ts';
-import type { Node } from '../../kubernetes/objects.ts';
-import { isReady, nodeAddresses } from '../../kubernetes/objects.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
+import type { Node } from '../../kubernetes/api/objects.ts';
+import { isReady, nodeAddresses } from '../../kubernetes/api/objects.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { readyApi, refreshAll } from '../../operation/connections.ts';
 import { withCluster } from '../../operation/open-cluster.ts';

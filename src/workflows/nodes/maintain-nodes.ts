@@ -8,7 +8,7 @@ import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
 import { type DisruptiveStep, disruptNode, only } from '../../rollout/disrupt-node.ts';
 import { rejectLossesOn, rejectUnknownNode, uncordonNode } from '../../rollout/drain.ts';
 import { drainAndReport } from '../apply/finish/removed-nodes.ts';
-import type { ClusterUnderTest } from '../verify/smoke-test.ts';
+import type { ClusterUnderTest } from '../smoke-test/smoke-test.ts';
 
 export interface MaintenanceRequest extends ClusterDirectory {
   readonly nodes: readonly string[];

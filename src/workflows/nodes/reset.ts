@@ -1,13 +1,13 @@
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
-import { withEntry } from '../../config/edit-lists.ts';
-import type { OutdatedDirectory } from '../../health/generations.ts';
-import { type DirectoryTrust, outdatedDirectoryLines } from '../../health/generations.ts';
-import { ETCD_MANIFEST, type ManagedNode } from '../../health/managed-node.ts';
+import { withEntry } from '../../config/edit/edit-lists.ts';
+import { shutdownDelay, shutdownDelayText } from '../../health/components/process.ts';
+import { ETCD_MANIFEST, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { desiredPods, manifestsOf } from '../../health/pods/desired.ts';
 import { hasRunningContainer, instancesOf } from '../../health/pods/verdict.ts';
-import { shutdownDelay, shutdownDelayText } from '../../health/process.ts';
+import type { OutdatedDirectory } from '../../health/state/generations.ts';
+import { type DirectoryTrust, outdatedDirectoryLines } from '../../health/state/generations.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
-import { nameOf } from '../../kubernetes/manifest.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
 import type { InstalledFiles, NodeAgent } from '../../machines/agent.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
@@ -25,8 +25,8 @@ import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
+import { takeSnapshot } from '../backup/snapshot.ts';
 import { asRead, readCurrent } from '../change-cluster-file.ts';
-import { takeSnapshot } from '../etcd/snapshot.ts';
 
 /** What was found on a machine that will be reset. */
 export interface FoundOnNode extends InstalledFiles {

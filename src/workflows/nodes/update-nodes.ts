@@ -1,7 +1,7 @@
-import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
+import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { desiredPods } from '../../health/pods/desired.ts';
+import { judgeNode } from '../../health/readiness/node.ts';
 import { readNode } from '../../health/state/node-objects.ts';
-import { judgeNode } from '../../health/verdicts/node.ts';
 import { type NodeFacts, startsAtBoot } from '../../machines/node-facts.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
@@ -19,7 +19,7 @@ import { anyTimedOut, type Pending } from '../../util/failed-check.ts';
 import { count, secondsText } from '../../util/text.ts';
 import type { CheckResult } from '../../util/wait.ts';
 import { drainAndReport } from '../apply/finish/removed-nodes.ts';
-import { buildUntestedChangeError, discardTestRecord } from '../verify/baseline.ts';
+import { buildUntestedChangeError, discardTestRecord } from '../smoke-test/baseline.ts';
 import { type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
 import { beginUpdateTests, hasOpenUpdateTest, type UpdateTests } from './update-tests.ts';
 

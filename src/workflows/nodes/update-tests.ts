@@ -1,26 +1,26 @@
 import type { ApiClient } from '../../clients/api-client.ts';
-import type { ManagedNode } from '../../health/managed-node.ts';
-import { readTestRecord } from '../../health/smoke-test/record.ts';
+import { readTestRecord } from '../../health/checks/smoke-test-record.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { newClusterState } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { findClusterProblems } from '../observe-health.ts';
-import type { CheckWithVerdict } from '../verify/await-verdict.ts';
+import type { CheckWithVerdict } from '../smoke-test/await-verdict.ts';
 import {
   type BaselineRequest,
   beginTestSession,
   endTestSession,
   rejectStillFailingChange,
-} from '../verify/baseline.ts';
-import { listCanaryCandidates } from '../verify/canaries.ts';
+} from '../smoke-test/baseline.ts';
+import { listCanaryCandidates } from '../smoke-test/canaries.ts';
 import {
   explainFailures,
   failIfTestUnfinished,
   testCluster,
   testEarlierNodes,
   testNode,
-} from '../verify/change-test.ts';
-import type { ClusterUnderTest } from '../verify/smoke-test.ts';
+} from '../smoke-test/change-test.ts';
+import type { ClusterUnderTest } from '../smoke-test/smoke-test.ts';
+import { findClusterProblems } from '../status/observe-health.ts';
 
 /** Updates and reboots cannot be rolled back, so a failed test stops the command, and is recorded. */
 export interface UpdateTests {

@@ -12,9 +12,9 @@ import {
 import { basename, dirname, join, resolve } from 'node:path';
 import { isSea } from 'node:sea';
 import { type Cluster, s3Of } from '../../config/cluster.ts';
-import { PUBLIC_PACKAGES } from '../../config/defaults.ts';
-import { containerdChoices, minimumContainerd } from '../../kubernetes/containerd-releases.ts';
-import { containersIn, fullImageName } from '../../kubernetes/manifest.ts';
+import { PUBLIC_PACKAGES } from '../../config/merge/defaults.ts';
+import { containersIn, fullImageName } from '../../kubernetes/api/manifest.ts';
+import { containerdChoices, minimumContainerd } from '../../kubernetes/versions/containerd-releases.ts';
 import { readScript } from '../../machines/node-script.ts';
 import { fallbackArguments } from '../../machines/packages.ts';
 import { runProgram } from '../../machines/run-program.ts';

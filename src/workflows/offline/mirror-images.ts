@@ -1,5 +1,5 @@
 import type { Cluster } from '../../config/cluster.ts';
-import { fullImageName, registryOf } from '../../kubernetes/manifest.ts';
+import { fullImageName, registryOf } from '../../kubernetes/api/manifest.ts';
 import { runProgram } from '../../machines/run-program.ts';
 import { allAddons } from '../../operation/load-addons.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';

@@ -6,8 +6,8 @@ import type { Pki } from '../../pki/pki.ts';
 import { readStored } from '../../pki/store.ts';
 import { planDirectory, recordedObjects } from '../../publish/directory.ts';
 import { CONTAINERD_LOGINS, PKI } from '../../render/layout.ts';
+import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../render/manifests/stamp.ts';
 import { renderCluster } from '../../render/render.ts';
-import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../render/stamp.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import type { CertifiableCluster } from '../certs/load.ts';
 

@@ -1,17 +1,13 @@
 import { randomBytes } from 'node:crypto';
 import { isDeepStrictEqual } from 'node:util';
 import type { Cluster } from '../../config/cluster.ts';
-import { type OutdatedDirectory, trustBundlesOn } from '../../health/generations.ts';
+import { type OutdatedDirectory, trustBundlesOn } from '../../health/state/generations.ts';
 import { countedKeys, rosterOf } from '../../operation/directory/certificates.ts';
 import { otherPkiHint } from '../../operation/directory/guard-pki.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { findIssuers } from '../../pki/chain.ts';
-import { encryptionSettingsOf } from '../../pki/encryption.ts';
-import { GENERATIONS, generationsText } from '../../pki/generation.ts';
-import { describeIntermediate } from '../../pki/given-authority.ts';
 import { AUTHORITY_PATHS, pkiInventory } from '../../pki/inventory.ts';
-import { warnAboutIssuers } from '../../pki/issuer-limits.ts';
+import { GENERATIONS, generationsText } from '../../pki/records/generation.ts';
 import {
   beginJournal,
   canRollBack,
@@ -26,6 +22,10 @@ import { knownCertificates, readJournal } from '../../pki/rotation/overlay.ts';
 import { commandOf, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
 import { prepareGiven, prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
 import { restoreJournal } from '../../pki/rotation/restore.ts';
+import { encryptionSettingsOf } from '../../pki/secrets/encryption.ts';
+import { findIssuers } from '../../pki/trust/chain.ts';
+import { describeIntermediate } from '../../pki/trust/given-authority.ts';
+import { warnAboutIssuers } from '../../pki/trust/issuer-limits.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import type { RotationRun } from './context.ts';
 import { prepareEncryption } from './encryption.ts';

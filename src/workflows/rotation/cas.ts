@@ -1,11 +1,16 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { parseDuration } from '../../kubernetes/duration.ts';
+import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { readyApi } from '../../operation/connections.ts';
-import { serverTrustOf } from '../../pki/chain.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import { changesSigner, isRollback, lastDeployed, placedAt } from '../../pki/rotation/journal.ts';
-import { argValue } from '../../render/flag-use.ts';
-import { authorityOf } from '../../render/kubeconfig.ts';
+import { serverTrustOf } from '../../pki/trust/chain.ts';
+import { authorityOf } from '../../render/credentials/kubeconfig.ts';
+import { argValue } from '../../render/manifests/flag-use.ts';
+import {
+  forgetOldAuthentication,
+  waitForAuthentication,
+  waitForRootCas,
+} from '../../rollout/objects/wait-for-trust.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { findMissingServingCertificates } from '../desired/kubelet-certificates.ts';
 import {
@@ -22,7 +27,6 @@ import { bothTrustedSince, podsUpdatedAt } from './pod-cas.ts';
 import { kubeletFinding, nodeObject, type SurveyInput, surveyBeforeDistrust, surveyBeforeIssue } from './survey.ts';
 import { warnAboutUserKubeconfigs } from './user-kubeconfigs.ts';
 import { awaitPhaseChecks, waitUntil } from './wait.ts';
-import { forgetOldAuthentication, waitForAuthentication, waitForRootCas } from './wait-for-trust.ts';
 
 /** Ensures that all clients trust the new CA before servers use it. */
 export function checkBeforeIssue(context: RotationContext): Promise<void> {

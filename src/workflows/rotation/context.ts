@@ -3,14 +3,14 @@ import type { Cluster } from '../../config/cluster.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
-import type { GivenAuthority } from '../../pki/given-authority.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import { currentRecord, isNotDeployed, type Journal } from '../../pki/rotation/journal.ts';
 import { sidesOf } from '../../pki/rotation/overlay.ts';
 import type { Phase, Subject } from '../../pki/rotation/phases.ts';
 import type { PkiStore } from '../../pki/store.ts';
-import type { CaPair } from '../../pki/trust-bundles.ts';
+import type { GivenAuthority } from '../../pki/trust/given-authority.ts';
+import type { CaPair } from '../../pki/trust/trust-bundles.ts';
 import type { Pem } from '../../util/secret.ts';
 import type { ApplyRequest } from '../apply/run-tasks.ts';
 

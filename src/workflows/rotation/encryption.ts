@@ -5,10 +5,11 @@ import { type ApiClient, bodyOf, isSuccess, reasonOf } from '../../clients/api-c
 import { poll, requestWithRetry, retryFor } from '../../clients/api-retry.ts';
 import { seenIn } from '../../clients/probe-error.ts';
 import type { EncryptionSettings } from '../../config/cluster.ts';
-import { fullName, nameOf } from '../../kubernetes/manifest.ts';
-import type { ApiObject } from '../../kubernetes/objects.ts';
+import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
+import type { ApiObject } from '../../kubernetes/api/objects.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
+import { beginJournal, enterPhase, type Journal, lastDeployed } from '../../pki/rotation/journal.ts';
 import {
   decryptOnlyEncryptions,
   IDENTITY,
@@ -21,8 +22,7 @@ import {
   takeUp,
   writingOf,
   writingsIn,
-} from '../../pki/encryption.ts';
-import { beginJournal, enterPhase, type Journal, lastDeployed } from '../../pki/rotation/journal.ts';
+} from '../../pki/secrets/encryption.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS } from '../../render/layout.ts';
 import { collectionOf } from '../../rollout/objects/discovery.ts';

@@ -1,13 +1,13 @@
 import type { ApiClient } from '../../clients/api-client.ts';
+import type { Workload } from '../../health/pods/workload-rollout.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
-import type { Workload } from '../../health/workload-rollout.ts';
-import type { ApiPath } from '../../kubernetes/objects.ts';
+import type { ApiPath } from '../../kubernetes/api/objects.ts';
 import { nextPhase } from '../../pki/rotation/journal.ts';
+import { restartWorkloads, workloadLabel } from '../../rollout/objects/restart-workloads.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count } from '../../util/text.ts';
 import { apiOf, type ContextWithApi, type PhaseContext } from './context.ts';
-import { restartWorkloads, workloadLabel } from './restart-workloads.ts';
 import { waitUntil } from './wait.ts';
 
 /** In the order of the output. */

@@ -1,6 +1,6 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { mapValues, type Tree, toJson } from '../../config/tree.ts';
-import { type ManagedNode, readReachable } from '../../health/managed-node.ts';
+import { type ManagedNode, readReachable } from '../../health/connect/managed-node.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { type Connections, rejectUnreachable, withDesiredFiles } from '../../operation/connections.ts';
 import { pkiInventory } from '../../pki/inventory.ts';

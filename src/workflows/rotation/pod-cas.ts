@@ -1,9 +1,9 @@
-import type { ManagedNode } from '../../health/managed-node.ts';
-import { nameOf } from '../../kubernetes/manifest.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { readyApi } from '../../operation/connections.ts';
 import { currentRecord, type Journal, markPodsUpdated } from '../../pki/rotation/journal.ts';
 import { writeJournal } from '../../pki/rotation/prepare.ts';
-import type { CaPair } from '../../pki/trust-bundles.ts';
+import type { CaPair } from '../../pki/trust/trust-bundles.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';

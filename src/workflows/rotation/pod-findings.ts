@@ -1,11 +1,11 @@
-import type { Workload } from '../../health/workload-rollout.ts';
-import { fullName, nameOf } from '../../kubernetes/manifest.ts';
-import { controllerOf, PATHS, type Pod, type ReplicaSet } from '../../kubernetes/objects.ts';
+import type { Workload } from '../../health/pods/workload-rollout.ts';
+import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
+import { controllerOf, PATHS, type Pod, type ReplicaSet } from '../../kubernetes/api/objects.ts';
+import { workloadLabel } from '../../rollout/objects/restart-workloads.ts';
+import { ROOT_CA } from '../../rollout/objects/wait-for-trust.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { count, listed } from '../../util/text.ts';
 import { type ApiReader, listForRotation, type RotationFinding } from './findings.ts';
-import { workloadLabel } from './restart-workloads.ts';
-import { ROOT_CA } from './wait-for-trust.ts';
 
 /** The objects that may have a token or the CA of the API, and the ReplicaSets between pods and their Deployments. */
 export async function listApiClients(reader: ApiReader) {

@@ -1,4 +1,4 @@
-import type { ManagedNode } from '../../health/managed-node.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import type { Permit } from '../../machines/permit.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';

@@ -1,6 +1,5 @@
 import { type RenderedDirectory, renderIfPossible } from '../../operation/cluster-directory.ts';
 import type { Run } from '../../operation/run.ts';
-import { rollBackEncryption, takeUp } from '../../pki/encryption.ts';
 import {
   beginRollback,
   currentPhaseText,
@@ -18,6 +17,7 @@ import {
 } from '../../pki/rotation/journal.ts';
 import { removesIssuers } from '../../pki/rotation/overlay.ts';
 import { finishRotation, writeJournal } from '../../pki/rotation/prepare.ts';
+import { rollBackEncryption, takeUp } from '../../pki/secrets/encryption.ts';
 import {
   BootstrapError,
   describeDiagnostic,
@@ -27,7 +27,7 @@ import {
 } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
-import { takeSnapshot } from '../etcd/snapshot.ts';
+import { takeSnapshot } from '../backup/snapshot.ts';
 import { applyPhase, rejectOtherChanges, withControlPlane } from './apply-phase.ts';
 import { type RotationContext, type RotationRun, workersBehind, workersOf } from './context.ts';
 import { rejectOtherPhase, settingsDigest } from './phase-files.ts';

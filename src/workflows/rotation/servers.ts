@@ -1,9 +1,9 @@
 import { endpointStatus, etcdMembers, openEtcd } from '../../clients/etcd-client.ts';
 import { openHttp } from '../../clients/https-client.ts';
-import type { NodeClient } from '../../health/node-client.ts';
-import { parseEtcdUrl } from '../../kubernetes/addresses.ts';
-import { commonNameOf, readCertificate } from '../../pki/certificate.ts';
+import type { NodeClient } from '../../health/connect/node-client.ts';
+import { parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
 import type { AuthorityName, KeyPair, NodeLeaf, Pki } from '../../pki/pki.ts';
+import { commonNameOf, readCertificate } from '../../pki/x509/certificate.ts';
 import { parseJson, textAt } from '../../util/json.ts';
 
 export interface ConnectivityInput<Node = ControlPlaneNodeClient> {

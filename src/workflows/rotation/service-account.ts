@@ -1,8 +1,8 @@
 import { createPublicKey } from 'node:crypto';
 import { isTokenAccepted, mintToken, resignToken } from '../../clients/service-account-tokens.ts';
-import { privateKey, publicPem } from '../../pki/keys.ts';
 import { isRollback, type Journal, placedAt } from '../../pki/rotation/journal.ts';
 import { freshTokenKey, sidesOf } from '../../pki/rotation/overlay.ts';
+import { privateKey, publicPem } from '../../pki/x509/keys.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
 import type { RotationContext, RotationRun } from './context.ts';

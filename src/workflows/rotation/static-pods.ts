@@ -1,15 +1,15 @@
 import { poll } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes } from '../../config/cluster.ts';
-import { factsRequest, type ManagedNode } from '../../health/managed-node.ts';
+import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import {
   findMountingPods,
   type MountingPod,
   restartCommandOf,
   runtimeNameOf,
 } from '../../health/pods/mounting-pods.ts';
-import { fullName } from '../../kubernetes/manifest.ts';
-import { isServing, type List, PATHS, type Pod } from '../../kubernetes/objects.ts';
+import { fullName } from '../../kubernetes/api/manifest.ts';
+import { isServing, type List, PATHS, type Pod } from '../../kubernetes/api/objects.ts';
 import { currentRecord, isNotDeployed, nextPhase } from '../../pki/rotation/journal.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import {

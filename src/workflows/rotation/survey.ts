@@ -1,9 +1,10 @@
 import { askKubelet, type KubeletLook, REFUSED } from '../../clients/kubelet-client.ts';
-import { fullName, nameOf } from '../../kubernetes/manifest.ts';
-import { type CertificateSigningRequest, decodeBase64, PATHS } from '../../kubernetes/objects.ts';
-import { commonNameOf } from '../../pki/certificate.ts';
-import { day } from '../../pki/life.ts';
-import { type CaPair, certificatesOf, comesFrom } from '../../pki/trust-bundles.ts';
+import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
+import { type CertificateSigningRequest, decodeBase64, PATHS } from '../../kubernetes/api/objects.ts';
+import { day } from '../../pki/checks/life.ts';
+import { type CaPair, certificatesOf, comesFrom } from '../../pki/trust/trust-bundles.ts';
+import { commonNameOf } from '../../pki/x509/certificate.ts';
+import { AUTHENTICATION } from '../../rollout/objects/wait-for-trust.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isoSeconds } from '../../util/text.ts';
 import {
@@ -15,7 +16,6 @@ import {
 } from './findings.ts';
 import { listApiClients, podFindings } from './pod-findings.ts';
 import { surveyAuthentication, surveyClusterCa } from './trust-findings.ts';
-import { AUTHENTICATION } from './wait-for-trust.ts';
 
 export interface SurveyInput extends ApiReader {
   /** The CAs that are rotated. The API does not use the etcd CA. */

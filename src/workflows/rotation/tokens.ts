@@ -1,7 +1,7 @@
 import { keyIdOf, SecretToken, signedWith } from '../../clients/service-account-tokens.ts';
-import { fullName, nameOf } from '../../kubernetes/manifest.ts';
-import { type Secret as ApiSecret, decodeBase64, type Pod, type ReplicaSet } from '../../kubernetes/objects.ts';
-import { publicKeys } from '../../pki/keys.ts';
+import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
+import { type Secret as ApiSecret, decodeBase64, type Pod, type ReplicaSet } from '../../kubernetes/api/objects.ts';
+import { publicKeys } from '../../pki/x509/keys.ts';
 import type { Pem } from '../../util/secret.ts';
 import { count, isoSeconds, listed } from '../../util/text.ts';
 import { type ApiReader, type RotationFinding, sortFindings } from './findings.ts';

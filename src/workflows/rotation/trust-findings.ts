@@ -1,4 +1,4 @@
-import { fullName, nameOf, readManifest } from '../../kubernetes/manifest.ts';
+import { fullName, nameOf, readManifest } from '../../kubernetes/api/manifest.ts';
 import {
   type ApiObject,
   type ConfigMap,
@@ -6,12 +6,17 @@ import {
   PATHS,
   type Secret,
   type WebhookConfiguration,
-} from '../../kubernetes/objects.ts';
-import { type CaPair, trustsOnlyOld } from '../../pki/trust-bundles.ts';
+} from '../../kubernetes/api/objects.ts';
+import { type CaPair, trustsOnlyOld } from '../../pki/trust/trust-bundles.ts';
+import {
+  AUTHENTICATION,
+  AUTHENTICATION_PATH,
+  isActiveNamespace,
+  ROOT_CA,
+} from '../../rollout/objects/wait-for-trust.ts';
 import { listAt, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import { type ApiReader, listForRotation, type RotationFinding } from './findings.ts';
-import { AUTHENTICATION, AUTHENTICATION_PATH, isActiveNamespace, ROOT_CA } from './wait-for-trust.ts';
 
 /** An object in the API that contains trusted CAs. */
 interface TrustPlace extends Omit<RotationFinding, 'message'> {

@@ -1,6 +1,6 @@
 import { join } from 'node:path';
-import { CHAIN } from '../../pki/chain.ts';
 import { untrustedIssuers } from '../../pki/rotation/overlay.ts';
+import { CHAIN } from '../../pki/trust/chain.ts';
 import { PKI } from '../../render/layout.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { RotationRun } from './context.ts';

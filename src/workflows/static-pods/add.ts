@@ -1,10 +1,10 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { basename, dirname, join, relative, sep } from 'node:path';
 import { allNodes } from '../../config/cluster.ts';
-import { GENERATED_DIRS, pathBelow } from '../../config/contents.ts';
-import { type NewEntry, withEntry, withFields } from '../../config/edit-lists.ts';
+import { type NewEntry, withEntry, withFields } from '../../config/edit/edit-lists.ts';
+import { GENERATED_DIRS, pathBelow } from '../../config/read/contents.ts';
 import { locate } from '../../config/tree.ts';
-import { isObjectName } from '../../kubernetes/names.ts';
+import { isObjectName } from '../../kubernetes/values/names.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { nodeOptions } from '../../operation/nodes.ts';
 import { readPods } from '../../render/static-pods/read-pods.ts';

@@ -1,8 +1,8 @@
 import { dirname, resolve } from 'node:path';
 import { allNodes, type Cluster, type StaticPodSource } from '../../config/cluster.ts';
-import { itemsInFile } from '../../config/edit-lists.ts';
+import { itemsInFile } from '../../config/edit/edit-lists.ts';
 import { asBoolean, asStrings, asText, at } from '../../config/tree.ts';
-import { withoutNodeSuffix } from '../../health/manifest.ts';
+import { withoutNodeSuffix } from '../../health/pods/manifest.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { podsOfSource } from '../../render/static-pods/plan-static-pods.ts';

@@ -1,8 +1,8 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import type { ManagedNode } from '../../health/managed-node.ts';
-import { manifestPod, withoutNodeSuffix } from '../../health/manifest.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
+import { manifestPod, withoutNodeSuffix } from '../../health/pods/manifest.ts';
 import { declaredPods, type ObservedPods, type ObservePodsInput, observePods } from '../../health/pods/observe.ts';
 import type { DesiredPods } from '../../health/pods/state.ts';
 import type { ContainerLog, ContainerLogsOptions } from '../../machines/agent.ts';

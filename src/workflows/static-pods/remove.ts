@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { type EntryFields, withFields, withoutEntry } from '../../config/edit-lists.ts';
+import { type EntryFields, withFields, withoutEntry } from '../../config/edit/edit-lists.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { nodeOptions } from '../../operation/nodes.ts';
 import { parsePodName } from '../../render/static-pods/static-pod.ts';

@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import { allNodes } from '../../config/cluster.ts';
-import { readBytes } from '../../config/read-file.ts';
+import { readBytes } from '../../config/read/read-file.ts';
 import { nodeFilesDigest } from '../../node-files/node-files.ts';
 import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import { type RenderedCluster, renderClusterDirectory } from '../../operation/cluster-directory.ts';
@@ -10,9 +10,9 @@ import { type ClusterOptions, loadChecked, type Workspace } from '../../operatio
 import { USER_DATA } from '../../operation/own-files.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { groupEntry, withToken } from '../../publish/user-data/worker-group.ts';
-import { joining } from '../../render/initial-cluster.ts';
+import { joining } from '../../render/etcd/initial-cluster.ts';
 import { BUCKET_DIR } from '../../render/layout.ts';
-import { prepareArguments, rejectsSwap } from '../../render/machine-options.ts';
+import { prepareArguments, rejectsSwap } from '../../render/machine/machine-options.ts';
 import { desiredMembers } from '../../rollout/control-plane/members.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';

@@ -1,7 +1,7 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
-import { mayKubeletSetLabel } from '../../kubernetes/node-labels.ts';
+import { mayKubeletSetLabel } from '../../kubernetes/kubelet/node-labels.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { warnIfUnpublished } from '../../operation/served-pods.ts';

@@ -1,6 +1,6 @@
 # Uses: pods transaction kubelet apiserver rollback
 
-# DATA_DIR POD: prints signs that the data of the etcd member is damaged (src/health/etcd-data/damage.ts). Changes nothing.
+# DATA_DIR POD: prints signs that the data of the etcd member is damaged (src/health/etcd/data/damage.ts). Changes nothing.
 do_damage() {
   [ $# = 2 ] || usage
   member=$root$1/member

@@ -1,6 +1,6 @@
 # Uses: lock pods
 
-# The tag of the default etcd 3.6 image (src/kubernetes/etcd-releases.ts). Those before 3.6.5-0 have no program that restores snapshots.
+# The tag of the default etcd 3.6 image (src/kubernetes/versions/etcd-releases.ts). Those before 3.6.5-0 have no program that restores snapshots.
 TAG_WITH_ETCDUTL=3.6.16-0
 as_stopped='' mounts=0
 

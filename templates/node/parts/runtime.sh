@@ -1,5 +1,5 @@
 # Uses: pods place timers
-# containerd's settings and the kernel's, which are part of a revision (src/render/containerd.ts).
+# containerd's settings and the kernel's, which are part of a revision (src/render/machine/containerd.ts).
 
 SYSCTLS=/etc/sysctl.d/99-zz-bootstrap.conf
 MODULES=/etc/modules-load.d/bootstrap.conf

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { parse, stringify } from 'yaml';
 import { changeClass, fieldChange } from '../../../src/config/field-changes.ts';
-import { parsePath } from '../../../src/config/set-option.ts';
+import { parsePath } from '../../../src/config/merge/set-option.ts';
 import { changed } from '../../support/field-changes.ts';
 import { SAMPLES } from '../../support/field-samples.ts';
 import { SEED } from '../../support/random.ts';

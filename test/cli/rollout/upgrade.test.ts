@@ -2,8 +2,8 @@ import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
-import { newestEtcdTag } from '../../../src/kubernetes/etcd-releases.ts';
-import { newestVersion } from '../../../src/kubernetes/version.ts';
+import { newestEtcdTag } from '../../../src/kubernetes/versions/etcd-releases.ts';
+import { newestVersion } from '../../../src/kubernetes/versions/version.ts';
 import { needTool } from '../../support/tools.ts';
 import { begin, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 

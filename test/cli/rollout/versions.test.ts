@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { newestEtcdTag } from '../../../src/kubernetes/etcd-releases.ts';
+import { newestEtcdTag } from '../../../src/kubernetes/versions/etcd-releases.ts';
 import { needTool } from '../../support/tools.ts';
 import { alive, marks, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 

@@ -1,7 +1,7 @@
 import { existsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { isIssuedBy, readCertificate, readCertificates } from '../../../src/pki/certificate.ts';
+import { isIssuedBy, readCertificate, readCertificates } from '../../../src/pki/x509/certificate.ts';
 import { CERTIFICATE } from '../../../src/publish/serve/published.ts';
 import { POD_SERVER_BUNDLE } from '../../../src/render/layout.ts';
 import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';

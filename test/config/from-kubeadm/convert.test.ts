@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { parse } from 'yaml';
 import type { KubeadmInput } from '../../../src/config/from-kubeadm/convert.ts';
-import { DEFAULT_VERSION } from '../../../src/kubernetes/version.ts';
+import { DEFAULT_VERSION } from '../../../src/kubernetes/versions/version.ts';
 import { describeOrigin } from '../../../src/util/errors.ts';
 import { convertChecked } from './convert-checked.ts';
 

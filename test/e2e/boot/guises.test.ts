@@ -1,7 +1,7 @@
 import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { minorFacts } from '../../../src/kubernetes/facts.ts';
+import { minorFacts } from '../../../src/kubernetes/versions/facts.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { addRigSettings, edit, must } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';

@@ -1,5 +1,5 @@
 import { afterAll, beforeEach } from 'vitest';
-import type { Pod } from '../../../src/kubernetes/objects.ts';
+import type { Pod } from '../../../src/kubernetes/api/objects.ts';
 import { kubectl, kubeJson } from './kube.ts';
 import { createObjects } from './probe.ts';
 import { ALL_NODES } from './rollout-cluster.ts';

@@ -1,4 +1,4 @@
-import { minorFacts } from '../../../src/kubernetes/facts.ts';
+import { minorFacts } from '../../../src/kubernetes/versions/facts.ts';
 import { MINOR } from './places.ts';
 
 /** A Deployment with a Service. CoreDNS also serves HTTP, for its health checks, so its image can be used as a web server. */

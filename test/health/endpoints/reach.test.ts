@@ -1,10 +1,10 @@
 import { connect } from 'node:net';
 import { describe, expect, test } from 'vitest';
 import { diagnose } from '../../../src/health/causes/diagnose.ts';
+import { endpointFindings } from '../../../src/health/checks/status/endpoint.ts';
 import type { EndpointProbe } from '../../../src/health/endpoints/reach.ts';
 import { type ApiIdentity, type Forward, probeEndpoint } from '../../../src/health/endpoints/reach.ts';
-import type { NodeState } from '../../../src/health/node-state.ts';
-import { endpointFindings } from '../../../src/health/status/endpoint.ts';
+import type { NodeState } from '../../../src/health/state/node-state.ts';
 import { testAuthority } from '../../support/probe-pki.ts';
 import { httpsServer, tcpServer } from '../../support/probe-servers.ts';
 import { nodeOf, REFUSED, wellCluster } from '../../support/status-fixtures.ts';

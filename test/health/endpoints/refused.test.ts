@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { type Endpoints, movedTo, withoutFormer } from '../../../src/pki/endpoints.ts';
+import { type Endpoints, movedTo, withoutFormer } from '../../../src/pki/records/endpoints.ts';
 import { endpoints } from '../../../src/rollout/changes/network.ts';
 import type { Running } from '../../../src/rollout/changes/running.ts';
 

@@ -10,7 +10,7 @@ import {
   namesOf,
   type Reachable,
 } from '../../../src/health/endpoints/report.ts';
-import { type Endpoints, keptEndpoints, movedTo } from '../../../src/pki/endpoints.ts';
+import { type Endpoints, keptEndpoints, movedTo } from '../../../src/pki/records/endpoints.ts';
 import { failureOf } from '../../support/failure-of.ts';
 
 const at = (host: string, port = 6443) => ({ host, port });

@@ -1,8 +1,8 @@
 import { utimesSync } from 'node:fs';
 import { expect, onTestFinished, test } from 'vitest';
-import { type ReadData, withHashes } from '../../../src/health/etcd-data/compare.ts';
-import { reportIn } from '../../../src/health/etcd-data/damage.ts';
-import { judgeMembers } from '../../../src/health/etcd-data/verdict.ts';
+import { type ReadData, withHashes } from '../../../src/health/etcd/data/compare.ts';
+import { reportIn } from '../../../src/health/etcd/data/damage.ts';
+import { judgeMembers } from '../../../src/health/etcd/data/verdict.ts';
 import { recorded } from '../../recorded/recorded.ts';
 import { dataAt, membersWith } from '../../support/data-fixtures.ts';
 import { problemsOf } from '../../support/incident-fixtures.ts';

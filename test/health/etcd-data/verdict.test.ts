@@ -1,13 +1,13 @@
 import { describe, expect, test } from 'vitest';
-import { type ReadData, withHashes } from '../../../src/health/etcd-data/compare.ts';
-import type { Report } from '../../../src/health/etcd-data/damage.ts';
+import { type ReadData, withHashes } from '../../../src/health/etcd/data/compare.ts';
+import type { Report } from '../../../src/health/etcd/data/damage.ts';
 import {
   canRebuild,
   haveQuorumWithout,
   judgeMembers,
   NO_DAMAGE,
   needsComparison,
-} from '../../../src/health/etcd-data/verdict.ts';
+} from '../../../src/health/etcd/data/verdict.ts';
 import { DAMAGED, dataAt, membersWith, UNREADABLE } from '../../support/data-fixtures.ts';
 import { member } from '../../support/member-fixtures.ts';
 

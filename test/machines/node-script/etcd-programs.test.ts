@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
-import { newestEtcdTag } from '../../../src/kubernetes/etcd-releases.ts';
+import { newestEtcdTag } from '../../../src/kubernetes/versions/etcd-releases.ts';
 import { replay } from '../../recorded/recorded.ts';
 import { facts, MANIFESTS, makeBox, program } from '../../support/node-box.ts';
 

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
-import { driftOf } from '../../../src/health/drift.ts';
+import { driftOf } from '../../../src/health/checks/drift.ts';
 import { openAgent } from '../../../src/machines/open-agent.ts';
 import type { RunOptions } from '../../../src/machines/transport.ts';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';

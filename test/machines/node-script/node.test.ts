@@ -17,7 +17,7 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { nodeFilesDigest } from '../../../src/node-files/node-files.ts';
-import { generationsText } from '../../../src/pki/generation.ts';
+import { generationsText } from '../../../src/pki/records/generation.ts';
 import { showUnit } from '../../recorded/recorded.ts';
 import {
   apply,

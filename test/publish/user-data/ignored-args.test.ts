@@ -1,6 +1,6 @@
 import { gzipSync } from 'node:zlib';
 import { expect, it } from 'vitest';
-import { readYaml } from '../../../src/config/read-yaml.ts';
+import { readYaml } from '../../../src/config/read/read-yaml.ts';
 import { checkKubeletVariables } from '../../../src/publish/user-data/ignored-args.ts';
 import { describeDiagnostic } from '../../../src/util/errors.ts';
 

@@ -3,7 +3,7 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
-import { readYaml } from '../../../src/config/read-yaml.ts';
+import { readYaml } from '../../../src/config/read/read-yaml.ts';
 import type { MapTree } from '../../../src/config/tree.ts';
 import { compileTemplate } from '../../../src/render/template/compile.ts';
 import { fillTemplate } from '../../../src/render/template/fill.ts';

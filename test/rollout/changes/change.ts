@@ -1,6 +1,6 @@
 import type { ApiClient } from '../../../src/clients/api-client.ts';
-import { etcdSetting } from '../../../src/health/process.ts';
-import type { EtcdMemberView } from '../../../src/health/quorum.ts';
+import { etcdSetting } from '../../../src/health/components/process.ts';
+import type { EtcdMemberView } from '../../../src/health/etcd/quorum.ts';
 import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
 import { runningWith } from '../../../src/rollout/changes/running.ts';
 import type { JsonMap } from '../../../src/util/json.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { readProviders, storedUnencrypted } from '../../../src/pki/encryption.ts';
+import { readProviders, storedUnencrypted } from '../../../src/pki/secrets/encryption.ts';
 import { encryption } from '../../../src/rollout/changes/etcd.ts';
 import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
 

@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { FIELD_CHANGES, type FieldChange, fieldChange, fieldOf } from '../../../src/config/field-changes.ts';
-import { CLUSTER_SCHEMA, resolveReference, type SchemaNode } from '../../../src/config/schema.ts';
-import { parsePath } from '../../../src/config/set-option.ts';
+import { parsePath } from '../../../src/config/merge/set-option.ts';
+import { CLUSTER_SCHEMA, resolveReference, type SchemaNode } from '../../../src/config/schema/schema.ts';
 import { rejectionsOf } from '../../../src/rollout/changes/reject-changes.ts';
 import { changed, restartsBetween, type States, startStates } from '../../support/field-changes.ts';
 import { ALONE, DANGERS, SAMPLES, SITES, type Site } from '../../support/field-samples.ts';

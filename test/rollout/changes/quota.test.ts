@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { flagsIn } from '../../../src/kubernetes/command-line.ts';
+import { flagsIn } from '../../../src/kubernetes/flags/command-line.ts';
 import { etcdQuota, relievesAlarm } from '../../../src/rollout/changes/quota.ts';
 import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
 import type { Running } from '../../../src/rollout/changes/running.ts';

@@ -1,5 +1,5 @@
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
-import { parsePath } from '../../../src/config/set-option.ts';
+import { parsePath } from '../../../src/config/merge/set-option.ts';
 import { rejectAll, rejectionsOf } from '../../../src/rollout/changes/reject-changes.ts';
 import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
 import type { Json } from '../../../src/util/json.ts';

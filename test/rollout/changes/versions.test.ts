@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
-import type { Process } from '../../../src/health/process.ts';
-import { newestEtcdTag } from '../../../src/kubernetes/etcd-releases.ts';
-import { newestVersion, type Release, releaseOf } from '../../../src/kubernetes/version.ts';
+import type { Process } from '../../../src/health/components/process.ts';
+import { newestEtcdTag } from '../../../src/kubernetes/versions/etcd-releases.ts';
+import { newestVersion, type Release, releaseOf } from '../../../src/kubernetes/versions/version.ts';
 import type { PodComponent } from '../../../src/render/layout.ts';
 import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
 import type { Running } from '../../../src/rollout/changes/running.ts';

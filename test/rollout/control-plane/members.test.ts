@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import type { ManagedNode } from '../../../src/health/managed-node.ts';
-import { etcdSetting } from '../../../src/health/process.ts';
-import type { EtcdMemberView } from '../../../src/health/quorum.ts';
+import { etcdSetting } from '../../../src/health/components/process.ts';
+import type { ManagedNode } from '../../../src/health/connect/managed-node.ts';
+import type { EtcdMemberView } from '../../../src/health/etcd/quorum.ts';
 import { makeNodeFiles, type NodeFile } from '../../../src/node-files/node-files.ts';
 import { runningWith } from '../../../src/rollout/changes/running.ts';
 import {

@@ -1,8 +1,8 @@
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
-import { unreachableMember } from '../../../src/health/etcd-report.ts';
-import type { ManagedNode } from '../../../src/health/managed-node.ts';
-import type { NodeClient } from '../../../src/health/node-client.ts';
+import type { ManagedNode } from '../../../src/health/connect/managed-node.ts';
+import type { NodeClient } from '../../../src/health/connect/node-client.ts';
+import { unreachableMember } from '../../../src/health/etcd/etcd-report.ts';
 import { type MirrorPod, mirrorPodOf } from '../../../src/health/pods/mirror-pod.ts';
 import type { PodRun } from '../../../src/machines/agent.ts';
 import type { RuntimePod } from '../../../src/machines/runtime-pods.ts';

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { type EtcdMemberView, etcdView } from '../../../src/health/quorum.ts';
+import { type EtcdMemberView, etcdView } from '../../../src/health/etcd/quorum.ts';
 import {
   nextPreparationStep,
   nextPromotionStep,

@@ -1,6 +1,6 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { type MemberReport, unreachableMember } from '../../../src/health/etcd-report.ts';
-import type { NodeClient } from '../../../src/health/node-client.ts';
+import type { NodeClient } from '../../../src/health/connect/node-client.ts';
+import { type MemberReport, unreachableMember } from '../../../src/health/etcd/etcd-report.ts';
 import { withNodeLocks } from '../../../src/machines/node-locks.ts';
 import { startAllAtOnce } from '../../../src/rollout/control-plane/all-at-once.ts';
 import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';

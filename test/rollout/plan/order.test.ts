@@ -1,6 +1,6 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { quorumOf } from '../../../src/health/quorum.ts';
+import { quorumOf } from '../../../src/health/etcd/quorum.ts';
 import type { FileEffect } from '../../../src/node-files/node-files.ts';
 import { type Expired, NONE_EXPIRED } from '../../../src/rollout/plan/expired.ts';
 import {

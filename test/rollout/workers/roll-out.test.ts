@@ -1,5 +1,5 @@
 import { afterEach, beforeEach, describe, expect, test, vi } from 'vitest';
-import { factsRequest } from '../../../src/health/managed-node.ts';
+import { factsRequest } from '../../../src/health/connect/managed-node.ts';
 import { atOnce, planWorkers } from '../../../src/rollout/workers/plan.ts';
 import { rollOutWorkers } from '../../../src/rollout/workers/roll-out.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';

@@ -1,7 +1,7 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 import { buildApi } from '../../../src/clients/api-client.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
-import { ownWorkloads } from '../../../src/health/network/pods.ts';
+import { ownWorkloads } from '../../../src/health/checks/network/pods.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import {
   awaitAllPods,

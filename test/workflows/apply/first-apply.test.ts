@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
 import { openCluster } from '../../../src/cli/workspace.ts';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
-import { GENERATIONS_PATH } from '../../../src/health/generations.ts';
-import type { NodeClient } from '../../../src/health/node-client.ts';
+import type { NodeClient } from '../../../src/health/connect/node-client.ts';
+import { GENERATIONS_PATH } from '../../../src/health/state/generations.ts';
 import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
 import { type Connections, readyApi } from '../../../src/operation/connections.ts';
 import { startRun } from '../../../src/operation/run.ts';

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import type { ManagedNode } from '../../../src/health/managed-node.ts';
+import type { ManagedNode } from '../../../src/health/connect/managed-node.ts';
 import type { NodePlan } from '../../../src/rollout/plan/types.ts';
 import { pullImages } from '../../../src/workflows/apply/prepare/images.ts';
 import { render, specOf } from '../../support/render-fixtures.ts';

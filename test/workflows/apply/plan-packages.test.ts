@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import type { Cluster } from '../../../src/config/cluster.ts';
-import { isVersion, parseVersion } from '../../../src/kubernetes/version.ts';
+import { isVersion, parseVersion } from '../../../src/kubernetes/versions/version.ts';
 import { chooseKubeletVersion, shouldInstallContainerd } from '../../../src/workflows/apply/prepare/package-changes.ts';
 import { listContainerdWarnings } from '../../../src/workflows/apply/prepare/packages.ts';
 import { clusterOf, file } from '../../support/spec.ts';

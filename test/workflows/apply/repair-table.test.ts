@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { CAUSES, type Finding, finding } from '../../../src/health/causes/table.ts';
-import { NO_CONTAINERS } from '../../../src/health/containers.ts';
+import { NO_CONTAINERS } from '../../../src/health/pods/containers.ts';
 import type { NodePlan } from '../../../src/rollout/plan/types.ts';
 import {
   chooseRepairs,

@@ -3,7 +3,7 @@ import { dirname, join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { expect, test } from 'vitest';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
-import { readYaml } from '../../../src/config/read-yaml.ts';
+import { readYaml } from '../../../src/config/read/read-yaml.ts';
 import { at } from '../../../src/config/tree.ts';
 import { packFiles } from '../../../src/util/tar.ts';
 import type { TaskContext } from '../../../src/workflows/apply/context.ts';

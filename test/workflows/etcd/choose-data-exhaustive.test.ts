@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
-import { withHashes } from '../../../src/health/etcd-data/compare.ts';
-import type { ReadCandidate } from '../../../src/workflows/etcd/candidates.ts';
-import { chooseData } from '../../../src/workflows/etcd/choose-data.ts';
+import { withHashes } from '../../../src/health/etcd/data/compare.ts';
+import type { ReadCandidate } from '../../../src/workflows/recovery/candidates.ts';
+import { chooseData } from '../../../src/workflows/recovery/choose-data.ts';
 import { DAMAGED, dataAt, UNREADABLE } from '../../support/data-fixtures.ts';
 
 // @module-tag slow: 10 s

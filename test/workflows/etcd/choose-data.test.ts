@@ -1,7 +1,7 @@
 import { describe, expect, test } from 'vitest';
-import { isIntact, type ReadData, withHashes } from '../../../src/health/etcd-data/compare.ts';
-import type { ReadCandidate } from '../../../src/workflows/etcd/candidates.ts';
-import { chooseData, membersNewerThan, revisionAfterRestore } from '../../../src/workflows/etcd/choose-data.ts';
+import { isIntact, type ReadData, withHashes } from '../../../src/health/etcd/data/compare.ts';
+import type { ReadCandidate } from '../../../src/workflows/recovery/candidates.ts';
+import { chooseData, membersNewerThan, revisionAfterRestore } from '../../../src/workflows/recovery/choose-data.ts';
 import { DAMAGED, dataAt, membersWith, UNREADABLE } from '../../support/data-fixtures.ts';
 
 const OWN = 'recovered20260101T000000';

@@ -1,5 +1,5 @@
 import { describe, expect, test } from 'vitest';
-import { type DataVerdict, NO_DAMAGE } from '../../../src/health/etcd-data/verdict.ts';
+import { type DataVerdict, NO_DAMAGE } from '../../../src/health/etcd/data/verdict.ts';
 import type { RestoreFacts } from '../../../src/machines/node-facts.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import {
@@ -10,7 +10,7 @@ import {
   rejectIfImproved,
   stateOf,
   unfinishedRestore,
-} from '../../../src/workflows/etcd/data-state.ts';
+} from '../../../src/workflows/recovery/data-state.ts';
 import { member } from '../../support/member-fixtures.ts';
 
 const NOW = Date.parse('2026-12-30T12:00:00Z');

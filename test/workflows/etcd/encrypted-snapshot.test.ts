@@ -6,14 +6,14 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, test } from 'vitest';
 import type { Cluster, EncryptionSettings } from '../../../src/config/cluster.ts';
-import { contentsOf } from '../../../src/health/etcd-data/contents.ts';
-import { snapshotWrittenWith } from '../../../src/health/stored-encryption.ts';
-import { ensureEncryption, keyNameOf, readAlso, retireOthers, writingOf } from '../../../src/pki/encryption.ts';
+import { contentsOf } from '../../../src/health/etcd/data/contents.ts';
+import { snapshotWrittenWith } from '../../../src/health/etcd/stored-encryption.ts';
 import type { Pki } from '../../../src/pki/pki.ts';
 import { beginJournal } from '../../../src/pki/rotation/journal.ts';
+import { ensureEncryption, keyNameOf, readAlso, retireOthers, writingOf } from '../../../src/pki/secrets/encryption.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
+import { readSnapshotFile } from '../../../src/workflows/backup/check-snapshot.ts';
 import { unreadable } from '../../../src/workflows/encryption-status.ts';
-import { readSnapshotFile } from '../../../src/workflows/etcd/check-snapshot.ts';
 import { temporaryDirectory } from '../../support/pki-tools.ts';
 import { needTool } from '../../support/tools.ts';
 

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest';
-import { findLostNodes } from '../../../src/workflows/etcd/lost-nodes.ts';
+import { findLostNodes } from '../../../src/workflows/recovery/lost-nodes.ts';
 
 const at = (revision: number, ...nodes: readonly string[]) => ({ revision, nodes });
 

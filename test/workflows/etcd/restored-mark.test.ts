@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import type { Workspace } from '../../../src/operation/load-cluster.ts';
-import { isMarkedRestored, markRestored } from '../../../src/workflows/etcd/restored-mark.ts';
+import { isMarkedRestored, markRestored } from '../../../src/workflows/recovery/restored-mark.ts';
 
 test('`recover --from` resumes only for the same snapshot, in the cluster that it has restored, within a day', async () => {
   const space = { dir: mkdtempSync(join(tmpdir(), 'mark-')) } as Workspace;

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import type { Run } from '../../../src/operation/run.ts';
-import { warnOfBucket } from '../../../src/workflows/etcd/select-data.ts';
+import { warnOfBucket } from '../../../src/workflows/recovery/select-data.ts';
 
 type Candidate = Parameters<typeof warnOfBucket>[1];
 

@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest';
-import { type MemberReport, unreachableMember } from '../../../src/health/etcd-report.ts';
-import { generationsText } from '../../../src/pki/generation.ts';
-import { rejectOtherCluster } from '../../../src/workflows/etcd/check-snapshot.ts';
-import { rejectOthers } from '../../../src/workflows/etcd/restore.ts';
-import { sourceOf } from '../../../src/workflows/etcd/snapshot.ts';
+import { type MemberReport, unreachableMember } from '../../../src/health/etcd/etcd-report.ts';
+import { generationsText } from '../../../src/pki/records/generation.ts';
+import { rejectOtherCluster } from '../../../src/workflows/backup/check-snapshot.ts';
+import { sourceOf } from '../../../src/workflows/backup/snapshot.ts';
+import { rejectOthers } from '../../../src/workflows/recovery/restore.ts';
 
 const member = (node: string, id: number, index: number, serves: boolean, leader = 1): MemberReport => ({
   ...unreachableMember(node, ''),

@@ -1,9 +1,9 @@
 import { randomBytes } from 'node:crypto';
-import { readCertificate } from '../../../src/pki/certificate.ts';
 import type { DistinguishedName } from '../../../src/pki/inventory.ts';
-import { privateKey } from '../../../src/pki/keys.ts';
 import type { AuthorityName, KeyPair } from '../../../src/pki/pki.ts';
-import { issueAuthority, issueLeaf } from '../../../src/pki/x509.ts';
+import { readCertificate } from '../../../src/pki/x509/certificate.ts';
+import { privateKey } from '../../../src/pki/x509/keys.ts';
+import { issueAuthority, issueLeaf } from '../../../src/pki/x509/x509.ts';
 import type { Pem, SecretPem } from '../../../src/util/secret.ts';
 import { generateKey } from '../../support/keys.ts';
 

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
-import { readCertificate } from '../../../src/pki/certificate.ts';
-import { comesFrom, trustsAll, trustsOnlyOld } from '../../../src/pki/trust-bundles.ts';
+import { comesFrom, trustsAll, trustsOnlyOld } from '../../../src/pki/trust/trust-bundles.ts';
+import { readCertificate } from '../../../src/pki/x509/certificate.ts';
 import type { Pem } from '../../../src/util/secret.ts';
 import { madeAuthority } from './authorities.ts';
 

@@ -1,6 +1,8 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { openApi } from '../../../src/clients/api-client.ts';
 import type { EncryptionSettings } from '../../../src/config/cluster.ts';
+import { beginJournal, enterPhase } from '../../../src/pki/rotation/journal.ts';
+import { writeJournal } from '../../../src/pki/rotation/prepare.ts';
 import {
   decryptOnlyEncryptions,
   ensureEncryption,
@@ -10,9 +12,7 @@ import {
   retireOthers,
   settle,
   writingOf,
-} from '../../../src/pki/encryption.ts';
-import { beginJournal, enterPhase } from '../../../src/pki/rotation/journal.ts';
-import { writeJournal } from '../../../src/pki/rotation/prepare.ts';
+} from '../../../src/pki/secrets/encryption.ts';
 import { openPlainStore } from '../../../src/pki/store.ts';
 import { keepReading, rejectUnread } from '../../../src/workflows/encryption-status.ts';
 import { beginRotation } from '../../../src/workflows/rotation/begin.ts';

@@ -3,7 +3,7 @@ import { createServer } from 'node:http2';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { openApi } from '../../../src/clients/api-client.ts';
-import { serverIn } from '../../../src/render/kubeconfig.ts';
+import { serverIn } from '../../../src/render/credentials/kubeconfig.ts';
 import { type Pem, SecretPem } from '../../../src/util/secret.ts';
 import { sha256 } from '../../../src/util/sha256.ts';
 import { encryptionMetrics, usesReportedKmsKey } from '../../../src/workflows/rotation/encryption.ts';

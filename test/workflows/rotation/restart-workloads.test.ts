@@ -1,7 +1,7 @@
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
-import { rolloutOf, type Workload } from '../../../src/health/workload-rollout.ts';
+import { rolloutOf, type Workload } from '../../../src/health/pods/workload-rollout.ts';
+import { restartWorkloads } from '../../../src/rollout/objects/restart-workloads.ts';
 import { below, type JsonMap } from '../../../src/util/json.ts';
-import { restartWorkloads } from '../../../src/workflows/rotation/restart-workloads.ts';
 import { objectsServer } from '../../support/objects-server.ts';
 
 // close to the real time, with which TLS checks the certificates that the server gets

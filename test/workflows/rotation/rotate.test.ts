@@ -28,7 +28,7 @@ vi.mock(import('../../../src/workflows/rotation/phase-files.ts'), () => ({
   withPhaseFiles: async (connections) => connections,
   rejectOtherPhase: async () => void seen.done.push('compared with the phase'),
 }));
-vi.mock(import('../../../src/health/generations.ts'), async (original) => ({
+vi.mock(import('../../../src/health/state/generations.ts'), async (original) => ({
   ...(await original()),
   readGenerationRecords: async () => ({ records: new Map() }) as never,
   findOutdatedDirectory: () => undefined,

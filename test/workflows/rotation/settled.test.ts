@@ -1,11 +1,11 @@
 import { expect, test } from 'vitest';
-import type { Pem } from '../../../src/util/secret.ts';
 import {
   AUTHENTICATION_PATH,
   forgetOldAuthentication,
   waitForAuthentication,
   waitForRootCas,
-} from '../../../src/workflows/rotation/wait-for-trust.ts';
+} from '../../../src/rollout/objects/wait-for-trust.ts';
+import type { Pem } from '../../../src/util/secret.ts';
 import { listsServer, object } from '../../support/api-lists.ts';
 import { madeAuthority } from './authorities.ts';
 

@@ -10,7 +10,7 @@ import {
   SecretToken,
   signedWith,
 } from '../../../src/clients/service-account-tokens.ts';
-import { privateKey, publicKeys, publicPem } from '../../../src/pki/keys.ts';
+import { privateKey, publicKeys, publicPem } from '../../../src/pki/x509/keys.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import { surveyTokens } from '../../../src/workflows/rotation/tokens.ts';
 import { listsServer, object } from '../../support/api-lists.ts';

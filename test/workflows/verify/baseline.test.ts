@@ -1,17 +1,17 @@
 import { expect, test } from 'vitest';
 import { diagnose } from '../../../src/health/causes/diagnose.ts';
 import { finding } from '../../../src/health/causes/table.ts';
-import type { ManagedNode } from '../../../src/health/managed-node.ts';
+import type { ManagedNode } from '../../../src/health/connect/managed-node.ts';
 import { takeSteps } from '../../../src/rollout/take-steps.ts';
-import type { CheckWithVerdict } from '../../../src/workflows/verify/await-verdict.ts';
-import { canBeCanary } from '../../../src/workflows/verify/baseline.ts';
-import { listCanaryCandidates } from '../../../src/workflows/verify/canaries.ts';
+import type { CheckWithVerdict } from '../../../src/workflows/smoke-test/await-verdict.ts';
+import { canBeCanary } from '../../../src/workflows/smoke-test/baseline.ts';
+import { listCanaryCandidates } from '../../../src/workflows/smoke-test/canaries.ts';
 import {
   filterRecordByNode,
   findFailuresSinceUnfinishedRun,
   listBlockingFailures,
   mergeBaselineWithEarlierRun,
-} from '../../../src/workflows/verify/earlier-runs.ts';
+} from '../../../src/workflows/smoke-test/earlier-runs.ts';
 
 const KEY = 'cp1 start';
 const start = (state: CheckWithVerdict['state']) => [

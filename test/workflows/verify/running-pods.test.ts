@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
-import { findStoppedPods, readRunningPods } from '../../../src/workflows/verify/running-pods.ts';
+import { findStoppedPods, readRunningPods } from '../../../src/workflows/smoke-test/running-pods.ts';
 
 test.each([
   ['counts if the node had no pressure before', 'False', 1],

@@ -1,14 +1,14 @@
 import { describe, expect, test } from 'vitest';
 import { type ApiClient, buildApi } from '../../../src/clients/api-client.ts';
-import { type NetworkTestInput, testNodeNetwork } from '../../../src/health/smoke-test/network.ts';
 import { KUBELET_CONFIG } from '../../../src/render/layout.ts';
 import { emptyPlan } from '../../../src/rollout/plan/make-plan.ts';
 import { takeSteps } from '../../../src/rollout/take-steps.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import type { TaskInput } from '../../../src/workflows/apply/input.ts';
 import { listPostponedTestSteps, undoesRecentChange } from '../../../src/workflows/apply/verify/test-plan.ts';
-import { findSubstitute } from '../../../src/workflows/verify/canaries.ts';
-import { testExistingToken, testTokenVolume } from '../../../src/workflows/verify/tokens.ts';
+import { findSubstitute } from '../../../src/workflows/smoke-test/canaries.ts';
+import { type NetworkTestInput, testNodeNetwork } from '../../../src/workflows/smoke-test/steps/network.ts';
+import { testExistingToken, testTokenVolume } from '../../../src/workflows/smoke-test/tokens.ts';
 
 const { signal } = new AbortController();
 

@@ -10,7 +10,7 @@ import {
   listBaselineFailureKeys,
   markBlockedIfAllPeersFailed,
   type Verdict,
-} from '../../../src/workflows/verify/verdict.ts';
+} from '../../../src/workflows/smoke-test/verdict.ts';
 
 const BROKEN: CheckFacts = {
   state: 'failed',

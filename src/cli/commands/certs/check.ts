@@ -1,7 +1,14 @@
 import type { CertificateRow } from '../../../health/certificates/inventory.ts';
-import type { CertificateFacts } from '../../../pki/facts.ts';
-import { day, days, EXPIRED_CA_ADVICE, expiresWithCa, lifeInWords, RENEWED_CA_ADVICE } from '../../../pki/life.ts';
+import {
+  day,
+  days,
+  EXPIRED_CA_ADVICE,
+  expiresWithCa,
+  lifeInWords,
+  RENEWED_CA_ADVICE,
+} from '../../../pki/checks/life.ts';
 import { authorityLabel, type ListedState } from '../../../pki/list.ts';
+import type { CertificateFacts } from '../../../pki/x509/facts.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { count, groupByKey } from '../../../util/text.ts';
 import { type Data, type Io, processIo } from '../../io.ts';

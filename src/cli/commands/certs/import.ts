@@ -1,13 +1,13 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, join, relative, resolve } from 'node:path';
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
-import { subjectText } from '../../../pki/certificate.ts';
+import { day } from '../../../pki/checks/life.ts';
 import { type Accepted, acceptGiven, type GivenFile, takeIn } from '../../../pki/external/accept.ts';
 import { stillMissing } from '../../../pki/external/requests.ts';
 import { type LeafEntry, leafName, leafNode, type PkiInventory } from '../../../pki/inventory.ts';
-import { day } from '../../../pki/life.ts';
 import { rejectDuringRotation } from '../../../pki/rotation/journal.ts';
 import { openPkiStore, readStored, SEALED } from '../../../pki/store.ts';
+import { subjectText } from '../../../pki/x509/certificate.ts';
 import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_IMPORT_OPTIONS } from '../../definitions/certs.ts';

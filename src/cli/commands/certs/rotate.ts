@@ -1,6 +1,6 @@
 import type { Cluster } from '../../../config/cluster.ts';
-import { minorFacts } from '../../../kubernetes/facts.ts';
-import { reloadSeconds } from '../../../kubernetes/file-flags.ts';
+import { reloadSeconds } from '../../../kubernetes/flags/file-flags.ts';
+import { minorFacts } from '../../../kubernetes/versions/facts.ts';
 import { loadChecked } from '../../../operation/load-cluster.ts';
 import type { Run } from '../../../operation/run.ts';
 import { beginRollback, currentRecord, isNotDeployed, type Journal } from '../../../pki/rotation/journal.ts';

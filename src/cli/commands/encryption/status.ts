@@ -1,5 +1,5 @@
-import { IDENTITY } from '../../../pki/encryption.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
+import { IDENTITY } from '../../../pki/secrets/encryption.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { encryptsItself, type ObjectsByProvider, storedIn } from '../../../workflows/encryption-status.ts';
 import type { CommonOptions } from '../../command-parts.ts';

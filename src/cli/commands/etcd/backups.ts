@@ -1,5 +1,5 @@
 import { s3Of } from '../../../config/cluster.ts';
-import { BUCKET_LOGIN, isBucketLogin } from '../../../pki/bucket-keys.ts';
+import { BUCKET_LOGIN, isBucketLogin } from '../../../pki/secrets/bucket-keys.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { bytesInWords, count } from '../../../util/text.ts';
 import { type Backup, pruneBackups } from '../../../workflows/backup/bucket.ts';

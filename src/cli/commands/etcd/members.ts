@@ -1,4 +1,4 @@
-import type { EtcdMemberView } from '../../../health/quorum.ts';
+import type { EtcdMemberView } from '../../../health/etcd/quorum.ts';
 import { bytesInWords, oneLine } from '../../../util/text.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { pick } from '../../io.ts';

@@ -1,7 +1,7 @@
 import { BootstrapError } from '../../../util/errors.ts';
 import { timeInWords } from '../../../util/text.ts';
 import { fetchSnapshot } from '../../../workflows/backup/fetch-snapshot.ts';
-import { type RestorePoint, restoreCluster } from '../../../workflows/etcd/restore.ts';
+import { type RestorePoint, restoreCluster } from '../../../workflows/recovery/restore.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { ETCD_RESTORE_OPTIONS } from '../../definitions/etcd.ts';
 import { awaitNewMachines } from '../../new-machines.ts';

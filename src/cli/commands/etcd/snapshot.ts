@@ -1,7 +1,7 @@
 import { rmSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { BootstrapError } from '../../../util/errors.ts';
-import { noteFile, saveSnapshot, snapshotFile, snapshotText } from '../../../workflows/etcd/snapshot.ts';
+import { noteFile, saveSnapshot, snapshotFile, snapshotText } from '../../../workflows/backup/snapshot.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { ETCD_SNAPSHOT_OPTIONS } from '../../definitions/etcd.ts';
 import { processIo } from '../../io.ts';

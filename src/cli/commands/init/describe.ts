@@ -1,8 +1,8 @@
 import { createSocket } from 'node:dgram';
 import { existsSync } from 'node:fs';
 import { hostname, networkInterfaces } from 'node:os';
-import { FORMATS } from '../../../config/formats.ts';
-import { packageVersionProblem } from '../../../kubernetes/version.ts';
+import { FORMATS } from '../../../config/schema/formats.ts';
+import { packageVersionProblem } from '../../../kubernetes/versions/version.ts';
 import { absolute } from '../../../machines/ssh-command.ts';
 import { BootstrapError, type Diagnostic } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';

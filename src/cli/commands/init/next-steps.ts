@@ -1,8 +1,8 @@
 import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
-import { PUBLIC_PACKAGES } from '../../../config/defaults.ts';
-import { isSchedulable } from '../../../health/schedulable.ts';
-import { formatHostPort, isAddress } from '../../../kubernetes/addresses.ts';
+import { PUBLIC_PACKAGES } from '../../../config/merge/defaults.ts';
+import { isSchedulable } from '../../../health/checks/schedulable.ts';
+import { formatHostPort, isAddress } from '../../../kubernetes/values/addresses.ts';
 import type { AuthorityName } from '../../../pki/pki.ts';
 import { subjectsText } from '../../../pki/rotation/phases.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';

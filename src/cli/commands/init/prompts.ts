@@ -1,5 +1,5 @@
-import { FORMATS } from '../../../config/formats.ts';
-import { DEFAULT_VERSION, newestPatch, newestVersion } from '../../../kubernetes/version.ts';
+import { FORMATS } from '../../../config/schema/formats.ts';
+import { DEFAULT_VERSION, newestPatch, newestVersion } from '../../../kubernetes/versions/version.ts';
 import type { Diagnostic } from '../../../util/errors.ts';
 import { addressProblems, type NewNode, nodeNameProblem, readAddresses } from '../../../workflows/init/new-node.ts';
 import { Interrupted } from '../../output/format.ts';

@@ -1,7 +1,7 @@
 import { basename, dirname } from 'node:path';
 import type { Cluster } from '../../../config/cluster.ts';
 import type { NotCarried } from '../../../config/from-kubeadm/sort-fields.ts';
-import { endOfLifeNote } from '../../../kubernetes/end-of-life.ts';
+import { endOfLifeNote } from '../../../kubernetes/versions/end-of-life.ts';
 import type { RenderedDirectory } from '../../../operation/cluster-directory.ts';
 import type { Diagnostic } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';

@@ -1,5 +1,5 @@
 import type { Cluster } from '../../../config/cluster.ts';
-import { quorumOf } from '../../../health/quorum.ts';
+import { quorumOf } from '../../../health/etcd/quorum.ts';
 import { load } from '../../../operation/load-cluster.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { type Change, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';

@@ -1,7 +1,7 @@
 import { existsSync } from 'node:fs';
 import { join, resolve, sep } from 'node:path';
-import { pathBelow } from '../../../config/contents.ts';
-import { readBytes, textOf } from '../../../config/read-file.ts';
+import { pathBelow } from '../../../config/read/contents.ts';
+import { readBytes, textOf } from '../../../config/read/read-file.ts';
 import { keepOutOfGit } from '../../../operation/gitignore.ts';
 import { ADDON_FOLDERS, encryptAddonFile, openedAddonFile } from '../../../pki/age/addon-files.ts';
 import { readRecipients, SEALED } from '../../../pki/store.ts';

@@ -12,7 +12,7 @@ import { KEY, sealServedKey } from '../../../publish/serve/published.ts';
 import { BootstrapError, errorAt, warningAt } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { count, listed } from '../../../util/text.ts';
-import { type SealedSnapshots, sealSnapshots } from '../../../workflows/etcd/seal-snapshots.ts';
+import { type SealedSnapshots, sealSnapshots } from '../../../workflows/backup/seal-snapshots.ts';
 import type { CommonOptions, OptionsOf } from '../../command-parts.ts';
 import type { RECIPIENT } from '../../definitions/secure.ts';
 import { type Io, processIo } from '../../io.ts';

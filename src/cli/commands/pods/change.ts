@@ -1,5 +1,5 @@
 import { resolve } from 'node:path';
-import { readBytes, readTextFile, textOf } from '../../../config/read-file.ts';
+import { readBytes, readTextFile, textOf } from '../../../config/read/read-file.ts';
 import { addPods, type Manifest } from '../../../workflows/static-pods/add.ts';
 import { removePod, setStopped } from '../../../workflows/static-pods/remove.ts';
 import type { OptionsOf } from '../../command-parts.ts';

@@ -1,7 +1,7 @@
-import { maskedJson } from '../../../config/masked.ts';
-import { digestIn } from '../../../health/manifest.ts';
-import { isReached } from '../../../health/node-state.ts';
+import { maskedJson } from '../../../config/edit/masked.ts';
+import { digestIn } from '../../../health/pods/manifest.ts';
 import { comparePods, type PodComparison, type PodProblem, type PodRow } from '../../../health/pods/state.ts';
+import { isReached } from '../../../health/state/node-state.ts';
 import { renderInMemory } from '../../../operation/cluster-directory.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { parsePodName } from '../../../render/static-pods/static-pod.ts';

@@ -1,7 +1,7 @@
 import { statSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { dirname, join, resolve } from 'node:path';
-import { formatHostPort, type HostPort, parseEndpoint } from '../../../kubernetes/addresses.ts';
+import { formatHostPort, type HostPort, parseEndpoint } from '../../../kubernetes/values/addresses.ts';
 import { openCopies } from '../../../pki/age/keys.ts';
 import { SEALED } from '../../../pki/store.ts';
 import { type ServeMetrics, serveMetrics } from '../../../publish/serve/metrics.ts';

@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { systemdWord } from '../../../render/systemd-word.ts';
+import { systemdWord } from '../../../render/machine/systemd-word.ts';
 
 interface UnitInput {
   /** Program with an absolute path, and its arguments. */

@@ -1,8 +1,8 @@
 import { rootCertificates } from 'node:tls';
 import { openHttp } from '../../../clients/https-client.ts';
 import { ProbeError } from '../../../clients/probe-error.ts';
-import type { Issuer } from '../../../config/access.ts';
-import type { NodeClient } from '../../../health/node-client.ts';
+import type { Issuer } from '../../../config/sections/access.ts';
+import type { NodeClient } from '../../../health/connect/node-client.ts';
 import { AUTHENTICATION_CONFIG } from '../../../render/layout.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { parseJson, textAt } from '../../../util/json.ts';

@@ -1,5 +1,5 @@
-import { checkForEarlierCluster } from '../../backup/tasks.ts';
 import { lockObjects } from '../objects/api-objects.ts';
+import { checkForEarlierCluster } from '../record/bucket.ts';
 import { definePhase } from '../task.ts';
 import { rejectPartialFirstBoot } from './first-boot.ts';
 import { checkOidcIssuers } from './issuers.ts';

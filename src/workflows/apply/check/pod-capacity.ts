@@ -1,9 +1,8 @@
 import { type ApiClient, listPodsOn } from '../../../clients/api-client.ts';
-import { nameOnNode } from '../../../health/manifest.ts';
 import { kubeletConfigIn } from '../../../health/pods/desired.ts';
+import { nameOnNode } from '../../../health/pods/manifest.ts';
 import { readNode } from '../../../health/state/node-objects.ts';
-import { findShortages, type Resource, type Shortage } from '../../../kubernetes/allocatable.ts';
-import { fullName, nameOf, readManifest } from '../../../kubernetes/manifest.ts';
+import { fullName, nameOf, readManifest } from '../../../kubernetes/api/manifest.ts';
 import {
   controllerOf,
   isFinished,
@@ -11,7 +10,8 @@ import {
   isTerminating,
   namespaceOf,
   type Pod,
-} from '../../../kubernetes/objects.ts';
+} from '../../../kubernetes/api/objects.ts';
+import { findShortages, type Resource, type Shortage } from '../../../kubernetes/kubelet/allocatable.ts';
 import { KUBELET_DROP_IN } from '../../../render/layout.ts';
 import { podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { startingPods } from '../../../rollout/plan/has-changes.ts';

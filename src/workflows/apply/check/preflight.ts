@@ -1,7 +1,7 @@
 import { findingLines } from '../../../health/preflight/checks.ts';
 import { runPreflight } from '../../../health/preflight/run.ts';
 import { REGISTRY_HOSTS } from '../../../render/layout.ts';
-import { managesContainerd } from '../../../render/machine-options.ts';
+import { managesContainerd } from '../../../render/machine/machine-options.ts';
 import { isWithin } from '../../../render/view/common.ts';
 import type { TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';

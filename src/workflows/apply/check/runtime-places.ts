@@ -1,5 +1,5 @@
 import { parse } from 'smol-toml';
-import type { ManagedNode } from '../../../health/managed-node.ts';
+import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { hasRunningContainer } from '../../../health/pods/verdict.ts';
 import { CONTAINERD_DIR } from '../../../render/layout.ts';
 import { rejectAll } from '../../../rollout/changes/reject-changes.ts';

@@ -1,6 +1,6 @@
 import { listPodsOn } from '../../../clients/api-client.ts';
-import { fullName } from '../../../kubernetes/manifest.ts';
-import { isFinished, type Pod } from '../../../kubernetes/objects.ts';
+import { fullName } from '../../../kubernetes/api/manifest.ts';
+import { isFinished, type Pod } from '../../../kubernetes/api/objects.ts';
 import { compareMarks } from '../../../rollout/objects/mark-nodes.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { unlessRejected } from '../../../util/errors.ts';

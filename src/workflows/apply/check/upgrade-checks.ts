@@ -1,5 +1,5 @@
 import type { Cluster, ClusterNode } from '../../../config/cluster.ts';
-import type { ManagedNode } from '../../../health/managed-node.ts';
+import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { findingLines, upgradeProblems } from '../../../health/preflight/checks.ts';
 import { inspectAll } from '../../../health/preflight/run.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';

@@ -1,4 +1,3 @@
-import { promoteNewMember, warnOfDownNodes } from '../../nodes/replacement/tasks.ts';
 import { grantKubeVipServiceAccess } from '../objects/kube-vip.ts';
 import { pullNetworkImages } from '../prepare/images.ts';
 import { runDeferredRestarts } from '../repair/tasks.ts';
@@ -6,6 +5,7 @@ import { definePhase } from '../task.ts';
 import { testBeforeChange } from '../verify/tests.ts';
 import { finishCreatingObjects, startCreatingObjects } from './early-objects.ts';
 import { updateProviderIds } from './provider-ids.ts';
+import { promoteNewMember, warnOfDownNodes } from './replacement.ts';
 import { takeEtcdSnapshot } from './snapshot.ts';
 import { updateControlPlane } from './update.ts';
 /** Installs the new revisions of the control-plane nodes. */

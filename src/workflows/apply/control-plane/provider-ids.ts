@@ -1,9 +1,9 @@
 import { isSuccess } from '../../../clients/api-client.ts';
 import { patchObject, rejection, retryFor } from '../../../clients/api-retry.ts';
-import { UNINITIALIZED } from '../../../health/schedulable.ts';
+import { UNINITIALIZED } from '../../../health/checks/schedulable.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
-import { nameOf } from '../../../kubernetes/manifest.ts';
-import { PATHS } from '../../../kubernetes/objects.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { PATHS } from '../../../kubernetes/api/objects.ts';
 import { readyApi } from '../../../operation/connections.ts';
 import { rejectAll } from '../../../rollout/changes/reject-changes.ts';
 import type { Rejection } from '../../../rollout/changes/rejection.ts';

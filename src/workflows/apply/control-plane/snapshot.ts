@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { SNAPSHOT_FOLDERS, takeSnapshot } from '../../etcd/snapshot.ts';
+import { SNAPSHOT_FOLDERS, takeSnapshot } from '../../backup/snapshot.ts';
 import type { TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
 

@@ -1,10 +1,10 @@
 import { servedLeaf } from '../../../clients/https-client.ts';
 import type { Cluster } from '../../../config/cluster.ts';
-import { loadUnifiedDiff } from '../../../config/unified-diff.ts';
-import { findRunningApi } from '../../../health/find-api.ts';
-import type { ManagedNode } from '../../../health/managed-node.ts';
-import type { NodeClient } from '../../../health/node-client.ts';
-import type { Provider } from '../../../pki/encryption.ts';
+import { loadUnifiedDiff } from '../../../config/edit/unified-diff.ts';
+import { findRunningApi } from '../../../health/connect/find-api.ts';
+import type { ManagedNode } from '../../../health/connect/managed-node.ts';
+import type { NodeClient } from '../../../health/connect/node-client.ts';
+import type { Provider } from '../../../pki/secrets/encryption.ts';
 import { planAll, type RolloutRequest } from '../../../rollout/control-plane/plan.ts';
 import { rollOutPlan } from '../../../rollout/control-plane/roll-out.ts';
 import { thisUser } from '../../../util/lock.ts';

@@ -4,22 +4,22 @@ import { rejectLocked } from '../../../operation/load-addons.ts';
 import { addonWarnings, isDefinition } from '../../../render/cluster/addons.ts';
 import { policiesWithoutEffect } from '../../../render/cluster/network-addons.ts';
 import type { ClusterObject } from '../../../render/cluster/object.ts';
-import { currentInventory } from '../../../rollout/objects/addon-inventory.ts';
+import { currentInventory } from '../../../rollout/addons/addon-inventory.ts';
 import {
   type AddonsPlan,
   type AddonsRun,
   type DesiredAddons,
   writeInventory,
-} from '../../../rollout/objects/addon-run.ts';
-import { applyAddons, applyCilium } from '../../../rollout/objects/apply-addons.ts';
-import { keptWarning } from '../../../rollout/objects/apply-objects.ts';
-import { rejectRivals } from '../../../rollout/objects/chart-definitions.ts';
+} from '../../../rollout/addons/addon-run.ts';
+import { applyAddons, applyCilium } from '../../../rollout/addons/apply-addons.ts';
+import { rejectRivals } from '../../../rollout/addons/chart-definitions.ts';
 import {
   type OwnAddons,
   planAddons,
   planAddonsAsReader,
   rejectSharedObjects,
-} from '../../../rollout/objects/plan-addons.ts';
+} from '../../../rollout/addons/plan-addons.ts';
+import { keptWarning } from '../../../rollout/objects/apply-objects.ts';
 import { BootstrapError, describeDiagnostic } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import type { ApiTaskContext } from '../context.ts';

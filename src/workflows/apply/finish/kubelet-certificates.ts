@@ -1,6 +1,6 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
 import { type Cluster, nodeNames } from '../../../config/cluster.ts';
-import { nameOf } from '../../../kubernetes/manifest.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { anyApi } from '../../../operation/connections.ts';
 import type { Run } from '../../../operation/run.ts';
 import { pkiInventory } from '../../../pki/inventory.ts';

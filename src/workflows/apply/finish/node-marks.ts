@@ -1,8 +1,8 @@
 import type { ReadingApi } from '../../../clients/api-client.ts';
 import type { Taint } from '../../../config/cluster.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
-import { nameOf, readManifest } from '../../../kubernetes/manifest.ts';
-import type { Node } from '../../../kubernetes/objects.ts';
+import { nameOf, readManifest } from '../../../kubernetes/api/manifest.ts';
+import type { Node } from '../../../kubernetes/api/objects.ts';
 import { REVISIONS } from '../../../machines/revisions.ts';
 import { readyApi } from '../../../operation/connections.ts';
 import { type Marks, type NodeMarks, nodeMarks, workerMarks } from '../../../render/cluster/object.ts';

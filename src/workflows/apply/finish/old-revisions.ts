@@ -1,5 +1,5 @@
-import { revisionsWithRemovedTrust } from '../../../health/generations.ts';
-import type { ManagedNode } from '../../../health/managed-node.ts';
+import type { ManagedNode } from '../../../health/connect/managed-node.ts';
+import { revisionsWithRemovedTrust } from '../../../health/state/generations.ts';
 import { withNodeLocks } from '../../../machines/node-locks.ts';
 import { runOrSkip, type SkipNode } from '../../../rollout/take-steps.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';

@@ -1,10 +1,9 @@
-import { uploadDirectoryAfterChange } from '../../backup/tasks.ts';
-import { resetRestoredNetwork } from '../../etcd/restored-network.ts';
-import { finishReplacement, forgetReplacement } from '../../nodes/replacement/tasks.ts';
+import { finishReplacement, forgetReplacement } from '../control-plane/replacement.ts';
 import { updateCoreDns } from '../objects/coredns.ts';
 import { restartPodsAfterCaExpiry } from '../objects/restored-trust.ts';
 import { testCoreDnsCanaryPod, testNetworkPodsOnWorkers } from '../objects/workloads/tasks.ts';
 import { upgradeInstalledPackages } from '../prepare/packages.ts';
+import { uploadDirectoryAfterChange } from '../record/bucket.ts';
 import { definePhase } from '../task.ts';
 import { failIfChartsSkipped, installAddons } from './addons.ts';
 import { addNoExecuteTaints } from './evicting-taints.ts';
@@ -13,6 +12,7 @@ import { setLabelsAndTaints } from './node-marks.ts';
 import { deleteRevisionsWithOldKeys } from './old-revisions.ts';
 import { publishStaticPods } from './published-pods.ts';
 import { deleteRemovedNodes } from './removed-nodes.ts';
+import { resetRestoredNetwork } from './restored-network.ts';
 import { storeDirectoryInSecret } from './stored-directory.ts';
 /** Everything that needs the new revisions on all nodes. */
 export const FINISH_PHASE = definePhase('finish', [

@@ -1,12 +1,12 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
 import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
-import { ETCD_MANIFEST } from '../../../health/managed-node.ts';
-import { etcdSetting, processOf } from '../../../health/process.ts';
-import type { EtcdMemberView } from '../../../health/quorum.ts';
+import { etcdSetting, processOf } from '../../../health/components/process.ts';
+import { ETCD_MANIFEST } from '../../../health/connect/managed-node.ts';
+import type { EtcdMemberView } from '../../../health/etcd/quorum.ts';
 import { listNodes, readNode } from '../../../health/state/node-objects.ts';
-import { parseEtcdUrl } from '../../../kubernetes/addresses.ts';
-import { nameOf } from '../../../kubernetes/manifest.ts';
-import { type Node, nodeAddresses } from '../../../kubernetes/objects.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { type Node, nodeAddresses } from '../../../kubernetes/api/objects.ts';
+import { parseEtcdUrl } from '../../../kubernetes/values/addresses.ts';
 import type { NodeAgent } from '../../../machines/agent.ts';
 import { withNodeLocks } from '../../../machines/node-locks.ts';
 import { openAgent } from '../../../machines/open-agent.ts';

@@ -1,9 +1,9 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
-import { readKubeletLease } from '../../../health/heartbeat.ts';
-import type { ManagedNode } from '../../../health/managed-node.ts';
-import { processOf } from '../../../health/process.ts';
-import { nodeNameOf, PATHS } from '../../../kubernetes/objects.ts';
-import { releaseOf } from '../../../kubernetes/version.ts';
+import { processOf } from '../../../health/components/process.ts';
+import type { ManagedNode } from '../../../health/connect/managed-node.ts';
+import { readKubeletLease } from '../../../health/readiness/heartbeat.ts';
+import { nodeNameOf, PATHS } from '../../../kubernetes/api/objects.ts';
+import { releaseOf } from '../../../kubernetes/versions/version.ts';
 import { withNodeLocks } from '../../../machines/node-locks.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { type Connections, readyApi } from '../../../operation/connections.ts';

@@ -1,8 +1,8 @@
 import { type ObjectApi, readObject, retryFor } from '../../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { CLUSTER_INFO } from '../../../health/endpoints/clients.ts';
-import { GENERATIONS_PATH, generationsObject } from '../../../health/generations.ts';
-import { PATHS } from '../../../kubernetes/objects.ts';
+import { GENERATIONS_PATH, generationsObject } from '../../../health/state/generations.ts';
+import { PATHS } from '../../../kubernetes/api/objects.ts';
 import { isTurnedOff } from '../../../machines/node-facts.ts';
 import { readyApi } from '../../../operation/connections.ts';
 import { type LockedApi, lockedApi } from '../../../operation/object-lock.ts';

@@ -1,7 +1,12 @@
 import { pendingIfSilent, readObject, retryFor } from '../../../clients/api-retry.ts';
 import { watchObjects } from '../../../clients/api-watch.ts';
-import { FLANNEL_PODS, PROXY_DAEMON_SET, PROXY_PODS, startingNetworkPods } from '../../../health/network/pods.ts';
-import { rolloutOf } from '../../../health/workload-rollout.ts';
+import {
+  FLANNEL_PODS,
+  PROXY_DAEMON_SET,
+  PROXY_PODS,
+  startingNetworkPods,
+} from '../../../health/checks/network/pods.ts';
+import { rolloutOf } from '../../../health/pods/workload-rollout.ts';
 import { isCoreDns, objectName, objectPath } from '../../../render/cluster/object.ts';
 import type { Pending } from '../../../util/failed-check.ts';
 import { scaled } from '../../../util/timeouts.ts';

@@ -1,9 +1,9 @@
 import { hasKubeVip, holdsAddress } from '../../../config/cluster.ts';
+import { rejectUnknownEndpoint } from '../../../health/connect/find-api.ts';
 import { CLUSTER_INFO, PROXY_CONFIG } from '../../../health/endpoints/clients.ts';
 import { endpointFailure, hasClientsToMove, rejectUnreachableEndpoint } from '../../../health/endpoints/reach.ts';
-import { rejectUnknownEndpoint } from '../../../health/find-api.ts';
-import { formatHostPort } from '../../../kubernetes/addresses.ts';
-import { serverIn } from '../../../render/kubeconfig.ts';
+import { formatHostPort } from '../../../kubernetes/values/addresses.ts';
+import { serverIn } from '../../../render/credentials/kubeconfig.ts';
 import { apiPlace, machinesPlace } from '../../../render/view/common.ts';
 import { pause } from '../../../util/concurrency.ts';
 import { scaled } from '../../../util/timeouts.ts';

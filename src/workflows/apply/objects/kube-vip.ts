@@ -1,9 +1,9 @@
 import { deleteObject, type ObjectApi, type RetryOptions, readObject, retryFor } from '../../../clients/api-retry.ts';
 import { hasKubeVip } from '../../../config/cluster.ts';
-import { PATHS } from '../../../kubernetes/objects.ts';
+import { PATHS } from '../../../kubernetes/api/objects.ts';
 import { KUBE_VIP_USERS } from '../../../pki/inventory.ts';
 import { objectName } from '../../../render/cluster/object.ts';
-import { kubeVipRights } from '../../../render/kube-vip.ts';
+import { kubeVipRights } from '../../../render/load-balancer/kube-vip.ts';
 import { deletionOf } from '../../../rollout/objects/diff-objects.ts';
 import type { ObjectChange } from '../../../rollout/plan/types.ts';
 import { scaled } from '../../../util/timeouts.ts';

@@ -1,15 +1,15 @@
-import type { Workload } from '../../../health/workload-rollout.ts';
-import { decodeBase64 } from '../../../kubernetes/objects.ts';
+import type { Workload } from '../../../health/pods/workload-rollout.ts';
+import { decodeBase64 } from '../../../kubernetes/api/objects.ts';
 import { readyApi } from '../../../operation/connections.ts';
-import { certificatesIn, shareAuthority } from '../../../pki/certificate.ts';
-import { serverTrustOf } from '../../../pki/chain.ts';
-import { authorityOf } from '../../../render/kubeconfig.ts';
+import { serverTrustOf } from '../../../pki/trust/chain.ts';
+import { certificatesIn, shareAuthority } from '../../../pki/x509/certificate.ts';
+import { authorityOf } from '../../../render/credentials/kubeconfig.ts';
 import { withoutGates } from '../../../rollout/disrupt-node.ts';
+import { restartWorkloads } from '../../../rollout/objects/restart-workloads.ts';
+import { waitForRootCas } from '../../../rollout/objects/wait-for-trust.ts';
 import { scaled } from '../../../util/timeouts.ts';
-import { RESETTING, resetNetwork } from '../../etcd/restored-network.ts';
-import { restartWorkloads } from '../../rotation/restart-workloads.ts';
-import { waitForRootCas } from '../../rotation/wait-for-trust.ts';
 import type { TaskContext } from '../context.ts';
+import { RESETTING, resetNetwork } from '../finish/restored-network.ts';
 import type { Task } from '../task.ts';
 import { CLUSTER_INFO_PATH } from './api-objects.ts';
 

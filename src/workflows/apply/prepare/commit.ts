@@ -1,6 +1,6 @@
 import type { ObjectApi } from '../../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
-import { annotateRecord, recordAnnotation } from '../../../health/generations.ts';
+import { annotateRecord, recordAnnotation } from '../../../health/state/generations.ts';
 import { runProgram } from '../../../machines/run-program.ts';
 import { anyApi } from '../../../operation/connections.ts';
 import { BootstrapError } from '../../../util/errors.ts';

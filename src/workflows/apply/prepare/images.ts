@@ -1,8 +1,8 @@
 import type { Cluster } from '../../../config/cluster.ts';
-import type { ManagedNode } from '../../../health/managed-node.ts';
+import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { findingLines, unavailableImages } from '../../../health/preflight/checks.ts';
-import { familyOf } from '../../../kubernetes/addresses.ts';
-import { fullImageName, imagesIn } from '../../../kubernetes/manifest.ts';
+import { fullImageName, imagesIn } from '../../../kubernetes/api/manifest.ts';
+import { familyOf } from '../../../kubernetes/values/addresses.ts';
 import type { NodeImages } from '../../../machines/runtime-pods.ts';
 import { type OfflineBundle, openOfflineBundle } from '../../../offline/bundle.ts';
 import { addonsOnNodes } from '../../../operation/load-addons.ts';

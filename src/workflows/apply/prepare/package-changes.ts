@@ -1,11 +1,11 @@
 import type { Cluster, PackageSettings } from '../../../config/cluster.ts';
-import type { ManagedNode } from '../../../health/managed-node.ts';
-import { unsupportedContainerd } from '../../../kubernetes/containerd-releases.ts';
-import { VERSIONS } from '../../../kubernetes/default-versions.ts';
-import { isVersion, minorText, releaseOf, skewOf } from '../../../kubernetes/version.ts';
+import type { ManagedNode } from '../../../health/connect/managed-node.ts';
+import { unsupportedContainerd } from '../../../kubernetes/versions/containerd-releases.ts';
+import { VERSIONS } from '../../../kubernetes/versions/default-versions.ts';
+import { isVersion, minorText, releaseOf, skewOf } from '../../../kubernetes/versions/version.ts';
 import type { InstalledPrograms } from '../../../machines/packages.ts';
 import { type BundledFile, openOfflineBundle } from '../../../offline/bundle.ts';
-import { usesContainerd } from '../../../render/machine-options.ts';
+import { usesContainerd } from '../../../render/machine/machine-options.ts';
 import { nodesToUncordon } from '../../../rollout/drain.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import type { TaskInput } from '../input.ts';

@@ -1,10 +1,14 @@
 import type { Cluster, PackageSettings } from '../../../config/cluster.ts';
-import { containerdChoices, unsupportedContainerd, unsupportedMove } from '../../../kubernetes/containerd-releases.ts';
-import { VERSIONS } from '../../../kubernetes/default-versions.ts';
+import {
+  containerdChoices,
+  unsupportedContainerd,
+  unsupportedMove,
+} from '../../../kubernetes/versions/containerd-releases.ts';
+import { VERSIONS } from '../../../kubernetes/versions/default-versions.ts';
 import { withNodeLocks } from '../../../machines/node-locks.ts';
 import { readyApi } from '../../../operation/connections.ts';
 import type { Run } from '../../../operation/run.ts';
-import { prepareArguments, rejectsSwap } from '../../../render/machine-options.ts';
+import { prepareArguments, rejectsSwap } from '../../../render/machine/machine-options.ts';
 import { withoutGates } from '../../../rollout/disrupt-node.ts';
 import { drainObstacles } from '../../../rollout/drain.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';

@@ -1,4 +1,4 @@
-import { testBucket } from '../../backup/tasks.ts';
+import { testBucket } from '../record/bucket.ts';
 import { repairContainerRuntimes } from '../repair/tasks.ts';
 import { definePhase } from '../task.ts';
 import { prePullImages } from './images.ts';

@@ -1,4 +1,4 @@
-import { isUpToDate } from '../../../health/generations.ts';
+import { isUpToDate } from '../../../health/state/generations.ts';
 import { alwaysRun, type Task } from '../task.ts';
 
 /** Records the cluster's generation on the control-plane nodes: afterwards, older copies of the cluster directory are rejected. */

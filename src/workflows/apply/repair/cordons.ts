@@ -1,6 +1,6 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
-import { GENERATIONS_PATH } from '../../../health/generations.ts';
-import { type ApiEvent, PATHS } from '../../../kubernetes/objects.ts';
+import { GENERATIONS_PATH } from '../../../health/state/generations.ts';
+import { type ApiEvent, PATHS } from '../../../kubernetes/api/objects.ts';
 import { anyApi, readyApi } from '../../../operation/connections.ts';
 import { type HistoryEntry, historyIn } from '../../../operation/history.ts';
 import { cordonNode } from '../../../rollout/drain.ts';

@@ -1,4 +1,4 @@
-import { firewalldArguments } from '../../../render/machine-options.ts';
+import { firewalldArguments } from '../../../render/machine/machine-options.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count, listed, textsByName } from '../../../util/text.ts';

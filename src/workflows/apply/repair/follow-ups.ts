@@ -1,9 +1,9 @@
 import { retryFor } from '../../../clients/api-retry.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import type { Problem } from '../../../health/causes/diagnose.ts';
-import { DNS_PODS, deletePods, FLANNEL_PODS, PROXY_PODS } from '../../../health/network/pods.ts';
+import { DNS_PODS, deletePods, FLANNEL_PODS, PROXY_PODS } from '../../../health/checks/network/pods.ts';
 import { mirrorPodOf } from '../../../health/pods/mirror-pod.ts';
-import { nodeNameOf, type Pod } from '../../../kubernetes/objects.ts';
+import { nodeNameOf, type Pod } from '../../../kubernetes/api/objects.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';

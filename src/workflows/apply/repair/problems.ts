@@ -1,14 +1,14 @@
 import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
 import type { CauseName } from '../../../health/causes/table.ts';
-import { type NodeState, runtimeOf } from '../../../health/node-state.ts';
-import { statusOf } from '../../../health/status/status-of.ts';
+import { statusOf } from '../../../health/checks/status/status-of.ts';
+import { type NodeState, runtimeOf } from '../../../health/state/node-state.ts';
 import { newClusterState } from '../../../operation/connections.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { valueIfKnown } from '../../../util/fact.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
-import { type HealthInput, observeHealth } from '../../observe-health.ts';
+import { type HealthInput, observeHealth } from '../../status/observe-health.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 

@@ -1,6 +1,6 @@
 import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
-import { readContainers } from '../../../health/containers.ts';
-import { factsRequest, type ManagedNode } from '../../../health/managed-node.ts';
+import { factsRequest, type ManagedNode } from '../../../health/connect/managed-node.ts';
+import { readContainers } from '../../../health/pods/containers.ts';
 import { withNodeLocks } from '../../../machines/node-locks.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { passGates } from '../../../rollout/control-plane/gates.ts';

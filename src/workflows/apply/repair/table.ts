@@ -1,6 +1,6 @@
 import type { RepairAction } from '../../../health/causes/cause.ts';
 import type { Problem, RepairKind } from '../../../health/causes/diagnose.ts';
-import type { Containers } from '../../../health/containers.ts';
+import type { Containers } from '../../../health/pods/containers.ts';
 import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { groupByKey } from '../../../util/text.ts';
 

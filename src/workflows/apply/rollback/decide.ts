@@ -1,7 +1,7 @@
-import { NODE_NETWORK_STEPS, POD_NETWORK_STEPS } from '../../../health/smoke-test/network.ts';
-import type { Step } from '../../../health/smoke-test/steps.ts';
-import { WORKLOAD_STEPS } from '../../../health/smoke-test/workload.ts';
-import type { CheckOutcome } from '../../verify/verdict.ts';
+import { NODE_NETWORK_STEPS, POD_NETWORK_STEPS } from '../../smoke-test/steps/network.ts';
+import type { Step } from '../../smoke-test/steps/steps.ts';
+import { WORKLOAD_STEPS } from '../../smoke-test/steps/workload.ts';
+import type { CheckOutcome } from '../../smoke-test/verdict.ts';
 
 /** Decides what is rolled back after a failed test. `verify/verdict.ts` has decided that something is. Everything here is pure. */
 

@@ -1,6 +1,6 @@
 import { allNodes } from '../../../config/cluster.ts';
-import { annotateRecord, recordAnnotation } from '../../../health/generations.ts';
-import { readManifest } from '../../../kubernetes/manifest.ts';
+import { annotateRecord, recordAnnotation } from '../../../health/state/generations.ts';
+import { readManifest } from '../../../kubernetes/api/manifest.ts';
 import type { NodeFile } from '../../../node-files/node-files.ts';
 import { readyApi } from '../../../operation/connections.ts';
 import { workloads } from '../../../render/cluster/cluster-objects.ts';
@@ -10,7 +10,7 @@ import { unlessRejected } from '../../../util/errors.ts';
 import { type Json, jsonText, parseJson, textAt } from '../../../util/json.ts';
 import { sha256 } from '../../../util/sha256.ts';
 import { isoSeconds } from '../../../util/text.ts';
-import { isAboutStoppedPods } from '../../verify/running-pods.ts';
+import { isAboutStoppedPods } from '../../smoke-test/running-pods.ts';
 import type { TaskInput } from '../input.ts';
 import { REVERTED_ANNOTATION } from '../objects/workloads/plan.ts';
 import { alwaysRun, type Task } from '../task.ts';

@@ -1,6 +1,6 @@
 import { FIX_FORWARD_HINT } from '../../../rollout/step.ts';
-import { describeCheck } from '../../verify/await-verdict.ts';
-import type { CheckOutcome } from '../../verify/verdict.ts';
+import { describeCheck } from '../../smoke-test/await-verdict.ts';
+import type { CheckOutcome } from '../../smoke-test/verdict.ts';
 
 export const FAILED_TEST_HINT =
   '`bootstrap status` may show the cause. Later runs fail until the test passes, or until you run `bootstrap apply --skip-work-checks`';

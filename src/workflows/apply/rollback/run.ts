@@ -1,10 +1,15 @@
 import { objectName } from '../../../render/cluster/object.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
-import { type CheckWithVerdict, describeChecks } from '../../verify/await-verdict.ts';
-import { endTestSession } from '../../verify/baseline.ts';
-import { describeRegressions, retestAfterRollback, type TestSession, testCluster } from '../../verify/change-test.ts';
-import { isAboutStoppedPods } from '../../verify/running-pods.ts';
+import { type CheckWithVerdict, describeChecks } from '../../smoke-test/await-verdict.ts';
+import { endTestSession } from '../../smoke-test/baseline.ts';
+import {
+  describeRegressions,
+  retestAfterRollback,
+  type TestSession,
+  testCluster,
+} from '../../smoke-test/change-test.ts';
+import { isAboutStoppedPods } from '../../smoke-test/running-pods.ts';
 import type { TaskContext } from '../context.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import { hasSettingsChange } from '../verify/test-plan.ts';

@@ -1,4 +1,4 @@
-import { factsRequest, readReachable } from '../../../health/managed-node.ts';
+import { factsRequest, readReachable } from '../../../health/connect/managed-node.ts';
 import { RejectedChange } from '../../../rollout/changes/reject-changes.ts';
 import { findRenewedPaths, isOnlyRenewal } from '../../../rollout/renewals.ts';
 import { describeKeptFiles } from '../../../rollout/step.ts';
@@ -6,12 +6,12 @@ import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
 import { listed } from '../../../util/text.ts';
-import { earlierNode, keepNewKeys, rollbackTasks } from '../../earlier-revisions.ts';
 import { announceLossOfPods } from '../check/pod-capacity.ts';
 import type { TaskContext } from '../context.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import { rollBackWorkloads } from '../objects/workloads/roll-back.ts';
 import type { Task } from '../task.ts';
+import { earlierNode, keepNewKeys, rollbackTasks } from './earlier-revisions.ts';
 
 interface RollbackSummary {
   /** What has happened, or why it has not. */

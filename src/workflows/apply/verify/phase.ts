@@ -1,4 +1,4 @@
-import { verifyRestoredNetwork } from '../../etcd/restored-network.ts';
+import { verifyRestoredNetwork } from '../finish/restored-network.ts';
 import { finishRollouts } from '../objects/workloads/tasks.ts';
 import type { Phase } from '../task.ts';
 import { awaitClusterReadyForPods } from './pod-network.ts';

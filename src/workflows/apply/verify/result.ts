@@ -1,5 +1,5 @@
 import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
-import { RECORD_ANNOTATION } from '../../../health/smoke-test/record.ts';
+import { RECORD_ANNOTATION } from '../../../health/checks/smoke-test-record.ts';
 import { refreshAll } from '../../../operation/connections.ts';
 import { relievesAlarm } from '../../../rollout/changes/quota.ts';
 import { runningWith } from '../../../rollout/changes/running.ts';

@@ -1,12 +1,12 @@
 import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
-import { readTestRecord } from '../../../health/smoke-test/record.ts';
+import { readTestRecord } from '../../../health/checks/smoke-test-record.ts';
 import { anyApi } from '../../../operation/connections.ts';
 import type { NodeTests } from '../../../rollout/step.ts';
 import { hasActivationStarted } from '../../../rollout/step.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
-import { describeChecks } from '../../verify/await-verdict.ts';
+import { describeChecks } from '../../smoke-test/await-verdict.ts';
 import {
   type BaselineRequest,
   beginTestSession,
@@ -14,8 +14,8 @@ import {
   discardTestRecord,
   endTestSession,
   rejectStillFailingChange,
-} from '../../verify/baseline.ts';
-import { listCanaryCandidates } from '../../verify/canaries.ts';
+} from '../../smoke-test/baseline.ts';
+import { listCanaryCandidates } from '../../smoke-test/canaries.ts';
 import {
   describeRegressions,
   explainFailures,
@@ -24,7 +24,7 @@ import {
   testCluster,
   testEarlierNodes,
   testNode,
-} from '../../verify/change-test.ts';
+} from '../../smoke-test/change-test.ts';
 import type { ChangeProgress } from '../change.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';

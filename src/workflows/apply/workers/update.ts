@@ -1,6 +1,6 @@
-import { loadUnifiedDiff } from '../../../config/unified-diff.ts';
-import { readKubeletLease } from '../../../health/heartbeat.ts';
-import type { ManagedNode } from '../../../health/managed-node.ts';
+import { loadUnifiedDiff } from '../../../config/edit/unified-diff.ts';
+import type { ManagedNode } from '../../../health/connect/managed-node.ts';
+import { readKubeletLease } from '../../../health/readiness/heartbeat.ts';
 import { planWorkers } from '../../../rollout/workers/plan.ts';
 import { rollOutWorkers, type WorkerContext } from '../../../rollout/workers/roll-out.ts';
 import { mapInOrderOf } from '../../../util/order.ts';

@@ -2,7 +2,7 @@ import type { Cluster } from '../../../config/cluster.ts';
 import { finishReplacementHint } from '../../../health/causes/machines.ts';
 import { type Blocked, MIN_NODES_TO_REPLACE } from '../../../rollout/control-plane/replacement.ts';
 import { BootstrapError } from '../../../util/errors.ts';
-import type { ObservedReplacement } from './observe.ts';
+import type { ObservedReplacement } from '../../apply/control-plane/observe-replacement.ts';
 
 export const LOST_QUORUM_HINT =
   'If etcd has lost its quorum, start the other machines. If they are lost too, `bootstrap recover` restores the cluster; it needs SSH';

@@ -1,5 +1,5 @@
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
-import { sameAddress } from '../../../kubernetes/addresses.ts';
+import { sameAddress } from '../../../kubernetes/values/addresses.ts';
 
 /**
  * The cluster without the addresses at which only the API server of this node responds: that stops working when its member is removed.

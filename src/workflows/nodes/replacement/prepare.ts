@@ -2,10 +2,10 @@ import { isDeepStrictEqual } from 'node:util';
 import { deleteObject, pendingIfSilent, retryFor } from '../../../clients/api-retry.ts';
 import { addLearner, moveLeader, removeMember } from '../../../clients/etcd-client.ts';
 import type { Cluster } from '../../../config/cluster.ts';
-import { withEtcdThroughApi } from '../../../health/etcd-through-api.ts';
-import { generationsObject } from '../../../health/generations.ts';
-import { hasStoppedReporting } from '../../../health/through-api.ts';
-import { nodeNameOf, PATHS } from '../../../kubernetes/objects.ts';
+import { withEtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
+import { generationsObject } from '../../../health/state/generations.ts';
+import { hasStoppedReporting } from '../../../health/state/through-api.ts';
+import { nodeNameOf, PATHS } from '../../../kubernetes/api/objects.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { type RenderedCluster, renderClusterDirectory, renderInMemory } from '../../../operation/cluster-directory.ts';
 import { rosterOf } from '../../../operation/directory/certificates.ts';
@@ -13,8 +13,8 @@ import type { Workspace } from '../../../operation/load-cluster.ts';
 import { type LockedApi, lockedApi } from '../../../operation/object-lock.ts';
 import { beginApiChange, withDirectApiChange } from '../../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../../operation/run.ts';
-import { addGeneration } from '../../../pki/generation.ts';
-import { type Replacement, writeReplacement } from '../../../pki/replacement.ts';
+import { addGeneration } from '../../../pki/records/generation.ts';
+import { type Replacement, writeReplacement } from '../../../pki/records/replacement.ts';
 import { openPkiStore } from '../../../pki/store.ts';
 import { GATE_SECONDS } from '../../../rollout/control-plane/gates.ts';
 import { type Blocked, nextPreparationStep, type PreparationStep } from '../../../rollout/control-plane/replacement.ts';
@@ -26,18 +26,18 @@ import { anyTimedOut, type Pending, pendingLine } from '../../../util/failed-che
 import { thisUser } from '../../../util/lock.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
-import { drainAndReport } from '../../apply/finish/removed-nodes.ts';
-import type { CheckedChange } from '../../change-cluster-file.ts';
-import { saveAutomaticSnapshot } from '../../etcd/snapshot.ts';
-import { blockedError, LOST_QUORUM_HINT, rejectUnsuitableNode } from './checks.ts';
-import { withoutApiOf } from './endpoint.ts';
 import {
   type ObservedReplacement,
   observeReplacement,
   otherVoter,
   type ReplacementAccess,
   withNewConnections,
-} from './observe.ts';
+} from '../../apply/control-plane/observe-replacement.ts';
+import { drainAndReport } from '../../apply/finish/removed-nodes.ts';
+import { saveAutomaticSnapshot } from '../../backup/snapshot.ts';
+import type { CheckedChange } from '../../change-cluster-file.ts';
+import { blockedError, LOST_QUORUM_HINT, rejectUnsuitableNode } from './checks.ts';
+import { withoutApiOf } from './endpoint.ts';
 import { rejectHarmfulSettings } from './settings.ts';
 
 export interface PrepareRequest {

@@ -1,19 +1,23 @@
-import { readApiRecord } from '../../../health/generations.ts';
-import { storedWith } from '../../../health/stored-encryption.ts';
+import { storedWith } from '../../../health/etcd/stored-encryption.ts';
+import { readApiRecord } from '../../../health/state/generations.ts';
 import type { RenderedCluster } from '../../../operation/cluster-directory.ts';
 import { rosterOf } from '../../../operation/directory/certificates.ts';
-import type { Provider } from '../../../pki/encryption.ts';
-import { endsWithState } from '../../../pki/generation.ts';
+import { endsWithState } from '../../../pki/records/generation.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
+import type { Provider } from '../../../pki/secrets/encryption.ts';
 import { networkRejections } from '../../../rollout/changes/network.ts';
 import { providersIn } from '../../../rollout/changes/own-keys.ts';
 import { quotaRejections } from '../../../rollout/changes/quota.ts';
 import { rejectAll } from '../../../rollout/changes/reject-changes.ts';
 import { runningWith } from '../../../rollout/changes/running.ts';
 import { BootstrapError } from '../../../util/errors.ts';
+import {
+  type ObservedReplacement,
+  otherVoter,
+  type ReplacementAccess,
+} from '../../apply/control-plane/observe-replacement.ts';
 import { buildNodeApiView, rejectHarmfulChanges } from '../../apply/plan-through-api.ts';
 import { rootOf } from '../../encryption-status.ts';
-import { type ObservedReplacement, otherVoter, type ReplacementAccess } from './observe.ts';
 
 type Input = ReplacementAccess & RenderedCluster;
 

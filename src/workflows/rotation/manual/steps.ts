@@ -1,9 +1,9 @@
 import { join } from 'node:path';
 import { type ClusterNode, s3Of } from '../../../config/cluster.ts';
 import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
-import { ETCD_MANIFEST } from '../../../health/managed-node.ts';
-import { nameOnNode } from '../../../health/manifest.ts';
+import { ETCD_MANIFEST } from '../../../health/connect/managed-node.ts';
 import { type DesiredPod, desiredPods } from '../../../health/pods/desired.ts';
+import { nameOnNode } from '../../../health/pods/manifest.ts';
 import { type MountingPod, restartCommandOf, runtimeNameOf } from '../../../health/pods/mounting-pods.ts';
 import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
 import { nodeNamed } from '../../../operation/nodes.ts';
@@ -11,10 +11,11 @@ import { changesSigner, currentRecord, isRollback, removesTrust } from '../../..
 import { clusterObjects } from '../../../render/cluster/cluster-objects.ts';
 import { isCoreDns } from '../../../render/cluster/object.ts';
 import { manifestPath } from '../../../render/draft-node.ts';
+import { MANIFEST_DIGEST } from '../../../render/manifests/stamp.ts';
 import { ROOT } from '../../../render/node-files.ts';
-import { MANIFEST_DIGEST } from '../../../render/stamp.ts';
 import { parsePodName } from '../../../render/static-pods/static-pod.ts';
 import { securePort } from '../../../render/view/common.ts';
+import { AUTHENTICATION } from '../../../rollout/objects/wait-for-trust.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { count, groupByKey, isoSeconds, listed } from '../../../util/text.ts';
 import type { PhaseContext } from '../context.ts';
@@ -23,7 +24,6 @@ import { pollingNodes } from '../pod-server.ts';
 import { listRequestingKubelets, signsRequests } from '../serving-certificates.ts';
 import { listAffectedPods } from '../static-pods.ts';
 import { describeUserKubeconfigs } from '../user-kubeconfigs.ts';
-import { AUTHENTICATION } from '../wait-for-trust.ts';
 
 /** One thing that the user does to deliver a phase. */
 export interface DeliveryStep {

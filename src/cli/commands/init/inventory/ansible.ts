@@ -1,6 +1,6 @@
 import type { Taint } from '../../../../config/cluster.ts';
-import { parseJumpHost } from '../../../../config/formats.ts';
-import { isAddress } from '../../../../kubernetes/addresses.ts';
+import { parseJumpHost } from '../../../../config/schema/formats.ts';
+import { isAddress } from '../../../../kubernetes/values/addresses.ts';
 import { below, isList, isMap, type Json, listAt } from '../../../../util/json.ts';
 import { groupByKey } from '../../../../util/text.ts';
 import {

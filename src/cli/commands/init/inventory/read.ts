@@ -2,7 +2,7 @@ import { isUtf8 } from 'node:buffer';
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { NotCarried } from '../../../../config/from-kubeadm/sort-fields.ts';
-import { readBytes, textOf } from '../../../../config/read-file.ts';
+import { readBytes, textOf } from '../../../../config/read/read-file.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
 import { below, isMap, parseJson } from '../../../../util/json.ts';
 import { shellQuoted } from '../../../../util/posix-quote.ts';

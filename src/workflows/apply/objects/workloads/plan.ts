@@ -1,6 +1,6 @@
 import type { ObjectApi } from '../../../../clients/api-retry.ts';
-import { annotateRecord } from '../../../../health/generations.ts';
-import { type OwnWorkload, ownWorkloads } from '../../../../health/network/pods.ts';
+import { type OwnWorkload, ownWorkloads } from '../../../../health/checks/network/pods.ts';
+import { annotateRecord } from '../../../../health/state/generations.ts';
 import { type ClusterObject, objectName } from '../../../../render/cluster/object.ts';
 import { below, isMap, type JsonMap, jsonText, listAt, parseJson, textAt } from '../../../../util/json.ts';
 import { sha256 } from '../../../../util/sha256.ts';

@@ -1,17 +1,6 @@
 import type { ApiClient } from '../../../../clients/api-client.ts';
 import { ignoreProbeError, ProbeError } from '../../../../clients/probe-error.ts';
-import { errorOf, MAX_PODS, type OwnWorkload } from '../../../../health/network/pods.ts';
-import { mirrorPodOf } from '../../../../health/pods/mirror-pod.ts';
-import { testWorkloadAdmission } from '../../../../health/smoke-test/admission.ts';
-import {
-  blockedOutcome,
-  delayedOutcome,
-  failedOutcome,
-  PASSED,
-  type TestOutcome,
-} from '../../../../health/smoke-test/steps.ts';
-import { listKubeletLeases } from '../../../../health/state/node-objects.ts';
-import { judgeKubelet } from '../../../../health/verdicts/kubelet.ts';
+import { errorOf, MAX_PODS, type OwnWorkload } from '../../../../health/checks/network/pods.ts';
 import {
   listBlockingNodes,
   listReadyNodes,
@@ -19,16 +8,27 @@ import {
   type Rollout,
   readRollout,
   targetOf,
-} from '../../../../health/work/rollout.ts';
-import { isObserved, rolloutOf } from '../../../../health/workload-rollout.ts';
-import { nameOf } from '../../../../kubernetes/manifest.ts';
-import { isReady, isServing, isTerminating, type Node, PATHS, type Pod } from '../../../../kubernetes/objects.ts';
+} from '../../../../health/checks/work/rollout.ts';
+import { mirrorPodOf } from '../../../../health/pods/mirror-pod.ts';
+import { isObserved, rolloutOf } from '../../../../health/pods/workload-rollout.ts';
+import { judgeKubelet } from '../../../../health/readiness/kubelet.ts';
+import { listKubeletLeases } from '../../../../health/state/node-objects.ts';
+import { nameOf } from '../../../../kubernetes/api/manifest.ts';
+import { isReady, isServing, isTerminating, type Node, PATHS, type Pod } from '../../../../kubernetes/api/objects.ts';
 import type { Run } from '../../../../operation/run.ts';
 import { MIN_READY_MS } from '../../../../rollout/step.ts';
 import { listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';
-import { awaitVerdicts, type CheckWithVerdict, FAILURE_GRACE_SECONDS } from '../../../verify/await-verdict.ts';
-import type { CheckOutcome } from '../../../verify/verdict.ts';
+import { awaitVerdicts, type CheckWithVerdict, FAILURE_GRACE_SECONDS } from '../../../smoke-test/await-verdict.ts';
+import { testWorkloadAdmission } from '../../../smoke-test/steps/admission.ts';
+import {
+  blockedOutcome,
+  delayedOutcome,
+  failedOutcome,
+  PASSED,
+  type TestOutcome,
+} from '../../../smoke-test/steps/steps.ts';
+import type { CheckOutcome } from '../../../smoke-test/verdict.ts';
 
 /** Replaces and watches the pods of a workload whose objects have changed. */
 export interface PodRolloutInput {

@@ -1,7 +1,7 @@
 import { type ApiClient, isSuccess } from '../../../../clients/api-client.ts';
 import { patchObject, rejection, retryFor } from '../../../../clients/api-retry.ts';
-import { annotateRecord } from '../../../../health/generations.ts';
-import type { OwnWorkload } from '../../../../health/network/pods.ts';
+import type { OwnWorkload } from '../../../../health/checks/network/pods.ts';
+import { annotateRecord } from '../../../../health/state/generations.ts';
 import { objectName, objectPath } from '../../../../render/cluster/object.ts';
 import { PORTS } from '../../../../render/layout.ts';
 import { applyOne } from '../../../../rollout/objects/server-side-apply.ts';

@@ -1,0 +1,310 @@
+import { isDeepStrictEqual } from 'node:util';
+import {
+  isCollection,
+  isMap as isMapNode,
+  isPair,
+  parse,
+  parseDocument,
+  stringify,
+  type YAMLMap,
+  type YAMLSeq,
+} from 'yaml';
+import { BootstrapError, describeOrigin, errorAt, type Origin } from '../../util/errors.ts';
+import { below, isList, isMap, type Json, type JsonMap, listAt, withEntries } from '../../util/json.ts';
+import { asList, at, itemsOf, LIST_FORMS, type Segment, type Tree } from '../tree.ts';
+
+/** The exact text of a cluster file on disk, including byte-order mark and line endings, and its name in messages. */
+export interface ClusterFileText {
+  readonly shown: string;
+  readonly text: string;
+}
+
+/** Lists of the spec that `bootstrap` commands can edit. */
+interface Lists {
+  readonly staticPods: {
+    readonly source: string;
+    readonly name?: string;
+    readonly nodes?: readonly string[];
+    readonly via?: 'http';
+  };
+  readonly nodes: {
+    readonly name: string;
+    readonly role?: 'worker';
+    readonly group?: string;
+    readonly addresses: readonly string[];
+    readonly ssh?: { readonly user: string };
+  };
+}
+
+type List = keyof Lists;
+
+/** An entry to add. */
+export type NewEntry<L extends List = 'staticPods'> = Lists[L];
+
+/** New values for fields of an entry; undefined removes the field. */
+export interface EntryFields {
+  readonly nodes?: readonly string[] | undefined;
+  readonly stopped?: true | readonly string[] | undefined;
+  readonly addresses?: readonly string[];
+  readonly providerID?: string | undefined;
+}
+
+/** A value to set in the cluster file; undefined removes it, together with a list or map that is then empty. */
+type Edit = readonly [path: readonly Segment[], value: Json | undefined];
+
+/**
+ * Adds an entry at the end of a list of the spec. All other bytes of the file are preserved: `Document.toString()` would move
+ * comments of other lines.
+ * @throws BootstrapError `cluster-file` if the file is written in a way that cannot be edited safely (aliases)
+ */
+export function withEntry<L extends List>(list: L, file: ClusterFileText, entry: NewEntry<L>): string {
+  const added = { ...entry } as JsonMap;
+  const path = pathOfList(list, file);
+  const index = listAt(meaning(file.text), ...path).length;
+  const byHand = `add \`- {${fieldsOf(added, '').join(', ')}}\` to spec.${list} in an editor`;
+  return edited(file, [[[...path, index], added]], byHand);
+}
+
+/** The path of a list, with `append` or `replace` if the file has it. */
+function pathOfList(list: string, { text }: ClusterFileText): readonly string[] {
+  const forms = LIST_FORMS.filter((form) => text.includes(form) && below(meaning(text), 'spec', list, form));
+  return ['spec', list, ...forms];
+}
+
+/** Removes the entry with this index, and the list with its last entry. */
+export function withoutEntry(list: List, file: ClusterFileText, index: number): string {
+  const path = pathOfList(list, file);
+  // without an empty `replace`, the entries of profiles would return
+  const keepsForm = path.length > 2 && listAt(meaning(file.text), ...path).length === 1;
+  return edited(file, [keepsForm ? [path, []] : [[...path, index], undefined]]);
+}
+
+/** Changes fields of the entry with this index. */
+export function withFields(list: List, file: ClusterFileText, index: number, fields: EntryFields): string {
+  const edits = Object.entries(fields).map(([key, value]): Edit => [[...pathOfList(list, file), index, key], value]);
+  return edited(file, edits);
+}
+
+/** Adds to `spec.extraImages`. @param current including those of profiles, which a plain list must repeat */
+export function withImages(file: ClusterFileText, current: readonly string[], added: readonly string[]): string {
+  if (!added.length) return file.text;
+  const path = pathOfList('extraImages', file);
+  const kept = path.length > 2 ? listAt(meaning(file.text), ...path) : current;
+  return edited(file, [[path, [...kept, ...added]]]);
+}
+
+/** Fields of the spec that commands change; undefined changes nothing. */
+export interface SpecFields {
+  readonly imageRepository?: string | undefined;
+  /** Entries to set; the others are kept. */
+  readonly registryMirrors?: Readonly<Record<string, string>>;
+  readonly kubernetesVersion?: string | undefined;
+  /** Fields of `upgrade` to change; undefined removes the field. */
+  readonly upgrade?: Readonly<Partial<Record<'from' | 'since' | 'finished', string | undefined>>>;
+}
+
+/** Changes fields of the spec in the text of the cluster file. */
+export function withSpec(file: ClusterFileText, { upgrade = {}, registryMirrors = {}, ...fields }: SpecFields): string {
+  const given = Object.entries(fields).filter(([, value]) => value !== undefined);
+  return edited(file, [
+    ...given.map(([key, value]): Edit => [['spec', key], value]),
+    ...Object.entries({ upgrade, registryMirrors }).flatMap(([field, entries]) =>
+      Object.entries(entries).map(([key, value]): Edit => [['spec', field, key], value]),
+    ),
+  ]);
+}
+
+/**
+ * The entries of a list that is written in the cluster file itself.
+ * @param clusterFile its name in messages
+ * @throws BootstrapError if the list comes from a profile or an option: editing the file would have no effect, or would hide it
+ */
+export function itemsInFile(list: List, spec: Tree, clusterFile: string): readonly Tree[] {
+  const tree = at(spec, [list]);
+  // the file can append to the entries of profiles
+  const isOwn = ({ origin }: Tree) => list === 'nodes' || tree?.origin.kind !== 'file' || origin.kind !== 'profile';
+  const items = asList(tree).filter(isOwn);
+  const foreign = items.length && tree?.kind === 'list' ? externalOrigin({ ...tree, items }) : undefined;
+  if (foreign) throw elsewhere(list, foreign, clusterFile);
+  return items;
+}
+
+/** The origin of the first part of a tree that is not from the cluster file. */
+function externalOrigin(tree: Tree): Origin | undefined {
+  if (tree.origin.kind === 'profile' || tree.origin.kind === 'option') return tree.origin;
+  return itemsOf(tree).map(externalOrigin).find(Boolean);
+}
+
+function elsewhere(list: List, origin: Origin, clusterFile: string): BootstrapError {
+  if (origin.kind === 'profile') {
+    const append =
+      list === 'staticPods' ? `. To add other pods, first write \`staticPods: {append: []}\` in ${clusterFile}` : '';
+    return new BootstrapError(
+      'cluster-file',
+      `spec.${list} is set in the profile ${origin.profile} (${describeOrigin(origin)}), not in ${clusterFile}`,
+      { hint: `a list in the cluster file would replace it: edit the profile, then run \`bootstrap apply\`${append}` },
+    );
+  }
+  return new BootstrapError(
+    'usage',
+    `spec.${list} is set by ${describeOrigin(origin)}, which applies only to this run and is not written to ${clusterFile}`,
+    { hint: 'run the command without that option' },
+  );
+}
+
+/**
+ * Edits the text, then verifies that the new text parses to exactly the intended values. So the edit functions do not need to
+ * handle unusual formatting: their result is rejected if it is wrong.
+ */
+function edited({ shown, text }: ClusterFileText, edits: readonly Edit[], byHand = 'change it in an editor'): string {
+  const end = text.endsWith('\n') ? '' : lineBreakOf(text);
+  const written = edits.reduce(withValue, text + end);
+  const result = written.slice(0, written.length - end.length);
+  const wanted = edits.reduce((data, [path, value]) => changed(data, path, value), meaning(text));
+  // compared as JSON, which omits undefined fields
+  if (isDeepStrictEqual(meaning(result), JSON.parse(JSON.stringify(wanted ?? null)))) return result;
+
+  const field = String(edits.at(-1)?.[0][1]);
+  const key = collectionAt(text, ['spec'])?.items.find((item) => item.key === field);
+  const place = { file: shown, line: text.slice(0, key?.start).split('\n').length, column: (key?.column ?? 0) + 1 };
+  const why = 'it uses aliases, or comments within brackets, which bootstrap cannot edit safely';
+  throw new BootstrapError('cluster-file', `${shown} cannot be edited automatically here`, {
+    diagnostics: [errorAt({ path: `spec.${field}`, origin: { kind: 'file', place } }, why)],
+    hint: `${byHand}, then run \`bootstrap apply\``,
+  });
+}
+
+/** Makes the same change in parsed data. */
+function changed(data: Json | undefined, path: readonly Segment[], value: Json | undefined): Json | undefined {
+  const [segment, ...rest] = path;
+  if (segment === undefined) return value;
+  const next = changed(below(data, segment), rest, value);
+  if (typeof segment === 'string') {
+    const fields = withEntries(isMap(data) ? data : {}, { [segment]: next });
+    return Object.keys(fields).length ? fields : undefined;
+  }
+  const items = isList(data) ? data : [];
+  const all = [...items.slice(0, segment), ...(next === undefined ? [] : [next]), ...items.slice(segment + 1)];
+  return all.length ? all : undefined;
+}
+
+function meaning(text: string): Json | undefined {
+  try {
+    return parse(text, { merge: true, logLevel: 'error' }) as Json;
+  } catch {
+    return undefined;
+  }
+}
+
+function withValue(text: string, [path, value]: Edit): string {
+  const [parent, key] = [path.slice(0, -1), path.at(-1)];
+  if (value === undefined || key === undefined) return without(text, path);
+  if (typeof key === 'number' && parent.length > 2) return withItem(text, parent, fieldsOf(value as JsonMap, text));
+  if (typeof key === 'number') return withAdded(text, String(parent.at(-1)), fieldsOf(value as JsonMap, text));
+  const { items = [] } = collectionAt(text, parent) ?? {};
+  // a missing block is created with its first field
+  if (!items.length) return withValue(without(text, parent), [parent, { [key]: value }]);
+  const [field = ''] = fieldsOf({ [key]: value }, text);
+  const there = items.find((item) => item.key === key);
+  if (!there) return withItem(text, parent, [field]);
+  return hasComment(text, there.start, there.textEnd) ? text : spliced(text, there.start, there.textEnd, field);
+}
+
+/** Adds an entry to a list, which is created at the end of the spec if it is missing or empty. */
+function withAdded(text: string, list: string, fields: readonly string[]): string {
+  const path = ['spec', list];
+  if (collectionAt(text, path)?.items.length) return withItem(text, path, fields);
+  const rest = without(text, path);
+  if (collectionAt(rest, ['spec'])?.isFlow)
+    return withItem(rest, ['spec'], [`${inline(list, text)}: [{${fields.join(', ')}}]`]);
+  // same indentation as the first list of the file
+  const step = /^( *)[\w"']+:[ \t]*(?:#.*)?\r?\n\1( *)- /m.exec(text)?.[2] ?? '  ';
+  return withItem(rest, ['spec'], [`${list}:`, ...listItem(fields).map((line) => step + line)]);
+}
+
+/** Appends an item with these fields to the list at `path`, or the fields to the map there. */
+function withItem(text: string, path: readonly Segment[], fields: readonly string[]): string {
+  const there = collectionAt(text, path);
+  const last = there?.items.at(-1);
+  if (there?.isFlow) {
+    const item = there.isMap ? fields.join(', ') : `{${fields.join(', ')}}`;
+    if (!last) return spliced(text, there.start + 1, there.start + 1, item);
+    if (hasComment(text, last.end, there.end)) return text;
+    const gap = /\s*$/.exec(text.slice(0, last.start))?.[0] ?? '';
+    return spliced(text, last.end, last.end, `,${gap.includes('\n') ? gap : ' '}${item}`);
+  }
+  if (!there || !last) return text;
+  const end = there.isMap ? endOfLines(text, last.end - 1, last.column) : last.end;
+  const lines = there.isMap ? fields : listItem(fields);
+  return spliced(text, end, end, lines.map((line) => ' '.repeat(last.column) + line + lineBreakOf(text)).join(''));
+}
+
+/** Removes an item from a list or a field from a map; a list or map is removed with its last item. */
+function without(text: string, path: readonly Segment[]): string {
+  const [parent, key] = [path.slice(0, -1), path.at(-1)];
+  const { items = [], isFlow } = collectionAt(text, parent) ?? {};
+  const index = items.findIndex((item) => item.key === key);
+  const item = items[index];
+  if (!item) return text;
+  const isLast = items.length === 1 && parent.length > 1;
+  if (isFlow) {
+    if (isLast) return without(text, parent);
+    const next = items[index + 1]?.start;
+    const [start, end] = next ? [item.start, next] : [items[index - 1]?.end ?? item.start, item.end];
+    return hasComment(text, start, end) ? text : spliced(text, start, end);
+  }
+  const start = item.start - item.column;
+  // first field of a list item: the next field moves up to the dash
+  if (text.slice(start, item.start).trim()) return text.slice(0, item.start) + text.slice(item.end).trimStart();
+  const rest = spliced(text, start, item.end);
+  const list = isLast && collectionAt(text, parent.slice(0, -1))?.items.find((field) => field.key === parent.at(-1));
+  return list ? spliced(rest, list.start - list.column, text.indexOf('\n', list.start) + 1) : rest;
+}
+
+/** The map or list at a path, and the offsets of its items; undefined if the path contains an alias. */
+function collectionAt(text: string, path: readonly Segment[]) {
+  const found = parseDocument(text, { keepSourceTokens: true }).getIn(path, true);
+  if (!isCollection(found)) return undefined;
+  const there = found as YAMLMap.Parsed | YAMLSeq.Parsed;
+  const isFlow = there.flow === true;
+  const items = there.items.map((item, i) => {
+    const [first, last] = isPair(item) ? [item.key, item.value ?? item.key] : [item, item];
+    const dash = there.srcToken?.items[i]?.start.find(({ type }) => type === 'seq-item-ind');
+    const start = dash?.offset ?? first.range[0];
+    const column = start - text.lastIndexOf('\n', start - 1) - 1;
+    const textEnd = text.slice(0, last.range[1]).trimEnd().length;
+    // in block style, an item ends after its last line and any comments below it that are indented further
+    const end = isFlow ? textEnd : endOfLines(text, textEnd, column + 1);
+    return { key: isPair(item) ? String(item.key) : i, start, column, textEnd, end };
+  });
+  const [start, end] = there.range;
+  return { isMap: isMapNode(there), isFlow, start, end, items };
+}
+
+/** The end of the line, and of the comments below it that are indented by at least `column`. */
+function endOfLines(text: string, offset: number, column: number): number {
+  const lines = new RegExp(`[^\\n]*\\n(?:(?:[ \\t]*\\r?\\n)* {${column},}#[^\\n]*\\n)*`, 'y');
+  lines.lastIndex = offset;
+  return offset + (lines.exec(text)?.[0].length ?? 0);
+}
+
+const hasComment = (text: string, start: number, end: number) => /\s#/.test(text.slice(start, end));
+
+const lineBreakOf = (text: string) => /\r?\n/.exec(text)?.[0] ?? '\n';
+
+const spliced = (text: string, start: number, end: number, put = '') => text.slice(0, start) + put + text.slice(end);
+
+const listItem = (fields: readonly string[]) => fields.map((field, i) => `${i ? ' ' : '-'} ${field}`);
+
+function fieldsOf(value: JsonMap, text: string): readonly string[] {
+  return Object.entries(value).map(([key, item]) => `${inline(key, text)}: ${inline(item, text)}`);
+}
+
+/** Formats a value on one line, as in flow style; as JSON if the file is JSON. */
+function inline(value: Json, text: string): string {
+  const type = /^\s*\{\s*"/.test(text) ? 'QUOTE_DOUBLE' : 'PLAIN';
+  const style = { collectionStyle: 'flow', flowCollectionPadding: false, lineWidth: 0, compat: 'yaml-1.1' } as const;
+  return stringify([value], { ...style, defaultKeyType: type, defaultStringType: type })
+    .trimEnd()
+    .slice(1, -1);
+}

@@ -1,0 +1,121 @@
+import type { Located } from '../../util/errors.ts';
+import type { Json } from '../../util/json.ts';
+import { quote } from '../../util/text.ts';
+import { HIDDEN, readYaml } from '../read/read-yaml.ts';
+import { asText, at, fromJson, mapValues, type ScalarTree, type Tree, toJson } from '../tree.ts';
+
+/** Replaces a secret in the second text that differs from the one in the first. */
+const HIDDEN_OTHER = '[another secret]';
+
+/** Whether an entry of `files` is marked as sensitive or contains a private key. */
+export function isSensitiveFile(file: Tree): boolean {
+  const declared = at(file, ['sensitive']);
+  return (
+    (declared?.kind === 'scalar' && declared.value === true) || /PRIVATE KEY/.test(asText(at(file, ['content'])) ?? '')
+  );
+}
+
+/** Whether this is the value of an environment variable, in the cluster file or a manifest: it can be a password. */
+export function isEnvValue({ path }: Pick<Located, 'path'>): boolean {
+  return /(?:^|\.)(?:env|extraEnvs(?:\.append|\.replace)?)\[\d+\]\.value$/.test(path);
+}
+
+/** Whether a message must not quote this value: also `NAME=value` instead of a variable, or a login instead of a registry. */
+export function mayBeSecret(value: Pick<Located, 'path'>): boolean {
+  return isEnvValue(value) || SECRET_PLACE.test(value.path);
+}
+
+const SECRET_PLACE =
+  /(?:\.(?:env|extraEnvs|content|credentials|values)(?:\[\d+\])?|^spec\.registries(?:\["[^"]*"\]|\.[\w-]+)?)$/;
+
+/** Hides the password in `user:password@host` and in URLs, but not the tag in `image:tag@sha256:…`. */
+export function withoutLogin(text: string): string {
+  return text.replace(/(?<=(?:^|\/\/|["' ])[^\s:/@"']{1,100}:)(?!\/\/)\S{1,500}(?=@(?!sha\d))/g, HIDDEN);
+}
+
+/** Formats a value for messages, without possible secrets. */
+export function show(value: Tree | undefined): string {
+  if (!value || (value.kind === 'scalar' && value.value === null)) return 'empty';
+  if (value.kind !== 'scalar') return `a ${value.kind}`;
+  if (mayBeSecret(value)) return `a ${typeof value.value === 'string' ? 'text' : typeof value.value}`;
+  return typeof value.value === 'string' ? quote(withoutLogin(value.value)) : value.source.slice(0, 80);
+}
+
+/** Replaces secrets by `[secret]`. */
+export function maskSecrets(tree: Tree): Tree {
+  const secrets = new Set([...secretsIn(tree)].map(({ scalar }) => scalar));
+  const mask = (value: Tree): Tree =>
+    value.kind === 'scalar' && secrets.has(value) ? fromJson(HIDDEN, value.path, value.origin) : mapValues(value, mask);
+  return mask(tree);
+}
+
+/** Replaces secrets in plain data, such as a Pod. */
+export function maskedJson(value: Json): Json {
+  return toJson(maskSecrets(fromJson(value, '', { kind: 'default', rule: '' })));
+}
+
+/**
+ * Hides secrets in two texts that will be compared, so that only the fact of a difference is visible. Undefined if a text that
+ * may contain secrets cannot be parsed.
+ */
+export function maskedTexts(before: string, after: string): readonly [string, string] | undefined {
+  const [old, now] = [secretsOf(before), secretsOf(after)];
+  if (!old || !now) return undefined;
+  const known = new Map(old.map(({ where, scalar }) => [where, scalar.source]));
+  const isOther = ({ where, scalar }: Secret) => known.has(where) && known.get(where) !== scalar.source;
+  return [without(before, old, () => HIDDEN), without(after, now, (each) => (isOther(each) ? HIDDEN_OTHER : HIDDEN))];
+}
+
+/** Environment variables of the Go runtime, which are not secret. Profiles set them. */
+const GO_RUNTIME = /^GO(?:DEBUG|GC|MAXPROCS|MEMLIMIT)$/;
+
+interface Secret {
+  readonly scalar: ScalarTree;
+  /** Path of keys and item names instead of indexes: a moved variable is still matched. */
+  readonly where: string;
+}
+
+/** @param isEnv the tree is inserted among environment variables by a JSON patch */
+function* secretsIn(tree: Tree, where = '', isEnv = false): Generator<Secret> {
+  if (tree.kind === 'scalar') {
+    if (tree.value !== null && (isEnvValue(tree) || (isEnv && tree.path.endsWith('.value')))) {
+      yield { scalar: tree, where };
+    }
+    return;
+  }
+  if (tree.kind === 'list') {
+    for (const [i, item] of tree.items.entries())
+      yield* secretsIn(item, `${where}/${asText(at(item, ['name'])) ?? i}`, isEnv);
+    return;
+  }
+  const isEnvPatch = /\/env(?:\/|$)/.test(asText(at(tree, ['path'])) ?? '');
+  for (const [key, value] of tree.entries) {
+    const below = `${where}/${key}`;
+    if (key === 'value' && GO_RUNTIME.test(asText(at(tree, ['name'])) ?? '')) continue;
+    if (key === 'content' && value.kind === 'scalar' && isSensitiveFile(tree)) yield { scalar: value, where: below };
+    else yield* secretsIn(value, below, isEnv || (isEnvPatch && key === 'value'));
+  }
+}
+
+/** A quick check for possible secrets, because parsing takes much longer. */
+const SUSPICIOUS = /\b(?:env|extraEnvs|sensitive)\b|PRIVATE KEY/;
+
+function secretsOf(text: string): readonly Secret[] | undefined {
+  if (!SUSPICIOUS.test(text)) return [];
+  const { documents, diagnostics } = readYaml({ file: '', text });
+  return diagnostics.length ? undefined : documents.flatMap((document) => [...secretsIn(document)]);
+}
+
+function without(text: string, secrets: readonly Secret[], word: (secret: Secret) => string): string {
+  const found = secrets.flatMap((secret) =>
+    secret.scalar.range ? [{ word: word(secret), at: secret.scalar.range }] : [],
+  );
+  let [shown, from] = ['', 0];
+  for (const { word, at } of found.sort((a, b) => a.at[0] - b.at[0])) {
+    // a value repeated by an alias is in the text only once
+    if (at[0] < from) continue;
+    shown += text.slice(from, at[0]) + word + (text[at[1] - 1] === '\n' ? '\n' : '');
+    from = at[1];
+  }
+  return shown + text.slice(from);
+}

@@ -1,0 +1,153 @@
+import { join } from 'node:path';
+import { hasAsset, isEmbedded, listAssets, readAsset } from '../../util/assets.ts';
+import { BootstrapError, type Diagnostic, errorAt, type Located, placedError } from '../../util/errors.ts';
+import { count, didYouMean } from '../../util/text.ts';
+import { controlPlaneTrees } from '../cluster.ts';
+import { OUTSIDE, pathBelow, TRUST_HINT } from '../read/contents.ts';
+import { readTextFile } from '../read/read-file.ts';
+import { readYaml } from '../read/read-yaml.ts';
+import { validateDocument } from '../schema/validate-document.ts';
+import { at, locate, type MapTree, type Tree, toJson } from '../tree.ts';
+import { withListForms } from './layers.ts';
+
+/** Folders with profiles, in search order. `shown` is the name of the folder in messages. */
+export interface ProfileFolder {
+  readonly path: string;
+  readonly shown: string;
+  /** Links in the folder must not lead out of this directory; undefined = no restriction. */
+  readonly within?: string;
+}
+
+interface ProfileRequires {
+  readonly nodes?: { readonly min?: number; readonly max?: number; readonly odd?: boolean };
+  readonly endpoint?: boolean;
+  readonly etcd?: 'local' | 'external';
+}
+
+export interface Profile {
+  readonly name: string;
+  readonly file: string;
+  readonly folder: ProfileFolder;
+  readonly description: string;
+  readonly extends: readonly string[];
+  readonly requires: ProfileRequires;
+  readonly spec: Tree;
+  /** With `append` and `replace` as they are in the file. */
+  readonly writtenSpec: Tree;
+  readonly text: string;
+}
+
+/** Such a name cannot be a path, and is safe in a completion script. */
+const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]*$/;
+
+/** Names of all available profiles, sorted. */
+export function profileNames(folders: readonly ProfileFolder[]): readonly string[] {
+  const names = folders.flatMap(({ path }) => listAssets(path));
+  const profiles = names.filter((name) => name.endsWith('.yaml')).map((name) => name.slice(0, -'.yaml'.length));
+  return [...new Set(profiles.filter((name) => NAME.test(name)))].sort();
+}
+
+/**
+ * Reads one profile.
+ * @throws BootstrapError `cluster-file` with all its problems; for an unknown name, with the most similar one
+ */
+export function readProfile(name: string, folders: readonly ProfileFolder[], wantedAt?: Located): Profile {
+  const folder = NAME.test(name) ? folders.find(({ path }) => hasAsset(join(path, `${name}.yaml`))) : undefined;
+  if (!folder) {
+    const names = profileNames(folders);
+    const message = `profile ${JSON.stringify(name.slice(0, 80))} does not exist`;
+    throw placedError(
+      wantedAt,
+      message,
+      didYouMean(name, names) ??
+        `available: ${names.join(', ')}; your own belong in profiles/ of the cluster directory`,
+    );
+  }
+  const file = `${folder.shown}/${name}.yaml`;
+  const path = join(folder.path, `${name}.yaml`);
+  if (folder.within !== undefined && pathBelow(folder.within, path) === undefined)
+    throw placedError(wantedAt, `${file} ${OUTSIDE}`, TRUST_HINT);
+  const text = isEmbedded(path) ? String(readAsset(path)) : readTextFile(path, file);
+  const read = readYaml({ file, text, origin: (place) => ({ kind: 'profile', profile: name, place }) });
+  const [written] = read.documents;
+  const tree = written && withListForms(written);
+  const diagnostics = tree ? validateDocument(tree, 'Profile') : read.diagnostics;
+  if (diagnostics.length) throw new BootstrapError('cluster-file', `profile "${name}" is invalid`, { diagnostics });
+  if (!tree) throw placedError(undefined, `${file}: is empty`);
+  const json = toJson(tree) as { description?: string; extends?: string[]; requires?: ProfileRequires };
+  return {
+    name,
+    file,
+    folder,
+    text,
+    description: json.description ?? '',
+    extends: json.extends ?? [],
+    requires: json.requires ?? {},
+    spec: at(tree, ['spec']) ?? tree,
+    writtenSpec: at(written, ['spec']) ?? tree,
+  };
+}
+
+/**
+ * Resolves a list of profile names to the profiles in merge order: a profile comes after the ones that it extends, and each one is
+ * listed once. Invalid profiles are left out.
+ */
+export function resolveProfiles(
+  names: readonly { readonly name: string; readonly at?: Located }[],
+  folders: readonly ProfileFolder[],
+): { readonly profiles: readonly Profile[]; readonly diagnostics: readonly Diagnostic[] } {
+  const done = new Map<string, Profile>();
+  const visit = (name: string, chain: readonly string[], wantedAt?: Located, within = folders): void => {
+    if (chain.includes(name) && within === folders) {
+      const cycle = [...chain.slice(chain.indexOf(name)), name].join(' → ');
+      throw placedError(wantedAt, `profiles extend each other in a cycle: ${cycle}`);
+    }
+    const profile = readProfile(name, within, wantedAt);
+    const key = `${profile.folder.path}/${name}`;
+    if (done.has(key)) return;
+    for (const base of profile.extends) {
+      // a profile that extends its own name extends the built-in one that it hides
+      const next = base === name ? within.slice(within.indexOf(profile.folder) + 1) : folders;
+      visit(base, [...chain, name], wantedAt, next);
+    }
+    done.set(key, profile);
+  };
+  const diagnostics: Diagnostic[] = [];
+  for (const { name, at: wantedAt } of names) {
+    try {
+      visit(name, [], wantedAt);
+    } catch (error) {
+      if (!(error instanceof BootstrapError) || !error.diagnostics.length) throw error;
+      diagnostics.push(...error.diagnostics);
+    }
+  }
+  return { profiles: [...done.values()], diagnostics };
+}
+
+/** Checks the cluster against the requirements of its profiles. */
+export function* checkRequires(spec: MapTree, profiles: readonly Profile[]): Generator<Diagnostic> {
+  const nodes = controlPlaneTrees(spec).length;
+  const external = at(spec, ['etcd', 'external']) !== undefined;
+  for (const { name, requires } of profiles) {
+    const { min = 1, max = Number.POSITIVE_INFINITY, odd = false } = requires.nodes ?? {};
+    // an even number with local etcd is already reported by another check
+    const isEven = odd && external && nodes % 2 === 0;
+    const wanted = nodes < min ? `at least ${min}` : nodes > max ? `at most ${max}` : isEven && 'an odd number';
+    if (nodes > 0 && wanted) {
+      const message = `has ${count(nodes, 'node')}, not ${wanted}, as profile "${name}" requires`;
+      yield errorAt(
+        locate(spec, ['nodes']),
+        message,
+        'change the number of control-plane nodes, or use another profile',
+      );
+    }
+    const missing = `is missing; profile "${name}" requires it`;
+    if (requires.endpoint && nodes === 1 && !at(spec, ['controlPlaneEndpoint']))
+      yield errorAt(locate(spec, ['controlPlaneEndpoint']), missing);
+    const place = locate(spec, ['etcd', 'external']);
+    const hint = 'add `etcd: {external: {endpoints: [https://…:2379], caFile: …, certFile: …, keyFile: …}}`';
+    if (requires.etcd === 'external' && !external) yield errorAt(place, missing, hint);
+    if (requires.etcd === 'local' && external)
+      yield errorAt(place, `cannot be used with profile "${name}"`, 'use profile "ha-external-etcd"');
+  }
+}

@@ -1,0 +1,185 @@
+import { type Document, isMap, isSeq, parseDocument } from 'yaml';
+import { BootstrapError, type Origin } from '../../util/errors.ts';
+import { nearest } from '../../util/text.ts';
+import { NUMBERS_AS_WRITTEN } from '../../util/yaml-document.ts';
+import { withoutLogin } from '../edit/masked.ts';
+import { HIDDEN, readYaml } from '../read/read-yaml.ts';
+import { definition, fieldPaths } from '../schema/schema.ts';
+import {
+  asList,
+  at,
+  childPath,
+  copyToPath,
+  fromJson,
+  LIST_FORMS,
+  mergeTrees,
+  readListForm,
+  type Segment,
+  setAt,
+  type Tree,
+} from '../tree.ts';
+import { withListForms } from './layers.ts';
+
+/**
+ * Parses a path in the notation of messages: `spec.nodes[0].labels["a.b/c"]`.
+ * @throws BootstrapError `usage`
+ */
+export function parsePath(text: string): readonly Segment[] {
+  const segments: Segment[] = [];
+  const part = /\.?([A-Za-z_][A-Za-z0-9_-]*)|\[(\d{1,5})\]|\[("(?:[^"\\]|\\.)*")\]/y;
+  while (part.lastIndex < text.length) {
+    const start = part.lastIndex;
+    const match = part.exec(text);
+    const dotted = text[start] === '.';
+    if (!match || (match[1] !== undefined && start > 0 !== dotted)) {
+      throw new BootstrapError('usage', `${JSON.stringify(text)} is not a path (character ${start + 1})`, {
+        hint: 'example: spec.nodes[0].labels["example.com/zone"]',
+      });
+    }
+    if (match[1] !== undefined) segments.push(match[1]);
+    else if (match[2] !== undefined) segments.push(Number(match[2]));
+    else segments.push(JSON.parse(match[3] ?? '""') as string);
+  }
+  return segments;
+}
+
+/** A path or a value with a field that can contain a secret. */
+const SECRET_FIELD = /\b(?:env|extraEnvs|content|credentials|values)\b|(?:passw(?:or)?d|secret|token)["\]]*[=:]/i;
+
+/** The `=` after the path. */
+const EQUALS = /=(?![^[]*\])/;
+
+/** The argument of `--set` for messages. */
+function shownSet(option: string): string {
+  const start = option.search(EQUALS) + 1;
+  const raw = option.slice(start);
+  return option.slice(0, start) + (start && SECRET_FIELD.test(option) ? HIDDEN : withoutLogin(raw));
+}
+
+/** A parsed `--set` option. */
+export interface SetOption {
+  readonly segments: readonly Segment[];
+  readonly raw: string;
+  /** Whether to parse the value as YAML; false for text that YAML would misread (`--set x=a: b`). */
+  readonly yaml: boolean;
+}
+
+/**
+ * Parses `path=value`. The value is YAML, such as `[a, b]`, `{a: 1}` or `null`; text with a colon before a space or at its end
+ * is used literally, and so is text that YAML would read as a comment, a tag, an anchor or an alias.
+ * @throws BootstrapError `usage`
+ */
+export function parseSet(option: string): SetOption {
+  const text = `--set ${shownSet(option)}`;
+  const equals = option.search(EQUALS);
+  if (equals < 1) throw new BootstrapError('usage', `${text}: must have the form path=value`);
+  const segments = parsePath(option.slice(0, equals));
+  if (segments[0] !== 'spec' && segments[0] !== 'metadata') {
+    throw new BootstrapError('usage', `${text}: the path must start with "spec." or "metadata."`, {
+      hint: `did you mean --set ${suggestSet(shownSet(option), String(segments[0]))}?`,
+    });
+  }
+  const raw = option.slice(equals + 1);
+  return { segments, raw, yaml: /^[[{"']/.test(raw) || !/:(?:\s|$)|^(?:[#&*]|!(?!!))/.test(raw) };
+}
+
+/** Completes a path that starts with `first`. In Helm, such a path is the name of a value. */
+function suggestSet(option: string, first: string): string {
+  const fields = Object.keys(definition('spec').properties ?? {});
+  const similar = nearest(first, fields);
+  const nested = fieldPaths(first).filter((path) => !path.includes('['));
+  const path = nested.length === 1 ? nested[0] : similar ? `spec.${similar}` : `spec.values.${first}`;
+  return option.replace(first, () => nearest(first, ['spec', 'metadata']) ?? path ?? first);
+}
+
+const isListForm = (segment: Segment | undefined): boolean => LIST_FORMS.some((form) => form === segment);
+
+/**
+ * Applies a `--set path=value` option to a document.
+ * @throws BootstrapError `usage`
+ */
+export function applySet(document: Tree, option: string): Tree {
+  const { segments: given, raw, yaml } = parseSet(option);
+  // `patches.append[0]` is `patches[0]` in the parsed document
+  const segments = given.filter((segment, i) => {
+    const parent = at(document, given.slice(0, i));
+    return !(parent?.kind === 'list' && parent.form === segment && i < given.length - 1);
+  });
+  const text = `--set ${shownSet(option)}`;
+  const origin: Origin = { kind: 'option', text };
+  const read = yaml ? readYaml({ file: text, text: raw, origin: () => origin }) : undefined;
+  if (read?.diagnostics[0]) throw new BootstrapError('usage', `${text}: invalid value: ${read.diagnostics[0].message}`);
+  checkAppendIndex(segments, text, (path) => at(document, path)?.kind === 'list');
+  checkIndexes(document, segments, text);
+  const path = segments.reduce<string>(childPath, '');
+  const value = read?.documents[0];
+  const tree = value ? copyToPath(value, path) : fromJson(yaml ? null : raw, path, origin);
+  const changed = setAt(document, segments, tree);
+  // `append` also keeps the entries of the cluster file
+  const place = isListForm(segments.at(-1)) ? segments.slice(0, -1) : segments;
+  const [old, now] = [at(document, place), at(changed, place)];
+  const list = old && now && readListForm(now) && (readListForm(old) ?? old);
+  const merged = list?.kind === 'list' && mergeTrees(list, now);
+  return withListForms(merged ? setAt(changed, place, copyToPath(merged, list.path)) : changed);
+}
+
+/** @param isOtherList whether the document has a list at this path that is not written with `append` */
+function checkAppendIndex(
+  segments: readonly Segment[],
+  text: string,
+  isOtherList: (path: readonly Segment[]) => boolean,
+): void {
+  const index = segments.slice(0, -1).indexOf('append');
+  if (index < 0 || !isOtherList(segments.slice(0, index))) return;
+  const list = segments.slice(0, index).reduce<string>(childPath, '');
+  throw new BootstrapError('usage', `${text}: ${list} is already a list without "append"`, {
+    hint: `to add entries, use --set '${list}.append=[…]'`,
+  });
+}
+
+/** Items can be appended to a list, but must not leave gaps. */
+function checkIndexes(document: Tree, segments: readonly Segment[], text: string): void {
+  for (const [i, segment] of segments.entries()) {
+    const { length } = asList(at(document, segments.slice(0, i)));
+    if (typeof segment !== 'number' || segment <= length) continue;
+    throw new BootstrapError('usage', `${text}: the list has ${length} entries; index ${segment} would leave a gap`);
+  }
+}
+
+/** Writes `--set` options into the text of a new cluster file. */
+export function withSets(content: string, sets: readonly string[]): string {
+  if (!sets.length) return content;
+  const doc = parseDocument(content, NUMBERS_AS_WRITTEN);
+  for (const option of sets) writeSet(doc, option);
+  return doc.toString({ lineWidth: 0, flowCollectionPadding: false });
+}
+
+/** Like {@link applySet}, but keeps comments and the spelling of values. */
+function writeSet(doc: Document, option: string): void {
+  const { segments: given, raw, yaml } = parseSet(option);
+  const pathOfItems = (path: readonly Segment[]) => [
+    ...path,
+    ...LIST_FORMS.filter((form) => isSeq(doc.getIn([...path, form]))),
+  ];
+  const segments = given.reduce<readonly Segment[]>(
+    (path, step) => [...(typeof step === 'number' ? pathOfItems(path) : path), step],
+    [],
+  );
+  const isList = (path: readonly Segment[]) => isSeq(doc.getIn(pathOfItems(path)));
+  checkAppendIndex(segments, `--set ${shownSet(option)}`, (path) => isList(path) && !doc.hasIn([...path, 'append']));
+  const value = yaml ? parseDocument(raw).contents : raw;
+  const [place, added] =
+    segments.at(-1) === 'append'
+      ? [segments.slice(0, -1), value]
+      : [segments, isMap(value) && value.items.length === 1 && value.get('append')];
+  const list = doc.getIn(pathOfItems(place));
+  if (isSeq(list) && isSeq(added)) {
+    list.items.push(...added.items);
+    return;
+  }
+  // a list in a different form is replaced
+  const end = segments.findIndex(isListForm);
+  if (end > 0 && isList(segments.slice(0, end)) && !doc.hasIn(segments.slice(0, end + 1)))
+    doc.deleteIn(segments.slice(0, end));
+  doc.setIn(segments, value);
+}

@@ -1,0 +1,434 @@
+import { existsSync, lstatSync, realpathSync, statSync } from 'node:fs';
+import { basename, dirname, join, relative, resolve, sep } from 'node:path';
+import { BootstrapError, type Diagnostic, errorAt, type Located, placedError } from '../../util/errors.ts';
+import type { SpecContents } from '../build-cluster.ts';
+import { controlPlaneTrees, type Patch, type PatchTarget, type SourceTemplate } from '../cluster.ts';
+import { isSensitiveFile } from '../edit/masked.ts';
+import { groupOf } from '../merge/node-groups.ts';
+import { FORMATS } from '../schema/formats.ts';
+import { readCaFile, readContainerdConfig } from '../sections/registries.ts';
+import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree, toJson } from '../tree.ts';
+import { checkNumbers, withFileModes } from './numbers.ts';
+import { asUtf8, lenientText, readBytes, readTextFile } from './read-file.ts';
+import { readYaml, type YamlSource } from './read-yaml.ts';
+import { checkTagsInFile, hasOwnTags, isOwnTemplate, USE_TEMPLATE, unfilledTags } from './template-tags.ts';
+
+/** etcd's own limit for a value, and far more than fits into user-data. */
+const MAX_FILE_BYTES = 1024 * 1024;
+
+/** Policies and configurations of Kubernetes; all other files can have any encoding. */
+const POLICY = /^\/etc\/kubernetes\/.*\.(?:ya?ml|json|conf)$/;
+
+const NOTHING = '/dev/null';
+
+/** Contents of files that are not written to disk yet, by absolute path, each with its name for messages. */
+export type GivenSources = ReadonlyMap<string, { readonly file: string; readonly text: string }>;
+
+/** Searches the template folders. Both functions throw a BootstrapError if the file must not be read, or exists nowhere. */
+export interface SourceFinder {
+  /** Finds a template by its absolute path or its name there. */
+  readonly template: (source: Tree, path: string) => SourceTemplate | undefined;
+  /** The path of any other file with this name. */
+  readonly plainFile: (source: Tree) => string;
+}
+
+/** YAML cannot have a line that starts with a tag. */
+const isYamlTemplate = (text: string): boolean => isOwnTemplate(text) || /^\{\{[#!]/m.test(text);
+
+/** Which files the cluster file may refer to. */
+interface Sources {
+  /** The directory of the cluster file. Paths are relative to it, also those in profiles. */
+  readonly base: string;
+  /** The cluster directory, if it is a different one. */
+  readonly dir?: string | undefined;
+  /** Allow files outside of these directories, with any content (`--trust-cluster-file`). */
+  readonly trusted?: boolean | undefined;
+  /** Manifests of static pods that are not read from disk. */
+  readonly given?: GivenSources | undefined;
+  readonly finder?: SourceFinder | undefined;
+}
+
+/** The path of a file that the cluster file refers to. @throws BootstrapError if reading it is not allowed */
+export function referencedPath(name: Tree, { base, dir = base, trusted }: Sources): string {
+  const text = asText(name) ?? '';
+  const path = resolve(base, text);
+  const why = trusted ? undefined : text.startsWith('~/') ? OUTSIDE : whyNotRead(path, dir, base);
+  if (why === undefined) return path;
+  const hint = why === OUTSIDE ? `copy it to the directory of the cluster file, or ${TRUST_HINT}` : TRUST_HINT;
+  throw placedError(name, `${JSON.stringify(text)} ${why}`, hint);
+}
+
+/** Reads the files that `patches`, `files`, `staticPods` and `packages` refer to, and the ssh configuration. */
+export function readContents(
+  spec: Tree,
+  { base, dir = base, trusted = false, given = new Map(), finder }: Sources,
+): SpecContents & { readonly diagnostics: readonly Diagnostic[] } {
+  const diagnostics: Diagnostic[] = [];
+  /** Leaves out a value that cannot be read, and reports it. */
+  const attempt = <T>(tree: Tree, read: () => T): T[] => {
+    try {
+      return [read()];
+    } catch (error) {
+      if (!(error instanceof BootstrapError)) throw error;
+      diagnostics.push(...(error.diagnostics.length ? error.diagnostics : [errorAt(tree, error.message, error.hint)]));
+      return [];
+    }
+  };
+  const placeOf = (name: Tree) => referencedPath(name, { base, dir, trusted });
+  const findFile = (name: Tree): string => {
+    const path = placeOf(name);
+    return finder && !existsSync(path) ? finder.plainFile(name) : path;
+  };
+  /** Reads a file that is not a template. */
+  const readPlain = (name: Tree, hint?: string): YamlSource => {
+    const file = asText(name) ?? '';
+    const text = readTextFile(findFile(name), file);
+    // `fillSources` reports a .hbs source that is not filled
+    if (!hint || !file.endsWith('.hbs')) diagnostics.push(...checkTagsInFile(file, text, hint));
+    return { file, text };
+  };
+  const readTemplate = (name: Tree, source: string | undefined, isOwn = isYamlTemplate): SourceTemplate | undefined => {
+    if (!source?.endsWith('.hbs')) return undefined;
+    const path = placeOf(name);
+    const found = finder?.template(name, path);
+    if (found) return found;
+    const lenient = lenientText(readBytes(path, source, MAX_FILE_BYTES));
+    const isFilled = isOwn(lenient);
+    return { file: source, text: isFilled ? readTextFile(path, source) : lenient, isFilled };
+  };
+  /** Reads the entries of a list. Each has either its content or, as `source`, the name of a file with it. */
+  const readEntries = <T>(
+    list: Tree | undefined,
+    inline: string,
+    read: (entry: Tree, content: Tree, source: string | undefined) => T,
+  ): readonly T[] =>
+    asList(list).flatMap((entry) =>
+      attempt(entry, () => {
+        const [own, source] = [at(entry, [inline]), at(entry, ['source'])];
+        const content = own ?? source;
+        if (own && source) throw placedError(entry, `has both "${inline}" and "source"`, 'remove one of them');
+        if (!content) throw placedError(entry, `"${inline}" or "source" is missing`);
+        return read(entry, content, asText(source));
+      }),
+    );
+  const controlPlane = controlPlaneTrees(spec).flatMap((node) => asText(at(node, ['name'])) ?? []);
+  const patches = readEntries(at(spec, ['patches']), 'patch', (patch, content, source) => {
+    const type = asText(at(patch, ['type'])) === 'json' ? 'json' : 'merge';
+    const target = asText(at(patch, ['target'])) as PatchTarget;
+    const nodes = nodesOf(patch) ?? (target === 'kubeletconfiguration' ? undefined : controlPlane);
+    const template = readTemplate(content, source);
+    if (template?.isFilled)
+      return { target, type, patch: type === 'json' ? [] : {}, template, nodes, at: content } as const;
+    const tree = source === undefined ? content : readPatch(readPlain(content, USE_TEMPLATE));
+    if (source !== undefined) diagnostics.push(...checkNumbers(tree, true));
+    checkPatchType(tree, type, content);
+    return { target, type, patch: toJson(tree), nodes, at: content } as const;
+  });
+  const readFiles = (owner: Tree, byDefault: readonly string[] | undefined) =>
+    readEntries(at(owner, ['files']), 'content', (file, content, source) => {
+      const path = asText(at(file, ['path'])) ?? '';
+      // a file that keeps the extension is a template for a program on the node
+      const template = path.endsWith('.hbs') ? undefined : readTemplate(content, source, isOwnTemplate);
+      const read =
+        source === undefined || template?.isFilled
+          ? Buffer.from(template?.text ?? asText(content) ?? '')
+          : readBytes(findFile(content), source, MAX_FILE_BYTES);
+      if (!template && !path.endsWith('.hbs') && hasOwnTags(read.toString()))
+        diagnostics.push(unfilledTags(content, USE_TEMPLATE));
+      const bytes = source !== undefined && POLICY.test(path) ? asUtf8(read, source) : read;
+      const sensitive = isSensitiveFile(file) || bytes.includes('PRIVATE KEY');
+      return {
+        path,
+        content: bytes,
+        mode: Number.parseInt(asText(at(file, ['mode'])) ?? (sensitive ? '0600' : '0644'), 8),
+        owner: asText(at(file, ['owner'])) ?? 'root:root',
+        sensitive,
+        ...(template && { template }),
+        nodes: nodesOf(file) ?? byDefault,
+        at: file,
+      };
+    });
+  const groups = entriesOf(at(spec, ['nodeGroups'])).map(([, group]) => group);
+  const membersOf = (group: Tree) =>
+    asList(at(spec, ['nodes'])).flatMap((node) =>
+      groupOf(spec, node) === group ? (asText(at(node, ['name'])) ?? []) : [],
+    );
+  const files = [
+    // files for control-plane nodes can contain their secrets, so workers get only files that list them by name
+    ...readFiles(spec, controlPlane.length ? controlPlane : undefined),
+    ...groups.flatMap((group) => readFiles(group, membersOf(group))),
+  ];
+  /** Reads the text files that these fields name. */
+  const readNamed = (places: readonly Tree[], read: (text: string, place: Tree) => string) => {
+    const entry = (place: Tree, name = '') => [name, read(readPlain(place).text, place)] as const;
+    return new Map(places.flatMap((place) => attempt(place, () => entry(place, asText(place)))));
+  };
+  const servers = [
+    ...entriesOf(at(spec, ['registries'])).map(([, entry]) => entry),
+    at(spec, ['etcd', 'backup', 's3']),
+    ...asList(at(spec, ['access', 'oidc'])),
+  ];
+  const caFiles = servers.flatMap((entry) => at(entry, ['caFile']) ?? []);
+  const configs = [spec, ...groups].flatMap((owner) => at(owner, ['containerd', 'config']) ?? []);
+  const staticPods = readEntries(
+    at(spec, ['staticPods']),
+    'manifest',
+    (entry, content, source): SpecContents['staticPods'][number] => {
+      const path = source === undefined ? '' : placeOf(content);
+      const template = given.has(path) ? undefined : readTemplate(content, source);
+      const fromFile = () => given.get(path) ?? template ?? readPlain(content, USE_TEMPLATE);
+      const stopped = at(entry, ['stopped']);
+      return {
+        source: {
+          from: source === undefined ? { kind: 'manifest', tree: content } : { kind: 'file', ...fromFile() },
+          ...(template && { template }),
+          name: at(entry, ['name']),
+          via: asText(at(entry, ['via'])) === 'http' ? 'http' : 'file',
+          at: entry,
+        },
+        nodes: nodesOf(entry),
+        stopped: stopped?.kind === 'list' ? asStrings(stopped) : asBoolean(stopped),
+      };
+    },
+  );
+  const sshConfigs = [spec, ...asList(at(spec, ['nodes']))].flatMap((each) => {
+    const name = at(each, ['ssh', 'configFile']);
+    const text = asText(name);
+    if (trusted || !name || text === undefined) return [];
+    return attempt(name, () => {
+      // without this, ssh would read the user's own configuration
+      if (text === NOTHING) return [text, ''] as const;
+      const path = placeOf(name);
+      const config = readTextFile(path, text);
+      diagnostics.push(...sshConfigProblems(config, text, name.path));
+      return [path, config] as const;
+    });
+  });
+  diagnostics.push(...checkValuesFiles(spec, placeOf));
+  const bundle = at(spec, ['bundle', 'file']);
+  const [bundleFile] = bundle
+    ? attempt(bundle, () => {
+        const text = asText(bundle) ?? '';
+        return bundle.origin.kind === 'option' ? resolve(base, text) : placeOf(bundle);
+      })
+    : [];
+  const key = at(spec, ['packages', 'key']);
+  const [keyRead = ''] = key ? attempt(key, () => readPlain(key).text) : [];
+  const packages = ['kubelet', 'containerd'].flatMap((program) => {
+    const source = at(spec, ['packages', program, 'source']);
+    const text = asText(source) ?? '';
+    if (!source || /^https?:\/\//.test(text)) return [];
+    return attempt(source, () => {
+      const path = placeOf(source);
+      const message = `file ${JSON.stringify(text)} not found in the directory of the cluster file`;
+      // packages are too large to read on every run
+      if (!existsSync(path) || !statSync(path).isFile()) throw placedError(source, message);
+      return [text, path] as const;
+    });
+  });
+  return {
+    patches,
+    files,
+    staticPods,
+    diagnostics,
+    sshConfigs: new Map(sshConfigs),
+    packages: { key: keyRead, files: new Map(packages) },
+    cas: readNamed(caFiles, readCaFile),
+    containerdConfigs: readNamed(configs, readContainerdConfig),
+    bundle: bundleFile,
+  };
+}
+
+/** Reports template tags in the values files of charts. Only commands that need a chart report the errors of these files. */
+function checkValuesFiles(spec: Tree, pathOf: (name: Tree) => string): readonly Diagnostic[] {
+  const names = asList(at(spec, ['charts'])).flatMap((chart) => asList(at(chart, ['valuesFiles'])));
+  return names.flatMap((name) => {
+    const file = asText(name) ?? '';
+    try {
+      return checkTagsInFile(file, readTextFile(pathOf(name), file));
+    } catch (error) {
+      if (!(error instanceof BootstrapError)) throw error;
+      return [];
+    }
+  });
+}
+
+function nodesOf(tree: Tree): readonly string[] | undefined {
+  const nodes = at(tree, ['nodes']);
+  return nodes && asStrings(nodes);
+}
+
+/** @throws BootstrapError if the patch does not have the form of its type */
+export function checkPatchType(patch: Tree, type: Patch['type'], place: Located): void {
+  const expected = type === 'json' ? 'a JSON patch is a list of operations' : 'a merge patch is a map';
+  if ((type === 'json') !== (patch.kind === 'list')) throw placedError(place, expected, 'see "type"');
+}
+
+/** Parses a patch. @throws BootstrapError unless it is one YAML document */
+export function readPatch(source: YamlSource): Tree {
+  const [read, shown] = [readYaml(source), source.file];
+  if (read.diagnostics.length)
+    throw new BootstrapError('cluster-file', `${shown} is invalid`, { diagnostics: read.diagnostics });
+  const [tree, second] = read.documents;
+  if (second) throw placedError(second, 'contains more than one document');
+  if (!tree) throw placedError({ path: '', origin: { kind: 'option', text: shown } }, 'is empty');
+  return withFileModes(tree);
+}
+
+/** For things that a shared cluster file must not decide on its own. */
+export const TRUST_HINT = 'allow it with --trust-cluster-file, if you trust everyone who can edit the cluster file';
+
+export const OUTSIDE = 'is outside of the cluster directory';
+
+/** Subdirectories of the cluster directory that the cluster file must not refer to: generated, moved or secret files. */
+export const GENERATED_DIRS: readonly string[] = ['nodes', 'pki', 'serve', 'user-data'];
+
+/**
+ * Why the cluster file must not refer to this file; undefined if it may.
+ * @param dir the cluster directory, which contains `pki/`
+ * @param base the directory of the cluster file, if it is a different one
+ */
+export function whyNotRead(path: string, dir: string, base = dir): string | undefined {
+  const common = commonDir(dir);
+  const isCommon = common !== undefined && pathBelow(common, path)?.startsWith(`files${sep}`);
+  if (!isCommon && pathBelow(dir, path) === undefined && pathBelow(base, path) === undefined) return OUTSIDE;
+  return isSecret(realPath(path), realPath(dir)) ? "is one of bootstrap's own secrets" : undefined;
+}
+
+/**
+ * `common/` next to a cluster directory: the profiles, templates and files of all clusters there. Undefined if it does not exist, is a
+ * link, which could lead anywhere, or belongs to another user, who may have created it next to a directory in /tmp.
+ */
+export function commonDir(dir: string): string | undefined {
+  const path = join(dirname(dir), 'common');
+  if (!existsSync(path)) return undefined;
+  const owners = [0, process.getuid?.(), statSync(dir, { throwIfNoEntry: false })?.uid];
+  const stat = lstatSync(path);
+  return stat.isDirectory() && owners.includes(stat.uid) ? path : undefined;
+}
+
+/** The relative path from a directory to a file in it, after resolving symbolic links; undefined if the file is outside. */
+export function pathBelow(directory: string, path: string): string | undefined {
+  const below = relative(realPath(directory), realPath(path));
+  return below === '..' || below.startsWith(`..${sep}`) ? undefined : below;
+}
+
+/** Resolves all symbolic links, also for a path that does not exist yet. */
+function realPath(path: string): string {
+  try {
+    // `native` returns the case that the path has on disk
+    return realpathSync.native(path);
+  } catch {
+    return path === dirname(path) ? path : join(realPath(dirname(path)), basename(path));
+  }
+}
+
+/**
+ * Whether a file is a secret of this or another cluster directory: several can share a parent directory.
+ * @param dir the cluster directory; both must be real paths
+ */
+function isSecret(path: string, dir: string): boolean {
+  const has = (directory: string, ...names: readonly string[]) =>
+    names.some((name) => existsSync(join(directory, name)));
+  for (let above = dirname(path); ; above = dirname(above)) {
+    // checked by content, because a copy of `pki/`, or the target of a link, can have any name
+    const isPki = has(above, 'ca.crt') && has(above, 'sa.pub', 'sa.key', 'sa.key.age');
+    if (isPki && !isPublic(path)) return true;
+    const isCluster = above === dir || has(above, 'pki/ca.crt', 'pki/ca.key', 'pki/ca.key.age', 'nodes/.rendered.json');
+    if (isCluster && isSecretBelow(relative(above, path))) return true;
+    if (above === dirname(above)) return false;
+  }
+}
+
+const isPublic = (path: string): boolean => /\.(?:crt|pub)$/.test(path);
+
+function isSecretBelow(path: string): boolean {
+  // some file systems are case-insensitive
+  const below = path.toLowerCase();
+  const [top = ''] = below.split(sep);
+  return (
+    (GENERATED_DIRS.includes(top) && !isPublic(below)) ||
+    /^\.?(?:super-)?admin\.conf(?:$|\.tmp-)/.test(below) ||
+    /^snapshots\b.*\.db\b/.test(below)
+  );
+}
+
+/**
+ * Keywords of ssh_config(5) that do not run programs, load libraries, include files, open ports or forward anything of this
+ * machine to the remote host.
+ */
+const HARMLESS: ReadonlySet<string> = new Set(
+  `AddressFamily BatchMode BindAddress BindInterface CanonicalDomains CanonicalizeFallbackLocal CanonicalizeHostname
+  CanonicalizeMaxDots CanonicalizePermittedCNAMEs CASignatureAlgorithms CertificateFile ChallengeResponseAuthentication
+  CheckHostIP Ciphers ClearAllForwardings Compression ConnectionAttempts ConnectTimeout ExitOnForwardFailure FingerprintHash
+  GlobalKnownHostsFile GSSAPIAuthentication HashKnownHosts Host HostbasedAcceptedAlgorithms HostKeyAlgorithms HostKeyAlias
+  HostName IdentitiesOnly IdentityAgent IdentityFile IgnoreUnknown IPQoS KbdInteractiveAuthentication KexAlgorithms LogLevel
+  LogVerbose MACs Match NoHostAuthenticationForLocalhost NumberOfPasswordPrompts ObscureKeystrokeTiming
+  PasswordAuthentication Port PreferredAuthentications Protocol ProxyJump PubkeyAcceptedAlgorithms PubkeyAcceptedKeyTypes
+  PubkeyAuthentication RekeyLimit RequestTTY RequiredRSASize RevokedHostKeys ServerAliveCountMax ServerAliveInterval
+  StrictHostKeyChecking Tag TCPKeepAlive UpdateHostKeys UseKeychain User UserKnownHostsFile VerifyHostKeyDNS VisualHostKey`
+    .toLowerCase()
+    .split(/\s+/),
+);
+
+/** Keywords that are harmless only if they switch something off. */
+const OFF =
+  `AddKeysToAgent ControlMaster ControlPath ControlPersist EnableEscapeCommandline EnableSSHKeysign ForwardAgent ForwardX11
+  ForwardX11Trusted GatewayPorts GSSAPIDelegateCredentials HostbasedAuthentication KnownHostsCommand PermitLocalCommand ProxyCommand
+  ProxyUseFdpass RemoteCommand Tunnel`
+    .toLowerCase()
+    .split(/\s+/);
+
+/**
+ * ssh accepts keywords in any case, after white space, and followed by white space or one `=` (readconf.c). It also accepts quotes
+ * within them, which are rejected here. Values must not contain characters that a shell or ssh expands.
+ */
+const LINE = /^[ \t]*([A-Za-z0-9]+)(?:[ \t]*=[ \t]*|[ \t]+)("?[\p{L}\p{N}_.,:/@%+=~*?!^[\]" \t-]*)$/u;
+
+/** Criteria of `Match` that run no program. */
+const MATCH =
+  /^(?:(?:all|canonical|final|!?(?:host|originalhost|user|localuser|localnetwork|tagged)[ \t]+[\w.,:/*?!%@-]+)(?:[ \t]+|$))+$/i;
+
+/** The longest line that no version of ssh splits. */
+const MAX_LINE = 1000;
+
+/**
+ * Finds settings in an ssh_config(5) that could do more on this machine than connect to a host.
+ * @param file its name in messages
+ * @param path the field of the cluster file that refers to it
+ */
+function sshConfigProblems(text: string, file: string, path: string): readonly Diagnostic[] {
+  return text.split('\n').flatMap((line, i) => {
+    const problem = problemOf(line);
+    if (problem === undefined) return [];
+    const place = { file, line: i + 1, column: line.length - line.trimStart().length + 1 };
+    return [errorAt({ path, origin: { kind: 'file', place } }, problem, `remove it, or ${TRUST_HINT}`)];
+  });
+}
+
+function problemOf(line: string): string | undefined {
+  if (/^[ \t]*(?:#.*)?$/.test(line)) return undefined;
+  const word = /[A-Za-z0-9]+/.exec(line)?.[0] ?? '';
+  const [, keyword = word, value = ''] = LINE.exec(line) ?? [];
+  if (!HARMLESS.has(keyword.toLowerCase()) && !Object.hasOwn(VALUES, keyword.toLowerCase()))
+    return `${keyword} can do more on this machine than connect to a host`;
+  const isWorker = value !== '' && line.length <= MAX_LINE && (VALUES[keyword.toLowerCase()]?.(value.trim()) ?? true);
+  return isWorker ? undefined : `${keyword} has a value that can do more on this machine than connect to a host`;
+}
+
+const isHost = (text: string) => FORMATS['ssh-host']?.(text) === undefined;
+const isUser = (text: string) => FORMATS['ssh-user']?.(text) === undefined;
+
+/** Values that ssh inserts into command lines (for ProxyJump), and `Match`. */
+const VALUES: Readonly<Record<string, (value: string) => boolean>> = {
+  ...Object.fromEntries(OFF.map((keyword) => [keyword, (value: string) => /^"?(?:no|none)"?$/i.test(value)])),
+  sendenv: (value) => /^(?:(?:LANG|LC_[A-Z_*]+)\s*)+$/.test(value),
+  match: (value) => MATCH.test(value),
+  hostname: (value) => isHost(value.replace(/^%h/, 'h')),
+  user: isUser,
+  proxyjump: (value) =>
+    value.split(',').every((hop) => {
+      const [, user = 'x', host = ''] = /^(?:([^@]*)@)?(.*)$/.exec(hop) ?? [];
+      return isUser(user) && isHost(host);
+    }),
+};

@@ -1,0 +1,68 @@
+import { type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
+import { asText, at, itemsOf, type Tree } from '../tree.ts';
+
+const NAMES = String.raw`values\.|node(?:Name|Address)|isControlPlane|clusterName|imageRepository|(?:kubernetes|emulated)Version`;
+
+const OWN_HELPER = /\{\{\s{0,9}(?:(?:yaml|word|flag) |#(?:if|unless) isControlPlane)/;
+const OWN_NAME = new RegExp(String.raw`\{\{[^{}]{0,200}\b(?:${NAMES})`);
+
+/** Whether a `.hbs` file is for bootstrap. Templates for other programs can have one of these helpers or names too. */
+export const isOwnTemplate = (text: string): boolean => OWN_HELPER.test(text) && OWN_NAME.test(text);
+
+/** A tag with one of our variables. Helm and Prometheus start theirs with `.` or `$`. */
+const OWN_TAG = new RegExp(
+  String.raw`(?<![$\\])\{\{~?\s{0,9}(?:(?:yaml|word|flag|#if|#unless|#each) (?:[^{}]{0,200} )?)?(?:${NAMES})\b[^{}]{0,200}\}\}`,
+);
+
+/** Grafana's dashboards and Argo CD's ApplicationSets fill tags that look like ours. */
+const FOR_OTHER_PROGRAM = /legendFormat|\bApplicationSets?\b/i;
+
+/** Also those of Ansible and cloud-init. No component fills tags in its flags. */
+const ANY_TAG = /\{\{\s{0,9}[A-Za-z][^{}]{0,200}\}\}/;
+
+export const USE_TEMPLATE = 'to fill them, use a "source" whose name ends in .hbs';
+const WRITE_VALUE = 'write the value itself';
+
+export const hasOwnTags = (text: string): boolean => findTag(text) >= 0;
+
+const findTag = (text: string): number =>
+  text.includes('{{') && !FOR_OTHER_PROGRAM.test(text) ? text.search(OWN_TAG) : -1;
+
+/** The text is not quoted, because it can be a secret. */
+export const unfilledTags = (place: Located, hint: string): Diagnostic =>
+  warningAt(place, 'has template tags, but is installed unchanged', hint);
+
+/** Reports the first tag in a file that is not a template. */
+export function checkTagsInFile(file: string, text: string, hint = WRITE_VALUE): readonly Diagnostic[] {
+  const offset = findTag(text);
+  if (offset < 0) return [];
+  const lines = text.slice(0, offset).split('\n');
+  const place = { file, line: lines.length, column: (lines.at(-1)?.length ?? 0) + 1 };
+  return [unfilledTags({ path: '', origin: { kind: 'file', place } }, hint)];
+}
+
+/** Reports tags in the cluster file and its profiles, which are not templates. */
+export function* checkTags(tree: Tree): Generator<Diagnostic> {
+  if (tree.kind !== 'scalar') {
+    if (FOR_OTHER_PROGRAM.test(asText(at(tree, ['kind'])) ?? '')) return;
+    for (const item of itemsOf(tree)) yield* checkTags(item);
+    return;
+  }
+  const { path, source, origin } = tree;
+  if (!source.includes('{{') || origin.kind === 'default' || FOR_OTHER_PROGRAM.test(path)) return;
+  // `readContents` checks these, together with files from a source
+  if (/\.files\[\d+\]\.content$/.test(path)) return;
+  const isFlag = COMPONENT.test(path) && path.includes('.extraArgs');
+  if (hasOwnTags(source) || (isFlag && ANY_TAG.test(source))) yield unfilledTags(tree, adviceFor(path));
+}
+
+const COMPONENT =
+  /^spec(?:\.nodes\[\d+\]|\.nodeGroups\.[^.]+)?\.(?:apiServer|controllerManager|scheduler|etcd|kubelet)\./;
+
+function adviceFor(path: string): string {
+  if (/^spec\.(?:patches|staticPods)\[/.test(path)) return USE_TEMPLATE;
+  if (!COMPONENT.test(path)) return WRITE_VALUE;
+  // patches cannot change the kubelet's flags
+  if (path.includes('.kubelet.extraArgs')) return `${WRITE_VALUE}, for a single node in spec.nodes[].kubelet.extraArgs`;
+  return `${WRITE_VALUE}, or set it in spec.patches, with a "source" whose name ends in .hbs`;
+}

@@ -1,0 +1,59 @@
+import { LIST_FORMS } from '../tree.ts';
+import { CLUSTER_SCHEMA, type SchemaNode } from './schema.ts';
+
+/** Next to the cluster file. */
+export const SCHEMA_FILE = 'cluster.schema.json';
+
+/** Read by yaml-language-server (VS Code, Neovim, Helix, Zed) and by JetBrains' editors. */
+export const SCHEMA_LINE = `yaml-language-server: $schema=${SCHEMA_FILE}`;
+
+/** The comment at the beginning of a new cluster file. */
+export const FILE_HEAD = [
+  SCHEMA_LINE,
+  'Cluster file of `bootstrap`. `bootstrap explain spec.FIELD` describes a field.',
+];
+
+const OCTET = '(25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)';
+
+/** Editors do not know our formats, and would take `time` and `duration` for those of JSON Schema. */
+const PATTERNS: Readonly<Record<string, object>> = {
+  ip: {
+    pattern: `^${OCTET}(\\.${OCTET}){3}$|^[\\da-fA-F]*:[\\da-fA-F:.]+$`,
+    patternErrorMessage: 'Not an IP address.',
+  },
+};
+
+interface FullNode extends SchemaNode {
+  readonly $defs?: Readonly<Record<string, SchemaNode>>;
+  readonly propertyNames?: SchemaNode;
+}
+
+/** The JSON Schema of the cluster file as users write it: it accepts every valid file. */
+export const editorSchemaText = (): string => JSON.stringify(forEditors(CLUSTER_SCHEMA), null, 2);
+
+/** @param isOptional `field:` without a value means the default */
+function forEditors({ format = '', ...node }: FullNode, isOptional = false): object {
+  const { $defs, properties, additionalProperties, propertyNames, items, required = [], type } = node;
+  const each = (nodes: Readonly<Record<string, SchemaNode>>) =>
+    Object.fromEntries(Object.entries(nodes).map(([key, value]) => [key, forEditors(value, !required.includes(key))]));
+  return {
+    ...node,
+    ...PATTERNS[format],
+    ...(isOptional && type && { type: [...new Set([type, 'null'].flat())] }),
+    ...(isOptional && node.enum && { enum: [...node.enum, null] }),
+    ...(properties && { properties: each(properties) }),
+    ...(typeof additionalProperties === 'object' && { additionalProperties: forEditors(additionalProperties, true) }),
+    ...(propertyNames && { propertyNames: forEditors(propertyNames) }),
+    ...(items && { items: forEditors(items) }),
+    ...(items && {
+      type: [...new Set([type, 'object', isOptional ? 'null' : []].flat())],
+      properties: Object.fromEntries(LIST_FORMS.map((form) => [form, { type: 'array', items: forEditors(items) }])),
+      additionalProperties: false,
+      minProperties: 1,
+      maxProperties: 1,
+    }),
+    ...($defs && {
+      $defs: Object.fromEntries(Object.entries($defs).map(([key, def]) => [key, forEditors(def, true)])),
+    }),
+  };
+}

@@ -1,0 +1,116 @@
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { oneOf } from '../../util/text.ts';
+import { asList, asStrings, asText, at, entriesOf, type Tree } from '../tree.ts';
+
+/** `spec.access`. */
+export interface Access {
+  readonly oidc: readonly Issuer[];
+  readonly admins: { readonly users: readonly string[]; readonly groups: readonly string[] };
+}
+
+export interface Issuer {
+  readonly url: string;
+  readonly clientId: string;
+  readonly usernameClaim: string;
+  readonly groupsClaim: string | undefined;
+  /** Of its users and groups in Kubernetes, with the colon. */
+  readonly prefix: string;
+  /** In addition to `openid`. */
+  readonly scopes: readonly string[];
+  /** PEM. */
+  readonly ca: string | undefined;
+}
+
+const prefixOf = (entry: Tree): string => asText(at(entry, ['prefix'])) ?? 'oidc:';
+
+/** @param cas the contents of the CA files, by their names in the cluster file */
+export function buildAccess(spec: Tree, cas: ReadonlyMap<string, string>): Access {
+  const oidc = asList(at(spec, ['access', 'oidc'])).map((entry): Issuer => {
+    const text = (field: string) => asText(at(entry, [field]));
+    const [usernameClaim = 'email', groupsClaim] = [text('usernameClaim'), text('groupsClaim')];
+    const scopes = at(entry, ['scopes']);
+    return {
+      url: text('issuer') ?? '',
+      clientId: text('clientID') ?? '',
+      usernameClaim,
+      groupsClaim,
+      prefix: prefixOf(entry),
+      scopes: scopes ? asStrings(scopes) : usernameClaim === 'email' ? ['email'] : ['profile'],
+      ca: cas.get(text('caFile') ?? ''),
+    };
+  });
+  const names = (field: string) => [...new Set(asStrings(at(spec, ['access', 'admins', field])))];
+  return { oidc, admins: { users: names('users'), groups: names('groups') } };
+}
+
+/** The cluster file has no field for it, because it is shared and the API server does not need it. */
+export const CLIENT_SECRET_HINT =
+  'add `--oidc-client-secret=SECRET` to the args in the kubeconfig that `bootstrap kubeconfig --oidc` writes';
+
+/** Names that Kubernetes, kubeadm and bootstrap give to their own users and groups. */
+const RESERVED = /^(?:system|kubeadm|bootstrap):/;
+
+export function* checkAccess(spec: Tree): Generator<Diagnostic> {
+  const issuers = asList(at(spec, ['access', 'oidc']));
+  const admins = ['users', 'groups'].flatMap((field) => asList(at(spec, ['access', 'admins', field])));
+  for (const name of [...admins, ...issuers.flatMap((entry) => at(entry, ['prefix']) ?? [])]) {
+    const [reserved] = RESERVED.exec(asText(name) ?? '') ?? [];
+    if (reserved) yield errorAt(name, `names that start with "${reserved}" are reserved`);
+  }
+  const urlOf = (entry: Tree) => asText(at(entry, ['issuer']));
+  const withUrl = issuers.filter(urlOf);
+  for (const [i, entry] of withUrl.entries()) {
+    const earlier = withUrl.slice(0, i);
+    if (earlier.some((other) => urlOf(other) === urlOf(entry))) yield errorAt(entry, `${urlOf(entry)} is listed twice`);
+    else if (earlier.some((other) => prefixOf(other) === prefixOf(entry)))
+      yield errorAt(
+        entry,
+        `another issuer also has the prefix "${prefixOf(entry)}", so each could log in as the users of the other`,
+        'set a different prefix',
+      );
+  }
+  yield* checkScopes(issuers);
+  if (!hasOwnLogins(spec)) yield* checkAdmins(spec, issuers);
+}
+
+/** The scopes that request the usual claims for user names (OpenID Connect Core 1.0, section 5.4). */
+const SCOPE_OF: ReadonlyMap<string, string> = new Map([
+  ['email', 'email'],
+  ...['name', 'nickname', 'preferred_username'].map((claim) => [claim, 'profile'] as const),
+]);
+
+function* checkScopes(issuers: readonly Tree[]): Generator<Diagnostic> {
+  for (const entry of issuers) {
+    const [scopes, claim = 'email'] = [at(entry, ['scopes']), asText(at(entry, ['usernameClaim']))];
+    const scope = SCOPE_OF.get(claim);
+    if (!scopes || !scope || asStrings(scopes).includes(scope)) continue;
+    const message = `lacks "${scope}", so most issuers omit the claim "${claim}", and the API server rejects the login`;
+    yield warningAt(scopes, message, `add ${scope} to the list`);
+  }
+}
+
+/** Whether the user's own flags let the API server accept names that `spec.access` does not know. */
+function hasOwnLogins(spec: Tree): boolean {
+  const flags = /^(?:authentication-(?:config|token-webhook-config-file)|oidc-issuer-url|token-auth-file)$/;
+  return [spec, ...asList(at(spec, ['nodes']))]
+    .flatMap((owner) => entriesOf(at(owner, ['apiServer', 'extraArgs'])))
+    .some(([flag, value]) => flags.test(flag) && value.origin.kind !== 'default' && !isBuiltIn(value));
+}
+
+/** The profile `hardened` sets an authentication file without logins. */
+const isBuiltIn = ({ origin }: Tree) => origin.kind === 'profile' && origin.profile === 'hardened';
+
+/** `bootstrap kubeconfig --admin` issues certificates without a group and without a prefix; all other admins need an issuer. */
+function* checkAdmins(spec: Tree, issuers: readonly Tree[]): Generator<Diagnostic> {
+  for (const kind of ['user', 'group']) {
+    for (const admin of asList(at(spec, ['access', 'admins', `${kind}s`]))) {
+      const name = asText(admin) ?? '';
+      if (!name || RESERVED.test(name) || (kind === 'user' && !name.includes(':'))) continue;
+      const issuer = issuers.find((entry) => name.startsWith(prefixOf(entry)));
+      if (issuer && (kind === 'user' || at(issuer, ['groupsClaim']))) continue;
+      const prefixes = oneOf(issuers.map((entry) => `"${prefixOf(entry)}"`));
+      const start = prefixes ? `start it with ${prefixes}` : 'add its issuer to spec.access.oidc';
+      yield warningAt(admin, `no login has this ${kind}`, issuer ? `set groupsClaim in ${issuer.path}` : start);
+    }
+  }
+}

@@ -1,0 +1,192 @@
+import { basename } from 'node:path';
+import { isDnsLabel } from '../../kubernetes/values/names.ts';
+import { VERSIONS } from '../../kubernetes/versions/default-versions.ts';
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { below, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
+import { isRounded } from '../read/numbers.ts';
+import {
+  asBoolean,
+  asList,
+  asObject,
+  asText,
+  at,
+  fromJson,
+  itemsOf,
+  locate,
+  type MapTree,
+  mapValues,
+  mergeTrees,
+  type ScalarTree,
+  setAt,
+  type Tree,
+} from '../tree.ts';
+
+/** An entry of `spec.charts`, or Cilium as the network plugin. */
+export interface Chart {
+  /** Sorted with the names of the files in `addons/`. */
+  readonly name: string;
+  readonly release: string;
+  readonly namespace: string;
+  /** A name in `repository`, an `oci://` URL, or the path of an archive. */
+  readonly chart: string;
+  /** '' if `chart` needs none. */
+  readonly repository: string;
+  readonly version: string;
+  readonly values: JsonMap;
+  readonly valuesFiles: readonly Tree[];
+  /** `updates: never` */
+  readonly isInstalledOnce: boolean;
+  /** Its `crds/` is not applied. */
+  readonly skipsDefinitions: boolean;
+  /** It is installed before the workers are updated, with values from the cluster file. */
+  readonly isCilium: boolean;
+  readonly at: Tree;
+}
+
+export const isArchive = (chart: string): boolean => chart.endsWith('.tgz') && !chart.includes('://');
+
+/** `cilium` for `oci://quay.io/cilium/charts/cilium` and for `charts/cilium-1.19.5.tgz`. */
+export const chartName = ({ chart }: Pick<Chart, 'chart'>): string =>
+  basename(chart).replace(/(?:-v?\d+\.\d+\.\d+.*)?\.tgz$/, '');
+
+/** Cilium first, if it is the network plugin. */
+export function buildCharts(spec: Tree): readonly Chart[] {
+  const cilium =
+    asText(at(spec, ['networking', 'plugin'])) === 'cilium' ? at(spec, ['networking', 'cilium']) : undefined;
+  const source = at(cilium, ['chart']) ? {} : { chart: 'oci://quay.io/cilium/charts/cilium' };
+  const defaults = fromJson(
+    { name: 'cilium', namespace: 'kube-system', ...source },
+    cilium?.path ?? '',
+    (cilium ?? spec).origin,
+  );
+  const plugin = cilium && mergeTrees(defaults, cilium);
+  return [...(plugin ? [plugin] : []), ...asList(at(spec, ['charts']))].map((entry) => {
+    const text = (field: string) => asText(at(entry, [field])) ?? '';
+    return {
+      name: text('name'),
+      release: text('name').replace(/^\d+-/, ''),
+      namespace: text('namespace'),
+      chart: text('chart'),
+      repository: text('repository'),
+      version: text('version'),
+      values: asObject(at(entry, ['values'])),
+      valuesFiles: asList(at(entry, ['valuesFiles'])),
+      isInstalledOnce: text('updates') === 'never',
+      skipsDefinitions: asBoolean(at(entry, ['skipCRDs'])) === true,
+      isCilium: entry === plugin,
+      at: entry,
+    };
+  });
+}
+
+/** Gives the plain scalars below `values` the meaning that they have in a values file. */
+export function withHelmValues(spec: MapTree): MapTree {
+  const converted = (tree: Tree): Tree =>
+    tree.kind === 'scalar' ? { ...tree, value: helmValue(tree), inYaml12: tree.value } : mapValues(tree, converted);
+  const entries = [['networking', 'cilium'], ...asList(at(spec, ['charts'])).map((_, i) => ['charts', i])];
+  return entries.reduce((tree, entry) => {
+    const values = at(tree, [...entry, 'values']);
+    return values ? (setAt(tree, [...entry, 'values'], converted(values)) as MapTree) : tree;
+  }, spec);
+}
+
+/** JSON has no `.inf` and `.nan`. */
+const helmValue = ({ value, inYaml11 = value, source }: ScalarTree) =>
+  typeof inYaml11 === 'number' && !Number.isFinite(inYaml11) ? source : inYaml11;
+
+/**
+ * Finds the plain scalars that an installed release has with their meaning in YAML 1.2, which earlier versions of bootstrap used: "yes"
+ * for `yes`, 750 for `0750`. An upgrade would change them, although the cluster file may be the same.
+ * @param installed the values of the release
+ */
+export function reinterpretedValues(chart: Pick<Chart, 'at' | 'values'>, installed: Json): readonly Diagnostic[] {
+  const visit = (
+    tree: Tree | undefined,
+    before: readonly (Json | undefined)[],
+    next: Json | undefined,
+  ): readonly Diagnostic[] => {
+    if (!tree) return [];
+    if (tree.kind === 'map')
+      return [...tree.entries].flatMap(([key, child]) =>
+        visit(
+          child,
+          before.map((each) => below(each, key)),
+          below(next, key),
+        ),
+      );
+    if (tree.kind !== 'scalar')
+      return itemsOf(tree).flatMap((child, i) => {
+        // an item may have moved, so only a different name rules it out
+        const item = below(next, i);
+        const namesakes = before
+          .flatMap((list) => listAt(list))
+          .filter((each) => textAt(each, 'name') === textAt(item, 'name'));
+        return visit(child, namesakes, item);
+      });
+    const now = tree.inYaml12;
+    if (now === undefined || !before.includes(now) || now === next || next !== tree.value) return [];
+    const { source } = tree;
+    if (typeof next === 'boolean')
+      return [
+        errorAt(
+          tree,
+          `the installed release has the text "${source}", but Helm reads ${source} as ${next}`,
+          `write "${source}" to keep the release as it is, or ${next} to change it`,
+        ),
+      ];
+    const [has, keep] =
+      typeof now === 'string' ? ['text', 'put it in quotes'] : ['decimal number', 'remove leading zeros'];
+    return [
+      errorAt(
+        tree,
+        `the installed release has this as a ${has}, but Helm reads it as a different value`,
+        `${keep} to keep the release as it is, or write the decimal number that you mean`,
+      ),
+    ];
+  };
+  return visit(at(chart.at, ['values']), [installed], chart.values);
+}
+
+/** Numbers are not quoted in the message, because they may be passwords. */
+function* checkValues(tree: Tree): Generator<Diagnostic> {
+  for (const item of itemsOf(tree)) yield* checkValues(item);
+  if (tree.kind !== 'scalar') return;
+  if (isRounded(tree)) yield warningAt(tree, 'Helm rounds a number of this size', 'put it in quotes');
+  if (tree.inYaml11 === undefined) return;
+  const { source, inYaml11: value } = tree;
+  const number = /^[-+]?0\d/.test(source) ? 'an octal number' : 'a number';
+  yield typeof value === 'boolean'
+    ? warningAt(tree, `Helm reads ${source} as ${value}`, `write ${value}, or "${source}" for the text`)
+    : warningAt(tree, `Helm reads this as ${number}`, 'write a decimal number, or put a text in quotes');
+}
+
+/** The longest name of a Helm release. */
+const MAX_RELEASE_LENGTH = 53;
+
+export function* checkCharts(spec: Tree): Generator<Diagnostic> {
+  const [plugin, cilium] = ['plugin', 'cilium'].map((field) => at(spec, ['networking', field]));
+  if (asText(plugin) === 'cilium' && !cilium)
+    yield errorAt(
+      plugin,
+      "needs the version of Cilium's chart",
+      `add \`cilium: {version: ${VERSIONS.cilium}}\` to spec.networking`,
+    );
+  if (cilium && asText(plugin) !== 'cilium') yield errorAt(cilium, 'has no effect', 'set `plugin: cilium`');
+  const charts = buildCharts(spec);
+  for (const each of charts) {
+    const { chart, repository, release, namespace } = each;
+    const field = (name: string) => locate(each.at, [name]);
+    const isName = chart !== '' && !isArchive(chart) && !chart.startsWith('oci://');
+    if (isName && !repository) yield errorAt(field('chart'), 'needs "repository", the URL of its Helm repository');
+    if (repository && !isName) yield errorAt(field('repository'), 'has no effect with an archive or an oci:// URL');
+    if (release.length > MAX_RELEASE_LENGTH && isDnsLabel(release))
+      yield errorAt(field('name'), `is longer than the ${MAX_RELEASE_LENGTH} characters that Helm allows`);
+    const first = charts.find((other) => other.release === release && other.namespace === namespace);
+    if (first !== each) yield errorAt(field('name'), `${first?.at.path} is also the release ${namespace}/${release}`);
+    const values = at(each.at, ['values']);
+    if (values) yield* checkValues(values);
+    for (const file of each.valuesFiles)
+      if (/^(?!charts\/).*\.age$/.test(asText(file) ?? ''))
+        yield errorAt(file, 'an encrypted file must be in charts/, where `bootstrap pki rekey` finds it');
+  }
+}

@@ -1,0 +1,124 @@
+import { X509Certificate } from 'node:crypto';
+import { parse, stringify, TomlError } from 'smol-toml';
+import { registryOf } from '../../kubernetes/api/manifest.ts';
+import { type Diagnostic, errorAt, placedError, warningAt } from '../../util/errors.ts';
+import { holdsKey } from '../../util/secret.ts';
+import { groupByKey } from '../../util/text.ts';
+import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree } from '../tree.ts';
+
+/** `spec.registries` and `spec.registryMirrors`. */
+export interface Registries {
+  /** Registry → the mirrors that containerd tries first, in their order: `host[:port]` and the path of the API, if it is not `/v2`. */
+  readonly mirrors: ReadonlyMap<string, readonly string[]>;
+  /** How to connect to the registries and mirrors of `spec.registries`, by `host[:port]`. */
+  readonly hosts: ReadonlyMap<string, RegistryHost>;
+}
+
+interface RegistryHost {
+  /** PEM. */
+  readonly ca: string | undefined;
+  /** The file with `ca`, as the cluster file names it. */
+  readonly caName?: string;
+  /** The name of a login in `pki/registries`. */
+  readonly credentials: Tree | undefined;
+  readonly isPlain: boolean;
+}
+
+/** @param cas the contents of the CA files, by their names in the cluster file */
+export function buildRegistries(spec: Tree, cas: ReadonlyMap<string, string>): Registries {
+  const targets = targetsOf(spec);
+  const hosts = targets.map(({ host }): readonly [string, RegistryHost] => {
+    const { first, isPlain } = settingsOf(targets, host);
+    const caName = asText(first('caFile')) ?? '';
+    return [host, { ca: cas.get(caName), ...(caName && { caName }), credentials: first('credentials'), isPlain }];
+  });
+  const older = entriesOf(at(spec, ['registryMirrors']));
+  const mirrors = groupByKey([
+    ...targets.flatMap(({ name, url, place }) => (url === name ? [] : [[name, place] as const])),
+    ...older.map(([name, repository]) => [name, (asText(repository) ?? '').replace('/', '/v2/')] as const),
+  ]);
+  return { mirrors, hosts: new Map(hosts) };
+}
+
+/** @param place a registry or a mirror */
+export const urlOf = ({ hosts }: Registries, place: string): string =>
+  `${hosts.get(registryOf(place))?.isPlain ? 'http' : 'https'}://${place}`;
+
+/** The hosts to which the settings of each entry apply: its mirrors, or else the registry. A login never goes to both. */
+function targetsOf(spec: Tree) {
+  return entriesOf(at(spec, ['registries'])).flatMap(([name, entry]) => {
+    const mirrors = asStrings(at(entry, ['mirrors']));
+    return (mirrors.length ? mirrors : [name]).map((url) => {
+      const given = url.replace(/^https?:\/\/|\/$/g, '');
+      // a path without `/v2` is the beginning of repository names, as in an image name
+      const place = /\/v2(?:\/|$)/.test(given) ? given : given.replace('/', '/v2/');
+      return { name, entry, url, place, host: registryOf(place) };
+    });
+  });
+}
+
+/** Several entries can have settings for the same host. */
+function settingsOf(targets: ReturnType<typeof targetsOf>, host: string) {
+  const same = targets.filter((each) => each.host === host);
+  return {
+    first: (field: string) => same.map(({ entry }) => at(entry, [field])).find(Boolean),
+    isPlain: same.some(({ entry, url }) => url.startsWith('http:/') || asBoolean(at(entry, ['plainHTTP']))),
+  };
+}
+
+/** containerd has one CA, login and protocol for each host. */
+export function* checkRegistries(spec: Tree): Generator<Diagnostic> {
+  const targets = targetsOf(spec);
+  for (const { entry, host, url } of targets) {
+    const { first, isPlain } = settingsOf(targets, host);
+    for (const field of ['caFile', 'credentials']) {
+      const own = at(entry, [field]);
+      if (own && asText(own) !== asText(first(field)))
+        yield errorAt(own, `${host} already has ${first(field)?.path}`, 'use the same value, or set it only once');
+    }
+    const [secure, login] = [url.startsWith('https:') ? entry : at(entry, ['caFile']), at(entry, ['credentials'])];
+    if (isPlain && secure)
+      yield errorAt(secure, `${host} is used both with plain HTTP and with TLS`, 'choose one of them');
+    if (isPlain && login) yield warningAt(login, `the password is sent to ${host} without encryption`);
+  }
+  const names = asList(at(spec, ['apiServer', 'extraEnvs'])).flatMap((each) => at(each, ['name']) ?? []);
+  const named = (pattern: RegExp) => names.find((name) => pattern.test(asText(name) ?? ''));
+  const proxy = named(/^no_proxy$/i) ? undefined : named(/^https?_proxy$/i);
+  if (proxy) yield warningAt(proxy, 'without NO_PROXY, kubelets and webhooks are called through the proxy', 'add it');
+}
+
+/** @throws BootstrapError at `place` if the text is not a PEM file with only certificates */
+export function readCaFile(text: string, place: Tree): string {
+  const fail = (what: string) =>
+    placedError(place, `${asText(place)} ${what}`, "use the PEM certificate of the server's CA");
+  if (holdsKey(text)) throw fail('contains a private key');
+  const blocks = text.match(/-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g) ?? [];
+  if (!blocks.length) throw fail('contains no certificate');
+  try {
+    return blocks.map((block) => new X509Certificate(block).toString()).join('');
+  } catch {
+    throw fail('contains a damaged certificate');
+  }
+}
+
+/**
+ * Reads the user's settings for containerd. @returns them with one key per line, as templates/containerd/start.sh needs them
+ * @throws BootstrapError with the place of an error
+ */
+export function readContainerdConfig(text: string, place: Tree): string {
+  const file = asText(place) ?? '';
+  try {
+    // the names of the plugins tell the version
+    const { version: _, ...settings } = parse(text, { integersAsBigInt: true });
+    if ('imports' in settings) throw placedError(place, `${file} has imports`, 'copy their settings into this file');
+    const old = Object.keys(settings['plugins'] ?? {}).find((name) => !/^\w+\.\w+\..*\./.test(name));
+    const hint = 'write it in quotes, such as plugins."io.containerd.grpc.v1.cri"';
+    if (old !== undefined) throw placedError(place, `${file}: plugins.${old} is not the full name of a plugin`, hint);
+    return `${stringify(settings, { numbersAsFloat: true }).trim()}\n`;
+  } catch (error) {
+    if (!(error instanceof TomlError)) throw error;
+    const origin = { kind: 'file', place: { file, line: error.line, column: error.column } } as const;
+    // the other lines quote the file, which may contain a password
+    throw placedError({ path: place.path, origin }, error.message.replace(/\n.*/s, ''));
+  }
+}

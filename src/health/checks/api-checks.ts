@@ -1,0 +1,191 @@
+import { type ApiAnswer, type ApiClient, isSuccess, messageOf, type ReadingApi } from '../../clients/api-client.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
+import { conditionOf, PATHS, type Webhook } from '../../kubernetes/api/objects.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { type JsonMap, textAt } from '../../util/json.ts';
+import { groupByKey, listed, oneLine } from '../../util/text.ts';
+import { type Admission, admissionText } from '../causes/api.ts';
+import { type Finding, finding } from '../causes/table.ts';
+import { GENERATIONS_PATH } from '../state/generations.ts';
+import { leasePath } from '../state/node-objects.ts';
+
+export interface WriteChecks {
+  readonly findings: readonly Finding[];
+  /** Policies that deny writes which the cluster can do without. */
+  readonly denials: readonly string[];
+}
+
+interface Write {
+  readonly resource: string;
+  readonly path: string;
+  /** Created; without it, the object is updated. */
+  readonly object?: JsonMap;
+}
+
+const metadata = { generateName: 'bootstrap-status-' };
+
+/** It meets the Pod Security Standard `restricted`, which is checked before webhooks are called. */
+export const TEST_POD = {
+  apiVersion: 'v1',
+  kind: 'Pod',
+  metadata,
+  spec: {
+    securityContext: { runAsNonRoot: true, seccompProfile: { type: 'RuntimeDefault' } },
+    containers: [
+      {
+        name: 'pause',
+        image: 'registry.k8s.io/pause',
+        securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: ['ALL'] } },
+      },
+    ],
+  },
+};
+
+const writesOn = (node: string): readonly Write[] => [
+  { resource: 'leases', path: leasePath('kube-controller-manager', 'kube-system') },
+  { resource: 'leases', path: leasePath(node) },
+  { resource: 'nodes', path: PATHS.nodes.named(node.toLowerCase()) },
+  { resource: 'pods', path: PATHS.pods.in('default'), object: TEST_POD },
+  { resource: 'configmaps', path: GENERATIONS_PATH },
+  {
+    resource: 'configmaps',
+    path: PATHS.configMaps.in('default'),
+    object: { apiVersion: 'v1', kind: 'ConfigMap', metadata },
+  },
+];
+
+/** A webhook may take 30 s to fail, and only its error names it. */
+export const WRITE_SECONDS = 35;
+
+/**
+ * Whether the API accepts writes. They are server-side dry runs, which pass through admission, but store nothing. A webhook that fails is
+ * always a problem. A webhook or policy that denies a write does its job, unless the cluster cannot work without that write.
+ * @param node a control-plane node
+ */
+export async function checkWrites(api: ApiClient, node: string, signal: AbortSignal): Promise<WriteChecks> {
+  const send = async (write: Write) => {
+    const { path, object } = write;
+    const request = { query: { dryRun: 'All' }, body: object ?? {}, seconds: WRITE_SECONDS, signal };
+    const patch = { ...request, contentType: 'application/merge-patch+json' };
+    const answer = await (object ? api.request('POST', path, request) : api.request('PATCH', path, patch)).catch(
+      ignoreProbeError,
+    );
+    return answer && !isSuccess(answer) ? [{ ...write, answer }] : [];
+  };
+  const [webhooks, ...sent] = await Promise.all([listWebhooks(api, signal), ...writesOn(node).map(send)]);
+  const rejected = sent.flat().map((each) => ({ ...each, by: admissionIn(each.answer, webhooks) }));
+  const groups = [
+    ...groupByKey(rejected.map((each) => [`${each.by?.name} ${each.answer.status === 500}`, each])).values(),
+  ];
+  const findings: Finding[] = [];
+  const denials: string[] = [];
+  for (const all of groups) {
+    const [first] = all;
+    if (!first) continue;
+    const { by, answer } = first;
+    const resources = [...new Set(all.map(({ resource }) => resource))];
+    // after the name of the webhook or policy
+    const message = oneLine(
+      messageOf(answer).replace(/^.*?(failed to call webhook|denied (the )?request): /s, ''),
+      300,
+    );
+    if (answer.status === 500)
+      findings.push(
+        by
+          ? finding('error', 'webhook-fails', { ...by, resources, message })
+          : finding('error', 'writes-fail', { resources, message }),
+      );
+    else if (by && resources.includes('leases'))
+      findings.push(finding('error', 'writes-denied', { ...by, resources, message }));
+    else if (by && resources.includes('configmaps'))
+      denials.push(`${admissionText(by)} denies test writes of ${listed(resources)}: ${message}`);
+  }
+  const untested = webhooks.filter(({ name }) => !rejected.some(({ by }) => by?.name === name));
+  return { findings: [...findings, ...(await withoutServer(api, untested, signal))], denials };
+}
+
+type FoundWebhook = Admission & { readonly webhook: Webhook };
+
+async function listWebhooks(api: ReadingApi, signal: AbortSignal): Promise<readonly FoundWebhook[]> {
+  const kinds = [
+    ['MutatingWebhookConfiguration', PATHS.mutatingWebhooks.all],
+    ['ValidatingWebhookConfiguration', PATHS.validatingWebhooks.all],
+  ] as const;
+  const lists = kinds.map(async ([kind, path]) =>
+    ((await api.list(path, { signal }).catch(ignoreProbeError)) ?? []).flatMap((configuration) =>
+      (configuration.webhooks ?? []).map((webhook) => ({
+        kind,
+        object: oneLine(nameOf(configuration), 253),
+        name: oneLine(webhook.name ?? '', 253),
+        webhook,
+      })),
+    ),
+  );
+  return (await Promise.all(lists)).flat();
+}
+
+/** The API server names them only in its message (apiserver/pkg/admission/plugin: webhook/errors, policy/validating, policy/mutating). */
+function admissionIn(answer: ApiAnswer, webhooks: readonly FoundWebhook[]): Admission | undefined {
+  const message = textAt(answer.body, 'message');
+  const [, validating, policy, binding] =
+    /(ValidatingAdmission)?[Pp]olicy ['"]([\w.:-]+)['"] with binding ['"]([\w.:-]+)['"]/.exec(message) ?? [];
+  if (policy && binding)
+    return {
+      kind: validating ? 'ValidatingAdmissionPolicyBinding' : 'MutatingAdmissionPolicyBinding',
+      object: binding,
+      name: policy,
+    };
+  const found = webhooks.find(({ name }) => message.includes(`webhook "${name}"`));
+  return found && { kind: found.kind, object: found.object, name: found.name };
+}
+
+/** Webhooks for other resources than those of the test writes fail too if their Service has no ready pod. */
+async function withoutServer(
+  api: ReadingApi,
+  webhooks: readonly FoundWebhook[],
+  signal: AbortSignal,
+): Promise<readonly Finding[]> {
+  const required = webhooks.filter(({ webhook }) => webhook.failurePolicy !== 'Ignore' && webhook.rules?.length);
+  // one for each configuration and Service
+  const distinct = new Map(
+    required.map((each) => [JSON.stringify([each.kind, each.object, each.webhook.clientConfig?.service?.name]), each]),
+  );
+  const found = await mapConcurrent(
+    [...distinct.values()],
+    async ({ webhook, ...admission }): Promise<readonly Finding[]> => {
+      const { namespace, name } = webhook.clientConfig?.service ?? {};
+      if (!namespace || !name) return [];
+      const query = { labelSelector: `kubernetes.io/service-name=${name}` };
+      const slices = await api.list(PATHS.endpointSlices.in(namespace), { query, signal });
+      if (slices.some(({ endpoints }) => endpoints?.some(({ conditions }) => conditions?.ready !== false))) return [];
+      if ((await api.get(PATHS.services.named(namespace, name), { signal }))?.spec?.type === 'ExternalName') return [];
+      return [finding('warning', 'webhook-without-server', { ...admission, service: oneLine(`${namespace}/${name}`) })];
+    },
+  ).catch(ignoreProbeError);
+  return found?.flat() ?? [];
+}
+
+/** The names of the webhooks whose Service has no ready pod. */
+export async function findWebhooksWithoutServer(api: ReadingApi, signal: AbortSignal): Promise<readonly string[]> {
+  const found = await mapConcurrent(await listWebhooks(api, signal), async (webhook) =>
+    (await withoutServer(api, [webhook], signal)).map(() => webhook.name),
+  );
+  return found.flat();
+}
+
+/** APIs that other servers provide, such as the metrics API, and that the API server cannot reach. */
+export async function checkAggregatedApis(api: ReadingApi, signal: AbortSignal): Promise<readonly Finding[]> {
+  const query = { labelSelector: '!kube-aggregator.kubernetes.io/automanaged' };
+  const all = (await api.list(PATHS.apiServices.all, { query, signal }).catch(ignoreProbeError)) ?? [];
+  return all.flatMap((each) => {
+    const [{ service } = {}, available] = [each.spec, conditionOf(each, 'Available')];
+    if (!service || available?.status !== 'False') return [];
+    const evidence = {
+      name: oneLine(nameOf(each), 253),
+      service: oneLine(`${service.namespace}/${service.name}`),
+      why: oneLine(available.message || available.reason || 'unknown'),
+    };
+    return [finding('warning', 'aggregated-api', evidence)];
+  });
+}

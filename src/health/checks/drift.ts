@@ -1,0 +1,75 @@
+import type { NodeFacts, PlanFacts } from '../../machines/node-facts.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import { MANIFESTS } from '../../render/layout.ts';
+import { sha256 } from '../../util/sha256.ts';
+
+/**
+ * Files that differ from the current revision. Empty while a different revision is being installed or is not confirmed,
+ * because then files of two revisions are on the node.
+ */
+export function driftOf({ index, files, transaction, shutOut }: PlanFacts): readonly Drift[] {
+  if (transaction && transaction.state !== 'preparing') return [];
+  const drifted = index.flatMap(({ path, sha256, mode, owner }): readonly Drift[] => {
+    const now = files.get(path);
+    if (!now) return [{ path, what: 'missing', detail: 'is missing' }];
+    if (now.type === 'other') return [{ path, what: 'changed', detail: 'is no longer a file' }];
+    const differences: readonly (readonly [boolean, Drift['what'], string])[] = [
+      [now.sha256 !== sha256, 'changed', 'has different content'],
+      [now.mode !== mode, 'mode', `mode ${octal(now.mode)} instead of ${octal(mode)}`],
+      [now.owner !== owner, 'owner', `owner ${now.owner} instead of ${owner}`],
+    ];
+    return differences.flatMap(([isDifferent, what, detail]) => (isDifferent ? [{ path, what, detail }] : []));
+  });
+  if (!shutOut) return drifted;
+  const { path, owner, wanted } = shutOut;
+  return [...drifted, { path, what: 'owner', detail: `belongs to ${owner}, but etcd runs as ${wanted}` }];
+}
+
+/** Like `driftOf`, without desired files that a rollback has kept. They work, and `apply` would not restore them. */
+export function findUnwantedDrift(
+  desired: NodeFiles,
+  facts: PlanFacts & Pick<NodeFacts, 'reverted'>,
+): readonly Drift[] {
+  const isKept = ({ path, what }: Drift) => {
+    if (what !== 'changed' || !(facts.reverted || /(\.crt|\.key|\/admin\.conf)$/.test(path))) return false;
+    const file = desired.files.find((each) => each.path === path);
+    return file !== undefined && facts.files.get(path)?.sha256 === (file.sha256 ?? sha256(file.content));
+  };
+  return driftOf(facts).filter((drift) => !isKept(drift));
+}
+
+/**
+ * Whether the current revision consists of exactly these files. Its digest can still differ: a renewal knows the secrets that it keeps only
+ * by their SHA-256.
+ */
+export function isRecorded({ files }: NodeFiles, { current, index }: PlanFacts): boolean {
+  const recorded = new Map(index.map((entry) => [entry.path, entry]));
+  if (current === undefined || recorded.size !== files.length) return false;
+  return files.every((file) => {
+    const entry = recorded.get(file.path);
+    return (
+      entry?.sha256 === (file.sha256 ?? sha256(file.content)) && entry.mode === file.mode && entry.owner === file.owner
+    );
+  });
+}
+
+/** `0600`. */
+export function octal(mode: number): string {
+  return mode.toString(8).padStart(4, '0');
+}
+
+export interface Drift {
+  readonly path: string;
+  readonly what: 'changed' | 'missing' | 'mode' | 'owner';
+  /** Such as `mode 0644 instead of 0600`. */
+  readonly detail: string;
+}
+
+/** Paths of manifests that the kubelet runs but bootstrap did not install. */
+export function unmanagedManifests(fileSet: NodeFiles, facts: PlanFacts): readonly string[] {
+  const known = new Set([...fileSet.files, ...facts.index].map((file) => file.path));
+  return facts.manifests
+    .map((name) => `${MANIFESTS}/${name}`)
+    .filter((path) => !known.has(path))
+    .sort();
+}

@@ -1,0 +1,232 @@
+import { type Cluster, nodeNames } from '../../../config/cluster.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import type { Node, Pod } from '../../../kubernetes/api/objects.ts';
+import {
+  conditionOf,
+  isFinished,
+  isReady,
+  isTerminating,
+  nodeNameOf,
+  PATHS,
+  uidOf,
+} from '../../../kubernetes/api/objects.ts';
+import { runtimeWords } from '../../../machines/runtime-pods.ts';
+import { PORTS } from '../../../render/layout.ts';
+import { apiServiceAddress } from '../../../render/view/kubelet.ts';
+import { inOrderOf } from '../../../util/order.ts';
+import { oneLine } from '../../../util/text.ts';
+import type { PodError } from '../../causes/network.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import type { ManagedNode } from '../../connect/managed-node.ts';
+import { listNodes } from '../../state/node-objects.ts';
+import { hasSchedulableNode } from '../schedulable.ts';
+import {
+  DNS_PODS,
+  errorOf,
+  errorsByNode,
+  FLANNEL_PODS,
+  isUninitialized,
+  isUp,
+  MAX_PODS,
+  PROXY_PODS,
+  timeOf,
+} from './pods.ts';
+import { checkNetwork, type NetworkChecks, type NetworkInput, type NodeNetwork, withoutPodNetwork } from './probe.ts';
+
+export interface PodNetwork extends NetworkChecks {
+  /** Why pods cannot use the cluster. */
+  readonly findings: readonly Finding[];
+  /** Whether a node accepts pods without tolerations. */
+  readonly schedulable?: boolean;
+  /** All Nodes of the cluster. */
+  readonly objects?: readonly Node[];
+}
+
+/**
+ * Checks what pods can use, and finds the cause of what they cannot.
+ * @param nodes that run the checks; empty if only the API is available
+ * @throws ProbeError if the API does not respond
+ */
+export async function observePodNetwork(
+  request: Omit<NetworkInput, 'dnsPods' | 'objects'>,
+  nodes: readonly ManagedNode[],
+): Promise<PodNetwork> {
+  const input = await readNetworkInput(request);
+  const { objects } = input;
+  const checks = await checkNetwork(input, nodes);
+  const findings = await networkFindings(input, checks.nodes);
+  return { ...checks, findings, objects, schedulable: hasSchedulableNode(objects) };
+}
+
+/** Adds the Nodes and the pods of cluster DNS. @throws ProbeError */
+export async function readNetworkInput(request: Omit<NetworkInput, 'dnsPods' | 'objects'>): Promise<NetworkInput> {
+  const { api, signal } = request;
+  const [registered, found] = await Promise.all([
+    listNodes(api, { signal }),
+    api.list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector }, signal }),
+  ]);
+  const objects = inOrderOf(nodeNames(request.cluster), registered, nameOf);
+  // evicted pods stay in the list
+  const dnsPods = found.filter((pod) => !isTerminating(pod) && !isFinished(pod));
+  return { ...request, objects, dnsPods };
+}
+
+/**
+ * The cause of each failed check, once, whatever else fails because of it; and pods that do not start because they get no network, on nodes
+ * where all checks pass.
+ * @param nodes empty if only the API is available
+ */
+async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[]): Promise<readonly Finding[]> {
+  const { cluster, objects } = input;
+  const { networking, proxy } = cluster;
+  const missingOn = withoutPodNetwork(objects);
+  // if the check was not possible, a kube-proxy that fails is still a problem
+  const withoutApi = nodes.filter(({ api }) => api !== '');
+  const isFlannel = networking.plugin === 'flannel';
+  const [sandboxErrors, plugins, proxies] = await Promise.all([
+    podsWithoutSandbox(input),
+    missingOn.length && isFlannel ? errorsByNode(input, FLANNEL_PODS) : NONE,
+    withoutApi.length && !proxy.disabled ? errorsByNode(input, PROXY_PODS) : NONE,
+  ]);
+  const withoutNetwork = missingOn.map((node) => {
+    const { why, isStarting } = plugins.get(node) ?? { why: '', isStarting: networking.plugin !== 'none' };
+    const evidence = { why, isStarting, plugin: networking.plugin, isEverywhere: missingOn.length === objects.length };
+    return finding('error', 'no-pod-network', evidence, { node: oneLine(node, 63) });
+  });
+  const withoutSandbox = [...sandboxErrors].map(([node, why]) =>
+    finding('error', 'no-sandbox', { why, isStarting: why.includes('subnet.env') }, { node: oneLine(node, 63) }),
+  );
+  const withoutServices = withoutApi.flatMap((each) =>
+    serviceFindings(cluster, each, proxies.get(each.node.toLowerCase())),
+  );
+  const lost = nodes.filter(({ pods }) => [...pods.values()].some(Boolean));
+  const waiting = objects.filter(isUninitialized).map(nameOf);
+  const found = [...withoutNetwork, ...withoutSandbox, ...withoutServices];
+  const explained = new Set(found.map(({ node = '' }) => node.toLowerCase()));
+  return [
+    ...found,
+    ...(waiting.length
+      ? [finding('error', 'cloud-provider', { nodes: waiting.map((node) => oneLine(node, 63)) })]
+      : []),
+    // no pod of cluster DNS starts on these nodes
+    ...(new Set([...missingOn, ...waiting]).size < objects.length
+      ? await dnsFindings(input, nodes, explained, lost)
+      : []),
+    ...(lost.length ? [lostPackets(cluster, lost)] : []),
+    ...lostLargePackets(cluster, nodes),
+  ];
+}
+
+/** @param ofProxy what keeps kube-proxy on that node from being ready */
+function serviceFindings(
+  cluster: Cluster,
+  { node, api, isOnlyPods }: NodeNetwork,
+  ofProxy: PodError | undefined,
+): readonly Finding[] {
+  const noApi = api === undefined ? undefined : { address: apiServiceAddress(cluster), error: api };
+  const { podSubnets } = cluster.networking;
+  if (!noApi && !ofProxy) return [];
+  if (noApi && isOnlyPods && !ofProxy)
+    return [finding('error', 'pods-not-forwarded', { ...noApi, podSubnets }, { node })];
+  if (noApi && cluster.proxy.disabled) return [finding('error', 'proxy-replacement', noApi, { node })];
+  return [finding('error', 'kube-proxy', { why: '', isStarting: false, ...ofProxy, noApi }, { node })];
+}
+
+const NONE: ReadonlyMap<string, PodError> = new Map();
+
+/** @param explained nodes whose own problems keep pods of cluster DNS from starting there, and others from using it */
+async function dnsFindings(
+  input: NetworkInput,
+  nodes: readonly NodeNetwork[],
+  explained: ReadonlySet<string>,
+  lost: readonly NodeNetwork[],
+): Promise<readonly Finding[]> {
+  const { cluster, dnsPods } = input;
+  const failing = nodes.filter(({ dns }) => dns);
+  if (!dnsPods.length && failing.length && !cluster.dns.disabled)
+    return [finding('error', 'coredns-absent', undefined)];
+  const unready = dnsPods.filter((pod) => !isUp(input, pod));
+  const isDown = unready.length > 0 && unready.length === dnsPods.length;
+  const own = unready.filter((pod) => !explained.has(nodeNameOf(pod)));
+  const errors = (await Promise.all(own.map((pod) => errorOf(input, pod)))).flatMap((error) => error ?? []);
+  const error = errors.find(({ isStarting }) => !isStarting) ?? errors[0];
+  if (error && (isDown || !error.isStarting)) {
+    const cordoned = own.some((pod) => !nodeNameOf(pod)) ? cordonedNodes(input.objects, own[0]) : [];
+    const evidence = {
+      ...error,
+      cordoned,
+      on: oneLine(nodeNameOf(own[0]), 63),
+      unready: unready.length,
+      all: dnsPods.length,
+    };
+    return [finding(isDown ? 'error' : 'warning', 'coredns-fails', evidence)];
+  }
+  return failing
+    .filter((each) => !isDown && !explained.has(each.node.toLowerCase()) && !lost.includes(each))
+    .map(({ node, dns: error = '', dnsAddress: address, isOnlyPods = false }) =>
+      finding(
+        'error',
+        'dns-fails',
+        { address, error, isOnlyPods, podSubnets: cluster.networking.podSubnets },
+        { node },
+      ),
+    );
+}
+
+/** The cordoned nodes that could otherwise run a pod. */
+const cordonedNodes = (objects: readonly Node[], pod: Pod | undefined): readonly string[] =>
+  objects
+    .filter((node) => node.spec?.unschedulable && isReady(node) && hasSchedulableNode([node], pod?.spec?.tolerations))
+    .map((node) => oneLine(nameOf(node), 63));
+
+function lostLargePackets({ networking }: Cluster, nodes: readonly NodeNetwork[]): readonly Finding[] {
+  const pairs = nodes.flatMap(({ node, onlySmall = [] }) => onlySmall.map((to) => [node.toLowerCase(), to] as const));
+  const common = pairs[0]?.filter((name) => pairs.every((pair) => pair.includes(name))) ?? [];
+  const evidence = {
+    pairs,
+    common: common.length === 1 ? `${common}` : '',
+    isFlannel: networking.plugin === 'flannel',
+  };
+  return pairs.length ? [finding('error', 'large-packets-lost', evidence)] : [];
+}
+
+/** All of it is one problem: usually a closed port, a firewall that does not forward, or the wrong network interface. */
+function lostPackets(cluster: Cluster, lost: readonly NodeNetwork[]): Finding {
+  const { plugin, vxlanPort = PORTS.vxlan, podSubnets } = cluster.networking;
+  const losses = lost.map(({ node, pods }) => {
+    const failed = inOrderOf(nodeNames(cluster), pods, ([name]) => name).filter(([, why]) => why);
+    return { from: node, to: failed.map(([name]) => name), error: failed[0]?.[1] ?? '' };
+  });
+  return finding('error', 'packets-lost', {
+    losses,
+    isBetweenNodes: losses.some(({ from, to }) => to.some((name) => name !== from.toLowerCase())),
+    isOnlyPods: lost.every(({ isOnlyPods }) => isOnlyPods),
+    vxlanPort: plugin === 'flannel' ? vxlanPort : undefined,
+    podSubnets,
+  });
+}
+
+/** Pods that wait for a sandbox, by node: their kubelet reports why in an event. */
+async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<ReadonlyMap<string, string>> {
+  const query = { fieldSelector: 'reason=FailedCreatePodSandBox' };
+  const events = await api.list(PATHS.events.all, { query, seconds: 5, signal }).catch(() => []);
+  const oldestFirst = events.toSorted((a, b) => timeOf(a).localeCompare(timeOf(b)));
+  const newest = new Map(oldestFirst.map((event) => [event.involvedObject?.uid ?? '', event]));
+  const found = await Promise.all(
+    [...newest].slice(-MAX_PODS).map(async ([uid, event]): Promise<readonly (readonly [string, string])[]> => {
+      const { namespace = '', name = '' } = event.involvedObject ?? {};
+      const pod = await api.get(PATHS.pods.named(namespace, name), { signal }).catch(() => undefined);
+      if (!pod || uidOf(pod) !== uid || pod.status?.phase !== 'Pending' || hasOwnSandbox(pod)) return [];
+      // a later attempt has succeeded
+      if (conditionOf(pod, 'PodReadyToStartContainers')?.status === 'True') return [];
+      return [[nodeNameOf(pod), runtimeWords(event.message ?? '')]];
+    }),
+  );
+  return new Map(found.flat());
+}
+
+/** A pod with such settings can fail to get a sandbox on a node that works. */
+const hasOwnSandbox = ({ metadata, spec }: Pod): boolean =>
+  Boolean(spec?.runtimeClassName || spec?.securityContext?.sysctls?.length) ||
+  spec?.hostUsers === false ||
+  Object.keys(metadata?.annotations ?? {}).some((key) => /cni|bandwidth/.test(key));

@@ -1,0 +1,207 @@
+import { type ApiClient, isSuccess } from '../../../clients/api-client.ts';
+import type { Cluster } from '../../../config/cluster.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import type { ApiEvent, ApiObject, DaemonSet, Node, Pod } from '../../../kubernetes/api/objects.ts';
+import { conditionOf, isReady, namespaceOf, nodeNameOf, PATHS, uidOf } from '../../../kubernetes/api/objects.ts';
+import type { Permit } from '../../../machines/permit.ts';
+import { runtimeWords } from '../../../machines/runtime-pods.ts';
+import { objectPath } from '../../../render/cluster/object.ts';
+import { count, oneLine } from '../../../util/text.ts';
+import type { PodError } from '../../causes/network.ts';
+import { mirrorPodOf } from '../../pods/mirror-pod.ts';
+import { lastMessage } from '../../pods/problems.ts';
+import { STARTING_REASONS } from '../../pods/verdict.ts';
+import { listNodes } from '../../state/node-objects.ts';
+import { UNINITIALIZED } from '../schedulable.ts';
+import { type NetworkInput, withoutPodNetwork } from './probe.ts';
+
+/** The state of the pods of CoreDNS, kube-proxy and flannel, according to the API. */
+
+const KUBE_SYSTEM = PATHS.pods.in('kube-system');
+
+/** The Service `kube-dns` selects them by this label, however they were installed. */
+export const DNS_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-dns' };
+
+export const PROXY_DAEMON_SET = PATHS.daemonSets.named('kube-system', 'kube-proxy');
+export const PROXY_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-proxy' };
+export const FLANNEL_PODS = { path: PATHS.pods.in('kube-flannel'), labelSelector: 'k8s-app=flannel' };
+
+const APPS = { apiVersion: 'apps/v1', kind: 'DaemonSet', namespace: 'kube-system' } as const;
+
+const OWN_WORKLOADS = [
+  { ...APPS, workload: 'kube-proxy', name: 'kube-proxy', config: 'kube-proxy', pods: PROXY_PODS },
+  {
+    ...APPS,
+    workload: 'flannel',
+    namespace: 'kube-flannel',
+    name: 'kube-flannel-ds',
+    config: 'kube-flannel-cfg',
+    pods: FLANNEL_PODS,
+  },
+  { ...APPS, workload: 'CoreDNS', kind: 'Deployment', name: 'coredns', config: 'coredns', pods: DNS_PODS },
+] as const;
+
+/** A DaemonSet or Deployment that bootstrap installs, with the name of its ConfigMap. */
+export type OwnWorkload = (typeof OWN_WORKLOADS)[number];
+
+export function ownWorkloads({ proxy, networking, dns }: Cluster): readonly OwnWorkload[] {
+  const isUsed = { 'kube-proxy': !proxy.disabled, flannel: networking.plugin === 'flannel', CoreDNS: !dns.disabled };
+  return OWN_WORKLOADS.filter(({ workload }) => isUsed[workload]);
+}
+
+/** Their DaemonSet or Deployment replaces them. @returns the deleted pods */
+export async function deletePods(
+  _: Permit,
+  api: ApiClient,
+  { path, labelSelector }: typeof DNS_PODS,
+  isMeant: (pod: Pod) => boolean,
+) {
+  const pods = (await api.list(path, { query: { labelSelector } })).filter(isMeant);
+  for (const pod of pods) await api.delete(PATHS.pods.named(namespaceOf(pod), nameOf(pod)));
+  return pods;
+}
+
+type PodsInput = Pick<NetworkInput, 'api' | 'signal' | 'settleMs'>;
+
+/** Pods whose events or logs are followed up: after a power failure there may be thousands. */
+export const MAX_PODS = 20;
+
+/** What keeps pods of a DaemonSet from being ready, by node. */
+export async function errorsByNode(input: NetworkInput, { path, labelSelector }: typeof DNS_PODS) {
+  const { api, signal } = input;
+  const pods = await api.list(path, { query: { labelSelector, limit: 100 }, signal }).catch(() => []);
+  const unready = pods.filter((pod) => !isUp(input, pod)).slice(0, MAX_PODS);
+  const errors = await Promise.all(unready.map(async (pod) => [nodeNameOf(pod), await errorOf(input, pod)] as const));
+  return new Map(errors.flatMap(([node, error]) => (error ? [[node, error] as const] : [])));
+}
+
+/** Infinite until its controller has seen it. */
+const desiredPodsOf = ({ status }: DaemonSet): number =>
+  status?.observedGeneration ? (status.desiredNumberScheduled ?? 0) : Number.POSITIVE_INFINITY;
+
+/** Milliseconds after which a kube-proxy whose event is missing has certainly written its rules. */
+const PROXY_START_MS = 10_000;
+
+/**
+ * The pods of kube-proxy and flannel that are still starting on nodes that could run other pods: `kube-proxy on cp1`. Those that have
+ * failed are left out, because waiting does not help.
+ * @throws ProbeError if the API does not respond
+ */
+export async function startingNetworkPods(input: PodsInput & Pick<NetworkInput, 'cluster'>) {
+  const { api, cluster, signal } = input;
+  const isFlannel = cluster.networking.plugin === 'flannel';
+  const objects = await listNodes(api, { signal });
+  const nodes = objects
+    .filter((node) => isReady(node) || (isFlannel && withoutPodNetwork([node]).length))
+    .filter((node) => !isUninitialized(node))
+    .map(nameOf);
+  const starting = async (own: OwnWorkload, works: (pod: Pod) => boolean) => {
+    const { path, labelSelector } = own.pods;
+    const owner = await api.get<DaemonSet>(objectPath(own), { signal });
+    const pods = owner ? await api.list(path, { query: { labelSelector }, signal }) : [];
+    // it need not run on every node
+    const lacksPods = owner && pods.filter(nodeNameOf).length < desiredPodsOf(owner);
+    return nodes.flatMap((node) => {
+      const pod = pods.find((each) => nodeNameOf(each) === node);
+      const isStarting = pod ? !hasFailed(pod) && !(isUp(input, pod) && works(pod)) : lacksPods;
+      return isStarting ? `${own.workload} on ${node}` : [];
+    });
+  };
+  const proxies = async (own: OwnWorkload) => {
+    // it has no readiness probe, but records this event just before it writes its rules
+    const query = { fieldSelector: 'reason=Starting,reportingComponent=kube-proxy' };
+    const events = await api.list(PATHS.events.in('default'), { query, signal });
+    const hasRules = (pod: Pod) =>
+      events.some(({ involvedObject }) => involvedObject?.name === nodeNameOf(pod)) || ageOf(pod) > PROXY_START_MS;
+    return starting(own, hasRules);
+  };
+  if (!nodes.length) return [];
+  const found = ownWorkloads(cluster)
+    .filter(({ kind }) => kind === 'DaemonSet')
+    .map((own) => (own.workload === 'kube-proxy' ? proxies(own) : starting(own, () => true)));
+  return (await Promise.all(found)).flat();
+}
+
+export const isUninitialized = ({ spec }: Node): boolean =>
+  spec?.taints?.some(({ key }) => key === UNINITIALIZED) === true;
+
+const hasFailed = (pod: Pod): boolean => mirrorPodOf(pod).restarts > 0 || blockedContainer(pod) !== undefined;
+
+const containersOf = ({ status }: Pod) => [
+  ...(status?.initContainerStatuses ?? []),
+  ...(status?.containerStatuses ?? []),
+];
+
+/** Why the kubelet cannot start a container of this pod, such as a missing image. */
+const blockedContainer = (pod: Pod) =>
+  containersOf(pod)
+    .flatMap(({ state }) => state?.waiting ?? [])
+    .find(({ reason }) => reason && !STARTING_REASONS.has(reason) && reason !== 'CrashLoopBackOff');
+
+/** Milliseconds since its container has started; NaN if it has not. */
+const ageOf = (pod: Pod): number => Date.now() - Date.parse(mirrorPodOf(pod).startedAt ?? '');
+
+/** Whether it is ready, and has been for a while: a container that crashes soon after each start is ready in between. */
+export function isUp({ settleMs = 0 }: PodsInput, pod: Pod): boolean {
+  const { ready, restarts } = mirrorPodOf(pod);
+  const age = ageOf(pod);
+  return ready && !(age >= 0 && age < (restarts ? 30_000 : settleMs));
+}
+
+/** kube-proxy logs this as an error with its default configuration. */
+const AT_EVERY_START = /^.*Kube-proxy configuration may be incomplete or incorrect.*$/m;
+
+export const timeOf = (event: ApiEvent): string =>
+  event.series?.lastObservedTime || event.lastTimestamp || event.eventTime || event.metadata?.creationTimestamp || '';
+
+/** The message of the newest warning event of an object; '' if there is none, or events cannot be read. */
+export async function newestWarning({ api, signal }: PodsInput, object: ApiObject, reason?: string): Promise<string> {
+  const fieldSelector = `involvedObject.uid=${uidOf(object)},type=Warning${reason ? `,reason=${reason}` : ''}`;
+  const path = PATHS.events.in(namespaceOf(object));
+  const events = await api.list(path, { query: { fieldSelector }, seconds: 5, signal }).catch(() => []);
+  return oneLine(events.toSorted((a, b) => timeOf(a).localeCompare(timeOf(b))).at(-1)?.message ?? '', 400);
+}
+
+/** Milliseconds for which a pod may be not ready without a reason. */
+const STARTING_MS = 60_000;
+
+const isLongAgo = (time: string | undefined): boolean => Date.now() - Date.parse(time ?? '') > STARTING_MS;
+
+/** What keeps a pod from being ready; undefined if it is. */
+export async function errorOf(input: PodsInput, pod: Pod): Promise<PodError | undefined> {
+  const { api, signal } = input;
+  const { restarts } = mirrorPodOf(pod);
+  if (isUp(input, pod)) return undefined;
+  if (mirrorPodOf(pod).ready && !restarts)
+    return { why: `its container is ready; that must last ${(input.settleMs ?? 0) / 1000} s`, isStarting: true };
+  const started =
+    containersOf(pod).findLast(
+      ({ ready, state, lastState }) => !ready && (lastState?.terminated ?? state?.terminated ?? state?.running),
+    ) ?? pod.status?.containerStatuses?.find(({ state }) => state?.running);
+  const waiting = blockedContainer(pod);
+  if (waiting) {
+    const message = runtimeWords(waiting.message ?? '');
+    return { why: `${waiting.reason}${message && `: ${message}`}`, isStarting: false, hasNoLog: !started };
+  }
+  const scheduled = conditionOf(pod, 'PodScheduled');
+  if (scheduled?.status === 'False')
+    return { why: `not scheduled: ${oneLine(scheduled.message ?? '')}`, isStarting: false, hasNoLog: true };
+  const isLate = isLongAgo(conditionOf(pod, 'Ready')?.lastTransitionTime);
+  if (!started) {
+    // pulling an image can take long, but causes no warning
+    const warning = isLate ? await newestWarning(input, pod) : '';
+    const why = warning ? `its containers do not start: ${warning}` : 'its containers are starting';
+    return { why, isStarting: !warning, hasNoLog: true };
+  }
+  // a restarted kubelet reports running containers as not ready until it has probed them
+  const isCrashing = restarts > 0 && !(started.state?.running && isLongAgo(started.state.running.startedAt));
+  const path = `${PATHS.pods.named(namespaceOf(pod), nameOf(pod))}/log`;
+  // one that has just been restarted has not failed again yet
+  const previous = isCrashing && started.state?.running !== undefined;
+  const query = { container: started.name ?? '', tailLines: 20, previous };
+  const log = await api.request('GET', path, { query, seconds: 5, signal }).catch(() => undefined);
+  const message = log && isSuccess(log) ? lastMessage(log.text.replace(AT_EVERY_START, '')) : '';
+  const state = isCrashing ? `crashes (${count(restarts, 'restart')})` : 'is not ready';
+  const evidence = message ? `"${message}"` : await newestWarning(input, pod);
+  return { why: `its container ${state}${evidence && `: ${evidence}`}`, isStarting: !isCrashing && !isLate };
+}

@@ -1,0 +1,300 @@
+import type { ApiClient } from '../../../clients/api-client.ts';
+import type { Cluster } from '../../../config/cluster.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import type { Node, Pod } from '../../../kubernetes/api/objects.ts';
+import { conditionOf, isReady, isServing, nodeNameOf, PATHS, uidOf } from '../../../kubernetes/api/objects.ts';
+import { dnsQuery, readDnsResponse } from '../../../kubernetes/dns-message.ts';
+import { contains, familyOf, nthAddress, parseCidr } from '../../../kubernetes/values/addresses.ts';
+import { ONLY_SMALL, type ProbeOutcome } from '../../../machines/probe.ts';
+import { PORTS } from '../../../render/layout.ts';
+import { apiServiceAddress } from '../../../render/view/kubelet.ts';
+import { errorTextOn } from '../../../util/errors.ts';
+import { type JsonMap, textAt } from '../../../util/json.ts';
+import { groupByKey, listed, oneLine } from '../../../util/text.ts';
+import type { ManagedNode } from '../../connect/managed-node.ts';
+import { kubeletConfigIn } from '../../pods/desired.ts';
+import { isPolicyExcuse, type PodTraffic, podTraffic } from './traffic.ts';
+import { type NetworkCheck, type NetworkVerdict, NO_RESPONSE, verdictOf } from './verdict.ts';
+
+/** Nodes that are not ready because they have no pod network, according to the kubelet's message. */
+export function withoutPodNetwork(nodes: readonly Node[]): readonly string[] {
+  const lacksPlugin = (node: Node) => conditionOf(node, 'Ready')?.message?.includes('NetworkPluginNotReady');
+  return nodes.filter((node) => !isReady(node) && lacksPlugin(node)).map(nameOf);
+}
+
+/** What pods of one node can use. Each error is '' if the check passed, and undefined if it was not checked. */
+export interface NodeNetwork {
+  readonly node: string;
+  /** Cluster DNS resolves the Service `kubernetes`. */
+  readonly dns: string | undefined;
+  /** Where the kubelet sends the DNS queries of its pods. */
+  readonly dnsAddress: string;
+  readonly api: string | undefined;
+  /** Other pods are reachable, by the name of their node. */
+  readonly pods: ReadonlyMap<string, string>;
+  /** The errors of the nodes that `pods` leaves out, because a network policy may explain them. */
+  readonly excusedByPolicy?: ReadonlyMap<string, string>;
+  /** The UID of the pod that has connected; undefined for the node itself. */
+  readonly source?: string | undefined;
+  /** The other nodes with which only small packets can be exchanged. */
+  readonly onlySmall?: readonly string[];
+  /** The node itself can use everything that its pods cannot. */
+  readonly isOnlyPods?: boolean;
+}
+
+/** The checks of all nodes, and why some were not possible. */
+export interface NetworkChecks {
+  readonly nodes: readonly NodeNetwork[];
+  readonly unchecked: readonly string[];
+}
+
+export interface NetworkInput {
+  readonly cluster: Cluster;
+  /** It is only read. */
+  readonly api: Pick<ApiClient, 'get' | 'list' | 'request'>;
+  readonly objects: readonly Node[];
+  readonly dnsPods: readonly Pod[];
+  /** UIDs of the pods that should connect. Default: those of cluster DNS. */
+  readonly sources?: readonly string[] | undefined;
+  /** How long a new container must have run before it counts as ready; 0 by default. */
+  readonly settleMs?: number;
+  readonly signal: AbortSignal;
+}
+
+/** A node connects to at most this many others: with more nodes, each is still checked by as many. */
+const MAX_PEERS = 32;
+
+/** Checks on each node what its pods use: cluster DNS, the API's Service, and other pods. Never throws. */
+export async function checkNetwork(input: NetworkInput, nodes: readonly ManagedNode[]): Promise<NetworkChecks> {
+  const absent = await findMissingDns(input, nodes);
+  const traffic = podTraffic(input.api, input.signal);
+  // one that never joined has no pods
+  const joined = nodes.filter(({ nodeName }) => input.objects.some((each) => nameOf(each) === nodeName));
+  const checked = await Promise.all(joined.map((node) => checkNode(input, traffic, node, absent)));
+  const gaps = groupByKey(checked.flatMap(({ node, gaps }) => gaps.map(({ what, why }) => [`${what}\n${why}`, node])));
+  const unchecked = [
+    ...[...gaps].map(([gap, names]) => gap.replace('\n', () => ` on ${listed([...new Set(names)])}: `)),
+    ...[...absent].map((address) => `cluster DNS: spec.dns.disabled, and no Service has ${address}`),
+  ];
+  return { nodes: checked.flatMap(({ network }) => network ?? []), unchecked };
+}
+
+interface NodeChecks {
+  readonly node: string;
+  /** Undefined if no check was possible. */
+  readonly network?: NodeNetwork;
+  /** What could not be checked. */
+  readonly gaps: readonly { readonly what: string; readonly why: string }[];
+}
+
+/** @param absent addresses of cluster DNS that are not checked */
+async function checkNode(
+  input: NetworkInput,
+  traffic: PodTraffic,
+  node: ManagedNode,
+  absent: ReadonlySet<string>,
+): Promise<NodeChecks> {
+  const self = node.nodeName;
+  const dnsAddress = dnsAddressOf(node);
+  const toDns = dnsAddress && !absent.has(dnsAddress) ? dnsCheck(input, node, dnsAddress) : undefined;
+  const toApi = apiCheck(input);
+  const peers = peersOf(input, self);
+  const large = [...peers].flatMap(([name, [first]]) => (first && name !== self ? [largeTarget(name, first)] : []));
+  const questions = [...(toDns ? [toDns] : []), toApi, ...[...peers.values()].flat(), ...large];
+  // cluster DNS needs the API and has no sidecars, so a failure there means more than in an arbitrary pod
+  const preferred = input.sources ?? podsOn(input.dnsPods, self).map(uidOf);
+  const results = await node
+    .probe(questions, preferred)
+    .catch((error: unknown) => oneLine(errorTextOn(node.name, error)));
+  if (results === undefined || typeof results === 'string')
+    return { node: node.name, gaps: [{ what: 'DNS, Services and the pod network', why: results ?? 'it has no bash' }] };
+  const verdictFor = (question: NetworkCheck) =>
+    verdictOf(traffic, self, question, results[questions.indexOf(question)] ?? { error: 'no result' });
+
+  const api = await verdictFor(toApi);
+  const dns = toDns && confirmDns(input, await verdictFor(toDns), api);
+  const pods = new Map<string, NetworkVerdict>();
+  for (const [name, asked] of peers)
+    pods.set(name, peerVerdict(await Promise.all(asked.map(verdictFor)), name === self));
+  const all = [
+    ...(dns ? [['cluster DNS', dns] as const] : []),
+    ['the Service address of the API', api] as const,
+    ...[...pods.values()].map((verdict) => ['connections to other pods', verdict] as const),
+  ];
+  const onlySmall = large.filter((target) => {
+    const result = results[questions.indexOf(target)];
+    return result && 'error' in result && result.error === ONLY_SMALL;
+  });
+  const excusedByPolicy = new Map<string, string>();
+  for (const [name, verdict] of pods)
+    if (verdict.kind === 'unknown' && isPolicyExcuse(verdict.why)) excusedByPolicy.set(name, verdict.error);
+  const network = {
+    excusedByPolicy,
+    source: results[0]?.pod,
+    ...(onlySmall.length > 0 && { onlySmall: onlySmall.map(({ peer }) => peer) }),
+    node: node.name,
+    dns: dns && errorOf(dns),
+    dnsAddress,
+    api: errorOf(api),
+    pods: new Map([...pods].flatMap(([name, each]) => (each.kind === 'unknown' ? [] : [[name, errorOf(each) ?? '']]))),
+    isOnlyPods: all.every(([, verdict]) => verdict.kind !== 'failed' || verdict.worksFromNode),
+  };
+  const gaps = all.flatMap(([what, verdict]) =>
+    verdict.kind === 'unknown' ? [{ what, why: `${verdict.error}, but ${verdict.why}` }] : [],
+  );
+  return { node: node.name, network, gaps };
+}
+
+function errorOf(verdict: NetworkVerdict): string | undefined {
+  if (verdict.kind === 'unknown') return undefined;
+  return verdict.kind === 'failed' ? verdict.error : '';
+}
+
+/** A query that failed needs no excuse if CoreDNS has no ready pod, or Services do not work on the node. */
+function confirmDns({ cluster, dnsPods }: NetworkInput, dns: NetworkVerdict, api: NetworkVerdict): NetworkVerdict {
+  const isBroken = api.kind === 'failed' || (!cluster.dns.disabled && !dnsPods.some(isServing));
+  return dns.kind === 'unknown' && isBroken ? { kind: 'failed', error: dns.error } : dns;
+}
+
+/** @param verdicts for the questions about one node, see `peersOf` */
+function peerVerdict(verdicts: readonly NetworkVerdict[], isSelf: boolean): NetworkVerdict {
+  const [first = { kind: 'passed' }] = verdicts;
+  const failed = verdicts.find(({ kind }) => kind === 'failed');
+  // on its own node, the pod has also connected to itself
+  if (isSelf) return failed ?? verdicts.find(({ kind }) => kind === 'unknown') ?? first;
+  return first.kind === 'unknown' ? (failed ?? first) : first;
+}
+
+/** Ready pods in the pod network. */
+const reachablePods = (pods: readonly Pod[]) => pods.filter((pod) => isServing(pod) && !pod.spec?.hostNetwork);
+
+const podsOn = (pods: readonly Pod[], node: string): readonly JsonMap[] =>
+  pods.filter((pod) => nodeNameOf(pod) === node);
+
+/** The kernel looks for a route before kube-proxy's rules replace the address. Pods always have a default route, nodes need not. */
+const withoutRoute = (error: string): string =>
+  /^network (is )?unreachable$/.test(error) ? `the node has no route there, and ${NO_POD}` : '';
+
+const NO_POD = 'no pod could be used for the check';
+
+/** What its kubelet is configured to write into the pods' resolv.conf; '' if that is the node's own. */
+export function dnsAddressOf({ fileSet }: Pick<ManagedNode, 'fileSet'>): string {
+  return textAt(kubeletConfigIn(fileSet), 'clusterDNS', 0);
+}
+
+/** Addresses of cluster DNS that nothing has, because the cluster brings its own DNS later, or none. */
+async function findMissingDns({ cluster, api, signal }: NetworkInput, nodes: readonly ManagedNode[]) {
+  if (!cluster.dns.disabled) return new Set<string>();
+  const addresses = [...new Set(nodes.map(dnsAddressOf))].filter((each) => each && isService(cluster, each));
+  const missing = await Promise.all(
+    addresses.map(async (address) => {
+      const query = { fieldSelector: `spec.clusterIP=${address}` };
+      const services = await api.list(PATHS.services.all, { query, signal }).catch(() => undefined);
+      return services?.length === 0 ? [address] : [];
+    }),
+  );
+  return new Set(missing.flat());
+}
+
+function isService({ networking: { serviceSubnets } }: Cluster, address: string): boolean {
+  return serviceSubnets.some((subnet) => {
+    const cidr = parseCidr(subnet);
+    return !('error' in cidr) && contains(cidr, address);
+  });
+}
+
+function dnsCheck({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address: string): NetworkCheck {
+  const domain = textAt(kubeletConfigIn(node.fileSet), 'clusterDomain') || cluster.networking.dnsDomain;
+  const name = `kubernetes.default.svc.${domain}`;
+  const wanted = apiServiceAddress(cluster);
+  // a DNS server outside of the cluster need not have its names
+  const isExternal = cluster.dns.disabled && !isService(cluster, address);
+  const servers = isExternal ? [] : reachablePods(dnsPods);
+  const isLocal = servers.length > 0 && podsOn(servers, node.nodeName).length === servers.length;
+  // wrong VXLAN checksums affect only packets from a node itself through a Service to another node (flannel#1279, calico#6767)
+  const mayBeTunneled = !isExternal && !isLocal;
+  const tunneled = `that can be limited to the node itself, and ${NO_POD}`;
+  return {
+    servers,
+    excuseOfNode: (error) => (error === NO_RESPONSE && mayBeTunneled ? tunneled : withoutRoute(error)),
+    protocol: 'udp',
+    address,
+    port: 53,
+    request: dnsQuery(name, familyOf(wanted)),
+    judge: (result) => {
+      if ('error' in result) return result.error;
+      const response = readDnsResponse(result.response);
+      if (!response) return 'its response is not a DNS message';
+      if (isExternal || response.addresses.includes(wanted)) return '';
+      return `it resolves ${name} to ${response.addresses.join(', ') || response.code} instead of ${wanted}`;
+    },
+  };
+}
+
+/** An API server responds to plain HTTP, too: with status 400. */
+function apiCheck({ cluster, dnsPods }: NetworkInput): NetworkCheck {
+  // CoreDNS is ready only after it has connected to this address
+  const isReplaced = cluster.proxy.disabled && dnsPods.some(isServing);
+  const onlyPods = `the replacement of kube-proxy may serve only pods, and ${NO_POD}`;
+  return {
+    protocol: 'tcp',
+    address: apiServiceAddress(cluster),
+    port: 443,
+    request: Buffer.from('GET /readyz HTTP/1.0\r\n\r\n'),
+    judge: errorIn,
+    servers: [],
+    excuseOfNode: (error) => (isReplaced ? onlyPods : withoutRoute(error)),
+  };
+}
+
+const errorIn = (result: ProbeOutcome): string => ('error' in result ? result.error : '');
+
+/**
+ * Addresses in the pod network, by node. For other nodes that are ready: a pod of cluster DNS, to which all others may connect. With
+ * flannel also the first address of the node's pod range, which it has itself on flannel.1 (flannel: pkg/backend/vxlan) and to which no
+ * policy applies. For this node: its pods of cluster DNS, if there are several.
+ */
+function peersOf(
+  { cluster, objects, dnsPods }: NetworkInput,
+  self: string,
+): ReadonlyMap<string, readonly NetworkCheck[]> {
+  const isFlannel = cluster.networking.plugin === 'flannel';
+  // flannel adds routes to all nodes
+  const excuseOfNode = isFlannel ? () => '' : withoutRoute;
+  const servers = reachablePods(dnsPods);
+  const toPods = (node: string) => podsOn(servers, node).map((pod) => ({ ...podCheck(cluster, pod), excuseOfNode }));
+  const toFlannel = (node: Node): readonly NetworkCheck[] => {
+    const range = parseCidr(node.spec?.podCIDR ?? '');
+    if (!isFlannel || 'error' in range) return [];
+    const address = nthAddress(range, 0);
+    return [{ protocol: 'tcp', address, port: PORTS.kubelet, judge: errorIn, servers: [], excuseOfNode }];
+  };
+  const start = objects.findIndex((each) => nameOf(each) === self);
+  const others = [...objects.slice(start + 1), ...objects.slice(0, start)]
+    .filter(isReady)
+    .slice(0, MAX_PEERS)
+    .map((node) => [nameOf(node), [...toPods(nameOf(node)).slice(0, 1), ...toFlannel(node)]] as const);
+  const own = toPods(self).slice(0, 2);
+  return new Map([...others.filter(([, asked]) => asked.length), ...(own.length > 1 ? [[self, own] as const] : [])]);
+}
+
+/** The port of CoreDNS's metrics, which are larger than any MTU. */
+const DNS_METRICS_PORT = 9153;
+
+/** A kubelet responds with only a few bytes, so without a pod of CoreDNS, the other node checks the opposite direction. */
+const largeTarget = (peer: string, { address, port, servers }: NetworkCheck) =>
+  ({ peer, protocol: 'tcp', address, port: servers.length ? DNS_METRICS_PORT : port, isLarge: true }) as const;
+
+/** A DNS query over TCP (RFC 1035, section 4.2.2). A ping would prove less: firewalld may forward only ICMP. */
+function podCheck({ networking }: Cluster, pod: Pod): Omit<NetworkCheck, 'excuseOfNode'> {
+  const query = dnsQuery(`kubernetes.default.svc.${networking.dnsDomain}`, 4);
+  return {
+    protocol: 'tcp',
+    address: pod.status?.podIP ?? '',
+    port: 53,
+    request: Buffer.concat([Buffer.from([query.length >> 8, query.length & 0xff]), query]),
+    // these errors show that packets arrive
+    judge: (result) => errorIn(result).replace(/^connection (refused|closed|reset).*/, ''),
+    servers: [pod],
+  };
+}

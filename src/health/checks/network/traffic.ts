@@ -1,0 +1,108 @@
+import { type ApiClient, bodyOf, isSuccess, listPodsOn } from '../../../clients/api-client.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import type { ApiObject, List, NetworkPolicy, Pod } from '../../../kubernetes/api/objects.ts';
+import { isTerminating, namespaceOf, PATHS, uidOf } from '../../../kubernetes/api/objects.ts';
+import { getOrCreate } from '../../../util/cache.ts';
+import { sha256 } from '../../../util/sha256.ts';
+
+/** Finds why a connection from or to a pod can fail in a healthy cluster. Each result is a phrase, or '' if no reason applies. */
+export interface PodTraffic {
+  /** For connections of the pod with this UID. */
+  from(node: string, uid: string): Promise<string>;
+  /** For connections to one of these pods. */
+  to(pods: readonly Pod[]): Promise<string>;
+}
+
+/** Policies of network plugins. Their rules are not evaluated: any of them may apply to any pod. */
+const OTHER_POLICIES = [
+  '/apis/cilium.io/v2/ciliumnetworkpolicies',
+  '/apis/cilium.io/v2/ciliumclusterwidenetworkpolicies',
+  '/apis/crd.projectcalico.org/v1/networkpolicies',
+  '/apis/crd.projectcalico.org/v1/globalnetworkpolicies',
+  '/apis/projectcalico.org/v3/networkpolicies',
+  '/apis/projectcalico.org/v3/globalnetworkpolicies',
+  '/apis/crd.antrea.io/v1beta1/networkpolicies',
+  '/apis/crd.antrea.io/v1beta1/clusternetworkpolicies',
+  '/apis/policy.networking.k8s.io/v1alpha1/adminnetworkpolicies',
+  '/apis/policy.networking.k8s.io/v1alpha1/baselineadminnetworkpolicies',
+  '/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies',
+];
+
+const POLICY = 'a NetworkPolicy may reject it';
+
+/** For a result of `PodTraffic`. */
+export const isPolicyExcuse = (why: string): boolean => why.startsWith(POLICY);
+
+/**
+ * Changes whenever a network policy of any kind is added, edited or deleted. A list that cannot be read counts as empty: the aggregated API
+ * of Calico fails with the pod network, and its policies are also in its CRDs. Never throws.
+ */
+export async function readPolicyDigest(api: Pick<ApiClient, 'list'>, signal: AbortSignal): Promise<string> {
+  const read = (path: string) => api.list<ApiObject>(path, { metadataOnly: true, signal }).catch(() => []);
+  const paths = [PATHS.networkPolicies.all, ...OTHER_POLICIES];
+  const lists = await Promise.all(paths.map(read));
+  const hasCalicoCrds = paths.some((path, i) => path.includes('/crd.projectcalico.org/') && lists[i]?.length);
+  const policies = lists.filter((_, i) => !hasCalicoCrds || !paths[i]?.includes('/projectcalico.org/')).flat();
+  return sha256(policies.map((each) => `${uidOf(each)} ${each.metadata?.generation}`).join()).slice(0, 16);
+}
+
+/** It reads the API only when it is asked, so a cluster whose checks pass costs nothing. Never throws. */
+export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: AbortSignal): PodTraffic {
+  // a list is undefined if it cannot be read
+  const podLists = new Map<string, Promise<readonly Pod[] | undefined>>();
+  const policyLists = new Map<string, Promise<readonly NetworkPolicy[] | undefined>>();
+  const mayExist = async (path: string) => {
+    const answer = await api.request('GET', path, { query: { limit: 1 }, signal }).catch(() => undefined);
+    return answer && isSuccess(answer)
+      ? Boolean(bodyOf<List<ApiObject>>(answer)?.items?.length)
+      : answer?.status !== 404;
+  };
+  let others: Promise<readonly boolean[]> | undefined;
+  const findPolicy = async (pod: Pod, direction: Direction) => {
+    const path = PATHS.networkPolicies.in(namespaceOf(pod));
+    const policies = await getOrCreate(policyLists, path, () => api.list(path, { signal }).catch(() => undefined));
+    if (!policies) return POLICY;
+    const policy = policies.find((each) => mayIsolate(each, pod, direction));
+    if (policy) return `${POLICY} (${namespaceOf(pod)}/${nameOf(policy)})`;
+    others ??= Promise.all(OTHER_POLICIES.map(mayExist));
+    return (await others).includes(true) ? POLICY : '';
+  };
+  return {
+    from: async (node, uid) => {
+      const pods = await getOrCreate(podLists, node, () => listPodsOn(api, node, signal).catch(() => undefined));
+      const pod = pods?.find((each) => uidOf(each) === uid);
+      if (pod?.status?.phase !== 'Running' || isTerminating(pod))
+        return 'the pod that was used is starting or terminating';
+      if (hasOwnRouting(pod)) return 'the pod that was used has special network settings';
+      return findPolicy(pod, 'Egress');
+    },
+    to: async (pods) => {
+      const found = await Promise.all(pods.map((pod) => findPolicy(pod, 'Ingress')));
+      return found.find(Boolean) ?? '';
+    },
+  };
+}
+
+type Direction = 'Ingress' | 'Egress';
+
+/** Whether a NetworkPolicy may select a pod of its namespace. `matchExpressions` can only exclude more pods, and are ignored. */
+function mayIsolate(policy: NetworkPolicy, pod: Pod, direction: Direction): boolean {
+  const types = policy.spec?.policyTypes ?? [];
+  const labels = pod.metadata?.labels ?? {};
+  const required = Object.entries(policy.spec?.podSelector?.matchLabels ?? {});
+  return (!types.length || types.includes(direction)) && required.every(([name, value]) => labels[name] === value);
+}
+
+/** Labels and annotations of service meshes, virtual machines and additional networks. */
+const REDIRECTING = /istio\.io|linkerd\.io|kuma\.io|consul\.hashicorp|kubevirt\.io|multus|cni\.cncf\.io\/networks$/;
+
+/** Whether other processes in its network namespace may have no working network: it has a sandbox, a proxy or a VPN. */
+function hasOwnRouting({ metadata, spec }: Pod): boolean {
+  const keys = Object.keys({ ...metadata?.labels, ...metadata?.annotations });
+  const mayChangeRoutes = [...(spec?.initContainers ?? []), ...(spec?.containers ?? [])].some(
+    ({ securityContext }) => securityContext?.privileged || securityContext?.capabilities?.add?.includes('NET_ADMIN'),
+  );
+  return (
+    mayChangeRoutes || Boolean(spec?.hostNetwork || spec?.runtimeClassName) || keys.some((key) => REDIRECTING.test(key))
+  );
+}

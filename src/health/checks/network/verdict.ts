@@ -1,0 +1,54 @@
+import type { Pod } from '../../../kubernetes/api/objects.ts';
+import { uidOf } from '../../../kubernetes/api/objects.ts';
+import type { ProbeOutcome, ProbeResult, ProbeTarget } from '../../../machines/probe.ts';
+import type { PodTraffic } from './traffic.ts';
+
+/** A connection that pods need. */
+export interface NetworkCheck extends ProbeTarget {
+  /** What its result means: '' if the check passed. */
+  readonly judge: (result: ProbeOutcome) => string;
+  /** The pods that respond, unless they use the network of their node. */
+  readonly servers: readonly Pod[];
+  /** Why the node itself may get this error although its pods can connect; '' if they would get it too. */
+  readonly excuseOfNode: (error: string) => string;
+}
+
+export type NetworkVerdict =
+  | { readonly kind: 'passed' }
+  /** @param worksFromNode only the pod cannot connect, so its packets are not forwarded */
+  | { readonly kind: 'failed'; readonly error: string; readonly worksFromNode?: boolean }
+  /** The connection failed, but that also happens in healthy clusters. */
+  | { readonly kind: 'unknown'; readonly error: string; readonly why: string };
+
+/** How probe.sh reports that nothing came back. */
+export const NO_RESPONSE = 'no response';
+
+/** Decides whether the result of a probe on this node shows that pods cannot use the cluster. */
+export async function verdictOf(
+  traffic: PodTraffic,
+  node: string,
+  question: NetworkCheck,
+  result: ProbeResult,
+): Promise<NetworkVerdict> {
+  const error = question.judge(result);
+  if (!error) return { kind: 'passed' };
+  // a wrong response, which no policy or route explains
+  if ('response' in result) return { kind: 'failed', error };
+  const ofServers = await traffic.to(question.servers);
+  if (result.pod === undefined) {
+    const why = ofServers || question.excuseOfNode(error);
+    return why ? { kind: 'unknown', error, why } : { kind: 'failed', error };
+  }
+  const fromNode = await verdictOf(traffic, node, question, result.fromNode ?? { error });
+  const worksFromNode = fromNode.kind === 'passed';
+  const why = ofServers || (await traffic.from(node, result.pod));
+  if (why) return fromNode.kind === 'unknown' ? { kind: 'unknown', error, why } : fromNode;
+  if (error === NO_RESPONSE && isOwnService(question, result.pod)) {
+    if (worksFromNode) return fromNode;
+    if (fromNode.kind === 'unknown' && question.servers.length === 1) return fromNode;
+  }
+  return { kind: 'failed', error, worksFromNode };
+}
+
+/** A pod can connect to itself through a Service only in hairpin mode, which other pods do not need. */
+const isOwnService = ({ servers }: NetworkCheck, uid: string): boolean => servers.some((pod) => uidOf(pod) === uid);

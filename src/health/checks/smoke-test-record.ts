@@ -1,0 +1,80 @@
+import type { ReadingApi } from '../../clients/api-client.ts';
+import type { ObjectApi } from '../../clients/api-retry.ts';
+import { retryFor } from '../../clients/api-retry.ts';
+import type { ConfigMap } from '../../kubernetes/api/objects.ts';
+import { below, isMap, type Json, jsonText, listAt, parseJson, textAt } from '../../util/json.ts';
+import { oneLine } from '../../util/text.ts';
+import { type Finding, finding } from '../causes/table.ts';
+import { annotateRecord, GENERATIONS_PATH } from '../state/generations.ts';
+
+/** Annotates the ConfigMap `kube-system/bootstrap` while a change has not passed its tests. */
+export const RECORD_ANNOTATION = 'smoke-test';
+
+export interface RecordedFailure {
+  readonly key: string;
+  readonly text: string;
+  /** The digest of the settings that were being applied when the test failed; '' if no change is blamed. */
+  readonly change: string;
+}
+
+/** What the first test on a node has seen. Later tests compare with it, to tell the effects of the change from those of users. */
+export interface NodeBaseline {
+  allocatable?: Json;
+  isReady?: boolean;
+  hasNetworkPolicy?: boolean;
+  /** The nodes to which it could not connect. */
+  lostPeers?: readonly string[];
+  /** The first connection to another node that has worked: from where, and the `readPolicyDigest` of that time. */
+  connection?: { source: string; policies: string };
+}
+
+/** What the next run needs if this one is killed, or leaves a failure behind. */
+export interface TestRecord {
+  /** The digest of the settings that are being applied. */
+  readonly change: string;
+  /** The nodes of the smoke test. */
+  readonly nodes: readonly string[];
+  /** The keys of the steps that passed before the change. */
+  readonly passed: readonly string[];
+  /** The keys of the problems that existed before the change. */
+  readonly broken: readonly string[];
+  readonly failures: readonly RecordedFailure[];
+  /** By node. */
+  readonly firstSights?: Readonly<Record<string, NodeBaseline>>;
+}
+
+export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | undefined {
+  const text = configMap?.metadata?.annotations?.[`bootstrap/${RECORD_ANNOTATION}`];
+  if (text === undefined) return undefined;
+  const data = parseJson(text);
+  const readTexts = (field: string) => listAt(data, field).map(String);
+  const readFailure = (each: Json) => ({
+    key: textAt(each, 'key'),
+    text: oneLine(textAt(each, 'text'), 600),
+    change: textAt(each, 'change'),
+  });
+  const sights = below(data, 'firstSights');
+  return {
+    ...(isMap(sights) && Object.values(sights).every(isMap) && { firstSights: sights as Record<string, NodeBaseline> }),
+    change: textAt(data, 'change'),
+    nodes: readTexts('nodes'),
+    passed: readTexts('passed'),
+    broken: readTexts('broken'),
+    failures: listAt(data, 'failures').map(readFailure),
+  };
+}
+
+/** @throws ProbeError */
+export const readTestRecord = async (api: Pick<ReadingApi, 'get'>): Promise<TestRecord | undefined> =>
+  parseTestRecord(await api.get(GENERATIONS_PATH));
+
+/** @param record undefined removes it. @throws ProbeError */
+export async function writeTestRecord(api: ObjectApi, record: TestRecord | undefined): Promise<void> {
+  await annotateRecord(api, RECORD_ANNOTATION, record && jsonText(record), retryFor(10));
+}
+
+/** @throws ProbeError */
+export async function findRecordedTestFailures(api: Pick<ReadingApi, 'get'>): Promise<readonly Finding[]> {
+  const failures = (await readTestRecord(api))?.failures.map(({ text }) => text) ?? [];
+  return failures.length ? [finding('error', 'test-failed', { failures: [...new Set(failures)] })] : [];
+}

@@ -1,0 +1,117 @@
+import { daysLeft, lifeState, renewalWindow } from '../../../pki/checks/life.ts';
+import { CHAIN } from '../../../pki/trust/chain.ts';
+import { hasCertificate } from '../../../pki/x509/certificate.ts';
+import { PKI } from '../../../render/layout.ts';
+import { groupByKey, isoTime, oneLine } from '../../../util/text.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import { certificateName, KUBELET_OWN } from '../../certificates/inventory.ts';
+import { SERVING } from '../../certificates/served.ts';
+import type { CertificateSeen, NodeState } from '../../state/node-state.ts';
+import type { ClusterObservation } from './observe.ts';
+import type { CertificateStatus } from './status.ts';
+
+/** All certificates of all nodes without duplicates, the first to expire on top. */
+export function certificateStatuses(
+  { nodes, certValidity }: Pick<ClusterObservation, 'nodes' | 'certValidity'>,
+  now: number,
+): readonly CertificateStatus[] {
+  const found = new Map<string, CertificateStatus>();
+  const add = (node: string, seen: CertificateSeen, servedBy: CertificateStatus['servedBy'], name: string) => {
+    // the same certificate may also be in a bundle
+    const key = `${seen.fingerprint} ${servedBy ?? ''}`;
+    const before = found.get(key);
+    // whether `render` issues it decides when it counts as expiring
+    const isIssuedHere = seen.path.startsWith(`${PKI}/`) && !AUTHORITY_NAME.test(certificateName(seen.path));
+    found.set(key, {
+      name: before?.name ?? name,
+      path: before?.path ?? oneLine(seen.path),
+      nodes: before?.nodes.includes(node) ? before.nodes : [...(before?.nodes ?? []), node],
+      notAfter: isoTime(seen.notAfter),
+      daysLeft: daysLeft(seen.notAfter, now),
+      state: lifeState(seen, now, isIssuedHere && certValidity ? renewalWindow(certValidity) : undefined),
+      servedBy,
+    });
+  };
+  for (const { node, certificates, served } of nodes) {
+    for (const seen of [...certificates].sort((a, b) => a.path.length - b.path.length)) {
+      // no component needs the issuers of the CA; `certs check` reports when they expire
+      if (!seen.path.endsWith(`/${CHAIN}`)) add(node, seen, undefined, oneLine(certificateName(seen.path)));
+    }
+    for (const { server, port, path = '', certificate } of served) {
+      if (typeof certificate === 'string' || hasCertificate(certificates, certificate)) continue;
+      add(node, { ...certificate, path }, server, `${server} on port ${port}`);
+    }
+  }
+  return [...found.values()].sort((a, b) => (a.notAfter < b.notAfter ? -1 : a.notAfter > b.notAfter ? 1 : 0));
+}
+
+/** The certificate problems of one node, or of several with a shared certificate. */
+export function certificateFindings(
+  statuses: readonly CertificateStatus[],
+  nodes: readonly NodeState[],
+  now: number,
+): readonly Finding[] {
+  const several = expiredOnSeveral(statuses, nodes, now);
+  const ends = new Set(statuses.filter(isAuthority).map(({ notAfter }) => notAfter));
+  // shared certificates belong to no node
+  const groups = groupByKey(statuses.map((each) => [each.nodes.length > 1 ? undefined : each.nodes[0], each]));
+  const ofGroups = [undefined, ...nodes.map(({ node }) => node)]
+    .flatMap((node) => ofGroup(node, groups.get(node) ?? [], ends, now))
+    .filter(({ cause }) => cause !== 'certificate-expired' || !several.length);
+  return [...several, ...ofGroups, ...nodes.flatMap((node) => inMemory(node, now))];
+}
+
+/** A certificate that only a process still uses, although it has a file, is reported by `inMemory`. */
+const isCurrent = ({ servedBy, path }: CertificateStatus): boolean => servedBy === undefined || path === '';
+
+/** Certificates that expired together with their CA are a different problem. */
+const isExpiredLeaf = (each: CertificateStatus): boolean =>
+  each.state === 'expired' && !isAuthority(each) && isCurrent(each);
+
+/** If certificates have expired on several nodes, this is reported as one problem. */
+function expiredOnSeveral(
+  statuses: readonly CertificateStatus[],
+  all: readonly NodeState[],
+  now: number,
+): readonly Finding[] {
+  const expired = statuses.filter((each) => each.state === 'expired' && isCurrent(each));
+  const nodes = all.map(({ node }) => node).filter((node) => expired.some((each) => each.nodes.includes(node)));
+  const [first] = expired;
+  if (!first || nodes.length < 2 || !expired.every(isExpiredLeaf)) return [];
+  const names = [...new Set(expired.map(({ name }) => name))].sort();
+  return [finding('error', 'certificates-expired', { nodes, names, agoMs: now - Date.parse(first.notAfter) })];
+}
+
+/** @param ends expiry dates of the CAs: renewing a certificate does not help if its CA expires at the same time */
+function ofGroup(node: string | undefined, all: readonly CertificateStatus[], ends: ReadonlySet<string>, now: number) {
+  return (['expired', 'ending', 'not-yet-valid'] as const).flatMap((state) => {
+    const some = all.filter((each) => each.state === state && isCurrent(each));
+    const [first] = some;
+    if (!first) return [];
+    const evidence = {
+      names: some.map(({ name }) => name),
+      leftMs: Date.parse(first.notAfter) - now,
+      expireWithCa: some.some(({ notAfter }) => ends.has(notAfter)),
+      areOfKubelet: some.every(({ path }) => path === KUBELET_OWN),
+    };
+    return [finding(state === 'ending' ? 'warning' : 'error', `certificate-${state}`, evidence, { node })];
+  });
+}
+
+const AUTHORITY_NAME = /(^|\/)(front-proxy-)?ca(-bundle)?$/;
+
+export function isAuthority({ name }: Pick<CertificateStatus, 'name'>): boolean {
+  return AUTHORITY_NAME.test(name);
+}
+
+/** A process that still uses an old certificate, although its file was renewed. */
+function inMemory({ node, certificates, served }: NodeState, now: number): readonly Finding[] {
+  return served.flatMap(({ server, port, path, certificate }) => {
+    const onDisk = certificates.filter((each) => each.path === path);
+    if (typeof certificate === 'string' || path === undefined || !onDisk.length) return [];
+    if (hasCertificate(onDisk, certificate)) return [];
+    const evidence = { port, path: oneLine(path), leftMs: certificate.notAfter - now };
+    const on = { node, component: SERVING[server].component };
+    return [finding(evidence.leftMs > 0 ? 'warning' : 'error', 'certificate-in-memory', evidence, on)];
+  });
+}

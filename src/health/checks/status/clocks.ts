@@ -1,0 +1,47 @@
+import { BACKDATED_MS } from '../../../pki/x509/x509.ts';
+import { timeInWords } from '../../../util/text.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import { CLOCK_WARNING_MS } from '../../preflight/checks.ts';
+import type { NodeState } from '../../state/node-state.ts';
+import type { ClockSkew, NodeStatus } from './status.ts';
+
+/**
+ * The difference between the node's clock and this machine's. The node's clock was read at some time between sending and
+ * receiving, so the middle is the best estimate, with an error of up to half the round trip.
+ */
+export function clockSkew({ contact }: NodeState): ClockSkew | undefined {
+  if (contact.kind !== 'reached') return undefined;
+  const { sent, received } = contact.clock;
+  // small negative numbers are rounded to -0, which JSON does not have
+  const milliseconds = Math.round(contact.facts.clock - (sent + received) / 2) + 0;
+  const uncertainty = Math.ceil(Math.abs(received - sent) / 2);
+  const isOff = Math.abs(milliseconds) - uncertainty > CLOCK_WARNING_MS;
+  return { milliseconds, uncertainty, isOff };
+}
+
+/** `1.4 s ahead (± 0.2 s)`, `3 s behind this machine's`. */
+export function skewInWords({ milliseconds, uncertainty }: ClockSkew, whose?: string): string {
+  if (Math.abs(milliseconds) < 50 && uncertainty < 100 && whose === undefined) return 'right';
+  const side = milliseconds < 0 ? 'behind' : whose === undefined ? 'ahead' : 'ahead of';
+  const words = [timeInWords(milliseconds), side, ...(whose === undefined ? [] : [whose])].join(' ');
+  return uncertainty >= 100 ? `${words} (± ${timeInWords(uncertainty)})` : words;
+}
+
+/** Clocks that are certainly wrong. If all nodes agree, it is the clock of this machine. */
+export function clockFindings(nodes: readonly NodeStatus[]): readonly Finding[] {
+  const clocks = nodes.flatMap(({ node, clock }) => (clock ? [{ node, clock }] : []));
+  const off = clocks.filter(({ clock }) => clock.isOff);
+  const first = off[0];
+  if (!first) return [];
+  const skews = off.map(({ clock }) => clock.milliseconds);
+  const spread = Math.max(...skews) - Math.min(...skews);
+  const slack = 2 * Math.max(...off.map(({ clock }) => clock.uncertainty));
+  if (off.length > 1 && off.length === clocks.length && spread - slack <= CLOCK_WARNING_MS) {
+    const skew = { ...first.clock, milliseconds: -first.clock.milliseconds };
+    return [finding('warning', 'local-clock', { skew: skewInWords(skew, 'those of all nodes') })];
+  }
+  return off.map(({ node, clock }) => {
+    const severity = Math.abs(clock.milliseconds) - clock.uncertainty > BACKDATED_MS ? 'error' : 'warning';
+    return finding(severity, 'clock', { skew: skewInWords(clock, "this machine's") }, { node });
+  });
+}

@@ -1,0 +1,322 @@
+import type { NodeFacts } from '../../../machines/node-facts.ts';
+import { MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../../render/layout.ts';
+import { count, listed, oneLine } from '../../../util/text.ts';
+import type { Health } from '../../components/component-health.ts';
+import { damageText } from '../../etcd/data/damage.ts';
+import { type DataVerdict, NO_DAMAGE } from '../../etcd/data/verdict.ts';
+import { MAX_LAG_ENTRIES } from '../../etcd/quorum.ts';
+import { digestIn, nameOnNode } from '../../pods/manifest.ts';
+import type { MirrorPod } from '../../pods/mirror-pod.ts';
+import { exitMessage, fatalMessage, lastMessage } from '../../pods/problems.ts';
+import { judgePod, mirrorState } from '../../pods/verdict.ts';
+import type { NodeState } from '../../state/node-state.ts';
+import { exitText, keepsExiting } from '../work/kubelet.ts';
+import type { EtcdObservation } from './observe.ts';
+import type { ComponentStatus } from './status.ts';
+
+/** `starting`: in progress, without errors. `unknown`: could not be checked. */
+type State = 'ok' | 'starting' | 'failing' | 'absent' | 'unknown';
+
+/** Why a component is unhealthy; see the table of causes. */
+type Cause =
+  | 'none'
+  | 'kubelet-missing'
+  | 'kubelet-stopped'
+  | 'manifest-missing'
+  | 'older-manifest'
+  | 'image'
+  | 'not-started'
+  | 'crashes'
+  | 'hangs'
+  | 'slow'
+  | 'unhealthy'
+  | 'starting'
+  | 'unchecked'
+  | 'etcd-damaged'
+  | 'etcd-blocked'
+  | 'etcd-disputed'
+  | 'etcd-removed'
+  | 'quota-exceeded'
+  | 'member-isolated';
+
+export interface ComponentVerdict {
+  readonly state: State;
+  /** Human-readable; '' if there is nothing to add. */
+  readonly detail: string;
+  readonly cause: Cause;
+}
+
+const OK: ComponentVerdict = { state: 'ok', detail: '', cause: 'none' };
+const starting = (detail: string, cause: Cause = 'starting'): ComponentVerdict => ({
+  state: 'starting',
+  detail,
+  cause,
+});
+const failing = (detail: string, cause: Cause = 'unhealthy'): ComponentVerdict => ({ state: 'failing', detail, cause });
+const unknown = (detail: string): ComponentVerdict => ({ state: 'unknown', detail, cause: 'unchecked' });
+
+/** The state of all components of a node. `now`: milliseconds since the epoch, by this machine's clock. */
+export function componentsOf(
+  node: NodeState,
+  etcd: EtcdObservation,
+  now: number,
+  data: DataVerdict = NO_DAMAGE,
+): readonly ComponentStatus[] {
+  const pods = node.isWorker
+    ? []
+    : POD_COMPONENTS.filter((component) => component !== 'etcd' || etcd.kind !== 'external');
+  return [
+    { component: 'kubelet', ...kubeletVerdict(node), restarts: undefined },
+    ...pods.map((component) => ({
+      component,
+      ...((component === 'etcd' && dataVerdict(node.node, data)) ||
+        judgeComponent(collectEvidence(node, component, etcd, now))),
+      restarts: node.pods?.get(component)?.restarts,
+    })),
+  ];
+}
+
+function dataVerdict(node: string, { damaged, blocked, disputed }: DataVerdict): ComponentVerdict | undefined {
+  const damage = damaged.get(node);
+  if (damage) return failing(damageText(damage), 'etcd-damaged');
+  if (disputed.includes(node)) return failing('the members disagree on their data', 'etcd-disputed');
+  return blocked.includes(node) ? failing('another member has or had different data', 'etcd-blocked') : undefined;
+}
+
+function kubeletVerdict(node: NodeState): ComponentVerdict {
+  const { contact, health, logs } = node;
+  const asked = health.kubelet;
+  const own = healthVerdict(asked, node);
+  if (contact.kind === 'api' && own) return own;
+  if (contact.kind !== 'reached') return unknown('');
+  const { active } = contact.facts.kubelet;
+  if (active === 'absent')
+    return { state: 'absent', detail: 'kubelet.service does not exist', cause: 'kubelet-missing' };
+  const [service, fatal] = [`kubelet.service is ${oneLine(active, 40)}`, fatalMessage(logs.get('kubelet') ?? '')];
+  if (active === 'inactive' || active === 'deactivating') return failing(service, 'kubelet-stopped');
+  const { kubeletProcess: process } = contact.facts;
+  if (process && keepsExiting(process)) return failing(exitText(process, logs.get('kubelet') ?? ''), 'crashes');
+  // systemd restarts it every ten seconds, so it is active in between
+  if (fatal && (active === 'failed' || (!asked?.ok && asked?.problem !== 'timeout')))
+    return failing(`it crashes: "${fatal}"`, 'crashes');
+  if (active === 'activating' || active === 'reloading') return starting(service);
+  if (active !== 'active' && active !== 'unknown') return failing(service, 'kubelet-stopped');
+  if (own && own.state !== 'ok')
+    return own.cause === 'unhealthy' ? failing(withLog(own.detail, logs.get('kubelet'))) : own;
+  if (active === 'active' || asked) return OK;
+  return unknown('systemd does not report its state');
+}
+
+/** What is known about a static pod of the control plane. */
+interface Evidence {
+  readonly node: NodeState;
+  readonly component: PodComponent;
+  /** By its own health check; undefined if that was not possible. */
+  readonly own: ComponentVerdict | undefined;
+  /** By its pod in the API; undefined if the API has none. */
+  readonly reported: ComponentVerdict | undefined;
+  /** The kubelet can update that pod. */
+  readonly isApiCurrent: boolean;
+  readonly digest: string | undefined;
+  readonly log: string;
+}
+
+function collectEvidence(node: NodeState, component: PodComponent, etcd: EtcdObservation, now: number): Evidence {
+  const own = component === 'etcd' ? etcdVerdict(node, etcd) : healthVerdict(node.health[component], node);
+  const pod = node.pods?.get(component);
+  const log = node.logs.get(component) ?? '';
+  // if the manifest was not read, the running pod counts as current
+  const manifest = node.manifests.find(({ path }) => path === `${MANIFESTS}/${component}.yaml`);
+  const digest = manifest ? manifest.digest : digestIn(pod?.annotations);
+  const reported = pod && judgeMirrorPod({ component, digest, log, own }, pod, nodeTime(node, now));
+  const isApiCurrent = node.pods !== undefined && canReport(node.health['kube-apiserver']);
+  return { node, component, own, reported, isApiCurrent, digest, log };
+}
+
+/** etcd reports these itself, so its pod adds nothing. */
+const MEMBER_CAUSES: readonly Cause[] = ['etcd-removed', 'quota-exceeded', 'member-isolated'];
+
+/** Combines the component's own health check with the state of its pod in the API. */
+function judgeComponent(evidence: Evidence): ComponentVerdict {
+  const { node, own, reported, isApiCurrent } = evidence;
+  if (node.contact.kind !== 'reached') return judgeWithoutMachine(evidence);
+  const missingManifest = findMissingManifest(evidence, node.contact.facts);
+  if (missingManifest) return missingManifest;
+  if (own?.state === 'ok') return judgeHealthyProcess(evidence);
+  if (own && MEMBER_CAUSES.includes(own.cause)) return own;
+  const startError = findStartError(evidence);
+  if (startError) return startError;
+  if (own) return judgeUnhealthyProcess(evidence, own, node.contact.facts);
+  if (isApiCurrent) return reported ?? starting('the kubelet has not started its pod');
+  return unknown('neither it nor an API server responds');
+}
+
+function judgeWithoutMachine({ node, own, reported }: Evidence): ComponentVerdict {
+  if (node.contact.kind === 'api' && node.health.kubelet?.ok)
+    return reported ?? { state: 'absent', detail: 'the API has no pod of it', cause: 'unhealthy' };
+  if (own?.state === 'ok') return own;
+  // the API reports pods of a dead machine as ready for a while
+  return reported?.state === 'failing' ? reported : unknown('');
+}
+
+function findMissingManifest({ component, own }: Evidence, { manifests }: NodeFacts): ComponentVerdict | undefined {
+  if (['yaml', 'yml', 'json'].some((extension) => manifests.includes(`${component}.${extension}`))) return undefined;
+  const still = own?.state === 'ok' ? ', but it still responds' : '';
+  return { state: 'absent', detail: `${MANIFESTS}/${component}.yaml is missing${still}`, cause: 'manifest-missing' };
+}
+
+function judgeHealthyProcess({ node, component, reported, isApiCurrent }: Evidence): ComponentVerdict {
+  if (!isApiCurrent) return OK;
+  if (!reported) return starting('responds, but the kubelet has not reported its pod to the API');
+  const isFirstStart = reported.cause === 'starting' && !node.pods?.get(component)?.restarts;
+  // the kubelet probes the same /readyz, and reports its result seconds later
+  return component === 'kube-apiserver' && isFirstStart ? OK : reported;
+}
+
+const judgeContainers = ({ node, component, digest }: Evidence) =>
+  judgePod({ name: nameOnNode(component, node.node), digest, containers: [] }, node);
+
+function findStartError(evidence: Evidence): ComponentVerdict | undefined {
+  const { node, component, reported, isApiCurrent } = evidence;
+  const error = node.startErrors.get(component);
+  if (error === undefined) return undefined;
+  // if the container has run before, the API and its log have more information
+  if (isApiCurrent && reported?.state === 'failing' && reported.cause !== 'image') return undefined;
+  if (/^\w*Image/.test(error)) return failing(error, 'image');
+  if (error.startsWith('CreatePodSandbox')) return failing(error, 'not-started');
+  return failing(error, judgeContainers(evidence).state === 'exited' ? 'crashes' : 'not-started');
+}
+
+function findCrash(evidence: Evidence): ComponentVerdict | undefined {
+  const { own, log } = evidence;
+  const { state, restarts } = judgeContainers(evidence);
+  // between two crashes, its container runs for a moment
+  const hasCrashed = state === 'exited' || (fatalMessage(log) !== '' && own?.cause === 'unhealthy');
+  if (!hasCrashed) return undefined;
+  const text = restarts ? `it crashes (${count(restarts, 'restart')})` : 'it crashes';
+  return failing(withLog(text, log, exitMessage), 'crashes');
+}
+
+function judgeUnhealthyProcess(evidence: Evidence, own: ComponentVerdict, facts: NodeFacts): ComponentVerdict {
+  const { node, component, reported, isApiCurrent, log } = evidence;
+  if (reported?.state === 'failing') return reported.cause === 'unhealthy' && own.cause === 'hangs' ? own : reported;
+  const crash = findCrash(evidence);
+  if (crash && !isBusy(facts)) return crash;
+  if (isApiCurrent) {
+    if (!reported) return starting(`the kubelet has not started its pod; ${own.detail}`);
+    if (reported.state !== 'ok') return { ...reported, detail: `${reported.detail}; ${own.detail}` };
+  }
+  if (own.state === 'failing' && isBusy(facts)) return starting(own.detail);
+  // its log then has only the retries of its client
+  const lacksEtcd = component === 'kube-apiserver' && node.health[component]?.failing.includes('etcd');
+  if (own.cause !== 'unhealthy' || lacksEtcd) return own;
+  return { ...own, detail: withLog(own.detail, log) };
+}
+
+/** Undefined if the health endpoint was not checked. */
+function healthVerdict(health: Health | undefined, node: NodeState): ComponentVerdict | undefined {
+  if (!health) return undefined;
+  return health.ok ? OK : failing(healthText(health), health.problem === 'timeout' ? hangsOrSlow(node) : 'unhealthy');
+}
+
+/** A process that does not respond in time hangs if others on its machine do. */
+const hangsOrSlow = ({ health }: NodeState): Cause => (Object.values(health).some(({ ok }) => ok) ? 'hangs' : 'slow');
+
+/** The kubelet reports to the API server of its own node: while that accepts no writes, the state in the API is old. */
+function canReport(apiserver: Health | undefined): boolean {
+  return !apiserver || apiserver.ok || (apiserver.failing.length > 0 && !apiserver.failing.includes('etcd'));
+}
+
+function healthText({ failing: checks, seen }: Health): string {
+  return checks.length ? `not ready: ${listed(checks.map((name) => oneLine(name, 60)))}` : oneLine(seen, 120);
+}
+
+function withLog(text: string, log: string | undefined, messageIn = lastMessage): string {
+  const message = messageIn(log ?? '');
+  return message ? `${text}: "${message}"` : text;
+}
+
+function isBusy({ lock, transaction }: NodeFacts): boolean {
+  return transaction !== undefined && lock !== undefined && lock.secondsLeft > 0;
+}
+
+function nodeTime({ contact }: NodeState, now: number): number {
+  if (contact.kind !== 'reached') return now;
+  return now + contact.facts.clock - (contact.clock.sent + contact.clock.received) / 2;
+}
+
+/** kube-scheduler is ready when it has filled its caches, and client-go backs off between attempts (tools/cache/reflector.go). */
+const SCHEDULER_BACK_OFF = 'if its API server was down, it retries up to a minute later';
+
+/** The state of a component according to its pod. @param now by the node's clock, milliseconds since the epoch */
+function judgeMirrorPod(
+  { component, digest, log, own }: Pick<Evidence, 'component' | 'digest' | 'log' | 'own'>,
+  pod: MirrorPod,
+  now: number,
+): ComponentVerdict {
+  if (digestIn(pod.annotations) !== digest)
+    return starting('the kubelet still runs an older manifest than the one on the node', 'older-manifest');
+  const state = mirrorState(pod, now);
+  if (state === 'running') return OK;
+  const { waitingReason: reason, phase, restarts } = pod;
+  const isPlain = !restarts && state !== 'exited' && (state === 'starting' || reason === undefined);
+  const unready = state === 'waiting' ? 'started long ago, but not ready' : 'not ready yet';
+  const ended = phase === 'Failed' ? 'its pod has failed' : 'has terminated';
+  const what = state === 'exited' ? ended : reason === undefined ? unready : oneLine(reason, 60);
+  const detail = isPlain ? what : crashText(what, pod, log);
+  const isSyncing = component === 'kube-scheduler' && isPlain && pod.startedAt !== undefined;
+  // between two crashes, its container runs for a moment
+  if (state === 'starting' && restarts > 1 && fatalMessage(log) && own?.state !== 'ok')
+    return failing(detail, 'crashes');
+  if (state === 'starting') return starting(isSyncing ? `${detail}; ${SCHEDULER_BACK_OFF}` : detail);
+  if (reason === 'CrashLoopBackOff' || state === 'exited') return failing(detail, 'crashes');
+  return failing(detail, /Image/.test(reason ?? '') ? 'image' : 'unhealthy');
+}
+
+/** `CrashLoopBackOff, exit 1 (7 restarts): "the fatal line"`. */
+function crashText(what: string, pod: MirrorPod, log: string): string {
+  const { lastTermination: last, restarts } = pod;
+  const reason = last?.reason && last.reason !== 'Error' && last.reason !== 'Completed' ? oneLine(last.reason, 40) : '';
+  const head = [what, last ? `exit ${last.exitCode}` : '', reason].filter(Boolean).join(', ');
+  // the kubelet's message only helps if no process was started; otherwise it is "back-off 5m0s restarting …"
+  const message =
+    exitMessage(log) || exitMessage(last?.message ?? '') || (last ? '' : oneLine(pod.waitingMessage ?? ''));
+  return `${head}${restarts ? ` (${count(restarts, 'restart')})` : ''}${message ? `: "${message}"` : ''}`;
+}
+
+/** The state of the etcd member of one node; undefined if etcd runs elsewhere. */
+function etcdVerdict(seen: NodeState, etcd: EtcdObservation): ComponentVerdict | undefined {
+  const { node, contact } = seen;
+  if (etcd.kind === 'silent') {
+    const own = etcd.slow?.get(node);
+    return own === undefined
+      ? failing('no etcd member responds')
+      : failing(`its member is slow or hangs: ${oneLine(own, 120)}`, 'slow');
+  }
+  if (etcd.kind !== 'seen') return undefined;
+  const { members, leader, slowNodes } = etcd.view;
+  const member = members.find(({ name }) => name === node);
+  if (!member) {
+    const hasData = contact.kind === 'reached' && contact.facts.etcdData.length > 0;
+    const isRemoved =
+      hasData &&
+      leader !== undefined &&
+      members.every(({ name, endpointNode }) => name !== '' && endpointNode !== node);
+    return failing('it is not a member of the etcd cluster', isRemoved ? 'etcd-removed' : 'unhealthy');
+  }
+  const { alarms, healthy, problem, learner, voter, version, lag = 0 } = member;
+  if (alarms.length)
+    return failing(
+      `alarm ${listed(alarms.map((alarm) => oneLine(alarm, 40)))}`,
+      alarms.includes('NOSPACE') ? 'quota-exceeded' : 'unhealthy',
+    );
+  if (!healthy) {
+    const silent = slowNodes.includes(node) ? hangsOrSlow(seen) : 'unhealthy';
+    return failing(
+      `its member is unhealthy${problem ? `: ${oneLine(problem, 120)}` : ''}`,
+      version === undefined ? silent : 'member-isolated',
+    );
+  }
+  if (learner || !voter) return starting('its member is still a learner');
+  return lag > MAX_LAG_ENTRIES ? starting(`its member is ${lag} entries behind`) : OK;
+}

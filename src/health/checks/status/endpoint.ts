@@ -1,0 +1,109 @@
+import { type Cluster, hasKubeVip } from '../../../config/cluster.ts';
+import { formatHostPort, sameAddress } from '../../../kubernetes/values/addresses.ts';
+import { advertiseAddress, securePort } from '../../../render/view/common.ts';
+import { groupByKey, oneLine } from '../../../util/text.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import type { EndpointProbe } from '../../endpoints/reach.ts';
+import type { EndpointReport } from '../../endpoints/report.ts';
+import { addressesOf } from './flannel.ts';
+import type { ClusterObservation } from './observe.ts';
+
+/** A kubelet keeps its connections, so a name that is missing in a new certificate only causes errors after a restart. */
+export function clientFindings({ cutOff, lost, current }: EndpointReport): readonly Finding[] {
+  const losing = [...groupByKey(cutOff.map((each) => [each.endpoint, each]))].map(([endpoint, all]) => {
+    const controlPlane = [...new Set(all.flatMap((each) => each.controlPlane))];
+    return finding('error', 'endpoint-name-missing', {
+      endpoint: oneLine(endpoint),
+      workers: all.map(({ node }) => node),
+      controlPlane,
+    });
+  });
+  return [
+    ...losing,
+    ...(lost.length ? [finding('error', 'workers-disconnected', { workers: lost, endpoint: current })] : []),
+  ];
+}
+
+const isCutOff = ({ failed, tries }: EndpointProbe): boolean => failed.length === tries;
+
+/** Whether no machine can connect to the endpoint. */
+export const isEndpointDown = (looks: readonly EndpointProbe[] = []): boolean =>
+  looks.length > 0 && looks.every(isCutOff);
+
+const readyNodes = ({ nodes }: ClusterObservation): readonly string[] =>
+  nodes.filter(({ health }) => health['kube-apiserver']?.ok).map(({ node }) => node);
+
+/** The URL of a ready API server, if the endpoint does not work. */
+export function directServer(observed: ClusterObservation): string | undefined {
+  const node = observed.cluster?.controlPlaneNodes.find(({ name }) => readyNodes(observed).includes(name));
+  if (!node || !isEndpointDown(observed.looks)) return undefined;
+  return `https://${formatHostPort({ host: advertiseAddress(node), port: securePort(node) })}`;
+}
+
+/** The static pod that gives the virtual IP to one node; undefined if there is none. */
+export function holderOf(cluster: Cluster): 'kube-vip' | 'keepalived' | undefined {
+  if (cluster.loadBalancer.bgp) return undefined;
+  return hasKubeVip(cluster)
+    ? 'kube-vip'
+    : cluster.loadBalancer.type === 'haproxy-keepalived'
+      ? 'keepalived'
+      : undefined;
+}
+
+/**
+ * Problems that clients have with the endpoint while API servers are ready. If only this machine cannot connect, that is not a
+ * problem: it may only have SSH access.
+ */
+export function endpointFindings(observed: ClusterObservation): readonly Finding[] {
+  const { looks = [], nodes } = observed;
+  const ready = readyNodes(observed);
+  if (!ready.length || !looks.length) return [];
+  const failureOf = ([why]: EndpointProbe['failed']) => ({
+    endpoint: oneLine(observed.endpoint ?? ''),
+    why: oneLine(why?.seen ?? ''),
+    lacksName: why?.problem === 'wrong-name',
+    hasVirtualIp: Boolean(observed.cluster && holderOf(observed.cluster)),
+  });
+  const { holders, findings } = virtualIp(observed);
+  if (isEndpointDown(looks))
+    return [
+      ...findings,
+      finding('error', 'endpoint-down', {
+        ...failureOf(looks.flatMap(({ failed }) => failed)),
+        ready,
+        holder: holders[0],
+      }),
+    ];
+  const through = looks.filter((look) => !isCutOff(look));
+  // if all API servers are ready and some connections work, timeouts only mean that they are slow
+  const isSound = nodes.every(({ isWorker, health }) => isWorker || health['kube-apiserver']?.ok);
+  const failing = through.flatMap(({ failed }) => failed).filter(({ problem }) => !isSound || problem !== 'timeout');
+  const tries = through.reduce((sum, look) => sum + look.tries, 0);
+  const away = looks.filter((look) => isCutOff(look) && look.from !== undefined);
+  const from = away.flatMap((each) => each.from ?? []);
+  return [
+    ...findings,
+    ...(failing.length
+      ? [finding('error', 'endpoint-unreliable', { ...failureOf(failing), failed: failing.length, tries })]
+      : []),
+    ...(away.length
+      ? [finding('warning', 'endpoint-partly', { ...failureOf(away[0]?.failed ?? []), nodes: from })]
+      : []),
+  ];
+}
+
+/** The nodes that have the virtual IP, and whether there are too few or too many. */
+function virtualIp({ cluster, nodes, members, looks, balancerError = '' }: ClusterObservation) {
+  const [holder, address] = [cluster && holderOf(cluster), cluster?.endpoint?.host];
+  const known = nodes.filter(({ node, machine }) => members.includes(node) && machine.has('address'));
+  if (!holder || address === undefined) return { holders: [], findings: [] };
+  const holders = known
+    .filter(({ machine }) => addressesOf(machine).some((each) => sameAddress(each.address, address)))
+    .map(({ node }) => node);
+  const isMissing = !holders.length && known.length === members.length && isEndpointDown(looks);
+  const findings = [
+    ...(isMissing ? [finding('error', 'no-virtual-ip', { address, holder, why: balancerError })] : []),
+    ...(holders.length > 1 ? [finding('warning', 'virtual-ip-twice', { address, holder, nodes: holders })] : []),
+  ];
+  return { holders, findings };
+}

@@ -1,0 +1,104 @@
+import { argValue } from '../../../render/manifests/flag-use.ts';
+import { oneLine } from '../../../util/text.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import { DEFAULT_QUOTA, type EtcdMemberView, etcdView, quorumOf } from '../../etcd/quorum.ts';
+import { isReached } from '../../state/node-state.ts';
+import type { ClusterObservation } from './observe.ts';
+import type { EtcdStatus, MemberStatus } from './status.ts';
+
+/** The members, and how many of them may fail. Undefined with an external etcd. */
+export function etcdStatus({ etcd, members, nodes }: ClusterObservation): EtcdStatus | undefined {
+  if (etcd.kind === 'external' || etcd.kind === 'none') return undefined;
+  // without a member that responds, its pods may still show how many are ready
+  const view = etcd.kind === 'seen' ? etcd.view : etcdView([]);
+  const unreached = new Set(nodes.filter(({ contact }) => contact.kind === 'unreachable').map(({ node }) => node));
+  const voting = view.members.filter(({ voter }) => voter);
+  const voters = etcd.kind === 'seen' ? voting.length : members.length;
+  const healthyVoters = etcd.kind === 'pods' ? etcd.ready.length : view.healthyVoters;
+  const needed = quorumOf(voters);
+  return {
+    members: view.members.map((member) => memberStatus(member, members)),
+    voters,
+    healthyVoters,
+    unknownVoters: voting.filter(({ name, healthy }) => !healthy && unreached.has(name)).length,
+    needed,
+    spare: healthyVoters - needed,
+    leader: view.leader && oneLine(view.leader, 60),
+    disagreements: view.disagreements.map((each) => oneLine(each)),
+    silent: etcd.kind === 'silent' ? oneLine(etcd.why) : undefined,
+  };
+}
+
+function memberStatus(member: EtcdMemberView, nodes: readonly string[]): MemberStatus {
+  return {
+    ...member,
+    name: oneLine(member.name, 60),
+    id: oneLine(member.id, 40),
+    alarms: member.alarms.map((alarm) => oneLine(alarm, 40)),
+    foreign: !nodes.includes(member.name),
+  };
+}
+
+const OF_ETCD = { component: 'etcd' };
+
+/** Findings about etcd as a whole, and about the size of its databases; an unhealthy member is a finding of its node. */
+export function etcdFindings(etcd: EtcdStatus, observed: ClusterObservation): readonly Finding[] {
+  const unknown = etcd.members
+    .filter(({ foreign }) => foreign)
+    .map(({ name, id }) => finding('warning', 'member-unknown', { name, id }, OF_ETCD));
+  const quorum = quorumFinding(etcd, observed);
+  const orphaned = (observed.etcd.kind === 'seen' && observed.etcd.view.orphanedAlarms) || [];
+  return [
+    ...(quorum ? [{ ...quorum, ...OF_ETCD }] : sizeFindings(etcd, observed)),
+    ...orphaned.map(({ alarm }) => finding('error', 'alarm-orphaned', { alarm: oneLine(alarm, 40) }, OF_ETCD)),
+    ...unknown,
+  ];
+}
+
+function quorumFinding(etcd: EtcdStatus, observed: ClusterObservation): Finding | undefined {
+  const { healthyVoters, unknownVoters, voters, needed, members, disagreements } = etcd;
+  if (observed.etcd.kind === 'silent') {
+    const evidence = { why: etcd.silent ?? '', isSlow: Boolean(observed.etcd.slow?.size) };
+    return observed.nodes.some(isReached) && voters > 1 ? finding('error', 'etcd-silent', evidence) : undefined;
+  }
+  if (voters > 1 && healthyVoters + unknownVoters < needed) {
+    // these members have a quorum: recovering the missing ones would create a second cluster
+    const serving = members.filter(({ healthy, learner }) => healthy && !learner).map(({ name }) => name);
+    if (!serving.length) return finding('error', 'no-quorum', { healthy: healthyVoters, voters, needed });
+    const slow = observed.etcd.kind === 'seen' ? observed.etcd.view.slowNodes : [];
+    const isSlow = members.every(({ name, healthy }) => healthy || slow.includes(name));
+    return finding('error', 'members-moved', { serving, voters, isSlow });
+  }
+  // with pods as the only source, the leader is unknown
+  if (members.length && etcd.leader === undefined && healthyVoters >= needed)
+    return finding('error', 'no-leader', undefined);
+  return disagreements.length ? finding('warning', 'members-disagree', { disagreements }) : undefined;
+}
+
+/** The part of the quota at which there is a warning. */
+const NEAR_QUOTA = 0.8;
+
+function sizeFindings({ members }: EtcdStatus, { cluster }: ClusterObservation): readonly Finding[] {
+  const databases = members.map(({ name, endpointNode, alarms, dbSize = 0, dbSizeInUse = dbSize, dbSizeQuota }) => {
+    const node = cluster?.controlPlaneNodes.find((each) => each.name === endpointNode);
+    // etcd reports its quota from 3.6 on; a negative one disables it
+    const quota = dbSizeQuota || Number(node && argValue(node.etcd.extraArgs, 'quota-backend-bytes')) || DEFAULT_QUOTA;
+    return {
+      name,
+      node: endpointNode ?? name,
+      bytes: dbSize,
+      bytesInUse: dbSizeInUse,
+      quota,
+      hasAlarm: alarms.length > 0,
+    };
+  });
+  if (databases.some(({ hasAlarm }) => hasAlarm)) return [];
+  const near = databases.filter(({ bytes, quota }) => quota > 0 && bytes > NEAR_QUOTA * quota);
+  if (near.length)
+    return near.map(({ node, ...database }) => finding('warning', 'quota-near', database, { node, ...OF_ETCD }));
+  // the database file never shrinks automatically, and is read completely at startup; OpenShift uses the same limits
+  const loose = databases.filter(
+    ({ bytes, bytesInUse }) => bytes > 100 * 1024 ** 2 && bytes - bytesInUse > 0.45 * bytes,
+  );
+  return loose.length ? [finding('warning', 'fragmented', { members: loose }, OF_ETCD)] : [];
+}

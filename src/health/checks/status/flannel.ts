@@ -1,0 +1,70 @@
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import type { Node } from '../../../kubernetes/api/objects.ts';
+import { contains, familyOf, parseCidr } from '../../../kubernetes/values/addresses.ts';
+import type { Records } from '../../../machines/node-script.ts';
+import { oneLine } from '../../../util/text.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import type { ReachedNode } from '../../state/node-state.ts';
+import type { ClusterObservation } from './observe.ts';
+
+/** Milliseconds after which a ready flannel has written its files and annotated its Node. */
+export const SETUP_MS = 10_000;
+
+/** The addresses of a machine, without prefix length; empty if they are unknown. */
+export const addressesOf = (machine: Records) =>
+  (machine.get('address') ?? []).map(([device = '', cidr = '']) => ({
+    device: oneLine(device, 20),
+    address: oneLine(cidr.replace(/\/.*/, ''), 60),
+  }));
+
+/** A device of flannel that has no address in the pod range of its Node, but another one. */
+export function outdatedRange(machine: Records, { spec }: Node) {
+  for (const range of spec?.podCIDRs ?? []) {
+    const cidr = parseCidr(range);
+    if ('error' in cidr) continue;
+    const own = addressesOf(machine).filter(
+      ({ device, address }) => /^(cni0|flannel(-v6)?\.1)$/.test(device) && familyOf(address) === cidr.family,
+    );
+    const isRight = (name: string) => own.some(({ device, address }) => device === name && contains(cidr, address));
+    const old = own.find(({ device }) => !isRight(device));
+    if (old) return { ...old, range: oneLine(range) };
+  }
+  return undefined;
+}
+
+/** flannel sets a node up only when its pod starts. It does not notice if that is undone, or if the Node is created again. */
+export function flannelFindings(
+  { node, machine, object, contact }: ReachedNode,
+  { cluster, flannel, podNetwork }: ClusterObservation,
+): readonly Finding[] {
+  if (cluster?.networking.plugin !== 'flannel' || !object || object === 'missing') return [];
+  const old = outdatedRange(machine, object);
+  if (old) return [finding('error', 'pod-range-changed', old)];
+  const since = flannel?.get(node.toLowerCase());
+  if (since === undefined || contact.facts.clock - since < SETUP_MS) return [];
+  const [missing] = machine.get('no-flannel-file')?.[0] ?? (backendOf(object) ? [] : ['the annotation of its Node']);
+  if (missing !== undefined) return [finding('error', 'flannel-incomplete', { missing: oneLine(missing) })];
+  const isSettled = (peer: Node) => contact.facts.clock - (flannel?.get(nameOf(peer)) ?? Number.NaN) > SETUP_MS;
+  const peers = (podNetwork?.objects ?? []).filter((peer) => nameOf(peer) !== nameOf(object) && isSettled(peer));
+  return machine.has('route') && backendOf(object) === 'vxlan' ? routeFindings(machine, object, peers) : [];
+}
+
+const backendOf = ({ metadata }: Node) => metadata?.annotations?.['flannel.alpha.coreos.com/backend-type'];
+
+/** The devices of flannel, and the routes to the pods of this node and of these other ones. */
+function routeFindings(machine: Records, object: Node, peers: readonly Node[]): readonly Finding[] {
+  const routes = new Set(machine.get('route')?.map(([range]) => range));
+  const stateOf = (device: string) => {
+    const [, isUp] = machine.get('device')?.find(([name]) => name === device) ?? [];
+    return isUp === undefined ? 'missing' : isUp === '1' ? 'up' : 'down';
+  };
+  const unrouted = (nodes: readonly Node[]) =>
+    nodes.flatMap(({ spec }) => spec?.podCIDRs ?? []).flatMap((range) => (routes.has(range) ? [] : oneLine(range)));
+  const ranges = unrouted(peers.filter(backendOf));
+  const device = ranges[0]?.includes(':') ? 'flannel-v6.1' : 'flannel.1';
+  const [range] = unrouted([object]);
+  return [
+    ...(ranges.length ? [finding('error', 'routes-missing', { device, state: stateOf(device), ranges })] : []),
+    ...(range ? [finding('error', 'bridge-broken', { state: stateOf('cni0'), range })] : []),
+  ];
+}

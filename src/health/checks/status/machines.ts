@@ -1,0 +1,180 @@
+import { allNodes } from '../../../config/cluster.ts';
+import { sameAddress } from '../../../kubernetes/values/addresses.ts';
+import { startsAtBoot } from '../../../machines/node-facts.ts';
+import type { Records } from '../../../machines/node-script.ts';
+import type { NodeFiles } from '../../../node-files/node-files.ts';
+import { advertiseAddress } from '../../../render/view/common.ts';
+import { textAt } from '../../../util/json.ts';
+import { groupByKey, oneLine } from '../../../util/text.ts';
+import type { DiskUser } from '../../causes/machines.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import { kubeletConfigIn } from '../../pods/desired.ts';
+import { hasRunningContainer } from '../../pods/verdict.ts';
+import { brokenRequirements, MIN_FREE_BYTES } from '../../preflight/checks.ts';
+import type { ReachedNode } from '../../state/node-state.ts';
+import { addressesOf, flannelFindings } from './flannel.ts';
+import type { ClusterObservation } from './observe.ts';
+import type { NodeStatus } from './status.ts';
+
+/** What Kubernetes needs of a machine: its container runtime, disks, address and kernel settings. */
+export function machineFindings(
+  status: NodeStatus,
+  seen: ReachedNode,
+  observed: ClusterObservation,
+  wanted: NodeFiles | undefined,
+): readonly Finding[] {
+  return [
+    ...runtimeFindings(seen),
+    ...bootFindings(status, seen),
+    ...diskFindings(seen, wanted),
+    ...settingFindings(seen, observed),
+  ];
+}
+
+/** The systemd unit of the container runtime; undefined if it has none that is known. */
+function runtimeUnit(machine: Records) {
+  const [unit = '', load = '', active = '', enabled = ''] = (machine.get('runtime-unit')?.[0] ?? []).map((each) =>
+    oneLine(each, 40),
+  );
+  // it was turned off on purpose
+  const off = (['masked', 'disabled'] as const).find((state) => state === load || state === enabled);
+  return load === 'loaded' || load === 'masked' ? { unit, off, active } : undefined;
+}
+
+/** A runtime that has restarted without its data knows none of the processes that still run. */
+function hasLostContainers({ runtime, machine, containers }: ReachedNode): boolean {
+  const knowsNone = runtime?.source === 'crictl' && !runtime.problem && !runtime.pods.some(hasRunningContainer);
+  return machine.has('runtime-lost') || (knowsNone && containers.running.size > 1);
+}
+
+/** The words of gRPC and of Go. Any other error of crictl is a response of the runtime, or a fault of crictl and its settings. */
+const IS_TIMEOUT = /deadline ?exceeded|timed out|i\/o timeout/i;
+
+function runtimeFindings(seen: ReachedNode): readonly Finding[] {
+  if (hasLostContainers(seen)) return [finding('error', 'runtime-lost', undefined)];
+  const { runtime, machine } = seen;
+  const service = runtimeUnit(machine);
+  const why = runtime?.problem;
+  const isStopped = service !== undefined && service.active !== 'active' && runtime?.source !== 'crictl';
+  if (why === undefined && !isStopped) return [];
+  if (service && !service.off && ['inactive', 'failed'].includes(service.active))
+    return [finding('error', 'runtime-stopped', { unit: service.unit, state: service.active })];
+  if (service?.active === 'active' && why !== undefined && (runtime?.timedOut || IS_TIMEOUT.test(why)))
+    return [finding('error', 'runtime-hangs', { unit: service.unit, why })];
+  const unit = service?.unit ?? (/\bcrio\b/.test(why ?? '') ? 'crio' : 'containerd');
+  const logged = oneLine((machine.get('runtime-error')?.[0]?.[0] ?? '').replace(/^time=\S+ level=\S+ msg=/, ''), 400);
+  return [
+    finding('error', 'runtime-fails', {
+      unit,
+      ...(logged && { logged }),
+      why: why ?? `${unit}.service is ${service?.active}${service?.off ? ` and ${service.off}` : ''}`,
+      ...(service?.off && { state: service.off }),
+    }),
+  ];
+}
+
+function bootFindings({ components }: NodeStatus, { contact }: ReachedNode): readonly Finding[] {
+  const { kubelet } = contact.facts;
+  const isRunning = components.some(({ component, state }) => component === 'kubelet' && state === 'ok');
+  return isRunning && !startsAtBoot(kubelet)
+    ? [finding('warning', 'not-at-boot', { state: kubelet.enabled }, { component: 'kubelet' })]
+    : [];
+}
+
+const GIB = 1024 ** 3;
+
+/** The percentage of free space below which the kubelet evicts pods by default. */
+const EVICTION_PERCENT = 10;
+
+const USERS: Readonly<Record<string, DiskUser>> = {
+  '/var/lib/kubelet': 'the kubelet',
+  '/var/lib/containerd': 'the container runtime',
+  '/var/lib/crio': 'the container runtime',
+  '/var/lib/bootstrap': 'bootstrap',
+};
+
+interface FileSystem {
+  readonly path: string;
+  readonly users: readonly DiskUser[];
+  /** Undefined if unknown. */
+  readonly bytes?: number;
+  readonly freeBytes: number;
+  /** 0 on file systems without a limit. */
+  readonly inodes: number;
+  readonly freeInodes: number;
+  readonly isWritable: boolean;
+}
+
+function fileSystemsOf({ machine, contact }: ReachedNode): readonly FileSystem[] {
+  const lines = machine.get('file-system') ?? [];
+  const { freeBytes, writable } = contact.facts.disk;
+  if (!lines.length)
+    return [
+      { path: '/var/lib/bootstrap', users: ['bootstrap'], freeBytes, inodes: 0, freeInodes: 0, isWritable: writable },
+    ];
+  const [kubeletDir] = machine.get('kubelet-dir')?.[0] ?? [];
+  // the ID of some file systems is 0
+  const same = groupByKey(lines.map((fields) => [[1, 2, 3, 7].map((i) => fields[i]).join(), fields]));
+  return [...same.values()].map((all) => {
+    const [path = '', , size, blocks, free, inodes, freeInodes, isWritable] = all[0] ?? [];
+    const users = all.map(([each = '']) => (each === kubeletDir ? 'the kubelet' : (USERS[each] ?? 'etcd')));
+    return {
+      path: oneLine(path),
+      users: users.length > 1 ? users.filter((user) => user !== 'bootstrap') : users,
+      bytes: Number(size) * Number(blocks),
+      freeBytes: Number(size) * Number(free),
+      inodes: Number(inodes) || 0,
+      freeInodes: Number(freeInodes),
+      isWritable: isWritable === 'yes',
+    };
+  });
+}
+
+/** etcd allocates its log in files of 64 MB, and a revision needs as much. The warning comes at half as much again as the kubelet's limit. */
+function diskFindings(seen: ReachedNode, wanted: NodeFiles | undefined): readonly Finding[] {
+  const eviction = textAt(wanted && kubeletConfigIn(wanted), 'evictionHard', 'nodefs.available');
+  const percent = eviction ? Number(/^([\d.]+)%$/.exec(eviction)?.[1] ?? 0) : EVICTION_PERCENT;
+  return fileSystemsOf(seen).flatMap(({ path, users, bytes, freeBytes, inodes, freeInodes, isWritable }) => {
+    const space = { path, users, freeBytes };
+    const ofKubelet = users.includes('the kubelet') ? ((bytes ?? 0) * percent * 1.5) / 100 : 0;
+    if (!isWritable) return [finding('error', 'disk-read-only', { path, users })];
+    if (freeBytes < MIN_FREE_BYTES) return [finding('error', 'disk-full', space)];
+    if (inodes && freeInodes < 100) return [finding('error', 'disk-full', { ...space, freeInodes })];
+    if (freeBytes < Math.max(ofKubelet, Math.min(GIB, (bytes ?? Number.POSITIVE_INFINITY) / 4)))
+      return [finding('warning', 'disk-low', space)];
+    return freeInodes < inodes * 0.075 ? [finding('warning', 'disk-low', { ...space, freeInodes })] : [];
+  });
+}
+
+function settingFindings(seen: ReachedNode, observed: ClusterObservation): readonly Finding[] {
+  const { machine, contact } = seen;
+  const { cluster } = observed;
+  const node = cluster && allNodes(cluster).find(({ name }) => name === seen.node);
+  if (!node || !machine.size) return [];
+  const [address, has] = [advertiseAddress(node), addressesOf(machine)];
+  const lacksAddress = has.length > 0 && !has.some((each) => sameAddress(each.address, address));
+  const others = has.filter(({ device }) => device === has[0]?.device).map((each) => each.address);
+  // the kubelet's unit sets both for flannel (templates/kubelet/20-bootstrap.conf.hbs)
+  const isSetByKubelet = cluster.networking.plugin === 'flannel' && cluster.controlPlaneNodes.length > 0;
+  const settings = [
+    ...(machine.get('forward')?.[0]?.[0] === '0' ? (['ip_forward'] as const) : []),
+    ...(isSetByKubelet && machine.get('no-bridge-filter')?.[0]?.[0] === '' ? (['br_netfilter'] as const) : []),
+  ];
+  return [
+    ...(lacksAddress ? [finding('warning', 'address-missing', { address, others })] : []),
+    ...brokenRequirements(cluster, node, machine),
+    ...(contact.facts.kubelet.active === 'active' ? settings : []).map((setting) =>
+      finding('warning', 'forwarding-off', { setting, isSetByKubelet }),
+    ),
+    ...flannelFindings(seen, observed),
+    ...(lacksServiceRoute(machine, observed)
+      ? [finding('warning', 'no-service-route', { range: cluster.networking.serviceSubnets[0] ?? '', address })]
+      : []),
+  ];
+}
+
+/** Machines without internet access may have been set up without a default route, so only a difference between nodes counts. */
+function lacksServiceRoute(machine: Records, { nodes }: ClusterObservation): boolean {
+  const routeOf = (records: Records) => records.get('service-route')?.[0]?.[0];
+  return routeOf(machine) === 'no' && nodes.some((other) => routeOf(other.machine) === 'yes');
+}

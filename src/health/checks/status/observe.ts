@@ -1,0 +1,146 @@
+import type { Cluster } from '../../../config/cluster.ts';
+import { formerRevisions } from '../../../machines/node-facts.ts';
+import { MANIFESTS, POD_COMPONENTS } from '../../../render/layout.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import { factsRequest, type ManagedNode } from '../../connect/managed-node.ts';
+import type { NodeClient } from '../../connect/node-client.ts';
+import type { EndpointProbe } from '../../endpoints/reach.ts';
+import type { EndpointReport } from '../../endpoints/report.ts';
+import { needsRestore, observeMove } from '../../etcd/data/addresses.ts';
+import { findDamage, type MemberAccess, reportOf } from '../../etcd/data/members.ts';
+import { type DataVerdict, NO_DAMAGE } from '../../etcd/data/verdict.ts';
+import { etcdReports } from '../../etcd/etcd-report.ts';
+import { type EtcdView, etcdView } from '../../etcd/quorum.ts';
+import { BALANCER_PODS } from '../../pods/containers.ts';
+import { type OutdatedDirectory, revisionTrustPaths } from '../../state/generations.ts';
+import { isReached, type NodeParts, type NodeState, readNodeState } from '../../state/node-state.ts';
+import type { PodNetwork } from '../network/findings.ts';
+import type { ClusterSummary, Note } from './status.ts';
+
+/** Everything that `status` has observed. Errors are part of the data, not exceptions. */
+export interface ClusterObservation extends ClusterSummary {
+  /** Validity of new certificates in milliseconds; undefined if unknown. */
+  readonly certValidity?: number;
+  /** The selected nodes, in the order of the cluster file. */
+  readonly nodes: readonly NodeState[];
+  /** Names of all control-plane nodes in the cluster file, even if not selected. */
+  readonly members: readonly string[];
+  readonly etcd: EtcdObservation;
+  readonly data?: DataVerdict;
+  /** The ID of the last generation of the cluster directory; only if the cluster has a bucket. */
+  readonly generationForBucket?: string | undefined;
+  /** The cluster directory belongs to a different cluster, or is out of date. */
+  readonly outdated?: OutdatedDirectory | undefined;
+  /** Nodes with stored revisions that contain a removed CA or key. */
+  readonly removedTrust?: ReadonlyMap<string, readonly number[]>;
+  /** The API endpoints that clients use; undefined if no API server responds. */
+  readonly endpoints?: EndpointReport | undefined;
+  /** The results of connecting to the API endpoint like clients. */
+  readonly looks?: readonly EndpointProbe[];
+  /** Whether pods can use the cluster; undefined if no API server responds. */
+  readonly podNetwork?: PodNetwork | undefined;
+  /** The results of checks in the API. */
+  readonly findings?: readonly Finding[];
+  readonly notes?: readonly Note[];
+  /** For checks of the machines; left out if only the API was used. */
+  readonly cluster?: Cluster;
+  /** The kubeconfig for suggested commands. */
+  readonly kubeconfig?: string;
+  /** The commands that check the cluster without SSH; undefined if it has no API, or a machine is connected. */
+  readonly commandsWithoutSsh?: readonly string[] | undefined;
+  /** When the pods of flannel that are ready became so, in milliseconds since the epoch; by the name of their Node. */
+  readonly flannel?: ReadonlyMap<string, number> | undefined;
+  /** The last error of the pod that should hold the virtual IP; only read if the endpoint does not work. */
+  readonly balancerError?: string | undefined;
+  /** What could not be checked through the API, as text. */
+  readonly unchecked?: readonly string[];
+}
+
+export type EtcdObservation =
+  | { readonly kind: 'external' }
+  /** No control-plane node was checked, or none exists. */
+  | { readonly kind: 'none' }
+  /** Only the API was used: names of the control-plane nodes whose etcd pod is ready. */
+  | { readonly kind: 'pods'; readonly ready: readonly string[] }
+  | { readonly kind: 'silent'; readonly why: string; readonly slow?: ReadonlyMap<string, string> }
+  | { readonly kind: 'seen'; readonly view: EtcdView };
+
+/** Reads the state of a node: its machine, manifests, certificates and processes. */
+export function observeNode(node: ManagedNode, parts: Pick<NodeParts, 'state' | 'processes'>): Promise<NodeState> {
+  const manifests = [...POD_COMPONENTS, ...BALANCER_PODS].map((pod) => `${pod}.yaml`);
+  return readNodeState(node, {
+    // must not contain secrets
+    contents: (facts) => [
+      ...manifests.filter((name) => facts.manifests.includes(name)).map((name) => `${MANIFESTS}/${name}`),
+      ...facts.index.map(({ path }) => path).filter((path) => path.endsWith('.crt')),
+      ...revisionTrustPaths(formerRevisions(facts)),
+    ],
+    identity: true,
+    runtime: true,
+    ...parts,
+  });
+}
+
+/** @param machines the nodes that are checked */
+export async function observeEtcd(
+  { controlPlaneNodes, etcd }: Cluster,
+  machines: ReadonlySet<string>,
+  nodeClients: ReadonlyMap<string, NodeClient>,
+): Promise<EtcdObservation> {
+  const nodes = controlPlaneNodes.map(({ name }) => name);
+  if (!nodes.some((name) => machines.has(name))) return { kind: 'none' };
+  if (etcd.kind === 'external') return { kind: 'external' };
+  const reports = await etcdReports(nodes, nodeClients, 'certain');
+  const view = etcdView(reports);
+  if (view.members.length) return { kind: 'seen', view };
+  const slow = new Map(reports.filter(({ timedOut }) => timedOut).map(({ node, problem = '' }) => [node, problem]));
+  return {
+    kind: 'silent',
+    slow,
+    why: reports.map(({ node, problem }) => `${node}: ${problem ?? 'no response'}`).join('; '),
+  };
+}
+
+/** Nodes that cannot be read are reported separately. @param names all control-plane nodes */
+export async function observeDamage(
+  access: MemberAccess,
+  names: readonly string[],
+  etcd: EtcdObservation,
+  nodes: readonly NodeState[],
+): Promise<DataVerdict> {
+  if (etcd.kind !== 'seen' && etcd.kind !== 'silent') return NO_DAMAGE;
+  const members = etcd.kind === 'seen' ? etcd.view.members : [];
+  const reports = await Promise.all(access.controlPlane.map((node) => reportOf(node, members).catch(() => [])));
+  const empty = nodes.filter((each) => isReached(each) && !each.contact.facts.etcdData.length).map(({ node }) => node);
+  return findDamage(
+    access,
+    names.filter((name) => !empty.includes(name)),
+    new Map(reports.flat()),
+  );
+}
+
+/** Members whose addresses have changed. Nodes that cannot be read are reported separately. @param names all control-plane nodes */
+export async function moveFindings(
+  controlPlane: readonly ManagedNode[],
+  names: readonly string[],
+  etcd: EtcdObservation,
+  { nodes, data }: Pick<ClusterObservation, 'nodes' | 'data'>,
+): Promise<readonly Finding[]> {
+  if (etcd.kind !== 'seen' && etcd.kind !== 'silent') return [];
+  const members = etcd.kind === 'seen' ? etcd.view.members : [];
+  if (members.length && members.every(({ healthy }) => healthy)) return [];
+  // also of nodes that are not selected, because they count for the quorum
+  const factsOf = (node: ManagedNode) =>
+    nodes.filter(isReached).find((each) => each.node === node.name)?.contact.facts ??
+    node.agent.facts(factsRequest(node)).catch(() => undefined);
+  const facts = new Map(await Promise.all(controlPlane.map(async (node) => [node.name, await factsOf(node)] as const)));
+  const move = await observeMove(controlPlane, (name) => facts.get(name), members, names.length).catch(() => undefined);
+  if (!move) return [];
+  const usable = names.filter((name) => facts.get(name)?.etcdData.length !== 0 && !data?.damaged.has(name));
+  if (needsRestore(move, usable))
+    return [finding('error', 'cluster-moved', { members: move.members }, { component: 'etcd' })];
+  // a damaged member is replaced, at its new address
+  return move.members
+    .filter(({ node }) => usable.includes(node))
+    .map((each) => finding('error', 'node-moved', { members: [each] }, { node: each.node, component: 'etcd' }));
+}

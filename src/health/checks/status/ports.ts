@@ -1,0 +1,79 @@
+import { allNodes, type Cluster } from '../../../config/cluster.ts';
+import { formatHostPort, type HostPort } from '../../../kubernetes/values/addresses.ts';
+import { placesIn, portsOf } from '../../../render/machine/node-ports.ts';
+import { groupByKey } from '../../../util/text.ts';
+import type { PortUser } from '../../causes/machines.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import { isReached, type NodeState } from '../../state/node-state.ts';
+import type { ClusterObservation } from './observe.ts';
+
+/** A connection between two nodes that does not work. */
+interface Blocked {
+  readonly from: string;
+  readonly to: string;
+  readonly user: PortUser;
+  readonly port: number;
+}
+
+const failsWith = ({ machine }: NodeState, word: 'silent' | 'refused', { host, port }: HostPort): boolean =>
+  machine.get(word)?.some((fields) => fields[0] === host && fields[1] === String(port)) === true;
+
+/** The connections that `preflight` has checked, and that no longer work. */
+export function portFindings(observed: ClusterObservation): readonly Finding[] {
+  const { cluster, nodes } = observed;
+  const suspects = nodes.filter(({ machine }) => machine.has('silent') || machine.has('refused'));
+  if (!cluster || !suspects.length) return [];
+  const blocked = targetsOf(cluster, observed).flatMap(({ place, responds, ...target }) =>
+    suspects
+      // a firewall can reject connections like a port that no process listens on
+      .filter((node) => failsWith(node, 'silent', place) || (responds && failsWith(node, 'refused', place)))
+      .map(({ node }): Blocked => ({ ...target, from: node, port: place.port })),
+  );
+  const byUser = groupByKey(blocked.map((each) => [each.user, each]));
+  return [...[...byUser.values()].flatMap(byCulprit), ...suspects.flatMap((node) => externalEtcd(cluster, node))];
+}
+
+/** The ports of the nodes that were checked, and whether their process has responded on the node itself. */
+function targetsOf(cluster: Cluster, { nodes, etcd }: ClusterObservation) {
+  const members = etcd.kind === 'seen' ? etcd.view.members : [];
+  return allNodes(cluster).flatMap((node) => {
+    const seen = nodes.find((each) => each.node === node.name);
+    // its processes may have been restarting
+    if (!seen || !isReached(seen) || seen.contact.facts.transaction) return [];
+    const { apiServer, etcdClient, etcdPeer, kubelet } = portsOf(cluster, node);
+    const hasMember = members.some(({ endpointNode, version }) => endpointNode === node.name && version !== undefined);
+    const all = [
+      ['etcd-peer', etcdPeer, hasMember],
+      ['etcd-client', etcdClient, false],
+      ['kube-apiserver', apiServer, seen.health['kube-apiserver']?.ok === true],
+      ['kubelet', [kubelet], false],
+    ] as const;
+    // the queue of a process that hangs fills up
+    return all
+      .filter(([user]) => !seen.containers.frozen.has(user.replace(/^etcd-.*/, 'etcd')))
+      .flatMap(([user, places, responds]) => places.map((place) => ({ to: node.name, user, place, responds })));
+  });
+}
+
+/** Blames the node that takes part in most of the connections, then the next one for the rest. */
+function byCulprit(blocked: readonly Blocked[]): readonly Finding[] {
+  const ofNode = groupByKey(blocked.flatMap((each) => [[each.to, each] as const, [each.from, each] as const]));
+  const [node, own = []] = [...ofNode].toSorted(([, a], [, b]) => b.length - a.length)[0] ?? [];
+  const [first] = own;
+  if (!first) return [];
+  const from = own.filter(({ to }) => to === node).map((each) => each.from);
+  const to = own.filter((each) => each.from === node).map((each) => each.to);
+  const evidence = { user: first.user, port: first.port, from, to };
+  return [
+    finding('warning', 'port-blocked', evidence, { node }),
+    ...byCulprit(blocked.filter((each) => !own.includes(each))),
+  ];
+}
+
+function externalEtcd({ etcd }: Cluster, node: NodeState): readonly Finding[] {
+  const places = etcd.kind === 'external' ? placesIn(etcd.endpoints) : [];
+  const failed = places.filter((place) => failsWith(node, 'silent', place) || failsWith(node, 'refused', place));
+  if (!failed.length) return [];
+  const evidence = { endpoints: failed.map(formatHostPort), isAll: failed.length === places.length };
+  return [finding('warning', 'external-etcd', evidence, { node: node.node })];
+}

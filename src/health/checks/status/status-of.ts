@@ -1,0 +1,254 @@
+import { endOfLifeNote } from '../../../kubernetes/versions/end-of-life.ts';
+import type { NodeFacts } from '../../../machines/node-facts.ts';
+import { type NodeFiles, nodeFilesDigest } from '../../../node-files/node-files.ts';
+import { keepingFirstFlags } from '../../../render/etcd/initial-cluster.ts';
+import { shellQuoted } from '../../../util/posix-quote.ts';
+import { isoSeconds, oneLine } from '../../../util/text.ts';
+import type { ProblemPlace } from '../../causes/cause.ts';
+import { type Advice, diagnose } from '../../causes/diagnose.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import { ETCD_MANIFEST } from '../../connect/managed-node.ts';
+import { outdatedDirectoryHint, outdatedDirectoryLines } from '../../state/generations.ts';
+import { isReached, type NodeState } from '../../state/node-state.ts';
+import { isOfControlPlane } from '../../state/through-api.ts';
+import { isRecorded } from '../drift.ts';
+import { directoryStatus } from './backups.ts';
+import { certificateFindings, certificateStatuses } from './certificates.ts';
+import { clockFindings, clockSkew } from './clocks.ts';
+import { componentsOf } from './components.ts';
+import { clientFindings, directServer, endpointFindings } from './endpoint.ts';
+import { etcdFindings, etcdStatus } from './etcd.ts';
+import { nodeFindings } from './nodes.ts';
+import type { ClusterObservation } from './observe.ts';
+import { portFindings } from './ports.ts';
+import type { NodeStatus, Note, RevisionStatus, Status } from './status.ts';
+
+/**
+ * Derives the state and the problems, worst first, from observations. Pure; never throws, whatever is missing.
+ * @param fileSets the desired files according to the cluster file; nodes without one are not compared
+ * @param now milliseconds since the epoch, by this machine's clock
+ * @param isRetry ignores that repairs have not helped
+ */
+export function statusOf(
+  observed: ClusterObservation,
+  fileSets: readonly NodeFiles[],
+  now: number,
+  isRetry = false,
+): Status {
+  const there = new Map(observed.nodes.map(({ node, contents }) => [node, contents.get(ETCD_MANIFEST)]));
+  const wanted = new Map(
+    fileSets.map((fileSet) => [fileSet.node, keepingFirstFlags(fileSet, there.get(fileSet.node))]),
+  );
+  const pairs = observed.nodes.map((node) => [nodeStatus(node, observed, wanted.get(node.node), now), node] as const);
+  const nodes = pairs.map(([status]) => status);
+  const etcd = etcdStatus(observed);
+  const certificates = certificateStatuses(observed, now);
+  const applied = observed.nodes.length === 0 || observed.nodes.some(isApplied) || !observed.nodes.some(isReached);
+  const { podNetwork } = observed;
+  const directory = directoryStatus(observed);
+  const findings = [
+    ...(applied ? [] : [nothingApplied(observed.nodes)]),
+    ...trustFindings(observed),
+    ...loginFindings(observed),
+    ...(etcd && applied ? etcdFindings(etcd, observed) : []),
+    ...pairs
+      .flatMap(([status, node]) => nodeFindings(status, node, observed, wanted.get(node.node)))
+      .filter(({ cause }) => applied || cause !== 'never-applied'),
+    ...portFindings(observed),
+    ...certificateFindings(certificates, observed.nodes, now),
+    ...clockFindings(nodes),
+    ...directory.findings,
+    ...(observed.endpoints ? clientFindings(observed.endpoints) : []),
+    ...(podNetwork?.findings ?? []),
+    ...(observed.findings ?? []).filter((each) => !isReportedBy(podNetwork?.findings ?? [], each)),
+    ...(applied ? endpointFindings(observed) : []),
+  ];
+  const seenWorkers = nodes.filter(({ role }) => role === 'worker').map(({ node }) => node);
+  const workers = [...new Set([...seenWorkers, ...(observed.cluster?.workers ?? []).map(({ name }) => name)])];
+  const failedRepairs = (isRetry ? [] : observed.nodes.filter(isReached))
+    .flatMap(({ contact }) => contact.facts.failedRepairs ?? [])
+    .map((each) => ({ ...each, at: oneLine(each.at, 40) }));
+  const advice = adviceFor(observed);
+  const meanwhile: Note = {
+    topic: 'endpoint',
+    text: `until it works again, use \`${advice(undefined).kubectl} get nodes\``,
+  };
+  const { name, kubernetesVersion, upgradedFrom, rotation, endpoint } = observed;
+  const ending = endOfLifeNote(kubernetesVersion, now);
+  const { kind } = observed.etcd;
+  const etcdKind = kind === 'external' || kind === 'none' ? kind : 'local';
+  return {
+    cluster: { name, kubernetesVersion, upgradedFrom, rotation, endpoint, etcd: etcdKind },
+    applied,
+    nodes,
+    etcd: applied ? etcd : undefined,
+    endpoints: observed.endpoints,
+    looks: observed.looks ?? [],
+    certificates,
+    podNetwork: podNetwork?.nodes ?? [],
+    schedulable: podNetwork?.schedulable,
+    unchecked: [...(observed.unchecked ?? []), ...(podNetwork?.unchecked ?? [])],
+    uploadedDirectory: directory.status,
+    notes: [
+      ...(directServer(observed) ? [meanwhile] : []),
+      ...(observed.notes ?? []),
+      ...(ending ? [{ topic: 'version', text: ending } as const] : []),
+    ],
+    problems: diagnose(findings, advice, { controlPlane: observed.members, workers, failedRepairs }),
+  };
+}
+
+/** A cluster from user-data may have no SSH at all. */
+function loginFindings({ nodes, commandsWithoutSsh: commands }: ClusterObservation): readonly Finding[] {
+  const [first] = nodes;
+  if (!commands || first?.contact.kind !== 'unreachable' || nodes.some(isReached)) return [];
+  const { hint, timedOut } = first.contact;
+  return [finding('error', 'no-login', { first: first.node, hint, timedOut, commands })];
+}
+
+/** The checks of the network quote the error of a pod that explains their result. */
+function isReportedBy(network: readonly Finding[], found: Finding): boolean {
+  if (found.cause !== 'pod-fails') return false;
+  const same = found.evidence.workload === 'flannel' ? 'no-pod-network' : 'kube-proxy';
+  return network.some(({ cause, node }) => cause === same && node?.toLowerCase() === found.node);
+}
+
+function adviceFor(observed: ClusterObservation): Advice {
+  const { nodes, etcd, kubeconfig } = observed;
+  const server = directServer(observed);
+  const kubectl = `kubectl${kubeconfig ? ` --kubeconfig ${shellQuoted(kubeconfig)}` : ''}${server ? ` --server ${shellQuoted(server)}` : ''}`;
+  // without a quorum, one node cannot become healthy before the others
+  const hasQuorum = etcd.kind !== 'silent' && (etcd.kind !== 'seen' || etcd.view.healthyVoters > 0);
+  const members = nodes.filter(({ isWorker }) => !isWorker);
+  // without --node, `apply` needs all control-plane nodes
+  const reached = members.some(({ contact }) => contact.kind === 'unreachable') ? members.filter(isReached) : [];
+  return (node) => {
+    const seen = nodes.find((each) => each.node === node);
+    const isAlone = seen !== undefined && (seen.isWorker || hasQuorum);
+    return {
+      apply: `\`bootstrap apply${isAlone ? ` --node ${node}` : seen ? reached.map((each) => ` --node ${each.node}`).join('') : ''}\``,
+      kubectl,
+      change: seen && recentChange(seen),
+    };
+  };
+}
+
+/** Milliseconds for which a revision that has passed its health checks is still the likely cause of a problem. */
+const RECENT_MS = 60 * 60_000;
+
+/** A repair also creates a revision, but with the same files. */
+function recentChange({ contact }: NodeState): ProblemPlace['change'] {
+  if (contact.kind !== 'reached') return undefined;
+  const { revisions, current, clock } = contact.facts;
+  const [before, last] = revisions
+    .filter(({ number, takenBack }) => number === current || (number < (current ?? 0) && !takenBack))
+    .slice(-2);
+  const ageMs = clock - Date.parse(last?.at ?? '');
+  // the rollback of such a revision was rejected
+  if (last?.takenBack) return undefined;
+  return last && before?.digest !== last.digest && ageMs < RECENT_MS
+    ? { revision: last.number, ageMs: Math.max(0, ageMs) }
+    : undefined;
+}
+
+/** Clusters created by kubeadm count too. */
+function isApplied({ contact, pods }: NodeState): boolean {
+  if (contact.kind !== 'reached') return Boolean(pods?.size);
+  const { current, revisions, transaction, manifests, reverted } = contact.facts;
+  return current !== undefined || revisions.length > 0 || [transaction, reverted].some(Boolean) || manifests.length > 0;
+}
+
+function nothingApplied(nodes: readonly NodeState[]): Finding {
+  const reached = nodes.filter(isReached);
+  return finding('error', 'nothing-applied', {
+    nodes: reached.map(({ node }) => node),
+    areWorkers: reached.every(({ isWorker }) => isWorker),
+  });
+}
+
+function nodeStatus(
+  observed: NodeState,
+  { etcd, data }: ClusterObservation,
+  wanted: NodeFiles | undefined,
+  now: number,
+): NodeStatus {
+  const { node, isWorker, contact, drift, strays, kubeletVersion } = observed;
+  const facts = contact.kind === 'reached' ? contact.facts : undefined;
+  const timeOf = (taken: number | undefined) => (taken === undefined ? undefined : isoSeconds(taken));
+  return {
+    node,
+    role: isWorker ? 'worker' : 'control-plane',
+    isThroughApi: contact.kind === 'api',
+    unreachable: contact.kind === 'unreachable' ? oneLine(contact.why) : undefined,
+    components: componentsOf(observed, etcd, now, data),
+    revision: revisionStatus(observed, wanted),
+    drift: drift.map(({ path, detail, what }) => ({ path: oneLine(path), detail: oneLine(detail || what) })),
+    strays: strays.map((path) => oneLine(path)),
+    clock: clockSkew(observed),
+    disk: facts && { ...facts.disk },
+    lock: facts?.lock && {
+      who: oneLine(facts.lock.who),
+      since: oneLine(facts.lock.since, 40),
+      secondsLeft: facts.lock.secondsLeft,
+      live: facts.lock.secondsLeft > 0,
+    },
+    kubeletVersion,
+    needsReboot: facts?.needsReboot,
+    backup: facts?.backup && {
+      at: timeOf(facts.backup.taken),
+      bytes: facts.backup.bytes,
+      late: facts.backup.due !== undefined && facts.clock > facts.backup.due,
+      problem: oneLine(facts.backup.problem),
+      ...(facts.upload && { upload: { at: timeOf(facts.upload.taken), problem: oneLine(facts.upload.problem, 400) } }),
+    },
+  };
+}
+
+/** Only `apply` deletes the record of a rollback, and users who deliver the files themselves never run that. */
+function isRollbackCorrected({ current, revisions, reverted }: NodeFacts, desired: NodeFiles): boolean {
+  const failed = revisions.find(({ number }) => number === reverted?.revision);
+  return current !== undefined && failed !== undefined && failed.digest !== nodeFilesDigest(desired);
+}
+
+function revisionStatus({ contact, contents }: NodeState, fileSet: NodeFiles | undefined): RevisionStatus {
+  if (contact.kind !== 'reached') {
+    const none = undefined;
+    const wanted = contact.kind === 'api' && fileSet ? runsAsDesired(fileSet, contents) : none;
+    return { current: none, at: none, by: none, wanted, unfinished: none, reverted: none };
+  }
+  const { current, revisions, transaction, lock } = contact.facts;
+  const reverted = fileSet && isRollbackCorrected(contact.facts, fileSet) ? undefined : contact.facts.reverted;
+  const revision = revisions.find(({ number }) => number === current);
+  const isWanted = fileSet && (revision?.digest === nodeFilesDigest(fileSet) || isRecorded(fileSet, contact.facts));
+  return {
+    current,
+    // revisions from Ignition or a tar file have no time, so that equal input gives equal bytes (src/publish/user-data/payload.ts)
+    at: revision && revision.at !== '-' ? oneLine(revision.at, 40) : undefined,
+    by: revision && oneLine(revision.by, 80),
+    wanted: current === undefined ? undefined : isWanted,
+    unfinished: transaction && { to: transaction.to, state: transaction.state, live: (lock?.secondsLeft ?? 0) > 0 },
+    reverted: reverted && { revision: reverted.revision, at: oneLine(reverted.at, 40), why: oneLine(reverted.why) },
+  };
+}
+
+/** Compares only pods; undefined if none were found. */
+function runsAsDesired({ files }: NodeFiles, seen: ReadonlyMap<string, Buffer>): boolean | undefined {
+  if (!seen.size) return undefined;
+  const wanted = new Map(files.map(({ path, content }) => [path, content]));
+  return (
+    files.filter(isOfControlPlane).every(({ path }) => seen.has(path)) &&
+    [...seen].every(([path, content]) => wanted.get(path)?.equals(content))
+  );
+}
+
+/** Whether this cluster directory is out of date, and which nodes still store a removed CA or key. */
+function trustFindings({ outdated, removedTrust = new Map() }: ClusterObservation): readonly Finding[] {
+  const stored = [...removedTrust].map(([node, revisions]) =>
+    finding('warning', 'removed-trust', { revisions }, { node }),
+  );
+  if (!outdated) return stored;
+  return [
+    finding('error', 'outdated', { lines: outdatedDirectoryLines(outdated), hint: outdatedDirectoryHint(outdated) }),
+    ...stored,
+  ];
+}

@@ -1,0 +1,110 @@
+import { readManifest } from '../../../kubernetes/api/manifest.ts';
+import { lastFlag } from '../../../kubernetes/flags/command-line.ts';
+import { parseDuration } from '../../../kubernetes/values/duration.ts';
+import { onHost } from '../../../render/check/mounts.ts';
+import { below, type JsonMap, listAt, textAt } from '../../../util/json.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import { manifestFor, type Process, processOf } from '../../components/process.ts';
+import type { ManagedNode } from '../../connect/managed-node.ts';
+import type { NodeClient } from '../../connect/node-client.ts';
+
+/** The components of which only the leader works. */
+const ELECTED = ['kube-controller-manager', 'kube-scheduler'] as const;
+export type Elected = (typeof ELECTED)[number];
+
+/** A process that may become the leader, with the settings that it runs with. */
+export interface Candidate {
+  readonly node: ManagedNode;
+  readonly client: NodeClient;
+  readonly component: Elected;
+  readonly process: Process;
+  /** The configuration file of a scheduler. */
+  readonly config: JsonMap | undefined;
+}
+
+/** The processes of a control-plane node, according to the manifests that its client knows. */
+export async function candidatesOn(node: ManagedNode, client: NodeClient): Promise<readonly Candidate[]> {
+  const found = ELECTED.map(async (component): Promise<readonly Candidate[]> => {
+    const manifest = manifestFor(client.manifests(), component);
+    const process = manifest ? processOf(manifest.text, component) : '';
+    if (typeof process === 'string') return [];
+    const given = lastFlag(process.flags, 'config')?.value;
+    if (!given) return [{ node, client, component, process, config: undefined }];
+    const path = onHost(process.mounts, given);
+    const content = (await node.agent.read([path]).catch(() => undefined))?.get(path);
+    // without its settings, any finding would be a guess
+    return content ? [{ node, client, component, process, config: readManifest(content) }] : [];
+  });
+  return (await Promise.all(found)).flat();
+}
+
+export function flagOf({ process }: Pick<Candidate, 'process'>, name: string): string | undefined {
+  const flag = lastFlag(process.flags, name);
+  return flag && (flag.value ?? 'true');
+}
+
+/** As Go's strconv.ParseBool reads it. */
+export const isTrue = (value: string | undefined): boolean => /^(1|t|true)$/i.test(value ?? '');
+
+export interface Election {
+  readonly namespace: string;
+  readonly name: string;
+  readonly durationMs: number;
+  readonly retryMs: number;
+}
+
+/** Undefined if the process works without an election. Flags take precedence over the configuration file. */
+export function electionOf(candidate: Pick<Candidate, 'component' | 'process' | 'config'>): Election | undefined {
+  const setting = (flag: string, field: string) => {
+    const inFile = below(candidate.config, 'leaderElection', field);
+    return flagOf(candidate, `leader-elect${flag}`) ?? (inFile === undefined ? '' : String(inFile));
+  };
+  if (!isTrue(setting('', 'leaderElect') || 'true')) return undefined;
+  return {
+    namespace: setting('-resource-namespace', 'resourceNamespace') || 'kube-system',
+    name: setting('-resource-name', 'resourceName') || candidate.component,
+    durationMs: parseDuration(setting('-lease-duration', 'leaseDuration')) || 15_000,
+    retryMs: parseDuration(setting('-retry-period', 'retryPeriod')) || 2000,
+  };
+}
+
+/** The user of its kubeconfig; undefined if that is not the usual file. */
+export function userOf(candidate: Pick<Candidate, 'component' | 'process' | 'config'>): string | undefined {
+  const { component, config } = candidate;
+  const path = config ? textAt(config, 'clientConnection', 'kubeconfig') : flagOf(candidate, 'kubeconfig');
+  return path === `/etc/kubernetes/${component.replace('kube-', '')}.conf` ? `system:${component}` : undefined;
+}
+
+/** The controllers without which a Deployment gets no pods, or its Service no endpoints. */
+export const CONTROLLERS = [
+  { name: 'deployment', account: 'deployment-controller', queue: 'deployment', creates: 'apps/replicasets' },
+  { name: 'replicaset', account: 'replicaset-controller', queue: 'replicaset', creates: '/pods' },
+  { name: 'daemonset', account: 'daemon-set-controller', queue: 'daemonset', creates: '/pods' },
+  {
+    name: 'endpointslice',
+    account: 'endpointslice-controller',
+    queue: 'endpoint_slice',
+    creates: 'discovery.k8s.io/endpointslices',
+  },
+] as const;
+
+/** The first word that names it decides, otherwise `*` (k8s.io/controller-manager/app, IsControllerEnabled). */
+function isEnabled({ process }: Pick<Candidate, 'process'>, controller: string): boolean {
+  const words = process.flags.flatMap(({ name, value = '' }) => (name === 'controllers' ? value.split(',') : []));
+  const own = words.find((word) => word.replace(/^-|-controller$/g, '') === controller);
+  return own === undefined ? !words.length || words.includes('*') : !own.startsWith('-');
+}
+
+/** Work that a process would not do as the leader. */
+export function disabledWork(candidate: Pick<Candidate, 'node' | 'component' | 'process' | 'config'>): Finding[] {
+  const on = { node: candidate.node.name, component: candidate.component };
+  if (candidate.component === 'kube-scheduler') {
+    const names = listAt(candidate.config, 'profiles').map((each) => textAt(each, 'schedulerName'));
+    if (!names.length || names.some((name) => name === '' || name === 'default-scheduler')) return [];
+    const evidence = { what: 'the profile default-scheduler', setting: 'its configuration file' };
+    return [finding('error', 'work-disabled', evidence, on)];
+  }
+  return CONTROLLERS.filter(({ name }) => !isEnabled(candidate, name)).map(({ name }) =>
+    finding('error', 'work-disabled', { what: `the ${name} controller`, setting: 'its flag --controllers' }, on),
+  );
+}

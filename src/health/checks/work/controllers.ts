@@ -1,0 +1,131 @@
+import { type ApiClient, type ApiRequest, bodyOf, isSuccess } from '../../../clients/api-client.ts';
+import { fullName } from '../../../kubernetes/api/manifest.ts';
+import type { ApiObject, ApiPath, List, Pod } from '../../../kubernetes/api/objects.ts';
+import { conditionOf, isTerminating, PATHS, uidOf } from '../../../kubernetes/api/objects.ts';
+import { pause } from '../../../util/concurrency.ts';
+import type { JsonMap } from '../../../util/json.ts';
+import { oneLine } from '../../../util/text.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import { isObserved, type WorkloadObject } from '../../pods/workload-rollout.ts';
+import { type Candidate, CONTROLLERS } from './candidates.ts';
+
+interface ProgressInput {
+  readonly api: Pick<ApiClient, 'request'>;
+  readonly signal: AbortSignal;
+}
+
+/** Milliseconds for which an object may wait, as it does during an election. */
+const PATIENCE_MS = scaled(30_000);
+
+/** Seconds in which a component that is only busy makes progress. */
+const PROGRESS_SECONDS = scaled(3);
+
+/** Only one page is read, so that the requests do not grow with the cluster. */
+const SAMPLE = 50;
+
+async function firstPage<T extends JsonMap>({ api, signal }: ProgressInput, path: ApiPath<T>, options: ApiRequest) {
+  const answer = await api.request('GET', path, { ...options, query: { ...options.query, limit: SAMPLE }, signal });
+  return (isSuccess(answer) && bodyOf<List<T>>(answer)) || {};
+}
+
+/** Milliseconds since its last change, except for those of its status. */
+function sinceChange({ metadata }: ApiObject, now: number): number {
+  const changes = (metadata?.managedFields ?? []).flatMap(({ subresource, time }) =>
+    subresource === 'status' ? [] : (time ?? []),
+  );
+  return now - Math.max(...[metadata?.creationTimestamp ?? '', ...changes].map(Date.parse));
+}
+
+/** The scheduler sets the condition PodScheduled with each decision. It does not for pods that wait for a gate, a device or a volume. */
+export const awaitsDecision = (pod: Pod, now: number): boolean =>
+  !conditionOf(pod, 'PodScheduled') &&
+  !isTerminating(pod) &&
+  !pod.spec?.schedulingGates?.length &&
+  !pod.spec?.resourceClaims?.length &&
+  !pod.spec?.volumes?.some((volume) => volume.persistentVolumeClaim || volume.ephemeral) &&
+  !pod.status?.nominatedNodeName &&
+  sinceChange(pod, now) > PATIENCE_MS;
+
+/** Whether pods of the default scheduler wait, while it decides nothing. @throws ProbeError */
+export async function checkScheduling(input: ProgressInput): Promise<readonly Finding[]> {
+  const fieldSelector = 'spec.nodeName=,spec.schedulerName=default-scheduler,status.phase=Pending';
+  const { items = [], metadata } = await firstPage(input, PATHS.pods.all, { query: { fieldSelector } });
+  const waiting = items.filter((pod) => awaitsDecision(pod, Date.now()));
+  if (!waiting.length) return [];
+  // a pod that is bound leaves this selection, and one that fits nowhere gets its condition
+  const { text } = await input.api.request('GET', PATHS.pods.all, {
+    query: { fieldSelector, watch: true, resourceVersion: metadata?.resourceVersion, timeoutSeconds: PROGRESS_SECONDS },
+    lines: /^\{"type":"(DELETED|MODIFIED)"/,
+    signal: input.signal,
+  });
+  const pods = waiting.map((pod) => oneLine(fullName(pod)));
+  return text ? [] : [finding('error', 'pods-unscheduled', { pods }, { component: 'kube-scheduler' })];
+}
+
+const KINDS = [
+  ['deployment', 'Deployment', PATHS.deployments.all],
+  ['replicaset', 'ReplicaSet', PATHS.replicaSets.all],
+  ['daemonset', 'DaemonSet', PATHS.daemonSets.all],
+] as const;
+
+export const isBehind = (object: WorkloadObject, now: number): boolean =>
+  !isObserved(object) && !isTerminating(object) && sinceChange(object, now) > PATIENCE_MS;
+
+/**
+ * Whether controllers keep up with `metadata.generation`. A controller also stays behind with an object that it fails to process, such
+ * as a Deployment in a namespace whose quota is used up, so its queue decides.
+ * @throws ProbeError
+ */
+export async function checkGenerations(input: ProgressInput, candidates: readonly Candidate[]) {
+  const found = KINDS.map(async ([controller, kind, path]): Promise<readonly Finding[]> => {
+    const behind = async (options: ApiRequest = {}) =>
+      ((await firstPage<WorkloadObject>(input, path as string, options)).items ?? []).filter((each) =>
+        isBehind(each, Date.now()),
+      );
+    const objects = await behind();
+    if (!objects.length) return [];
+    const before = (await leaderQueues(candidates))?.get(controller);
+    if (before && !before.waiting) return [];
+    await pause(PROGRESS_SECONDS * 1000, input.signal);
+    const after = (await leaderQueues(candidates))?.get(controller);
+    const lasting = (await behind({ readAgain: true })).filter((each) =>
+      objects.some((old) => uidOf(old) === uidOf(each)),
+    );
+    if (!lasting.length || (after && after.done !== before?.done)) return [];
+    const evidence = { controller, objects: lasting.map((each) => oneLine(`${kind} ${fullName(each)}`)) };
+    return [finding('error', 'controller-behind', evidence, { component: 'kube-controller-manager' })];
+  });
+  return (await Promise.all(found)).flat();
+}
+
+export interface Queue {
+  readonly waiting: number;
+  readonly done: number;
+}
+
+const QUEUE_METRIC = /^workqueue_(depth|work_duration_seconds_count)\{name="(\w+)"\} (\S+)$/;
+
+/** The queues of the controllers that run, by their name. Pure. */
+export function queuesIn(metrics: readonly string[]): ReadonlyMap<string, Queue> {
+  const values = metrics.map((line) => QUEUE_METRIC.exec(line) ?? []);
+  return new Map(
+    CONTROLLERS.flatMap(({ name, queue }) => {
+      const [waiting, done] = ['depth', 'work_duration_seconds_count'].map(
+        (metric) => values.find((each) => each[1] === metric && each[2] === queue)?.[3],
+      );
+      return waiting === undefined ? [] : [[name, { waiting: Number(waiting), done: Number(done ?? 0) }] as const];
+    }),
+  );
+}
+
+/**
+ * Only the leader has queues. It puts all existing objects into them when it starts.
+ * @returns undefined if no controller manager shows its metrics, or one that does not may lead
+ */
+async function leaderQueues(candidates: readonly Candidate[]): Promise<ReadonlyMap<string, Queue> | undefined> {
+  const managers = candidates.filter(({ component }) => component === 'kube-controller-manager');
+  const all = await Promise.all(managers.map(({ client }) => client.controllerMetrics(QUEUE_METRIC)));
+  const queues = queuesIn(all.flatMap((lines) => lines ?? []));
+  return queues.size || (all.some(Boolean) && !all.includes(undefined)) ? queues : undefined;
+}

@@ -1,0 +1,55 @@
+import { conditionOf, isReady, type Node } from '../../../kubernetes/api/objects.ts';
+import type { KubeletProcess } from '../../../machines/node-facts.ts';
+import { count, oneLine } from '../../../util/text.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import { errorBeforeExit } from '../../pods/problems.ts';
+import type { KubeletVerdict } from '../../readiness/kubelet.ts';
+import { withoutPodNetwork } from '../network/probe.ts';
+
+/** Seconds for which a kubelet that systemd has restarted must run before it no longer counts as exiting. */
+const STABLE_SECONDS = 20;
+
+/** Whether it has exited, and systemd has not restarted it yet, or only just. */
+export const hasJustExited = ({ isWaiting, restarts, seconds }: KubeletProcess): boolean =>
+  isWaiting || (restarts > 0 && seconds < STABLE_SECONDS);
+
+/** Between two exits, a kubelet may respond and even renew its Lease. */
+export const keepsExiting = (process: KubeletProcess | undefined): boolean =>
+  process !== undefined && hasJustExited(process) && (process.isWaiting || process.restarts > 1);
+
+/** `it keeps exiting (3 restarts): "the last error"`. */
+export function exitText({ restarts }: KubeletProcess, log: string): string {
+  const error = errorBeforeExit(log);
+  return `${restarts ? `it keeps exiting (${count(restarts, 'restart')})` : 'it has exited'}${error && `: "${error}"`}`;
+}
+
+const PRESSURES = { DiskPressure: 'disk space', MemoryPressure: 'memory', PIDPressure: 'process IDs' } as const;
+
+/** What a kubelet reports about its node. */
+export interface KubeletReport {
+  readonly object: Node;
+  readonly heartbeat: KubeletVerdict | undefined;
+  /** The last error in its log; '' if there is none, or the log was not read. */
+  readonly error: string;
+}
+
+/** Whether a kubelet reports through the API, and its Node is ready and without pressure. Pure. */
+export function reportFindings({ object, heartbeat, error }: KubeletReport): readonly Finding[] {
+  const ready = conditionOf(object, 'Ready');
+  const message = oneLine(ready?.message || 'the kubelet has not reported its state');
+  const unready =
+    ready?.status === 'Unknown'
+      ? finding('error', 'node-silent', { error, isRenewing: heartbeat?.kind === 'reporting' })
+      : finding('error', 'node-not-ready', { message });
+  // a missing pod network is reported separately
+  const isUp = isReady(object) || withoutPodNetwork([object]).length > 0;
+  // only a controller manager that works marks the Node of a silent kubelet
+  const silent =
+    heartbeat?.kind === 'silent' ? [finding('error', 'kubelet-silent', { ageMs: heartbeat.ageMs, error })] : [];
+  return [
+    ...(isUp ? silent : [unready]),
+    ...Object.entries(PRESSURES).flatMap(([type, resource]) =>
+      conditionOf(object, type)?.status === 'True' ? [finding('warning', 'node-pressure', { resource })] : [],
+    ),
+  ];
+}

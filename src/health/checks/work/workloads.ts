@@ -1,0 +1,117 @@
+import type { ReadingApi } from '../../../clients/api-client.ts';
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import type { Cluster } from '../../../config/cluster.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import type { Node, Pod } from '../../../kubernetes/api/objects.ts';
+import { isFinished, isReady, isTerminating } from '../../../kubernetes/api/objects.ts';
+import { type ClusterObject, objectPath } from '../../../render/cluster/object.ts';
+import { below, listAt, sameJson } from '../../../util/json.ts';
+import { oneLine } from '../../../util/text.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import type { WorkloadObject } from '../../pods/workload-rollout.ts';
+import { listNodes } from '../../state/node-objects.ts';
+import { errorOf, MAX_PODS, newestWarning, type OwnWorkload, ownWorkloads } from '../network/pods.ts';
+import { withoutPodNetwork } from '../network/probe.ts';
+import { listBlockingNodes, listWaitingPods, readRollout, targetOf } from './rollout.ts';
+
+export interface WorkloadInput {
+  readonly cluster: Cluster;
+  readonly api: Omit<ReadingApi, 'what'>;
+  /** The desired API objects; without them, changes of where pods may run are not found. */
+  readonly objects?: readonly ClusterObject[] | undefined;
+  readonly signal: AbortSignal;
+}
+
+const evidenceOf = ({ workload, kind, namespace, name }: OwnWorkload) => ({
+  workload,
+  namespace,
+  object: `${kind.toLowerCase()} ${name}`,
+});
+
+export const readWorkload = ({ api, signal }: Pick<WorkloadInput, 'api' | 'signal'>, own: OwnWorkload) =>
+  api.get<WorkloadObject>(objectPath(own), { signal });
+
+/** Without those that have terminated, or are about to. */
+async function podsOf({ api, signal }: Pick<WorkloadInput, 'api' | 'signal'>, { pods }: OwnWorkload) {
+  const all = await api.list(pods.path, { query: { labelSelector: pods.labelSelector }, signal });
+  return all.filter((pod) => !isTerminating(pod) && !isFinished(pod));
+}
+
+/** Whether kube-proxy, flannel and CoreDNS have their pods. These are read only if the status shows that some lack. @throws ProbeError */
+export async function checkWorkloads(input: WorkloadInput): Promise<readonly Finding[]> {
+  const found = ownWorkloads(input.cluster).map(async (own) => {
+    const live = await readWorkload(input, own);
+    if (!live) return [];
+    const { desiredNumberScheduled = 0, numberReady = 0 } = live.status ?? {};
+    // the checks of the network find pods of CoreDNS that fail
+    if (own.kind === 'Deployment') return rejectedPods(input, own, live);
+    const field = changedPlacement(input, own, live);
+    if (numberReady >= desiredNumberScheduled && !field) return [];
+    const [pods, all] = await Promise.all([podsOf(input, own), listNodes(input.api, input)]);
+    const nodes = all.filter(runsPods).map(nameOf);
+    const without = nodes
+      .filter((node) => !pods.some((pod) => targetOf(pod) === node))
+      .map((node) => oneLine(node, 63));
+    const failing = pods.filter((pod) => !isReady(pod) && nodes.includes(targetOf(pod))).slice(0, MAX_PODS);
+    const rejected = without.length ? await rejectedPods(input, own, live) : [];
+    const isExcluded = field !== undefined && without.length > 0 && desiredNumberScheduled < nodes.length;
+    return [
+      ...rejected,
+      ...(await findStall(input, own, live)),
+      ...(isExcluded ? [finding('error', 'pods-excluded', { ...evidenceOf(own), nodes: without, field })] : []),
+      ...(await Promise.all(failing.map((pod) => podFindings(input, own, pod)))).flat(),
+    ];
+  });
+  return (await Promise.all(found)).flat();
+}
+
+/** Nodes that are not ready for another reason than their network are reported themselves. */
+const runsPods = (node: Node): boolean =>
+  node.metadata?.labels?.['kubernetes.io/os'] !== 'windows' && (isReady(node) || withoutPodNetwork([node]).length > 0);
+
+/** Empty if the pod is only starting. */
+async function podFindings(input: WorkloadInput, own: OwnWorkload, pod: Pod): Promise<readonly Finding[]> {
+  const error = await errorOf(input, pod);
+  if (!error || error.isStarting) return [];
+  const evidence = { ...evidenceOf(own), ...error, pod: oneLine(nameOf(pod), 253) };
+  return [finding('error', 'pod-fails', evidence, { node: oneLine(targetOf(pod), 63) || undefined })];
+}
+
+/** Why its controller has created fewer pods than it needs. A ReplicaSet reports that in its Deployment, a DaemonSet only in events. */
+async function rejectedPods(input: WorkloadInput, own: OwnWorkload, live: WorkloadObject) {
+  const { currentNumberScheduled = 0, desiredNumberScheduled = 0 } = live.status ?? {};
+  const failure = listAt(live, 'status', 'conditions').find((each) => below(each, 'type') === 'ReplicaFailure');
+  const why =
+    currentNumberScheduled < desiredNumberScheduled
+      ? await newestWarning(input, live, 'FailedCreate')
+      : oneLine(String(below(failure, 'message') ?? ''), 400);
+  return why ? [finding('error', 'pods-rejected', { ...evidenceOf(own), why: withoutPodName(why) })] : [];
+}
+
+const withoutPodName = (message: string): string =>
+  message.replace(/^(Error creating: )?pods "[^"]*" is forbidden: /, '');
+
+const PLACEMENT = ['nodeSelector', 'affinity', 'tolerations'] as const;
+
+function changedPlacement({ objects = [] }: WorkloadInput, own: OwnWorkload, live: WorkloadObject) {
+  const desired = objects.find((object) => objectPath(object) === objectPath(own))?.data;
+  const differs = (field: string) =>
+    !sameJson(below(desired, 'spec', 'template', 'spec', field), below(live, 'spec', 'template', 'spec', field));
+  return desired && PLACEMENT.find(differs);
+}
+
+/** A DaemonSet replaces no further pod while `maxUnavailable` of them are down, even on a machine that will never return. */
+async function findStall({ api }: WorkloadInput, own: OwnWorkload, live: WorkloadObject): Promise<readonly Finding[]> {
+  const { desiredNumberScheduled: desired = 0, updatedNumberScheduled: updated = 0 } = live.status ?? {};
+  if (updated >= desired || live.spec?.updateStrategy?.type === 'OnDelete') return [];
+  // readers may not list the revisions
+  const rollout = await readRollout(api, own).catch(ignoreProbeError);
+  if (!rollout) return [];
+  const limit = String(live.spec?.updateStrategy?.rollingUpdate?.maxUnavailable || 1);
+  const allowed = limit.endsWith('%') ? Math.ceil((Number.parseFloat(limit) * desired) / 100) : Number(limit);
+  const running = new Set(rollout.nodes.filter(runsPods).map(nameOf));
+  const blocking = listBlockingNodes(rollout, running).map((node) => oneLine(node, 63));
+  const pods = listWaitingPods(rollout).map((pod) => oneLine(nameOf(pod), 253));
+  if (blocking.length < allowed || !pods.length) return [];
+  return [finding('error', 'rollout-stalled', { ...evidenceOf(own), blocking, pods })];
+}

@@ -1,0 +1,40 @@
+import type { PodComponent } from '../../render/layout.ts';
+import { blame, type FailedCheck, prefixed } from '../../util/failed-check.ts';
+import type { ManagedNode } from '../connect/managed-node.ts';
+import type { NodeClient } from '../connect/node-client.ts';
+import { kubeletHealthPort } from '../pods/desired.ts';
+import { healthFailure } from './component-health.ts';
+
+/** What keeps these components from working, according to the processes themselves. Each entry starts with its node. */
+export async function unhealthyComponents(
+  clients: readonly NodeClient[],
+  components: readonly PodComponent[],
+): Promise<readonly FailedCheck[]> {
+  const found = clients.map(async (client) =>
+    (await failingComponents(client, components)).map((check) => prefixed(client.node, check)),
+  );
+  return (await Promise.all(found)).flat();
+}
+
+/** The same for one node, without its name. */
+export async function failingComponents(
+  client: NodeClient,
+  components: readonly PodComponent[],
+): Promise<readonly FailedCheck[]> {
+  const found = components.map(async (component) => blame(component, await problemOf(client, component)));
+  return (await Promise.all(found)).flat();
+}
+
+async function problemOf(client: NodeClient, component: PodComponent): Promise<FailedCheck | undefined> {
+  if (component === 'etcd') {
+    const { serves, problem, timedOut } = await client.etcd('answers');
+    return serves ? undefined : { code: 'unhealthy', text: problem ?? 'it does not serve yet', timedOut };
+  }
+  return healthFailure(await client.health(component));
+}
+
+export async function failingKubelet({ fileSet, kubeletHealth }: ManagedNode): Promise<readonly FailedCheck[]> {
+  const port = kubeletHealthPort(fileSet);
+  const failure = port ? healthFailure(await kubeletHealth(port)) : undefined;
+  return blame('kubelet', failure);
+}

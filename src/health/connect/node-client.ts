@@ -1,0 +1,203 @@
+import { type ApiClient, openApi } from '../../clients/api-client.ts';
+import { openEtcd } from '../../clients/etcd-client.ts';
+import { type HttpClient, servedCertificate } from '../../clients/https-client.ts';
+import { ProbeError } from '../../clients/probe-error.ts';
+import { parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
+import type { Reach, Transport } from '../../machines/transport.ts';
+import type { Pki } from '../../pki/pki.ts';
+import { getOrCreate } from '../../util/cache.ts';
+import { BootstrapError, errorText, errorTextOn, isTimeout } from '../../util/errors.ts';
+import type { ServedCertificate, Server } from '../certificates/served.ts';
+import {
+  componentHealth,
+  componentMetrics,
+  type Health,
+  listens,
+  notOk,
+  readyz,
+  uncheckedHealth,
+} from '../components/component-health.ts';
+import { type Endpoint, type ManifestText, type NodeEndpoints, nodeEndpoints } from '../components/process.ts';
+import { etcdReport, type MemberReport, unreachableMember } from '../etcd/etcd-report.ts';
+import { credentials, superAdmin } from './find-api.ts';
+
+/**
+ * Checks the processes of a control-plane node, through its transport. Connection errors are returned, not thrown, unless noted.
+ */
+export interface NodeClient {
+  readonly node: string;
+  /** Sets the manifests from which the ports and addresses of the processes are read. */
+  learn(manifests: readonly ManifestText[]): void;
+  manifests(): readonly ManifestText[];
+  endpoints(): NodeEndpoints;
+  /** Opens a connection to a port that the node can reach. @throws BootstrapError `unreachable` */
+  reach(endpoint: Endpoint): Promise<Reach>;
+  /** A client with super-admin credentials. @throws BootstrapError if no connection is possible */
+  api(): Promise<ApiClient>;
+  /** @param seconds for the response; default 5 */
+  health(component: ComponentWithHealth, seconds?: number): Promise<Health>;
+  /** The matching lines of the controller manager's metrics; empty if it does not run, and undefined if it does not show them. */
+  controllerMetrics(lines: RegExp): Promise<readonly string[] | undefined>;
+  /** Whether `health` has found the API server ready at least once. */
+  wasApiReady(): boolean;
+  /** @param how `certain` also checks whether a member that does not respond is dead, which starts a process on the node */
+  etcd(how: EtcdLook): Promise<MemberReport>;
+  /**
+   * A client of the node's etcd member, or of a different member at this client URL.
+   * @throws BootstrapError if no connection is possible
+   */
+  etcdClient(clientUrl?: string): Promise<HttpClient>;
+  /** The certificate that a server presents; undefined without a server or TLS. @param kubeletPort HTTPS port of the kubelet */
+  certificate(server: Server, kubeletPort?: number): Promise<ServedCertificate | undefined>;
+  close(): void;
+}
+
+/** Components with an HTTPS health endpoint. */
+export const COMPONENTS_WITH_HEALTH = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler'] as const;
+export type ComponentWithHealth = (typeof COMPONENTS_WITH_HEALTH)[number];
+
+export type EtcdLook = 'answers' | 'certain';
+
+/** Timeout in seconds; a healthy process responds sooner. */
+const TIMEOUT_SECONDS = 5;
+
+/** @param signal aborts all pending requests */
+export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSignal): NodeClient {
+  const { node } = transport;
+  const us = superAdmin(pki);
+  const etcdClient = credentials(pki, 'etcd', pki.nodes.get(node)?.get('etcd/healthcheck-client'));
+  const apis = new Map<string, ApiClient>();
+  const etcds = new Map<string, HttpClient>();
+  let wasApiReady = false;
+  let known: readonly ManifestText[] = [];
+  let endpoints = nodeEndpoints(known);
+  const options = { seconds: TIMEOUT_SECONDS, signal };
+  const reach = ({ address, port }: Endpoint): Promise<Reach> => transport.forward(address, port);
+
+  const api = async (): Promise<ApiClient> => {
+    const { apiServer } = endpoints;
+    if (!apiServer || !us) throw new ProbeError(`the apiserver of ${node}`, 'refused', 'it has no manifest');
+    const { identity } = apiServer;
+    const way = await reach(apiServer);
+    return getOrCreate(apis, `${connectionKey(way)} ${identity}`, () =>
+      openApi({ reach: way, identity, ...us, what: `the apiserver of ${node}` }),
+    );
+  };
+  const etcdThrough = async (at: Endpoint, identity: string, isTls: boolean, what: string): Promise<HttpClient> => {
+    const way = await reach(at);
+    const tls = isTls && etcdClient ? { ...etcdClient, identity } : undefined;
+    return getOrCreate(etcds, `${connectionKey(way)} ${identity}`, () => openEtcd({ what, reach: way, tls }));
+  };
+  const etcd = async (): Promise<HttpClient | undefined> => {
+    const at = endpoints.etcd;
+    if (!at || (at.scheme === 'https' && !etcdClient)) return undefined;
+    return etcdThrough(at, at.identity, at.scheme === 'https', `etcd of ${node}`);
+  };
+
+  return {
+    node,
+    learn: (manifests) => {
+      known = manifests;
+      endpoints = nodeEndpoints(manifests);
+    },
+    manifests: () => known,
+    endpoints: () => endpoints,
+    reach,
+    api,
+    health: async (component, seconds = TIMEOUT_SECONDS) => {
+      const options = { seconds, signal };
+      const at = tlsEndpoint(endpoints, component);
+      if (!at) return notOk(endpoints.reasons.get(component) ?? 'does not exist');
+      try {
+        if (component !== 'kube-apiserver')
+          return await componentHealth(`the ${component.replace('kube-', '')} of ${node}`, await reach(at), options);
+        const health = await readyz(await api(), options);
+        wasApiReady ||= health.ok;
+        return health;
+      } catch (error) {
+        return uncheckedHealth(error);
+      }
+    },
+    controllerMetrics: async (lines) => {
+      const at = endpoints.controllerManager;
+      const way = at && (await reach(at).catch(() => undefined));
+      return way && us && componentMetrics(`the controller-manager of ${node}`, way, us, lines, signal);
+    },
+    wasApiReady: () => wasApiReady,
+    etcd: async (how) => {
+      const at = endpoints.etcd;
+      try {
+        const client = await etcd();
+        if (!client || !at) return unreachableMember(node, endpoints.reasons.get('etcd') ?? 'has no etcd manifest');
+        return await etcdReport(node, client, {
+          ...options,
+          member: at.member,
+          ...(how === 'certain' && { listens: () => listens(transport, at.port, signal) }),
+        });
+      } catch (error) {
+        return unreachableMember(node, errorText(error), at?.member ?? node, isTimeout(error));
+      }
+    },
+    etcdClient: async (clientUrl) => {
+      if (clientUrl === undefined) {
+        const client = await etcd();
+        if (client) return client;
+        throw new BootstrapError('failed', `etcd ${endpoints.reasons.get('etcd') ?? 'has no manifest'}`, { node });
+      }
+      const { scheme, host = '', port } = parseEtcdUrl(clientUrl) ?? {};
+      if (port === undefined || !etcdClient)
+        throw new BootstrapError('failed', `cannot connect to etcd at ${clientUrl}`, { node });
+      return etcdThrough({ address: host, port }, host, scheme === 'https', `etcd at ${clientUrl}`);
+    },
+    certificate: async (server, kubeletPort) => {
+      const at = tlsEndpoint(endpoints, server, kubeletPort);
+      if (!at) return undefined;
+      // with TLS 1.2, etcd requests the client certificate before it presents its own
+      const client = server.startsWith('etcd') &&
+        etcdClient && { client: { certificate: etcdClient.cert, key: etcdClient.key } };
+      const certificate = await reach(at)
+        .then((way) => servedCertificate(`${server} of ${node}`, { reach: way, ...options, ...client }))
+        .catch((error: unknown) => (error instanceof ProbeError ? error.seen : errorTextOn(node, error)));
+      return { server, port: at.port, certificate };
+    },
+    close: () => {
+      for (const client of [...apis.values(), ...etcds.values()]) client.close();
+    },
+  };
+}
+
+/** Returns the result of the first API server that works. @throws if none does: the last error of one that has responded, if any */
+export async function firstAnswer<T>(
+  nodeClients: readonly Pick<NodeClient, 'api'>[],
+  ask: (api: ApiClient) => Promise<T>,
+): Promise<T> {
+  let failure: unknown = new BootstrapError('unreachable', 'no API server is connected');
+  for (const nodeClient of nodeClients) {
+    try {
+      return await ask(await nodeClient.api());
+    } catch (error) {
+      if (!isResponse(failure) || isResponse(error)) failure = error;
+    }
+  }
+  throw failure;
+}
+
+const isResponse = (error: unknown): boolean => error instanceof ProbeError && error.problem === 'http';
+
+function tlsEndpoint(endpoints: NodeEndpoints, server: Server, kubeletPort?: number): Endpoint | undefined {
+  const { apiServer, etcd, etcdPeer, controllerManager, scheduler } = endpoints;
+  const all: Readonly<Record<Server, Endpoint | undefined>> = {
+    'kube-apiserver': apiServer,
+    etcd: etcd?.scheme === 'https' ? etcd : undefined,
+    'etcd-peer': etcdPeer,
+    'kube-controller-manager': controllerManager,
+    'kube-scheduler': scheduler,
+    kubelet: kubeletPort === undefined ? undefined : { address: '127.0.0.1', port: kubeletPort },
+  };
+  return all[server];
+}
+
+/** Identifies a connection: after a reconnect, clients of the old one cannot be used any longer. */
+function connectionKey(way: Reach): string {
+  return 'path' in way ? way.path : `${way.host}:${way.port}`;
+}

@@ -1,0 +1,103 @@
+import { groupByKey } from '../../../util/text.ts';
+import type { SnapshotContents } from './contents.ts';
+
+/** A copy of the etcd data that could be read completely. */
+export interface IntactData {
+  readonly kind: 'intact';
+  readonly revision: number;
+  /** Of the last write, see `SnapshotContents`. */
+  readonly time: number | undefined;
+  /** The names of its Nodes. */
+  readonly nodes?: readonly string[] | undefined;
+  /** Its hash at the revision of each copy, unless it does not have that revision yet, or has compacted it. */
+  readonly hashes: ReadonlyMap<number, number>;
+}
+
+/** `damaged`: it can never be used. `unreadable`: it may be intact, and of any revision up to `atMost`. `isDenied`: no key can read its bucket. */
+type UnusableData =
+  | { readonly kind: 'damaged'; readonly why: string }
+  | {
+      readonly kind: 'unreadable';
+      readonly why: string;
+      readonly atMost?: number | undefined;
+      readonly isDenied?: boolean;
+    };
+
+/** The database of a member, or a snapshot. */
+export interface Copy<Data = IntactData | UnusableData> {
+  /** As for `recover --from`. */
+  readonly source: string;
+  /** The node whose member has it; undefined for a snapshot. */
+  readonly member?: string | undefined;
+  readonly data: Data;
+}
+
+type History = Pick<SnapshotContents, 'revision' | 'oldestRevision' | 'time' | 'hash'> & Pick<IntactData, 'nodes'>;
+
+/** The result of reading a copy. */
+export type ReadData = ({ readonly kind: 'intact' } & History) | UnusableData;
+
+/** Leaves out the objects, which need much memory. */
+export const readDataOf = ({ revision, oldestRevision, time, hash, nodes }: History): ReadData => ({
+  kind: 'intact',
+  revision,
+  oldestRevision,
+  time,
+  hash,
+  nodes,
+});
+
+/** Computes the hashes that make these copies comparable. */
+export function withHashes<T extends Copy<ReadData>>(copies: readonly T[]): readonly (Omit<T, 'data'> & Copy)[] {
+  const intact = copies.flatMap(({ data }) => (data.kind === 'intact' ? data : []));
+  const points = [...new Set(intact.map(({ revision }) => revision))].map((to) => {
+    const having = intact.filter(({ oldestRevision, revision }) => oldestRevision <= to && to <= revision);
+    return { to, having, from: Math.max(...having.map(({ oldestRevision }) => oldestRevision)) };
+  });
+  return copies.map((copy) => {
+    const data: ReadData = copy.data;
+    if (data.kind !== 'intact') return { ...copy, data };
+    const own = points.filter(({ having }) => having.includes(data));
+    const hashes = new Map(own.map(({ from, to }) => [to, data.hash(from, to)]));
+    return { ...copy, data: { kind: 'intact', revision: data.revision, time: data.time, nodes: data.nodes, hashes } };
+  });
+}
+
+export const isIntact = <T extends Copy>(copy: T): copy is T & Copy<IntactData> => copy.data.kind === 'intact';
+
+/** Whether two copies have a revision in common. */
+export const areComparable = ({ data: one }: Copy<IntactData>, { data: other }: Copy<IntactData>): boolean =>
+  [...one.hashes.keys()].some((revision) => other.hashes.has(revision));
+
+/** Whether two copies have different data at the same revision. */
+export const differ = ({ data: one }: Copy<IntactData>, { data: other }: Copy<IntactData>): boolean =>
+  [...one.hashes].some(([revision, hash]) => (other.hashes.get(revision) ?? hash) !== hash);
+
+/** The members that agree at a revision, and are more than half of those that may have it. */
+export interface Majority {
+  readonly revision: number;
+  readonly members: readonly string[];
+}
+
+/**
+ * Finds the copies that differ from the majority of the members. Only members vote: a snapshot has the faults of the member that it was
+ * taken from. Pure.
+ */
+export function findMinority<T extends Copy>(copies: readonly T[]): ReadonlyMap<T, Majority> {
+  const minority = new Map<T, Majority>();
+  const unread = copies.filter(({ member, data }) => member !== undefined && data.kind === 'unreadable').length;
+  const intact = copies.filter(isIntact);
+  // the oldest first: most members have it, and those that lose there do not vote again
+  for (const revision of intact.map(({ data }) => data.revision).sort((a, b) => a - b)) {
+    const having = intact.filter((copy) => copy.data.hashes.has(revision) && !minority.has(copy));
+    const votes = having.flatMap(({ member, data }) =>
+      member === undefined ? [] : [[data.hashes.get(revision), member] as const],
+    );
+    for (const [hash, members] of groupByKey(votes)) {
+      // a single member cannot outvote a snapshot
+      if (members.length < 2 || members.length <= (votes.length + unread) / 2) continue;
+      for (const copy of having) if (copy.data.hashes.get(revision) !== hash) minority.set(copy, { revision, members });
+    }
+  }
+  return minority;
+}

@@ -1,0 +1,67 @@
+import { oneLine } from '../../../util/text.ts';
+import { lastMessage } from '../../pods/problems.ts';
+
+export const CORRUPT = 'CORRUPT';
+
+const DAMAGE_TEXTS = {
+  database: 'its database is damaged',
+  log: 'its write-ahead log is damaged',
+  outdated: 'it has returned with older data',
+  different: 'its data differs from that of the other members',
+  removed: 'it has the data of a removed member',
+} as const;
+
+/** Why the data of an etcd member cannot be used. */
+export interface Damage {
+  readonly kind: keyof typeof DAMAGE_TEXTS;
+  /** What etcd has reported, or what was found in its files. */
+  readonly evidence: string;
+}
+
+/** `disagreement`: the member has exited because its data differs from that of a peer. etcd does not know which of them is wrong. */
+export type Report = Damage | { readonly kind: 'disagreement'; readonly evidence: string };
+
+/** Node name → the damage of its member. */
+export type DamagedMembers = ReadonlyMap<string, Damage>;
+
+export const damageText = ({ kind, evidence }: Damage): string => `${DAMAGE_TEXTS[kind]} (${evidence})`;
+
+/** The words with which etcd 3.4 to 3.6, bbolt and raft end because of their data (test/recorded/etcd-*.txt). */
+const FATAL_WORDS: readonly (readonly [Report['kind'], RegExp])[] = [
+  ['outdated', /tocommit\(\d+\) is out of range/],
+  ['disagreement', /found data inconsistency with peers/],
+  [
+    'log',
+    // Google's protobuf prints a space or a no-break space after its name, depending on the build
+    /\bwal(?:pb)?: (?:crc mismatch|file |snapshot |slice |conflicting|max entry)|max entry size limit|(?:read|repair) (?:wal|WAL)|cannot use none as id|unexpected block type|state\.commit \d+ is out of range|has already been bootstrapped|\bproto:(?:\s|\\u00a0)|unexpected EOF/,
+  ],
+  [
+    'database',
+    /invalid database|checksum error|file size too small|freepages: |invalid freelist|Page expected to be|invalid page type|recover(?:ing)? (?:v3 )?backend from snapshot|database file \(.*\) (?:does not match|of the backend is missing)|failed to unmarshal mvccpb|cannot unmarshal event/,
+  ],
+];
+
+/** Problems of the machine, with which the data may be intact. */
+const OF_MACHINE =
+  /no space left|quota exceeded|permission denied|not permitted|read-only file system|input\/output error|allocate memory|out of memory|too many open files|already locked/i;
+
+/** Finds signs of damage in the output of the node script's verb `damage`. Any other reason for a crash does not count. */
+export function reportIn(records: (word: string) => readonly (readonly string[])[]): Report | undefined {
+  const lines = records('log').map(([line = '']) => line);
+  const fatal = lines.filter((line) => !line.startsWith('go.etcd.io/'));
+  const quoted = (line: string) => `"${oneLine(lastMessage(line.replace(/^.* C \| /, '')), 160)}"`;
+  if (!fatal.some((line) => OF_MACHINE.test(line))) {
+    for (const line of fatal) {
+      const [kind] = FATAL_WORDS.find(([, words]) => words.test(line)) ?? [];
+      if (kind) return { kind, evidence: quoted(line) };
+    }
+    // the file is shorter than its pages say, or they point to nowhere
+    const fault = fatal.find((line) => /^fatal error: fault|^panic: runtime error: (?:index|slice)/.test(line));
+    if (fault && lines.some((line) => /^go\.etcd\.io\/bbolt\S*\.(?:Open|\(\*DB\)\.freepages)\b/.test(line)))
+      return { kind: 'database', evidence: `${quoted(fault)} while opening it` };
+  }
+  if (records('no-header').length) return { kind: 'database', evidence: 'member/snap/db has no valid header' };
+  const [[recorded = ''] = []] = records('recorded');
+  const kind = Object.keys(DAMAGE_TEXTS).find((each): each is Damage['kind'] => each === recorded);
+  return kind && { kind, evidence: 'found by an earlier run' };
+}

@@ -1,0 +1,79 @@
+import type { ApiClient } from '../../../clients/api-client.ts';
+import { PATHS } from '../../../kubernetes/api/objects.ts';
+import { isMap, type JsonMap, mapOf, parseJson } from '../../../util/json.ts';
+import { valuesAt } from './protobuf.ts';
+
+/** An object in etcd data, with the fields that the rules against harmful changes read. */
+export interface StoredObject {
+  /** In the API. */
+  readonly path: string;
+  readonly data: JsonMap;
+}
+
+interface Kind {
+  /** Matches the key in etcd, with the namespace and the name. */
+  readonly key: RegExp;
+  readonly path: (namespace: string, name: string) => string;
+  /** Left out if only its existence matters. */
+  readonly decode?: (object: Buffer) => JsonMap;
+}
+
+const textOf = (message: Buffer, ...path: readonly number[]): string => String(valuesAt(message, ...path)[0] ?? '');
+
+/** The numbers are those of k8s.io/api, core/v1/generated.proto, and of apimachinery, meta/v1/generated.proto. */
+const KINDS: readonly Kind[] = [
+  {
+    key: /\/configmaps\/(kube-system|kube-flannel)\/(kubeadm-config|kube-proxy|kube-flannel-cfg)$/,
+    path: PATHS.configMaps.named,
+    decode: (object) => ({
+      metadata: {
+        managedFields: valuesAt(object, 1, 17).map((entry) => ({
+          manager: textOf(entry, 1),
+          fieldsV1: parseJson(textOf(entry, 7, 1)) ?? {},
+        })),
+      },
+      data: mapOf(valuesAt(object, 2).map((entry) => [textOf(entry, 1), textOf(entry, 2)])),
+    }),
+  },
+  {
+    key: /\/services\/specs\/(default)\/(kubernetes)$/,
+    path: PATHS.services.named,
+    decode: (object) => ({ spec: { clusterIP: textOf(object, 2, 3) } }),
+  },
+  {
+    key: /^\/[^/]+\/minions\/()([^/]+)$/,
+    path: (_, name) => PATHS.nodes.named(name),
+    decode: (object) => ({ spec: { podCIDRs: valuesAt(object, 2, 7).map(String), providerID: textOf(object, 2, 3) } }),
+  },
+  { key: /\/daemonsets\/([^/]+)\/([^/]+)$/, path: PATHS.daemonSets.named },
+  { key: /\/pods\/(kube-system)\/((?:haproxy|keepalived)-[^/]+)$/, path: PATHS.pods.named },
+];
+
+/** Undefined for all other objects, and if the needed fields are encrypted. */
+export function readStoredObject(key: string, value: Buffer): StoredObject | undefined {
+  const kind = KINDS.find((each) => each.key.test(key));
+  if (!kind) return undefined;
+  const [, namespace = '', name = ''] = kind.key.exec(key) ?? [];
+  const fields = kind.decode ? readValue(value, kind.decode) : {};
+  return fields && { path: kind.path(namespace, name), data: { metadata: { name }, ...fields } };
+}
+
+/** Objects are stored as JSON, or as protobuf in a runtime.Unknown. */
+function readValue(value: Buffer, decode: (object: Buffer) => JsonMap): JsonMap | undefined {
+  if (value.toString('latin1', 0, 4) === 'k8s\0') return valuesAt(value.subarray(4), 2).map(decode)[0];
+  const data = parseJson(value.toString());
+  return isMap(data) ? data : undefined;
+}
+
+/** Responds to reads of these objects as an API server would after their restore. */
+export function apiOfStored(objects: readonly StoredObject[]): Pick<ApiClient, 'what' | 'request' | 'list'> {
+  return {
+    what: 'the etcd data',
+    request: async (_, path) => {
+      const found = objects.find((each) => each.path === path);
+      return { status: found ? 200 : 404, headers: {}, text: '', body: found?.data ?? { reason: 'NotFound' } };
+    },
+    list: async <T>(path: string) =>
+      objects.filter((each) => each.path.startsWith(`${path}/`)).map(({ data }) => data as T),
+  };
+}

@@ -1,0 +1,91 @@
+import { listed } from '../../../util/text.ts';
+import { type EtcdMemberView, quorumOf } from '../quorum.ts';
+import { areComparable, type Copy, differ, findMinority, isIntact } from './compare.ts';
+import type { Damage, DamagedMembers, Report } from './damage.ts';
+
+/** What the reports of the members and the comparison of their data have shown. */
+export interface DataVerdict {
+  readonly damaged: DamagedMembers;
+  /** Members that were compared, and whose data is right. */
+  readonly confirmed: readonly string[];
+  /** Members that have exited or have the alarm because of a disagreement, and were not found to be wrong. */
+  readonly blocked: readonly string[];
+  /** Members that disagree while no majority shows which of them is right. */
+  readonly disputed: readonly string[];
+}
+
+export const NO_DAMAGE: DataVerdict = { damaged: new Map(), confirmed: [], blocked: [], disputed: [] };
+
+/** The alarm CORRUPT does not show who is wrong either: a corrupt leader raises it for a follower (etcd, etcdserver/corrupt.go). */
+export const isDisagreement = ({ kind }: Report): boolean => kind === 'disagreement' || kind === 'different';
+
+export const needsComparison = (reports: ReadonlyMap<string, Report>): boolean =>
+  [...reports.values()].some(isDisagreement);
+
+/**
+ * Decides which members are damaged. Pure.
+ * @param reports by node
+ * @param copies the data of all members if `needsComparison`, otherwise none
+ * @param isOneGone a node has lost its data, which may have caused the disagreement
+ */
+export function judgeMembers(
+  reports: ReadonlyMap<string, Report>,
+  copies: readonly Copy[],
+  isOneGone: boolean,
+): DataVerdict {
+  const nameOf = ({ member = '' }: Copy) => member;
+  const damaged = new Map<string, Damage>();
+  for (const copy of copies)
+    if (copy.data.kind === 'damaged') damaged.set(nameOf(copy), { kind: 'database', evidence: copy.data.why });
+  const minority = findMinority(copies);
+  for (const [copy, { revision, members }] of minority)
+    damaged.set(nameOf(copy), { kind: 'different', evidence: `${listed(members, 5)} agree at revision ${revision}` });
+  const others = copies.filter(isIntact).filter((copy) => !minority.has(copy));
+  const disputed = others.filter((copy) => others.some((other) => differ(copy, other))).map(nameOf);
+  const agreeing = others.filter(
+    (copy) => !disputed.includes(nameOf(copy)) && others.some((other) => other !== copy && areComparable(copy, other)),
+  );
+  // if the difference was not found, it has been compacted, or is in a member that could not be read
+  const isExplained = damaged.size > 0 || disputed.length > 0 || isOneGone;
+  for (const [name, report] of reports) {
+    if (report.kind === 'disagreement' || (report.kind === 'different' && isExplained)) continue;
+    const isUnsure = copies.some(({ member, data }) => member !== name && data.kind === 'unreadable');
+    if (report.kind === 'different' && isUnsure) disputed.push(name);
+    else damaged.set(name, report);
+  }
+  // a member that has exited cannot be compared once the others have compacted its revision; etcd would then skip its own check
+  for (const copy of others) {
+    const report = reports.get(nameOf(copy));
+    const newer = agreeing.filter(({ data }) => data.revision > copy.data.revision);
+    if (report?.kind === 'disagreement' && !agreeing.includes(copy) && newer.length >= quorumOf(copies.length))
+      damaged.set(nameOf(copy), { ...report, kind: 'different' });
+  }
+  const isCleared = (name: string) => !damaged.has(name) && !disputed.includes(name);
+  const [confirmed, blocked] = [agreeing.map(nameOf).filter(isCleared), [...reports.keys()].filter(isCleared)];
+  return { damaged, confirmed, blocked, disputed };
+}
+
+/** Whether the undamaged members have a quorum now. */
+export function haveQuorumWithout(damaged: Pick<DamagedMembers, 'has'>, members: readonly EtcdMemberView[]): boolean {
+  const voters = members.filter(({ voter }) => voter);
+  const sound = voters.filter(({ healthy, endpointNode = '' }) => healthy && !damaged.has(endpointNode));
+  return sound.length >= quorumOf(voters.length);
+}
+
+/**
+ * Whether the damaged members can be replaced: the others have a quorum, or will have one as soon as the wrong members are gone.
+ * @param nodes the number of control-plane nodes, for a cluster in which no member returns the member list
+ */
+export function canRebuild(
+  { damaged, confirmed, disputed }: DataVerdict,
+  members: readonly EtcdMemberView[],
+  nodes: number,
+): boolean {
+  if (disputed.length) return false;
+  if (!members.length) return confirmed.length >= quorumOf(nodes);
+  const isRight = ({ healthy, endpointNode = '' }: EtcdMemberView) => healthy || confirmed.includes(endpointNode);
+  return haveQuorumWithout(
+    damaged,
+    members.map((member) => ({ ...member, healthy: isRight(member) })),
+  );
+}

@@ -1,0 +1,150 @@
+import type { CallOptions } from '../../clients/api-client.ts';
+import {
+  type EndpointStatus,
+  type EtcdAlarm,
+  type EtcdMember,
+  endpointStatus,
+  etcdAlarms,
+  etcdMembers,
+  etcdRead,
+} from '../../clients/etcd-client.ts';
+import type { HttpClient } from '../../clients/https-client.ts';
+import { failureIn, ProbeError, seenIn } from '../../clients/probe-error.ts';
+import { BootstrapError, isTimeout } from '../../util/errors.ts';
+import type { EtcdLook, NodeClient } from '../connect/node-client.ts';
+
+/** The observed state of the etcd member of one node. */
+export interface MemberReport {
+  readonly node: string;
+  /** The name of the member (--name). */
+  readonly member: string;
+  /** Undefined if it did not respond. */
+  readonly status: EndpointStatus | undefined;
+  /** The members that it reports; undefined if it did not. */
+  readonly members: readonly EtcdMember[] | undefined;
+  readonly alarms: readonly EtcdAlarm[];
+  /** Whether a read through the quorum succeeded. */
+  readonly serves: boolean;
+  /** No process listens at its client URL. After any other error, the member may still be running. */
+  readonly isDead: boolean;
+  readonly problem: string | undefined;
+  /** `problem` is a timeout: of a request to the member, or of the connection to its node. */
+  readonly timedOut: boolean;
+}
+
+/** A member that could not be queried, for example because its node is unreachable. */
+export function unreachableMember(node: string, problem: string, member = node, timedOut = false): MemberReport {
+  return {
+    node,
+    member,
+    status: undefined,
+    members: undefined,
+    alarms: [],
+    serves: false,
+    isDead: false,
+    problem,
+    timedOut,
+  };
+}
+
+interface ReportOptions extends CallOptions {
+  /** The name of the member; default: the node's name. */
+  readonly member?: string;
+  /**
+   * Checks on the node itself whether a process listens on the port (`listens`), because a forwarded port does not show it.
+   * Without it, a member behind a forwarded port never counts as dead.
+   */
+  readonly listens?: () => Promise<boolean | undefined>;
+}
+
+/**
+ * Collects everything that decisions about the quorum need. Takes up to twice the timeout of a call.
+ * @throws only the signal's reason
+ */
+export async function etcdReport(
+  node: string,
+  etcd: HttpClient,
+  { member = node, listens, ...options }: ReportOptions = {},
+): Promise<MemberReport> {
+  let status: EndpointStatus;
+  try {
+    status = await endpointStatus(etcd, options);
+  } catch (error) {
+    const silent = unreachableMember(node, seenIn(error), member, isTimeout(error));
+    return { ...silent, isDead: await isSurelyDead(error, listens) };
+  }
+  // without a leader, a request to the quorum would only time out
+  const hasLeader = status.leaderId !== '0';
+  // a learner does not serve reads through the quorum
+  const mayServe = hasLeader && !status.isLearner;
+  const [read, members, alarms] = await Promise.all([
+    mayServe ? etcdRead(etcd, options).then(() => undefined, failureIn) : undefined,
+    etcdMembers(etcd, hasLeader ? 'linearizable' : 'local', options)
+      .catch((error) => (hasLeader && seenIn(error) ? etcdMembers(etcd, 'local', options) : undefined))
+      .catch((error) => void seenIn(error)),
+    // members list alarms in their errors, so without errors there are no alarms
+    status.errors.length && hasLeader
+      ? etcdAlarms(etcd, options).catch((error) => (seenIn(error) ? alarmsIn(status) : []))
+      : alarmsIn(status),
+  ]);
+  const problem = hasLeader ? read?.seen : 'it has no leader';
+  const timedOut = read?.problem === 'timeout';
+  return {
+    node,
+    member,
+    status,
+    members,
+    alarms,
+    serves: mayServe && read === undefined,
+    isDead: false,
+    problem,
+    timedOut,
+  };
+}
+
+async function isSurelyDead(error: unknown, listens: ReportOptions['listens']): Promise<boolean> {
+  if (!(error instanceof ProbeError)) return false;
+  return error.problem === 'refused' || (error.problem === 'hung-up' && (await listens?.()) === false);
+}
+
+/** `memberID:10276657743932975437 alarm:NOSPACE` */
+function alarmsIn(status: EndpointStatus): readonly EtcdAlarm[] {
+  return status.errors.flatMap((text) => {
+    const [, memberId = '0', alarm] = /(?:memberID:(\d+) +)?alarm:(\w+)/.exec(text) ?? [];
+    return alarm ? [{ memberId, alarm }] : [];
+  });
+}
+
+/**
+ * The state of the etcd members of all nodes. Members on other machines, such as that of a removed node, are queried
+ * through one of the nodes.
+ */
+export async function etcdReports(
+  nodes: readonly string[],
+  nodeClients: ReadonlyMap<string, NodeClient>,
+  how: EtcdLook,
+): Promise<readonly MemberReport[]> {
+  const reports = await Promise.all(
+    nodes.map(
+      async (node) => (await nodeClients.get(node)?.etcd(how)) ?? unreachableMember(node, 'its node cannot be reached'),
+    ),
+  );
+  const teller = reports.find(({ serves }) => serves) ?? reports.find(({ members }) => members?.length);
+  const others = teller?.members?.filter(
+    ({ id, name }) =>
+      name !== '' && !reports.some(({ status, member }) => (status ? status.memberId === id : member === name)),
+  );
+  if (!teller || !others?.length) return reports;
+  const through = nodeClients.get(teller.node);
+  return [...reports, ...(await Promise.all(others.map((member) => reportThrough(through, member))))];
+}
+
+async function reportThrough(through: NodeClient | undefined, { name, clientUrls }: EtcdMember): Promise<MemberReport> {
+  try {
+    const etcd = await through?.etcdClient(clientUrls[0] ?? '');
+    return etcd ? await etcdReport(name, etcd) : unreachableMember(name, 'was not checked');
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    return unreachableMember(name, error.message, name, error.timedOut);
+  }
+}

@@ -1,0 +1,85 @@
+import { join } from 'node:path';
+import type { ApiClient } from '../../clients/api-client.ts';
+import { openEtcd } from '../../clients/etcd-client.ts';
+import { type HttpClient, type LeafOptions, servedLeaf } from '../../clients/https-client.ts';
+import { forwardToPod, type PortForward } from '../../clients/port-forward.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
+import { makeRunDir, removeRunDir } from '../../machines/run-program.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import type { Pki } from '../../pki/pki.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { nodeEndpoints } from '../components/process.ts';
+import { credentials } from '../connect/find-api.ts';
+import { manifestsOf } from '../pods/desired.ts';
+import { nameOnNode } from '../pods/manifest.ts';
+import { etcdReport, type MemberReport } from './etcd-report.ts';
+
+/**
+ * The etcd members, through port-forwards to their pods. A learner cannot be reached in this way: its kubelet needs the API server of
+ * its node, and that needs a voting member.
+ */
+export interface EtcdThroughApi {
+  /** In the order of the cluster file. No member counts as dead, because its kubelet may be what does not respond. */
+  reports(): Promise<readonly MemberReport[]>;
+  client(node: string): HttpClient;
+  /** The fingerprint of the certificate that a member serves; undefined if that is unknown. */
+  servedFingerprint(node: string): Promise<string | undefined>;
+}
+
+interface ForwardedMember {
+  readonly member: string;
+  readonly handshake: LeafOptions;
+  readonly forward: PortForward;
+  readonly client: HttpClient;
+}
+
+/** @throws BootstrapError `usage` if the manifest of a member has no client URL that can be used */
+export async function withEtcdThroughApi<T>(
+  api: ApiClient,
+  { fileSets, identities }: { readonly fileSets: readonly NodeFiles[]; readonly identities: Pki },
+  signal: AbortSignal,
+  work: (etcd: EtcdThroughApi) => Promise<T>,
+): Promise<T> {
+  const runDir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
+  const members = new Map<string, ForwardedMember>();
+  const report = async ([node, { member, forward, client }]: [string, ForwardedMember]): Promise<MemberReport> => {
+    const found = await etcdReport(node, client, { member, signal });
+    if (found.status) return found;
+    return { ...found, problem: `the port-forward to its pod fails: ${forward.lastError() ?? found.problem}` };
+  };
+  try {
+    for (const fileSet of fileSets) {
+      const { node } = fileSet;
+      const own = credentials(identities, 'etcd', identities.nodes.get(node)?.get('etcd/healthcheck-client'));
+      if (!own) continue;
+      const { etcd, reasons } = nodeEndpoints(manifestsOf(fileSet));
+      if (!etcd) throw new BootstrapError('usage', `cannot connect to etcd: ${reasons.get('etcd')}`, { node });
+      const path = join(runDir, `etcd-${members.size}`);
+      const tls = etcd.scheme === 'https' ? { ...own, identity: etcd.identity } : undefined;
+      const client = openEtcd({ what: `etcd of ${node}`, reach: { path }, tls });
+      const target = { namespace: 'kube-system', pod: nameOnNode('etcd', node), port: etcd.port };
+      // with TLS 1.2, the handshake fails without a client certificate
+      const handshake = { reach: { path }, client: { certificate: own.cert, key: own.key }, signal };
+      members.set(node, { member: etcd.member, handshake, client, forward: await forwardToPod(api, target, path) });
+    }
+    return await work({
+      reports: () => Promise.all([...members].map(report)),
+      servedFingerprint: async (node) => {
+        const handshake = members.get(node)?.handshake;
+        if (!handshake) return undefined;
+        return (await servedLeaf(`etcd of ${node}`, handshake).catch(ignoreProbeError))?.fingerprint;
+      },
+      client: (node) => {
+        const found = members.get(node);
+        if (!found) throw new Error(`${node} has no etcd member`);
+        return found.client;
+      },
+    });
+  } finally {
+    for (const { client, forward } of members.values()) {
+      client.close();
+      forward.close();
+    }
+    removeRunDir(runDir);
+  }
+}

@@ -1,0 +1,98 @@
+import type { CallOptions } from '../../clients/api-client.ts';
+import { contentOf, keysBelow, keysHolding } from '../../clients/etcd-client.ts';
+import type { HttpClient } from '../../clients/https-client.ts';
+import { IDENTITY, keyNameOf, type Provider } from '../../pki/secrets/encryption.ts';
+import type { SnapshotContents } from './data/contents.ts';
+
+const PREFIX = /^k8s:enc:([^:]{1,20}):v\d:([^:]{1,200}):/;
+
+/** The encryption provider of a value in etcd, identified by its prefix. */
+function providerOf(stored: string): Provider {
+  const [, kind, name] = PREFIX.exec(stored) ?? [];
+  return kind === undefined ? IDENTITY : `${kind}:${name}`;
+}
+
+/**
+ * The keys in etcd of all objects of a resource, by encryption provider: `k8s:enc:secretbox:v1:3f2a91bc:…` (apiserver,
+ * pkg/server/options/encryptionconfig). Only one object for each provider is transferred, the others are compared in etcd.
+ * @param root --etcd-prefix
+ * @throws ProbeError
+ */
+export async function storedWith(
+  etcd: HttpClient,
+  resource: string,
+  root: string,
+  options?: CallOptions,
+): Promise<ReadonlyMap<Provider, readonly string[]>> {
+  const found = new Map<Provider, readonly string[]>();
+  for (const place of placesOf(resource)) {
+    let rest = await keysBelow(etcd, `${root}/${place}/`, options);
+    for (let [first] = rest; first !== undefined; [first] = rest) {
+      const value = await contentOf(etcd, first, options);
+      const text = value?.toString('latin1', 0, 256) ?? '';
+      const [beginning] = PREFIX.exec(text) ?? [];
+      const provider = providerOf(text);
+      // unencrypted: custom resources in JSON, all others in the protobuf of Kubernetes (apimachinery, serializer/protobuf)
+      const plain = text.startsWith('{') ? '{' : 'k8s\0';
+      const same = new Set(await keysHolding(etcd, rest, beginning ?? plain, options));
+      if (same.size) found.set(provider, [...(found.get(provider) ?? []), ...same]);
+      // the first object may have been changed in the meantime
+      rest = rest.filter((key) => key !== first && !same.has(key));
+    }
+  }
+  return found;
+}
+
+/** Whether a provider can read objects that are stored like this. A KMS plugin is only identified by its name. */
+export function isStoredBy(stored: Provider, provider: Provider): boolean {
+  const [kind, name] = provider.split(':');
+  return stored === (keyNameOf(provider) !== undefined || kind === 'kms' ? `${kind}:${name}` : provider);
+}
+
+/** Resources with a different name in etcd (kube-apiserver, pkg/kubeapiserver/default_storage_factory_builder.go). */
+const PLACES: Readonly<Record<string, string>> = {
+  endpoints: 'services/endpoints',
+  'ingresses.networking.k8s.io': 'ingress',
+  nodes: 'minions',
+  replicationcontrollers: 'controllers',
+  services: 'services/specs',
+};
+
+/** Built-in resources are stored by name, custom ones below their group; for groups in k8s.io, both are possible. */
+function placesOf(resource: string): readonly string[] {
+  const known = PLACES[resource];
+  if (known !== undefined) return [known];
+  const [name = '', ...group] = resource.split('.');
+  const own = `${group.join('.')}/${name}`;
+  if (!group.length) return [name];
+  return group.length === 1 || resource.endsWith('.k8s.io') ? [name, own] : [own];
+}
+
+/** The resource of a path below the root: a known one, or derived from the path. */
+function resourceAt(path: string, known: readonly string[]): string {
+  const own = [...known, ...Object.keys(PLACES)].find((resource) =>
+    placesOf(resource).some((place) => path.startsWith(`${place}/`)),
+  );
+  const [first = '', second = ''] = path.split('/');
+  return own ?? (first.includes('.') ? `${second}.${first}` : first);
+}
+
+/**
+ * The encryption providers of the objects in a snapshot, with their resources; unencrypted objects are left out.
+ * @param root --etcd-prefix
+ * @param known full names of resources; etcd's keys may contain only a part of them
+ */
+export function snapshotWrittenWith(
+  { values }: Pick<SnapshotContents, 'values'>,
+  root: string,
+  known: readonly string[],
+): ReadonlyMap<Provider, ReadonlySet<string>> {
+  const found = new Map<Provider, Set<string>>();
+  for (const [key, value] of values) {
+    const provider = providerOf(value);
+    if (provider === IDENTITY || !key.startsWith(`${root}/`)) continue;
+    const resources = found.get(provider) ?? new Set();
+    found.set(provider, resources.add(resourceAt(key.slice(root.length + 1), known)));
+  }
+  return found;
+}

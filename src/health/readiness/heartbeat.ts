@@ -1,0 +1,30 @@
+import type { Lease } from '../../kubernetes/api/objects.ts';
+import { type Fact, toFact } from '../../util/fact.ts';
+import { firstAnswer, type NodeClient } from '../connect/node-client.ts';
+import { readLease } from '../state/node-objects.ts';
+import { judgeKubelet, type KubeletVerdict } from './kubelet.ts';
+
+export type LeaseFact = Fact<Lease | undefined>;
+
+/** The Lease of a kubelet, from the first of these API servers that responds. */
+export const readKubeletLease = (servers: readonly Pick<NodeClient, 'api'>[], node: string): Promise<LeaseFact> =>
+  toFact(firstAnswer(servers, (api) => readLease(api, node, { seconds: 5 })));
+
+/** The renewals of a Lease since its kubelet was restarted. The first read may still show the last one of the old process. */
+export interface HeartbeatTracker {
+  /** The different times that were read, in their order; '' for a Lease that did not exist. */
+  readonly times: ReadonlySet<string>;
+  add(lease: LeaseFact): KubeletVerdict;
+}
+
+export function trackHeartbeats(): HeartbeatTracker {
+  const times = new Set<string>();
+  return {
+    times,
+    add(lease) {
+      if (lease.isKnown) times.add(lease.value?.spec?.renewTime ?? '');
+      const [earlierRenewal] = times;
+      return judgeKubelet({ lease, earlierRenewal });
+    },
+  };
+}

@@ -1,0 +1,258 @@
+import { type ApiClient, apiFailure, bodyOf, isMissing, isSuccess } from '../../clients/api-client.ts';
+import { type ObjectApi, requestWithRetry, retryFor } from '../../clients/api-retry.ts';
+import type { ConfigMap } from '../../kubernetes/api/objects.ts';
+import { PATHS } from '../../kubernetes/api/objects.ts';
+import type { NodeAgent } from '../../machines/agent.ts';
+import { REVISIONS } from '../../machines/revisions.ts';
+import type { AuthorityName } from '../../pki/pki.ts';
+import {
+  authoritiesIn,
+  compareGenerations,
+  type Generation,
+  generationsText,
+  providersIn,
+  readGenerations,
+  type Trust,
+  tokenKeysIn,
+} from '../../pki/records/generation.ts';
+import type { Rotated } from '../../pki/rotation/restore.ts';
+import { type ProviderLists, readProviders } from '../../pki/secrets/encryption.ts';
+import { PemError } from '../../pki/x509/pem-blocks.ts';
+import type { ClusterObject } from '../../render/cluster/object.ts';
+import { ENCRYPTION_PROVIDERS, ETCD_PKI, PKI } from '../../render/layout.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { readReachable } from '../connect/managed-node.ts';
+
+/** The file with the generations on a node (templates/node/node.sh). */
+const PATH = '/var/lib/bootstrap/generations';
+
+/** The trusted CAs and keys according to the cluster directory. */
+export interface DirectoryTrust {
+  readonly generations: readonly Generation[];
+  readonly trust: Trust;
+}
+
+/** Why this cluster directory is out of date and must not change the cluster. */
+export type OutdatedDirectory =
+  /** `by`: the generations that it lacks, oldest first. */
+  | { readonly kind: 'behind'; readonly who: readonly string[]; readonly by: readonly Generation[] }
+  /** It belongs to a different cluster, or to a copy that was changed independently. */
+  | { readonly kind: 'unrelated'; readonly who: readonly string[]; readonly last: Generation | undefined };
+
+/** The generations recorded on a node or in the API. */
+export interface GenerationRecord {
+  /** For messages: a node name, or `the API`. */
+  readonly name: string;
+  /** Empty if none are recorded. */
+  readonly generations: readonly Generation[];
+  /** The trusted CAs and keys according to its files, if available. */
+  readonly trust: Trust;
+}
+
+export type GenerationRecords = ReadonlyMap<NodeAgent, GenerationRecord>;
+
+/** Reads the records of all nodes, and lists unreachable ones. @throws BootstrapError if a node cannot be read */
+export async function readGenerationRecords(nodes: readonly { readonly agent: NodeAgent }[]) {
+  const { found, unreachable } = await readReachable(nodes, async ({ agent }) => {
+    const files = await agent.read([PATH, ...TRUST_PATHS]);
+    const generations = readGenerations(files.get(PATH)?.toString() ?? '');
+    const record: GenerationRecord = { name: agent.node, generations, trust: trustIn((path) => files.get(path)) };
+    return [agent, record] as const;
+  });
+  return { records: new Map(found), unreachable };
+}
+
+export const GENERATIONS_OBJECT = {
+  apiVersion: 'v1',
+  kind: 'ConfigMap',
+  namespace: 'kube-system',
+  name: 'bootstrap',
+} as const;
+
+/** The record for the API, for commands without access to the nodes. */
+export function generationsObject({ generations }: DirectoryTrust): ClusterObject {
+  const { apiVersion, kind, ...metadata } = GENERATIONS_OBJECT;
+  return {
+    ...GENERATIONS_OBJECT,
+    data: { apiVersion, kind, metadata, data: { generations: generationsText(generations) } },
+  };
+}
+
+export const GENERATIONS_PATH = PATHS.configMaps.named(GENERATIONS_OBJECT.namespace, GENERATIONS_OBJECT.name);
+
+/**
+ * Sets an annotation of this object, or removes it. Each one has its own field manager.
+ * @param name without `bootstrap/`
+ * @throws ProbeError if the API does not respond, or rejects it
+ */
+export async function annotateRecord(api: ObjectApi, name: string, value: string | undefined, retry = retryFor(0)) {
+  const { apiVersion, kind, ...object } = GENERATIONS_OBJECT;
+  const metadata = { ...object, ...(value !== undefined && { annotations: { [`bootstrap/${name}`]: value } }) };
+  const request = {
+    body: { apiVersion, kind, metadata },
+    contentType: 'application/apply-patch+yaml',
+    query: { fieldManager: `bootstrap-${name}` },
+  };
+  const answer = await requestWithRetry(api, 'PATCH', GENERATIONS_PATH, request, retry);
+  if (!isSuccess(answer)) throw apiFailure(api.what, `PATCH ${GENERATIONS_PATH}`, answer);
+  return bodyOf<ConfigMap>(answer);
+}
+
+/** An annotation of this object; '' if it is not set. @throws ProbeError if the API does not respond */
+export async function recordAnnotation(api: ObjectApi, name: string, retry = retryFor(0)): Promise<string> {
+  const answer = await requestWithRetry(api, 'GET', GENERATIONS_PATH, {}, retry);
+  if (!isSuccess(answer) && !isMissing(answer)) throw apiFailure(api.what, `GET ${GENERATIONS_PATH}`, answer);
+  return bodyOf<ConfigMap>(answer)?.metadata?.annotations?.[`bootstrap/${name}`] ?? '';
+}
+
+/** @throws ProbeError if the API does not respond */
+export async function readApiRecord(api: Pick<ApiClient, 'get'>): Promise<GenerationRecord> {
+  const object = await api.get(GENERATIONS_PATH);
+  const generations = readGenerations(object?.data?.['generations'] ?? '');
+  return { name: 'the API', generations, trust: new Set() };
+}
+
+/** Checks whether a record is newer than this directory, or unrelated to it. */
+export function findOutdatedDirectory(
+  own: DirectoryTrust,
+  records: readonly GenerationRecord[],
+): OutdatedDirectory | undefined {
+  const seen = records.map((record) => ({ ...record, comparison: compareRecord(own, record) }));
+  const unrelated = seen.filter(({ comparison: { kind } }) => kind === 'unrelated');
+  const [first] = unrelated;
+  if (first) return { kind: 'unrelated', who: namesOf(unrelated), last: first.generations.at(-1) };
+  const behind = seen.flatMap(({ name, comparison: each }) => (each.kind === 'behind' ? [{ name, by: each.by }] : []));
+  const [most] = [...behind].sort((a, b) => b.by.length - a.by.length);
+  return most && { kind: 'behind', who: namesOf(behind), by: most.by };
+}
+
+const namesOf = (records: readonly { readonly name: string }[]) => records.map(({ name }) => name);
+
+function compareRecord({ generations, trust }: DirectoryTrust, record: GenerationRecord) {
+  if (record.generations.length) return compareGenerations(generations, record.generations);
+  // without recorded generations, the directory must know at least one trusted CA for each purpose
+  const names = new Set([...record.trust].map((line) => line.slice(0, line.indexOf(' '))));
+  const isKnown = (name: string) =>
+    [...record.trust].some((line) => line.startsWith(`${name} trusts `) && trust.has(line)) ||
+    ![...trust].some((line) => line.startsWith(`${name} trusts `));
+  return { kind: [...names].every(isKnown) ? 'ahead' : 'unrelated' } as const;
+}
+
+/** Whether a record matches the generations of this directory. */
+export function isUpToDate({ generations }: DirectoryTrust, record: GenerationRecord): boolean {
+  return generationsText(record.generations) === generationsText(generations);
+}
+
+/** The reason as lines of text; the first one is a complete sentence. */
+export function outdatedDirectoryLines(outdated: OutdatedDirectory): readonly string[] {
+  const who = outdated.who.join(', ');
+  const isOne = outdated.who.length === 1;
+  if (outdated.kind === 'behind')
+    return [
+      `this cluster directory is out of date: ${who} ${isOne ? 'has' : 'have'} newer records`,
+      ...outdated.by.map(generationText),
+    ];
+  const { last } = outdated;
+  if (!last) return [`this cluster directory does not belong to ${who}: it has none of the CAs there`];
+  return [
+    `${who} ${isOne ? 'belongs' : 'belong'} to a different cluster, or ${isOne ? 'was' : 'were'} changed with a different copy of this cluster directory`,
+    generationText(last),
+  ];
+}
+
+/** `2026-12-17 08:40 UTC by ann@desk: rotation of the CA etcd: trust`. */
+export function generationText({ since, by, what }: Generation): string {
+  return `${since.slice(0, 16).replace('T', ' ')} UTC by ${by}: ${what}`;
+}
+
+export function outdatedDirectoryHint({ kind }: OutdatedDirectory): string {
+  return kind === 'behind'
+    ? 'copy cluster.yaml and pki/ from the directory in which these changes were made (an older cluster.yaml would undo them), and run the command again. If that directory was lost during a rotation, run `bootstrap certs rotate-ca --from-nodes`; otherwise, `bootstrap init --from-cluster` restores it in an empty directory'
+    : 'check that this is the right directory, and that its nodes have the right addresses. If so, copy cluster.yaml and pki/ from the copy that was used last. To reset a machine that a different cluster no longer uses, run `bootstrap reset --node NAME --force`';
+}
+
+/** @throws BootstrapError `refused` if the directory is out of date */
+export function rejectOutdatedDirectory(outdated: OutdatedDirectory | undefined): void {
+  if (!outdated) return;
+  const [first = '', ...more] = outdatedDirectoryLines(outdated);
+  throw new BootstrapError('refused', [first, ...more.map((line) => `  ${line}`), 'nothing was changed'].join('\n'), {
+    hint: outdatedDirectoryHint(outdated),
+  });
+}
+
+/** CA bundles on a node, including kubeadm's; none contain keys. */
+const BUNDLES: readonly (readonly [AuthorityName, string])[] = [
+  ['kubernetes', `${PKI}/ca-bundle.crt`],
+  ['kubernetes', `${PKI}/ca.crt`],
+  ['etcd', `${ETCD_PKI}/ca-bundle.crt`],
+  ['etcd', `${ETCD_PKI}/ca.crt`],
+  ['front-proxy', `${PKI}/front-proxy-ca-bundle.crt`],
+  ['front-proxy', `${PKI}/front-proxy-ca.crt`],
+];
+const TOKEN_KEYS = `${PKI}/sa.pub`;
+const SIGNING = { certificate: `${PKI}/ca.crt`, key: `${PKI}/ca.key` } as const;
+
+const TRUST_PATHS: readonly string[] = [...BUNDLES.map(([, path]) => path), TOKEN_KEYS, ENCRYPTION_PROVIDERS];
+
+/** The trusted CAs and keys in these files. Damaged files are ignored. */
+function trustIn(contentOf: (path: string) => Buffer | undefined): Trust {
+  const read = (path: string, lines: (text: string) => readonly string[]): readonly string[] => {
+    const content = contentOf(path);
+    try {
+      return content ? lines(content.toString()) : [];
+    } catch (error) {
+      if (error instanceof PemError) return [];
+      throw error;
+    }
+  };
+  return new Set([
+    ...BUNDLES.flatMap(([name, path]) => read(path, (text) => authoritiesIn(text, name))),
+    ...read(TOKEN_KEYS, tokenKeysIn),
+    ...read(ENCRYPTION_PROVIDERS, (text) => providersIn(readProviders(text))),
+  ]);
+}
+
+/** The CA bundles of a control-plane node and its public service-account keys, as PEM. */
+export async function trustBundlesOn(agent: Pick<NodeAgent, 'read'>): Promise<ReadonlyMap<Rotated, string>> {
+  const files = await agent.read(TRUST_PATHS);
+  const paths = [
+    ...BUNDLES.filter(([, path]) => path.endsWith('-bundle.crt')),
+    ['service-account', TOKEN_KEYS] as const,
+  ];
+  return new Map(paths.flatMap(([name, path]) => (files.has(path) ? [[name, String(files.get(path))] as const] : [])));
+}
+
+const revisionPath = (revision: number, path: string): string => `${REVISIONS}/${revision}/${path}`;
+
+/** The encryption providers of API servers in a revision. @param files see `revisionTrustPaths` */
+export const revisionProviders = (files: ReadonlyMap<string, Buffer>, revision: number): ProviderLists =>
+  readProviders(files.get(revisionPath(revision, `files${ENCRYPTION_PROVIDERS}`))?.toString() ?? '');
+
+/** Files in the stored revisions of a node that contain trusted CAs and keys. */
+export function revisionTrustPaths(revisions: readonly number[]): readonly string[] {
+  return revisions.flatMap((revision) => [
+    revisionPath(revision, 'index'),
+    ...TRUST_PATHS.map((path) => revisionPath(revision, `files${path}`)),
+  ]);
+}
+
+/**
+ * Stored revisions that trust a CA or key that the cluster no longer trusts, or contain the key of a CA that no longer signs.
+ * Nodes must never return to them.
+ * @param files see `revisionTrustPaths`
+ * @param trust the currently trusted CAs and keys
+ */
+export function revisionsWithRemovedTrust(
+  files: ReadonlyMap<string, Buffer>,
+  revisions: readonly number[],
+  trust: Trust,
+): readonly number[] {
+  return revisions.filter((revision) => {
+    const stored = (path: string) => files.get(revisionPath(revision, `files${path}`));
+    const index = files.get(revisionPath(revision, 'index'))?.toString() ?? '';
+    const hasKey = index.includes(`\t${SIGNING.key}\n`);
+    const signers = trustIn((path) => (hasKey && path === SIGNING.certificate ? stored(path) : undefined));
+    const signing = [...signers].map((line) => line.replace(' trusts ', ' signs '));
+    return [...trustIn(stored), ...signing].some((line) => !trust.has(line));
+  });
+}

@@ -1,0 +1,20 @@
+import { isList, isMap, type Json, sameJson } from '../../util/json.ts';
+import { compareQuantities } from '../values/quantity.ts';
+
+/** Booleans that the API omits if they are false (k8s.io/api: `omitempty`, and no pointer). For other fields, false is stored. */
+const LEFT_OUT = /\.(hostNetwork|hostPID|hostIPC|readOnly|stdin|stdinOnce|tty|paused|publishNotReadyAddresses)$/;
+/** Maps with user-defined keys, in which an empty string is stored. */
+const FREE = /\.(data|labels|annotations|nodeSelector|matchLabels)\./;
+const AMOUNT = /\.(limits|requests)\.[^[]+$|\.sizeLimit$/;
+
+/**
+ * Whether a written value equals the stored one: the API normalizes quantities and omits empty values.
+ * @param path of the field: `.spec.containers[0].tty`
+ */
+export function isStoredAs(live: Json | undefined, written: Json, path: string): boolean {
+  if (sameJson(live, written)) return true;
+  if (live !== undefined) return AMOUNT.test(path) && compareQuantities(live, written) === 0;
+  if (written === '') return !FREE.test(path);
+  if (written === false) return LEFT_OUT.test(path);
+  return written === null || (isList(written) && !written.length) || (isMap(written) && !Object.keys(written).length);
+}

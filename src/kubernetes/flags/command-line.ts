@@ -1,0 +1,47 @@
+import { type Json, listAt } from '../../util/json.ts';
+import { groupByKey } from '../../util/text.ts';
+
+export interface Flag {
+  /** Without dashes. */
+  readonly name: string;
+  /** Undefined for a flag without a value, which means `true`. */
+  readonly value: string | undefined;
+}
+
+/** pflag and Go's own flag package also accept `-v=4`. */
+const FLAG = /^-(?:-([^=]+)(?:=(.*))?|([^-=]+)=(.*))$/s;
+
+/** The command and arguments of a container. */
+export function wordsOf(container: Json | undefined): readonly Json[] {
+  return [...listAt(container, 'command'), ...listAt(container, 'args')];
+}
+
+/**
+ * Finds the flags in a command, in order. Control plane programs have no positional arguments ("does not take any arguments"), so
+ * a word after a flag without `=` is its value (pflag, parseLongArg).
+ */
+export function flagsIn(words: readonly Json[]): readonly Flag[] {
+  return words.flatMap((word, i) => {
+    const [, long, ofLong, short, ofShort] = (typeof word === 'string' && FLAG.exec(word)) || [];
+    const name = long ?? short;
+    if (name === undefined) return [];
+    const next = words[i + 1];
+    const isApart = typeof next === 'string' && !next.startsWith('-');
+    return [{ name, value: ofLong ?? ofShort ?? (isApart ? next : undefined) }];
+  });
+}
+
+/** Formats the flag as one word. */
+export function flagText({ name, value }: Flag): string {
+  return value === undefined ? `--${name}` : `--${name}=${value}`;
+}
+
+/** Flag name → values; `true` for a flag without a value. */
+export function valuesByName(flags: readonly Flag[]): ReadonlyMap<string, readonly string[]> {
+  return groupByKey(flags.map(({ name, value = 'true' }) => [name, value]));
+}
+
+/** The last flag with this name, which takes effect. */
+export function lastFlag<T extends Flag>(flags: readonly T[], name: string): T | undefined {
+  return flags.findLast((flag) => flag.name === name);
+}

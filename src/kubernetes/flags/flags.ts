@@ -1,0 +1,120 @@
+import { type Diagnostic, error, warning } from '../../util/errors.ts';
+import { quote } from '../../util/text.ts';
+import type { Component } from '../component.ts';
+import { readProblem, type ValueProblem } from '../problem.ts';
+import { parseCsvRecord, parseGoInt } from '../values/go-values.ts';
+import { absence, type Histories, isCompletelyKnown, type Program, programText } from '../versions/history.ts';
+import type { FlagFacts, FlagTable } from './flag-table.ts';
+import { checkType, NEGATIVE, REPEATABLE } from './flag-types.ts';
+
+/** Deprecated flags without an alternative: without --config, kube-scheduler has no other way to configure its API server. */
+const STILL_NEEDED: ReadonlySet<string> = new Set(['kube-scheduler kubeconfig']);
+
+const SECRET = /password/;
+
+/** Checks the values of a flag; no values mean that a default is removed. */
+export function checkFlagValues(table: FlagTable, name: string, values: readonly string[]): readonly Diagnostic[] {
+  const facts = table.flags.get(name);
+  if (!facts) return [];
+  const { name: program } = table.program;
+  const findings: Diagnostic[] = [];
+  const deprecation =
+    values.length > 0 && !STILL_NEEDED.has(`${program} ${name}`) ? deprecated(table, facts) : undefined;
+  if (deprecation) findings.push(deprecation);
+  if (values.length > 1 && !REPEATABLE.has(facts.type)) {
+    const joined = facts.type.endsWith('(comma)') ? 'join them with commas' : 'use one value';
+    findings.push(warning(`--${name} is set ${values.length} times, but only the last value takes effect`, joined));
+  }
+  for (const value of values.flatMap((text) => (name === 'feature-gates' ? gatesOf(text) : [text]))) {
+    const found = checkType(facts.takes, value) || portProblem(program, facts, value);
+    if (!found) continue;
+    const [part, problem] = typeof found === 'string' ? [value, found] : found;
+    const shown = SECRET.test(name) ? 'the value' : quote(part);
+    const { message, hint } = readProblem(`${shown} ${problem}`);
+    findings.push((problem === NEGATIVE ? warning : error)(`--${name}: ${message}`, hint));
+  }
+  return findings;
+}
+
+/** Splits the list, so that all invalid gates are reported together. */
+function gatesOf(text: string): readonly string[] {
+  const gates = text.split(',').filter((gate) => gate.trim());
+  return gates.length ? gates : [text];
+}
+
+function deprecated(table: FlagTable, facts: FlagFacts): Diagnostic | undefined {
+  if (facts.deprecated === undefined) return undefined;
+  const text = facts.deprecated.replace(/\.$/, '');
+  const instead = table.instead(facts.name);
+  return warning(
+    `${programText(table.program)}: --${facts.name} is deprecated${text ? `: ${text}` : ''}`,
+    instead && `${instead} instead`,
+  );
+}
+
+/** What replaces a removed flag in another program. */
+const REPLACED: ReadonlyMap<string, string> = new Map([
+  ['pod-infra-container-image', 'set the sandbox image in the configuration of the container runtime'],
+  ['pod-eviction-timeout', 'use --default-unreachable-toleration-seconds of kube-apiserver'],
+]);
+
+/** Reports a flag that the program does not have. `all` returns the tables of other programs that may have it. */
+export function checkFlagName(table: FlagTable, name: string, all: () => readonly FlagTable[]): Diagnostic | undefined {
+  const diagnostic = table.absence(name);
+  if (!diagnostic) return undefined;
+  // spellings from a shell or from Go code
+  const spelled = name.replace(/^-+/, '').replace(/=.*$/s, '').replaceAll('_', '-').trim();
+  const owner = all().find((other) => other !== table && other.flags.has(name));
+  if (spelled !== name && table.flags.has(spelled)) return error(diagnostic.message, spellingHint(name, spelled));
+  if (owner) return error(diagnostic.message, `it is a flag of ${owner.program.name}`);
+  const hint = table.instead(name) ?? REPLACED.get(name);
+  return hint ? { ...diagnostic, hint } : diagnostic;
+}
+
+function spellingHint(name: string, spelled: string): string {
+  if (name.includes('=')) return `separate name and value: ${spelled}: ${quote(name.replace(/^[^=]*=/s, ''))}`;
+  return name.startsWith('-') ? `write ${spelled}, without leading dashes` : `write ${spelled}`;
+}
+
+/**
+ * Port flags are recognized by their names, because their type is the same as for other numbers. kube-apiserver does not check the
+ * deprecated ports of kubelets.
+ */
+function portProblem(component: Component, { name, type }: FlagFacts, value: string): ValueProblem {
+  const number = /^u?int/.test(type) && /^(?!kubelet-)(.*-)?port$/.test(name) ? parseGoInt(value) : undefined;
+  // kube-apiserver needs a secure port; for others, 0 disables it
+  const low = component === 'kube-apiserver' && name === 'secure-port' ? 1n : 0n;
+  return number !== undefined && (number < low || number > 65535n) && `is not a port (${low} to 65535)`;
+}
+
+/**
+ * Reports unknown admission plugins and controllers. With one of these, the program exits immediately (messages of
+ * 1.36.2: `enable-admission-plugins plugin "Nope" is unknown`, `"nope" is not in the list of known controllers`).
+ * @param data their names, including short names of controllers
+ */
+export function checkNames(
+  data: { readonly admissionPlugins: Histories; readonly controllers: Histories },
+  program: Program,
+  flag: string,
+  values: readonly string[],
+): readonly Diagnostic[] {
+  const kind = kindOf(program.name, flag);
+  if (!kind) return [];
+  const isController = kind === 'controller';
+  const given = values.flatMap((value) => parseCsvRecord(value) ?? []);
+  return given.flatMap((text) => {
+    if (isController && text === '*') return [];
+    const name = isController ? text.replace(/^-/, '') : text;
+    const histories = isController ? data.controllers : data.admissionPlugins;
+    const found = absence(program, histories, name, `${kind} ${quote(name)}`);
+    // similar names of new plugins and controllers are common
+    const severity = isCompletelyKnown(program) ? 'error' : 'warning';
+    return found ? { ...found, severity, message: `--${flag}: ${found.message}` } : [];
+  });
+}
+
+function kindOf(component: Component, flag: string): 'admission plugin' | 'controller' | undefined {
+  if (component === 'kube-apiserver' && /^((en|dis)able-admission-plugins|admission-control)$/.test(flag))
+    return 'admission plugin';
+  return component === 'kube-controller-manager' && flag === 'controllers' ? 'controller' : undefined;
+}

@@ -1,0 +1,123 @@
+import { type Diagnostic, error, warning } from '../../util/errors.ts';
+import { parseGoBool } from '../values/go-values.ts';
+import {
+  absence,
+  availabilityIn,
+  availableIn,
+  type Histories,
+  type Program,
+  programText,
+} from '../versions/history.ts';
+import { minorText } from '../versions/version.ts';
+
+/** Stage and default of each gate (`beta on`, `GA on locked`), and the gates that it depends on. */
+export interface GateData {
+  readonly featureGates: Histories;
+  readonly gateNeeds?: Histories;
+}
+
+export interface GateFinding extends Diagnostic {
+  readonly gate: string;
+}
+
+/** Gates that one program does not have, although the others of the same version do (seen with 1.36.2). */
+const NOT_EVERYWHERE: ReadonlySet<string> = new Set([
+  'kube-scheduler ControllerManagerReleaseLeaderElectionLockOnExit',
+]);
+
+/**
+ * Checks feature gates (name → value) of a program.
+ * @param emulated the minor version that it emulates (`--emulated-version`), which determines the available gates and values
+ * (component-base/featuregate/feature_gate.go, unsafeSetFromMap)
+ */
+export function checkGates(
+  program: Program,
+  data: GateData,
+  gates: ReadonlyMap<string, boolean>,
+  emulated = program.minor,
+): readonly GateFinding[] {
+  if (!gates.size) return [];
+  const behavior = { ...program, minor: emulated };
+  return [
+    ...[...gates].flatMap(([gate, value]) => {
+      const finding = checkGate(program, behavior, data.featureGates, gate, value);
+      return finding ? [{ ...finding, gate }] : [];
+    }),
+    ...(data.gateNeeds ? checkNeeds(behavior, data.featureGates, availableIn(program, data.gateNeeds), gates) : []),
+  ];
+}
+
+/** If a gate is locked, the program exits unless it has its default. */
+function stateOf(text: string) {
+  const [stage = '', on, locked] = text.split(' ');
+  return { stage, on: on === 'on', locked: locked !== undefined };
+}
+
+function checkGate(program: Program, behavior: Program, gates: Histories, gate: string, value: boolean) {
+  const text = programText(program);
+  if (NOT_EVERYWHERE.has(`${program.name} ${gate}`)) return error(`${text} has no feature gate ${gate}`);
+  const absent = absence(program, gates, gate, `feature gate ${gate}`);
+  if (absent) return absent;
+  const minor = minorText(behavior);
+  const emulated = availabilityIn(behavior, gates, gate);
+  if (emulated.kind === 'later')
+    return error(
+      `${text} emulates ${minor}, which does not have the feature gate ${gate} yet: it was added in ${emulated.from}`,
+      'set it after `bootstrap upgrade --finish`',
+    );
+  const { on, locked } = stateOf(emulated.kind === 'there' ? emulated.is : '');
+  if (!locked) return undefined;
+  if (value !== on) {
+    return error(`the feature gate ${gate} cannot be set to ${value}: it is locked to ${on} in ${minor}`);
+  }
+  return warning(
+    `the feature gate ${gate} is locked to ${value} in ${minor}: setting it has no effect`,
+    'remove it before a later version removes the gate',
+  );
+}
+
+/** Whether the program has enabled a gate; undefined if it does not have it. `gates` are the explicit settings. */
+export function isGateOn(
+  program: Program,
+  histories: Histories,
+  gates: ReadonlyMap<string, boolean>,
+  name: string,
+): boolean | undefined {
+  const fate = availabilityIn(program, histories, name);
+  if (fate.kind !== 'there') return undefined;
+  const { stage, on, locked } = stateOf(fate.is);
+  if (locked) return on;
+  const byStage = stage === 'alpha' ? gates.get('AllAlpha') : stage === 'beta' ? gates.get('AllBeta') : undefined;
+  return gates.get(name) ?? byStage ?? on;
+}
+
+/** Since 1.35, a program does not start if an enabled gate depends on a disabled one (kubernetes/kubernetes#133697). */
+function checkNeeds(
+  program: Program,
+  histories: Histories,
+  needs: ReadonlyMap<string, string>,
+  gates: ReadonlyMap<string, boolean>,
+): readonly GateFinding[] {
+  const isOn = (name: string) => isGateOn(program, histories, gates, name);
+  return [...needs].flatMap(([gate, others]) => {
+    const missing = isOn(gate) && others.split(' ').find((need) => isOn(need) === false);
+    if (!missing) return [];
+    // the defaults have no missing dependencies
+    const culprit = [gate, missing, 'AllAlpha', 'AllBeta'].find((name) => gates.has(name));
+    if (culprit === undefined) return [];
+    const message = `the feature gate ${gate} needs ${missing}, which is off: ${programText(program)} does not start`;
+    const hint = culprit === gate ? `set ${missing}=true too` : `set ${gate}=false too`;
+    return [{ ...error(message, hint), gate: culprit }];
+  });
+}
+
+/** Parses `A=true,kube:B=false`. Skips invalid parts, which the type check of the flag reports. */
+export function readGates(values: readonly string[]): ReadonlyMap<string, boolean> {
+  const gates = new Map<string, boolean>();
+  for (const pair of values.flatMap((value) => value.split(','))) {
+    const [, name, value] = /^\s*(?:[^:=]*:)?([^=]+)=\s*(\S+)\s*$/.exec(pair) ?? [];
+    const on = parseGoBool(value ?? '');
+    if (name && on !== undefined) gates.set(name.trim(), on);
+  }
+  return gates;
+}

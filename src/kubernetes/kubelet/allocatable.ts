@@ -1,0 +1,134 @@
+import { below, type Json, type JsonMap, mapOf, textAt } from '../../util/json.ts';
+import { compareTexts } from '../../util/text.ts';
+import { isMirrorPod, type Node, type Pod } from '../api/objects.ts';
+import { thousandthsOf } from '../values/quantity.ts';
+
+/**
+ * A kubelet that restarts admits its pods again, and stops those that no longer fit, regardless of disruption budgets
+ * (kubernetes.io/docs/tasks/administer-cluster/reserve-compute-resources). Amounts are in thousandths. Everything here is pure.
+ */
+
+const RESOURCES = ['cpu', 'memory', 'ephemeral-storage', 'pods'] as const;
+export type Resource = (typeof RESOURCES)[number];
+
+export interface KubeletSettings {
+  readonly config: JsonMap | undefined;
+  /** A flag takes precedence over the file. */
+  readonly flag: (name: string) => string | undefined;
+}
+
+const EVICTION_DEFAULTS: JsonMap = { 'memory.available': '100Mi', 'nodefs.available': '10%' };
+const EVICTION_SIGNALS = { memory: 'memory.available', 'ephemeral-storage': 'nodefs.available' };
+const DEFAULT_MAX_PODS = 110;
+
+/** The flags are lists such as `cpu=1,memory=1Gi` and `memory.available<5%`. */
+function readMap({ config, flag }: KubeletSettings, field: string, name: string): Json | undefined {
+  const pairs = flag(name)
+    ?.split(',')
+    .map((pair) => pair.split(/[=<]/));
+  return pairs ? mapOf(pairs.map(([key = '', value = '']) => [key, value])) : below(config, field);
+}
+
+function computeEvictionThreshold(settings: KubeletSettings, signal: string, capacity: number): number {
+  if (settings.flag('experimental-allocatable-ignore-eviction') === 'true') return 0;
+  const given = readMap(settings, 'evictionHard', 'eviction-hard');
+  const defaults = !given || below(settings.config, 'mergeDefaultEvictionSettings') ? EVICTION_DEFAULTS : {};
+  const threshold = String(below(given, signal) ?? defaults[signal] ?? 0);
+  if (!threshold.endsWith('%')) return thousandthsOf(threshold);
+  // 100% turns it off, like 0%
+  return (capacity * (Number.parseFloat(threshold) % 100)) / 100;
+}
+
+/** `0-1,4` has three. */
+function countCpus(list: string): number {
+  const ranges = list.split(',').map((range) => range.split('-').map(Number));
+  return sum(ranges.map(([first = 0, last = first]) => last - first + 1));
+}
+
+const sum = (amounts: readonly number[]): number => amounts.reduce((total, each) => total + each, 0);
+
+/** What a Node will report as allocatable with these settings; infinite if its capacity is unknown. */
+export function computeAllocatable({ status }: Node, settings: KubeletSettings, resource: Resource): number {
+  const { config, flag } = settings;
+  // the files in that directory are unknown, and take precedence
+  if (flag('config-dir')) return thousandthsOf(status?.allocatable?.[resource]) || Infinity;
+  const capacities = status?.capacity ?? {};
+  if (resource === 'pods') {
+    const most = Number(flag('max-pods') ?? below(config, 'maxPods')) || DEFAULT_MAX_PODS;
+    const forCores = Number(flag('pods-per-core') ?? below(config, 'podsPerCore')) * thousandthsOf(capacities['cpu']);
+    return Math.min(most * 1000, forCores || Infinity);
+  }
+  const capacity = thousandthsOf(capacities[resource]);
+  if (!capacity) return Infinity;
+  const reservations = [
+    readMap(settings, 'kubeReserved', 'kube-reserved'),
+    readMap(settings, 'systemReserved', 'system-reserved'),
+  ];
+  let reserved = sum(reservations.map((each) => thousandthsOf(below(each, resource))));
+  const cpus = flag('reserved-cpus') ?? textAt(config, 'reservedSystemCPUs');
+  if (resource !== 'cpu') reserved += computeEvictionThreshold(settings, EVICTION_SIGNALS[resource], capacity);
+  else if (cpus) reserved = countCpus(cpus) * 1000;
+  for (const [name, size] of Object.entries(capacities))
+    if (resource === 'memory' && name.startsWith('hugepages-')) reserved += thousandthsOf(size);
+  return Math.max(0, capacity - reserved);
+}
+
+/** kubernetes.io/docs/concepts/workloads/pods/sidecar-containers, "Resource sharing within containers". */
+export function computeRequest({ spec }: Pod, resource: Resource): number {
+  if (resource === 'pods') return 1000;
+  // in a manifest, the request has not been defaulted yet
+  const requestOf = (container: JsonMap) =>
+    thousandthsOf(
+      below(container, 'resources', 'requests', resource) ?? below(container, 'resources', 'limits', resource),
+    );
+  let [sidecars, atStart] = [0, 0];
+  for (const container of spec?.initContainers ?? []) {
+    atStart = Math.max(atStart, sidecars + requestOf(container));
+    if (container.restartPolicy === 'Always') sidecars += requestOf(container);
+  }
+  const ofContainers = Math.max(atStart, sidecars + sum((spec?.containers ?? []).map(requestOf)));
+  return (
+    (thousandthsOf(spec?.resources?.requests?.[resource]) || ofContainers) + thousandthsOf(spec?.overhead?.[resource])
+  );
+}
+
+export interface Shortage {
+  readonly resource: Resource;
+  readonly allocatable: number;
+  readonly requested: number;
+  /** The pods that the kubelet is likely to stop. */
+  readonly pods: readonly Pod[];
+}
+
+/** Static pods, and those from this priority on, make the kubelet evict others. */
+const CRITICAL_PRIORITY = 2_000_000_000;
+
+const isCritical = (pod: Pod): boolean => isMirrorPod(pod) || (pod.spec?.priority ?? 0) >= CRITICAL_PRIORITY;
+
+/** The kubelet admits the oldest pods first. */
+const compareAdmission = (a: Pod, b: Pod): number =>
+  Number(isCritical(b)) - Number(isCritical(a)) ||
+  compareTexts(a.metadata?.creationTimestamp ?? '', b.metadata?.creationTimestamp ?? '');
+
+/** @param pods those that run on the node now. @param added the manifests of static pods that will start there */
+export function findShortages(
+  node: Node,
+  settings: KubeletSettings,
+  pods: readonly Pod[],
+  added: readonly Pod[] = [],
+): readonly Shortage[] {
+  return RESOURCES.flatMap((resource) => {
+    const allocatable = computeAllocatable(node, settings, resource);
+    const sumRequests = (some: readonly Pod[]) => sum(some.map((pod) => computeRequest(pod, resource)));
+    let free = allocatable - sumRequests(added);
+    const rejected: Pod[] = [];
+    for (const pod of pods.toSorted(compareAdmission)) {
+      const request = computeRequest(pod, resource);
+      if (request > 0 && request > free) rejected.push(pod);
+      else free -= request;
+    }
+    return rejected.length
+      ? [{ resource, allocatable, requested: sumRequests([...added, ...pods]), pods: rejected }]
+      : [];
+  });
+}

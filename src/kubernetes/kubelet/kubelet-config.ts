@@ -1,0 +1,274 @@
+import { type Diagnostic, error, warning } from '../../util/errors.ts';
+import { isList, isMap, type Json, type JsonMap, mapOf } from '../../util/json.ts';
+import { didYouMean, oneOf, quote } from '../../util/text.ts';
+import { CIPHER_SUITES } from '../flags/flag-types.ts';
+import { checkGates, type GateData } from '../flags/gates.ts';
+import { readProblem, type ValueProblem } from '../problem.ts';
+import { isAddress } from '../values/addresses.ts';
+import { canonicalDuration, parseDuration } from '../values/duration.ts';
+import { parseGoFloat } from '../values/go-values.ts';
+import { canonicalQuantity, compareQuantities, isQuantity } from '../values/quantity.ts';
+import { availabilityIn, type Histories, type Program } from '../versions/history.ts';
+
+/** A finding about a field, with its path in the configuration: `['evictionHard', 'memory.available']`. */
+export interface FieldFinding extends Diagnostic {
+  readonly path: readonly (string | number)[];
+  /** The field does not exist: programs that do not check names ignore it. */
+  readonly isUnknown?: boolean;
+}
+
+type Path = readonly (string | number)[];
+
+/**
+ * Checks a KubeletConfiguration. The kubelet only logs unknown fields and ignores them (pkg/kubelet/kubeletconfig/util/codec), so
+ * they are errors here.
+ */
+export function checkKubeletConfig(
+  kubelet: Program,
+  root: KubeletField,
+  gates: GateData,
+  config: Json,
+): readonly FieldFinding[] {
+  if (!isMap(config)) return isNot('a map', [], config);
+  const { featureGates = null } = config;
+  const set = Object.entries(isMap(featureGates) ? featureGates : {}).flatMap(([gate, on]) =>
+    typeof on === 'boolean' ? [[gate, on] as const] : [],
+  );
+  return [
+    ...checkKubeletFields(root, kubelet.minor, [], config),
+    ...checkGates(kubelet, gates, new Map(set)).map(({ gate, ...finding }) => at(['featureGates', gate], finding)),
+  ];
+}
+
+/** Checks the names, types and allowed values of all fields of a document, and whether the required ones are set. */
+export function checkKubeletFields(parent: KubeletField, minor: number, path: Path, value: JsonMap): FieldFinding[] {
+  const missing = [...parent.children].flatMap(([name, { isRequired }]) =>
+    isRequired && isUnset(value[name]) ? [at([...path, name], error('is missing'))] : [],
+  );
+  const found = Object.entries(value).flatMap(([name, inner]) => {
+    const here = [...path, name];
+    const field = parent.children.get(name);
+    if (!field || field.comesWith) return [{ ...at(here, absent(parent, minor, name, field)), isUnknown: true }];
+    // null means the default, as for all Go fields
+    if (inner === null || (field.isRequired && isUnset(inner))) return [];
+    // kubeadm writes unset durations as 0s
+    const idle = (IDLE_SINCE.get(field.path) ?? Infinity) <= minor && inner !== '0s';
+    const warnings = idle ? [at(here, warning(`"${name}" is deprecated and does nothing in 1.${minor}`))] : [];
+    return [...warnings, ...checkField(field, minor, here, inner)];
+  });
+  return [...missing, ...found];
+}
+
+const isUnset = (value: Json | undefined) =>
+  value === undefined || value === null || value === '' || (typeof value === 'object' && !Object.keys(value).length);
+
+function absent(parent: KubeletField, minor: number, name: string, field: KubeletField | undefined): Diagnostic {
+  const message = `${parent.kind} of 1.${minor} has no field ${JSON.stringify(name)}`;
+  // the kubelet ignores unknown fields, so this one is only an error if it is probably misspelled
+  if (field) return warning(`${message} yet: it was added in ${field.comesWith}`);
+  return error(message, didYouMean(name, parent.children.keys()));
+}
+
+/** @param type of the field, or of its items */
+function checkField(field: KubeletField, minor: number, path: Path, value: Json, type = field.type): FieldFinding[] {
+  if (type === 'any' || field.path.endsWith('.timeAdded')) return [];
+  if (type === 'object')
+    return isMap(value) ? checkKubeletFields(field, minor, path, value) : isNot('a map', path, value);
+  const item = /^array<(.*)>$/.exec(type)?.[1];
+  if (item !== undefined) {
+    if (!isList(value)) return isNot('a list', path, value);
+    return value.flatMap((inner, i) => checkField(field, minor, [...path, i], inner, item));
+  }
+  const entry = /^map<string,(.*)>$/.exec(type)?.[1];
+  if (entry !== undefined) {
+    if (!isMap(value)) return isNot('a map', path, value);
+    return Object.entries(value).flatMap(([key, inner]) => checkEntry(entry, field.limits, path, key, inner));
+  }
+  const problem = SCALARS[type]?.(value) || checkLimits(field.limits, value);
+  return problem ? [told(path, value, problem)] : [];
+}
+
+const isNot = (what: string, path: Path, value: Json) => [at(path, error(`${showJson(value)} is not ${what}`))];
+
+function checkEntry(type: string, limits: string, map: Path, key: string, value: Json | undefined): FieldFinding[] {
+  const path = [...map, key];
+  if (type === 'array<string>') {
+    // not shown, because a header in staticPodURLHeader can contain a token
+    const strings = isList(value) && value.every((inner) => typeof inner === 'string');
+    return strings ? [] : [at(path, error('the value is not a list of strings'))];
+  }
+  const [names, form = ''] = limits.split(': ');
+  const keys = form ? (names ?? '').split('|') : [key];
+  if (!keys.includes(key)) {
+    const hint = didYouMean(key, keys) ?? `use ${oneOf(keys)}`;
+    return [at(path, error(`${quote(key)} is not allowed in ${map.join('.')}`, hint))];
+  }
+  const problem = SCALARS[type]?.(value) || (typeof value === 'string' && checkForm(form, value));
+  return problem ? [told(path, value, problem)] : [];
+}
+
+const at = (path: Path, finding: Diagnostic): FieldFinding => ({ ...finding, path });
+function told(path: Path, value: Json | undefined, problem: string): FieldFinding {
+  const isSecret = SECRET.test(path.join('.'));
+  const { message, hint } = readProblem(`${isSecret ? 'the value' : showJson(value)} ${problem}`);
+  return at(path, error(message, isSecret ? undefined : hint));
+}
+
+/** Fields whose values are not shown. */
+const SECRET = /(?:secret|token|password|data)$/i;
+
+/** Fields without effect, by the first minor version in which they have none. */
+const IDLE_SINCE: ReadonlyMap<string, number> = new Map([
+  ['iptablesDropBit', 28],
+  ['iptablesMasqueradeBit', 28],
+  ['streamingConnectionIdleTimeout', 34],
+]);
+
+/** A field of KubeletConfiguration, or of another document, with its subfields. */
+export interface KubeletField {
+  readonly kind: string;
+  /** `a.b[].c`; '' for the root. */
+  readonly path: string;
+  readonly type: string;
+  /**
+   * Values that the kubelet accepts: `=a|b` for words, `0..100`, `1s..5m` or `2..` for a range, `ip` or `cipherSuite`; '' = any of
+   * the type. For a map, the keys and the form of the values: `cpu|memory: amount`.
+   */
+  readonly limits: string;
+  /** Written as `!` before the limits. */
+  readonly isRequired: boolean;
+  /** The first minor version with this field, if it is newer than the current one. */
+  readonly comesWith?: string;
+  readonly children: Map<string, KubeletField>;
+}
+
+/**
+ * The tree of all fields. For a list of objects, it contains the fields of the items.
+ * @param limits `data/takes.json`, by path
+ */
+export function fieldTree(
+  version: Pick<Program, 'major' | 'minor'>,
+  histories: Histories,
+  limits: Readonly<Record<string, string>>,
+  kind = 'KubeletConfiguration',
+): KubeletField {
+  const root: KubeletField = { kind, path: '', type: 'object', limits: '', isRequired: false, children: new Map() };
+  for (const path of Object.keys(histories)) {
+    const steps = path.split('.').map((step) => step.replace(/\[\]$/, ''));
+    const name = steps.pop() ?? '';
+    const parent = steps.reduce<KubeletField | undefined>((at, step) => at?.children.get(step), root);
+    const fate = availabilityIn(version, histories, path);
+    if (fate.kind === 'removed') continue;
+    const limit = limits[path] ?? '';
+    parent?.children.set(name, {
+      kind,
+      path,
+      type: fate.kind === 'there' ? fate.is : '',
+      limits: limit.replace(/^!/, ''),
+      isRequired: fate.kind === 'there' && limit.startsWith('!'),
+      ...(fate.kind === 'later' && { comesWith: fate.from }),
+      children: new Map(),
+    });
+  }
+  return root;
+}
+
+const isDuration = (value: Json | undefined) => typeof value === 'string' && parseDuration(value) !== undefined;
+
+/** Types of scalars, and why a value does not have them. Other types are not checked. */
+const SCALARS: Readonly<Record<string, (value: Json | undefined) => ValueProblem>> = {
+  boolean: (value) =>
+    typeof value !== 'boolean' &&
+    `is not true or false${/^(true|false)$/.test(String(value)) ? `; write ${value} without quotes` : ''}`,
+  integer: (value) => !Number.isInteger(value) && `is not a whole number${withoutQuotes(value)}`,
+  number: (value) => typeof value !== 'number' && `is not a number${withoutQuotes(value)}`,
+  'duration-string': (value) => !isDuration(value) && 'is not a duration; write it like "1m30s" or "45s"',
+  'duration|int': (value) => !isDuration(value) && !Number.isInteger(value) && 'is not a duration; write it like "5s"',
+  quantity: (value) => !isQuantity(value) && 'is not a quantity; write it like 100Mi',
+  string: (value) =>
+    typeof value !== 'string' &&
+    `is not a string${['number', 'boolean'].includes(typeof value) ? `; write "${value}" in quotes` : ''}`,
+  bytes: (value) => !(typeof value === 'string' && isBase64(value)) && 'is not base64-encoded',
+};
+
+const withoutQuotes = (value: Json | undefined) =>
+  typeof value === 'string' && /^-?\d+(\.\d+)?$/.test(value) ? `; write ${value} without quotes` : '';
+
+/** In the form that Go accepts (encoding/base64, StdEncoding). */
+export const isBase64 = (text: string) =>
+  /^(?:[\w+/]{4})*(?:[\w+/]{2}==|[\w+/]{3}=)?$/.test(text.replace(/[\r\n]/g, '')) && !text.includes('_');
+
+/** Checks the limits of the kubelet beyond the type (validation.ValidateKubeletConfiguration). */
+function checkLimits(limits: string, value: Json | undefined): ValueProblem {
+  const words = limits === 'cipherSuite' ? CIPHER_SUITES : limits.startsWith('=') && limits.slice(1).split('|');
+  if (words && !words.includes(String(value))) {
+    const named = words.filter(Boolean);
+    return `is not allowed; ${didYouMean(String(value), named) ?? `write ${oneOf(named)}`}`;
+  }
+  const [low, high] = limits.split('..');
+  const size = typeof value === 'string' ? parseDuration(value) : value;
+  if (high !== undefined && typeof size === 'number' && (size < boundOf(low) || size > boundOf(high || 'Infinity')))
+    return `is out of range (${high ? `${low} to ${high}` : `at least ${low}`})`;
+  return limits === 'ip' && typeof value === 'string' && value !== '' && !isAddress(value) && 'is not an IP address';
+}
+
+const boundOf = (text = '') => parseDuration(text) ?? Number(text);
+
+/** Forms of strings in maps: what they are, an example, and whether the kubelet accepts one. */
+const FORMS: Readonly<Record<string, readonly [is: string, like: string, accepts: (value: string) => boolean]>> = {
+  // pkg/kubelet/eviction/helpers.go, ParseThresholdConfig
+  threshold: ['a positive quantity or a percentage', '100Mi or 10%', (value) => share(value) <= 100 || sign(value) > 0],
+  reclaim: ['a positive quantity or percentage', '100Mi or 10%', (value) => share(value) > 0 || sign(value) >= 0],
+  delay: ['a positive duration', '"1m30s" or "45s"', (value) => (parseDuration(value) ?? -1) >= 0],
+  // cmd/kubelet/app/server.go, parseResourceList
+  amount: ['a positive quantity', '100Mi', (value) => sign(value) >= 0],
+  // pkg/kubelet/cm/container_manager.go, ParseQOSReserved
+  share: ['a whole percentage', '50%', (value) => /^\+?\d+%/.test(value) && share(value) <= 100],
+};
+
+function checkForm(form: string, value: string): ValueProblem {
+  const [is, like, accepts] = FORMS[form] ?? [];
+  return accepts && !accepts(value) && `is not ${is}; write it like ${like}`;
+}
+
+/** Negative values and values without `%` are not a number. */
+const share = (value: string) => {
+  const percent = value.endsWith('%') ? (parseGoFloat(value.replace(/%+$/, '')) ?? -1) : -1;
+  return percent < 0 ? Number.NaN : percent;
+};
+const sign = (value: string) => compareQuantities(value, 0) ?? -1;
+
+/** Formats a value for messages. */
+function showJson(value: Json | undefined): string {
+  if (isList(value)) return 'a list';
+  if (isMap(value)) return 'a map';
+  return typeof value === 'string' ? quote(value) : String(value);
+}
+
+/** Formats all durations and quantities in a value like Go; invalid ones are unchanged. */
+export function canonicalKubeletConfig(field: KubeletField, value: Json): Json {
+  const entry = /^map<string,(.*)>$/.exec(field.type)?.[1];
+  if (isList(value)) {
+    const item = /^array<(.*)>$/.exec(field.type)?.[1] ?? '';
+    return value.map((inner) => (item === 'object' ? members(field, inner) : scalar(item, inner)));
+  }
+  if (entry !== undefined) return mapValues(value, (inner) => scalar(entry, inner));
+  return isMap(value) ? members(field, value) : scalar(field.type, value);
+}
+
+function members(field: KubeletField, value: Json): Json {
+  return mapValues(value, (inner, name) => {
+    const child = field.children.get(name);
+    return child ? canonicalKubeletConfig(child, inner) : inner;
+  });
+}
+
+function scalar(type: string, value: Json): Json {
+  if (type === 'quantity') return canonicalQuantity(value) ?? value;
+  return type.startsWith('duration') && typeof value === 'string' ? (canonicalDuration(value) ?? value) : value;
+}
+
+function mapValues(value: Json, change: (inner: Json, name: string) => Json): Json {
+  if (!isMap(value)) return value;
+  return mapOf(Object.entries(value).map(([name, inner]) => [name, change(inner, name)] as const));
+}

@@ -1,0 +1,79 @@
+import { isMap, type Json, type JsonMap, mapOf, withEntries } from '../../util/json.ts';
+import type { FlagFacts, FlagTable } from '../flags/flag-table.ts';
+import { checkFlagValues } from '../flags/flags.ts';
+import { parseCsvRecord, parseGoBool, parseGoInt } from '../values/go-values.ts';
+import type { KubeletField } from './kubelet-config.ts';
+
+/**
+ * The configuration with which the kubelet starts: its flags override the fields of the file (cmd/kubelet/app/server.go,
+ * kubeletConfigFlagPrecedence). Invalid values are left out, because they have findings of their own.
+ * @param flags name → values
+ */
+export function overrideFields(
+  table: FlagTable,
+  root: KubeletField,
+  config: JsonMap,
+  flags: ReadonlyMap<string, readonly string[]>,
+): JsonMap {
+  let merged = config;
+  for (const [name, values] of flags) {
+    const facts = table.flags.get(name);
+    const path = facts?.replacedBy?.split('.') ?? [];
+    if (!facts || !path.length || checkFlagValues(table, name, values).some(({ severity }) => severity === 'error'))
+      continue;
+    const field = path.reduce<KubeletField | undefined>((at, step) => at?.children.get(step), root);
+    const value = field && readValue(facts, field.type, values);
+    if (value !== undefined) merged = put(merged, path, value);
+  }
+  return merged;
+}
+
+function put(map: JsonMap, [key = '', ...rest]: readonly string[], value: Json): JsonMap {
+  const { [key]: old = null } = map;
+  const inner = isMap(old) ? old : {};
+  // gates of the file that the flag does not set are kept
+  const merged = key === 'featureGates' && isMap(value) ? { ...inner, ...value } : value;
+  return withEntries(map, { [key]: rest.length ? put(inner, rest, value) : merged });
+}
+
+function readValue({ name, takes }: FlagFacts, type: string, values: readonly string[]): Json | undefined {
+  const last = values.at(-1) ?? '';
+  const parts = (separator: string) => values.flatMap((value) => value.split(separator)).filter((part) => part.trim());
+  // NewMapStringStringNoSplit
+  const pairs = (separator: string, texts = name === 'cpu-manager-policy-options' ? values : parts(',')) =>
+    texts.map((text) => halves(text, separator));
+  switch (type) {
+    case 'boolean':
+      return parseGoBool(last);
+    case 'integer':
+      return Number(parseGoInt(last));
+    case 'array<string>':
+      return values.flatMap((value) => parseCsvRecord(value) ?? []);
+    case 'map<string,boolean>':
+      return mapOf(pairs('=').map(([key, value]) => [key, parseGoBool(value) ?? value] as const));
+    case 'map<string,string>':
+      return mapOf(pairs(takes === 'thresholds' ? '<' : '='));
+    case 'array<object>':
+      if (takes === '[]v1.Taint') return parts(',').map(taintOf);
+      if (takes === 'reserved-memory') return parts(';').map(reservationOf);
+      return pairs('=').map(([filePattern, verbosity]) => ({ filePattern, verbosity: Number(verbosity) }));
+    default:
+      return type.startsWith('map') ? undefined : last;
+  }
+}
+
+function taintOf(text: string): Json {
+  const [about, effect] = halves(text, ':');
+  const [key, value] = halves(about, '=');
+  return { key, value, effect };
+}
+
+function reservationOf(text: string): Json {
+  const [numaNode, limits] = halves(text, ':');
+  return { numaNode: Number(numaNode), limits: mapOf(limits.split(',').map((limit) => halves(limit, '='))) };
+}
+
+function halves(text: string, separator: string): readonly [string, string] {
+  const at = text.indexOf(separator);
+  return at < 0 ? [text.trim(), ''] : [text.slice(0, at).trim(), text.slice(at + separator.length).trim()];
+}

@@ -1,0 +1,96 @@
+import { type Diagnostic, error, warning } from '../../util/errors.ts';
+import { VERSIONS } from './default-versions.ts';
+import { isOlder, minorsBetween, minorText, type Release, releaseOf } from './version.ts';
+
+export type EtcdMinor = keyof typeof VERSIONS.etcd;
+export const ETCD_MINORS = Object.keys(VERSIONS.etcd) as readonly EtcdMinor[];
+
+interface EtcdReleases {
+  /**
+   * The minimum version of every member before the first one is upgraded to this minor version (etcd.io, upgrade_3_6.md and
+   * upgrade_3_7.md). Otherwise removed members can reappear, or the versions are incompatible.
+   */
+  readonly after?: string;
+  /** The first version without a known vulnerability. */
+  readonly fixed: string;
+}
+
+const RELEASES: Readonly<Record<EtcdMinor, EtcdReleases>> = {
+  '3.5': { fixed: '3.5.33' },
+  '3.6': { after: '3.5.32', fixed: '3.6.14' },
+  '3.7': { after: '3.6.11', fixed: '3.7.1' },
+};
+
+/** The image tag to use for a minor version: `3.6.8-0`. */
+export function newestEtcdTag(minor: EtcdMinor): string {
+  return VERSIONS.etcd[minor];
+}
+
+/** `3.6.8-0` → `3.6`; undefined for a tag without a version, or with an unknown one. */
+export function etcdMinorOfTag(tag: string): EtcdMinor | undefined {
+  const release = releaseOf(tag);
+  return release && knownMinor(release);
+}
+
+/** The oldest version from which a member can be upgraded to the minor version of `next`; undefined if unknown. */
+export function etcdNeededBefore(next: Release): Release | undefined {
+  const minor = knownMinor(next);
+  const after = minor && RELEASES[minor].after;
+  return after ? releaseOf(after) : undefined;
+}
+
+/**
+ * The tags that all members must run in between, in order, when upgrading from one version to another: the newest patch of each
+ * minor version on the way, and of the current one if a member is too old for the next.
+ */
+export function etcdStopsBetween(from: Release, to: Release): readonly string[] {
+  return ETCD_MINORS.map(newestEtcdTag).filter((tag) => {
+    const stop = releaseOf(tag);
+    if (!stop || minorsBetween(stop, to) < 1) return false;
+    const needed = etcdNeededBefore({ ...stop, minor: stop.minor + 1 });
+    const isHere = minorsBetween(from, stop) === 0;
+    return isHere ? needed !== undefined && isOlder(from, needed) : minorsBetween(from, stop) > 0;
+  });
+}
+
+/** The first version with /livez and /readyz, which the probes of the static pod use. */
+const FIRST_WITH_PROBES = '3.5.11';
+
+/** Reasons not to run this etcd image, with the tag to use instead. */
+export function etcdViolations(tag: string): readonly Diagnostic[] {
+  const release = releaseOf(tag);
+  const first = releaseOf(FIRST_WITH_PROBES);
+  if (release && first && isOlder(release, first)) {
+    const message = `etcd ${tag} never becomes ready: releases before ${FIRST_WITH_PROBES} have no /livez and /readyz`;
+    return [error(message, `use ${newestEtcdTag('3.5')} or newer`)];
+  }
+  const minor = release && knownMinor(release);
+  if (!minor) return unknownMinorViolations(tag);
+  const fixed = releaseOf(RELEASES[minor].fixed);
+  if (!fixed || !isOlder(release, fixed)) return [];
+  const what = 'any client that can connect to its port can make it hang, without a certificate';
+  const message = `etcd ${tag} has a known vulnerability: ${what} (GHSA-6vch-q96h-7gc3)`;
+  return [warning(message, `use ${newestEtcdTag(minor)}`), ...restoreViolations(tag)];
+}
+
+/** Flags, probes and the steps of an upgrade can change with each minor version. */
+function unknownMinorViolations(tag: string): readonly Diagnostic[] {
+  const release = releaseOf(tag) ?? releaseOf(`${tag}.0`);
+  const newest = Object.values(VERSIONS.etcd).at(-1) ?? '';
+  const known = releaseOf(newest);
+  if (!release || !known || minorsBetween(known, release) < 1) return [];
+  const message = `etcd ${tag} is newer than this version of bootstrap, which cannot check its flags or the upgrade to it`;
+  return [warning(message, `update bootstrap, or use ${newest}`)];
+}
+
+/** The images that Kubernetes has built have no etcdutl, and etcdctl 3.6 cannot restore snapshots (kubernetes/k8s.io#8530). */
+function restoreViolations(tag: string): readonly Diagnostic[] {
+  if (!/^3\.6\.[0-4]-/.test(tag)) return [];
+  const newest = newestEtcdTag('3.6');
+  const message = `the image of etcd ${tag} has no etcdutl: to verify or restore a snapshot, nodes must pull etcd ${newest}`;
+  return [warning(message, `use ${newest}; or install etcdutl on nodes without containerd or access to a registry`)];
+}
+
+function knownMinor(release: Release): EtcdMinor | undefined {
+  return ETCD_MINORS.find((minor) => minor === minorText(release));
+}

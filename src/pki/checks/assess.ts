@@ -1,0 +1,137 @@
+import type { KeyAlgorithm } from '../../config/cluster.ts';
+import { type Diagnostic, error } from '../../util/errors.ts';
+import type { SecretPem } from '../../util/secret.ts';
+import type { CertifiedAuthority } from '../pki.ts';
+import type { PkiStore } from '../store.ts';
+import { type ParsedPki, SERVICE_ACCOUNT, type StoredLeaf } from '../stored.ts';
+import { type Certificate, isSelfIssued } from '../x509/certificate.ts';
+import { keyAlgorithm, privateKey } from '../x509/keys.ts';
+import { unlessDamaged } from '../x509/pem-blocks.ts';
+import { type CertificateRequirements, findMismatches, keyMismatch, type Mismatch } from './fit.ts';
+import { day, EXPIRED_CA_ADVICE, expiresWithCa, lifeState, RENEWED_CA_ADVICE } from './life.ts';
+
+/** What to do with a leaf certificate. */
+export interface LeafVerdict {
+  readonly leaf: StoredLeaf;
+  /** Undefined to keep it. */
+  readonly change: 'created' | 'reissued' | 'renewed' | undefined;
+  /** The existing key, to keep it or to issue the certificate for it; undefined to generate a new one. */
+  readonly key: SecretPem | undefined;
+  /** What is wrong with the existing certificate. */
+  readonly reasons: readonly Mismatch[];
+  /** It should be renewed. */
+  readonly isDue: boolean;
+}
+
+/**
+ * Reasons not to issue anything: files are missing that only the user can restore, or a CA has expired. Generating a new CA
+ * would make a running cluster unusable.
+ */
+export function obstacles(stored: ParsedPki, now: Date, store: PkiStore): readonly Diagnostic[] {
+  const diagnostics: Diagnostic[] = [];
+  const issued = stored.leaves.filter((leaf) => leaf.certificate || leaf.damage !== undefined);
+  for (const { entry, certificate, key } of stored.authorities.values()) {
+    const orphan = issued.find((leaf) => leaf.entry.authority === entry.name);
+    const [certificateFile, keyFile] = [store.shown(`${entry.path}.crt`), store.shown(`${entry.path}.key`)];
+    if (certificate) diagnostics.push(...lifeProblems(certificate, certificateFile, now, key !== undefined));
+    else if (!key && orphan) {
+      const hint = 'restore them from a backup; for a new cluster, remove the whole directory instead';
+      const found = store.shown(`${orphan.entry.path}.crt`);
+      diagnostics.push(error(`${certificateFile} and ${keyFile}: are missing, although ${found} exists`, hint));
+    }
+  }
+  const { key, publicKeys } = stored.serviceAccount;
+  const orphan = publicKeys === undefined ? issued[0]?.entry.path.concat('.crt') : SERVICE_ACCOUNT.publicKeys;
+  if (!key && orphan !== undefined) {
+    const hint = 'restore it from a backup; a new private key would invalidate all existing service account tokens';
+    const file = store.shown(SERVICE_ACCOUNT.key);
+    diagnostics.push(error(`${file}: is missing, although ${store.shown(orphan)} exists`, hint));
+  }
+  return diagnostics;
+}
+
+/** Why a CA certificate cannot be used now. @param file its name for messages. @param isOwn it is in `pki/`, with its key */
+export function lifeProblems(certificate: Certificate, file: string, now: Date, isOwn = false): readonly Diagnostic[] {
+  const state = lifeState(certificate, now.getTime());
+  if (state === 'expired') {
+    const text = `${file}: the CA expired on ${day(certificate.notAfter)}`;
+    return [error(text, isOwn && isSelfIssued(certificate) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE)];
+  }
+  if (state !== 'not-yet-valid') return [];
+  const from = new Date(certificate.notBefore).toISOString();
+  return [error(`${file}: the CA is not valid before ${from}`, 'check the clock of this machine')];
+}
+
+/**
+ * Decides what to do with a leaf certificate.
+ * @returns a problem if it must be issued although the key of its CA is not here
+ */
+export function assessLeaf(
+  leaf: StoredLeaf,
+  issuer: CertifiedAuthority,
+  demands: CertificateRequirements,
+  store: PkiStore,
+  renewal: Renewal | undefined,
+): LeafVerdict | Diagnostic {
+  const { entry, certificate, key, damage } = leaf;
+  const reasons = leafMismatches(leaf, issuer.certificate, demands);
+  const isDue = renewal !== undefined && isSelected(renewal, leaf, issuer.certificate, demands.now);
+  const mustBeIssued = (why: string): Diagnostic => {
+    const files = [`${entry.path}.crt`, `${issuer.entry.path}.key`].map(store.shown);
+    return error(`${files[0]}: ${why}; issuing it needs ${files[1]}`);
+  };
+  if (isDue && !issuer.key && renewal.named) return mustBeIssued('should be renewed');
+  // a working certificate is better than none if it cannot be reissued here
+  const isKept = issuer.key ? !reasons.length && !isDue : !reasons.some(preventsRendering);
+  if (certificate && key && isKept) return { leaf, change: undefined, key, reasons, isDue };
+  if (!issuer.key) return mustBeIssued(reasons.map(({ text }) => text).join('; ') || 'is missing');
+  const isThere = certificate !== undefined || damage !== undefined;
+  const keepsKey = key && (!isThere || (isDue && renewal.keepKeys)) && keyHasAlgorithm(key, demands.algorithm);
+  const change = !isThere ? 'created' : isDue ? 'renewed' : 'reissued';
+  return { leaf, change, key: keepsKey ? key : undefined, reasons, isDue };
+}
+
+/** `certs import` rejects unsupported certificates. A cluster that already runs with one must stay manageable. */
+const preventsRendering = ({ kind, harmful }: Mismatch): boolean => harmful && kind !== 'unsupported';
+
+/**
+ * Finds everything that is wrong with a leaf certificate and its key; empty if there is no certificate.
+ * @param issuer undefined skips the comparison with the CA
+ */
+export function leafMismatches(
+  { entry, certificate, key, isLocked, damage }: StoredLeaf,
+  issuer: Certificate | undefined,
+  demands: CertificateRequirements,
+): readonly Mismatch[] {
+  if (damage !== undefined) return [{ kind: 'unreadable', text: damage, harmful: true }];
+  if (!certificate) return [];
+  if (!key && !isLocked) return [{ kind: 'key', text: 'has no key file', harmful: true }];
+  const found = issuer ? findMismatches(certificate, entry, issuer, demands) : [];
+  if (found.some(({ kind }) => kind === 'issuer' || kind === 'unreadable')) return found;
+  const misfit = key && keyMismatch(certificate, key);
+  return misfit ? [...found, misfit] : found;
+}
+
+/** Whether the key is readable and has this algorithm. */
+export function keyHasAlgorithm(key: SecretPem, algorithm: KeyAlgorithm): boolean {
+  return unlessDamaged(() => keyAlgorithm(privateKey(key))) === algorithm;
+}
+
+/** Which valid certificates to renew. */
+export interface Renewal {
+  /** Paths under `pki/`, without extension. */
+  readonly paths: ReadonlySet<string>;
+  /** The user selected them by name: a missing CA key is then an error. */
+  readonly named: boolean;
+  /** Only certificates that expire within this time, in milliseconds. */
+  readonly within: number | undefined;
+  /** Keep existing keys if their algorithm matches. */
+  readonly keepKeys: boolean;
+}
+
+/** Missing certificates are issued anyway. A certificate that expires with its CA would not last longer if it were renewed. */
+function isSelected({ paths, within }: Renewal, { entry, certificate }: StoredLeaf, issuer: Certificate, now: Date) {
+  if (!certificate || !paths.has(entry.path)) return false;
+  if (within === undefined) return true;
+  return lifeState(certificate, now.getTime(), within) !== 'ok' && !expiresWithCa(certificate, issuer);
+}

@@ -1,0 +1,150 @@
+import type { KeyObject } from 'node:crypto';
+import { newCache } from '../../util/cache.ts';
+import { sha256 } from '../../util/sha256.ts';
+import type { Pki } from '../pki.ts';
+import { IDENTITY, type ProviderLists } from '../secrets/encryption.ts';
+import type { PkiStore } from '../store.ts';
+import { readCertificates } from '../x509/certificate.ts';
+import { publicKeyInfoOf, publicKeys, publicPem } from '../x509/keys.ts';
+
+/**
+ * A version of the keys that a cluster trusts and of its list of control-plane nodes. Each change adds a generation to the history, which
+ * shows whether a copy of the cluster directory is out of date.
+ */
+export interface Generation {
+  /** A hash of this state and all previous ones, like a git commit: copies that were changed independently never match again. */
+  readonly id: string;
+  /** ISO 8601. */
+  readonly since: string;
+  /** `ann@desk`. */
+  readonly by: string;
+  /** Description of the change. */
+  readonly what: string;
+}
+
+/** Relative to `pki/`. */
+export const GENERATIONS = 'generations';
+
+/** The history as text: one line per generation, oldest first. Identical in the cluster directory, on every node and in the API. */
+export function generationsText(generations: readonly Generation[]): string {
+  return generations.map(({ id, since, by, what }) => `${[id, since, by, what].map(oneField).join('\t')}\n`).join('');
+}
+
+export function readGenerations(text: string): readonly Generation[] {
+  return text.split('\n').flatMap((line) => {
+    const [id = '', since = '', by = '', what = ''] = line.split('\t');
+    return /^[0-9a-f]{32}$/.test(id) ? [{ id, since, by, what }] : [];
+  });
+}
+
+const oneField = (text: string): string => text.replace(/[\t\n]+/g, ' ');
+
+/** The history, with a new generation if the current state differs from the last one. */
+export function withPresent(
+  generations: readonly Generation[],
+  trust: Trust,
+  origin: Omit<Generation, 'id'>,
+): readonly Generation[] {
+  if (endsWithState(generations, trust)) return generations;
+  return [...generations, { id: idAfter(generations.at(-1), trust), ...origin }];
+}
+
+/** Whether the last generation is this state. */
+export const endsWithState = (generations: readonly Generation[], trust: Trust): boolean =>
+  generations.at(-1)?.id === idAfter(generations.at(-2), trust);
+
+function idAfter(before: Generation | undefined, trust: Trust): string {
+  const state = [before?.id ?? '', ...[...trust].sort()];
+  return sha256(state.join('\n')).slice(0, 32);
+}
+
+/** Records the current state under `pki/`. The caller must hold the lock on the cluster directory. */
+export async function noteGeneration(
+  store: PkiStore,
+  trust: Trust,
+  origin: Omit<Generation, 'id'>,
+): Promise<readonly Generation[]> {
+  const known = readGenerations(store.read(GENERATIONS)?.text ?? '');
+  const generations = withPresent(known, trust, origin);
+  if (generations !== known) await store.write([{ path: GENERATIONS, content: generationsText(generations) }]);
+  return generations;
+}
+
+/** Like `noteGeneration`, for a change that outdates other copies of the directory although the state is the same. */
+export async function addGeneration(store: PkiStore, trust: Trust, origin: Omit<Generation, 'id'>): Promise<void> {
+  const known = readGenerations(store.read(GENERATIONS)?.text ?? '');
+  const added = { id: idAfter(known.at(-1), trust), ...origin };
+  await store.write([{ path: GENERATIONS, content: generationsText([...known, added]) }]);
+}
+
+/** The relation of two histories of a cluster; `unrelated` if they have diverged. */
+type Standing =
+  | { readonly kind: 'same' | 'ahead' | 'unrelated' }
+  /** What the other one has come to since. */
+  | { readonly kind: 'behind'; readonly by: readonly Generation[] };
+
+/** @param other not empty */
+export function compareGenerations(own: readonly Generation[], other: readonly Generation[]): Standing {
+  const [mine, theirs] = [own.at(-1), other.at(-1)];
+  if (mine?.id === theirs?.id) return { kind: 'same' };
+  if (own.some(({ id }) => id === theirs?.id)) return { kind: 'ahead' };
+  const shared = other.findIndex(({ id }) => id === mine?.id);
+  return shared < 0 ? { kind: 'unrelated' } : { kind: 'behind', by: other.slice(shared + 1) };
+}
+
+/**
+ * The keys that a cluster trusts and signs with, one per line: `etcd trusts 3f2a…`. Reissuing a certificate for the same key changes
+ * nothing. The words in these lines are hashed into generation IDs and must not change.
+ */
+export type Trust = ReadonlySet<string>;
+
+export function trustOf({
+  authorities,
+  serviceAccount,
+  encryption,
+}: Pick<Pki, 'authorities' | 'serviceAccount' | 'encryption'>): Trust {
+  const lines = [...authorities].flatMap(([name, { certificate, key, bundle }]) => [
+    ...authoritiesIn(bundle, name),
+    ...keysIn(certificate).map((own) => `${name} issues ${own}`),
+    ...keysIn(certificate).map((own) => `${name} signs ${own}${key ? '' : ' elsewhere'}`),
+  ]);
+  const [own] = publicKeys(publicPem(serviceAccount.key)).map(keyDigest);
+  return new Set([
+    ...lines,
+    ...tokenKeysIn(serviceAccount.publicKeys),
+    `service-account signs ${own}`,
+    ...(encryption ? [...providersIn(encryption.providers), ...writersIn(encryption.providers)] : []),
+  ]);
+}
+
+/** The lines for a bundle of CA certificates. @throws PemError if it contains anything else */
+export function authoritiesIn(bundle: string, name: string): readonly string[] {
+  return keysIn(bundle).map((key) => `${name} trusts ${key}`);
+}
+
+/** The lines for `sa.pub`. @throws PemError if it contains anything else */
+export function tokenKeysIn(text: string): readonly string[] {
+  const digests = knownKeys(`keys ${text}`, () => publicKeys(text).map(keyDigest));
+  return digests.map((digest) => `service-account trusts ${digest}`);
+}
+
+/** The lines for the encryption providers that API servers can read. */
+export function providersIn(lists: ProviderLists): readonly string[] {
+  const all = new Set([...lists.values()].flat());
+  return [...all].filter((provider) => provider !== IDENTITY).map((provider) => `encryption trusts ${provider}`);
+}
+
+/** Included because a copy from before a rotation can list the new key for reading, but still write with the old one. */
+const writersIn = (lists: ProviderLists): readonly string[] =>
+  [...lists].map(([resource, [writer]]) => `encryption writes ${resource} ${writer}`);
+
+function keysIn(pem: string): readonly string[] {
+  return knownKeys(`certificates ${pem}`, () => readCertificates(pem).map(({ publicKey }) => keyDigest(publicKey)));
+}
+
+/** Every revision on every node has the same keys, and OpenSSL is slow to export them. */
+const knownKeys = newCache<readonly string[]>();
+
+function keyDigest(key: KeyObject): string {
+  return sha256(publicKeyInfoOf(key)).slice(0, 32);
+}

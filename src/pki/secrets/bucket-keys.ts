@@ -1,0 +1,28 @@
+import { type Cluster, s3Of } from '../../config/cluster.ts';
+import { SecretText } from '../../util/secret.ts';
+import { type PkiStore, readRecipients } from '../store.ts';
+
+/** The file in `pki/` with the key of spec.etcd.backup.s3: `ACCESS_KEY_ID:SECRET_ACCESS_KEY`. */
+export const BUCKET_LOGIN = 's3.login';
+
+/** Without the characters that would need quoting in a configuration file of curl. */
+export const isBucketLogin = (text: string): boolean => /^[^\s:"\\]+:[^\s"\\]+$/.test(text);
+
+/** What nodes need to upload snapshots. */
+export interface BucketKeys {
+  /** Undefined if it is missing or invalid: only `apply` needs it. */
+  readonly login: SecretText | undefined;
+  /** Everyone who can decrypt the keys of the cluster directory, and those in the cluster file. */
+  readonly recipients: readonly string[];
+}
+
+/** @returns undefined without spec.etcd.backup.s3 */
+export function readBucketKeys(cluster: Cluster, store: PkiStore): BucketKeys | undefined {
+  const s3 = s3Of(cluster);
+  if (!s3) return undefined;
+  const text = store.read(BUCKET_LOGIN)?.text.trim() ?? '';
+  return {
+    login: isBucketLogin(text) ? new SecretText(text) : undefined,
+    recipients: [...new Set([...(readRecipients(store.directory) ?? []), ...s3.recipients])],
+  };
+}

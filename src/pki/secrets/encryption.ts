@@ -1,0 +1,312 @@
+import { randomBytes as newBytes } from 'node:crypto';
+import type { EncryptionSettings } from '../../config/cluster.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { SecretText } from '../../util/secret.ts';
+import { sha256 } from '../../util/sha256.ts';
+import { groupByKey } from '../../util/text.ts';
+import { currentRecord, isNotDeployed, isRollback, type Journal } from '../rotation/journal.ts';
+import { readJournal } from '../rotation/overlay.ts';
+import { hasReached } from '../rotation/phases.ts';
+import { inMemory, type PkiFile, type PkiStore } from '../store.ts';
+
+/**
+ * Identifies a provider of an EncryptionConfiguration: `secretbox:3f2a91bc` (with the name of its key),
+ * `kms:vault:unix:///run/kms/vault.sock`, or `identity` for unencrypted storage. Never secret.
+ */
+export type Provider = string;
+
+export const IDENTITY: Provider = 'identity';
+
+/** How some resources are encrypted; undefined means unencrypted (`identity`). */
+export interface ResourceEncryption {
+  readonly provider: Provider;
+  readonly resources: readonly string[];
+}
+
+/** Resource → its providers: the first one encrypts, all of them can decrypt. */
+export type ProviderLists = ReadonlyMap<string, readonly Provider[]>;
+
+/** The encryption settings of all API servers. */
+export interface Encryption {
+  /** All settings needed for decryption; the first one encrypts. Empty if nothing is encrypted. */
+  readonly settings: readonly EncryptionSettings[];
+  readonly providers: ProviderLists;
+  /** By name. */
+  readonly keys: ReadonlyMap<string, SecretText>;
+  /** No stored resource uses these any more: API servers work without them. */
+  readonly retired: ReadonlySet<Provider>;
+  /** All resources that were ever encrypted, with their group: etcd's keys have none for built-in resources. */
+  readonly resources: readonly string[];
+}
+
+/** Relative to `pki/`: all keys that were ever used, because an etcd snapshot can need them, and the name of the current one. */
+const KEYS = 'encryption';
+const CURRENT = `${KEYS}/current`;
+const keyFile = (name: string): string => `${KEYS}/${name}.key`;
+
+/** Key size of secretbox and AES-256. */
+const KEY_BYTES = 32;
+
+/** Generates a key and writes it to disk. @returns its name, which reveals nothing useful about the key */
+export async function makeKey(store: PkiStore, randomBytes: (size: number) => Buffer): Promise<string> {
+  const text = randomBytes(KEY_BYTES).toString('base64');
+  const name = sha256(text).slice(0, 8);
+  await store.write([{ path: keyFile(name), content: new SecretText(`${text}\n`) }]);
+  return name;
+}
+
+/** @throws BootstrapError if the key is missing or invalid */
+function readKey(store: PkiStore, name: string): SecretText {
+  const text = store.read(keyFile(name))?.text.trim();
+  if (text !== undefined && Buffer.from(text, 'base64').length === KEY_BYTES) return new SecretText(text);
+  throw new BootstrapError(
+    'failed',
+    `${store.shown(keyFile(name))}: ${text === undefined ? 'is missing' : 'is not a valid key'}`,
+    {
+      hint: 'restore it from a copy of pki/. Control-plane nodes have it too: the content of the file is the `secret` of this key in /etc/kubernetes/pki/encryption/config.yaml',
+    },
+  );
+}
+
+/** The encryption that the cluster file configures; generates the first key. */
+export async function writingOf(
+  settings: EncryptionSettings,
+  store: PkiStore,
+  randomBytes: (size: number) => Buffer,
+  key?: string,
+): Promise<ResourceEncryption> {
+  const { provider, resources, kms } = settings;
+  if (kms) return { provider: `kms:${kms.name}:${kms.endpoint}`, resources };
+  let name = key ?? store.read(CURRENT)?.text.trim();
+  if (name === undefined) {
+    name = await makeKey(store, randomBytes);
+    await store.write([{ path: CURRENT, content: `${name}\n` }]);
+  }
+  return { provider: `${provider}:${name}`, resources };
+}
+
+/** Converts an encryption back to settings. */
+export function encryptionSettingsOf({ provider, resources }: ResourceEncryption): EncryptionSettings {
+  const [kind = '', name = '', ...endpoint] = provider.split(':');
+  const kms = kind === 'kms' ? { name, endpoint: endpoint.join(':') } : undefined;
+  return { provider: kind as EncryptionSettings['provider'], resources, kms };
+}
+
+/** The name of the key, if bootstrap manages it. */
+export function keyNameOf(provider: Provider): string | undefined {
+  const [kind, name] = provider.split(':');
+  return kind === 'secretbox' || kind === 'aescbc' ? name : undefined;
+}
+
+/** The name of a KMS plugin, which identifies it for API servers even if its socket moves; undefined for other providers. */
+export function pluginOf(provider: Provider): string | undefined {
+  const [kind, name] = provider.split(':');
+  return kind === 'kms' ? name : undefined;
+}
+
+/**
+ * The encryptions in the current phase of a rotation, the one for writing first. They depend on the phase, not on the cluster file.
+ * API servers with and without the files of the phase can read each other's data.
+ */
+export function writingsIn(journal: Journal): readonly (ResourceEncryption | undefined)[] {
+  const { from, to } = journal.encryption ?? {};
+  const { phase } = currentRecord(journal);
+  if (phase === 'prepare') return [from];
+  if (phase === 'distrust') return [to];
+  return hasReached(phase, 'encrypt') ? [to, from] : [from, to];
+}
+
+/**
+ * The providers of each resource. `identity` is always last, so that resources from before the encryption, also in an old snapshot,
+ * can be read.
+ * @param also used only for decryption, for all encrypted resources: the API server accepts a KMS plugin only in one section of its file
+ */
+export function providerLists(
+  writings: readonly (ResourceEncryption | undefined)[],
+  also: readonly ResourceEncryption[] = [],
+): ProviderLists {
+  const written = new Set(writings.flatMap((writing) => writing?.resources ?? []));
+  const readers = (resource: string) =>
+    also.filter(({ resources }) => written.has(resource) || resources.includes(resource));
+  const listOf = (resource: string) => [
+    ...new Set([
+      ...writings.map((writing) => (writing?.resources.includes(resource) ? writing.provider : IDENTITY)),
+      ...readers(resource).map(({ provider }) => provider),
+      IDENTITY,
+    ]),
+  ];
+  const resources = new Set([...written, ...also.flatMap((writing) => writing.resources)]);
+  return new Map([...resources].sort().map((resource) => [resource, listOf(resource)]));
+}
+
+/**
+ * The encryption settings for the API servers, from the cluster file or the phase of a rotation; generates the first key.
+ * @throws BootstrapError if a key is missing
+ */
+export async function ensureEncryption(
+  [settings]: readonly EncryptionSettings[],
+  journal: Journal | undefined,
+  store: PkiStore,
+  randomBytes: (size: number) => Buffer,
+): Promise<Encryption> {
+  const present = journal?.encryption
+    ? writingsIn(journal)
+    : [settings && (await writingOf(settings, store, randomBytes))];
+  const also = decryptOnlyEncryptions(store);
+  const providers = providerLists(present, also);
+  const retired = retiredIn(store);
+  const names = new Set([...providers.values()].flat().flatMap((provider) => keyNameOf(provider) ?? []));
+  return {
+    settings: [...present, ...also].flatMap((writing) => (writing ? [encryptionSettingsOf(writing)] : [])),
+    providers,
+    keys: new Map([...names].map((name) => [name, readKey(store, name)])),
+    retired: new Set(
+      retired.map(({ provider }) => provider).filter((each) => !also.some((one) => one.provider === each)),
+    ),
+    resources: [...new Set([...providers.keys(), ...retired.flatMap(({ resources }) => resources)])],
+  };
+}
+
+/** Like `ensureEncryption`, with all earlier keys too, for reading a snapshot of any age. Nothing is written. */
+export async function readableEncryption(
+  settings: readonly EncryptionSettings[],
+  onDisk: PkiStore,
+): Promise<Encryption> {
+  const store = inMemory(onDisk);
+  const hasKey = ({ provider }: ResourceEncryption) => store.read(keyFile(keyNameOf(provider) ?? ''));
+  await readAlso(store, retiredIn(store).filter(hasKey));
+  return ensureEncryption(settings, readJournal(onDisk), store, newBytes);
+}
+
+/** Encryptions that are no longer used for writing, with their resources: `secretbox:3f2a91bc secrets` */
+const RETIRED = `${KEYS}/retired`;
+/** Encryptions that API servers must be able to read because a snapshot restored them, until all resources are rewritten. */
+const ALSO_READ = `${KEYS}/also-read`;
+
+const linesIn = (store: PkiStore, file: string): readonly string[] =>
+  store.read(file)?.text.split('\n').filter(Boolean) ?? [];
+
+const writingsAt = (store: PkiStore, file: string): readonly ResourceEncryption[] =>
+  linesIn(store, file).map((line) => {
+    const [provider = '', ...resources] = line.split(' ');
+    return { provider, resources };
+  });
+const lineOf = ({ provider, resources }: ResourceEncryption): string => [provider, ...resources].join(' ');
+
+/** Stored resources may need these, although they are no longer used for writing. */
+export const decryptOnlyEncryptions = (store: PkiStore): readonly ResourceEncryption[] => writingsAt(store, ALSO_READ);
+
+/** These are no longer used for writing. */
+export const retiredIn = (store: PkiStore): readonly ResourceEncryption[] => writingsAt(store, RETIRED);
+
+const writeLines = (store: PkiStore, file: string, lines: Iterable<string>): Promise<void> =>
+  store.write([{ path: file, content: [...lines].map((line) => `${line}\n`).join('') }]);
+
+/**
+ * Makes API servers able to read these encryptions too.
+ * @returns a function that undoes the change
+ * @throws BootstrapError if a key is missing
+ */
+export async function readAlso(store: PkiStore, more: readonly ResourceEncryption[]): Promise<() => Promise<void>> {
+  for (const { provider, resources } of more) {
+    const name = keyNameOf(provider);
+    if (name !== undefined) readKey(store, name);
+    else throw unmanagedProvider(provider, resources);
+  }
+  const before = linesIn(store, ALSO_READ);
+  const lines = new Set([...before, ...more.map(lineOf)]);
+  if (lines.size === before.length) return async () => undefined;
+  await writeLines(store, ALSO_READ, lines);
+  return () => (before.length ? writeLines(store, ALSO_READ, before) : store.remove([ALSO_READ]));
+}
+
+/** The socket of a KMS plugin, and whether it still runs, are only known from the cluster file. */
+function unmanagedProvider(provider: Provider, resources: readonly string[]): BootstrapError {
+  const [kind = '', name = ''] = provider.split(':');
+  const what = kind === 'kms' ? `the KMS plugin ${name}` : `your own key (${provider})`;
+  return new BootstrapError(
+    'refused',
+    `${resources.join(', ')}: they are encrypted with ${what}, which no API server would have`,
+    {
+      hint: 'add it to the cluster file again, with these resources. On a running cluster, apply this with `bootstrap encryption rotate --apply`. Then run the same command again',
+    },
+  );
+}
+
+/** The encryptions that a rotation removes and keeps: the old and the new one, or the reverse during a rollback. */
+function sidesOf(journal: Journal) {
+  const { from, to } = journal.encryption ?? {};
+  return isRollback(journal) ? { removed: to, kept: from } : { removed: from, kept: to };
+}
+
+/** Records that API servers no longer need an encryption. */
+async function retire(store: PkiStore, journal: Journal, also: readonly ResourceEncryption[] = []): Promise<void> {
+  const { removed, kept } = sidesOf(journal);
+  const all = [...retiredIn(store), ...also, ...(removed ? [removed] : [])];
+  const others = all.filter(({ provider }) => provider !== kept?.provider);
+  if (others.length) await writeLines(store, RETIRED, new Set(others.map(lineOf)));
+}
+
+/** Records that all resources were rewritten: only older snapshots need other encryptions. */
+export async function retireOthers(store: PkiStore, journal: Journal): Promise<void> {
+  await retire(store, journal, decryptOnlyEncryptions(store));
+  await store.remove([ALSO_READ]);
+}
+
+/** Marks a retired encryption as used again. */
+export async function takeUp(store: PkiStore, { provider }: ResourceEncryption): Promise<void> {
+  const retired = retiredIn(store);
+  const others = retired.filter((each) => each.provider !== provider);
+  if (others.length < retired.length) await writeLines(store, RETIRED, others.map(lineOf));
+}
+
+/** When a rotation is rolled back, the old encryption is used again, so it is no longer retired. */
+export async function rollBackEncryption(store: PkiStore, back: Journal): Promise<void> {
+  const { kept } = sidesOf(back);
+  if (kept) await takeUp(store, kept);
+  // nothing was written with the new encryption yet, or everything was rewritten since then
+  if (currentRecord(back).phase === 'prepare' && !isNotDeployed(back)) await retire(store, back);
+}
+
+/** Makes the remaining encryption the one of the cluster file. The other key is kept: an etcd snapshot may need it. */
+export async function settle(store: PkiStore, journal: Journal): Promise<void> {
+  const { kept } = sidesOf(journal);
+  const name = kept && keyNameOf(kept.provider);
+  if (name === undefined) await store.remove([CURRENT]);
+  else await store.write([{ path: CURRENT, content: `${name}\n` }]);
+}
+
+/** Resources that API servers with these lists would store unencrypted, although the current ones encrypt them. */
+export function storedUnencrypted(lists: ProviderLists, present: ProviderLists): readonly string[] {
+  const isPlain = (resource: string, each: ProviderLists) => (each.get(resource)?.[0] ?? IDENTITY) === IDENTITY;
+  return [...present.keys()].filter((resource) => isPlain(resource, lists) && !isPlain(resource, present));
+}
+
+/** The list of providers on each control-plane node, next to the file with the keys: one line per resource. */
+export function providersText(lists: ProviderLists): string {
+  return [...lists].map(([resource, providers]) => `${[resource, ...providers].join(' ')}\n`).join('');
+}
+
+export function readProviders(text: string): ProviderLists {
+  const lines = text.split('\n').map((line) => line.split(' '));
+  return new Map(lines.flatMap(([resource, ...providers]) => (resource ? [[resource, providers] as const] : [])));
+}
+
+/**
+ * The files under `pki/` with which API servers get the same lists again.
+ * @param keys by name, in base64
+ */
+export function encryptionFiles(lists: ProviderLists, keys: ReadonlyMap<string, string>): readonly PkiFile[] {
+  const [writer] = [...lists.values()].flatMap(([first = IDENTITY]) => keyNameOf(first) ?? []);
+  const others = groupByKey(
+    [...lists].flatMap(([resource, [, ...more]]) =>
+      more.filter((provider) => provider !== IDENTITY).map((provider) => [provider, resource] as const),
+    ),
+  );
+  const lines = [...others].map(([provider, resources]) => `${lineOf({ provider, resources })}\n`);
+  return [
+    ...[...keys].map(([name, key]) => ({ path: keyFile(name), content: new SecretText(`${key}\n`) })),
+    ...(writer === undefined ? [] : [{ path: CURRENT, content: `${writer}\n` }]),
+    ...(lines.length ? [{ path: ALSO_READ, content: lines.join('') }] : []),
+  ];
+}

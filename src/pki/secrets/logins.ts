@@ -1,0 +1,46 @@
+import type { Registries } from '../../config/sections/registries.ts';
+import { asText, type Tree } from '../../config/tree.ts';
+import { type Diagnostic, errorAt, placedError } from '../../util/errors.ts';
+import { SecretText } from '../../util/secret.ts';
+import type { PkiStore } from '../store.ts';
+
+/** The file in `pki/` with a login for registries: `USER:PASSWORD`. */
+export const loginFile = (name: string): string => `registries/${name}.login`;
+
+/** The logins that the cluster file names, by name. @throws BootstrapError if one is missing or invalid */
+export function readLogins({ hosts }: Registries, store: PkiStore): ReadonlyMap<string, SecretText> {
+  const logins = new Map<string, SecretText>();
+  for (const { credentials } of hosts.values()) {
+    const name = asText(credentials);
+    if (name === undefined) continue;
+    const text = store.read(loginFile(name))?.text.replace(/\r?\n$/, '');
+    // a password may have several lines, like the JSON key of a Google service account
+    if (text === undefined || !/^[^\s:]+:.*\S/s.test(text)) {
+      const { message, hint } = loginProblem(
+        credentials,
+        text === undefined ? MISSING : 'does not contain USER:PASSWORD',
+      );
+      throw placedError(credentials, message, hint);
+    }
+    logins.set(name, new SecretText(text));
+  }
+  return logins;
+}
+
+/** An error for each login file that does not exist. Nothing is decrypted. */
+export function missingLogins({ hosts }: Registries, store: PkiStore): readonly Diagnostic[] {
+  return [...hosts.values()].flatMap(({ credentials }) =>
+    credentials && !store.read(loginFile(asText(credentials) ?? '')) ? [loginProblem(credentials, MISSING)] : [],
+  );
+}
+
+const MISSING = 'is missing';
+
+function loginProblem(credentials: Tree | undefined, problem: string): Diagnostic {
+  const name = asText(credentials) ?? '';
+  return errorAt(
+    credentials,
+    `pki/${loginFile(name)} ${problem}`,
+    `run \`bootstrap images login ${name} --username USER\``,
+  );
+}

@@ -1,0 +1,32 @@
+import { type Diagnostic, warning } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { listed } from '../../util/text.ts';
+import { AUTHORITY_PATHS } from '../inventory.ts';
+import { NEW } from '../rotation/overlay.ts';
+import { CAS } from '../rotation/phases.ts';
+import type { PkiReading } from '../stored.ts';
+import { certificatesIn, hasCertificate, shareAuthority, subjectText } from '../x509/certificate.ts';
+import { CHAIN, findIssuers } from './chain.ts';
+
+/**
+ * Warns about each bundle that trusts more than the cluster's own CA, such as a company's root, and says how to remove that.
+ * @param store without the overlay of a rotation
+ */
+export function warnAboutOtherTrust(store: PkiReading): readonly Diagnostic[] {
+  const read = (file: string) => certificatesIn(store.read(file)?.text ?? '');
+  return CAS.flatMap((name) => {
+    const path = AUTHORITY_PATHS[name];
+    const own = [...read(`${path}.crt`), ...read(`${NEW}/${path}.crt`)];
+    const others = read(`${path}-bundle.crt`).filter((each) => !shareAuthority([each], own));
+    if (!own.length || !others.length) return [];
+    const issuers = findIssuers(own, [...others, ...read(CHAIN)]);
+    const [bundle, chain] = [`${path}-bundle.crt`, CHAIN].map((file) => shellQuoted(store.shown(file)));
+    const keepsIssuers = name === 'kubernetes' && others.some((each) => hasCertificate(issuers, each));
+    const commands = [keepsIssuers ? `cat ${bundle} >>${chain} && rm ${bundle}` : `rm ${bundle}`, 'bootstrap apply'];
+    if (name !== 'etcd') commands.push('kubectl delete configmap extension-apiserver-authentication -n kube-system');
+    return warning(
+      `${bundle}: trusts ${listed(others.map(subjectText), others.length)}, so the cluster also accepts client certificates from there, and from every CA below`,
+      `to accept only clients of the CA ${name}, run ${commands.map((each) => `\`${each}\``).join(', then ')}`,
+    );
+  });
+}

@@ -1,0 +1,45 @@
+import type { Pem } from '../../util/secret.ts';
+import { type Certificate, certificatesIn, isIssuedBy } from '../x509/certificate.ts';
+import { pemBlocks, unlessDamaged } from '../x509/pem-blocks.ts';
+
+/** Which CAs a bundle from any source trusts. */
+
+/**
+ * The CA that is removed (called old in messages) and its replacement, as PEM with usually one certificate. In a rollback of the
+ * rotation, the new one is removed.
+ */
+export interface CaPair {
+  readonly old: Pem;
+  readonly fresh: Pem;
+}
+
+/**
+ * Whether a bundle trusts the old CA, but not the new one. CAs are compared by name and key, because all certificates of the same
+ * CA verify the same leaf certificates.
+ * @param bundle PEM from any source; invalid parts are ignored, like in Go
+ */
+export function trustsOnlyOld(bundle: string, { old, fresh }: CaPair): boolean {
+  const held = certificatesOf(bundle);
+  const holds = (pem: Pem) => certificatesOf(pem).some((ca) => held.some((one) => sameCa(one, ca)));
+  return holds(old) && !holds(fresh);
+}
+
+/** Whether a bundle trusts all of these CAs; with `exactly`, also whether it trusts no others. */
+export function trustsAll(bundle: string, wanted: Pem, how: 'at-least' | 'exactly'): boolean {
+  const [held, all] = [certificatesOf(bundle), certificatesOf(wanted)];
+  const isThere = (ca: Certificate, some: readonly Certificate[]) => some.some((one) => sameCa(one, ca));
+  const hasAll = all.every((ca) => isThere(ca, held));
+  return hasAll && (how === 'at-least' || held.every((ca) => isThere(ca, all)));
+}
+
+/** Whether one of these CAs has signed a certificate. */
+export const comesFrom = (leaf: Certificate, ca: Pem): boolean =>
+  certificatesOf(ca).some((issuer) => isIssuedBy(leaf, issuer));
+
+/** The valid certificates in a text from any source; everything else is ignored. */
+export function certificatesOf(text: string): readonly Certificate[] {
+  return (unlessDamaged(() => pemBlocks(text)) ?? []).flatMap(({ pem }) => certificatesIn(pem));
+}
+
+const sameCa = (a: Certificate, b: Certificate): boolean =>
+  a.subject.equals(b.subject) && a.publicKeyInfo.equals(b.publicKeyInfo);

@@ -1,0 +1,145 @@
+import { type KeyObject, X509Certificate } from 'node:crypto';
+import { addressText } from '../../kubernetes/values/addresses.ts';
+import { newCache } from '../../util/cache.ts';
+import type { Pem } from '../../util/secret.ts';
+import { sha256 } from '../../util/sha256.ts';
+import { type CertificateFields, certificateFields, derContent, derElements } from './der.ts';
+import { PemError, pemBlocks, unlessDamaged } from './pem-blocks.ts';
+
+/** A parsed certificate. */
+export interface Certificate extends CertificateFields {
+  /** Only its PEM block, with a final newline. */
+  readonly pem: Pem;
+  readonly x509: X509Certificate;
+  readonly publicKey: KeyObject;
+  /** Milliseconds since 1970. */
+  readonly notBefore: number;
+  readonly notAfter: number;
+  /** SHA-256 of the DER in hex; equal for identical certificates. */
+  readonly fingerprint: string;
+}
+
+/** The PEM label of a certificate with OpenSSL's trust settings. Go skips such blocks. */
+export const TRUST_ANCHOR = 'TRUSTED CERTIFICATE';
+
+/**
+ * Parses all certificates in a PEM text, in order.
+ * @throws PemError if it contains no certificates, or anything else
+ */
+export function readCertificates(text: string): readonly Certificate[] {
+  const blocks = pemBlocks(text).filter(({ label }) => label !== TRUST_ANCHOR);
+  if (!blocks.length || isPkcs7(text)) throw noCertificate(text);
+  return blocks.map(({ label, pem, der }) => {
+    if (label !== 'CERTIFICATE') throw new PemError(`contains a block "${label}" instead of a certificate`);
+    return known(pem, () => ({ pem: pem as Pem, fingerprint: sha256(der), ...parsed(der), ...certificateFields(der) }));
+  });
+}
+
+/** Every node has the same CAs, and OpenSSL needs a millisecond for each. */
+const known = newCache<Certificate>();
+
+function parsed(der: Buffer): Pick<Certificate, 'x509' | 'publicKey' | 'notBefore' | 'notAfter'> {
+  try {
+    const x509 = new X509Certificate(der);
+    const [notBefore, notAfter] = [Date.parse(x509.validFrom), Date.parse(x509.validTo)];
+    // OpenSSL ignores bytes after the certificate and invalid dates, Go rejects them
+    if (x509.raw.equals(der) && notBefore <= notAfter) return { x509, publicKey: x509.publicKey, notBefore, notAfter };
+  } catch {
+    // the message of OpenSSL is for programmers
+  }
+  throw new PemError('contains an invalid certificate');
+}
+
+/** By the OID signedData at its start, in base64 or DER. AD CS labels such files as certificates. */
+const isPkcs7 = (text: string): boolean =>
+  /-----BEGIN (PKCS7|CERTIFICATE-----\s+MI.{4}YJKoZIhvcNAQcC)/.test(text) || text.slice(0, 16).includes('\x01\x07\x02');
+
+/** The error for a file without a certificate. DER is the other common format, also with the extension `.crt` or `.cer`. */
+export function noCertificate(text: string): PemError {
+  const isDer = text.startsWith('0') && text.includes('\ufffd');
+  if (isPkcs7(text)) {
+    const command = `openssl pkcs7 -print_certs${isDer ? ' -inform DER' : ''} -in FILE -out FILE.pem`;
+    return new PemError('is a PKCS#7 file', `convert it with: ${command}`);
+  }
+  const hint = isDer ? 'convert DER to PEM with: openssl x509 -inform DER -in FILE' : undefined;
+  return new PemError('contains no PEM certificate', hint);
+}
+
+/** The certificates in a foreign file; empty if it is damaged or contains anything else. */
+export function certificatesIn(text: string): readonly Certificate[] {
+  return unlessDamaged(() => readCertificates(text)) ?? [];
+}
+
+/**
+ * Parses a PEM text with exactly one certificate.
+ * @throws PemError if it contains none or several
+ */
+export function readCertificate(text: string): Certificate {
+  const [first, ...others] = readCertificates(text);
+  if (!first) throw new PemError('contains no PEM certificate');
+  if (others.length) throw new PemError(`contains ${others.length + 1} certificates instead of one`);
+  return first;
+}
+
+/** The subject on one line, as OpenSSL prints it: `O=system:nodes, CN=system:node:cp1`. */
+export function subjectText(certificate: Certificate): string {
+  return certificate.x509.subject?.replaceAll('\n', ', ') ?? '';
+}
+
+/** The name of the issuer, like {@link subjectText}. */
+export const issuerText = ({ x509 }: Certificate): string => x509.issuer?.replaceAll('\n', ', ') ?? '';
+
+export const joinPem = (all: readonly Certificate[]): Pem => all.map(({ pem }) => pem).join('') as Pem;
+
+export const isSelfIssued = ({ issuer, subject }: Certificate): boolean => issuer.equals(subject);
+
+/** Whether it may issue certificates. Roots of X.509 version 1 have no extension that says so. */
+export const isAuthority = (certificate: Certificate): boolean =>
+  certificate.x509.ca || (certificate.isVersion1 && isSelfIssued(certificate));
+
+export const hasSameKey = (a: Certificate, b: Certificate): boolean => a.publicKeyInfo.equals(b.publicKeyInfo);
+
+/** The OID of subjectAltName in DER, and the tags of its GeneralNames. */
+export const SUBJECT_ALT_NAME = '551d11';
+export const [DNS_NAME, IP_ADDRESS] = [0x82, 0x87];
+
+/** @throws PemError if the extension is damaged */
+export function alternativeNames({ extensions }: Certificate): Record<'dnsNames' | 'addresses', readonly string[]> {
+  const extension = extensions.get(SUBJECT_ALT_NAME);
+  const namesOf = (type: number) =>
+    (extension ? derElements(extension) : []).filter(([tag]) => tag === type).map(derContent);
+  return {
+    dnsNames: namesOf(DNS_NAME).map((name) => name.toString('latin1')),
+    addresses: namesOf(IP_ADDRESS).map((bytes) =>
+      addressText(BigInt(`0x0${bytes.toString('hex')}`), bytes.length === 4 ? 4 : 6),
+    ),
+  };
+}
+
+type Fingerprinted = Pick<Certificate, 'fingerprint'>;
+
+/** Whether a list contains exactly this certificate. */
+export function hasCertificate(all: readonly Fingerprinted[], { fingerprint }: Fingerprinted): boolean {
+  return all.some((each) => each.fingerprint === fingerprint);
+}
+
+/** Removes duplicates and keeps the order. */
+export function uniqueCertificates<T extends Fingerprinted>(all: readonly T[]): readonly T[] {
+  return all.filter(({ fingerprint }, i) => all.findIndex((other) => other.fingerprint === fingerprint) === i);
+}
+
+/** The common name of the subject, which Kubernetes uses as the user name; '' if it has none. */
+export function commonNameOf(certificate: Certificate): string {
+  const lines = certificate.x509.subject?.split('\n') ?? [];
+  return lines.find((line) => line.startsWith('CN='))?.slice(3) ?? '';
+}
+
+/** Whether a CA signed it. Checked by the signature, because old and new CAs have the same name. */
+export function isIssuedBy(certificate: Certificate, issuer: Certificate): boolean {
+  return certificate.issuer.equals(issuer.subject) && certificate.x509.verify(issuer.publicKey);
+}
+
+/** Whether both lists contain the same CA, compared by key: a CA can have several certificates. */
+export function shareAuthority(some: readonly Certificate[], others: readonly Certificate[]): boolean {
+  return some.some((one) => others.some((other) => hasSameKey(one, other)));
+}

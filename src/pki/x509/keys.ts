@@ -1,0 +1,149 @@
+import { createPrivateKey, createPublicKey, generateKeyPair, type KeyObject } from 'node:crypto';
+import { promisify } from 'node:util';
+import type { KeyAlgorithm } from '../../config/cluster.ts';
+import { type Pem, SecretPem } from '../../util/secret.ts';
+import type { Certificate } from './certificate.ts';
+import { encryptedKeyError, type PemBlock, PemError, pemBlocks } from './pem-blocks.ts';
+
+/** The curves that Go's TLS supports, by OpenSSL's names, with the digest for their signatures. */
+const CURVES: Readonly<Record<string, readonly [name: string, digest: 'sha256' | 'sha384' | 'sha512']>> = {
+  prime256v1: ['ECDSA-P256', 'sha256'],
+  secp384r1: ['ECDSA-P384', 'sha384'],
+  secp521r1: ['ECDSA-P521', 'sha512'],
+};
+
+/** PEM label → the `type` option of node:crypto. */
+const ENCODINGS: Readonly<Record<string, 'pkcs1' | 'sec1' | 'pkcs8'>> = {
+  'RSA PRIVATE KEY': 'pkcs1',
+  'EC PRIVATE KEY': 'sec1',
+  'PRIVATE KEY': 'pkcs8',
+};
+
+const generate = promisify(generateKeyPair);
+
+/**
+ * Generates a private key in libuv's thread pool, so that several can be generated in parallel. The PEM format is the one of kubeadm:
+ * PKCS#1 for RSA, SEC1 for ECDSA.
+ */
+export async function generateKey(algorithm: KeyAlgorithm): Promise<SecretPem> {
+  const [kind, size = ''] = algorithm.split('-');
+  const isRsa = kind === 'RSA';
+  const pair = await (isRsa
+    ? generate('rsa', { modulusLength: Number(size) })
+    : generate('ec', { namedCurve: size.replace('P', 'P-') }));
+  return new SecretPem(String(pair.privateKey.export({ type: isRsa ? 'pkcs1' : 'sec1', format: 'pem' })));
+}
+
+/** Returns a key that was generated in advance, as PEM; undefined if it has none of this kind. Tests pass one, because RSA keys are slow. */
+export type KeyPool = (algorithm: KeyAlgorithm) => string | undefined;
+
+export async function takeKey(pool: KeyPool | undefined, algorithm: KeyAlgorithm): Promise<SecretPem> {
+  const pem = pool?.(algorithm);
+  return pem === undefined ? generateKey(algorithm) : new SecretPem(pem);
+}
+
+/** The SubjectPublicKeyInfo of a public key, in DER. */
+export const publicKeyInfoOf = (key: KeyObject): Buffer => key.export({ type: 'spki', format: 'der' });
+
+/** The public key of a private one. @throws PemError if the key is invalid */
+export const publicKeyOf = (key: SecretPem): KeyObject => createPublicKey(privateKey(key));
+
+/** The SubjectPublicKeyInfo of a private key. @throws PemError if the key is invalid */
+export function ownPublicKeyInfo(key: SecretPem): Buffer {
+  const point = p256Point(privateBlock(key));
+  return point ? Buffer.from(`${P256_INFO}${point}`, 'hex') : publicKeyInfoOf(publicKeyOf(key));
+}
+
+/**
+ * Parses a private key for node:crypto.
+ * @throws PemError with a message that continues a file name and contains nothing of the key
+ */
+export function privateKey(pem: SecretPem): KeyObject {
+  const block = privateBlock(pem);
+  const type = ENCODINGS[block.label];
+  if (!type) throw new PemError(`contains a block "${block.label}" instead of a private key`);
+  try {
+    // four times as fast as passing the PEM, because OpenSSL does not need to try all decoders
+    return createPrivateKey({ key: block.der, format: 'der', type });
+  } catch {
+    throw new PemError('contains an invalid private key');
+  }
+}
+
+/** The public key as SPKI PEM (`PUBLIC KEY`), as in sa.pub. */
+export function publicPem(key: SecretPem): Pem {
+  return publicKeyOf(key).export({ type: 'spki', format: 'pem' }).toString() as Pem;
+}
+
+/**
+ * Parses all public keys of a PEM text.
+ * @throws PemError if a block is invalid or not a public key
+ */
+export function publicKeys(text: string): readonly KeyObject[] {
+  return pemBlocks(text).map(({ label, der }) => {
+    const type = label === 'PUBLIC KEY' ? 'spki' : label === 'RSA PUBLIC KEY' ? 'pkcs1' : undefined;
+    if (!type)
+      throw new PemError(`has a block "${label.includes('PRIVATE') ? 'PRIVATE KEY' : label}" instead of public keys`);
+    try {
+      return createPublicKey({ key: der, format: 'der', type });
+    } catch {
+      throw new PemError('contains an invalid public key');
+    }
+  });
+}
+
+/** The algorithm of a key, with the names of the cluster file if it has one: `RSA-2048`, `ECDSA-P256`, `Ed25519`. */
+export function keyAlgorithm(key: KeyObject): string {
+  const { asymmetricKeyType: type, asymmetricKeyDetails: details } = key;
+  if (type === 'rsa') return `RSA-${details?.modulusLength}`;
+  if (type === 'ec') return CURVES[details?.namedCurve ?? '']?.[0] ?? `ECDSA on ${details?.namedCurve}`;
+  return type ?? 'unknown';
+}
+
+/**
+ * The digest for signatures with this key. Undefined if Go or OpenSSL would not accept them: RSA below 2048 bits, curves that Go does
+ * not support, and Ed25519, which kubeadm and service account tokens do not support.
+ */
+export function signatureDigest(key: KeyObject): 'sha256' | 'sha384' | 'sha512' | undefined {
+  const { asymmetricKeyType: type, asymmetricKeyDetails: details } = key;
+  if (type === 'rsa') return (details?.modulusLength ?? 0) >= 2048 ? 'sha256' : undefined;
+  return CURVES[details?.namedCurve ?? '']?.[1];
+}
+
+/**
+ * Whether a certificate and a key belong together.
+ * @throws PemError if the key is invalid
+ */
+export function matchesCertificate({ publicKey, publicKeyInfo }: Certificate, key: SecretPem): boolean {
+  const own = p256Point(privateBlock(key));
+  if (own && publicKeyInfo.toString('hex').endsWith(own)) return true;
+  return samePublicKey(publicKey, publicKeyOf(key));
+}
+
+/**
+ * An ECPrivateKey on P-256 (RFC 5915), in hex: its private key, the curve, and its public key, which OpenSSL does not verify either.
+ * Parsing a key takes OpenSSL longer than all other checks of a certificate.
+ */
+const P256_KEY = /^30770201010420.{64}a00a06082a8648ce3d030107a144034200(04.{128})$/;
+/** The start of the SubjectPublicKeyInfo of such a key; the public key follows. */
+const P256_INFO = '3059301306072a8648ce3d020106082a8648ce3d030107034200';
+
+const p256Point = ({ label, der }: PemBlock): string | undefined =>
+  label === 'EC PRIVATE KEY' ? P256_KEY.exec(der.toString('hex'))?.[1] : undefined;
+
+/**
+ * Whether two public keys are equal. Their types are compared first: when comparing different types, node leaves an entry in
+ * OpenSSL's error queue, which breaks parsing of the next valid key (as in nodejs/node#45485).
+ */
+export function samePublicKey(a: KeyObject, b: KeyObject): boolean {
+  return keyAlgorithm(a) === keyAlgorithm(b) && a.equals(b);
+}
+
+function privateBlock(pem: SecretPem): PemBlock {
+  const blocks = pemBlocks(pem.reveal()).filter(({ label }) => label !== 'EC PARAMETERS');
+  const [block] = blocks;
+  if (!block) throw new PemError('contains no PEM private key');
+  if (blocks.length > 1) throw new PemError(`contains ${blocks.length} PEM blocks instead of one private key`);
+  if (block.label === 'ENCRYPTED PRIVATE KEY') throw encryptedKeyError();
+  return block;
+}

@@ -1,0 +1,83 @@
+import { addressText, contains, parseCidr } from '../../kubernetes/values/addresses.ts';
+import { listed } from '../../util/text.ts';
+import type { LeafEntry } from '../inventory.ts';
+import type { Certificate } from './certificate.ts';
+import { derContent, derElements } from './der.ts';
+
+/** The extension nameConstraints (2.5.29.30, RFC 5280 section 4.2.1.10), by its OID in DER without tag and length. */
+const NAME_CONSTRAINTS = '551d1e';
+
+/** Tags of subtrees and of GeneralNames. */
+const PERMITTED = 0xa0;
+const [EMAIL, DNS, SUBJECT, URI, IP] = [0x81, 0x82, 0xa4, 0x86, 0x87];
+
+type Names = Pick<LeafEntry, 'dnsNames' | 'addresses'> & { readonly path?: string };
+
+/**
+ * Why certificates with these names would not be valid if this CA issued them. Go also applies the constraints of a trusted CA to
+ * all of its certificates.
+ * @returns the constraint and the first name that it excludes; undefined if there is none
+ */
+export function findExcludedName(authority: Certificate, leaves: readonly Names[]): string | undefined {
+  const trees = subtreesOf(authority);
+  const isUnknown = trees.some(({ names }) => names.some(([tag = 0]) => ![EMAIL, DNS, URI, IP].includes(tag)));
+  // crypto/x509, parseNameConstraintsExtension
+  if (isUnknown && authority.criticalExtensions.includes(NAME_CONSTRAINTS))
+    return 'has name constraints for subjects or other types of names, which Kubernetes does not support';
+  return findExcludedHost(authority, leaves);
+}
+
+function subtreesOf({ extensions }: Certificate) {
+  const extension = extensions.get(NAME_CONSTRAINTS);
+  return (extension ? derElements(extension) : []).map((list) => ({
+    isPermitted: list[0] === PERMITTED,
+    names: derElements(list).flatMap((tree) => derElements(tree).slice(0, 1)),
+  }));
+}
+
+/** Whether the CA permits only subjects below certain names, such as that of a company. */
+export const limitsSubjects = (authority: Certificate): boolean =>
+  subtreesOf(authority).some(
+    ({ isPermitted, names }) =>
+      isPermitted && names.some((name) => name[0] === SUBJECT && derElements(derContent(name)).length > 0),
+  );
+
+/** Like `findExcludedName`, but only for the constraints on DNS names and addresses. */
+export function findExcludedHost(authority: Certificate, leaves: readonly Names[]): string | undefined {
+  const trees = subtreesOf(authority);
+  if (!trees.length) return undefined;
+  for (const { path, dnsNames, addresses } of leaves) {
+    for (const name of [...dnsNames, ...addresses]) {
+      const type = addresses.includes(name) ? IP : DNS;
+      for (const { isPermitted, names } of trees) {
+        const same = names.filter(([tag]) => tag === type).map((each) => constraintText(type, derContent(each)));
+        const matching = same.filter((each) => (type === IP ? isInRange : isInDomain)(name, each));
+        if (!same.length || isPermitted === matching.length > 0) continue;
+        const what = isPermitted ? `permits only ${listed(same)}` : `excludes ${matching[0] || 'all names'}`;
+        const use = path === undefined ? 'has' : `${path}.crt needs`;
+        return `has a name constraint that ${what}, but the certificate ${use} the name ${name}`;
+      }
+    }
+  }
+  return undefined;
+}
+
+function isInDomain(name: string, constraint: string): boolean {
+  const [own, domain] = [name.toLowerCase(), constraint.toLowerCase()];
+  return !domain || own === domain || own.endsWith(domain.startsWith('.') ? domain : `.${domain}`);
+}
+
+function isInRange(address: string, constraint: string): boolean {
+  const range = parseCidr(constraint);
+  return !('error' in range) && contains(range, address);
+}
+
+/** A domain, or an address and its mask as a CIDR. */
+function constraintText(type: number, constraint: Buffer): string {
+  if (type === DNS) return constraint.toString('latin1');
+  const [address, mask] = [0, 1].map((i) =>
+    BigInt(`0x0${constraint.toString('hex').slice(i * constraint.length, (i + 1) * constraint.length)}`),
+  );
+  const bits = (mask ?? 0n).toString(2).replaceAll('0', '').length;
+  return `${addressText(address ?? 0n, constraint.length === 8 ? 4 : 6)}/${bits}`;
+}

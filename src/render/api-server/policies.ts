@@ -1,0 +1,80 @@
+import type { Cluster, ClusterNode } from '../../config/cluster.ts';
+import { at, locate } from '../../config/tree.ts';
+import { minorFacts } from '../../kubernetes/versions/facts.ts';
+import { placedError } from '../../util/errors.ts';
+import { type JsonMap, listAt, withEntries } from '../../util/json.ts';
+import type { NodeInput } from '../context.ts';
+import { AUTHENTICATION_AT_START, AUTHENTICATION_CONFIG, POLICIES } from '../layout.ts';
+import { argValue } from '../manifests/flag-use.ts';
+import { fillAndParse } from '../template/parse.ts';
+import type { TemplateName } from '../template/template.ts';
+
+/** A policy file of kube-apiserver on the node. */
+export interface Policy {
+  readonly path: string;
+  readonly data: JsonMap;
+}
+
+/** By the flag with the path of the file. */
+export const POLICY_TEMPLATES = {
+  'admission-control-config-file': 'policy/admission.yaml',
+  'audit-policy-file': 'policy/audit.yaml',
+  'authentication-config': 'policy/authentication.yaml',
+} as const satisfies Readonly<Record<string, TemplateName>>;
+
+/** Where the result of a template in `policy/` is installed. */
+export const policyPath = (template: TemplateName): string => `${POLICIES}/${template.replace('policy/', '')}`;
+
+/**
+ * The policy files of a node and their templates: those that a flag of its kube-apiserver refers to, unless the user installs a
+ * different file there.
+ */
+export function policyTemplates({ role, apiServer, files }: ClusterNode): ReadonlyMap<string, TemplateName> {
+  if (role !== 'control-plane') return new Map();
+  const named = Object.entries(POLICY_TEMPLATES).flatMap(([flag, template]) => {
+    const path = policyPath(template);
+    const isOwn = argValue(apiServer.extraArgs, flag) === path && !files.some((file) => file.path === path);
+    return isOwn ? [[path, template] as const] : [];
+  });
+  return new Map(named);
+}
+
+/** The rendered documents. @throws BootstrapError `cluster-file` if a template of the user cannot be filled */
+export function policiesOf(input: NodeInput): readonly Policy[] {
+  const { cluster, node } = input;
+  const templates = policyTemplates(node);
+  const hasIssuers = cluster.access.oidc.length > 0 && node.role === 'control-plane';
+  if (hasIssuers && !templates.has(AUTHENTICATION_CONFIG)) {
+    const message = `conflicts with your own authentication file on ${node.name}`;
+    throw placedError(locate(cluster.spec, ['access', 'oidc']), message, 'add the issuers to that file, or remove it');
+  }
+  return [...templates].flatMap(([path, template]) => {
+    const data = fillAndParse(input, template, viewOf(input));
+    return hasIssuers && path === AUTHENTICATION_CONFIG ? withIssuers(cluster, data) : [{ path, data }];
+  });
+}
+
+function withIssuers({ access, spec }: Cluster, filled: JsonMap): readonly Policy[] {
+  // the issuers alone must not restrict anonymous requests, which load balancers may send
+  const isForIssuers = at(spec, ['apiServer', 'extraArgs', 'authentication-config'])?.origin.kind === 'default';
+  const data = withEntries(filled, { jwt: undefined, ...(isForIssuers && { anonymous: undefined }) });
+  const jwt = access.oidc.map(({ url, clientId, ca, usernameClaim, groupsClaim, prefix }) => ({
+    issuer: { url, audiences: [clientId], ...(ca && { certificateAuthority: ca }) },
+    claimMappings: {
+      username: { claim: usernameClaim, prefix },
+      ...(groupsClaim && { groups: { claim: groupsClaim, prefix } }),
+    },
+  }));
+  return [
+    { path: AUTHENTICATION_CONFIG, data: withEntries(data, { jwt: [...listAt(filled, 'jwt'), ...jwt] }) },
+    { path: AUTHENTICATION_AT_START, data },
+  ];
+}
+
+function viewOf({ cluster }: NodeInput): object {
+  // do not include workers: a change of their static pods would restart all API servers
+  return {
+    apiVersion: minorFacts(cluster.version.minor).authenticationConfigVersion,
+    kubelets: cluster.controlPlaneNodes.map(({ name }) => `system:node:${name.toLowerCase()}`).sort(),
+  };
+}

@@ -1,0 +1,94 @@
+import type { ClusterNode, Patch } from '../../config/cluster.ts';
+import { childPath, locate, type Segment } from '../../config/tree.ts';
+import type { FieldFinding } from '../../kubernetes/kubelet/kubelet-config.ts';
+import type { Diagnostic, Located } from '../../util/errors.ts';
+import { below, sameJson } from '../../util/json.ts';
+import type { NodeInput } from '../context.ts';
+import type { PlannedKubelet } from '../draft-node.ts';
+import { BLOCK_OF, type PodComponent } from '../layout.ts';
+import type { FlagUse } from '../manifests/flag-use.ts';
+import { placeInPatch } from '../manifests/patch.ts';
+import { placeOfValue } from '../template/scope.ts';
+import { templatePlace } from '../template/template.ts';
+import { locateSources, locateUnset } from '../view/common.ts';
+import { flagSources } from '../view/control-plane.ts';
+
+/**
+ * Where a flag's value is set: by the user or a patch; otherwise the first field from which the template computes it; otherwise the
+ * version, which determines the default. Defaults in a template of the user refer to that template.
+ */
+export function placeOfFlag(
+  input: NodeInput,
+  component: PodComponent | 'kubelet',
+  use: FlagUse | undefined,
+  flag = use?.name ?? '',
+): Located {
+  if (use?.at) return use.at;
+  const removed = use ? undefined : removedAt(input, component, flag);
+  if (removed) return removed;
+  const { template: name, sources } = flagSources(component);
+  const template = input.templates.get(name);
+  const line = template?.flags[flag];
+  const value = line?.uses.map((each) => placeOfValue(input, each)).at(-1);
+  if (value) return value;
+  if (template && !template.builtin && (line || !use)) return templatePlace(template.file, line?.line ?? 1, 1);
+  const paths = (line?.uses ?? []).flatMap((view) => sources[view] ?? []);
+  return (
+    locateSources(input.cluster, input.node, paths)[0] ??
+    locateUnset(input.cluster, input.node, paths) ??
+    locate(input.cluster.spec, ['kubernetesVersion'])
+  );
+}
+
+/** Where a missing default was removed: a user's flag without a value, or a patch. */
+function removedAt({ node, templates }: NodeInput, component: PodComponent | 'kubelet', flag: string) {
+  const arg = node[BLOCK_OF[component]].extraArgs.find(({ name, values }) => name === flag && !values?.length);
+  if (arg || !templates.get(flagSources(component).template)?.flags[flag]) return arg?.at;
+  return node.patches.findLast(({ target }) => target === component)?.at;
+}
+
+/** The last patch that changed a field of the kubelet's configuration. */
+export function patchOfField(
+  { patches }: ClusterNode,
+  { config, unpatched }: Pick<PlannedKubelet, 'config' | 'unpatched'>,
+  path: readonly Segment[],
+): Patch | undefined {
+  if (sameJson(below(config, ...path), below(unpatched, ...path))) return undefined;
+  return patches.findLast(({ target }) => target === 'kubeletconfiguration');
+}
+
+/**
+ * Reports a finding where the value of the field is set: a flag of the kubelet, a patch, or spec.kubelet.config. The first two are
+ * not the place of the field, so the message names it.
+ */
+export function placedAtField(
+  input: NodeInput,
+  kubelet: Pick<PlannedKubelet, 'config' | 'unpatched' | 'flags'>,
+  { path, ...finding }: FieldFinding,
+): Diagnostic {
+  const { catalogue, node } = input;
+  const fieldOf = (name: string) => catalogue.find('kubelet', name)?.replacedBy?.split('.') ?? [''];
+  const use = kubelet.flags.findLast(
+    ({ name, value = '' }) =>
+      fieldOf(name).every((step, i) => step === path[i]) &&
+      (name !== 'feature-gates' || value.includes(String(path[1] ?? ''))),
+  );
+  if (use) {
+    const inner = path.slice(fieldOf(use.name).length).join('.');
+    const message = `--${use.name}${inner && ` (${inner})`}: ${finding.message}`;
+    return { ...finding, message, at: placeOfFlag(input, 'kubelet', use) };
+  }
+  const patch = patchOfField(node, kubelet, path);
+  if (!patch) return { ...finding, at: locate(node.blocks, ['kubelet', 'config', ...path]) };
+  return {
+    ...finding,
+    message: `${path.reduce<string>(childPath, '')}: ${finding.message}`,
+    at: placeInPatch(patch, path),
+  };
+}
+
+/** The path of a component's setting in the cluster file, for hints: `spec.apiServer.extraVolumes`. */
+export function settingPath(component: PodComponent, field: string): string {
+  const block = component === 'etcd' ? 'etcd.local' : BLOCK_OF[component];
+  return `spec.${block}.${field}`;
+}

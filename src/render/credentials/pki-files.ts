@@ -1,0 +1,110 @@
+import { type Cluster, type ClusterNode, hasKubeVip, runsHaproxy } from '../../config/cluster.ts';
+import type { NodeLeaf } from '../../pki/pki.ts';
+import { endpointsText } from '../../pki/records/endpoints.ts';
+import { providersText } from '../../pki/secrets/encryption.ts';
+import { CHAIN, serverTrustOf, withTrustAnchors } from '../../pki/trust/chain.ts';
+import { encryptionConfig } from '../api-server/encryption.ts';
+import {
+  ENCRYPTION_CONFIG,
+  ENCRYPTION_PROVIDERS,
+  ENDPOINTS_FILE,
+  ETCD_PKI,
+  HAPROXY_DIR,
+  PKI,
+  POD_SERVER_BUNDLE,
+} from '../layout.ts';
+import { type DraftFile, draftFile } from '../node-files.ts';
+import { hasApi } from '../view/common.ts';
+import { podUrl } from '../view/kubelet.ts';
+import { authorityOf, keyPairOf } from './kubeconfig.ts';
+
+/** The trusted cluster CAs and their issuers. It exists only for an intermediate CA. */
+export const SERVER_TRUST_FILE = `${PKI}/${CHAIN}`;
+
+/** Gives pods the issuers of the cluster CA in kube-root-ca.crt. As an extra flag, this also works with a copied template. */
+export function withChainForPods(cluster: Cluster): Cluster {
+  const flag = { name: 'root-ca-file', values: [SERVER_TRUST_FILE], at: cluster.spec };
+  const controlPlaneNodes = cluster.controlPlaneNodes.map((node) => {
+    const { extraArgs } = node.controllerManager;
+    if (extraArgs.some(({ name }) => name === flag.name)) return node;
+    return { ...node, controllerManager: { ...node.controllerManager, extraArgs: [...extraArgs, flag] } };
+  });
+  return { ...cluster, controlPlaneNodes };
+}
+
+/**
+ * The certificates and keys of one node. The keys of the etcd CA and the front-proxy CA are never on a node. The key of the cluster CA is
+ * on control-plane nodes, because the controller-manager signs with it. A worker only has those of its kubelet.
+ */
+export function pkiFiles(cluster: Cluster, node: ClusterNode): readonly DraftFile[] {
+  const pair = (leaf: NodeLeaf): readonly DraftFile[] => [
+    open(`${leafPath(leaf)}.crt`, (pki) => keyPairOf(pki, node.name, leaf).certificate),
+    secret(`${leafPath(leaf)}.key`, (pki) => keyPairOf(pki, node.name, leaf).key.reveal()),
+  ];
+  const bundle = (path: string) => open(path, (pki) => authorityOf(pki, 'kubernetes').bundle);
+  const client = (component: 'controller-manager' | 'scheduler' | 'kube-vip'): readonly DraftFile[] => [
+    ...pair(component),
+    bundle(`${PKI}/${component}/ca-bundle.crt`),
+  ];
+  const kubelet = [...pair('kubelet'), ...(node.kubelet.serverCertificates ? pair('kubelet-server') : [])];
+  const others = [
+    ...(podUrl(cluster, node) ? [bundle(POD_SERVER_BUNDLE)] : []),
+    ...(runsHaproxy(cluster, node)
+      ? [open(`${HAPROXY_DIR}/ca-bundle.crt`, (pki) => withTrustAnchors(authorityOf(pki, 'kubernetes').bundle))]
+      : []),
+  ];
+  if (node.role === 'worker') return hasApi(cluster) ? [bundle(`${PKI}/ca-bundle.crt`), ...kubelet, ...others] : others;
+  return [
+    ...authority(`${PKI}/ca`, 'kubernetes'),
+    open(SERVER_TRUST_FILE, (pki) => {
+      const ca = authorityOf(pki, 'kubernetes');
+      return ca.chain && serverTrustOf(ca);
+    }),
+    secret(`${PKI}/ca.key`, (pki) => authorityOf(pki, 'kubernetes').key?.reveal()),
+    ...authority(`${PKI}/front-proxy-ca`, 'front-proxy'),
+    secret(`${PKI}/sa.key`, (pki) => pki.serviceAccount.key.reveal()),
+    open(`${PKI}/sa.pub`, (pki) => pki.serviceAccount.publicKeys),
+    ...pair('apiserver'),
+    // so that `apply` with an older copy of the cluster directory removes no endpoint from the certificates
+    open(ENDPOINTS_FILE, ({ endpoints }) => endpoints && endpointsText(endpoints)),
+    ...(cluster.encryption.length
+      ? [
+          secret(ENCRYPTION_CONFIG, ({ encryption }) => encryption && encryptionConfig(encryption)),
+          open(ENCRYPTION_PROVIDERS, ({ encryption }) => encryption && providersText(encryption.providers)),
+        ]
+      : []),
+    ...pair('apiserver-kubelet-client'),
+    ...pair('front-proxy-client'),
+    ...client('controller-manager'),
+    ...client('scheduler'),
+    ...(hasKubeVip(cluster) ? client('kube-vip') : []),
+    ...kubelet,
+    ...others,
+    ...(cluster.etcd.kind === 'local'
+      ? [
+          ...authority(`${ETCD_PKI}/ca`, 'etcd'),
+          ...pair('apiserver-etcd-client'),
+          ...pair('etcd/server'),
+          ...pair('etcd/peer'),
+          ...pair('etcd/healthcheck-client'),
+        ]
+      : []),
+  ];
+}
+
+/** The path of a certificate and its key on the node, without extension. `admin` is only in a kubeconfig. */
+export function leafPath(leaf: NodeLeaf): string {
+  if (leaf === 'kubelet-server') return `${PKI}/kubelet/server`;
+  return /^(?:controller-manager|scheduler|kube-vip|kubelet)$/.test(leaf) ? `${PKI}/${leaf}/client` : `${PKI}/${leaf}`;
+}
+
+/** The certificate that signs, and the bundle of all trusted ones. */
+function authority(path: string, name: 'kubernetes' | 'etcd' | 'front-proxy'): readonly DraftFile[] {
+  return [
+    open(`${path}.crt`, (pki) => authorityOf(pki, name).certificate),
+    open(`${path}-bundle.crt`, (pki) => authorityOf(pki, name).bundle),
+  ];
+}
+
+const open = (path: string, content: DraftFile['content']) => draftFile(path, 0o644, content);
+const secret = (path: string, content: DraftFile['content']) => draftFile(path, 0o600, content, true);

@@ -1,0 +1,59 @@
+import type { Cluster, ClusterNode } from '../../config/cluster.ts';
+import { containerOf } from '../../kubernetes/api/manifest.ts';
+import { parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import { below } from '../../util/json.ts';
+import type { PlannedPod } from '../context.ts';
+import { ETCD_USER_FILE } from '../layout.ts';
+
+/**
+ * The UID of the user `etcd`: the one in Flatcar (baselayout/passwd), outside of the ranges from which packages allocate UIDs. A
+ * number, because pods do not support names, and files may need the owner before the user exists.
+ */
+export const ETCD_USER = 232;
+
+/** Whether etcd listens on a port below 1024, which needs a capability that only root has. */
+export function hasLowPort({ etcd }: ClusterNode): boolean {
+  return etcd.extraArgs
+    .filter(({ name }) => name.startsWith('listen-'))
+    .flatMap(({ values }) => values?.at(-1)?.split(',') ?? [])
+    .some((url) => (parseEtcdUrl(url)?.port ?? 1024) < 1024);
+}
+
+/** Whether etcd runs as that user: not if it uses files that only the user of bootstrap knows, which may belong to root. */
+export function isRootless({ leastPrivilege }: Cluster, node: ClusterNode): boolean {
+  const { extraArgs, extraVolumes } = node.etcd;
+  const hasOwnPlaces = extraVolumes.length > 0 || extraArgs.some(({ name }) => name === 'wal-dir');
+  return leastPrivilege && !hasOwnPlaces && !hasLowPort(node);
+}
+
+/**
+ * The owner that etcd's data and keys need for its pod, whatever sets the user of the pod: `232:232`. templates/node/node.sh reads
+ * the same value from the manifest.
+ */
+export function etcdOwner(pods: readonly PlannedPod[]): string {
+  const pod = pods.find(({ component }) => component === 'etcd');
+  const [user, group] = ['runAsUser', 'runAsGroup'].map(
+    (field) =>
+      below(containerOf(pod?.data ?? {}, 'etcd'), 'securityContext', field) ??
+      below(pod?.data, 'spec', 'securityContext', field) ??
+      0,
+  );
+  return user === 0 ? 'root:root' : `${user}:${group}`;
+}
+
+/** The sysusers.d entry that names this user on the machine; undefined for root. */
+export function userDeclaration(pods: readonly PlannedPod[]): string | undefined {
+  const [user] = etcdOwner(pods).split(':');
+  return user === 'root' ? undefined : `u etcd ${user} "etcd of Kubernetes"\n`;
+}
+
+/** The file set with the user's name instead of its number, as the machine reports it. */
+export function withNames(fileSet: NodeFiles): NodeFiles {
+  const declared = fileSet.files.find(({ path }) => path === ETCD_USER_FILE)?.content.toString() ?? '';
+  const [, user] = /^u etcd (\d+)/.exec(declared) ?? [];
+  const named = fileSet.directories.map((each) =>
+    each.owner === `${user}:${user}` ? { ...each, owner: 'etcd:etcd' } : each,
+  );
+  return { ...fileSet, directories: named };
+}

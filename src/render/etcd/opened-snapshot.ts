@@ -1,0 +1,65 @@
+import type { Flag } from '../../kubernetes/flags/command-line.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import { posixQuoted } from '../../util/posix-quote.ts';
+import { type Mount, onHost } from '../check/mounts.ts';
+
+/** The processes of `etcd open` run in a directory of their own, and in an empty network namespace (templates/node/parts/open.sh). */
+
+interface ProcessSettings {
+  readonly flags: readonly Flag[];
+  readonly env: ReadonlyMap<string, string>;
+  readonly mounts: readonly Mount[];
+}
+
+/** Flags that would use the data, logs, members or certificates of the running cluster. */
+export const ETCD_REPLACED =
+  /^(?:name|force-new-cluster|(?:data|wal)-dir|(?:initial|listen|advertise|log)-.*|.*-file|.*cert-auth)$/;
+
+/** An egress selector could reach the nodes through a Unix socket. */
+export const API_SERVER_REPLACED =
+  /^(?:etcd-(?:servers.*|.*file)|tls-(?:.*-file|sni-.*)|client-ca-file|bind-address|secure-port|audit-(?:log|webhook)-.*|egress-.*)$/;
+
+/**
+ * A script that starts a process with the flags of its manifest, and copies of the files that they name.
+ * @param own flags to set instead
+ * @param replaced flags to leave out
+ * @returns contents by file name
+ */
+export function startFiles(
+  name: string,
+  { flags, env, mounts }: ProcessSettings,
+  { files }: NodeFiles,
+  own: Readonly<Record<string, string>>,
+  replaced: readonly RegExp[],
+): ReadonlyMap<string, Buffer | string> {
+  const isKept = (flag: string) => !(flag in own) && !replaced.some((pattern) => pattern.test(flag));
+  const copies = new Map<string, Buffer>();
+  const placed = (value: string): string => {
+    const path = value.startsWith('/') ? onHost(mounts, value) : value;
+    const file = files.find((each) => each.path === path && !each.sha256);
+    if (file) copies.set(`files${path}`, file.content);
+    return file ? `files${path}` : path;
+  };
+  const words = [
+    ...flags.flatMap(({ name, value }) =>
+      isKept(name) ? `--${name}${value === undefined ? '' : `=${placed(value)}`}` : [],
+    ),
+    ...Object.entries(own).map(([flag, value]) => `--${flag}=${value}`),
+  ];
+  // etcd also reads its flags from the environment
+  const variables = [...env].filter(
+    ([key]) =>
+      /^\w+$/.test(key) &&
+      isKept(
+        key
+          .replace(/^ETCD_/, '')
+          .replaceAll('_', '-')
+          .toLowerCase(),
+      ),
+  );
+  const lines = variables.map(([key, value]) => `export ${key}=${posixQuoted(value)}\n`);
+  return new Map<string, Buffer | string>([
+    ...copies,
+    [`${name}.sh`, `${lines.join('')}exec "$1" ${words.map(posixQuoted).join(' ')}\n`],
+  ]);
+}

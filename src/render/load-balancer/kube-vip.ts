@@ -1,0 +1,49 @@
+import { hasKubeVip } from '../../config/cluster.ts';
+import { familyOf, formatHostPort } from '../../kubernetes/values/addresses.ts';
+import type { JsonMap } from '../../util/json.ts';
+import type { ClusterObject } from '../cluster/object.ts';
+import type { NodeInput } from '../context.ts';
+import { KUBERNETES, MANIFESTS, PKI } from '../layout.ts';
+import { fillAndParse } from '../template/parse.ts';
+import { advertiseAddress, defaultImage, securePort } from '../view/common.ts';
+
+export const KUBE_VIP_MANIFEST = `${MANIFESTS}/kube-vip.yaml`;
+
+/** The API endpoint and credentials of kube-vip. */
+export const KUBE_VIP_KUBECONFIG = `${KUBERNETES}/kube-vip.conf`;
+
+/** Files that it reads only at startup; it reloads certificates automatically. */
+export const KUBE_VIP_START_FILES: ReadonlySet<string> = new Set([
+  KUBE_VIP_KUBECONFIG,
+  `${PKI}/kube-vip/ca-bundle.crt`,
+]);
+
+/** The static pod that assigns the API address to one of the control-plane nodes; undefined if kube-vip is not used. */
+export function kubeVipPod(input: NodeInput): JsonMap | undefined {
+  const { cluster, node } = input;
+  const { endpoint, loadBalancer } = cluster;
+  if (!endpoint || !hasKubeVip(cluster) || node.role !== 'control-plane') return undefined;
+  const { bgp } = loadBalancer;
+  const ready = formatHostPort({ host: advertiseAddress(node), port: securePort(node) });
+  return fillAndParse(input, 'manifests/kube-vip.yaml', {
+    address: endpoint.host,
+    port: String(endpoint.port),
+    services: String(loadBalancer.services === true),
+    hasServices: loadBalancer.services === true,
+    subnet: endpoint.host.includes(':') ? '128' : '32',
+    // with BGP, every node has the address and must not respond to ARP requests for it
+    interface: loadBalancer.interface ?? (bgp ? 'lo' : null),
+    bgpSystem: String(bgp?.as),
+    bgpPeers:
+      bgp?.peers.map((peer) => `${formatHostPort({ host: peer.address, port: peer.as })}::false`).join(',') ?? null,
+    routerId: node.addresses.find((address) => familyOf(address) === 4) ?? '',
+    health: `https://${ready}/readyz`,
+    node: node.name.toLowerCase(),
+    image: defaultImage(cluster, 'kube-vip'),
+  });
+}
+
+/** The RBAC objects that kube-vip needs to hold the address; they are applied before all others. */
+export function kubeVipRights(objects: readonly ClusterObject[]): readonly ClusterObject[] {
+  return objects.filter(({ kind, name }) => name === 'kube-vip' && ['Role', 'RoleBinding'].includes(kind));
+}

@@ -1,0 +1,116 @@
+import { type ClusterNode, runsHaproxy } from '../../config/cluster.ts';
+import { locate } from '../../config/tree.ts';
+import { addressBytes, familyOf, formatHostPort, type HostPort } from '../../kubernetes/values/addresses.ts';
+import type { JsonMap } from '../../util/json.ts';
+import type { NodeInput } from '../context.ts';
+import { HAPROXY_DIR, KEEPALIVED_DIR, PORTS } from '../layout.ts';
+import type { Listener } from '../machine/listeners.ts';
+import { fillAndParse } from '../template/parse.ts';
+import { templateOf } from '../template/template.ts';
+import { advertiseAddress, defaultImage, loopback, machinesPlace, securePort } from '../view/common.ts';
+import { KUBE_VIP_START_FILES, kubeVipPod } from './kube-vip.ts';
+
+/** A static pod that forwards connections to the API servers. */
+interface BalancerPod {
+  readonly name: string;
+  readonly data: JsonMap;
+  /** Files or directories that it reads only at startup. */
+  readonly starts: ReadonlySet<string>;
+}
+
+/** The files and pods of the cluster's own load balancer on a node. */
+export interface PlannedBalancer {
+  readonly pods: readonly BalancerPod[];
+  /** Contents by path. */
+  readonly files: ReadonlyMap<string, string>;
+}
+
+/** Empty if the load balancer is not managed by bootstrap. */
+export function planBalancer(input: NodeInput): PlannedBalancer {
+  const { cluster, node } = input;
+  const kubeVip = kubeVipPod(input);
+  if (kubeVip) return { pods: [{ name: 'kube-vip', data: kubeVip, starts: KUBE_VIP_START_FILES }], files: new Map() };
+  if (!runsHaproxy(cluster, node)) return { pods: [], files: new Map() };
+  const fill = (name: 'haproxy.cfg' | 'keepalived.conf' | 'keepalived.sh' | 'check.sh', view: object) =>
+    templateOf(input, `load-balancer/${name}`).fill(view, input);
+  const health = healthPlace(node);
+  const [place] = haproxyPlaces(input);
+  const haproxy = {
+    name: 'haproxy',
+    data: fillAndParse(input, 'manifests/haproxy.yaml', {
+      image: defaultImage(cluster, 'haproxy'),
+      healthHost: health.host,
+      healthPort: health.port,
+    }),
+    starts: new Set([HAPROXY_DIR]),
+  };
+  const config = fill('haproxy.cfg', {
+    bind: formatHostPort(place),
+    health: formatHostPort(health),
+    // as a value, so that a copy of the template without this check gets a warning
+    checksEtcd: true,
+    // hundreds of nodes may run these checks
+    interval: cluster.loadBalancer.type === 'local' ? '10s' : '1s',
+    servers: cluster.controlPlaneNodes.map((each) => ({
+      name: each.name,
+      place: formatHostPort({ host: advertiseAddress(each), port: securePort(each) }),
+    })),
+  });
+  const files = new Map([[`${HAPROXY_DIR}/haproxy.cfg`, config]]);
+  const { endpoint, loadBalancer } = cluster;
+  if (!endpoint || loadBalancer.type === 'local') return { pods: [haproxy], files };
+  const own = addressLike(endpoint.host, node);
+  const view = {
+    address: own,
+    interface: loadBalancer.interface ?? null,
+    health: `http://${formatHostPort(health)}/readyz`,
+    held: `${endpoint.host}/${endpoint.host.includes(':') ? 128 : 32}`,
+    node: node.name,
+    peers: cluster.controlPlaneNodes.filter((each) => each !== node).map((each) => addressLike(endpoint.host, each)),
+    // clusters in the same network, and other users of VRRP, should have different IDs
+    router: (addressBytes(endpoint.host).at(-1) ?? 0) || 255,
+  };
+  const keepalived = {
+    name: 'keepalived',
+    data: fillAndParse(input, 'manifests/keepalived.yaml', {
+      endpoint: formatHostPort(endpoint),
+      image: loadBalancer.keepalivedImage ?? defaultImage(cluster, 'keepalived'),
+    }),
+    starts: new Set([KEEPALIVED_DIR]),
+  };
+  for (const name of ['keepalived.conf', 'keepalived.sh', 'check.sh'] as const)
+    files.set(`${KEEPALIVED_DIR}/${name}`, fill(name, view));
+  return { pods: [haproxy, keepalived], files };
+}
+
+/** The node's address of the same family as the API address; validation ensures that it exists. */
+function addressLike(held: string, { addresses }: ClusterNode): string {
+  return addresses.find((address) => familyOf(address) === familyOf(held)) ?? addresses[0];
+}
+
+const healthPlace = (node: ClusterNode): HostPort => ({ host: loopback(node), port: PORTS.haproxyHealth });
+
+/** The addresses on which HAProxy listens for clients of the API and for health checks. */
+export function haproxyPlaces({ cluster, node }: Pick<NodeInput, 'cluster' | 'node'>): readonly [HostPort, HostPort] {
+  const { endpoint, loadBalancer } = cluster;
+  // must not depend on the address that moves between nodes
+  const everywhere = { host: endpoint?.host.includes(':') ? '::' : '0.0.0.0', port: endpoint?.port ?? 0 };
+  return [loadBalancer.type === 'local' ? machinesPlace(cluster) : everywhere, healthPlace(node)];
+}
+
+/** For detecting port conflicts. */
+export function balancerListeners(input: NodeInput): readonly Listener[] {
+  const { cluster, node } = input;
+  if (!runsHaproxy(cluster, node)) return [];
+  // a conflict with the API servers' port is reported by the checks of the cluster file
+  const places = haproxyPlaces(input).filter(({ port }) => port !== cluster.common.apiServer.bindPort);
+  return places.map(({ host, port }) => ({
+    who: 'haproxy',
+    component: 'haproxy',
+    address: host === '::' ? '' : host,
+    port,
+    scheme: 'HTTPS',
+    at: locate(cluster.spec, [cluster.loadBalancer.type === 'local' ? 'loadBalancer' : 'controlPlaneEndpoint']),
+    isChosen: true,
+  }));
+}

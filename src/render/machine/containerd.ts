@@ -1,0 +1,121 @@
+import { parse, stringify } from 'smol-toml';
+import type { Cluster } from '../../config/cluster.ts';
+import { type Registries, urlOf } from '../../config/sections/registries.ts';
+import { asText } from '../../config/tree.ts';
+import { registryOf } from '../../kubernetes/api/manifest.ts';
+import type { Pki } from '../../pki/pki.ts';
+import { below, type Json, textAt } from '../../util/json.ts';
+import type { NodeInput } from '../context.ts';
+import { CONTAINERD_DIR, CONTAINERD_DROP_IN, CONTAINERD_LOGINS, REGISTRY_HOSTS } from '../layout.ts';
+import { type DraftFile, draftFile } from '../node-files.ts';
+import { templateOf } from '../template/template.ts';
+import { hasOwnPause, managesContainerd, pauseImage, usesContainerd } from './machine-options.ts';
+
+/** The plugin's name in containerd 1. start.sh translates it for containerd 2. */
+const CRI = 'io.containerd.grpc.v1.cri';
+
+/** containerd's files on a node: registries, the proxy, and the user's own settings. */
+export function containerdFiles(input: NodeInput): readonly DraftFile[] {
+  const { cluster, node } = input;
+  const isManaged = managesContainerd(cluster, node);
+  const proxy = usesContainerd(node) ? cluster.httpProxy : undefined;
+  const text = (path: string, content: string) => draftFile(path, 0o644, () => content);
+  const hosts = hostFiles(cluster.registries).map(([path, content]) => text(`${REGISTRY_HOSTS}/${path}`, content));
+  if (!isManaged && !proxy) return hosts;
+  const unit = [
+    '[Service]',
+    ...(proxy ? [`Environment=HTTP_PROXY=${proxy.url} HTTPS_PROXY=${proxy.url} NO_PROXY=${proxy.noProxy.join()}`] : []),
+    ...(isManaged ? ['ExecStart=', `ExecStart=/bin/sh ${CONTAINERD_DIR}/start.sh`] : []),
+  ];
+  const files = [
+    ...hosts,
+    text(CONTAINERD_DROP_IN, `${unit.join('\n')}\n`),
+    text(`${CONTAINERD_DIR}/checks`, checksOf(cluster).join('\n').concat('\n')),
+    ...(isManaged ? settingsFiles(input) : []),
+  ];
+  return files.map((file) => ({ ...file, effect: { kind: 'runtime' } }));
+}
+
+/** What start.sh adds to the machine's own configuration, in the order of the names. */
+function settingsFiles(input: NodeInput): readonly DraftFile[] {
+  const { cluster, node } = input;
+  const { hosts, mirrors } = cluster.registries;
+  const script = templateOf(input, 'containerd/start.sh').fill({}, input);
+  const own = {
+    ...(hasOwnPause(cluster) && { sandbox_image: pauseImage(cluster) }),
+    ...(hosts.size + mirrors.size > 0 && { registry: { config_path: REGISTRY_HOSTS } }),
+  };
+  const hasLogins = [...hosts.values()].some(({ credentials }) => credentials);
+  return [
+    draftFile(`${CONTAINERD_DIR}/start.sh`, 0o644, () => script),
+    draftFile(`${CONTAINERD_DIR}/10-bootstrap.toml`, 0o644, () => stringify({ plugins: { [CRI]: own } })),
+    ...(hasLogins ? [draftFile(CONTAINERD_LOGINS, 0o600, (pki) => loginsText(cluster.registries, pki), true)] : []),
+    ...node.containerdConfigs.map((text, i) => {
+      const isSecret = /password|authorization|token|\bauth\b/i.test(text);
+      return draftFile(`${CONTAINERD_DIR}/3${i}-user.toml`, isSecret ? 0o600 : 0o644, () => text, isSecret);
+    }),
+  ];
+}
+
+/** https://github.com/containerd/containerd/blob/main/docs/hosts.md */
+function hostFiles(registries: Registries): readonly (readonly [path: string, text: string])[] {
+  const { mirrors, hosts } = registries;
+  const ca = (host: string) => (hosts.get(host)?.ca ? [`ca = "${REGISTRY_HOSTS}/${host}/ca.crt"`] : []);
+  return [...new Set([...mirrors.keys(), ...hosts.keys()])].flatMap((name) => {
+    const own = hosts.get(name);
+    const lines = [
+      ...(own?.isPlain ? [`server = "http://${name}"`] : ca(name)),
+      ...[...new Set(mirrors.get(name))].flatMap((mirror) => [
+        `[host."${urlOf(registries, mirror)}"]`,
+        'capabilities = ["pull", "resolve"]',
+        // for a host without a path, containerd adds /v2 itself
+        ...(mirror.includes('/') ? ['override_path = true'] : []),
+        ...ca(registryOf(mirror)),
+      ]),
+      // containerd 1 ignores a file without this table
+      ...(mirrors.has(name) ? [] : ['[host]']),
+    ];
+    return [[`${name}/hosts.toml`, `${lines.join('\n')}\n`], ...(own?.ca ? [[`${name}/ca.crt`, own.ca] as const] : [])];
+  });
+}
+
+/** The host that containerd connects to. */
+const serverOf = (host: string): string => (host === 'docker.io' ? 'registry-1.docker.io' : host);
+
+/** Unlike a header in hosts.toml, this also works with registries that issue tokens. Commands without keys render empty logins. */
+function loginsText({ hosts }: Registries, { logins }: Pki): string {
+  const configs = [...hosts].flatMap(([host, { credentials }]) => {
+    const auth = Buffer.from(logins?.get(asText(credentials) ?? '')?.reveal() ?? '').toString('base64');
+    return credentials ? [[serverOf(host), { auth: { auth } }]] : [];
+  });
+  return stringify({ plugins: { [CRI]: { registry: { configs: Object.fromEntries(configs) } } } });
+}
+
+/** The logins in a node's file, with their names. */
+export function loginsIn(text: string, { hosts }: Registries): readonly (readonly [name: string, login: string])[] {
+  const configs = below(parse(text) as Json, 'plugins', CRI, 'registry', 'configs');
+  return [...hosts].flatMap(([host, { credentials }]) => {
+    const [name, auth] = [asText(credentials), textAt(configs, serverOf(host), 'auth', 'auth')];
+    return name && auth ? [[name, Buffer.from(auth, 'base64').toString()] as const] : [];
+  });
+}
+
+/**
+ * What a node checks after containerd has restarted (templates/node/parts/runtime.sh). Mirrors are checked by their own names, because
+ * containerd silently tries the next host if one rejects the login.
+ */
+function checksOf(cluster: Cluster): readonly string[] {
+  const { hosts, mirrors } = cluster.registries;
+  const pause = pauseImage(cluster);
+  const repositories = [cluster.imageRepository, ...[...mirrors.values()].flat().map((url) => url.replace('/v2', ''))];
+  const prefixAt = (host: string) => repositories.find((each) => registryOf(each) === host) ?? host;
+  const isPulled = cluster.httpProxy || hosts.has(registryOf(pause)) || mirrors.has(registryOf(pause));
+  return [
+    ...[...hosts].map(([host, { credentials }]) => `${credentials ? 'login' : 'connect'} ${prefixAt(host)}`),
+    ...(isPulled && !cluster.bundle ? [`pull ${pause}`] : []),
+  ];
+}
+
+/** The line with which a script on a node begins to use the proxy; '' without one. apt reads only these lower-case names. */
+export const proxyExport = ({ httpProxy: proxy }: Cluster): string =>
+  proxy ? `export http_proxy='${proxy.url}' https_proxy='${proxy.url}' no_proxy='${proxy.noProxy.join()}'\n` : '';

@@ -1,0 +1,73 @@
+import type { Cluster, ClusterNode } from '../../config/cluster.ts';
+import { FLEX_VOLUME, minorFacts } from '../../kubernetes/versions/facts.ts';
+import { below } from '../../util/json.ts';
+import { argValue } from '../manifests/flag-use.ts';
+import { advertiseAddress } from '../view/common.ts';
+import { inboundTraffic } from './node-ports.ts';
+
+const FALSE = /^(false|f|0)$/i;
+
+/** Whether the node's kubelet does not start if swap is enabled. */
+export function rejectsSwap({ kubelet: { config, extraArgs } }: ClusterNode): boolean {
+  const flag = argValue(extraArgs, 'fail-swap-on');
+  return typeof flag === 'string' ? !FALSE.test(flag) : below(config, 'failSwapOn') !== false;
+}
+
+/** Whether the node's kubelet accepts cgroup v1 in all versions. */
+export function acceptsCgroupV1({ kubelet: { config, extraArgs } }: ClusterNode): boolean {
+  const flag = argValue(extraArgs, 'fail-cgroupv1');
+  return typeof flag === 'string' ? FALSE.test(flag) : below(config, 'failCgroupV1') === false;
+}
+
+/** Whether Services need the kernel module br_netfilter. */
+export const needsBridgeFilter = ({ networking, proxy }: Cluster): boolean =>
+  networking.plugin === 'flannel' || !proxy.disabled;
+
+/** Arguments of `open_firewalld` (templates/node/red-hat.sh). */
+export const firewalldArguments = (cluster: Cluster, node: ClusterNode): readonly string[] => [
+  `address=${advertiseAddress(node)}`,
+  ...inboundTraffic(cluster, node),
+  ...cluster.networking.podSubnets.map((subnet) => `source=${subnet}`),
+];
+
+/** Arguments of `prepare_machine` (templates/node/machine.sh). */
+export function prepareArguments(cluster: Cluster, node: ClusterNode, disablesSwap: boolean): readonly string[] {
+  const { packages } = cluster;
+  const isManaged = managesContainerd(cluster, node);
+  return [
+    ...(needsBridgeFilter(cluster) ? [] : ['no-bridge']),
+    ...(disablesSwap ? ['swap'] : []),
+    ...(cgroupDriver(node) === 'cgroupfs' ? ['cgroupfs'] : []),
+    ...(usesContainerd(node) ? [] : ['other-runtime']),
+    ...(!isManaged && cluster.registries.mirrors.size ? ['mirrors'] : []),
+    ...(!isManaged && hasOwnPause(cluster) ? [`pause=${pauseImage(cluster)}`] : []),
+    ...(packages?.permissiveSelinux ? ['permissive'] : []),
+    ...(packages?.openFirewalld ? firewalldArguments(cluster, node) : []),
+  ];
+}
+
+/** bootstrap does not manage other container runtimes. */
+export const usesContainerd = ({ kubelet }: ClusterNode): boolean => kubelet.criSocket.includes('containerd');
+
+/** Whether the node's revision has settings for containerd. Then they include its directory for registries and the pause image. */
+export const managesContainerd = ({ registries }: Cluster, node: ClusterNode): boolean =>
+  usesContainerd(node) && registries.hosts.size + node.containerdConfigs.length > 0;
+
+export const pauseImage = ({ imageRepository, version }: Cluster): string =>
+  `${imageRepository}/pause:${minorFacts(version.minor).pauseTag}`;
+
+/** Whether containerd must not use its default, which is in registry.k8s.io. */
+export const hasOwnPause = ({ imageRepository }: Cluster): boolean => imageRepository !== 'registry.k8s.io';
+
+/** The cgroup driver that the kubelet is configured with. containerd 2 overrides it (KEP 4033). */
+export function cgroupDriver({ kubelet: { config, extraArgs } }: ClusterNode): string {
+  return String(argValue(extraArgs, 'cgroup-driver') ?? below(config, 'cgroupDriver') ?? 'systemd');
+}
+
+/** Whether the kubelet must create a directory in /usr for kube-controller-manager. */
+export function needsWritableUsr({ version }: Cluster, node: ClusterNode): boolean {
+  const directory = argValue(node.controllerManager.extraArgs, FLEX_VOLUME.flag) ?? FLEX_VOLUME.path;
+  return node.role === 'control-plane' && minorFacts(version.minor).flexVolumeDir && directory === FLEX_VOLUME.path;
+}
+
+export const FLEX_VOLUME_HINT = `set spec.controllerManager.extraArgs.${FLEX_VOLUME.flag} to /var/lib/kubelet/volumeplugins`;

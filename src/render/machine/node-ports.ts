@@ -1,0 +1,76 @@
+import { type Cluster, type ClusterNode, runsHaproxy } from '../../config/cluster.ts';
+import { type HostPort, parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
+import { below } from '../../util/json.ts';
+import { PORTS } from '../layout.ts';
+import { haproxyPlaces } from '../load-balancer/load-balancer.ts';
+import { argValue, portArg } from '../manifests/flag-use.ts';
+import { advertiseAddress, securePort } from '../view/common.ts';
+
+/** The ports that a node's processes listen on, and the addresses that other nodes connect to. */
+export function portsOf(cluster: Cluster, node: ClusterNode) {
+  const isControlPlane = node.role === 'control-plane';
+  const hasMember = isControlPlane && cluster.etcd.kind === 'local';
+  const at = (port: number): HostPort => ({ host: advertiseAddress(node), port });
+  const etcdAt = (flag: string, port: number): readonly HostPort[] => {
+    const places = placesIn(argValue(node.etcd.extraArgs, flag)?.split(',') ?? []);
+    return places.length ? places : [at(port)];
+  };
+  const kubelet = at(kubeletPort(node));
+  const listens = (flag: string, port: number) => etcdAt(flag, port).map((place) => place.port);
+  const controllers = isControlPlane
+    ? [
+        portArg(node.controllerManager.extraArgs, 'secure-port', PORTS.controllerManager),
+        portArg(node.scheduler.extraArgs, 'secure-port', PORTS.scheduler),
+      ]
+    : [];
+  const own = [
+    kubelet.port,
+    ...(runsHaproxy(cluster, node) ? haproxyPlaces({ cluster, node }).map(({ port }) => port) : []),
+    ...(isControlPlane ? [securePort(node), ...controllers] : []),
+    ...(hasMember
+      ? [...listens('listen-client-urls', PORTS.etcdClient), ...listens('listen-peer-urls', PORTS.etcdPeer)]
+      : []),
+  ];
+  const etcdClient = hasMember ? etcdAt('advertise-client-urls', PORTS.etcdClient) : [];
+  const etcdPeer = hasMember ? etcdAt('initial-advertise-peer-urls', PORTS.etcdPeer) : [];
+  return {
+    isControlPlane,
+    hasMember,
+    kubelet,
+    controllers,
+    apiServer: isControlPlane ? [at(securePort(node))] : [],
+    etcdClient,
+    etcdPeer,
+    etcd: [...etcdClient, ...etcdPeer],
+    own: [...new Set(own)],
+  };
+}
+
+export const placesIn = (urls: readonly string[]): readonly HostPort[] =>
+  urls.flatMap((text) => {
+    const { host, port } = parseEtcdUrl(text) ?? {};
+    return host === undefined || port === undefined ? [] : [{ host, port }];
+  });
+
+export function kubeletPort({ kubelet: { config } }: ClusterNode): number {
+  const port = below(config, 'port');
+  return typeof port === 'number' ? port : PORTS.kubelet;
+}
+
+/** What a node's firewall must let in (docs/guides/network.md), in the syntax of firewall-cmd: `port=6443/tcp`, `protocol=vrrp`. */
+export function inboundTraffic(cluster: Cluster, node: ClusterNode): readonly string[] {
+  const { networking, monitoring, loadBalancer } = cluster;
+  const { isControlPlane, hasMember, apiServer, etcd, kubelet, controllers } = portsOf(cluster, node);
+  const hasKeepalived = isControlPlane && loadBalancer.type === 'haproxy-keepalived';
+  const metrics = [PORTS.nodeMetricsProxy, ...controllers, ...(hasMember ? [PORTS.etcdMetricsProxy] : [])];
+  const tcp = [
+    ...[...apiServer, ...etcd, kubelet].map(({ port }) => port),
+    ...(hasKeepalived ? [haproxyPlaces({ cluster, node })[0].port] : []),
+    ...(monitoring ? metrics : []),
+  ];
+  return [
+    ...tcp.map((port) => `port=${port}/tcp`),
+    ...(networking.plugin === 'none' ? [] : [`port=${networking.vxlanPort ?? PORTS.vxlan}/udp`]),
+    ...(hasKeepalived ? ['protocol=vrrp'] : []),
+  ];
+}

@@ -1,0 +1,48 @@
+import { readManifest } from '../../kubernetes/api/manifest.ts';
+import { isList, isMap, type Json, listAt, textAt } from '../../util/json.ts';
+
+/** Returns the parsed content of a file of the node; undefined if it is not rendered or refers to no other files. */
+export type ReadData = (path: string) => Json | undefined;
+
+/** Reads the documents that are rendered for the node, and the user's files. */
+export function dataReader(
+  rendered: ReadonlyMap<string, Json>,
+  files: readonly { readonly path: string; readonly content: Buffer }[],
+): ReadData {
+  return (path) => {
+    const data = rendered.get(path);
+    if (data !== undefined) return data;
+    const file = files.find((candidate) => candidate.path === path);
+    // parsing other files would take much longer than this test
+    return file && NAMES_FILES.test(file.content.toString()) ? readManifest(file.content) : undefined;
+  };
+}
+
+/** In kubeconfigs. */
+export const AUTHORITY = 'certificate-authority';
+
+/** In kubeconfigs, always reloaded automatically (client-go, transport/cert_rotation.go). */
+export const RELOADED: readonly string[] = ['client-certificate', 'client-key'];
+
+/**
+ * Fields with the path of a file that is read together with their document: in the configurations of the scheduler, of admission
+ * webhooks, of ImagePolicyWebhook and of the egress selector.
+ */
+const FILE_FIELDS = [...RELOADED, AUTHORITY, 'kubeconfig', 'kubeConfigFile', 'caBundle', 'clientCert', 'clientKey'];
+const NAMES_FILES = new RegExp(`\\b(?:plugins|${FILE_FIELDS.join('|')})\\b`);
+
+/**
+ * The files that a document refers to, with their paths as written there.
+ * @param except fields to ignore
+ */
+export function filesNamedIn(data: Json | undefined, except: readonly string[] = []): readonly string[] {
+  const named = (value: Json | undefined, key = ''): readonly string[] => {
+    if (isList(value)) return value.flatMap((item) => named(item));
+    if (isMap(value)) return Object.entries(value).flatMap(([inner, item]) => named(item, inner));
+    const isFile = FILE_FIELDS.includes(key) && !except.includes(key);
+    return isFile && typeof value === 'string' && value ? [value] : [];
+  };
+  // in an AdmissionConfiguration
+  const plugins = listAt(data, 'plugins').map((plugin) => textAt(plugin, 'path'));
+  return [...plugins.filter(Boolean), ...named(data)];
+}

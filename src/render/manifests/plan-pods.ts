@@ -1,0 +1,95 @@
+import type { Patch } from '../../config/cluster.ts';
+import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts';
+import type { JsonMap } from '../../util/json.ts';
+import { checkAdmissionPlugins } from '../check/admission-plugins.ts';
+import { checkFlags } from '../check/flags.ts';
+import { checkMounts } from '../check/mounts.ts';
+import { blamePatches, checkCover, checkEnvs, checkRequests, checkSources } from '../check/pod.ts';
+import { checkProbePorts } from '../check/probes.ts';
+import { inSettings, type NodeInput, type PlannedPod } from '../context.ts';
+import { BLOCK_OF, POD_COMPONENTS, type PodComponent } from '../layout.ts';
+import { fillAndParse } from '../template/parse.ts';
+import { VIEWS } from '../view/control-plane.ts';
+import { podFlags } from './flag-use.ts';
+import { overlayPod } from './overlay.ts';
+import { applyPatches } from './patch.ts';
+import { checkSchema } from './pod-schema.ts';
+
+export interface Checked<T> {
+  readonly value: T;
+  readonly diagnostics: readonly Diagnostic[];
+}
+
+/** A pod whose errors can be traced back to the patch that causes them. */
+export interface PatchedPod extends PlannedPod {
+  readonly unpatched: JsonMap;
+  readonly blaming: (check: (pod: PlannedPod) => readonly Diagnostic[]) => readonly Diagnostic[];
+}
+
+/**
+ * The control-plane pods of one node: filled, parsed, merged and checked (steps one to four).
+ * @param signs whether the key of the cluster CA is available
+ */
+export function planPods(input: NodeInput, signs: boolean): Checked<readonly PatchedPod[]> {
+  const isLocal = input.cluster.etcd.kind === 'local';
+  const components = POD_COMPONENTS.filter((component) => component !== 'etcd' || isLocal);
+  const planned = components.map((component) => attempt(() => planPod(input, component, signs)));
+  const idle = isLocal ? [] : input.node.patches.filter((patch) => patch.target === 'etcd');
+  return {
+    value: planned.flatMap(({ value }) => value ?? []),
+    diagnostics: [
+      ...planned.flatMap(({ diagnostics }) => diagnostics),
+      ...idle.map((patch) => warningAt(patch.at, 'has no effect, because etcd is external')),
+    ],
+  };
+}
+
+/** If a template of the user cannot be filled, this is reported, and the other checks continue. */
+export function attempt<T>(plan: () => Checked<T>): Checked<T | undefined> {
+  try {
+    return plan();
+  } catch (error) {
+    if (error instanceof BootstrapError && error.code === 'cluster-file' && error.diagnostics.length)
+      return { value: undefined, diagnostics: error.diagnostics };
+    throw error;
+  }
+}
+
+function planPod(input: NodeInput, component: PodComponent, signs: boolean): Checked<PatchedPod> {
+  const settings = input.node[BLOCK_OF[component]];
+  const filled = fillAndParse(input, `manifests/${component}.yaml`, VIEWS[component]({ ...input, signs }));
+  const overlaid = overlayPod(filled, component, settings);
+  const { data, applied, diagnostics } = applyPatches(overlaid, component, input.node.patches);
+  const podOf = (pod: JsonMap, patches: readonly Patch[]): PlannedPod => ({
+    component,
+    data: pod,
+    flags: podFlags(pod, component, settings.extraArgs, patches, overlaid),
+  });
+  const own = podOf(data, applied);
+  const blaming: PatchedPod['blaming'] = (check) =>
+    blamePatches(check(own), applied, (count) => {
+      const patches = applied.slice(0, count);
+      return check(podOf(applyPatches(overlaid, component, patches).data, patches));
+    });
+  const pod = { ...own, unpatched: overlaid, blaming };
+  const found = [...diagnostics, ...blaming((each) => checkSchema(input, each))];
+  // other checks need a valid pod
+  if (found.some((diagnostic) => diagnostic.severity === 'error')) return { value: pod, diagnostics: found };
+  return {
+    value: pod,
+    diagnostics: [...found, ...blaming((each) => checkPod(input, each)), ...checkEnvs(input, component)],
+  };
+}
+
+/** All checks of a pod that matches the schema. */
+function checkPod(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
+  return inSettings(input, [
+    ...checkFlags(input, pod.component, pod.flags, input.node[BLOCK_OF[pod.component]].extraArgs),
+    ...checkAdmissionPlugins(input, pod),
+    ...checkMounts(input, pod),
+    ...checkCover(input, pod),
+    ...checkSources(input, pod),
+    ...checkProbePorts(input, pod),
+    ...checkRequests(input, pod),
+  ]);
+}

@@ -1,0 +1,96 @@
+import { basename } from 'node:path/posix';
+import { parsePath } from '../../config/merge/set-option.ts';
+import { at, fromJson, locate } from '../../config/tree.ts';
+import { type Diagnostic, errorAt } from '../../util/errors.ts';
+import { below, listAt } from '../../util/json.ts';
+import type { NodeInput, PlannedPod } from '../context.ts';
+import { BLOCK_OF, type PodComponent } from '../layout.ts';
+import { checkPod } from '../static-pods/check-pod.ts';
+import { readPodTrees } from '../static-pods/read-pods.ts';
+import { placeOfField } from '../template/fill.ts';
+import { templateOf } from '../template/template.ts';
+import { flagSources } from '../view/control-plane.ts';
+import type { FieldDiagnostic } from './patch.ts';
+
+/** Checks that a pod is a valid static pod with its own name, in the network of its node. */
+export function checkSchema(input: NodeInput, { component, data }: PlannedPod): readonly FieldDiagnostic[] {
+  const problem = (path: string, message: string, hint?: string) => ({
+    ...errorAt(settingOf(input, component, path), `${component}: ${path}${message}`, hint),
+    field: parsePath(path),
+  });
+  if (data['kind'] !== 'Pod') return [problem('kind', ' must be "Pod"')];
+  const containers = listAt(data, 'spec', 'containers');
+  const index = Math.max(
+    0,
+    containers.findIndex((container) => below(container, 'name') === component),
+  );
+  const identity = [
+    ['metadata.name', below(data, 'metadata', 'name'), component],
+    ['metadata.namespace', below(data, 'metadata', 'namespace'), 'kube-system'],
+    [
+      'spec.hostNetwork',
+      below(data, 'spec', 'hostNetwork'),
+      true,
+      ': the components of a control-plane node use the host network to connect to each other',
+    ],
+    [`spec.containers[${index}].name`, below(containers[index], 'name'), component],
+  ] as const;
+  const program = below(containers[index], 'command', 0);
+  return [
+    ...(isCustomized(input, component) ? podProblems(input, data) : []).map(({ at: place, message, hint }) =>
+      problem(place?.path ?? '', `: ${message}`, hint),
+    ),
+    ...identity.flatMap(([path, value, wanted, why = '']) =>
+      value === wanted ? [] : [problem(path, ` must stay ${JSON.stringify(wanted)}${why}`)],
+    ),
+    ...(typeof program === 'string' && basename(program) === component
+      ? []
+      : [
+          problem(
+            `spec.containers[${index}].command[0]`,
+            ` must be ${component}, the program to which the flags after it belong`,
+          ),
+        ]),
+  ];
+}
+
+/** The templates of this program make valid pods (test/render/pod-schema.test.ts); checking those would only take time. */
+function isCustomized({ node, templates }: NodeInput, component: PodComponent): boolean {
+  const { resources, extraEnvs } = node[BLOCK_OF[component]];
+  return (
+    !templates.get(flagSources(component).template)?.builtin ||
+    node.patches.length > 0 ||
+    resources !== undefined ||
+    extraEnvs.some((env) => env.valueFrom !== undefined)
+  );
+}
+
+/** The errors of a manifest as a static pod, at their paths. */
+export function podProblems(
+  { cluster, node }: Pick<NodeInput, 'cluster' | 'node'>,
+  data: PlannedPod['data'],
+): readonly Diagnostic[] {
+  const { pods, diagnostics } = readPodTrees([fromJson(data, '', { kind: 'default', rule: 'rendered' })]);
+  const where = { via: 'file', node: node.name, minor: cluster.version.minor, byMirror: true } as const;
+  return [...diagnostics, ...pods.flatMap((pod) => checkPod(pod, where))].filter(
+    ({ severity }) => severity === 'error',
+  );
+}
+
+const SETTINGS: Readonly<Record<string, string>> = {
+  env: 'extraEnvs',
+  resources: 'resources',
+  volumeMounts: 'extraVolumes',
+  volumes: 'extraVolumes',
+};
+
+/** The setting that determines this value, otherwise the template. */
+function settingOf({ node, templates }: NodeInput, component: PodComponent, path: string) {
+  const setting = path
+    .split(/[.[]/)
+    .map((step) => SETTINGS[step])
+    .find(Boolean);
+  const place = setting === undefined ? undefined : [BLOCK_OF[component], setting];
+  if (place && at(node.blocks, place)) return locate(node.blocks, place);
+  return placeOfField(templateOf({ templates }, flagSources(component).template), parsePath(path));
+}

@@ -1,0 +1,46 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import { retryFor } from '../../clients/api-retry.ts';
+import { listRevisions } from '../../clients/helm.ts';
+import { type AddonInventory, readAddonInventory, unready } from '../../health/checks/addons.ts';
+import { releaseName } from '../../render/cluster/charts.ts';
+import { objectName } from '../../render/cluster/object.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { unlessRejected } from '../../util/errors.ts';
+import { type DesiredAddons, lineOf } from './addon-run.ts';
+import { fileWith, rivalsOf } from './chart-definitions.ts';
+
+/**
+ * Reads the inventory, and updates it in memory: with workloads that have become ready, with releases that were uninstalled
+ * manually, and from the format of earlier versions.
+ * @returns also whether that differs from the stored one
+ */
+export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
+  const inventory = await readAddonInventory(api);
+  const { records } = inventory;
+  const text = () => JSON.stringify([[...inventory.objects], [...records]]);
+  const stored = text();
+  await mapConcurrent([...records], async ([name, record]) => {
+    const { helm, awaited, isUnfinished, isInstalledOnce } = record;
+    const isFormer = helm && !isInstalledOnce && !desired.charts.map(releaseName).includes(name);
+    if (isFormer && !(await listRevisions(api, helm)).length) return void records.delete(name);
+    if (!awaited || isUnfinished) return;
+    if ((await unready(api, awaited, retryFor(0)).catch(unlessRejected))?.length !== 0) return;
+    if (helm) records.set(name, { ...record, awaited: undefined, fallback: undefined });
+    else records.delete(name);
+  });
+  assignDefinitions(inventory, desired);
+  return { inventory, isOutdated: text() !== stored };
+}
+
+/** Earlier versions listed what they created from `crds/` with the objects of files, without an owner. */
+function assignDefinitions({ objects, records }: AddonInventory, desired: DesiredAddons): void {
+  for (const chart of desired.charts) {
+    const record = records.get(releaseName(chart));
+    if (!record || record.crds || chart.lacksHelm) continue;
+    const own = chart.definitions.filter(
+      (each) => objects.has(lineOf(each)) && !fileWith(desired, each) && !rivalsOf(desired, chart, each).length,
+    );
+    for (const each of own) objects.delete(lineOf(each));
+    records.set(releaseName(chart), { ...record, crds: own.map(objectName) });
+  }
+}

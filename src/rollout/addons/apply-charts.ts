@@ -1,0 +1,214 @@
+import { type HelmRelease, hasHelm, listRevisions } from '../../clients/helm.ts';
+import { type AddonRecord, warningEvents, workloadKind } from '../../health/checks/addons.ts';
+import { type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
+import type { ClusterObject } from '../../render/cluster/object.ts';
+import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
+import { withoutSecrets } from '../../util/secret.ts';
+import { listed } from '../../util/text.ts';
+import type { ObjectChange } from '../plan/types.ts';
+import {
+  type AddonsRun,
+  addToInventory,
+  awaitReady,
+  inventoryLinesOf,
+  isInInventory,
+  isPlanned,
+  owningRelease,
+  withoutData,
+  writeRecord,
+} from './addon-run.ts';
+import { deleteUnfinishedRevisions, runRollback, runUninstall, runUpgrade } from './change-release.ts';
+import { compareRelease, dryRunRevision, releaseObjects } from './compare-release.ts';
+import { failedBefore, formerReleases, planRelease, RETRY_HINT, warnOfKept } from './plan-charts.ts';
+import { type ChartState, needsHelm, type ReleaseState, releaseState, versionOf } from './release-state.ts';
+
+/** One chart in one run. */
+interface ChartRun {
+  readonly run: AddonsRun;
+  readonly chart: RenderedChart;
+  readonly name: string;
+  /** Before the first step. */
+  readonly found: ReleaseState;
+  /** Whether to wait for a release that has no revision to roll back to. */
+  readonly awaitsNew: boolean;
+  /** Set when this run starts Helm: the objects that existed before outside of the release, and those of them that files created. */
+  started?: { readonly adopted: readonly ClusterObject[]; readonly ofFiles: readonly ClusterObject[] };
+}
+
+/** @throws BootstrapError if the chart cannot continue */
+type Step = (chart: ChartRun) => Promise<void>;
+
+interface StateSteps {
+  /** Each step records its result in the cluster, so that the next run finds the state that follows from it. */
+  readonly steps: readonly Step[];
+  /** Whether a failure after Helm has started is rolled back. The target is always the revision that this run found deployed. */
+  readonly rollback: 'never' | 'always' | 'if-announced';
+}
+
+const STATES: Readonly<Record<ChartState, StateSteps>> = {
+  ready: { steps: [recordReady], rollback: 'never' },
+  // it may have worked for weeks
+  unready: { steps: [awaitWorkloads], rollback: 'never' },
+  // uninstalling it could remove the network plugin
+  new: { steps: [upgrade, awaitWorkloads], rollback: 'never' },
+  changed: { steps: [upgrade, awaitWorkloads], rollback: 'always' },
+  interrupted: { steps: [removeUnfinished, upgrade, awaitWorkloads], rollback: 'if-announced' },
+  'rolled-back': { steps: [rejectRepeat], rollback: 'never' },
+  busy: { steps: [rejectBusy], rollback: 'never' },
+};
+
+/** Whether this run works on a release: the plan lists it, or there was no API to compare it with. */
+export const isDue = (run: AddonsRun, release: string): boolean =>
+  !run.plan || isPlanned(run, 'create', release) || isPlanned(run, 'change', release);
+
+/**
+ * Takes a chart from its state to `ready`.
+ * @throws BootstrapError `failed`, after a rollback if its state has one
+ */
+export async function applyChart(run: AddonsRun, chart: RenderedChart, awaitsNew: boolean): Promise<void> {
+  const name = releaseName(chart);
+  const found = await releaseState(run, chart);
+  if (found.state !== 'ready' && !isDue(run, name)) return;
+  if (needsHelm(found.state) && chart.lacksHelm) return run.onHelmMissing(name);
+  const { steps, rollback } = STATES[found.state];
+  const current: ChartRun = { run, chart, name, found, awaitsNew };
+  try {
+    for (const step of steps) await step(current);
+  } catch (thrown) {
+    if (!(thrown instanceof BootstrapError)) throw thrown;
+    // events of pods can quote values
+    const message = withoutSecrets(thrown.message, chart.secrets);
+    const error =
+      message === thrown.message
+        ? thrown
+        : new BootstrapError(thrown.code, message, { cause: thrown, ...(thrown.hint && { hint: thrown.hint }) });
+    const isAllowed = rollback === 'always' || (rollback === 'if-announced' && run.plan?.rollbacks.has(name));
+    // with --timeout 0, the pods have had no time to fail
+    const hasFailed = current.started && !run.signal.aborted && run.seconds > 0;
+    throw isAllowed && hasFailed && found.fallback ? await rollBack(current, found.fallback, error) : error;
+  }
+}
+
+function record({ run, chart: { namespace, release, isInstalledOnce }, name }: ChartRun, fields: AddonRecord) {
+  return writeRecord(run, name, {
+    ...run.inventory.records.get(name),
+    helm: { namespace, release },
+    isInstalledOnce,
+    ...fields,
+  });
+}
+
+function recordReady(current: ChartRun): Promise<void> {
+  const { publicDigest: digest, version, isStored } = current.chart;
+  return record(current, { ...(isStored && { digest }), version, awaited: undefined, fallback: undefined });
+}
+
+async function awaitWorkloads(current: ChartRun): Promise<void> {
+  const { run, name, found, awaitsNew } = current;
+  if (!found.fallback && !awaitsNew) return;
+  await awaitReady(run, name, run.inventory.records.get(name)?.awaited ?? []);
+  await recordReady(current);
+}
+
+function removeUnfinished({ run, chart }: ChartRun): Promise<void> {
+  return deleteUnfinishedRevisions(run, chart);
+}
+
+const workloadsIn = (objects: readonly ClusterObject[]) => objects.filter(workloadKind).map(withoutData);
+
+async function upgrade(current: ChartRun): Promise<void> {
+  const { run, chart, name, found } = current;
+  const { api, inventory } = run;
+  const { base, fallback, record: before } = found;
+  const { objects, hooks } = await dryRunRevision(api, chart, base);
+  const comparison = await compareRelease(run, chart, { objects, hooks }, found);
+  const { adopted, removed, changes } = comparison;
+  rejectUnplanned(current, changes);
+  warnOfKept(run, name, removed);
+  await record(current, {
+    isUnfinished: true,
+    fallback: fallback ? { revision: fallback.version, digest: before?.digest } : before?.fallback,
+    awaited: workloadsIn(objects),
+    rolledBack: undefined,
+  });
+  const ofFiles = adopted.filter(({ object }) => isInInventory(inventory, object));
+  // the others were created by an interrupted run
+  const ofOthers = adopted.filter((each) => ofFiles.includes(each) || owningRelease(each.live) !== name);
+  current.started = { adopted: ofOthers.map(({ object }) => object), ofFiles: ofFiles.map(({ object }) => object) };
+  run.onPending(name, ['Helm is running']);
+  await runUpgrade(run, chart, { ...comparison, objects }).catch(async (error: unknown) => {
+    const lines = [errorText(error), ...(await warningEvents(api, hooks))];
+    throw new BootstrapError('failed', lines.join('\n'), {
+      hint: 'fix this, and run the same command again',
+      timedOut: isTimeout(error),
+    });
+  });
+  // objects from addons/ now belong to the release, and must never be pruned
+  for (const line of objects.flatMap(inventoryLinesOf)) inventory.objects.delete(line);
+  await record(current, { isUnfinished: undefined, digest: chart.publicDigest, version: chart.version });
+  run.onObject(name, base ? 'changed' : 'created');
+}
+
+/** The plan lacks these if no API server responded, or if Helm's dry run needed something that only this run has created. */
+function rejectUnplanned({ run, chart, name, found }: ChartRun, changes: readonly ObjectChange[]): void {
+  const deleted = changes.flatMap(({ kind, object }) =>
+    kind === 'delete' && !isPlanned(run, kind, object) ? object : [],
+  );
+  const isDowngrade = !run.plan && found.base && planRelease(chart, found).isDowngrade;
+  if (!deleted.length && !isDowngrade) return;
+  const what = isDowngrade ? 'be downgraded' : `delete ${listed(deleted, 5)}`;
+  throw new BootstrapError('refused', `${name} would ${what}, which the plan could not show`, {
+    hint: 'run the same command again, and check its plan',
+  });
+}
+
+async function rejectRepeat({ chart }: ChartRun): Promise<void> {
+  throw new BootstrapError('refused', failedBefore(chart), { hint: RETRY_HINT });
+}
+
+async function rejectBusy({ chart, name, found }: ChartRun): Promise<void> {
+  throw new BootstrapError('failed', `${name} is ${found.revisions[0]?.status}, which bootstrap did not start`, {
+    hint: `wait until that ends. If it was killed, run \`helm rollback --namespace ${chart.namespace} ${chart.release}\``,
+  });
+}
+
+/** Takes a chart from a failed upgrade to `rolled-back`. @returns the error of the run */
+async function rollBack(current: ChartRun, target: HelmRelease, cause: BootstrapError): Promise<BootstrapError> {
+  const { run, chart, name, found, started } = current;
+  await record(current, { isUnfinished: true });
+  await deleteUnfinishedRevisions(run, chart);
+  const [newest] = await listRevisions(run.api, chart);
+  const hasStoppedEarly = newest?.number === target.version || cause.message.includes('pre-upgrade hooks failed');
+  const isUnchanged = found.state === 'changed' && hasStoppedEarly;
+  if (!isUnchanged) {
+    run.onPending(name, [`rolling back to revision ${target.version}`]);
+    await addToInventory(run, started?.ofFiles ?? []);
+    const what = `${cause.message}\nthe rollback to revision ${target.version} failed too`;
+    await runRollback(run, chart, target, started?.adopted ?? [], what);
+  }
+  const awaited = workloadsIn(await releaseObjects(run.api, chart.namespace, target.manifest));
+  const restored = { digest: found.record?.digest, version: versionOf(target), awaited };
+  await record(current, { ...restored, isUnfinished: undefined, rolledBack: chart.sourceDigest });
+  const isReady = await awaitReady(run, name, awaited).then(
+    () => true,
+    () => false,
+  );
+  if (isReady) await record(current, { awaited: undefined, fallback: undefined });
+  const outcome = isUnchanged ? 'is unchanged' : `was rolled back to revision ${target.version}`;
+  const message = `${cause.message}\n${name} ${outcome}${isReady ? '' : ', but is not ready'}`;
+  return new BootstrapError('failed', message, { hint: RETRY_HINT, cause });
+}
+
+/** Uninstalls the releases whose deletion the user has confirmed, in the reverse order of their installation. */
+export async function uninstallCharts(run: AddonsRun): Promise<void> {
+  for (const { name, removed, obstacle, ...release } of (await formerReleases(run)).toReversed()) {
+    if (obstacle || !isPlanned(run, 'delete', name)) continue;
+    if (!(await hasHelm())) {
+      run.onHelmMissing(name);
+      continue;
+    }
+    await runUninstall(run, release, removed);
+    await writeRecord(run, name, undefined);
+    run.onObject(name, 'deleted');
+  }
+}

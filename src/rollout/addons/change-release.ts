@@ -1,0 +1,151 @@
+import { deleteObject, readObject, requestWithRetry } from '../../clients/api-retry.ts';
+import {
+  clientSide,
+  type HelmRelease,
+  listRevisions,
+  type ReleaseRef,
+  readRelease,
+  runHelm,
+} from '../../clients/helm.ts';
+import type { HelmGuard } from '../../clients/helm-proxy.ts';
+import { type ApiObject, PATHS } from '../../kubernetes/api/objects.ts';
+import { isDefinition, isHook } from '../../render/cluster/addons.ts';
+import { type LoadedChart, mergeValues, releaseName } from '../../render/cluster/charts.ts';
+import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { applyOne } from '../objects/server-side-apply.ts';
+import { type AddonsRun, addToInventory, keyOf, releaseAnnotations } from './addon-run.ts';
+import { leftAlone, losesFields, WOULD_LOSE_FIELDS } from './chart-definitions.ts';
+import {
+  type compareRelease,
+  type NextRevision,
+  type Removal,
+  readLiveObject,
+  releaseObjects,
+  upgradeRelease,
+} from './compare-release.ts';
+import { noLongerContains } from './plan-charts.ts';
+import { keptObjectWarning, openProtection } from './protected-objects.ts';
+import { isPending, wasInstalled } from './release-state.ts';
+
+/** The Helm commands that change a cluster. Each runs behind a guard, so that none deletes a protected object. */
+
+/** @param spared other objects that Helm must not delete */
+function guardFor(run: AddonsRun, release: string, spared: readonly ClusterObject[]): HelmGuard {
+  const protection = openProtection(run.api);
+  const keys = new Set(spared.map(keyOf));
+  return {
+    beforeChange: run.holdLock,
+    keeps: async (data) => {
+      const { apiVersion = '', kind = '', metadata: { namespace, name = '' } = {} } = data as ApiObject;
+      const object = { apiVersion, kind, namespace, name, data };
+      if (keys.has(keyOf(object))) return true;
+      const protectedObject = await protection(object);
+      const why = isHook(object) ? `Helm would delete it as a hook of ${release}` : noLongerContains(release);
+      if (protectedObject) run.warn(...keptObjectWarning(object, protectedObject, why));
+      return protectedObject !== undefined;
+    },
+  };
+}
+
+/** Hands objects over to their files. @returns all objects that are not deleted */
+async function spare(run: AddonsRun, removed: readonly Removal[]): Promise<readonly ClusterObject[]> {
+  const toFiles = removed.flatMap((each) =>
+    each.fate === 'moved' && each.isToFile && each.object.resource ? [each.object] : [],
+  );
+  await addToInventory(run, toFiles);
+  const patch = {
+    body: { metadata: { annotations: releaseAnnotations() } },
+    contentType: 'application/merge-patch+json',
+  };
+  await mapConcurrent(toFiles, (each) => requestWithRetry(run.api, 'PATCH', objectPath(each), patch, run.retry));
+  return removed.flatMap(({ fate, object }) => (fate === 'deleted' ? [] : [object]));
+}
+
+const timeoutOf = ({ seconds }: AddonsRun): string => `--timeout=${Math.ceil(seconds) || 300}s`;
+
+type Upgrade = Awaited<ReturnType<typeof compareRelease>> & Pick<NextRevision, 'objects'>;
+
+/** Installs or upgrades a release. */
+export async function runUpgrade(
+  run: AddonsRun,
+  chart: LoadedChart,
+  { objects, removed, adopted, stale, frozen }: Upgrade,
+) {
+  const { api, retry, signal } = run;
+  const { namespace } = chart;
+  const metadata = { annotations: releaseAnnotations(chart), labels: { 'app.kubernetes.io/managed-by': 'Helm' } };
+  const take = async (some: readonly ClusterObject[]) => {
+    for (const each of some)
+      run.onKept(
+        (await applyOne(api, { ...each, data: mergeValues(each.data, { metadata }) }, retry, { overrides: 'helm' }))
+          .kept,
+      );
+  };
+  // Helm would create it for its records, and then fail to create the one of the chart
+  const own = objects.find(({ kind, name }) => kind === 'Namespace' && name === namespace);
+  if (own && !(await readObject(api, PATHS.namespaces.named(namespace), objectName(own), retry))) await take([own]);
+
+  // for custom resources and their definitions, Helm only applies the difference between two revisions, whatever the live object is
+  const differing = [...adopted.map(({ object }) => object), ...stale].filter((each) => !frozen.includes(each));
+  const custom = differing.filter(({ apiVersion }) => apiVersion.includes('.'));
+  await take(custom.filter(isDefinition));
+  const hidden = frozen.map(objectPath);
+  const guard = { ...guardFor(run, releaseName(chart), await spare(run, removed)), hidden };
+  const { manifest } = await upgradeRelease(api, chart, { change: { guard, timeoutOption: timeoutOf(run) }, signal });
+  const resources = new Set(custom.filter((each) => !isDefinition(each)).map(keyOf));
+  // the dry run may have had other random values
+  if (resources.size)
+    await take((await releaseObjects(api, namespace, manifest)).filter((each) => resources.has(keyOf(each))));
+}
+
+/**
+ * Deletes Helm's records of our killed operation, which block all others, and of our failed installation, so that its hooks run again.
+ * No object of the release is deleted.
+ */
+export async function deleteUnfinishedRevisions({ api, retry }: AddonsRun, chart: LoadedChart): Promise<void> {
+  const revisions = await listRevisions(api, chart);
+  for (const each of wasInstalled(revisions) ? revisions.filter(isPending) : revisions)
+    await deleteObject(api, each.path, `revision ${each.number} of ${releaseName(chart)}`, retry);
+}
+
+/** @param adopted objects that existed before the upgrade, and are not deleted. @param what for the error */
+export async function runRollback(
+  run: AddonsRun,
+  chart: LoadedChart,
+  target: HelmRelease,
+  adopted: readonly ClusterObject[],
+  what: string,
+): Promise<void> {
+  const { api, signal } = run;
+  const { namespace, release, secrets } = chart;
+  const newest = await readRelease(api, (await listRevisions(api, chart))[0]);
+  const current = new Set((await releaseObjects(api, namespace, newest?.manifest)).map(keyOf));
+  const objects = (await releaseObjects(api, namespace, target.manifest)).filter(({ resource }) => resource);
+  // Helm 3 fails if an object that it wants to create again still exists, and Helm 4 would overwrite one that has moved
+  const returning = objects.filter((each) => !current.has(keyOf(each)));
+  const lossy = await mapConcurrent(objects.filter(isDefinition), async (each) =>
+    losesFields((await readLiveObject(api, each)) ?? {}, each.data) ? [each] : [],
+  );
+  const frozen = lossy.flat();
+  if (frozen.length) run.warn(leftAlone(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
+  const hidden = [...returning, ...frozen].map(objectPath);
+  const protection = openProtection(api);
+  // the guard reports the protected ones
+  const spared = await mapConcurrent(adopted, async (each) => ((await protection(each)) ? [] : [each]));
+  const guard = { ...guardFor(run, releaseName(chart), spared.flat()), hidden };
+  const args = ['rollback', release, String(target.version), `--namespace=${namespace}`, timeoutOf(run)];
+  await runHelm([...args, ...(await clientSide())], { what, api, guard, secrets, signal });
+}
+
+export async function runUninstall(run: AddonsRun, ref: ReleaseRef, removed: readonly Removal[]): Promise<void> {
+  const { api, signal } = run;
+  const what = releaseName(ref);
+  const guard = guardFor(run, what, await spare(run, removed));
+  await runHelm(['uninstall', ref.release, `--namespace=${ref.namespace}`, timeoutOf(run)], {
+    what,
+    api,
+    guard,
+    signal,
+  });
+}

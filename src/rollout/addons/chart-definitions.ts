@@ -1,0 +1,142 @@
+import { readObject, retryFor } from '../../clients/api-retry.ts';
+import type { ApiObject } from '../../kubernetes/api/objects.ts';
+import { type Addon, type AddonObject, isDefinition } from '../../render/cluster/addons.ts';
+import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
+import { objectName, objectPath } from '../../render/cluster/object.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../../util/json.ts';
+import { groupByKey, listed } from '../../util/text.ts';
+import { openDiscovery, resolveObject } from '../objects/discovery.ts';
+import { type AddonsContext, type DesiredAddons, isInInventory, keyOf, owningRelease } from './addon-run.ts';
+
+/** Decides who owns each CustomResourceDefinition: replacing one with another copy removes fields from its stored objects. */
+
+const copyIn = (objects: readonly AddonObject[], object: AddonObject) =>
+  objects.find((each) => each.name === object.name && keyOf(each) === keyOf(object));
+
+export const fileWith = ({ files }: DesiredAddons, object: AddonObject): Addon | undefined =>
+  files.find(({ objects }) => copyIn(objects, object));
+
+const isSame = (a: JsonMap, b: JsonMap): boolean => sameJson(a['spec'], b['spec']);
+
+/** The other charts that have a different copy of an object. Two releases cannot even share the same one. */
+export function rivalsOf(
+  { charts }: DesiredAddons,
+  chart: RenderedChart,
+  object: AddonObject,
+): readonly RenderedChart[] {
+  const isTemplate = !copyIn(chart.definitions, object);
+  return charts.filter((other) => {
+    const inRelease = isDefinition(object) ? copyIn(other.objects, object) : undefined;
+    const copy = inRelease ?? copyIn(other.definitions, object);
+    return other !== chart && copy && (!isSame(copy.data, object.data) || (isTemplate && inRelease));
+  });
+}
+
+type Conflict = readonly [owner: string, object: string];
+
+/** @throws BootstrapError `refused` if there are conflicts */
+function rejectConflicts(chart: RenderedChart, conflicts: readonly Conflict[]): void {
+  const [[owner, objects] = []] = groupByKey(conflicts);
+  if (!objects) return;
+  const message = `${releaseName(chart)} would replace the copies that ${owner} has of ${listed(objects, 3)}`;
+  throw new BootstrapError('refused', message, {
+    hint: 'set `skipCRDs: true` for the chart with the older copies. If they are among its templates, turn them off in its values',
+  });
+}
+
+/** For objects that the chart does not own yet. @throws BootstrapError `refused` if another chart has a different copy of one */
+export function rejectRivals(desired: DesiredAddons, chart: RenderedChart, objects: readonly AddonObject[]): void {
+  const conflicts = objects
+    .filter((object) => !fileWith(desired, object))
+    .flatMap((object) =>
+      rivalsOf(desired, chart, object).map((other): Conflict => [releaseName(other), objectName(object)]),
+    );
+  rejectConflicts(chart, conflicts);
+}
+
+type Verdict =
+  | { readonly kind: 'apply' }
+  /** Another chart has the same copy. */
+  | { readonly kind: 'shared' }
+  | { readonly kind: 'conflict'; readonly owner: string }
+  | { readonly kind: 'left'; readonly why: string };
+
+export const WOULD_LOSE_FIELDS = 'the copy in the chart lacks versions or fields, which stored objects would lose';
+
+/**
+ * The objects in `crds/` that a changed chart applies, and owns afterwards. Reports those that it leaves unchanged.
+ * @param isUpgrade only a higher version of the owner may remove fields
+ * @throws BootstrapError `refused` if it would replace the copy of another chart
+ */
+export async function ownDefinitions(context: AddonsContext, chart: RenderedChart, isUpgrade: boolean) {
+  const { api, inventory, charts } = context;
+  const name = releaseName(chart);
+  const find = openDiscovery(api);
+  const isRecordedFor = (release: string, object: AddonObject) =>
+    inventory.records.get(release)?.crds?.includes(objectName(object)) === true;
+
+  async function judge(object: AddonObject): Promise<Verdict> {
+    const file = fileWith(context, object);
+    if (file) return { kind: 'left', why: `the copy in addons/${file.name} takes precedence` };
+    const inRelease = isDefinition(object) ? charts.find((other) => copyIn(other.objects, object)) : undefined;
+    const isOwner = !inRelease && isRecordedFor(name, object);
+    const [rival] = isOwner ? [] : rivalsOf(context, chart, object);
+    if (rival) return { kind: 'conflict', owner: releaseName(rival) };
+    const found = await resolveObject(object, find);
+    const live = found && (await readObject<ApiObject>(api, objectPath(found), objectName(found), retryFor(10)));
+    if (!live) return { kind: 'apply' };
+    if (inRelease) return { kind: 'shared' };
+    const owner = isOwner ? undefined : [...inventory.records.keys()].find((each) => isRecordedFor(each, object));
+    const owningChart = charts.find((each) => releaseName(each) === owner);
+    if (owningChart && copyIn(owningChart.definitions, object)) return { kind: 'shared' };
+    if (owner && !owningChart)
+      return { kind: 'left', why: `it belongs to ${owner}, which the cluster file does not list` };
+    if (!isOwner && !isOurs(context, object, live)) return { kind: 'left', why: 'it was not installed by bootstrap' };
+    const isLossy = !(isOwner && isUpgrade) && losesFields(live, object.data);
+    return isLossy ? { kind: 'left', why: WOULD_LOSE_FIELDS } : { kind: 'apply' };
+  }
+
+  const verdicts = await mapConcurrent(chart.definitions, async (object) => ({ object, ...(await judge(object)) }));
+  rejectConflicts(
+    chart,
+    verdicts.flatMap((each) => (each.kind === 'conflict' ? [[each.owner, objectName(each.object)] as const] : [])),
+  );
+  const left = verdicts.flatMap((each) => (each.kind === 'left' ? [[each.why, objectName(each.object)] as const] : []));
+  for (const [why, objects] of groupByKey(left)) context.warn(leftAlone(chart, objects, why));
+  return verdicts.flatMap(({ kind, object }) => (kind === 'apply' ? [object] : []));
+}
+
+export const leftAlone = (chart: LoadedChart, objects: readonly string[], why: string): string =>
+  `${releaseName(chart)} does not change ${listed(objects, 2)}: ${why}`;
+
+/** Whether an object without an owner comes from a previous file or chart of this cluster. */
+function isOurs({ inventory, charts }: AddonsContext, object: AddonObject, live: ApiObject): boolean {
+  const release = owningRelease(live);
+  if (isInInventory(inventory, object)) return true;
+  if (release) return charts.map(releaseName).includes(release);
+  const managers = (live.metadata?.managedFields ?? []).filter(({ fieldsV1 }) => below(fieldsV1, 'f:spec'));
+  return managers.length > 0 && managers.every(({ manager }) => manager === 'bootstrap');
+}
+
+/** Whether a copy of a CustomResourceDefinition lacks a version, or a field that the API would then prune. */
+export function losesFields(live: JsonMap, copy: JsonMap): boolean {
+  return listAt(live, 'spec', 'versions').some((version) => {
+    const next = listAt(copy, 'spec', 'versions').find((each) => textAt(each, 'name') === textAt(version, 'name'));
+    const schemaOf = (of: Json) => below(of, 'schema', 'openAPIV3Schema');
+    return !next || lacksFields(schemaOf(version), schemaOf(next));
+  });
+}
+
+const KEEPS_UNKNOWN = 'x-kubernetes-preserve-unknown-fields';
+
+function lacksFields(before: Json | undefined, after: Json | undefined): boolean {
+  if (!isMap(before) || below(after, KEEPS_UNKNOWN) === true) return false;
+  if (!isMap(after) || before[KEEPS_UNKNOWN] === true) return true;
+  const fields = Object.entries(isMap(before['properties']) ? before['properties'] : {});
+  return (
+    fields.some(([name, schema]) => lacksFields(schema, below(after, 'properties', name))) ||
+    ['items', 'additionalProperties'].some((key) => lacksFields(before[key], after[key]))
+  );
+}

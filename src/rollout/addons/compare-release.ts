@@ -1,0 +1,240 @@
+import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
+import { type ObjectApi, readObject, retryFor } from '../../clients/api-retry.ts';
+import { clientSide, type HelmRelease, listRevisions, runHelm } from '../../clients/helm.ts';
+import type { HelmGuard } from '../../clients/helm-proxy.ts';
+import { type ApiObject, isTerminating } from '../../kubernetes/api/objects.ts';
+import { type AddonObject, isDefinition, isHook, readAddon } from '../../render/cluster/addons.ts';
+import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
+import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { textAt } from '../../util/json.ts';
+import { listed } from '../../util/text.ts';
+import { changeOf, creationOf, deletionOf, differingFields } from '../objects/diff-objects.ts';
+import { openDiscovery, resolveObject } from '../objects/discovery.ts';
+import type { ObjectChange } from '../plan/types.ts';
+import { type AddonsContext, isInInventory, keyOf, owningRelease, owningReleaseRef } from './addon-run.ts';
+import { leftAlone, losesFields, rejectRivals, WOULD_LOSE_FIELDS } from './chart-definitions.ts';
+import { openProtection } from './protected-objects.ts';
+import { descriptionOf, type ReleaseState, versionChange, versionOf } from './release-state.ts';
+
+interface UpgradeOptions {
+  /** Without it, this is a dry run. */
+  readonly change?: { readonly guard: HelmGuard; readonly timeoutOption: string };
+  readonly signal?: AbortSignal;
+}
+
+/** Runs `helm upgrade --install`. */
+export async function upgradeRelease(
+  api: ApiClient,
+  chart: LoadedChart,
+  { change, signal }: UpgradeOptions = {},
+): Promise<HelmRelease> {
+  const { release, namespace, archive, values, secrets } = chart;
+  const what = releaseName(chart);
+  const args = [
+    ...['upgrade', release, archive, `--namespace=${namespace}`, `--description=${descriptionOf(chart)}`],
+    ...['--install', '--create-namespace', '--reset-values', '--take-ownership', '--skip-crds', '--output=json'],
+    ...(await clientSide()),
+    change?.timeoutOption ?? '--dry-run=server',
+  ];
+  return JSON.parse(await runHelm(args, { what, api, guard: change?.guard, values, secrets, signal })) as HelmRelease;
+}
+
+/** The objects of a release as the API stores them. Those of unknown kinds have no `resource`. */
+export async function releaseObjects(api: ObjectApi, namespace: string, from: string | readonly AddonObject[] = '') {
+  const objects = typeof from === 'string' ? readAddon('', 'the output of Helm', Buffer.from(from)).objects : from;
+  const find = openDiscovery(api);
+  return mapConcurrent(objects, async (each): Promise<ClusterObject> => {
+    const placed = { ...each, namespace: each.namespace ?? namespace };
+    return (await resolveObject(placed, find).catch(() => undefined)) ?? each;
+  });
+}
+
+/** What a chart would install. */
+export interface NextRevision {
+  readonly objects: readonly ClusterObject[];
+  /** Those that would run. */
+  readonly hooks: readonly ClusterObject[];
+}
+
+/** The next revision according to a dry run. @throws BootstrapError `failed` with Helm's error */
+export async function dryRunRevision(api: ApiClient, chart: LoadedChart, base?: HelmRelease): Promise<NextRevision> {
+  const { manifest, hooks = [] } = await upgradeRelease(api, chart);
+  const running = hooks.filter(({ events = [] }) => runsAt(events, base)).map((each) => each.manifest);
+  const objectsIn = (text: string | undefined) => releaseObjects(api, chart.namespace, text);
+  return { objects: await objectsIn(manifest), hooks: await objectsIn(running.join('\n---\n')) };
+}
+
+/** The next revision according to `helm template`. */
+export async function renderedRevision(
+  api: ObjectApi,
+  chart: RenderedChart,
+  base?: HelmRelease,
+): Promise<NextRevision> {
+  const all = await releaseObjects(api, chart.namespace, chart.objects);
+  const eventsOf = ({ data }: ClusterObject) =>
+    textAt(data, 'metadata', 'annotations', 'helm.sh/hook').split(/\s*,\s*/);
+  return { objects: all.filter((each) => !isHook(each)), hooks: all.filter((each) => runsAt(eventsOf(each), base)) };
+}
+
+const runsAt = (events: readonly string[], base: HelmRelease | undefined): boolean =>
+  events.some((event) => event.endsWith(base ? 'upgrade' : 'install'));
+
+export const readLiveObject = async (api: ObjectApi, object: ClusterObject): Promise<ApiObject | undefined> =>
+  object.resource && readObject<ApiObject>(api, objectPath(object), objectName(object), retryFor(10));
+
+/**
+ * Compares the next revision with the current one.
+ * @returns also `adopted`: existing objects that move into the release; `stale`: those that differ from their manifests;
+ * `frozen`: CustomResourceDefinitions that Helm must not change
+ * @throws BootstrapError `refused` if the release would take objects of others
+ */
+export async function compareRelease(
+  context: AddonsContext,
+  chart: RenderedChart,
+  next: NextRevision,
+  { base, state }: ReleaseState,
+) {
+  const { api } = context;
+  const before = new Map(
+    (await releaseObjects(api, chart.namespace, base?.manifest)).map((each) => [keyOf(each), each]),
+  );
+  rejectRivals(
+    context,
+    chart,
+    next.objects.filter((each) => isDefinition(each) && !before.has(keyOf(each))),
+  );
+  const isDowngrade = base !== undefined && versionChange(versionOf(base), chart.version) === 'downgrade';
+  const adopted: { readonly object: ClusterObject; readonly live: ApiObject }[] = [];
+  const [stale, frozen]: [ClusterObject[], ClusterObject[]] = [[], []];
+  const changes = await mapConcurrent(next.objects, async (object): Promise<readonly ObjectChange[]> => {
+    const old = before.get(keyOf(object));
+    const fields = old ? differingFields(old.data, object.data) : [];
+    // even if its manifest is unchanged: Helm 3 would revert a definition that an earlier run has left alone
+    const mayLoseFields = isDefinition(object) && (isDowngrade || !fields.length);
+    const live = await readLiveObject(api, object);
+    if (!live) return old && !object.resource ? changeOf(object, fields) : [creationOf(object)];
+    const isFrozen = mayLoseFields && losesFields(live, object.data);
+    if (isFrozen) frozen.push(object);
+    if (!old) {
+      adopted.push({ object, live });
+      return changeOf(object, ['moves into the release']);
+    }
+    if (isFrozen) return [];
+    const mayDiffer = state === 'interrupted' || wasChangedOutside(live, releaseName(chart));
+    const reverted = mayDiffer ? await patchedFields(api, object, live) : [];
+    if (reverted.length) stale.push(object);
+    return changeOf(object, [...new Set([...fields, ...reverted])]);
+  });
+  const foreign = await mapConcurrent(adopted, async ({ object, live }) =>
+    (await mayAdopt(context, chart, object, live)) ? [] : [objectName(object)],
+  );
+  if (foreign.flat().length) {
+    const message = `${releaseName(chart)} would overwrite objects of others: ${listed(foreign.flat().sort(), 5)}`;
+    throw new BootstrapError('refused', message, {
+      hint: 'use the name and namespace of their release. If they have none, apply them once from addons/, or delete them',
+    });
+  }
+  if (frozen.length) context.warn(leftAlone(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
+  for (const object of next.objects) before.delete(keyOf(object));
+  const removed = await removalsFrom(context, releaseName(chart), [...before.values()]);
+  const started = next.hooks.map((each) => ({ ...creationOf(each), object: `${objectName(each)} (hook)` }));
+  return {
+    adopted,
+    frozen,
+    stale,
+    removed,
+    changes: [...changes.flat(), ...removed.flatMap(removalChange), ...started],
+  };
+}
+
+/** Whether a file, another chart or a user has changed an object of a release. Controllers rarely set the fields of its manifest. */
+const wasChangedOutside = (live: ApiObject, release: string): boolean =>
+  owningRelease(live) !== release ||
+  (live.metadata?.managedFields ?? []).some(({ manager = '' }) => /^(?:bootstrap$|kubectl)/.test(manager));
+
+/** The fields of a live object that differ from its manifest, after the API has normalized that. */
+async function patchedFields(api: ObjectApi, object: ClusterObject, live: ApiObject): Promise<readonly string[]> {
+  // custom resources reject the first type
+  for (const type of ['strategic-merge', 'merge']) {
+    const request = { body: object.data, query: { dryRun: 'All' }, contentType: `application/${type}-patch+json` };
+    const answer = await api.request('PATCH', objectPath(object), request);
+    if (isSuccess(answer)) return differingFields(live, bodyOf(answer) ?? live);
+  }
+  return [];
+}
+
+/** Whether an existing object comes from this release, from a file, or from a chart that no longer contains it. */
+async function mayAdopt(context: AddonsContext, chart: RenderedChart, object: ClusterObject, live: ApiObject) {
+  const { api, inventory, charts } = context;
+  if (owningRelease(live) === releaseName(chart)) return true;
+  const previous = charts.find(
+    (each) => releaseName(each) === owningRelease(live) && !each.failure && !each.isInstalledOnce,
+  );
+  if (previous) return !(await renderedRevision(api, previous)).objects.map(keyOf).includes(keyOf(object));
+  const release = owningReleaseRef(live);
+  if (release && (await listRevisions(api, release)).length) return false;
+  return (
+    // Helm needs it for its records before it creates any object
+    (object.kind === 'Namespace' && object.name === chart.namespace) ||
+    // an object without fields, such as a ServiceAccount, has no managers
+    isInInventory(inventory, object) ||
+    live.metadata?.managedFields?.some(({ manager }) => manager === 'bootstrap') === true
+  );
+}
+
+/** What happens to an object that a release no longer contains. */
+export type Removal = { readonly object: ClusterObject } & (
+  | { readonly fate: 'deleted' }
+  | { readonly fate: 'moved'; readonly to: string; readonly isToFile: boolean }
+  /** @see Protection */
+  | { readonly fate: 'protected'; readonly protectedObject: string }
+  /** The chart keeps it with `helm.sh/resource-policy`, or it is protected and no longer exists. */
+  | { readonly fate: 'left' }
+);
+
+export async function removalsFrom(
+  context: AddonsContext,
+  release: string,
+  objects: readonly ClusterObject[],
+): Promise<readonly Removal[]> {
+  if (!objects.length) return [];
+  const { api, files, charts } = context;
+  const places = new Map<string, { readonly to: string; readonly isToFile: boolean }>();
+  const add = async (to: string, isToFile: boolean, namespace: string, desired: readonly AddonObject[]) => {
+    for (const each of await releaseObjects(api, namespace, desired)) places.set(keyOf(each), { to, isToFile });
+  };
+  for (const chart of charts) {
+    const name = releaseName(chart);
+    await add(`crds/ of ${name}`, false, chart.namespace, chart.definitions);
+    if (name !== release)
+      await add(
+        name,
+        false,
+        chart.namespace,
+        chart.objects.filter((each) => !isHook(each)),
+      );
+  }
+  for (const file of files) await add(`addons/${file.name}`, true, 'default', file.objects);
+  const protection = openProtection(api);
+  return mapConcurrent(objects, async (object): Promise<Removal> => {
+    const place = places.get(keyOf(object));
+    if (place) return { object, fate: 'moved', ...place };
+    const protectedObject = await protection(object);
+    if (protectedObject) {
+      const live = await readLiveObject(api, object);
+      return live && !isTerminating(live) ? { object, fate: 'protected', protectedObject } : { object, fate: 'left' };
+    }
+    return { object, fate: isKeptByHelm(object) ? 'left' : 'deleted' };
+  });
+}
+
+export const isKeptByHelm = ({ data }: ClusterObject): boolean =>
+  textAt(data, 'metadata', 'annotations', 'helm.sh/resource-policy') === 'keep';
+
+export function removalChange(removal: Removal): readonly ObjectChange[] {
+  const { object } = removal;
+  if (removal.fate === 'moved') return changeOf(object, [`moves to ${removal.to}`]);
+  return removal.fate === 'deleted' ? [deletionOf(object)] : [];
+}

@@ -1,0 +1,260 @@
+import type { ApiClient, ReadingApi } from '../../clients/api-client.ts';
+import { retryFor } from '../../clients/api-retry.ts';
+import { type AddonRecord, readAddonInventory, unreadyIn } from '../../health/checks/addons.ts';
+import type { Addon, AddonObject } from '../../render/cluster/addons.ts';
+import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
+import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import { keptSubjectsWarnings } from '../objects/apply-objects.ts';
+import { changeOf, creationOf, deletionOf, diffObject, type OnHidden, readLive } from '../objects/diff-objects.ts';
+import { openDiscovery, resolveObject } from '../objects/discovery.ts';
+import type { ObjectChange } from '../plan/types.ts';
+import { currentInventory } from './addon-inventory.ts';
+import {
+  type AddonsContext,
+  type AddonsPlan,
+  type DesiredAddons,
+  isDone,
+  isFromRelease,
+  keyOf,
+  refIn,
+} from './addon-run.ts';
+import { ownDefinitions } from './chart-definitions.ts';
+import { releaseObjects } from './compare-release.ts';
+import { notCompared, planByDigest, planRelease, planReleaseObjects, planUninstalls } from './plan-charts.ts';
+import { keptObjectWarning, openProtection } from './protected-objects.ts';
+import { isUpgrade, needsHelm, releaseState, runsHelm } from './release-state.ts';
+
+/** The files in `addons/` of the cluster directory, and the charts of the cluster file. */
+export interface OwnAddons {
+  /** Loaded on first use, since they may be megabytes. Undefined if the directory is missing or empty. */
+  readonly addons: () => readonly Addon[] | undefined;
+  readonly charts: () => readonly LoadedChart[];
+  /** Downloads missing archives, and runs Helm. */
+  readonly renderCharts: () => Promise<readonly RenderedChart[]>;
+  readonly prunes: DesiredAddons['prunes'];
+}
+
+/**
+ * Rejects objects that bootstrap manages itself, or that a file and a chart both contain: they would overwrite each other's fields.
+ * @throws BootstrapError `cluster-file` for the first such object
+ */
+export function rejectSharedObjects(
+  files: readonly Addon[] | undefined,
+  charts: readonly RenderedChart[],
+  own: readonly ClusterObject[],
+): void {
+  const builtin = new Set(own.map(keyOf));
+  const ofCharts = charts.flatMap((chart) => chart.objects.map((each) => [releaseName(chart), each] as const));
+  // without an API, it is unknown whether an object without a namespace gets one
+  const keysOf = (object: AddonObject, namespace: string) => [
+    keyOf(object),
+    keyOf({ ...object, namespace: object.namespace ?? namespace }),
+  ];
+  const releases = new Map(
+    charts.flatMap((chart) =>
+      chart.objects.flatMap((each) => keysOf(each, chart.namespace).map((key) => [key, releaseName(chart)] as const)),
+    ),
+  );
+  const ofFiles = (files ?? []).flatMap(({ name, objects }) =>
+    objects.map((each) => [`addons/${name}`, each] as const),
+  );
+  for (const [name, object] of [...ofFiles, ...ofCharts]) {
+    if (!builtin.has(keyOf(object))) continue;
+    throw new BootstrapError('cluster-file', `${name} contains ${objectName(object)}, which bootstrap manages`, {
+      hint: 'remove it from that file, or set `disabled: true` in spec.dns or spec.proxy, or another spec.networking.plugin',
+    });
+  }
+  for (const [name, object] of ofFiles) {
+    const [release] = keysOf(object, 'default').flatMap((key) => releases.get(key) ?? []);
+    if (!release) continue;
+    const message = `${name} and ${release} both contain ${objectName(object)}`;
+    throw new BootstrapError('cluster-file', message, {
+      hint: 'remove it from the file: it then moves into the release, without being deleted',
+    });
+  }
+}
+
+type Planning<Api = ReadingApi> = AddonsContext<Api> & { readonly onHidden?: OnHidden };
+
+/**
+ * Plans the changes of `applyAddons`, and warns about objects and releases that are in no file and are kept.
+ * @param builtin the objects that bootstrap manages itself
+ */
+export async function planAddons(
+  api: ApiClient,
+  desired: DesiredAddons,
+  builtin: readonly ClusterObject[],
+): Promise<AddonsPlan> {
+  const { inventory, isOutdated } = await currentInventory(api, desired);
+  const planning = { ...desired, api, inventory };
+  const ofFiles = await planFiles(planning);
+  const charts = await mapConcurrent(desired.charts, async (chart) => {
+    const found = await releaseState(planning, chart);
+    const isApplied = runsHelm(found.state) && !chart.lacksHelm;
+    const definitions = isApplied ? await ownDefinitions(planning, chart, isUpgrade(found, chart)) : [];
+    return { chart, found, definitions: await compareObjects(planning, definitions) };
+  });
+  const changes = [...ofFiles];
+  const ofDefinitions = charts.flatMap(({ definitions }) => definitions);
+  for (const { chart, found, definitions } of charts) {
+    if (!needsHelm(found.state)) {
+      changes.push(...unchangedChart(chart, found.record, found.state === 'unready'));
+      continue;
+    }
+    const createsBefore = [...changes, ...ofDefinitions].some(({ kind }) => kind === 'create');
+    // two charts can have the same copy
+    const isListed = ({ object }: ObjectChange) => changes.some((each) => each.object === object);
+    changes.push(planRelease(chart, found), ...definitions.filter((each) => !isListed(each)));
+    if (!chart.lacksHelm) changes.push(...(await planReleaseObjects(planning, chart, found, createsBefore)));
+  }
+  // without Helm, it is not known which objects a changed chart takes over, or which ones an earlier version created for a chart
+  const isKnown = charts.every(
+    ({ chart, found }) => !chart.lacksHelm || (!needsHelm(found.state) && found.record?.crds),
+  );
+  const inCharts = await mapConcurrent(charts, async ({ chart, found }) => [
+    ...(await releaseObjects(api, chart.namespace, chart.failure ? found.base?.manifest : chart.objects)),
+    ...(await releaseObjects(api, chart.namespace, chart.definitions)),
+  ]);
+  const { deleted, released } = await planPruning(
+    planning,
+    [...builtin, ...inCharts.flat()],
+    isKnown ? changes : undefined,
+  );
+  const resumed = charts.filter(({ found }) => found.state === 'interrupted' && found.fallback);
+  return {
+    changes: [...changes, ...deleted, ...(isKnown ? await planUninstalls(planning) : [])],
+    rollbacks: new Set(resumed.map(({ chart }) => releaseName(chart))),
+    released,
+    isInventoryOutdated: isOutdated || released.length > 0,
+  };
+}
+
+/** Like `planAddons` with read-only access: Helm does not run, and charts are compared by their digests. */
+export async function planAddonsAsReader(
+  api: ReadingApi,
+  loaded: OwnAddons,
+  builtin: readonly ClusterObject[],
+  { warn, onHidden }: Pick<DesiredAddons, 'warn'> & { readonly onHidden: OnHidden },
+): Promise<readonly ObjectChange[]> {
+  const locked = lockedFiles(loaded);
+  for (const file of locked) onHidden(file);
+  const inventory = await readAddonInventory(api);
+  const planning = { api, inventory, files: loaded.addons() ?? [], charts: [], prunes: loaded.prunes, warn, onHidden };
+  const ofFiles = await planFiles(planning);
+  const ofCharts = await mapConcurrent(loaded.charts(), async (chart) => {
+    const record = inventory.records.get(releaseName(chart));
+    const changes = planByDigest(chart, record);
+    return changes.length ? changes : unchangedChart(chart, record, (await unreadyIn(api, record)).length > 0);
+  });
+  // otherwise, it is not known which objects are still desired
+  const hasOwners = loaded.charts().every((chart) => inventory.records.get(releaseName(chart))?.crds);
+  const isKnown = !locked.length && !ofCharts.flat().length && hasOwners;
+  const { deleted } = await planPruning(planning, builtin, isKnown ? ofFiles : undefined);
+  return [...ofFiles, ...ofCharts.flat(), ...deleted];
+}
+
+const AWAITED = ['is awaited, because it has not become ready'];
+
+async function planFiles(planning: Planning): Promise<readonly ObjectChange[]> {
+  const { api, inventory, files } = planning;
+  const awaited = await mapConcurrent(files, async (file) => {
+    const name = `addons/${file.name}`;
+    return changeOf(name, (await unreadyIn(api, inventory.records.get(name))).length ? AWAITED : []);
+  });
+  return [
+    ...(await compareObjects(
+      planning,
+      files.flatMap(({ objects }) => objects),
+    )),
+    ...awaited.flat(),
+  ];
+}
+
+function unchangedChart(chart: LoadedChart, record: AddonRecord | undefined, isUnready: boolean) {
+  const isHandover = (record?.isInstalledOnce ?? false) !== chart.isInstalledOnce;
+  return changeOf(releaseName(chart), isHandover ? ['updates'] : isUnready ? AWAITED : []);
+}
+
+/** Encrypted files that were not decrypted. */
+export const lockedFiles = ({ addons, charts }: OwnAddons): readonly string[] => [
+  ...(addons() ?? []).flatMap(({ locked }) => locked ?? []),
+  ...charts().flatMap(({ locked }) => locked),
+];
+
+/** Timeout in seconds for comparing all objects: with a broken webhook, each request would reach it. */
+const COMPARE_SECONDS = 10;
+
+async function compareObjects(planning: Planning, objects: readonly AddonObject[]) {
+  const { api, inventory, onHidden } = planning;
+  const find = openDiscovery(api);
+  const end = performance.now() + COMPARE_SECONDS * 1000;
+  const due = objects.filter((object) => !isDone(object, inventory));
+  const changes = await mapConcurrent(due, async (object): Promise<readonly ObjectChange[]> => {
+    try {
+      const found = await resolveObject(object, find);
+      // its CustomResourceDefinition may be in another addon
+      if (!found) return [creationOf(object)];
+      const retry = retryFor(Math.max(0, (end - performance.now()) / 1000));
+      const diff = await diffObject(api, found, retry, onHidden, (live) => isFromRelease(planning, found, live));
+      for (const warning of keptSubjectsWarnings(diff.kept)) planning.warn(...warning);
+      return diff.changes;
+    } catch (error) {
+      if (!(error instanceof BootstrapError)) throw error;
+      // a broken webhook, for example, must not prevent repairs of the control plane
+      return changeOf(object, [notCompared(error)]);
+    }
+  });
+  return changes.flat();
+}
+
+/**
+ * Finds the existing objects that were created from a file and that no file contains now, and warns about those that are kept.
+ * @param others the desired objects that are not in files
+ * @param planned undefined if it is unknown which objects are desired
+ */
+async function planPruning(
+  planning: Planning,
+  others: readonly ClusterObject[],
+  planned: readonly ObjectChange[] | undefined,
+) {
+  const { api, inventory, files, prunes, warn, onHidden } = planning;
+  // an empty directory may still be waiting for git or a decryption tool
+  if (!planned || !files.length) return { deleted: [], released: [] };
+  const find = openDiscovery(api);
+  const resolve = (object: AddonObject) => resolveObject(object, find).catch(() => undefined);
+  const stay = new Set(others.map(keyOf));
+  for (const object of files.flatMap(({ objects }) => objects)) stay.add(keyOf((await resolve(object)) ?? object));
+  const listedByHelm = new Set(planned.map(({ object }) => object));
+  const protection = openProtection(api, onHidden !== undefined);
+  const found = await mapConcurrent([...inventory.objects], async (line) => {
+    const object = await resolve(refIn(line));
+    if (!object || stay.has(keyOf(object)) || listedByHelm.has(objectName(object))) return [];
+    // without permission to read the object, the inventory decides
+    if (!(await readLive(api, object, retryFor(10), onHidden))) return [];
+    return [{ line, object, name: objectName(object), protectedObject: await protection(object) }];
+  });
+  const left = found.flat();
+  for (const { object, name, protectedObject } of left) {
+    if (!protectedObject) continue;
+    const [what, hint] = keptObjectWarning(object, protectedObject, 'no file in addons/ contains it');
+    warn(what, prunes(name) ? hint : `${hint}. \`bootstrap apply --prune\` keeps it too, and ends this warning`);
+  }
+  const deletable = left.filter(({ protectedObject }) => !protectedObject);
+  const kept = deletable.map(({ name }) => name).filter((name) => !prunes(name));
+  if (kept.length) warn(...keptWarning(kept));
+  return {
+    deleted: deletable.filter(({ name }) => prunes(name)).map(({ object }) => deletionOf(object)),
+    released: left.flatMap(({ line, name, protectedObject }) => (protectedObject && prunes(name) ? line : [])),
+  };
+}
+
+function keptWarning(objects: readonly string[]): readonly [what: string, hint: string] {
+  const [are, them] = objects.length === 1 ? ['is', 'it'] : ['are', 'them'];
+  return [
+    `${listed(objects, 5)} ${are} kept, although no file in addons/ contains ${them}`,
+    `if your addons/ is up to date, \`bootstrap apply --prune\` deletes ${them}`,
+  ];
+}

@@ -1,0 +1,160 @@
+import { listRevisions, readRelease } from '../../clients/helm.ts';
+import { reinterpretedValues } from '../../config/sections/charts.ts';
+import type { AddonRecord } from '../../health/checks/addons.ts';
+import { deleteCommand } from '../../kubernetes/api/protected-kinds.ts';
+import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
+import { networkPluginOf } from '../../render/cluster/network-addons.ts';
+import { objectName } from '../../render/cluster/object.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { listed, oneLine } from '../../util/text.ts';
+import { changeOf, creationOf, deletionOf } from '../objects/diff-objects.ts';
+import type { ObjectChange } from '../plan/types.ts';
+import type { AddonsContext } from './addon-run.ts';
+import {
+  compareRelease,
+  dryRunRevision,
+  isKeptByHelm,
+  type NextRevision,
+  type Removal,
+  releaseObjects,
+  removalChange,
+  removalsFrom,
+  renderedRevision,
+} from './compare-release.ts';
+import { keptObjectWarning } from './protected-objects.ts';
+import { isPending, type ReleaseState, versionChange, versionOf } from './release-state.ts';
+
+export const RETRY_HINT =
+  'fix its version or values, or run `bootstrap apply --retry`, if necessary with a longer --timeout';
+
+export const notCompared = ({ message }: BootstrapError): string => `not compared: ${oneLine(message)}`;
+
+/**
+ * The line of a release in the plan, if Helm will run.
+ * @param from the installed version; '' if it is unknown
+ * @throws BootstrapError `refused` for a version change that Cilium does not support
+ */
+function releaseChange(chart: LoadedChart, from: string, remark = ''): ObjectChange {
+  const [before = '', after = ''] = [from, chart.version].map((each) => each.replace(/^v/, ''));
+  const minor = (version: string) => Number(version.split('.')[1]);
+  if (chart.isCilium && Math.abs(minor(after) - minor(before)) > 1)
+    throw new BootstrapError('refused', `Cilium does not support a change from ${before} to ${after}`, {
+      hint: 'change spec.networking.cilium.version by one minor version at a time',
+    });
+  const direction = from && versionChange(before, after);
+  const isDowngrade = direction === 'downgrade';
+  const what = direction ? `version ${before} → ${after}${isDowngrade ? ' (downgrade)' : ''}` : 'chart or values';
+  return { kind: 'change', object: releaseName(chart), fields: [what + remark], ...(isDowngrade && { isDowngrade }) };
+}
+
+/** With read-only access, Helm's records cannot be read, so a chart is compared with the digest in ours. */
+export function planByDigest(chart: LoadedChart, record: AddonRecord | undefined): readonly ObjectChange[] {
+  if (!record?.digest && !record?.isUnfinished) return [creationOf(releaseName(chart))];
+  const isSame = !record.isUnfinished && (chart.isInstalledOnce || record.digest === chart.publicDigest);
+  return isSame ? [] : [releaseChange(chart, record.version ?? '')];
+}
+
+/**
+ * The line of a release that Helm must change.
+ * @throws BootstrapError `cluster-file` if a value with two readings would change the release
+ */
+export function planRelease(chart: LoadedChart, { state, base, attempted, fallback }: ReleaseState): ObjectChange {
+  if (!base) return creationOf(releaseName(chart));
+  const diagnostics = reinterpretedValues(chart, base.config ?? {});
+  if (diagnostics.length)
+    throw new BootstrapError('cluster-file', `values with two readings would change ${releaseName(chart)}`, {
+      diagnostics,
+    });
+  const rollback = fallback && `; rolled back to revision ${fallback.version} if it fails or does not become ready`;
+  const from = attempted && versionChange(attempted, chart.version) === 'downgrade' ? attempted : versionOf(base);
+  return releaseChange(chart, from, state === 'interrupted' ? ` (resumed${rollback ?? ''})` : '');
+}
+
+/**
+ * The changes of the objects of a release.
+ * @param createsBefore this run first creates other objects, such as CustomResourceDefinitions, without which Helm's dry run may fail
+ * @throws BootstrapError `refused` as `compareRelease`; `failed` if the chart cannot be rendered
+ */
+export async function planReleaseObjects(
+  context: AddonsContext,
+  chart: RenderedChart,
+  found: ReleaseState,
+  createsBefore: boolean,
+): Promise<readonly ObjectChange[]> {
+  const { api, warn } = context;
+  const { state, base, revisions } = found;
+  const name = releaseName(chart);
+  if (state === 'rolled-back') warn(`${failedBefore(chart)}, so the rollout will stop at it`, RETRY_HINT);
+  const rendered = await renderedRevision(api, chart, base);
+  const unknown = (error: BootstrapError) => changeOf(`objects of ${name}`, [notCompared(error)]);
+  const compare = async (next: NextRevision) => {
+    const { changes, removed } = await compareRelease(context, chart, next, found);
+    warnOfKept(context, name, removed);
+    return changes;
+  };
+  // Helm would reject even a dry run
+  if (revisions[0] && isPending(revisions[0])) return chart.failure ? unknown(chart.failure) : compare(rendered);
+  let next: NextRevision;
+  try {
+    next = await dryRunRevision(api, chart, base);
+  } catch (error) {
+    if (!(error instanceof BootstrapError) || (chart.failure && !(chart.needsCluster && createsBefore))) throw error;
+    if (chart.failure) return unknown(error);
+    return [...(await compare(rendered)), ...(base && !createsBefore ? unknown(error) : [])];
+  }
+  // a chart leaves out objects whose kind the API does not have yet
+  const later = rendered.objects.filter(({ resource }) => createsBefore && !resource);
+  return compare({ ...next, objects: [...next.objects, ...later] });
+}
+
+export const failedBefore = (chart: LoadedChart): string =>
+  `the same upgrade of ${releaseName(chart)} has failed before`;
+
+export const noLongerContains = (release: string): string => `${release} no longer contains it`;
+
+export function warnOfKept({ warn }: AddonsContext, release: string, removed: readonly Removal[]): void {
+  for (const each of removed)
+    if (each.fate === 'protected')
+      warn(...keptObjectWarning(each.object, each.protectedObject, noLongerContains(release)));
+}
+
+/** Installed releases that the cluster file does not list. `obstacle`: why one is not uninstalled, and what the user can do. */
+export async function formerReleases(context: AddonsContext) {
+  const { api, inventory, charts } = context;
+  const former = [...inventory.records].filter(
+    ([name, { isInstalledOnce }]) => !isInstalledOnce && !charts.map(releaseName).includes(name),
+  );
+  const found = await mapConcurrent(former, async ([name, { helm }]) => {
+    const release = helm && (await readRelease(api, (await listRevisions(api, helm))[0]));
+    if (!helm || !release || release.info.status === 'uninstalled') return [];
+    const removed = await removalsFrom(context, name, await releaseObjects(api, helm.namespace, release.manifest));
+    return [{ name, ...helm, removed, obstacle: obstacleIn(removed, `--namespace ${helm.namespace} ${helm.release}`) }];
+  });
+  return found.flat();
+}
+
+/** A release with data is not uninstalled, because its hooks could delete that data. */
+function obstacleIn(removed: readonly Removal[], release: string): string | undefined {
+  const isPlugin = ({ fate, object }: Removal) =>
+    fate === 'deleted' && object.apiVersion === 'apps/v1' && networkPluginOf(object.name);
+  if (removed.some(isPlugin))
+    return `it is the network plugin, so only you can uninstall it: \`helm uninstall ${release}\``;
+  const data = removed.flatMap(({ fate, object }) => (fate === 'protected' && !isKeptByHelm(object) ? [object] : []));
+  if (!data.length) return undefined;
+  const commands = data.map((each) => `\n    ${deleteCommand(each)}`).join('');
+  return `it contains ${listed(data.map(objectName), 2)}. If your cluster file is up to date and you want to delete the data, run this, and then \`bootstrap apply --prune\`:${commands}`;
+}
+
+/** Plans `uninstallCharts`, and warns about the releases that are kept. */
+export async function planUninstalls(context: AddonsContext): Promise<readonly ObjectChange[]> {
+  return (await formerReleases(context)).flatMap(({ name, removed, obstacle }) => {
+    if (!obstacle && context.prunes(name)) {
+      warnOfKept(context, name, removed);
+      return [deletionOf(name), ...removed.flatMap(removalChange)];
+    }
+    const hint = obstacle ?? 'if your cluster file is up to date, `bootstrap apply --prune` uninstalls it';
+    context.warn(`${name} is kept, although it is no longer in the cluster file`, hint);
+    return [];
+  });
+}

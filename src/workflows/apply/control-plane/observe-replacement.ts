@@ -1,0 +1,107 @@
+import { type ApiClient, buildApi } from '../../../clients/api-client.ts';
+import { requestWithRetry, retryFor } from '../../../clients/api-retry.ts';
+import { connectedPeers } from '../../../clients/etcd-client.ts';
+import type { HttpClient } from '../../../clients/https-client.ts';
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import { componentsOf } from '../../../health/checks/status/components.ts';
+import type { MemberReport } from '../../../health/etcd/etcd-report.ts';
+import type { EtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
+import { etcdView } from '../../../health/etcd/quorum.ts';
+import { desiredPods } from '../../../health/pods/desired.ts';
+import { digestIn } from '../../../health/pods/manifest.ts';
+import { type ApiView, lookThroughApi, nodeThroughApi } from '../../../health/state/through-api.ts';
+import type { NodeFiles } from '../../../node-files/node-files.ts';
+import { readReplacement } from '../../../pki/records/replacement.ts';
+import type { PkiStore } from '../../../pki/store.ts';
+import { desiredMembers } from '../../../rollout/control-plane/members.ts';
+import type { ReplacementFacts } from '../../../rollout/control-plane/replacement.ts';
+import { scaled } from '../../../util/timeouts.ts';
+
+/** A cluster in which the machine of `node` is replaced. */
+export interface ReplacementAccess {
+  readonly node: string;
+  /** From `withNewConnections`. */
+  readonly api: ApiClient;
+  readonly etcd: EtcdThroughApi;
+  readonly store: PkiStore;
+  readonly fileSets: readonly NodeFiles[];
+  readonly signal: AbortSignal;
+}
+
+export interface ObservedReplacement extends ReplacementFacts {
+  readonly reports: readonly MemberReport[];
+  readonly objects: ApiView;
+  /** The files of the new machine. */
+  readonly fileSet: NodeFiles;
+}
+
+/** The endpoint may still lead to the API server of the old machine, which has no etcd. So reads are retried, and no connection is reused. */
+export function withNewConnections(api: ApiClient, signal: AbortSignal): ApiClient {
+  const request: ApiClient['request'] = (method, path, options) => {
+    const once = { ...options, seconds: options?.seconds ?? 5, fresh: true };
+    const isRead = method === 'GET' || options?.query?.['dryRun'] !== undefined;
+    return isRead
+      ? requestWithRetry(api, method, path, once, retryFor(scaled(60), signal))
+      : api.request(method, path, once);
+  };
+  return { ...api, ...buildApi(api.what, request) };
+}
+
+/** @throws ProbeError if the API does not respond */
+export async function observeReplacement(access: ReplacementAccess): Promise<ObservedReplacement> {
+  const { node, api, etcd, store, fileSets, signal } = access;
+  const desired = fileSets.flatMap((fileSet) => desiredMembers({ name: fileSet.node, fileSet }));
+  const own = desired.find((each) => each.node === node);
+  const fileSet = fileSets.find((each) => each.node === node);
+  if (!own || !fileSet) throw new Error(`${node} has no etcd member`);
+  const objects = await lookThroughApi(api, { signal });
+  // last, so that the decision follows without a delay
+  const reports = await etcd.reports();
+  // an old machine that is cut off from the others disagrees with them, which must not prevent its replacement
+  const view = etcdView(reports.filter((report) => report.node !== node || report.serves));
+  const leader = view.members.find((member) => member.leader && member.healthy)?.endpointNode;
+  const peers = leader && (await connectedPeers(etcd.client(leader), { signal }).catch(ignoreProbeError));
+  const isApiReady = (fileSet: NodeFiles) => {
+    const { health } = nodeThroughApi(objects, fileSet);
+    return health.kubelet?.ok && health['kube-apiserver']?.ok;
+  };
+  return {
+    own,
+    others: desired.filter((each) => each !== own),
+    recorded: readReplacement(store),
+    view,
+    disconnected: view.members.filter(({ id, leader }) => peers && !leader && !peers.has(id)).map(({ id }) => id),
+    readyApis: new Set(fileSets.filter(isApiReady).map((fileSet) => fileSet.node)),
+    healthyNodes: new Set(
+      fileSets.filter((each) => !unhealthyComponents(objects, each).length).map((each) => each.node),
+    ),
+    hasOutdatedPods: outdatedPods(objects, fileSet).length > 0,
+    fileSet,
+    reports,
+    objects,
+  };
+}
+
+/** `etcd: not ready yet` for each. */
+export function unhealthyComponents(objects: ApiView, fileSet: NodeFiles): readonly string[] {
+  return componentsOf(nodeThroughApi(objects, fileSet), { kind: 'none' }, Date.now())
+    .filter(({ state }) => state !== 'ok')
+    .map(({ component, state, detail }) => `${component}: ${detail || state}`);
+}
+
+/** The components that run with another manifest than the one in this file set. */
+export function outdatedPods({ pods }: ApiView, fileSet: NodeFiles): readonly string[] {
+  return desiredPods(fileSet)
+    .filter(({ name, digest }) => pods.has(name) && digestIn(pods.get(name)?.metadata?.annotations) !== digest)
+    .map(({ component }) => component);
+}
+
+/** A healthy voting member on another node. It exists whenever a decision allows a change. */
+export function otherVoter(
+  { node, etcd }: ReplacementAccess,
+  { view }: ReplacementFacts,
+): { readonly id: string; readonly node: string; readonly client: HttpClient } {
+  const found = view.members.find(({ voter, healthy, endpointNode }) => voter && healthy && endpointNode !== node);
+  if (!found?.endpointNode) throw new Error('no other etcd member is healthy');
+  return { id: found.id, node: found.endpointNode, client: etcd.client(found.endpointNode) };
+}

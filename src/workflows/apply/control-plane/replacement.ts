@@ -1,0 +1,156 @@
+import { pendingIfSilent } from '../../../clients/api-retry.ts';
+import { promoteMember } from '../../../clients/etcd-client.ts';
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import { downNodeHint, finishReplacementHint } from '../../../health/causes/machines.ts';
+import { withEtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
+import { readApiRecord } from '../../../health/state/generations.ts';
+import { listNodes } from '../../../health/state/node-objects.ts';
+import { hasStoppedReporting, lookThroughApi } from '../../../health/state/through-api.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { REPLACEMENT } from '../../../pki/records/replacement.ts';
+import { openPkiStore } from '../../../pki/store.ts';
+import { factsIn } from '../../../pki/x509/facts.ts';
+import { renderCluster } from '../../../render/render.ts';
+import { nextPromotionStep } from '../../../rollout/control-plane/replacement.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { type Pending, pendingLine } from '../../../util/failed-check.ts';
+import { listed, secondsText } from '../../../util/text.ts';
+import { checkResult, waitFor } from '../../../util/wait.ts';
+import type { ApiTaskContext } from '../context.ts';
+import type { ApiTaskInput } from '../input.ts';
+import { openApiWithObjectLock } from '../objects/api-objects.ts';
+import { alwaysRun, defineApiTask, type Task } from '../task.ts';
+import { observeReplacement, otherVoter, outdatedPods, unhealthyComponents } from './observe-replacement.ts';
+
+/** With SSH, the plan reports these nodes. */
+export const warnOfDownNodes = defineApiTask(async (input) => {
+  if (input.access !== 'api') return undefined;
+  const { controlPlaneNodes, etcd } = input.loaded.cluster;
+  const objects = await listNodes(input.api, { signal: input.signal }).catch(ignoreProbeError);
+  if (!objects) return undefined;
+  // a cloud controller deletes the Node of a lost machine, and those of a new cluster may not exist yet
+  const isNewCluster = !(await readApiRecord(input.api)).generations.length;
+  for (const { name } of controlPlaneNodes) {
+    const object = objects.find((each) => nameOf(each) === name.toLowerCase());
+    const isExpected = isNewCluster || name === input.rendered.identities.replacement?.node;
+    if (object ? hasStoppedReporting(object) : !isExpected)
+      input.warn(
+        `the control-plane node ${name} is down: its kubelet does not report to the API`,
+        downNodeHint(name, { hasEtcdMember: etcd.kind === 'local' }),
+      );
+  }
+  return undefined;
+});
+
+/** What `apply --objects` needs to finish a replacement; undefined if there is none. */
+function findReplacement(input: ApiTaskInput) {
+  const { cluster, context } = input.loaded;
+  const { identities } = input.rendered;
+  const node = cluster.controlPlaneNodes.find(({ name }) => name === identities.replacement?.node)?.name;
+  if (input.access !== 'api' || node === undefined || cluster.etcd.kind !== 'local') return undefined;
+  const { fileSets } = renderCluster(cluster, identities, context);
+  return { node, fileSets, identities, api: input.api, store: openPkiStore(input.space.dir), signal: input.signal };
+}
+
+/** Waits for the learner on the new machine, and makes it a voting member. Its API server and its kubelet only work afterwards. */
+export const promoteNewMember = defineApiTask((input) => {
+  const replacement = findReplacement(input);
+  if (!replacement) return undefined;
+  const { node, api, signal } = replacement;
+  const run = (context: ApiTaskContext) =>
+    withEtcdThroughApi(api, replacement, signal, (etcd) =>
+      awaitNewMachine(context, node, async () => {
+        const access = { ...replacement, etcd };
+        const observed = await observeReplacement(access);
+        const step = nextPromotionStep(observed);
+        if (step.kind === 'wait') return step.reasons;
+        if (step.kind === 'joined') return [];
+        if (step.kind === 'not-prepared') throw notPreparedError(node, step.hasOldMember);
+        await openApiWithObjectLock(input);
+        // the leader rejects it until the learner has caught up
+        await promoteMember(otherVoter(access, observed).client, step.member.id);
+        context.run.onEvent({ kind: 'member', node, state: 'voter' });
+        return [];
+      }),
+    );
+  return { notes: [`${node} is being replaced: its new machine becomes a voting etcd member`], when: alwaysRun, run };
+});
+
+/** Waits until all components of the new machine are healthy. */
+export const finishReplacement = defineApiTask((input) => {
+  const replacement = findReplacement(input);
+  const fileSet = replacement?.fileSets.find(({ node }) => node === replacement.node);
+  if (!replacement || !fileSet) return undefined;
+  const { node, api, store, signal } = replacement;
+  const run = async (context: ApiTaskContext) => {
+    await awaitNewMachine(context, node, async () => {
+      const objects = await lookThroughApi(api, { signal });
+      // an earlier task has waited for it
+      if (!objects.nodes.has(node.toLowerCase())) throw notReadyError(node, context, ['its kubelet to register']);
+      return unhealthyComponents(objects, fileSet);
+    });
+    const outdated = outdatedPods(await lookThroughApi(api, { signal }), fileSet).map(
+      (pod) => `the manifest of ${pod}`,
+    );
+    // a renewal changes no manifest
+    const served = await withEtcdThroughApi(api, replacement, signal, (etcd) => etcd.servedFingerprint(node));
+    const [issued] = factsIn(store.read(`nodes/${node}/etcd/server.crt`)?.text);
+    if (!served)
+      context.run.warn(
+        `not checked: whether ${node} serves its current certificates, because the port-forward to its etcd fails`,
+      );
+    else if (served !== issued?.fingerprint) outdated.push('the certificate of etcd');
+    await store.remove([REPLACEMENT]);
+    if (outdated.length)
+      throw new BootstrapError('failed', `${node} has joined, but its user-data was outdated: ${listed(outdated, 5)}`, {
+        hint: `to install the current files, run \`bootstrap nodes replace ${node} --user-data\` again, and generate new user-data`,
+      });
+    context.run.note('the new machine is healthy, and the replacement is finished', node);
+  };
+  return { when: alwaysRun, run };
+});
+
+/** With SSH, the rollout adds the member. The record is obsolete once etcd has all its members, whichever machines they run on. */
+export const forgetReplacement: Task = ({ space, loaded, rendered, connections }) => {
+  if (!rendered.identities.replacement) return undefined;
+  const run = async () => {
+    const { healthy } = (await connections.observer.cluster()).etcd;
+    if (loaded.cluster.controlPlaneNodes.every(({ name }) => healthy.has(name)))
+      await openPkiStore(space.dir).remove([REPLACEMENT]);
+  };
+  return { when: alwaysRun, run };
+};
+
+/** @param look returns what is still awaited. @throws BootstrapError `failed` after the timeout */
+async function awaitNewMachine(
+  context: ApiTaskContext,
+  node: string,
+  look: () => Promise<readonly string[]>,
+): Promise<void> {
+  const { run, signal, readySeconds } = context;
+  const pending = await waitFor<Pending>(() => look().then(checkResult, pendingIfSilent), {
+    seconds: readySeconds,
+    pauseMs: 2000,
+    signal,
+    onPending: (pending) => run.onEvent({ kind: 'readiness', node, pending }),
+  });
+  if (pending.length) throw notReadyError(node, context, pending);
+}
+
+function notReadyError(node: string, { readySeconds }: ApiTaskContext, pending: readonly Pending[]): BootstrapError {
+  const message = `the new machine of ${node} is not ready after ${secondsText(readySeconds)}: waiting for ${pendingLine(pending)}`;
+  return new BootstrapError('failed', message, {
+    hint: `if it is running, see its console. Otherwise, ${finishReplacementHint(node)}`,
+  });
+}
+
+function notPreparedError(node: string, hasOldMember: boolean): BootstrapError {
+  const hints = [finishReplacementHint(node)];
+  if (hasOldMember)
+    hints.push(
+      `To keep the old machine, delete pki/${REPLACEMENT}, restore its entry in the cluster file, and run \`kubectl uncordon ${node.toLowerCase()}\``,
+    );
+  return new BootstrapError('refused', `etcd is not prepared for the new machine of ${node}`, {
+    hint: hints.join('. '),
+  });
+}

@@ -1,0 +1,226 @@
+import type { ApiClient } from '../../../clients/api-client.ts';
+import { pendingIfSilent, retryFor } from '../../../clients/api-retry.ts';
+import { allNodes, type Cluster } from '../../../config/cluster.ts';
+import { diagnose, type Problem, withSubject } from '../../../health/causes/diagnose.ts';
+import { observePodNetwork } from '../../../health/checks/network/findings.ts';
+import {
+  DNS_PODS,
+  deletePods,
+  FLANNEL_PODS,
+  PROXY_PODS,
+  startingNetworkPods,
+} from '../../../health/checks/network/pods.ts';
+import { withoutPodNetwork } from '../../../health/checks/network/probe.ts';
+import { outdatedRange } from '../../../health/checks/status/flannel.ts';
+import { registersNode } from '../../../health/checks/status/nodes.ts';
+import { factsRequest, type ManagedNode, readReachable } from '../../../health/connect/managed-node.ts';
+import { questionsFor } from '../../../health/preflight/probes.ts';
+import { annotateRecord } from '../../../health/state/generations.ts';
+import { listNodes } from '../../../health/state/node-objects.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { isReady, type Node, nodeNameOf, uidOf } from '../../../kubernetes/api/objects.ts';
+import { withNodeLocks } from '../../../machines/node-locks.ts';
+import type { Permit } from '../../../machines/permit.ts';
+import { type Connections, readyApi } from '../../../operation/connections.ts';
+import type { ConnectedCluster } from '../../../operation/open-cluster.ts';
+import type { Run } from '../../../operation/run.ts';
+import { serverTrustOf } from '../../../pki/trust/chain.ts';
+import { authorityOf } from '../../../render/credentials/kubeconfig.ts';
+import { withoutGates } from '../../../rollout/disrupt-node.ts';
+import { restartWorkloads } from '../../../rollout/objects/restart-workloads.ts';
+import { waitForRootCas } from '../../../rollout/objects/wait-for-trust.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError, errorTextOn } from '../../../util/errors.ts';
+import type { Pending } from '../../../util/failed-check.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../../util/wait.ts';
+import type { TaskInput } from '../input.ts';
+import type { Task } from '../task.ts';
+
+/** Annotates the ConfigMap `kube-system/bootstrap` from a restore until `resetNetwork` has run, so that `apply` continues an interrupted run. */
+const RESTORED = 'restored';
+
+/** Seconds for each of the waits. A restored Node is ready for 50 s, even if its machine is gone. */
+const WAIT_SECONDS = scaled(90);
+
+export async function scheduleNetworkReset({ signal }: Run, connections: Connections): Promise<void> {
+  const api = await readyApi(connections);
+  // a cluster from kubeadm may not have the ConfigMap yet; this creates it
+  await annotateRecord(api, RESTORED, 'pending', retryFor(scaled(30), signal));
+}
+
+type NetworkInput = Pick<ConnectedCluster, 'loaded' | 'rendered' | 'connections'>;
+
+/**
+ * Makes the pod network and Services match the restored objects on every node. Our pods that watch the API may have later state than it,
+ * and flannel ignores a Node whose pod range has changed, so they are restarted. Other pods restart only if their node has another range.
+ */
+export async function resetNetwork(
+  run: Run,
+  { loaded: { cluster }, rendered, connections }: NetworkInput,
+  permit: Permit,
+) {
+  const api = await readyApi(connections);
+  const { signal } = run;
+  const options = { seconds: WAIT_SECONDS, signal };
+  const isFlannel = cluster.networking.plugin === 'flannel';
+  // new pods must not get the CA of the snapshot
+  await waitForRootCas(api, serverTrustOf(authorityOf(rendered.identities, 'kubernetes')), options);
+  const objects = await registerNodes(run, api, connections, isFlannel, permit);
+  if (isFlannel) await resetRanges(run, cluster, connections, objects, permit);
+  // all at once: routes and rules stay while they restart, and a rolling update would stop at a node that is down
+  const sets = [...(cluster.proxy.disabled ? [] : [PROXY_PODS]), ...(isFlannel ? [FLANNEL_PODS] : [])];
+  const deleted = (await Promise.all(sets.map((pods) => deletePods(permit, api, pods, () => true)))).flat().map(uidOf);
+  const look = async () => {
+    const ready = (await listNodes(api, { signal })).filter(isReady).map(nameOf);
+    const pods = await Promise.all(sets.map(({ path, labelSelector }) => api.list(path, { query: { labelSelector } })));
+    const old = pods.flat().filter((pod) => deleted.includes(uidOf(pod)) && ready.includes(nodeNameOf(pod)));
+    return checkResult(old.length ? old.map(nameOf) : await startingNetworkPods({ cluster, api, signal }));
+  };
+  const onPending = ([first = '']: readonly string[]) => run.waiting(`waiting for ${first}`);
+  await waitFor<Pending>(() => look().catch(pendingIfSilent), { ...options, pauseMs: 500, onPending });
+  const dnsPods = await api.list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector }, signal });
+  if (!cluster.dns.disabled && dnsPods.some(({ status }) => status?.phase === 'Running')) {
+    const coreDns = { kind: 'Deployment', namespace: 'kube-system', name: 'coredns' } as const;
+    await restartWorkloads(api, [coreDns], { ...options, since: Date.now() });
+  }
+  await annotateRecord(api, RESTORED, undefined, retryFor(scaled(30), signal));
+}
+
+/** Whether the user has yet to install one. */
+const lacksNetwork = async (api: ApiClient, { networking }: Cluster): Promise<boolean> =>
+  networking.plugin === 'none' && withoutPodNetwork(await listNodes(api)).length > 0;
+
+const objectOf = (objects: readonly Node[], { nodeName }: ManagedNode) =>
+  objects.find((object) => nameOf(object) === nodeName);
+
+/** A kubelet registers only at startup, so a node that was added after the snapshot needs a restart. @returns the Nodes */
+async function registerNodes(run: Run, api: ApiClient, connections: Connections, needsRanges: boolean, permit: Permit) {
+  const { signal } = run;
+  const machines = [...connections.controlPlane, ...connections.workers].filter(({ fileSet }) =>
+    registersNode(fileSet),
+  );
+  let objects = await listNodes(api, { signal });
+  const awaited = new Set<ManagedNode>();
+  await mapConcurrent(
+    machines,
+    async (node) => {
+      if (!objectOf(objects, node)) {
+        // a new machine is set up by `apply`
+        if ((await node.agent.kubelet().catch(() => '')) !== 'active') return;
+        await onNode(run, connections, node, () => permit.use(node.agent).restartProcesses([]));
+      }
+      awaited.add(node);
+    },
+    MACHINES_AT_ONCE,
+  );
+  const look = async () => {
+    objects = await listNodes(api, { signal });
+    const isMissing = (object: Node | undefined) => !object || (needsRanges && !object.spec?.podCIDRs?.length);
+    return checkResult([...awaited].filter((node) => isMissing(objectOf(objects, node))).map(({ name }) => name));
+  };
+  const onPending = ([first = '']: readonly string[]) => run.waiting(`waiting for ${first} to register`);
+  await waitFor<Pending>(() => look().catch(pendingIfSilent), { seconds: WAIT_SECONDS, signal, onPending });
+  return objects;
+}
+
+/** Removes what flannel has set up for pod ranges that the Nodes no longer have. */
+async function resetRanges(
+  run: Run,
+  cluster: Cluster,
+  connections: Connections,
+  objects: readonly Node[],
+  permit: Permit,
+) {
+  const machines = [...connections.controlPlane, ...connections.workers];
+  const [all, ranges] = [machines.map(({ node }) => node), objects.flatMap(({ spec }) => spec?.podCIDRs ?? [])];
+  const reset = (node: ManagedNode) =>
+    onNode(run, connections, node, async () => {
+      const object = objectOf(objects, node);
+      const old = object && outdatedRange(await node.recheck('recheck', questionsFor(cluster, node.node, all)), object);
+      if (!old) return node.agent.removeRoutes(ranges);
+      await permit.use(node.agent).resetPodNetwork();
+      run.note(`its pod range is ${old.range} now, so its pods restart with new addresses`, node.name);
+    });
+  await mapConcurrent(machines, reset, MACHINES_AT_ONCE);
+}
+
+/** The caller holds the locks of the control-plane nodes. A node that fails must not keep the others from working. */
+async function onNode(run: Run, { controlPlane }: Connections, node: ManagedNode, work: () => Promise<unknown>) {
+  try {
+    await withNodeLocks(controlPlane.includes(node) ? [] : [node], run.who, work);
+  } catch (error) {
+    if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+    run.warn(`${node.name}: ${errorTextOn(node.name, error)}`, '`bootstrap status` shows what it still needs');
+  }
+}
+
+/** Machines without a revision have never been nodes. */
+async function rejectUnregistered(api: ApiClient, { controlPlane, workers, signal }: Connections): Promise<void> {
+  const objects = await listNodes(api, { signal });
+  const missing = [...controlPlane, ...workers].filter(
+    (node) => registersNode(node.fileSet) && !objectOf(objects, node),
+  );
+  const { found } = await readReachable(missing, async (node) => {
+    const { current, kubelet } = await node.agent.facts(factsRequest(node));
+    return current === undefined ? [] : [`${node.name} (its kubelet is ${kubelet.active})`];
+  });
+  const names = found.flat().join(', ');
+  if (!names) return;
+  throw new BootstrapError('failed', `etcd is restored, but these nodes have not registered: ${names}`, {
+    hint: 'do not restore it again; `bootstrap status` shows what they need',
+  });
+}
+
+/** @throws BootstrapError `failed` if a node has not registered, or if pods cannot use the restored cluster, although all its machines are reachable */
+export async function verifyNetwork(run: Run, { loaded: { cluster }, connections }: NetworkInput): Promise<void> {
+  const api = await readyApi(connections);
+  await rejectUnregistered(api, connections);
+  if (await lacksNetwork(api, cluster)) return;
+  const { signal } = run;
+  let problems: readonly Problem[] = [];
+  const look = async () => {
+    const machines = [...connections.controlPlane, ...connections.workers];
+    const { findings } = await observePodNetwork({ cluster, api, signal }, machines);
+    problems = diagnose(findings.filter(({ severity }) => severity === 'error'));
+    return checkResult(problems.map(withSubject));
+  };
+  await waitFor<Pending>(() => look().catch(pendingIfSilent), { seconds: WAIT_SECONDS, signal, pauseMs: 1000 });
+  const causes = problems.filter(({ causedBy }) => !causedBy);
+  if (!causes.length) return;
+  const lines = causes.flatMap((each) => [`  ${withSubject(each)}`, `    ${each.hint}`]);
+  const message = ['etcd is restored, but pods cannot use the cluster:', ...lines].join('\n');
+  if (connections.unreachable.size) return run.warn(message);
+  throw new BootstrapError('failed', message, { hint: 'do not restore it again; `bootstrap status` shows more' });
+}
+
+export const RESETTING = 'restarting kube-proxy, CoreDNS and the pod network';
+export const VERIFYING = 'checking that pods can use the cluster';
+
+async function isRestored({ loaded, chosen, read }: TaskInput): Promise<boolean> {
+  return allNodes(loaded.cluster).every(({ name }) => chosen.has(name)) && (await read.annotation(RESTORED)) !== '';
+}
+
+/** After the API objects, which may name another endpoint than those of the snapshot. */
+export const resetRestoredNetwork: Task = async (input) => {
+  if (!(await isRestored(input))) return undefined;
+  const { dns, proxy, networking } = input.loaded.cluster;
+  const restarts = [
+    ...(proxy.disabled ? [] : ['kube-proxy']),
+    ...(networking.plugin === 'flannel' ? ['flannel'] : []),
+    ...(dns.disabled ? [] : ['CoreDNS']),
+  ];
+  const what = 'the network of the nodes is reset to the restored objects';
+  const part = {
+    label: 'restored',
+    rows: [restarts.length ? `${what}: restarts ${restarts.join(', ')}` : what],
+    summary: ['the network is reset'],
+    restarts,
+    data: { restoredNetwork: restarts },
+  };
+  return { step: RESETTING, part, run: ({ run }) => resetNetwork(run, input, withoutGates('restore')) };
+};
+
+/** After the addons, which may contain the network plugin. */
+export const verifyRestoredNetwork: Task = async (input) =>
+  (await isRestored(input)) ? { step: VERIFYING, run: ({ run }) => verifyNetwork(run, input) } : undefined;

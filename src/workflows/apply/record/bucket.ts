@@ -1,0 +1,153 @@
+import { randomUUID } from 'node:crypto';
+import { s3Of } from '../../../config/cluster.ts';
+import type { ManagedNode } from '../../../health/connect/managed-node.ts';
+import { openOfflineBundle } from '../../../offline/bundle.ts';
+import { checkRecipients } from '../../../pki/age/age.ts';
+import { BUCKET_LOGIN } from '../../../pki/secrets/bucket-keys.ts';
+import { BY as BY_USER_DATA } from '../../../publish/user-data/seal.ts';
+import { BUCKET_DIR } from '../../../render/layout.ts';
+import { mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError, errorText, isTimeout } from '../../../util/errors.ts';
+import { scaled, withSlowHint } from '../../../util/timeouts.ts';
+import { instanceIn, newInstance } from '../../backup/instances.ts';
+import { listOwnSnapshots } from '../../backup/list-snapshots.ts';
+import { recordsOn, upload, uploadDirectory } from '../../backup/upload-directory.ts';
+import type { TaskContext } from '../context.ts';
+import type { TaskInput } from '../input.ts';
+import { alwaysRun, type PlannedTask, type Task } from '../task.ts';
+
+/** Before nodes get new settings for the bucket, each one uploads a test file with them. */
+export const testBucket: Task = (input) => planBucketTest(input, input.force === true);
+
+/** @param isAdvice a failure is only a warning */
+export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promise<PlannedTask | undefined> {
+  const { loaded, rendered, changing, surveyed, controlPlane } = input;
+  const [s3, keys] = [s3Of(loaded.cluster), rendered.identities.bucket];
+  const due = changing.filter(({ plan }) => plan.changes.some(({ path }) => path.startsWith(`${BUCKET_DIR}/`)));
+  if (!s3 || !keys || !due.length) return undefined;
+  await checkRecipients(keys.recipients);
+  // a bucket that is down must not prevent the replacement of a machine
+  const isNewSetting =
+    controlPlane?.plan.mode === 'first-boot' || due.some(({ node }) => surveyed.get(node.name)?.facts.current);
+  const test = async (node: ManagedNode) => {
+    await installPrograms(node, input);
+    // some buckets accept each name only once
+    await upload(
+      node,
+      `test/${node.name}-${randomUUID()}.age`,
+      Buffer.from('bootstrap apply has tested this bucket.\n'),
+      'encrypt',
+    );
+  };
+  const run = async ({ run }: TaskContext) => {
+    const errors = (
+      await mapConcurrent(due, ({ node }) =>
+        test(node).then(
+          () => [],
+          (error: unknown) => [error],
+        ),
+      )
+    ).flat();
+    const message = ['snapshots cannot be uploaded:', ...errors.map(errorText)].join('\n  ');
+    if (!errors.length || run.signal.aborted) return;
+    const timedOut = errors.some(isTimeout);
+    if (isAdvice || !isNewSetting) return run.warn(message, withSlowHint(timedOut));
+    const hint = 'nothing was changed. Correct spec.etcd.backup.s3 or `bootstrap etcd login`; --force skips this test';
+    throw new BootstrapError('refused', message, { hint, timedOut });
+  };
+  const missing = [
+    ...(keys.login ? [] : [`pki/${BUCKET_LOGIN} is missing or invalid: run \`bootstrap etcd login\``]),
+    ...(keys.recipients.length
+      ? []
+      : ['no age recipient: set spec.etcd.backup.recipients, or run `bootstrap pki encrypt`']),
+  ];
+  return {
+    step: 'testing the bucket',
+    obstacles: missing.map((text) => `${s3.bucket}: ${text}`),
+    run,
+  };
+}
+
+async function installPrograms({ packages }: ManagedNode, { loaded: { cluster } }: TaskInput): Promise<void> {
+  if (!packages || !cluster.packages) return;
+  const { platform, canUpload } = await packages.installed();
+  if (canUpload) return;
+  const files = cluster.bundle ? openOfflineBundle(cluster.bundle.file).below(`packages/${platform}`) : [];
+  const small = files.filter(({ path }) => !/\/(?:containerd|runc|kube|cri-tools)[^/]*$/.test(path));
+  if (small.length) await packages.copy(small, () => undefined);
+  await packages.installUploadPrograms(small.length > 0);
+  if (small.length) await packages.clear();
+}
+
+/** Records the instance of the cluster on control-plane nodes that lack it. @param how the cluster begins, if it is new */
+export const instanceTask =
+  (how: 'created' | 'recovered'): Task =>
+  async (input) => {
+    const { controlPlane, connections, loaded } = input;
+    if (!controlPlane || loaded.cluster.etcd.kind !== 'local') return undefined;
+    const facts = await recordsOn(input.connections.controlPlane, input.surveyed);
+    const recorded = instanceIn([...facts.values()]);
+    // a cluster from user-data uploads nothing before its first `apply`
+    const isFromUserData = [...facts.values()].every(({ revisions }) =>
+      revisions.every(({ by }) => by === BY_USER_DATA),
+    );
+    const isNew = recorded === undefined || (recorded === '' && isFromUserData && s3Of(loaded.cluster) !== undefined);
+    const begins = isNew && (controlPlane.plan.mode === 'first-boot' || recorded === '');
+    const run = async () => {
+      const instance = begins ? newInstance(how, Date.now()) : recorded;
+      const lacking = connections.controlPlane.filter(({ name }) => facts.get(name)?.instance !== instance);
+      if (instance) await Promise.all(lacking.map(({ agent }) => agent.setInstance(instance)));
+    };
+    return { when: alwaysRun, run };
+  };
+
+export const recordInstance = instanceTask('created');
+
+/** Seconds for listing the bucket, which may be reachable only from the nodes. */
+const LISTING_SECONDS = 10;
+
+/** Empty machines may replace a cluster whose data the user wants back. */
+export const checkForEarlierCluster: Task = async (input) => {
+  if (input.controlPlane?.plan.mode !== 'first-boot' || input.loaded.cluster.etcd.kind !== 'local') return undefined;
+  const signal = AbortSignal.any([input.signal, AbortSignal.timeout(scaled(LISTING_SECONDS) * 1000)]);
+  const quiet = { signal, step: <T>(_: string, work: () => Promise<T>) => work() };
+  const { snapshots, failures } = await listOwnSnapshots(quiet, input, input.connections);
+  input.signal.throwIfAborted();
+  const newest = snapshots.at(-1);
+  const what = 'this creates a new, empty cluster';
+  if (newest) {
+    const found = `there are snapshots of an earlier one, such as ${newest.source}`;
+    return { warnings: [`${what}, although ${found}. To get its data back, run \`bootstrap recover\` instead`] };
+  }
+  if (!failures.length || !s3Of(input.loaded.cluster)) return undefined;
+  const unknown = 'The bucket could not be checked for snapshots of an earlier one';
+  return {
+    warnings: [`${what}. ${unknown}: to get the data of a lost cluster back, run \`bootstrap recover\` instead`],
+  };
+};
+
+/** Snapshots are useless without the cluster directory, so each run uploads it once. */
+function planUpload(input: TaskInput): PlannedTask | undefined {
+  const { login, recipients = [] } = input.rendered.identities.bucket ?? {};
+  if (!login || !recipients.length || !input.connections.controlPlane.length) return undefined;
+  const run = async ({ run, change }: TaskContext) => {
+    if (change.hasUploadedDirectory) return;
+    change.hasUploadedDirectory = true;
+    await uploadDirectory(run, input);
+  };
+  return { step: 'uploading the cluster directory', when: alwaysRun, run };
+}
+
+/** Runs after the nodes have accepted the cluster file, so that one that does not work stays out of the bucket. */
+export const uploadDirectoryAfterChange: Task = planUpload;
+
+/** Runs before the nodes change, if the copy in the bucket would not restore the snapshots from then on. */
+export const uploadDirectoryBeforeChange: Task = async (input) => {
+  const planned = planUpload(input);
+  if (!planned) return undefined;
+  const generation = input.rendered.trust.generations.at(-1)?.id;
+  const isThere = [...(await recordsOn(input.connections.controlPlane, input.surveyed)).values()].some(
+    ({ directory }) => directory?.generation === generation,
+  );
+  return isThere && !input.controlPlane?.endangersData ? undefined : planned;
+};

@@ -1,0 +1,176 @@
+import { createHash } from 'node:crypto';
+import { DamagedDatabase } from '../../health/etcd/data/bbolt.ts';
+import { contentsOf, readContents, type SnapshotContents } from '../../health/etcd/data/contents.ts';
+import type { DirectoryTrust } from '../../health/state/generations.ts';
+import type { SnapshotFile } from '../../machines/agent.ts';
+import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import { rosterEntry } from '../../operation/directory/certificates.ts';
+import type { Run } from '../../operation/run.ts';
+import { readOpened } from '../../pki/age/keys.ts';
+import type { Take } from '../../pki/age/stream.ts';
+import { compareGenerations, endsWithState, type Generation, readGenerations } from '../../pki/records/generation.ts';
+import { type ResourceEncryption, readAlso } from '../../pki/secrets/encryption.ts';
+import { inMemory, openPkiStore } from '../../pki/store.ts';
+import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
+import { unreadable } from '../encryption-status.ts';
+import { originOf, readNote, type SnapshotNote, snapshotsIn } from './snapshot.ts';
+
+/** A snapshot that is damaged or belongs to another cluster, so that an older one is the best that is left. */
+export class UnusableSnapshot extends BootstrapError {
+  constructor(message: string) {
+    super('refused', message);
+  }
+}
+
+/** Reads a snapshot, which ends with the SHA-256 of everything before it. It may be encrypted, also by `age` itself. */
+export async function readSnapshotFile(file: string, shown: string): Promise<SnapshotFile> {
+  return { read: () => readOpened(file), ...(await verifyChecksum(readOpened(file), shown, async () => {})) };
+}
+
+/** Like `readSnapshotFile` and `objectsIn`, in one pass. */
+export async function inspectSnapshot(pieces: AsyncIterable<Buffer>, shown: string) {
+  let sha256 = '';
+  const contents = readContents(async (take) => {
+    ({ sha256 } = await verifyChecksum(pieces, shown, take));
+  });
+  return { contents: await rejectIfEmpty(contents, shown), sha256 };
+}
+
+async function verifyChecksum(pieces: AsyncIterable<Buffer>, shown: string, take: Take) {
+  const [whole, store] = [createHash('sha256'), createHash('sha256')];
+  let last: Buffer = Buffer.alloc(0);
+  let size = 0;
+  try {
+    for await (const piece of pieces) {
+      const all = Buffer.concat([last, piece]);
+      store.update(all.subarray(0, Math.max(0, all.length - 32)));
+      last = all.subarray(Math.max(0, all.length - 32));
+      whole.update(piece);
+      size += piece.length;
+      await take(piece);
+    }
+  } catch (error) {
+    if (error instanceof BootstrapError || error instanceof DamagedDatabase) throw error;
+    throw new BootstrapError('usage', `${shown}: cannot be read: ${systemErrorReason(error)}`);
+  }
+  if (store.digest().equals(last)) return { size, sha256: whole.digest('hex') };
+  throw new UnusableSnapshot(`${shown}: is not an etcd snapshot, or is damaged: it does not end with its SHA-256`);
+}
+
+/** Finds the metadata next to the snapshot, or in the cluster directory if the snapshot was moved. */
+export function noteOf(dir: string, file: string, sha256: string): SnapshotNote | undefined {
+  const found = [file, ...snapshotsIn(dir, /\.json$/)].find((each) => readNote(each)?.sha256 === sha256);
+  return found === undefined ? undefined : readNote(found);
+}
+
+/** A snapshot that this cluster directory can restore. */
+export interface CheckedSnapshot {
+  readonly file: string;
+  readonly snapshot: SnapshotFile;
+  readonly contents: SnapshotContents;
+  /** What the API servers need old keys for. */
+  readonly unread: readonly ResourceEncryption[];
+  /** Its generations, if it has newer ones than the directory, with the same keys. */
+  readonly newer: readonly Generation[] | undefined;
+}
+
+/**
+ * All checks of a snapshot that need no machine: its checksum, that it belongs to this directory, and that `pki/` has the key of every
+ * encrypted object. Changes nothing.
+ * @throws BootstrapError with what is wrong
+ */
+export function checkSnapshot(run: Run, own: RenderedCluster, file: string, shown: string): Promise<CheckedSnapshot> {
+  const { space, loaded, rendered } = own;
+  return run.step('checking the snapshot', async () => {
+    const snapshot = await readSnapshotFile(file, shown);
+    const contents = await objectsIn(snapshot, shown);
+    const newer = rejectOtherSnapshot(own, file, snapshot.sha256, contents);
+    const lists = rendered.identities.encryption?.providers ?? new Map();
+    const unread = await unreadable(loaded.cluster, rendered, snapshot, [lists]);
+    await readAlso(inMemory(openPkiStore(space.dir)), unread);
+    return { file, snapshot, contents, unread, newer };
+  });
+}
+
+/** @throws BootstrapError `refused` if it is not an etcd database with objects */
+export const objectsIn = (snapshot: SnapshotFile, shown: string): Promise<SnapshotContents> =>
+  rejectIfEmpty(contentsOf(snapshot), shown);
+
+async function rejectIfEmpty(reading: Promise<SnapshotContents>, shown: string): Promise<SnapshotContents> {
+  const contents = await reading.catch((error: unknown) => {
+    throw error instanceof DamagedDatabase ? new UnusableSnapshot(`${shown}: is damaged: ${error.message}`) : error;
+  });
+  if (contents.values.size) return contents;
+  throw new UnusableSnapshot(`${shown}: is damaged, or contains no objects`);
+}
+
+/** Like `rejectOtherCluster`, for commands that accept no snapshot of an unknown cluster. */
+export function rejectOtherSnapshot(own: RenderedCluster, file: string, sha256: string, contents: SnapshotContents) {
+  const note = noteOf(own.space.dir, file, sha256);
+  return rejectOtherCluster(own, contents, note, 'never', originOf(file, note)?.clusterId);
+}
+
+interface OwnCluster {
+  readonly rendered: { readonly trust: DirectoryTrust };
+  readonly loaded: { readonly cluster: { readonly controlPlaneNodes: readonly { readonly name: string }[] } };
+}
+
+/**
+ * @param acceptsUnknown `never` for commands without that option
+ * @param namedId the ID of its cluster according to its name, for an identity that is encrypted
+ * @returns the generations of the snapshot, if they differ from those of the directory only by other control-plane nodes
+ * @throws BootstrapError `refused` if the snapshot belongs to another cluster, needs newer keys, or its cluster is unknown
+ */
+export function rejectOtherCluster(
+  { rendered: { trust }, loaded }: OwnCluster,
+  { identity, values }: Pick<SnapshotContents, 'identity' | 'values'>,
+  note: Pick<SnapshotNote, 'generation' | 'time'> | undefined,
+  acceptsUnknown: boolean | 'never',
+  namedId?: string,
+): readonly Generation[] | undefined {
+  const { generations } = trust;
+  const theirs = generationsIn(identity);
+  const noted = note?.generation ? [{ id: note.generation, since: note.time, by: '', what: '' }] : [];
+  const known = theirs.length ? theirs : noted;
+  if (!known.length) {
+    if (acceptsUnknown === true || (namedId !== undefined && generations[0]?.id.startsWith(namedId))) return undefined;
+    const message = 'neither the snapshot nor its metadata contains the cluster that it is from';
+    const hint =
+      acceptsUnknown === 'never'
+        ? 'put the .json file that was written with it next to it. `bootstrap etcd open FILE` shows what it contains, and changes nothing'
+        : 'if you are sure that it is this one: --accept-unknown';
+    throw new BootstrapError('refused', message, { hint });
+  }
+  const { kind } = compareGenerations(generations, known);
+  if (kind === 'same' || kind === 'ahead') return undefined;
+  if (kind === 'unrelated' && known[0]?.id !== generations[0]?.id)
+    throw new UnusableSnapshot('the snapshot is from another cluster; nothing was changed');
+  const mirrored = [...values.keys()].flatMap(
+    (key) => /\/pods\/kube-system\/kube-apiserver-(.+)$/.exec(key)?.[1] ?? [],
+  );
+  const names = [...new Set([...loaded.cluster.controlPlaneNodes.map(({ name }) => name), ...mirrored])];
+  if (hasOnlyOtherNodes(theirs, trust, names)) return theirs;
+  const message = 'the snapshot has newer CAs or keys than this cluster directory, which is out of date';
+  const hint = 'use cluster.yaml and pki/ from the directory that was used last, or an older snapshot';
+  throw new BootstrapError('refused', message, { hint });
+}
+
+/** More than any cluster has. */
+const MOST_NODES = 14;
+
+/** The ID of a generation is a hash of the keys and the control-plane nodes, so this tries the own keys with each set of these nodes. */
+function hasOnlyOtherNodes(
+  theirs: readonly Generation[],
+  { trust }: DirectoryTrust,
+  names: readonly string[],
+): boolean {
+  const entries = names.slice(0, MOST_NODES).map(rosterEntry);
+  const rosters = Array.from({ length: 2 ** entries.length }, (_, bits) => entries.filter((_, i) => (bits >> i) & 1));
+  return rosters.some((roster) => endsWithState(theirs, new Set([...trust, ...roster])));
+}
+
+/** Reads generations from an object as stored in etcd: binary or JSON. */
+function generationsIn(object: string): readonly Generation[] {
+  const text = Buffer.from(object, 'latin1').toString().replaceAll('\\t', '\t').replaceAll('\\n', '\n');
+  return readGenerations((text.match(/[0-9a-f]{32}\t[^\n]*/g) ?? []).join('\n'));
+}

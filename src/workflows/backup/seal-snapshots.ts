@@ -1,0 +1,93 @@
+import { createHash } from 'node:crypto';
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { PIECE_SECONDS } from '../../health/etcd/data/members.ts';
+import { keepFolderOutOfGit } from '../../operation/gitignore.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { readOpened } from '../../pki/age/keys.ts';
+import { encrypting, isAgeFile } from '../../pki/age/stream.ts';
+import { SEALED } from '../../pki/store.ts';
+import { removeFiles, removeStaleTemps, streamFileAtomic } from '../../util/atomic-file.ts';
+import { BootstrapError, type Diagnostic, errorAt } from '../../util/errors.ts';
+import { convertFileError } from '../../util/file-error.ts';
+import { bytesInWords } from '../../util/text.ts';
+import { SNAPSHOT_FOLDERS, snapshotsIn } from './snapshot.ts';
+
+/** The result of encrypting or decrypting the snapshots in a cluster directory. */
+export interface SealedSnapshots {
+  /** Absolute paths of the written snapshots. */
+  readonly written: readonly string[];
+  /** Snapshots that were not changed, with the reason. */
+  readonly failed: readonly Diagnostic[];
+}
+
+/** Unencrypted snapshots, judged by their content, as far as this user can read them. */
+export const plainSnapshots = (dir: string): readonly string[] =>
+  snapshotsIn(dir).filter((file) => {
+    try {
+      return !isAgeFile(file);
+    } catch {
+      return false;
+    }
+  });
+
+/**
+ * Encrypts or decrypts the etcd snapshots in a cluster directory, like its keys. A snapshot is deleted only after the new file
+ * was verified. An unreadable one does not stop the others.
+ * @param recipients undefined: store them unencrypted
+ * @param only skip snapshots that are already stored that way
+ */
+export async function sealSnapshots(
+  { dir, show }: Pick<Workspace, 'dir' | 'show'>,
+  recipients: readonly string[] | undefined,
+  { only, tell }: { readonly only: 'others' | 'all'; readonly tell: (what: string) => void },
+): Promise<SealedSnapshots> {
+  // taking a snapshot needs no lock, and gives up after that time without data
+  for (const folder of SNAPSHOT_FOLDERS) removeStaleTemps(join(dir, folder), 4 * PIECE_SECONDS);
+  const written: string[] = [];
+  const failed: Diagnostic[] = [];
+  const files = snapshotsIn(dir);
+  // the user may have created the directory
+  if (files.length) await keepFolderOutOfGit(join(dir, SNAPSHOT_FOLDERS[0]));
+  for (const file of files) {
+    const target = file.replace(/\.age$/, '') + (recipients ? SEALED : '');
+    try {
+      if (only === 'others' && target === file && isAgeFile(file) === Boolean(recipients)) continue;
+      if (target !== file && existsSync(target)) await rejectDifferent(file, target);
+      else {
+        const digest = await streamFileAtomic(target, 0o600, (write) =>
+          encrypting(write, recipients, (take) => digestOf(file, take)),
+        );
+        if (target !== file && (await digestOf(target)) !== digest)
+          throw new BootstrapError('failed', `${show(target)}: was not written correctly`);
+        written.push(target);
+      }
+      if (target !== file) await removeFiles([file]);
+    } catch (cause) {
+      const error = convertFileError(cause);
+      if (!(error instanceof BootstrapError)) throw error;
+      failed.push(errorAt(undefined, error.message, error.hint));
+    }
+  }
+  return { written, failed };
+
+  /** An interrupted run may have left both files, which are then identical. If they differ, one of them may be damaged. */
+  async function rejectDifferent(file: string, target: string): Promise<void> {
+    if ((await digestOf(file)) === (await digestOf(target))) return;
+    throw new BootstrapError('refused', `${show(file)} and ${show(target)} are two different snapshots`, {
+      hint: 'remove the damaged one: it may be incomplete',
+    });
+  }
+
+  async function digestOf(file: string, take?: (piece: Buffer) => Promise<void>): Promise<string> {
+    const hash = createHash('sha256');
+    let bytes = 0;
+    for await (const piece of readOpened(file)) {
+      hash.update(piece);
+      bytes += piece.length;
+      tell(`${show(file)}: ${bytesInWords(bytes)}`);
+      await take?.(piece);
+    }
+    return hash.digest('hex');
+  }
+}

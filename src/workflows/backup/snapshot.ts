@@ -1,0 +1,337 @@
+import { createHash } from 'node:crypto';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { etcdRead, readSnapshot } from '../../clients/etcd-client.ts';
+import type { HttpClient } from '../../clients/https-client.ts';
+import { DamagedDatabase } from '../../health/etcd/data/bbolt.ts';
+import { contentsOf } from '../../health/etcd/data/contents.ts';
+import { CORRUPT } from '../../health/etcd/data/damage.ts';
+import { PIECE_SECONDS } from '../../health/etcd/data/members.ts';
+import { etcdReports, type MemberReport } from '../../health/etcd/etcd-report.ts';
+import { type EtcdThroughApi, withEtcdThroughApi } from '../../health/etcd/etcd-through-api.ts';
+import type { NodeAgent, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
+import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
+import { type Connections, clientOf, refreshAll } from '../../operation/connections.ts';
+import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
+import { type ConnectedCluster, withDirectApi } from '../../operation/open-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { isEncrypted, readOpened } from '../../pki/age/keys.ts';
+import { encrypting, type Take } from '../../pki/age/stream.ts';
+import { tokenKeysIn } from '../../pki/records/generation.ts';
+import { readRecipients, SEALED } from '../../pki/store.ts';
+import { factsIn } from '../../pki/x509/facts.ts';
+import { makeDirectory, removeFiles, streamFileAtomic, writeFileAtomic } from '../../util/atomic-file.ts';
+import { BootstrapError, errorTextOn } from '../../util/errors.ts';
+import { bytesInWords, isoSeconds } from '../../util/text.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
+import { type BackupOrigin, type Instance, instanceOn, originIn } from './instances.ts';
+
+/** The JSON metadata next to a snapshot: its cluster, and what is needed to restore it. */
+export interface SnapshotNote {
+  readonly cluster: string;
+  /** Hex, like in etcdctl. */
+  readonly etcdClusterId: string;
+  /** The member that the snapshot was taken from. */
+  readonly member: string;
+  readonly time: string;
+  readonly revision: number;
+  /** Null if unknown because the snapshot was not verified. */
+  readonly keys: number | null;
+  readonly bytes: number;
+  readonly sha256: string;
+  readonly kubernetesVersion: string;
+  readonly etcdVersion: string;
+  /** SHA-256 of the issuing CAs, by name. */
+  readonly authorities: Readonly<Record<string, string>>;
+  /** SHA-256 of the public key that verifies tokens. */
+  readonly serviceAccountKey: string;
+  /** The generation of trusted CAs and keys at that time (`pki/generations`). */
+  readonly generation: string | null;
+  /** Left out by earlier releases. Null if it is unknown, because only the nodes record it. */
+  readonly instance?: Instance | null;
+  /** Verified by restoring it and counting its keys. */
+  readonly proven: boolean;
+  /** Why it could not be verified. */
+  readonly why: string | null;
+}
+
+type SnapshotInput = RenderedCluster & Pick<ConnectedCluster, 'connections'>;
+
+type ApiSnapshotInput = RenderedCluster & { readonly etcd: EtcdThroughApi };
+
+type Verification = Partial<TriedSnapshot> & Pick<SnapshotNote, 'why'>;
+
+/** What differs between a snapshot over SSH and one through the API. */
+interface SnapshotAccess {
+  reports(): Promise<readonly MemberReport[]>;
+  client(node: string): HttpClient | Promise<HttpClient>;
+  verify(node: string, snapshot: SnapshotFile): Promise<Verification>;
+  instance(): Promise<Instance | null>;
+}
+
+/** Relative to the cluster directory. */
+const FOLDER = 'snapshots';
+/** For snapshots that are taken automatically before a change. */
+const AUTOMATIC = join(FOLDER, 'automatic');
+/** A snapshot may be encrypted. */
+const ENDING = /\.db(\.age)?$/;
+export const SNAPSHOT_FOLDERS = [FOLDER, AUTOMATIC] as const;
+
+/** Absolute paths of the snapshots in a cluster directory. With a different `ending`, their metadata files. */
+export const snapshotsIn = (dir: string, ending = ENDING): readonly string[] =>
+  SNAPSHOT_FOLDERS.map((folder) => join(dir, folder))
+    .filter((folder) => existsSync(folder))
+    .flatMap((folder) => readdirSync(folder).map((name) => join(folder, name)))
+    .filter((path) => ending.test(path));
+
+const KEPT_SNAPSHOTS = 5;
+
+/** Takes an etcd snapshot before a change that could damage the data. If that fails, it only warns. Keeps the newest five. */
+export async function takeSnapshot(run: Run, input: SnapshotInput): Promise<void> {
+  if (input.loaded.cluster.etcd.kind === 'external') {
+    run.note('etcd is external: no snapshot is taken');
+    return;
+  }
+  await run.step('taking a snapshot of etcd', async () => {
+    try {
+      await saveAutomaticSnapshot(run, input);
+    } catch (error) {
+      if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+      run.warn(
+        `no etcd snapshot was taken before this change: ${error.message}`,
+        withSlowHint(error.timedOut, error.hint),
+      );
+    }
+  });
+}
+
+/** Like `takeSnapshot`. @throws BootstrapError if that fails */
+export async function saveAutomaticSnapshot(run: Run, input: SnapshotInput | ApiSnapshotInput): Promise<void> {
+  const file = snapshotFile(input, AUTOMATIC);
+  const access = 'connections' in input ? overSsh(run, input) : throughApi(input.etcd);
+  const note = await downloadSnapshot(run, input, access, file);
+  run.note(`snapshot of etcd: ${input.space.show(file)}, ${snapshotText(note)}`);
+  await removeOld(dirname(file));
+}
+
+/** A timestamp for file names: `2026-12-21T000412Z`. */
+export const timeInName = (now: number): string => isoSeconds(now).replaceAll(':', '');
+
+/** `NAME-TIME.db` in the cluster directory, with the suffix `.age` if snapshots are encrypted there. */
+export function snapshotFile({ space, loaded: { cluster } }: ClusterDirectory, folder = FOLDER): string {
+  const name = `${cluster.name.replace(/[^\w.-]/g, '_')}-${timeInName(Date.now())}`;
+  return join(space.dir, folder, name + snapshotEnding(space.dir));
+}
+
+export const snapshotEnding = (dir: string): string => (isEncrypted(join(dir, 'pki')) ? `.db${SEALED}` : '.db');
+
+/** Writes what `produce` passes on, encrypted if the keys of the cluster directory are. The file appears only when it is complete. */
+export async function writeSnapshot(dir: string, file: string, produce: (take: Take) => Promise<void>): Promise<void> {
+  await makeFolderOf(file, dir);
+  const recipients = readRecipients(join(dir, 'pki'));
+  await streamFileAtomic(file, 0o600, (write) => encrypting(write, recipients, produce));
+}
+
+/** The instance of a snapshot according to its metadata, or its cluster according to the name that a node has given it. */
+export const originOf = (file: string, note: SnapshotNote | undefined): Partial<BackupOrigin> | undefined =>
+  note && note.instance !== null ? { instance: note.instance ?? '' } : originIn(file);
+
+export const noteFile = (file: string): string => `${file.replace(ENDING, '')}.json`;
+
+/** The metadata of a snapshot; undefined if it is missing or unreadable. */
+export function readNote(file: string): SnapshotNote | undefined {
+  try {
+    return JSON.parse(readFileSync(file.endsWith('.json') ? file : noteFile(file), 'utf8')) as SnapshotNote;
+  } catch {
+    return undefined;
+  }
+}
+
+/** `24 MiB, revision 81234, 4711 keys; restored and counted`. */
+export function snapshotText({ bytes, revision, keys, proven, why }: SnapshotNote): string {
+  const what = [bytesInWords(bytes), `revision ${revision}`, ...(keys === null ? [] : [`${keys} keys`])].join(', ');
+  return `${what}; ${proven ? 'verified: it can be restored' : `not verified: ${why}`}`;
+}
+
+/**
+ * Saves an etcd snapshot, encrypted if the directory's keys are. Verifies that it can be restored, and writes its metadata. If no
+ * control-plane node is connected, it uses the API instead.
+ * @throws BootstrapError if no member responds, or the snapshot is incomplete
+ */
+export async function saveSnapshot(run: Run, input: SnapshotInput, file: string): Promise<SnapshotNote> {
+  if (input.connections.nodeClients.size) return downloadSnapshot(run, input, overSsh(run, input), file);
+  run.note('no control-plane node can be reached over SSH: connecting to etcd through the API');
+  return withDirectApi(run, input, (api) =>
+    withEtcdThroughApi(api, input.rendered, run.signal, (etcd) => downloadSnapshot(run, input, throughApi(etcd), file)),
+  );
+}
+
+function overSsh(run: Run, { loaded, connections }: SnapshotInput): SnapshotAccess {
+  return {
+    reports: async () => {
+      await refreshAll(connections);
+      const names = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+      // also considers members without a node in the cluster file
+      const reports = await etcdReports(names, connections.nodeClients, 'answers');
+      return reports.filter(({ node }) => connections.nodeClients.has(node));
+    },
+    client: (node) => clientOf(connections, node).etcdClient(),
+    verify: (node, snapshot) => tryOut(run, connections, node, snapshot),
+    instance: async () => (await instanceOn(connections.controlPlane)) ?? '',
+  };
+}
+
+function throughApi(etcd: EtcdThroughApi): SnapshotAccess {
+  const verify: SnapshotAccess['verify'] = async (node, snapshot) => {
+    try {
+      const { revision, values } = await contentsOf(snapshot);
+      return {
+        revision,
+        keys: values.size,
+        why: 'its checksum and its records are intact, but a trial restore needs SSH',
+      };
+    } catch (error) {
+      if (!(error instanceof DamagedDatabase)) throw error;
+      throw new BootstrapError('failed', `the snapshot from ${node} is damaged: ${error.message}`, {
+        hint: 'do not use it. With SSH, `bootstrap status` checks the data of the members',
+      });
+    }
+  };
+  return { ...etcd, verify, instance: async () => null };
+}
+
+async function downloadSnapshot(
+  run: Run,
+  input: RenderedCluster,
+  access: SnapshotAccess,
+  file: string,
+): Promise<SnapshotNote> {
+  const { loaded, rendered } = input;
+  const { cluster } = loaded;
+  const source = sourceOf(await access.reports());
+  if (!source.serves) run.warn('etcd has no quorum: the snapshot is from one member, and may lack the latest changes');
+  const { status, node } = source;
+  const etcd = await access.client(node);
+  const { signal } = run;
+  // a linearizable read: afterwards the member has all writes that were confirmed before
+  if (source.serves) await etcdRead(etcd, { signal });
+  const time = isoSeconds(Date.now());
+  const hash = createHash('sha256');
+  let bytes = 0;
+  const download = (take: (piece: Buffer) => Promise<void>) => {
+    const onPiece = async (piece: Buffer) => {
+      hash.update(piece);
+      bytes += piece.length;
+      run.waiting(`etcd of ${node}: ${bytesInWords(bytes)} of ${bytesInWords(Math.max(status.dbSize, bytes))}`);
+      await take(piece);
+    };
+    return readSnapshot(etcd, onPiece, { seconds: PIECE_SECONDS, signal });
+  };
+  await writeSnapshot(input.space.dir, file, download);
+  const sha256 = hash.digest('hex');
+  const tried = await access.verify(node, { read: () => readOpened(file), size: bytes, sha256 });
+  const { identities, trust } = rendered;
+  const note: SnapshotNote = {
+    cluster: cluster.name,
+    etcdClusterId: BigInt(status.clusterId).toString(16),
+    member: source.member,
+    time,
+    revision: tried.revision ?? status.revision,
+    keys: tried.keys ?? null,
+    bytes,
+    sha256,
+    kubernetesVersion: cluster.version.text,
+    etcdVersion: status.version,
+    authorities: Object.fromEntries(
+      [...identities.authorities].map(([name, { certificate }]) => [name, factsIn(certificate)[0]?.fingerprint ?? '']),
+    ),
+    serviceAccountKey: tokenKeysIn(identities.serviceAccount.publicKeys)[0]?.split(' ').at(-1) ?? '',
+    generation: trust.generations.at(-1)?.id ?? null,
+    instance: await access.instance(),
+    proven: tried.why === null,
+    why: tried.why,
+  };
+  await writeFileAtomic(noteFile(file), `${JSON.stringify(note, null, 2)}\n`, 0o600);
+  return note;
+}
+
+/** The cluster directory is usually a git repository, and snapshots contain secrets. */
+export async function makeFolderOf(file: string, dir: string): Promise<void> {
+  await makeDirectory(dirname(file), 0o700);
+  const own = join(dir, FOLDER);
+  if (file.startsWith(`${own}/`)) await keepFolderOutOfGit(own);
+  else await keepOutOfGit(dir, file, noteFile(file));
+}
+
+type Source = MemberReport & { readonly status: NonNullable<MemberReport['status']> };
+
+/**
+ * Selects the member for a snapshot: a follower, since the leader has more load. Without a quorum, the most up-to-date member.
+ * @throws BootstrapError `unreachable` if no member responds; `refused` if all are damaged
+ */
+export function sourceOf(reports: readonly MemberReport[]): Source {
+  const corrupt = reports.flatMap(({ alarms }) =>
+    alarms.flatMap((each) => (each.alarm === CORRUPT ? each.memberId : [])),
+  );
+  const responding = reports.filter((report): report is Source => report.status !== undefined);
+  const answering = responding.filter(({ status }) => !corrupt.includes(status.memberId) && !corrupt.includes('0'));
+  if (responding.length && !answering.length)
+    throw new BootstrapError('refused', `the data of all etcd members that respond is damaged (alarm ${CORRUPT})`, {
+      hint: '`bootstrap recover` restores an earlier snapshot',
+    });
+  const isLeader = ({ status }: Source) => Number(status.leaderId === status.memberId);
+  const serving = answering.filter(({ serves }) => serves).sort((a, b) => isLeader(a) - isLeader(b));
+  const furthest = answering
+    .filter(({ status }) => !status.isLearner)
+    .sort((a, b) => b.status.raftAppliedIndex - a.status.raftAppliedIndex);
+  const source = serving[0] ?? furthest[0];
+  if (source) return source;
+  throw noMember(reports);
+}
+
+export function noMember(reports: readonly MemberReport[]): BootstrapError {
+  const why = reports.map(({ node, problem }) => `${node}: ${problem ?? 'it does not respond'}`).join('; ');
+  const message = `no member of etcd answers (${why || 'no control-plane node can be reached'})`;
+  const timedOut = reports.some((report) => report.timedOut);
+  return new BootstrapError('unreachable', message, { hint: '`bootstrap status` shows more', timedOut });
+}
+
+/** Verifies a snapshot by restoring it on a node. @returns `why`: the reason if that fails */
+async function tryOut(
+  run: Run,
+  { controlPlane }: Connections,
+  node: string,
+  snapshot: SnapshotFile,
+): Promise<Verification> {
+  const agent = controlPlane.find(({ name }) => name === node)?.agent;
+  if (!agent) return { why: `${node} cannot be reached` };
+  try {
+    return { ...(await trySnapshot(run, agent, snapshot)), why: null };
+  } catch (error) {
+    if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+    return { why: `${node}: ${errorTextOn(node, error)}` };
+  }
+}
+
+/** Restores a snapshot on a node, separately from the running etcd. @throws BootstrapError if that fails */
+export async function trySnapshot(run: Run, agent: NodeAgent, snapshot: SnapshotFile): Promise<TriedSnapshot> {
+  await agent.takeSnapshot(snapshot, sentTo(run, agent.node, snapshot.size));
+  run.waiting(`verifying it on ${agent.node}`);
+  return agent.trySnapshot(snapshot.sha256);
+}
+
+/** Reports the progress of copying a snapshot to a node. */
+export const sentTo =
+  (run: Run, node: string, size: number) =>
+  (bytes: number): void =>
+    run.waiting(`copying it to ${node}: ${bytesInWords(bytes)} of ${bytesInWords(size)}`);
+
+/** The time in the name of a snapshot or another backup, in ISO 8601; '' if there is none. */
+export const takenAt = (name: string): string =>
+  /-(\d{4}-\d\d-\d\dT\d{6}Z)\.(?:db|tar\.gz)(?:\.age)?$/.exec(name)?.[1]?.replace(/T(..)(..)/, 'T$1:$2:') ?? '';
+
+async function removeOld(folder: string): Promise<void> {
+  const all = readdirSync(folder).filter(takenAt);
+  const old = all.toSorted((a, b) => takenAt(b).localeCompare(takenAt(a))).slice(KEPT_SNAPSHOTS);
+  await removeFiles(old.flatMap((name) => [join(folder, name), noteFile(join(folder, name))]));
+}

@@ -1,0 +1,198 @@
+import { open } from 'node:fs/promises';
+import { basename, resolve } from 'node:path';
+import { BucketDenied } from '../../clients/s3-client.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
+import { type ReadData, readDataOf, withHashes } from '../../health/etcd/data/compare.ts';
+import { lastRevision } from '../../health/etcd/data/contents.ts';
+import { databaseOf, readMember } from '../../health/etcd/data/members.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { readOpened } from '../../pki/age/keys.ts';
+import { DamagedAgeFile, isAgeFile } from '../../pki/age/stream.ts';
+import { pause } from '../../util/concurrency.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { listed, oneLine } from '../../util/text.ts';
+import { downloadSnapshot } from '../backup/bucket.ts';
+import { inspectSnapshot, rejectOtherSnapshot, UnusableSnapshot } from '../backup/check-snapshot.ts';
+import { parseNodePath } from '../backup/fetch-snapshot.ts';
+import type { Instance } from '../backup/instances.ts';
+import { type ListedSnapshot, listOwnSnapshots } from '../backup/list-snapshots.ts';
+import { originOf, readNote, snapshotsIn } from '../backup/snapshot.ts';
+import { type Candidate, clustersOf, newestFirst } from './choose-data.ts';
+
+export type ReadCandidate = Candidate<ReadData>;
+
+/**
+ * Reads the databases on these nodes, and stores nothing.
+ * @param silent those whose member does not respond
+ * @throws BootstrapError `refused` if one of those gets writes
+ */
+export async function readMembers(
+  run: Run,
+  { connections }: ConnectedCluster,
+  { holders, silent }: Record<'holders' | 'silent', readonly string[]>,
+  instance: Instance | undefined,
+): Promise<readonly ReadCandidate[]> {
+  const read = async (node: ManagedNode) => {
+    const [copy] = await Promise.all([
+      readMember(connections, node),
+      silent.includes(node.name) && rejectIfWriting(run, node),
+    ]);
+    return { ...copy, instance: instance ?? '' };
+  };
+  const nodes = connections.controlPlane.filter(({ name }) => holders.includes(name));
+  if (!nodes.length) return [];
+  return run.step(`reading the etcd data of ${listed(holders, 5)}`, () => Promise.all(nodes.map(read)));
+}
+
+/** In a cluster with a quorum, Leases change every two seconds. */
+const IDLE_MS = 5000;
+
+async function rejectIfWriting({ signal }: Run, node: ManagedNode): Promise<void> {
+  const before = await revisionOn(node, databaseOf(node));
+  if (before === undefined) return;
+  await pause(IDLE_MS, signal);
+  if (((await revisionOn(node, databaseOf(node))) ?? before) === before) return;
+  throw new BootstrapError('refused', 'its database is changing, so its member may be part of a quorum', {
+    node: node.name,
+    hint: '`bootstrap status` shows why it does not respond',
+  });
+}
+
+/** Undefined if it cannot be read: reading the whole file shows why. */
+const revisionOn = ({ agent }: ManagedNode, path: string): Promise<number | undefined> =>
+  lastRevision((offset, bytes) => agent.readPart(path, offset, bytes)).catch((error: unknown) => {
+    if (!(error instanceof BootstrapError)) throw error;
+    return undefined;
+  });
+
+/** A snapshot that was not read, because a later one has at least this revision. */
+export const NOT_READ = 'it is older than another snapshot';
+
+const notRead = (atMost: number | undefined): ReadData => ({ kind: 'unreadable', why: NOT_READ, atMost });
+
+/**
+ * Adds the snapshots in the cluster directory, on the nodes and in the bucket. Their names only set the order in which they are read. One is
+ * left out if a few of its pages or its metadata show that it is not newer than an intact one. The bucket can have years of snapshots, which
+ * must be downloaded to be read: there, the uploads of each node are read back to the last intact one.
+ * @param fetched gets the files that are downloaded to the cluster directory
+ */
+export async function withSnapshots(
+  run: Run,
+  opened: ConnectedCluster,
+  members: readonly ReadCandidate[],
+  own: Instance | undefined,
+  fetched: Set<string>,
+): Promise<readonly Candidate[]> {
+  const { snapshots, failures } = await listOwnSnapshots(run, opened, opened.connections);
+  const unread = snapshots.map((each) => ({ ...each, ...originFor(each, own), data: notRead(undefined) }));
+  const found = new Map(unread.map((each) => [each.source, each]));
+  const [cluster = [], other] = clustersOf([...members, ...unread], own);
+  /** Of intact snapshots, by their name: a file in the bucket has the name that it has on its node. */
+  const revisions = new Map<string, number>();
+  const finishedUploads = new Set<string>();
+  let floor = 0;
+  const examine = async (snapshot: ListedSnapshot): Promise<ReadData> => {
+    const { place, source, time } = snapshot;
+    const name = basename(source).replace(/\.age$/, '');
+    const uploads = place === 'bucket' ? name.replace(/[\dT-]{17}Z\.db$/, '') : '';
+    if (finishedUploads.has(uploads)) return notRead(0);
+    const atMost = place === 'bucket' ? revisions.get(name) : floor ? await revisionOf(opened, snapshot) : undefined;
+    const data =
+      atMost !== undefined && atMost <= floor ? notRead(atMost) : await readSnapshot(run, opened, snapshot, fetched);
+    const revision = data.kind === 'intact' ? data.revision : data.kind === 'unreadable' ? data.atMost : undefined;
+    if (revision !== undefined) revisions.set(name, revision);
+    // a name from the future comes from a wrong clock
+    if (uploads && data.kind !== 'damaged' && Date.parse(time) <= Date.now()) finishedUploads.add(uploads);
+    return data;
+  };
+  for (const { source } of other ? [] : cluster) {
+    const snapshot = found.get(source);
+    if (!snapshot) continue;
+    const data = await examine(snapshot);
+    found.set(source, { ...snapshot, data });
+    if (data.kind !== 'intact') continue;
+    const accepted = newestFirst(withHashes<ReadCandidate>([...members, ...found.values()]));
+    floor = accepted.find(({ member }) => member === undefined)?.data.revision ?? 0;
+  }
+  const places = failures.map(
+    (error): ReadCandidate => ({
+      source: '',
+      instance: own ?? '',
+      data: {
+        kind: 'unreadable',
+        why: error.hint ? `${error.message} (${error.hint})` : error.message,
+        isDenied: error instanceof BucketDenied,
+      },
+    }),
+  );
+  return withHashes<ReadCandidate>([...members, ...found.values(), ...places]);
+}
+
+/** A file that the user has put into `snapshots/` names no cluster. Its contents are checked like those of the others. */
+function originFor({ place, source, instance }: ListedSnapshot, own: Instance | undefined) {
+  if (place !== 'directory') return { instance };
+  const note = readNote(resolve(source));
+  return { instance: originOf(source, note)?.instance ?? own ?? '', isLocal: note !== undefined };
+}
+
+function holderOf({ connections }: ConnectedCluster, source: string) {
+  const { node: name, path = '' } = parseNodePath(source) ?? {};
+  const node = connections.controlPlane.find((each) => each.name === name);
+  if (!node) throw new Error(`${source} is not on a connected node`);
+  return { node, path };
+}
+
+/** The revision of a snapshot on a node or in the directory, without reading all of it; undefined if that is not possible. */
+async function revisionOf(opened: ConnectedCluster, { place, source }: ListedSnapshot): Promise<number | undefined> {
+  if (place === 'node') {
+    const { node, path } = holderOf(opened, source);
+    return revisionOn(node, path);
+  }
+  const handle = await open(source).catch(() => undefined);
+  try {
+    if (!handle || isAgeFile(source)) return readNote(source)?.revision;
+    return await lastRevision(async (position, length) => {
+      const { buffer, bytesRead } = await handle.read(Buffer.alloc(length), 0, length, position);
+      return buffer.subarray(0, bytesRead);
+    });
+  } finally {
+    await handle?.close();
+  }
+}
+
+async function readSnapshot(
+  run: Run,
+  opened: ConnectedCluster,
+  { place, source }: ListedSnapshot,
+  fetched: Set<string>,
+): Promise<ReadData> {
+  let [file, atMost] = [source, place === 'directory' ? readNote(source)?.revision : undefined];
+  const fetch = async () => {
+    if (place === 'node') {
+      const { node, path } = holderOf(opened, source);
+      return node.agent.giveSnapshot(path);
+    }
+    const stored = snapshotsIn(opened.space.dir);
+    file = place === 'bucket' ? await downloadSnapshot(run, opened, source) : resolve(source);
+    if (!stored.includes(file)) fetched.add(file);
+    return readOpened(file);
+  };
+  try {
+    const pieces = await fetch();
+    const { sha256, contents } = await run.step(`reading ${source}`, () => inspectSnapshot(pieces, source));
+    atMost = contents.revision;
+    rejectOtherSnapshot(opened, file, sha256, contents);
+    return readDataOf(contents);
+  } catch (error) {
+    if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+    const why = error.message.replace(`${file}: `, '').replace(`${source}: `, '');
+    if (error instanceof UnusableSnapshot || error instanceof DamagedAgeFile) return { kind: 'damaged', why };
+    return {
+      kind: 'unreadable',
+      why: error.hint ? `${why} (${oneLine(error.hint, 300)})` : why,
+      atMost,
+      isDenied: error instanceof BucketDenied,
+    };
+  }
+}

@@ -1,0 +1,227 @@
+import { nodeNames } from '../../config/cluster.ts';
+import { loadUnifiedDiff } from '../../config/edit/unified-diff.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
+import { apiOfStored, type StoredObject } from '../../health/etcd/data/stored-objects.ts';
+import { findNode } from '../../health/state/node-objects.ts';
+import { imagesIn, readManifest } from '../../kubernetes/api/manifest.ts';
+import { computeAllocatable, type Resource } from '../../kubernetes/kubelet/allocatable.ts';
+import { REVISIONS } from '../../machines/revisions.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { anyApi, refreshAll } from '../../operation/connections.ts';
+import { type ConnectedCluster, withCluster } from '../../operation/open-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { KUBELET_CONFIG, KUBELET_DROP_IN, MANIFESTS } from '../../render/layout.ts';
+import { networks, ownBalancers } from '../../rollout/changes/network.ts';
+import { rejectAll, rejectionsOf } from '../../rollout/changes/reject-changes.ts';
+import type { ClusterChange, Rejection } from '../../rollout/changes/rejection.ts';
+import { minorSteps } from '../../rollout/changes/releases.ts';
+import { clusterChange, runningWith } from '../../rollout/changes/running.ts';
+import { restartsRuntime } from '../../rollout/plan/has-changes.ts';
+import { changesRuntime, IS_DENIED, startingImages } from '../../rollout/runtime.ts';
+import { type PlannedNode, planNodeChanges, type Survey, surveyNode } from '../../rollout/survey.ts';
+import { planWorker } from '../../rollout/workers/plan.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError, replaceHint } from '../../util/errors.ts';
+import { type JsonMap, sameJson } from '../../util/json.ts';
+import { checkOidcIssuers } from '../apply/check/issuers.ts';
+import { findMovedContainerdDirs } from '../apply/check/runtime-places.ts';
+import { checkMachinesForUpgrade } from '../apply/check/upgrade-checks.ts';
+import { findProviderIdChange } from '../apply/control-plane/provider-ids.ts';
+import { rejectBlockedPlan } from '../apply/obstacles.ts';
+import { revertsKubeletEdit } from '../apply/verify/test-plan.ts';
+import { resolveEndpoints } from '../desired/endpoints.ts';
+import { stillStored } from '../encryption-status.ts';
+
+interface Recovery {
+  readonly found: Survey;
+  readonly isMove: boolean;
+  /** Of the data that will be restored; undefined if the cluster keeps its data. */
+  readonly objects?: readonly StoredObject[];
+}
+
+/**
+ * Runs the checks of `apply` before a recovery changes any data, because that recovery ends with an `apply`. Only edits are judged:
+ * the state of a broken cluster must not prevent its repair.
+ * @throws BootstrapError `refused` with the edits that cannot be applied; `cluster-file` for invalid addons
+ */
+export async function checkClusterFile(
+  run: Run,
+  { space, loaded, force = false }: ClusterDirectory & { readonly force?: boolean | undefined },
+  recovery: Recovery,
+): Promise<void> {
+  // they are otherwise read when they are first needed
+  loaded.addons();
+  const machines = new Set(nodeNames(loaded.cluster));
+  await withCluster(run, { space, loaded, machines, needed: new Set() }, async (opened) => {
+    const desired = { ...opened, ...(await resolveEndpoints(run, { ...opened, chosen: machines })) };
+    await run.step('checking the cluster file', async () => {
+      try {
+        const change = await readClusterChange(desired, recovery);
+        rejectAll(await findHarmfulChanges(change, recovery));
+        await checkMachines(run, desired, recovery, { force, isUpgrade: newUpgrades(change).length > 0 });
+      } catch (error) {
+        if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
+        throw replaceHint(error, 'undo these edits of the cluster file, and run `bootstrap recover` again');
+      }
+    });
+  });
+}
+
+async function readClusterChange(
+  { cluster, rendered, connections }: ConnectedCluster,
+  { found, isMove, objects }: Recovery,
+): Promise<ClusterChange> {
+  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
+  await refreshAll(connections);
+  const api = objects ? undefined : await anyApi(connections);
+  const request: Parameters<typeof clusterChange>[0] = {
+    controlPlane: connections.controlPlane,
+    nodes,
+    chosen: new Set(nodes),
+    workers: cluster.workers.map(({ name }) => name),
+    served: connections.names,
+    networking: cluster.networking,
+    retired: rendered.identities.encryption?.retired ?? new Set(),
+    // only a move removes keys before etcd can be queried
+    isStored: isMove ? stillStored(connections, cluster) : async () => false,
+    endpointAnswers: async () => !isMove && cluster.endpoint !== undefined,
+    api: async () => api,
+  };
+  return afterRecovery(await clusterChange(request, found, connections.observer), nodes);
+}
+
+async function findHarmfulChanges(change: ClusterChange, { isMove, objects }: Recovery): Promise<readonly Rejection[]> {
+  let rejections = await rejectionsOf(change);
+  // no client can use the old virtual IP
+  if (isMove) rejections = [...rejections.filter(({ field }) => field !== 'spec.loadBalancer'), ...newUpgrades(change)];
+  if (!objects) return rejections;
+  const stored = { ...change, api: async () => apiOfStored(objects) };
+  const all = [...rejections, ...(await networks(stored)), ...(await ownBalancers(stored))];
+  return [...new Map(all.map((each) => [each.what, each])).values()];
+}
+
+/** A recovery clears etcd's alarms, and removes the members that are no longer control-plane nodes. */
+function afterRecovery(change: ClusterChange, nodes: readonly string[]): ClusterChange {
+  const members = change.etcd.members.filter(({ name }) => nodes.includes(name));
+  return { ...change, etcd: { ...change.etcd, members: members.map((member) => ({ ...member, alarms: [] })) } };
+}
+
+const VERSION_FIELDS = [
+  ['kube-apiserver', 'spec.kubernetesVersion'],
+  ['etcd', 'spec.etcd.local.imageTag'],
+] as const;
+
+/** The checks before an upgrade need the API. One that has begun can continue. */
+const newUpgrades = (change: ClusterChange): readonly Rejection[] =>
+  VERSION_FIELDS.flatMap(([component, field]) => {
+    const steps = minorSteps(change, component).length;
+    const what = `${component} would get another minor version during the move`;
+    const way = 'keep the previous version until `bootstrap recover` has finished';
+    return steps && steps === change.controlPlane.length ? [{ field, what, way }] : [];
+  });
+
+async function checkMachines(
+  { signal }: Run,
+  { loaded, connections }: ConnectedCluster,
+  { objects = [] }: Recovery,
+  { force, isUpgrade }: { readonly force: boolean; readonly isUpgrade: boolean },
+): Promise<void> {
+  const options = { diff: await loadUnifiedDiff(), now: Date.now };
+  const planNode = async (node: ManagedNode) => {
+    const worker = connections.workers.find((each) => each === node);
+    if (worker) return planWorker(worker, options);
+    const seen = await surveyNode(node);
+    // `findHarmfulChanges` covers the kubelets of control-plane nodes
+    return { ...seen, node, plan: planNodeChanges(node, seen, Date.now(), options.diff), kubeletObstacles: [] };
+  };
+  const inspect = async (node: ManagedNode) => {
+    try {
+      const planned = await planNode(node);
+      // a new machine has no earlier settings
+      if (planned.facts.current === undefined) return [];
+      const obstacles = loaded.cluster.bundle ? [] : await findMissingImages(planned);
+      obstacles.push(...planned.kubeletObstacles);
+      const stored = await findNode(apiOfStored(objects), node.name);
+      // a snapshot may still have the Node of a machine that was replaced since
+      const isEdited = /provider-?id/i.test(
+        changedLines(planned, KUBELET_CONFIG) + changedLines(planned, KUBELET_DROP_IN),
+      );
+      const rejections = isEdited
+        ? findProviderIdChange(node.name, stored?.spec?.providerID, node.node.providerID)
+        : [];
+      if (!force) rejections.push(...findCapacityChange(planned));
+      if (restartsRuntime(planned.plan)) rejections.push(...(await findMovedContainerdDirs(node)));
+      return [{ ...planned, rejections, obstacles: obstacles.map((what) => `${node.name}: ${what}`) }];
+    } catch (error) {
+      // `apply` reports or repairs a broken machine
+      if (signal.aborted || !(error instanceof BootstrapError)) throw error;
+      return [];
+    }
+  };
+  const machines = [...connections.controlPlane, ...connections.workers];
+  const changing = (await mapConcurrent(machines, inspect, MACHINES_AT_ONCE)).flat();
+  rejectAll(changing.flatMap(({ rejections }) => rejections));
+  const surveyed = new Map(changing.map((each) => [each.node.name, each]));
+  rejectBlockedPlan([...changing, await checkOidcIssuers({ loaded, connections, changing, surveyed, force, signal })]);
+  if (!isUpgrade) return;
+  const existing = changing.map(({ node }) => node);
+  rejectBlockedPlan([await checkMachinesForUpgrade(loaded.cluster, { machines: existing, signal, force })]);
+}
+
+/** Lines that a plan adds to or removes from this file. */
+const changedLines = ({ plan }: PlannedNode, file: string): string =>
+  plan.changes
+    .find(({ path }) => path === file)
+    ?.diff?.match(/^[-+].*/gm)
+    ?.join('\n') ?? '';
+
+/** Without an API, the capacity is unknown. Thresholds can be percentages, so a small node can shrink while a large one grows. */
+const SAMPLE_NODES = [
+  { status: { capacity: { cpu: '2', memory: '4Gi', 'ephemeral-storage': '20Gi' } } },
+  { status: { capacity: { cpu: '64', memory: '256Gi', 'ephemeral-storage': '1Ti' } } },
+];
+
+/**
+ * Whether new kubelet settings leave less for pods, or place them differently.
+ * @param flagDiff the changed lines of the kubelet's drop-in
+ */
+export function mayStopPods(now: JsonMap, desired: JsonMap | undefined, flagDiff: string): boolean {
+  const settings = (config: JsonMap | undefined, sign: '-' | '+') => ({
+    config,
+    flag: (name: string) => new RegExp(`^[${sign}].*--${name}=([^\\s"]+)`, 'm').exec(flagDiff)?.[1],
+  });
+  const [before, after] = [settings(now, '-'), settings(desired, '+')];
+  const shrinks = (resource: Resource) =>
+    SAMPLE_NODES.some((node) => computeAllocatable(node, after, resource) < computeAllocatable(node, before, resource));
+  if ((['cpu', 'memory', 'ephemeral-storage', 'pods'] as const).some(shrinks)) return true;
+  return ['cpuManagerPolicy', 'memoryManagerPolicy'].some((field) => !sameJson(now[field], desired?.[field]));
+}
+
+/** Only a working API shows whether the pods of a node survive these settings. */
+function findCapacityChange(planned: PlannedNode): readonly Rejection[] {
+  const { node, running, plan } = planned;
+  if (!running.kubelet || (plan.recorded && !revertsKubeletEdit(planned))) return [];
+  if (!mayStopPods(running.kubelet, runningWith(node.fileSet).kubelet, changedLines(planned, KUBELET_DROP_IN)))
+    return [];
+  const what = `the new resource settings of ${node.name} may stop running pods, which cannot be checked during a recovery`;
+  return [
+    { field: 'spec.kubelet', what, way: 'keep the previous values until the recovery has finished, or use --force' },
+  ];
+}
+
+/** Only images that an edit adds: the registry of the others may run in this cluster. */
+async function findMissingImages(planned: PlannedNode): Promise<string[]> {
+  const { node, facts } = planned;
+  const starting = startingImages(planned);
+  // containerd may need its new settings to pull them
+  if (!starting.length || changesRuntime(planned)) return [];
+  const manifests = facts.index.filter(({ path }) => path.startsWith(`${MANIFESTS}/`));
+  const confirmed = await node.agent.read(manifests.map(({ path }) => `${REVISIONS}/${facts.current}/files${path}`));
+  const known = [...confirmed.values()].flatMap((content) => imagesIn(readManifest(content)));
+  const added = starting.filter((image) => !known.includes(image));
+  if (!added.length) return [];
+  const { missing } = await node.agent.pull(added, node.node.kubelet.criSocket);
+  return [...missing]
+    .filter(([, why]) => !IS_DENIED.test(why))
+    .map(([image, why]) => `${image} is missing and cannot be pulled: ${why}`);
+}

@@ -1,0 +1,116 @@
+import { endpointStatus, openEtcd } from '../../clients/etcd-client.ts';
+import { addressesOf } from '../../health/checks/status/flannel.ts';
+import { readyz } from '../../health/components/component-health.ts';
+import { etcdSetting } from '../../health/components/process.ts';
+import { credentials } from '../../health/connect/find-api.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
+import { apiAt } from '../../health/endpoints/reach.ts';
+import { desiredMember, type Move, moveText } from '../../health/etcd/data/addresses.ts';
+import { questionsFor } from '../../health/preflight/probes.ts';
+import { formatHostPort, type HostPort, parseEtcdUrl, sameAddress } from '../../kubernetes/values/addresses.ts';
+import type { Reach } from '../../machines/transport.ts';
+import { type Connections, refreshAll } from '../../operation/connections.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import { securePort } from '../../render/view/common.ts';
+import { lacksQuorumAfter, surveyMove } from '../../rollout/changes/addresses.ts';
+import { runningWith } from '../../rollout/changes/running.ts';
+import { survey } from '../../rollout/survey.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import { readBegunMove } from './move-files.ts';
+
+/** Timeout in seconds for each old address. */
+const PROBE_SECONDS = 5;
+
+/**
+ * Clones may be in a network of their own, so this connects from the nodes and from here. Firewalls often allow only the API.
+ * @throws BootstrapError `refused` if an etcd member of this cluster has a leader at an old address, or an API server is ready there
+ *   or at the endpoint
+ */
+export async function rejectOldQuorum({ cluster, rendered, connections }: ConnectedCluster, move: Move): Promise<void> {
+  const [{ identities }, { controlPlane, signal }] = [rendered, connections];
+  const options = { seconds: PROBE_SECONDS, signal };
+  const pair = identities.nodes.get(controlPlane[0]?.name ?? '')?.get('etcd/healthcheck-client');
+  const client = credentials(identities, 'etcd', pair);
+  const hasLeader = async (reach: Reach, { host, scheme }: { host: string; scheme: string }) => {
+    const tls = scheme === 'https' && client ? { ...client, identity: host } : undefined;
+    const etcd = openEtcd({ what: `etcd at ${host}`, reach, tls });
+    return (await endpointStatus(etcd, options).finally(() => etcd.close())).leaderId !== '0';
+  };
+  const isReady = async (reach: Reach, place: HostPort) => {
+    const api = await apiAt(place, async () => reach, identities);
+    return (await readyz(api, options).finally(() => api.close())).ok;
+  };
+  const probe = <Place extends HostPort>(place: Place, check: (reach: Reach, place: Place) => Promise<boolean>) =>
+    [undefined, ...controlPlane].map(async (node) => {
+      try {
+        const reach = node ? await connections.forwardFrom(node.name, place) : { host: place.host, port: place.port };
+        return (await check(reach, place)) ? [formatHostPort(place)] : [];
+      } catch (error) {
+        if (signal.aborted || !(error instanceof BootstrapError)) throw error;
+        return [];
+      }
+    });
+  const apiPorts = [...new Set(cluster.controlPlaneNodes.map(securePort))];
+  // the listed members are observed directly
+  const own = controlPlane.flatMap((node) => desiredMember(node)?.clientUrls ?? []);
+  const probes = move.clientUrls
+    .filter((url) => !own.includes(url))
+    .flatMap((url) => {
+      const { scheme = '', host = '', port } = parseEtcdUrl(url) ?? {};
+      if (port === undefined) return [];
+      return [
+        ...probe({ scheme, host, port }, hasLeader),
+        ...apiPorts.flatMap((port) => probe({ host, port }, isReady)),
+      ];
+    });
+  const endpoints = [...(cluster.endpoint ? [cluster.endpoint] : []), ...(identities.endpoints?.former ?? [])];
+  const [atMembers = [], atEndpoints = []] = await Promise.all(
+    [probes, endpoints.flatMap((place) => probe(place, isReady))].map(async (all) => (await Promise.all(all)).flat()),
+  );
+  const places = [
+    ...new Set([...atMembers, ...(atEndpoints.length && !(await hasOwnQuorum(connections)) ? atEndpoints : [])]),
+  ];
+  if (!places.length) return;
+  const message = `the cluster still has a quorum at its old addresses (${listed(places)}), so nothing was changed`;
+  throw new BootstrapError('refused', message, {
+    hint: 'if the new machines are clones, a move would create a second cluster. Shut the old machines down, and run this command again; or set the previous addresses in the cluster file again',
+  });
+}
+
+/** Otherwise, an endpoint that works leads to other machines. */
+async function hasOwnQuorum(connections: Connections): Promise<boolean> {
+  await refreshAll(connections);
+  return (await connections.observer.cluster()).etcd.healthy.size > 0;
+}
+
+/** For `etcd restore`, which starts each member with its installed manifest. @throws BootstrapError `refused` if one has a new address */
+export async function rejectMovedMembers({ controlPlane, observer }: Connections): Promise<void> {
+  const all = { controlPlane, nodes: controlPlane.map(({ name }) => name), hasOwnEtcd: true };
+  const found = await survey(all, observer);
+  const [move, begun] = [await surveyMove(all, found), await readBegunMove(controlPlane, found)];
+  if (!move && !begun) return;
+  const command = move && !begun && !(await lacksQuorumAfter(move, all, found)) ? 'apply' : 'recover';
+  throw new BootstrapError('refused', move ? moveText(move) : 'a move to new addresses was interrupted', {
+    hint: `run \`bootstrap ${command}\` first`,
+  });
+}
+
+/** @throws BootstrapError `refused` if etcd could not listen at the new address of a node */
+export async function rejectMissingAddresses({ cluster, connections }: ConnectedCluster): Promise<void> {
+  const check = async ({ name, node, fileSet, recheck }: ManagedNode) => {
+    const etcd = runningWith(fileSet).processes.get('etcd');
+    const hosts = ((etcd && etcdSetting(etcd, 'listen-peer-urls')) ?? '')
+      .split(',')
+      .map((url) => parseEtcdUrl(url)?.host);
+    const needed = node.addresses.find((address) => hosts.some((host) => host && sameAddress(host, address)));
+    if (needed === undefined) return;
+    const own = addressesOf(await recheck('recheck', questionsFor(cluster, node, []))).map(({ address }) => address);
+    if (!own.length || own.some((address) => sameAddress(address, needed))) return;
+    throw new BootstrapError('refused', `it does not have the address ${needed}, but ${listed(own)}`, {
+      node: name,
+      hint: 'correct its addresses in the cluster file, or give the machine that address',
+    });
+  };
+  await Promise.all(connections.controlPlane.map(check));
+}

@@ -1,0 +1,62 @@
+import type { Run } from '../../operation/run.ts';
+import { BootstrapError, replaceHint } from '../../util/errors.ts';
+import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
+import { announceLossOfPods, rejectLossOfPods } from '../apply/check/pod-capacity.ts';
+import { editTasks, removeTask, replaceTask } from '../apply/edit-tasks.ts';
+import { failIfChartsSkipped, installAddons, installCilium, installOnlyCilium } from '../apply/finish/addons.ts';
+import {
+  downloadAndInstallPackages,
+  installPackagesOnlyIfMissing,
+  upgradeInstalledPackages,
+} from '../apply/prepare/packages.ts';
+import { planBucketTest, testBucket } from '../apply/record/bucket.ts';
+import type { ApplyResult } from '../apply/run-tasks.ts';
+import { requireHealthyClusterAtEnd } from '../apply/verify/result.ts';
+
+/** Leaves out what a recovery does not need, and what cannot be checked before it. */
+const WITHOUT_OPTIONAL_TASKS = [
+  replaceTask(testBucket, (input) => planBucketTest(input, true)),
+  replaceTask(downloadAndInstallPackages, installPackagesOnlyIfMissing),
+  removeTask(upgradeInstalledPackages),
+  removeTask(installAddons),
+  replaceTask(installCilium, installOnlyCilium),
+  removeTask(failIfChartsSkipped),
+];
+
+/**
+ * The `apply` that follows a change of the etcd data: it adds the missing members, and updates workers and API objects. If it cannot
+ * start, it is repeated without the optional tasks, so that a wrong chart or package does not keep the cluster down.
+ * @throws BootstrapError the error of `apply`, with the state of the recovery
+ */
+export async function finishRecovery(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
+  // `checkClusterFile` has rejected kubelet settings that leave less room
+  const tasks = editTasks(requireHealthyClusterAtEnd(request.tasks), replaceTask(rejectLossOfPods, announceLossOfPods));
+  const complete = await applyUnlessBlocked(run, { ...request, tasks });
+  if (!(complete instanceof BootstrapError)) return complete;
+
+  run.warn(complete.message, 'the recovery continues without addons and package upgrades');
+  const required = editTasks(tasks, ...WITHOUT_OPTIONAL_TASKS);
+  const partial = await applyUnlessBlocked(run, { ...request, tasks: required });
+  if (partial instanceof BootstrapError)
+    throw withState(partial, 'The recovery is not finished. Correct this, and run `bootstrap recover` again');
+  throw withState(complete, 'The cluster is recovered. Correct this, and run `bootstrap apply`');
+}
+
+/** @returns the error that has stopped `apply` before its first change */
+async function applyUnlessBlocked(run: Run, request: ApplyClusterRequest): Promise<ApplyResult | BootstrapError> {
+  let hasStarted = false;
+  const onConfirmed = async () => {
+    hasStarted = true;
+    await request.onConfirmed?.();
+  };
+  try {
+    return await applyCluster(run, { ...request, onConfirmed });
+  } catch (error) {
+    if (hasStarted || run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+    if (!['refused', 'failed', 'cluster-file'].includes(error.code)) throw error;
+    return error;
+  }
+}
+
+const withState = (error: BootstrapError, state: string): BootstrapError =>
+  replaceHint(error, error.hint ? `${error.hint}\n  ${state}` : state);

@@ -1,0 +1,158 @@
+import { disarmWhere, type EtcdAlarm } from '../../clients/etcd-client.ts';
+import { unhealthyComponents } from '../../health/components/failing-processes.ts';
+import type { NodeClient } from '../../health/connect/node-client.ts';
+import { CORRUPT, type Damage, type DamagedMembers } from '../../health/etcd/data/damage.ts';
+import { hasRestored } from '../../machines/node-facts.ts';
+import type { Permit } from '../../machines/permit.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import type { Connections } from '../../operation/connections.ts';
+import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
+import type { RolloutTimes, Run } from '../../operation/run.ts';
+import { outsiders } from '../../rollout/control-plane/members.ts';
+import { askGateProgram, disruptNode, only } from '../../rollout/disrupt-node.ts';
+import { rejectIfRestoring } from '../../rollout/plan/order.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import { scaled } from '../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
+import { timeInName } from '../backup/snapshot.ts';
+import { membersToDiscard } from './data-state.ts';
+import { awaitQuorum, judgeData, observeMembers } from './observe-data.ts';
+
+export interface RebuildRequest extends ClusterDirectory {
+  /** Default: all control-plane nodes. */
+  readonly only?: string;
+  /** Nodes that must be reachable. */
+  readonly needed: ReadonlySet<string>;
+  readonly dryRun?: boolean | undefined;
+  readonly times: Pick<RolloutTimes, 'gate'>;
+  /** Shows the damage and the members that start afterwards, and asks the user. @throws if the answer is no */
+  readonly confirmDiscard: (damaged: DamagedMembers, waiting: readonly string[]) => Promise<void>;
+}
+
+const REMOVED: Damage = { kind: 'removed', evidence: 'the quorum does not list it' };
+
+/**
+ * Stops damaged etcd members and moves their data aside, so that `apply` adds new members on the same machines. Starts the members that
+ * their wrong data has kept from starting. The caller must hold the lock of the cluster directory.
+ * @returns by node: where its data was moved
+ * @throws BootstrapError `refused` if the other members have no quorum, or it is unknown which members are wrong
+ */
+export function discardDamaged(run: Run, request: RebuildRequest): Promise<ReadonlyMap<string, string>> {
+  const { space, loaded, only: chosen, needed, dryRun, times } = request;
+  return withChange(
+    run,
+    { space, loaded, needed, ...(dryRun && { locks: NO_LOCKS }) },
+    async ({ connections, rendered }, { record }) => {
+      const replaced = rendered.identities.replacement?.node;
+      const { controlPlane, observer } = connections;
+      const look = async () => {
+        const observed = await observeMembers(loaded.cluster, connections);
+        const restored = [...observed.facts].filter(([, facts]) => hasRestored(facts)).map(([name]) => name);
+        if (chosen !== undefined) rejectIfRestoring(restored);
+        const judged = await judgeData(connections, observed);
+        const removed = outsiders(controlPlane, observed.found, replaced).map((name) => [name, REMOVED] as const);
+        const verdict = { ...judged, damaged: new Map([...judged.damaged, ...removed]) };
+        const damaged = membersToDiscard(verdict, observed.members, observed.nodes.length, chosen);
+        const { answering } = observed.found.view.etcd;
+        const isFreed = damaged.size === verdict.damaged.size;
+        const stopped = [...new Set([...verdict.blocked, ...verdict.confirmed])].filter((name) => !answering.has(name));
+        const isCompared = isFreed && verdict.confirmed.length > 0;
+        return { damaged, waiting: isFreed ? stopped : [], isCompared, observed };
+      };
+      const planned = await run.step('checking the etcd data', look);
+      if (!planned.damaged.size && !planned.waiting.length && !planned.isCompared) return new Map();
+      await request.confirmDiscard(planned.damaged, planned.waiting);
+      if (dryRun) return new Map();
+      for (const name of [...planned.damaged.keys(), ...planned.waiting])
+        await askGateProgram({ gate: times.gate, signal: run.signal }, name);
+      // the prompt and the gate may have waited for hours
+      const { damaged, waiting, isCompared, observed } = await look();
+      const [other] = [...damaged.keys()].filter((name) => !planned.damaged.has(name));
+      if (other !== undefined)
+        throw new BootstrapError('refused', `the etcd data of ${other} is damaged too; nothing was changed`, {
+          hint: 'run the same command again',
+        });
+      const change = async () => {
+        const { members } = (await observer.cluster()).etcd;
+        for (const name of damaged.keys()) await observer.moveLeader(name);
+        const kept = new Map<string, string>();
+        for (const [node, damage] of damaged) {
+          const discard = async (permit: Permit) => {
+            for (const moved of await discardMembers(run, connections, new Map([[node, damage]]), permit))
+              kept.set(...moved);
+            // the replacement has deleted its Node, and a kubelet registers only when it starts
+            const agent = controlPlane.find(({ name }) => name === node)?.agent;
+            if (agent && node === replaced) await permit.use(agent).restartProcesses([]);
+          };
+          // `look` has checked the quorum
+          await disruptNode(run, { node, begin: only(discard) });
+        }
+        await startMembers(run, connections, waiting);
+        // the others accept writes again before the new members have joined
+        const ids = members.flatMap(({ id, name }) => (damaged.has(name) ? id : []));
+        const isOver = ({ memberId, alarm }: EtcdAlarm) => ids.includes(memberId) || (isCompared && alarm === CORRUPT);
+        if (isCompared || members.some(({ id, alarms }) => alarms.length && ids.includes(id)))
+          await observer.changeMembers((etcd) => disarmWhere(etcd, isOver));
+        await awaitApiServers(run, connections, waiting);
+        return kept;
+      };
+      return record(change, { lacksQuorum: observed.leader === undefined });
+    },
+  );
+}
+
+/** Ends the kubelet's back-off, and waits until they have a quorum. */
+async function startMembers(run: Run, connections: Connections, names: readonly string[]): Promise<void> {
+  if (!names.length) return;
+  await run.step(`starting etcd on ${listed(names)}`, async () => {
+    // an API server without etcd keeps a new kubelet from starting pods
+    for (const { name, agent } of connections.controlPlane.filter((each) => names.includes(each.name)))
+      await disruptNode(run, {
+        node: name,
+        begin: only((permit) => permit.use(agent).restartProcesses(['kube-apiserver:etcd'])),
+      });
+    await awaitQuorum(run, connections, names);
+  });
+}
+
+/** The plan that follows would report them as problems while they start. */
+async function awaitApiServers({ signal }: Run, { nodeClients }: Connections, names: readonly string[]): Promise<void> {
+  const clients = names.flatMap((name) => nodeClients.get(name) ?? []);
+  const look = async () => checkResult(await unhealthyComponents(clients, ['kube-apiserver']));
+  await waitFor(look, { seconds: STOP_SECONDS, pauseMs: 500, signal });
+}
+
+/** Stops these members and moves their data aside, without any check. @returns by node: where its data was moved */
+export function discardMembers(
+  run: Run,
+  { controlPlane, nodeClients }: Pick<Connections, 'controlPlane' | 'nodeClients'>,
+  damaged: DamagedMembers,
+  permit: Permit,
+): Promise<ReadonlyMap<string, string>> {
+  if (!damaged.size) return Promise.resolve(new Map());
+  const time = timeInName(Date.now());
+  const discard = async ({ name, node, agent }: (typeof controlPlane)[number]) => {
+    const damage = damaged.get(name);
+    const place = damage && (await permit.use(agent).discardMember(node.etcd.dataDir, time, damage.kind));
+    if (place === undefined) return [];
+    await awaitStop(run, nodeClients.get(name));
+    run.note(`its etcd data was moved to ${place}`, name);
+    return [[name, place] as const];
+  };
+  return run.step(
+    'moving the damaged data aside',
+    async () => new Map((await Promise.all(controlPlane.map(discard))).flat()),
+  );
+}
+
+const STOP_SECONDS = scaled(60);
+
+/** The node waits only for pods whose cgroups it finds. While the member responds, it would be taken for one that works. */
+async function awaitStop({ signal }: Run, client: NodeClient | undefined): Promise<void> {
+  if (!client) return;
+  const look = async () => checkResult((await client.etcd('answers')).status ? ['etcd still runs'] : []);
+  const [pending] = await waitFor(look, { seconds: STOP_SECONDS, pauseMs: 200, signal });
+  const hint = 'check that the kubelet is running there, then run the same command again';
+  if (pending) throw new BootstrapError('failed', pending, { node: client.node, hint });
+}

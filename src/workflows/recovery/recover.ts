@@ -1,0 +1,436 @@
+import type { Move } from '../../health/etcd/data/addresses.ts';
+import type { Damage } from '../../health/etcd/data/damage.ts';
+import { DATABASE } from '../../health/etcd/data/members.ts';
+import { hasRestored } from '../../machines/node-facts.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import { refreshAll } from '../../operation/connections.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { type ConnectedCluster, withChange, withCluster } from '../../operation/open-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { GENERATIONS, generationsText } from '../../pki/records/generation.ts';
+import { type ResourceEncryption, readAlso } from '../../pki/secrets/encryption.ts';
+import { openPkiStore } from '../../pki/store.ts';
+import { withoutGates } from '../../rollout/disrupt-node.ts';
+import { unconfirmedIn } from '../../rollout/plan/has-changes.ts';
+import { removeFiles } from '../../util/atomic-file.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { listed } from '../../util/text.ts';
+import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
+import { preflightTask, runPreflightChecks } from '../apply/check/preflight.ts';
+import { startCreatingObjects } from '../apply/control-plane/early-objects.ts';
+import { createControlPlaneTask, updateControlPlane } from '../apply/control-plane/update.ts';
+import { editTasks, insertBefore, removeTask, replaceTask } from '../apply/edit-tasks.ts';
+import { failIfChartsSkipped } from '../apply/finish/addons.ts';
+import { createCoreDns, updateCoreDns } from '../apply/objects/coredns.ts';
+import { APPLY } from '../apply/phases.ts';
+import {
+  downloadAndInstallPackages,
+  installPackagesOnlyIfMissing,
+  upgradeInstalledPackages,
+} from '../apply/prepare/packages.ts';
+import {
+  checkForEarlierCluster,
+  instanceTask,
+  planBucketTest,
+  recordInstance,
+  testBucket,
+} from '../apply/record/bucket.ts';
+import { recordGeneration } from '../apply/record/generation.ts';
+import type { ApplyResult } from '../apply/run-tasks.ts';
+import { alwaysRun, type PhaseListBuilder, type Task } from '../apply/task.ts';
+import { awaitClusterReadyForPods } from '../apply/verify/pod-network.ts';
+import { checkRemainingProblems, requireHealthyClusterAtEnd } from '../apply/verify/result.ts';
+import { testAfterChange, testBeforeChange } from '../apply/verify/tests.ts';
+import { isS3Url, listBackups, noSnapshotAt, snapshotsAt } from '../backup/bucket.ts';
+import { type CheckedSnapshot, readSnapshotFile } from '../backup/check-snapshot.ts';
+import { choiceLines, type Instance, instanceIn } from '../backup/instances.ts';
+import { readNote, snapshotsIn, takenAt, timeInName } from '../backup/snapshot.ts';
+import { recordsOn } from '../backup/upload-directory.ts';
+import { resolveEndpoints } from '../desired/endpoints.ts';
+import { providersOn, unreadable } from '../encryption-status.ts';
+import { readMembers } from './candidates.ts';
+import { checkClusterFile } from './check-cluster-file.ts';
+import { rejectMissingAddresses, rejectOldQuorum } from './check-move.ts';
+import { type EtcdDataState, holdersIn, isAlive, rejectIfImproved, stateOf } from './data-state.ts';
+import { finishRecovery } from './finish-recovery.ts';
+import { warnOfLostNodes } from './lost-nodes.ts';
+import { readBegunMove } from './move-files.ts';
+import { judgeData, observeMembers, startLateMembers } from './observe-data.ts';
+import { discardDamaged, discardMembers, type RebuildRequest } from './rebuild-members.ts';
+import { type RestorePoint, restore, restorePointOf, statusesOf } from './restore.ts';
+import { isMarkedRestored, markRestored, unmarkRestored } from './restored-mark.ts';
+import { fetchChecked, type Selected, type Selecting, selectNamed, selectNewest } from './select-data.ts';
+
+export interface RecoverRequest extends ApplyClusterRequest, Pick<RebuildRequest, 'confirmDiscard'> {
+  /** The snapshot to restore, as in `etcd snapshots`, or the database of a member; undefined for the newest data. */
+  readonly from: string | undefined;
+  /** Called with the state of the data, and with the members that have new addresses. */
+  readonly tell: (state: EtcdDataState, move: Move | undefined) => void;
+  /** Asks the user before etcd is started on nodes that have its data, but not its manifest. @throws if the answer is no */
+  readonly confirmStart: (nodes: readonly string[]) => Promise<void>;
+  /** Asks the user before a restore is finished whose data is already in place. @throws if the answer is no */
+  readonly confirmFinish: () => Promise<void>;
+  /** Shows what would be lost and which other data exists, and asks the user. @throws if the answer is no */
+  readonly confirmLoss: (loss: RestorePoint, others: readonly string[]) => Promise<void>;
+}
+
+/** What `recover` has found before it changes anything. */
+interface Found {
+  readonly observed: Awaited<ReturnType<typeof observeMembers>>;
+  readonly state: EtcdDataState;
+  /** Set if the restore also gives nodes new addresses. */
+  readonly move: Move | undefined;
+  readonly instance: Instance | undefined;
+  /** Of the members that respond. */
+  readonly clusterIds: readonly string[];
+}
+
+type Kept = ReadonlyMap<string, string>;
+
+/**
+ * Recovers a cluster whose etcd has lost its quorum, or has damaged data or new addresses: from the other members if they have a quorum, else from the
+ * newest intact database or snapshot. If it is interrupted, the same call resumes it. The caller must hold the lock of the cluster
+ * directory.
+ * @throws BootstrapError `refused` if unreachable machines may have the missing data, or if the given snapshot would not be restored;
+ *   `failed` if the control plane is not healthy in the end
+ */
+export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyResult> {
+  // a restart that has not helped without a quorum may help now
+  const request = { ...asked, retry: true };
+  const { space, loaded, from } = request;
+  const finish = () => applyCluster(run, { ...request, tasks: requireHealthyClusterAtEnd(request.tasks) });
+  if (loaded.cluster.etcd.kind === 'external') {
+    if (from === undefined) return finish();
+    throw new BootstrapError('usage', '--from: the etcd of this cluster is external', {
+      hint: 'restore the snapshot on its machines, with `etcdutl snapshot restore`; then run `bootstrap recover`',
+    });
+  }
+  const found = await observe(run, request);
+  const { state } = found;
+  const isResumed = state.kind === 'none' && from !== undefined && isMarkedRestored(space, from, found.clusterIds);
+  if (isResumed) run.note(`an earlier run has restored ${from}; this one finishes the recovery`);
+  else if (from !== undefined && state.kind === 'none') throw await restoresNothing(run, request, found, from, []);
+  request.tell(state, found.move ?? found.observed.move);
+  const replacesData = state.kind !== 'none' || state.damaged.size > 0;
+  const { length: members } = found.observed.members;
+  // an interrupted recovery may have restored only the first member
+  const hasBegun = replacesData || isResumed || (members === 1 && loaded.cluster.controlPlaneNodes.length > 1);
+  const finishOnce = async () => {
+    const applied = await (hasBegun ? finishRecovery(run, request) : finish()).catch(async (error: unknown) => {
+      // only an interrupted run is resumed
+      if (!run.signal.aborted && error instanceof BootstrapError && error.code === 'failed')
+        await unmarkRestored(space);
+      throw error;
+    });
+    await unmarkRestored(space);
+    return applied;
+  };
+  if (state.kind === 'none') {
+    if (replacesData) await checkClusterFile(run, request, { found: found.observed.found, isMove: false });
+    await cancelRestores(run, request, found);
+    // the undamaged members may only need to be started; the damaged ones fail
+    if (state.damaged.size && !state.canRebuild) await applyCluster(run, request).catch(ignoreFailure(run));
+    const kept = state.canRebuild || state.damaged.size ? await discardDamaged(run, request) : new Map();
+    return { ...(await finishOnce()), kept };
+  }
+  const { checked, lostNodes } = await confirmedData(run, request, found, state);
+  const { kept, first } = await restoreChosen(run, request, { ...found, state }, checked);
+  warnOfLostNodes(run, loaded.cluster, lostNodes);
+  if (from !== undefined) await markRestored(space, from, await runningClusterId(run, request));
+  // the objects in the snapshot can name other addresses and CAs
+  const applied = await finishOnce();
+  return { ...(first ?? applied), unreached: applied.unreached, restored: checked.file, kept };
+}
+
+function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Promise<Found> {
+  return withChange(run, { space, loaded }, async (opened) => {
+    const { connections } = opened;
+    await refreshAll(connections);
+    await startLateMembers(run, connections, confirmStart);
+    return run.step('checking the etcd data', async () => {
+      const observed = await observeMembers(loaded.cluster, connections);
+      const state = await stateOf(observed, () => judgeData(connections, observed));
+      const instance = instanceIn([...observed.found.nodes.values()].map(({ facts }) => facts));
+      const statuses = observed.members.length ? await statusesOf(connections) : [];
+      const move = state.kind === 'none' ? undefined : await checkMove(opened, observed);
+      return { observed, state, move, instance, clusterIds: statuses.map(({ clusterId }) => clusterId) };
+    });
+  });
+}
+
+/** @returns the move that a restore would make or finish. @throws BootstrapError `refused` if it must not */
+async function checkMove(opened: ConnectedCluster, observed: Found['observed']): Promise<Move | undefined> {
+  const { found } = observed;
+  const move = observed.move ?? (await readBegunMove(opened.connections.controlPlane, found));
+  if (!move) return undefined;
+  await rejectOldQuorum(opened, move);
+  await rejectMissingAddresses(opened);
+  return move;
+}
+
+/** Stores the certificates for the new addresses in the cluster directory. */
+function renderMovedFiles(run: Run, { space, loaded, onKey }: RecoverRequest): Promise<readonly NodeFiles[]> {
+  return withChange(run, { space, loaded, rendering: { onKey } }, async (opened) => {
+    const { rendered } = await resolveEndpoints(run, { ...opened, chosen: new Set(opened.connections.names) });
+    rendered.markApplied?.();
+    return rendered.fileSets;
+  });
+}
+
+const runningClusterId = (run: Run, { space, loaded }: RecoverRequest): Promise<string> =>
+  withCluster(run, { space, loaded }, async ({ connections }) => {
+    await refreshAll(connections);
+    return (await statusesOf(connections))[0]?.clusterId ?? '';
+  });
+
+/** Deletes what restores have left that were interrupted before they replaced any data. */
+async function cancelRestores(run: Run, { space, loaded }: RecoverRequest, { observed }: Found): Promise<void> {
+  const names = [...observed.facts].filter(([, { restore }]) => restore?.copy !== undefined).map(([name]) => name);
+  if (!names.length) return;
+  await withChange(run, { space, loaded }, ({ connections }) =>
+    Promise.all(
+      connections.controlPlane.filter(({ name }) => names.includes(name)).map(({ agent }) => agent.cancelRestore()),
+    ),
+  );
+  run.note(`an interrupted restore had not replaced any data; its copies on ${listed(names)} were deleted`);
+}
+
+const ignoreFailure = (run: Run) => (error: unknown) => {
+  if (run.signal.aborted || !(error instanceof BootstrapError) || error.code !== 'failed') throw error;
+};
+
+/** The error for `--from` while members have data, with the commands that would restore it. @param newer those without a quorum */
+async function restoresNothing(
+  run: Run,
+  request: RecoverRequest,
+  { instance }: Found,
+  from: string,
+  newer: readonly string[],
+): Promise<BootstrapError> {
+  const command = (source: string) => `\`bootstrap etcd restore ${shellQuoted(source)}\``;
+  const groups = isS3Url(from) ? snapshotsAt(await listBackups(run, request, from), instance) : [];
+  if (isS3Url(from) && !groups.length) return noSnapshotAt(from);
+  const commands = groups.length ? choiceLines(groups, ({ url }) => command(url)) : [command(from)];
+  const [why, first] = newer.length
+    ? [`${listed(newer)} still ${newer.length > 1 ? 'have' : 'has'} undamaged etcd data`, 'Afterwards, this']
+    : ['etcd has enough undamaged data for its quorum', 'This'];
+  const hint = [
+    '`bootstrap recover` without --from repairs the cluster with that data.',
+    `${first} replaces it by the snapshot:`,
+  ].join(' ');
+  return new BootstrapError('refused', `${from} was not restored, because ${why}`, {
+    hint: [hint, ...commands].join('\n  '),
+  });
+}
+
+type Lost = Exclude<EtcdDataState, { kind: 'none' }>;
+
+const isInPlace = (state: Lost, { snapshot }: CheckedSnapshot): boolean =>
+  state.kind === 'unfinished' && state.isPlaced && snapshot.sha256 === state.restore.sha256;
+
+/**
+ * The data that the cluster continues with, after the user has confirmed it. Of all files that were copied to the cluster directory to find
+ * it, only that one stays.
+ */
+async function confirmedData(
+  run: Run,
+  request: RecoverRequest,
+  found: Found,
+  state: Lost,
+): Promise<Pick<Selected, 'checked' | 'lostNodes'>> {
+  const { space, loaded } = request;
+  const fetched = new Set<string>();
+  try {
+    const { checked, source, others, lostNodes } = await withChange(run, { space, loaded }, (opened) =>
+      selectData(run, request, found, state, { opened, fetched }),
+    );
+    const { move, observed } = found;
+    const isMove = move !== undefined;
+    // an interrupted restore must be finished in any case, unless that installs the edits
+    if (isMove || state.kind !== 'unfinished')
+      await checkClusterFile(run, request, { found: observed.found, isMove, objects: checked.contents.objects });
+    run.note(`restoring ${source}`);
+    const isServed = state.kind !== 'unfinished' && isAlive(found.observed);
+    if (isInPlace(state, checked)) await request.confirmFinish();
+    else await request.confirmLoss({ ...restorePointOf(space.dir, checked), isServed, lostNodes }, others);
+    // the old machines may have been started while the prompt waited
+    if (move) await withCluster(run, { space, loaded }, (opened) => rejectOldQuorum(opened, move));
+    const latest =
+      state.kind === 'unfinished'
+        ? checked
+        : await withCluster(run, { space, loaded }, async (opened) => {
+            rejectIfImproved(found.observed, await observeMembers(loaded.cluster, opened.connections));
+            // members that disagree keep accepting writes while the prompt waits
+            return isServed && source.endsWith(DATABASE) ? fetchChecked(run, opened, source, fetched) : checked;
+          });
+    fetched.delete(latest.file);
+    return { checked: latest, lostNodes };
+  } finally {
+    await removeFiles([...fetched]);
+  }
+}
+
+async function selectData(
+  run: Run,
+  request: RecoverRequest,
+  found: Found,
+  state: Lost,
+  { opened, fetched }: Pick<Selecting, 'opened' | 'fetched'>,
+): Promise<Selected> {
+  const { space, from } = request;
+  const { observed, instance } = found;
+  if (state.kind === 'unfinished') {
+    const source = from ?? space.show(await unfinishedSnapshot(space, state));
+    const checked = await fetchChecked(run, opened, source, fetched);
+    const replacesQuorum = isAlive(observed) && state.restore.state !== 'awaited';
+    if (replacesQuorum && checked.snapshot.sha256 !== state.restore.sha256)
+      throw await restoresNothing(run, request, found, source, []);
+    return { checked, source, others: [], lostNodes: [] };
+  }
+  await refreshAll(opened.connections);
+  const holders = holdersIn(observed);
+  const sound = state.kind === 'quorum' ? state.holders.filter((name) => !state.disputed.includes(name)) : [];
+  const silent = sound.filter((name) => !observed.found.view.etcd.answering.has(name));
+  const selecting = {
+    opened,
+    fetched,
+    instance,
+    members: await readMembers(run, opened, { holders, silent }, instance),
+  };
+  if (from === undefined) return selectNewest(run, selecting);
+  const named = await selectNamed(run, selecting, from, sound);
+  if ('newer' in named) throw await restoresNothing(run, request, found, from, named.newer);
+  return named;
+}
+
+async function unfinishedSnapshot(
+  { dir }: Workspace,
+  { begun, restore: { sha256, time } }: Extract<Lost, { kind: 'unfinished' }>,
+): Promise<string> {
+  for (const file of snapshotsIn(dir).toSorted((a, b) => takenAt(b).localeCompare(takenAt(a)))) {
+    const sum = readNote(file)?.sha256 ?? (await readSnapshotFile(file, file).catch(() => undefined))?.sha256;
+    if (sum === sha256) return file;
+  }
+  const message = `the snapshot that was being restored (${time}) is not in the cluster directory`;
+  const hint = `specify it with \`bootstrap recover --from FILE\`. ${listed([...begun.keys()])} may have it as /var/lib/bootstrap/snapshots/${sha256}/db`;
+  throw new BootstrapError('refused', message, { hint });
+}
+
+/** @returns `first`: the result of creating a new cluster, if that was necessary */
+async function restoreChosen(
+  run: Run,
+  request: RecoverRequest,
+  { state, move }: Found & { readonly state: Lost },
+  checked: CheckedSnapshot,
+): Promise<{ kept: Kept; first?: ApplyResult }> {
+  const { space, loaded } = request;
+  const { file, snapshot, unread, newer } = checked;
+  const restored = { space, loaded, file, snapshot, acceptsUnknown: false, confirm: async () => {} };
+  const movedFiles = move ? await renderMovedFiles(run, request) : undefined;
+  if (state.kind === 'unfinished' && state.restore.state !== 'awaited') {
+    // the prepared data may be for other addresses, also those of a move that was given up
+    const isOutdated = move ? !state.isPlaced : ![...state.begun.values()].some((restore) => hasRestored({ restore }));
+    const isAnew = !state.isResumable || isOutdated || snapshot.sha256 !== state.restore.sha256;
+    // restoring only some of the members would create a second cluster
+    const names = [...state.begun.keys(), ...(isAnew ? state.holders : [])];
+    const nodes = new Set(names.filter((name) => isAnew || !state.damaged.has(name)));
+    const kept = nodes.size ? (await restore(run, { ...restored, nodes, isAnew, movedFiles })).kept : [];
+    return { kept: new Map([...kept, ...(state.damaged.size && !isAnew ? await discardDamaged(run, request) : [])]) };
+  }
+  const outdated = state.kind === 'quorum' ? state.holders.map((name) => [name, OUTDATED] as const) : [];
+  const replaced = new Map([...outdated, ...(state.kind === 'unfinished' ? [] : state.damaged)]);
+  const kept = replaced.size ? await discardUnlessRestorable(run, request, checked, { replaced, move }) : new Map();
+  if (!kept)
+    return {
+      kept: (await restore(run, { ...restored, nodes: new Set(replaced.keys()), isAnew: true, movedFiles })).kept,
+    };
+  // workers may have these too
+  if (newer) await openPkiStore(space.dir).write([{ path: GENERATIONS, content: generationsText(newer) }]);
+  const first = await createEmptyCluster(run, request, snapshot.sha256, unread);
+  if (unread.length)
+    run.warn(
+      'the snapshot contains objects that are encrypted differently than the cluster file requires',
+      '`bootstrap encryption rotate --apply` rewrites them',
+    );
+  await restore(run, restored);
+  return { kept, first };
+}
+
+const OUTDATED: Damage = { kind: 'outdated', evidence: 'there is a newer snapshot' };
+
+/**
+ * Restoring in place keeps the workloads running, because kubelets never see an empty cluster. That is impossible if the API servers
+ * need old keys first, or a node has no confirmed revision: no change can be confirmed without etcd. Then the data is moved aside.
+ * @returns undefined if the snapshot can be restored in place
+ */
+function discardUnlessRestorable(
+  run: Run,
+  { space, loaded }: RecoverRequest,
+  checked: CheckedSnapshot,
+  { replaced, move }: Pick<Found, 'move'> & { readonly replaced: ReadonlyMap<string, Damage> },
+): Promise<Kept | undefined> {
+  return withChange(run, { space, loaded, needed: new Set(replaced.keys()) }, async ({ rendered, connections }) => {
+    const nodes = connections.controlPlane.filter(({ name }) => replaced.has(name));
+    const unread = await unreadable(loaded.cluster, rendered, checked.snapshot, await providersOn(nodes));
+    const facts = [...(await recordsOn(nodes)).values()];
+    if (!unread.length && !facts.some((each) => each.current === undefined || (!move && unconfirmedIn(each))))
+      return undefined;
+    run.warn(
+      'the nodes need other files first, so a new etcd cluster is created; pods may restart until the snapshot is restored to it',
+    );
+    return discardMembers(run, connections, replaced, withoutGates('restore'));
+  });
+}
+
+/** Like `apply`, for a new etcd cluster that will get the data of a snapshot. @param sha256 of the snapshot */
+function emptyClusterTasks(sha256: string): PhaseListBuilder {
+  // recorded on the nodes until the snapshot is restored
+  const awaitRestore: Task = ({ connections }) => ({
+    when: alwaysRun,
+    run: () =>
+      Promise.all(connections.controlPlane.map(({ agent }) => agent.awaitRestore(sha256, timeInName(Date.now())))),
+  });
+  return editTasks(
+    APPLY,
+    replaceTask(runPreflightChecks, (input) => preflightTask(input, true)),
+    replaceTask(testBucket, (input) => planBucketTest(input, true)),
+    removeTask(checkForEarlierCluster),
+    replaceTask(downloadAndInstallPackages, installPackagesOnlyIfMissing),
+    replaceTask(recordInstance, instanceTask('recovered')),
+    insertBefore(recordGeneration, awaitRestore),
+    replaceTask(updateControlPlane, createControlPlaneTask({ createsNewEtcd: true })),
+    removeTask(upgradeInstalledPackages),
+    // the data is restored first
+    removeTask(startCreatingObjects),
+    removeTask(createCoreDns),
+    removeTask(updateCoreDns),
+    removeTask(awaitClusterReadyForPods),
+    removeTask(testBeforeChange),
+    removeTask(testAfterChange),
+    removeTask(checkRemainingProblems),
+    removeTask(failIfChartsSkipped),
+  );
+}
+
+/** Creates an empty cluster that can decrypt the content of the snapshot. */
+async function createEmptyCluster(
+  run: Run,
+  request: RecoverRequest,
+  sha256: string,
+  unread: readonly ResourceEncryption[],
+) {
+  const forget = await readAlso(openPkiStore(request.space.dir), unread);
+  let isDecided = false;
+  const onConfirmed = async () => {
+    isDecided = true;
+    await request.onConfirmed?.();
+  };
+  try {
+    return await applyCluster(run, { ...request, tasks: emptyClusterTasks(sha256), onConfirmed });
+  } catch (error) {
+    // old keys are copied to the nodes only for this purpose
+    if (!isDecided) await forget();
+    throw error;
+  }
+}

@@ -1,0 +1,457 @@
+import { retryFor } from '../../clients/api-retry.ts';
+import { disarmWhere, endpointStatus, etcdMembers } from '../../clients/etcd-client.ts';
+import { allNodes } from '../../config/cluster.ts';
+import { unhealthyComponents } from '../../health/components/failing-processes.ts';
+import { etcdDataDir, etcdSetting, processOf, shutdownDelay } from '../../health/components/process.ts';
+import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
+import { type EtcdMemberView, quorumOf } from '../../health/etcd/quorum.ts';
+import { manifestsOf } from '../../health/pods/desired.ts';
+import { nameOnNode } from '../../health/pods/manifest.ts';
+import type { NodeAgent, RestoreOptions, SnapshotFile } from '../../machines/agent.ts';
+import { begunRestore } from '../../machines/node-facts.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { type Connections, readyApi, refreshAll, withDesiredFiles } from '../../operation/connections.ts';
+import { type ConnectedCluster, withChange } from '../../operation/open-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { openPkiStore } from '../../pki/store.ts';
+import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
+import { COMPONENT_MANIFESTS, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
+import { withoutGates } from '../../rollout/disrupt-node.ts';
+import { removeOtherSubjects } from '../../rollout/objects/apply-objects.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { anyTimedOut, type Pending, pendingLine } from '../../util/failed-check.ts';
+import { isoSeconds, listed } from '../../util/text.ts';
+import { scaled } from '../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
+import {
+  RESETTING,
+  resetNetwork,
+  scheduleNetworkReset,
+  VERIFYING,
+  verifyNetwork,
+} from '../apply/finish/restored-network.ts';
+import {
+  type CheckedSnapshot,
+  noteOf,
+  objectsIn,
+  readSnapshotFile,
+  rejectOtherCluster,
+} from '../backup/check-snapshot.ts';
+import { beganEmpty, instanceOn, newInstance } from '../backup/instances.ts';
+import { originOf, sentTo, takenAt, timeInName, trySnapshot } from '../backup/snapshot.ts';
+import { keepReading, providersOn, rejectUnread, undecryptableWith, unreadable } from '../encryption-status.ts';
+import { rejectMovedMembers } from './check-move.ts';
+import { revisionAfterRestore } from './choose-data.ts';
+import { findUnfinishedRestore } from './data-state.ts';
+import { findLostNodes, readKeptNodes, readLostNodes, warnOfLostNodes } from './lost-nodes.ts';
+import { commitMovedFiles, installMovedFiles, settleRevision } from './move-files.ts';
+
+export interface RestoreRequest extends ClusterDirectory {
+  readonly file: string;
+  /** The result of `readSnapshotFile`, if the caller has it. */
+  readonly snapshot?: SnapshotFile;
+  /** Control-plane nodes whose members are restored; default all. The others are then no longer members. */
+  readonly nodes?: ReadonlySet<string>;
+  /** Ignore an unfinished restore of an earlier run. */
+  readonly isAnew?: boolean;
+  /** For a move: the files with the new addresses. The members get these addresses, and the nodes these files. */
+  readonly movedFiles?: readonly NodeFiles[] | undefined;
+  /** Accept a snapshot without any information about its cluster. */
+  readonly acceptsUnknown: boolean;
+  /** Shows what would be lost and asks the user. @throws if the answer is no */
+  readonly confirm: (loss: RestorePoint) => Promise<void>;
+}
+
+/** The state that the cluster is restored to. */
+export interface RestorePoint {
+  /** Of its last write, in ISO 8601; undefined if neither its contents nor its metadata show that. */
+  readonly time: string | undefined;
+  readonly revision: number;
+  readonly keys: number;
+  /** The current revision of the cluster; undefined if no member responds. */
+  readonly living: number | undefined;
+  /** Damaged or disputed members still have a quorum. */
+  readonly isServed?: boolean;
+  /** The Nodes that only newer data has. */
+  readonly lostNodes?: readonly string[];
+}
+
+/** While no etcd member runs. */
+export function restorePointOf(
+  dir: string,
+  checked: Pick<CheckedSnapshot, 'file' | 'snapshot' | 'contents'>,
+): RestorePoint {
+  const { file, snapshot, contents } = checked;
+  // the name of a database has the time at which it was copied
+  const named = file.includes('-database-') ? undefined : takenAt(file) || undefined;
+  return {
+    time: contents.time ? isoSeconds(contents.time) : (noteOf(dir, file, snapshot.sha256)?.time ?? named),
+    revision: contents.revision,
+    keys: contents.values.size,
+    living: undefined,
+  };
+}
+
+interface Restored {
+  /** By node: where its previous etcd data was moved. */
+  readonly kept: ReadonlyMap<string, string>;
+  readonly lostNodes: readonly string[];
+}
+
+/** `etcd restore`: like `restore`, and then resets the network of all nodes, which `recover` leaves to its `apply`. */
+export async function restoreCluster(run: Run, request: RestoreRequest): Promise<ReadonlyMap<string, string>> {
+  const { space, loaded } = request;
+  const { kept, lostNodes } = await restore(run, request);
+  const machines = new Set(allNodes(loaded.cluster).map(({ name }) => name));
+  await withChange(run, { space, loaded, needed: new Set(), machines }, async (opened) => {
+    const { unreachable } = opened.connections;
+    if (unreachable.size)
+      run.warn(
+        `the pod network was not reset on unreachable nodes: ${listed([...unreachable.keys()], 5)}`,
+        'when they are reachable again, `bootstrap status` shows what they need',
+      );
+    await refreshAll(opened.connections);
+    await run.step(RESETTING, () => resetNetwork(run, opened, withoutGates('restore')));
+    await run.step(VERIFYING, () => verifyNetwork(run, opened));
+    const away = [...unreachable.keys()].filter((name) => lostNodes.includes(name.toLowerCase()));
+    if (away.length)
+      throw new BootstrapError(
+        'failed',
+        `etcd is restored, but has lost these nodes, which are unreachable: ${away.join(', ')}`,
+        {
+          hint: 'do not restore it again. When they are reachable, `bootstrap apply` registers them',
+        },
+      );
+  });
+  return kept;
+}
+
+/**
+ * Restores all etcd members from a snapshot. If it is interrupted, the same call resumes it. The caller must hold the lock of the
+ * cluster directory.
+ * @throws BootstrapError `refused` if the snapshot belongs to another cluster; `failed` if it cannot be restored, in which case
+ *   nothing was stopped
+ */
+export async function restore(run: Run, request: RestoreRequest): Promise<Restored> {
+  const { space, loaded, file, movedFiles } = request;
+  const { cluster } = loaded;
+  const needed = request.nodes ?? new Set(cluster.controlPlaneNodes.map(({ name }) => name));
+  const snapshot =
+    request.snapshot ?? (await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file))));
+  return withChange(run, { space, loaded, needed, machines: needed }, async (opened, { record }) => {
+    const connections = withDesiredFiles(opened.connections, movedFiles ?? []);
+    const nodes = connections.controlPlane;
+    if (!request.nodes) await rejectMovedMembers(connections);
+    // even if an earlier run has removed the manifests
+    await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.fileSet))));
+    const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
+    const before = await statusesOf(connections);
+    const living = before.length ? Math.max(...before.map(({ revision }) => revision)) : undefined;
+    const from = request.isAnew ? undefined : findUnfinishedRestore(begun, snapshot.sha256);
+    let lostNodes: readonly string[] = [];
+    if (from) run.note(`resuming the restore of ${from.time}`);
+    else {
+      const canCancel = begun.every((restore) => !begunRestore({ restore }));
+      if (movedFiles) await allEnded(nodes.map((node) => settleRevision(node, withoutGates('restore'))));
+      lostNodes = await prepare(run, request, { ...opened, connections }, { snapshot, living, canCancel });
+    }
+    // a resumed restore may have started its members already
+    const replaced = new Set(from ? [] : before.map(({ clusterId }) => clusterId));
+    const origin = originOf(file, noteOf(space.dir, file, snapshot.sha256));
+    const lacksQuorum = before.every(({ leaderId }) => leaderId === '0');
+    const isRunning = from && !lacksQuorum && begun.every((each) => !each || each.state === 'placed');
+    const change = async () => {
+      if (!isRunning) await run.step('stopping the control plane', () => stopAll(run, nodes));
+      const kept = await replaceData(run, connections, {
+        replaced,
+        instance: origin?.instance,
+        isMove: movedFiles !== undefined,
+      });
+      await removeRestoredAccess(run, loaded, opened);
+      // the user may not have seen the prompt of the interrupted run
+      if (from || (request.nodes && begun.some((restore) => begunRestore({ restore })))) {
+        const contents = await objectsIn(snapshot, space.show(file));
+        lostNodes = findLostNodes(contents, await readKeptNodes(connections, kept));
+      }
+      warnOfLostNodes(run, cluster, lostNodes);
+      return { kept, lostNodes };
+    };
+    return record(change, { lacksQuorum });
+  });
+}
+
+/** The snapshot may contain admins that were removed since. A failure is only a warning: the restore itself is complete. */
+async function removeRestoredAccess(
+  run: Run,
+  { cluster, context }: RestoreRequest['loaded'],
+  { rendered, connections }: ConnectedCluster,
+): Promise<void> {
+  try {
+    const desired = clusterObjects(cluster, rendered.identities, context);
+    const changes = await removeOtherSubjects(await readyApi(connections), desired, retryFor(scaled(30), run.signal));
+    for (const { object, removed = [] } of changes)
+      run.note(`${object}: removed ${removed.join(', ')}, which the snapshot contains, but the cluster file does not`);
+  } catch (error) {
+    if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+    run.warn(
+      `admins that were removed after the snapshot may have access again: ${error.message}`,
+      'run `bootstrap apply`',
+    );
+  }
+}
+
+interface Replacing {
+  /** The IDs of the etcd clusters that must no longer run. */
+  readonly replaced: ReadonlySet<string>;
+  /** Of the snapshot, if it is known. */
+  readonly instance: string | undefined;
+  readonly isMove: boolean;
+}
+
+async function replaceData(
+  run: Run,
+  connections: Connections,
+  { replaced, instance, isMove }: Replacing,
+): Promise<ReadonlyMap<string, string>> {
+  const agents = connections.controlPlane.map(({ agent }) => agent);
+  const install = async (agent: NodeAgent) => {
+    const place = await agent.placeRestored();
+    return place === undefined ? [] : [[agent.node, place] as const];
+  };
+  const kept = new Map((await run.step('installing the restored data', () => Promise.all(agents.map(install)))).flat());
+  if (isMove) {
+    await run.step('installing the files for the new addresses', () =>
+      allEnded(connections.controlPlane.map((node) => installMovedFiles(node, withoutGates('restore')))),
+    );
+    for (const node of connections.controlPlane) connections.observer.learn(node, manifestsOf(node.fileSet));
+  }
+  // the initial members need each other
+  await start(run, connections, ['etcd']);
+  await checkMembers(connections, replaced);
+  await start(run, connections, ['kube-apiserver']);
+  await start(run, connections, ['kube-controller-manager', 'kube-scheduler']);
+  if (isMove) await allEnded(connections.controlPlane.map(commitMovedFiles));
+  const own = await instanceOn(connections.controlPlane);
+  // its own snapshots so far are those of an empty cluster
+  const wasEmpty = own !== undefined && beganEmpty(own) && instance !== undefined && instance !== own;
+  // moved machines may be clones, whose snapshots must not pass for those of the originals
+  if (wasEmpty || isMove) {
+    const next = newInstance('recovered', Date.now());
+    await Promise.all(agents.map((agent) => agent.setInstance(next)));
+  }
+  await scheduleNetworkReset(run, connections);
+  await run.step('restarting the kubelets', () =>
+    Promise.all(agents.map((agent) => withoutGates('restore').use(agent).endRestore())),
+  );
+  await run.step('checking the control plane', () => awaitComponents(run, connections, POD_COMPONENTS));
+  return kept;
+}
+
+/** Verifies that the members run on the restored data, which has a new cluster ID, and clears the alarms of the previous members. */
+async function checkMembers(connections: Connections, replaced: ReadonlySet<string>): Promise<void> {
+  if ((await statusesOf(connections)).some(({ clusterId }) => replaced.has(clusterId)))
+    throw new BootstrapError('failed', 'the restore did not finish: etcd still runs on its previous data', {
+      hint: 'check that the data directory in its manifest is mounted from the same path of the node, then run the same command again',
+    });
+  const [client] = connections.nodeClients.values();
+  const etcd = await client?.etcdClient();
+  if (!etcd) return;
+  const members = await etcdMembers(etcd, 'linearizable');
+  await disarmWhere(etcd, ({ memberId }) => !members.some(({ id }) => id === memberId));
+}
+
+interface Preparing extends Pick<RestorePoint, 'living'> {
+  readonly snapshot: SnapshotFile;
+  /** False if an earlier restore has begun, which a failure must not make the nodes forget. */
+  readonly canCancel: boolean;
+}
+
+/** Does everything that is possible while the cluster still runs: verifies the snapshot and copies it to each node. @returns the Nodes that it lacks */
+async function prepare(
+  run: Run,
+  { space, loaded, file, nodes, movedFiles, acceptsUnknown, confirm }: RestoreRequest,
+  opened: ConnectedCluster,
+  { snapshot, living, canCancel }: Preparing,
+): Promise<readonly string[]> {
+  const { rendered } = opened;
+  const { controlPlane, observer } = opened.connections;
+  const [first] = controlPlane;
+  if (!first) return [];
+  const members = await Promise.all(
+    controlPlane.map(async (node) => ({
+      agent: node.agent,
+      own: memberIn(node.name, movedFiles ? desiredManifest(node) : await installedManifest(node)),
+    })),
+  );
+  const restored = members.map(({ own }) => own);
+  // `recover` has already selected the nodes
+  if (!nodes) rejectOthers((await observer.cluster()).etcd.members, restored);
+  const { sha256, size } = snapshot;
+  const note = noteOf(space.dir, file, sha256);
+  const contents = await run.step('reading its objects', () => objectsIn(snapshot, space.show(file)));
+  rejectOtherCluster({ rendered, loaded }, contents, note, acceptsUnknown, originOf(file, note)?.clusterId);
+  const tried = await run.step(`verifying it on ${first.name}`, () => trySnapshot(run, first.agent, snapshot));
+  const present = await providersOn(controlPlane);
+  const next = rendered.identities.encryption?.providers ?? new Map();
+  const unread = await run.step('finding its encrypted objects', () =>
+    unreadable(loaded.cluster, rendered, snapshot, [...present, next]),
+  );
+  const store = openPkiStore(space.dir);
+  await rejectUnread(store, 'the snapshot', undecryptableWith(unread, present), present);
+  const lostNodes = nodes ? [] : await readLostNodes(run, opened, contents, originOf(file, note)?.instance);
+  await confirm({ ...restorePointOf(space.dir, { file, snapshot, contents }), ...tried, living, lostNodes });
+  // kube-apiservers have its key now, but would lose it with the next `apply`
+  const leaving = await keepReading(store, unread, present);
+  if (leaving.length)
+    run.warn(
+      'the snapshot contains objects that are encrypted with a key that was about to be removed, so the key is kept',
+      '`bootstrap encryption rotate --apply` rewrites all objects; then this key can be removed',
+    );
+  const now = Date.now();
+  const shared = {
+    time: timeInName(now),
+    initialCluster: restored.flatMap((own) => own.peerUrls.split(',').map((url) => `${own.member}=${url}`)).join(),
+    clusterToken: `restored-${now}`,
+    bump: revisionAfterRestore(now, [tried.revision, living ?? 0]) - tried.revision,
+  };
+  try {
+    await run.step('copying the snapshot to the nodes', () =>
+      allEnded(controlPlane.map(({ name, agent }) => agent.takeSnapshot(snapshot, sentTo(run, name, size)))),
+    );
+    await run.step('restoring it next to the current data', () =>
+      allEnded(members.map(({ agent, own }) => agent.prepareRestore(sha256, { ...own, ...shared }))),
+    );
+    if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
+  } catch (error) {
+    // `status` reports what is left on a node that cannot be reached
+    if (canCancel) await Promise.allSettled(controlPlane.map(({ agent }) => agent.cancelRestore()));
+    throw error;
+  }
+  return lostNodes;
+}
+
+/** Like `Promise.all`, but nothing is still running when it fails. */
+const allEnded = (calls: readonly Promise<void>[]) => Promise.allSettled(calls).then(() => Promise.all(calls));
+
+type OwnMember = Pick<RestoreOptions, 'member' | 'peerUrls' | 'dataDir'>;
+
+/** @throws BootstrapError `refused` if the members that are not restored have a quorum: they could continue with the old data */
+export function rejectOthers(
+  members: readonly Pick<EtcdMemberView, 'name' | 'id' | 'peerUrls' | 'voter'>[],
+  restored: readonly OwnMember[],
+): void {
+  const isRestored = ({ name, peerUrls }: Pick<EtcdMemberView, 'name' | 'peerUrls'>) =>
+    restored.some((own) => own.member === name || own.peerUrls.split(',').some((url) => peerUrls.includes(url)));
+  const voters = members.filter(({ voter }) => voter);
+  const others = voters.filter((member) => !isRestored(member)).map(({ name, id }) => name || id);
+  if (others.length < quorumOf(voters.length)) return;
+  const [are, them] = others.length === 1 ? ['is an etcd member', 'it'] : ['are etcd members', 'them'];
+  const message = `${listed(others)} ${are}, but not in the cluster file: the old cluster could continue there, next to the restored one`;
+  const hint = `\`bootstrap apply\` removes ${them} from etcd, or \`bootstrap recover\` if etcd has no quorum; then run this command again`;
+  throw new BootstrapError('refused', message, { hint });
+}
+
+/** The name of the manifest while etcd is stopped (templates/node/node.sh: set_hidden). */
+const HIDDEN = `${MANIFESTS}/.etcd.yaml.bootstrap-new`;
+
+async function installedManifest({ agent }: ManagedNode): Promise<string | undefined> {
+  const found = await agent.read([ETCD_MANIFEST, HIDDEN]);
+  return (found.get(ETCD_MANIFEST) ?? found.get(HIDDEN))?.toString();
+}
+
+const desiredManifest = ({ fileSet }: ManagedNode) =>
+  manifestsOf(fileSet).find(({ path }) => path === ETCD_MANIFEST)?.text;
+
+/** The member according to the manifest of a node. @throws BootstrapError if that is missing or incomplete */
+function memberIn(name: string, text: string | undefined): OwnMember {
+  if (text === undefined)
+    throw new BootstrapError('refused', `${ETCD_MANIFEST} is missing`, {
+      node: name,
+      hint: 'run `bootstrap apply` first',
+    });
+  const process = processOf(text, 'etcd');
+  if (typeof process === 'string') throw new BootstrapError('failed', `${process}`, { node: name });
+  const peerUrls = etcdSetting(process, 'initial-advertise-peer-urls');
+  if (peerUrls === undefined)
+    throw new BootstrapError('failed', `${ETCD_MANIFEST} has no --initial-advertise-peer-urls`, { node: name });
+  return { member: etcdSetting(process, 'name') ?? 'default', peerUrls, dataDir: etcdDataDir(process) };
+}
+
+/** Of the members that respond. */
+export async function statusesOf({ nodeClients }: Connections) {
+  const answers = await Promise.allSettled(
+    [...nodeClients.values()].map(async (client) => endpointStatus(await client.etcdClient())),
+  );
+  return answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
+}
+
+/** Timeouts in seconds for pods to stop and to start. */
+const STOP_SECONDS = scaled(120);
+const START_SECONDS = scaled(300);
+
+/** Stops the control plane on all nodes, so that no member connects to one with other data, and waits until the pods are gone. */
+async function stopAll(run: Run, nodes: readonly ManagedNode[]): Promise<void> {
+  await Promise.all(nodes.map(({ agent }) => agent.beginRestore()));
+  await Promise.all(
+    nodes.map(({ agent }) => withoutGates('restore').use(agent).moveManifests('hide-everywhere', COMPONENT_MANIFESTS)),
+  );
+  const look = async () => (await Promise.all(nodes.map(runningOn))).flat();
+  const delay = Math.max(...nodes.map(({ fileSet }) => shutdownDelay(manifestsOf(fileSet))));
+  await awaitRestoreStep(run, look, STOP_SECONDS + delay, 'check that the kubelet is running there: it must stop them');
+}
+
+async function runningComponents({ name, agent }: ManagedNode) {
+  const { source, pods, problem } = await agent.runtimePods();
+  const running = pods.filter(({ containers }) => containers.some(({ state }) => state === 'running'));
+  const isRunning = (component: PodComponent) =>
+    running.some((pod) => pod.namespace === 'kube-system' && pod.name === nameOnNode(component, name));
+  return { source, problem, running: POD_COMPONENTS.filter(isRunning) };
+}
+
+async function runningOn(node: ManagedNode): Promise<readonly string[]> {
+  const { source, problem, running } = await runningComponents(node);
+  return source === 'none'
+    ? [`${node.name}: its container runtime does not list the pods${problem ? `: ${problem}` : ''}`]
+    : running.map((component) => `${node.name}: ${component} is still running`);
+}
+
+/** Puts the manifests back on all nodes, and waits until their pods are healthy. */
+async function start(run: Run, connections: Connections, components: readonly PodComponent[]) {
+  await run.step(`starting ${components.join(' and ')}`, async () => {
+    const paths = components.map((component) => `${MANIFESTS}/${component}.yaml`);
+    const nodes = connections.controlPlane;
+    if (components.includes('etcd')) for (const node of nodes.slice(1)) await startMember(run, node);
+    await Promise.all(nodes.map(({ agent }) => agent.moveManifests('show', paths)));
+    await awaitComponents(run, connections, components);
+  });
+}
+
+/** Members that start at the same moment wait for each other in their initial corruption check, until it times out for each peer. */
+async function startMember({ signal }: Run, node: ManagedNode): Promise<void> {
+  await node.agent.moveManifests('show', [ETCD_MANIFEST]);
+  const look = async () => checkResult((await runningComponents(node)).running.includes('etcd') ? [] : ['etcd']);
+  await waitFor(look, { seconds: 5, pauseMs: 200, signal });
+}
+
+function awaitComponents(run: Run, { nodeClients }: Connections, components: readonly PodComponent[]): Promise<void> {
+  const look = () => unhealthyComponents([...nodeClients.values()], components);
+  return awaitRestoreStep(run, look, START_SECONDS, '`bootstrap status` shows more');
+}
+
+/** @param look returns what is still pending */
+async function awaitRestoreStep(
+  run: Run,
+  look: () => Promise<readonly Pending[]>,
+  seconds: number,
+  hint: string,
+): Promise<void> {
+  const onPending = ([first = '']: readonly string[]) => run.waiting(`waits for ${first}`);
+  const options = { seconds, pauseMs: 500, signal: run.signal, onPending };
+  const pending = await waitFor(async () => checkResult(await look()), options);
+  if (pending.length)
+    throw new BootstrapError('failed', `the restore did not finish: ${pendingLine(pending)}`, {
+      timedOut: anyTimedOut(pending),
+      hint: `${hint}; then run the same command again to resume`,
+    });
+}

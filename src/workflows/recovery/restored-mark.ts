@@ -1,0 +1,29 @@
+import { readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { removeFiles, writeFileAtomic } from '../../util/atomic-file.ts';
+import { makeFolderOf, SNAPSHOT_FOLDERS } from '../backup/snapshot.ts';
+
+/**
+ * Between the restore and the end of `recover --from`, this file names the snapshot: the same command must resume, and not fail. In a
+ * second line, it has the ID of the restored etcd cluster, which the next restore changes. Earlier releases left that out.
+ */
+const markOf = ({ dir }: Workspace): string => join(dir, SNAPSHOT_FOLDERS[0], '.restored');
+
+/** Milliseconds after which the same command is a new request. */
+const RESUMED_MS = 864e5;
+
+export async function markRestored(space: Workspace, from: string, clusterId: string): Promise<void> {
+  await makeFolderOf(markOf(space), space.dir);
+  await writeFileAtomic(markOf(space), `${from}\n${clusterId}`, 0o600);
+}
+
+export const unmarkRestored = (space: Workspace): Promise<void> => removeFiles([markOf(space)]);
+
+/** Whether an interrupted run has restored this snapshot. @param clusterIds of the members that respond */
+export function isMarkedRestored(space: Workspace, from: string, clusterIds: readonly string[]): boolean {
+  const since = statSync(markOf(space), { throwIfNoEntry: false })?.mtimeMs ?? 0;
+  if (Date.now() - since >= RESUMED_MS) return false;
+  const [source, id] = readFileSync(markOf(space), 'utf8').split('\n');
+  return source === from && (id === undefined || clusterIds.includes(id));
+}

@@ -1,0 +1,181 @@
+import { resolve } from 'node:path';
+import { isIntact, readDataOf, withHashes } from '../../health/etcd/data/compare.ts';
+import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { BootstrapError, replaceHint } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { count, listed, timeInWords } from '../../util/text.ts';
+import { isS3Url } from '../backup/bucket.ts';
+import { type CheckedSnapshot, checkSnapshot, noteOf } from '../backup/check-snapshot.ts';
+import { fetchSnapshot } from '../backup/fetch-snapshot.ts';
+import { choiceLines, type Instance } from '../backup/instances.ts';
+import { originOf, snapshotsIn } from '../backup/snapshot.ts';
+import { NOT_READ, type ReadCandidate, withSnapshots } from './candidates.ts';
+import { type Candidate, type Choice, chooseData, isDenied, membersNewerThan, newestFirst } from './choose-data.ts';
+import { findLostNodes, intactIn } from './lost-nodes.ts';
+
+/** The data that `recover` restores, as a snapshot that has passed the checks. */
+export interface Selected {
+  readonly checked: CheckedSnapshot;
+  /** As for `--from`. */
+  readonly source: string;
+  /** A line for each of the other candidates. */
+  readonly others: readonly string[];
+  /** The Nodes that only newer candidates have. */
+  readonly lostNodes: readonly string[];
+}
+
+export interface Selecting {
+  readonly opened: ConnectedCluster;
+  readonly members: readonly ReadCandidate[];
+  readonly instance: Instance | undefined;
+  /** Gets the files that are added to the cluster directory. */
+  readonly fetched: Set<string>;
+}
+
+/** Copies a snapshot to the cluster directory if it is elsewhere, and checks it. @param source as in `etcd snapshots` */
+export async function fetchChecked(run: Run, own: RenderedCluster, source: string, fetched?: Set<string>) {
+  const before = [resolve(source), ...snapshotsIn(own.space.dir)];
+  const file = await fetchSnapshot(run, own, source);
+  if (!before.includes(file)) fetched?.add(file);
+  return checkSnapshot(run, own, file, own.space.show(file));
+}
+
+/** The newest intact data. @throws BootstrapError `refused` if there is none, or the user must choose */
+export async function selectNewest(run: Run, selecting: Selecting): Promise<Selected> {
+  const { opened, members, instance, fetched } = selecting;
+  const candidates = await withSnapshots(run, opened, members, instance, fetched);
+  const choice = chooseData(candidates, instance);
+  if (choice.kind !== 'chosen') throw undecided(choice, candidates);
+  const { best } = choice;
+  for (const { source, member, data } of candidates)
+    if (member === undefined && data.kind === 'damaged') run.warn(`${source} is skipped: ${data.why}`);
+  warnOfBucket(run, best, candidates);
+  const checked = await fetchChecked(run, opened, best.source, fetched).catch((error: unknown) => {
+    const next = newestFirst(candidates).find((each) => each !== best);
+    if (run.signal.aborted || !(error instanceof BootstrapError) || !next) throw error;
+    throw replaceHint(
+      error,
+      [error.hint, `to go on without ${best.source}: ${optionLine(next)}`].filter(Boolean).join('\n  '),
+    );
+  });
+  if (checked.contents.revision < best.data.revision)
+    throw new BootstrapError('refused', `${best.source} has changed since it was read`, {
+      hint: 'run this command again',
+    });
+  const lostNodes = findLostNodes(checked.contents, intactIn(candidates));
+  return { checked, source: best.source, others: otherLines(candidates, best.source), lostNodes };
+}
+
+export function warnOfBucket(run: Run, best: Candidate, candidates: readonly Candidate[]): void {
+  const denied = candidates.find(isDenied);
+  if (denied) run.warn('the bucket cannot be read, and may have newer data', candidateLine(denied));
+  const member = newestFirst(candidates).find((each) => each.member !== undefined);
+  if (!member || !isS3Url(best.source)) return;
+  run.warn(
+    `a snapshot from the bucket is preferred to the intact data of ${member.member}, because it has a higher revision`,
+    `snapshots are not signed, so anyone who can write to the bucket can forge one. To use the member's data: ${optionLine(member)}`,
+  );
+}
+
+/**
+ * The data that the user has named.
+ * @param sound nodes whose member is neither damaged nor disputed
+ * @returns instead, those of them that have newer data, unless it is the data of a member
+ */
+export async function selectNamed(
+  run: Run,
+  { opened, members, instance, fetched }: Selecting,
+  source: string,
+  sound: readonly string[],
+): Promise<Selected | { readonly newer: readonly string[] }> {
+  const checked = await fetchChecked(run, opened, source, fetched);
+  const { file, snapshot, contents } = checked;
+  const origin = originOf(file, noteOf(opened.space.dir, file, snapshot.sha256));
+  // reinstalled machines do not know the instance of their data
+  const from = instance === undefined ? '' : (origin?.instance ?? instance);
+  const own: ReadCandidate = { source, instance: from, data: readDataOf(contents) };
+  const isMember = members.some((each) => each.source === source);
+  const [named, ...others] = withHashes([own, ...members]);
+  const newer = !isMember && named && isIntact(named) ? membersNewerThan(named, others, sound) : [];
+  if (newer.length) return { newer };
+  // without an intact member, only later snapshots show which Nodes have joined since
+  const known = others.some(isIntact) ? others : await withSnapshots(run, opened, members, instance, fetched);
+  return { checked, source, others: otherLines(others, source), lostNodes: findLostNodes(contents, intactIn(known)) };
+}
+
+/** `revision 122, last written 3 hours ago`, or why it cannot be used. */
+function dataText({ data }: Candidate): string {
+  if (data.kind !== 'intact') return `${data.kind === 'damaged' ? 'damaged' : 'cannot be read'}: ${data.why}`;
+  const age = data.time === undefined ? '' : `, last written ${timeInWords(Date.now() - data.time)} ago`;
+  return `revision ${data.revision}${age}`;
+}
+
+const wasRead = ({ data }: Candidate): boolean => data.kind !== 'unreadable' || data.why !== NOT_READ;
+
+/** A place that could not be listed has no source. */
+const candidateLine = (each: Candidate): string =>
+  each.source || each.data.kind === 'intact' ? `${each.source}: ${dataText(each)}` : each.data.why;
+
+function otherLines(candidates: readonly Candidate[], chosen: string): readonly string[] {
+  const accepted: readonly Candidate[] = newestFirst(candidates);
+  const others = candidates.filter(({ source }) => source !== chosen);
+  const remark = (each: Candidate) =>
+    isIntact(each) && !accepted.includes(each) ? '; differs from the majority, or was replaced by a restore' : '';
+  const lines = others.filter(wasRead).map((each) => candidateLine(each) + remark(each));
+  const more = others.length - lines.length;
+  return more
+    ? [...lines, `${count(more, 'more snapshot')}, older or of other clusters (\`bootstrap etcd snapshots\`)`]
+    : lines;
+}
+
+const command = ({ source }: Pick<Candidate, 'source'>) => `\`bootstrap recover --from ${shellQuoted(source)}\``;
+
+const optionLine = (each: Candidate): string => `${command(each)} (${dataText(each)})`;
+
+const refused = (lines: readonly string[], ...hint: readonly string[]) =>
+  new BootstrapError('refused', lines.join('\n  '), { hint: hint.join('\n  ') });
+
+function undecided(choice: Exclude<Choice, { kind: 'chosen' }>, candidates: readonly Candidate[]): BootstrapError {
+  switch (choice.kind) {
+    case 'unreadable':
+      return refused(
+        [
+          'the newest etcd data may be in a place that cannot be read; nothing was changed',
+          ...choice.unread.map(candidateLine),
+        ],
+        'fix that, and run this command again. To go on without that data:',
+        choice.best ? optionLine(choice.best) : '`bootstrap recover --from FILE`, with a snapshot from elsewhere',
+      );
+    case 'disputed':
+      return refused(
+        [
+          `${listed(
+            choice.options.map(({ member, source }) => member ?? source),
+            5,
+          )} have different data, and no majority shows which is right; nothing was changed`,
+        ],
+        'choose the data to continue with; `bootstrap etcd snapshots` lists more:',
+        ...choice.options.map(optionLine),
+      );
+    case 'clusters': {
+      const what =
+        choice.clusters.length > 1 ? 'snapshots of several clusters' : 'only snapshots of an earlier cluster';
+      return refused(
+        [`there are ${what} with this cluster directory; nothing was changed`],
+        'choose the newest snapshot of the right one:',
+        ...choiceLines(choice.clusters, command),
+        ...candidates.filter((each) => each.member !== undefined && isIntact(each)).map(optionLine),
+      );
+    }
+    default:
+      return refused(
+        [
+          'no control-plane node has usable etcd data, and no usable snapshot was found; nothing was changed',
+          ...candidates.filter(wasRead).map(candidateLine),
+        ],
+        '`bootstrap etcd snapshots` lists those in the cluster directory, on the nodes and in the bucket. If there is one elsewhere, run `bootstrap recover --from FILE`',
+      );
+  }
+}

@@ -1,0 +1,28 @@
+import { existsSync, mkdirSync, readFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { removeFiles, writeFileAtomic } from '../../util/atomic-file.ts';
+import { below, isMap, parseJson } from '../../util/json.ts';
+import type { RollbackTarget } from '../apply/rollback/earlier-revisions.ts';
+
+type Directory = Pick<Workspace, 'dir'>;
+
+const fileIn = ({ dir }: Directory) => join(dir, 'nodes', '.rollback.json');
+
+/** By node; empty if no rollback was interrupted. */
+export function readTargets(space: Directory): ReadonlyMap<string, RollbackTarget> {
+  const saved = existsSync(fileIn(space)) ? parseJson(readFileSync(fileIn(space), 'utf8')) : undefined;
+  return new Map(
+    Object.entries(isMap(saved) ? saved : {}).map(([node, target]) => [
+      node,
+      { revision: Number(below(target, 'revision')), newest: Number(below(target, 'newest')) },
+    ]),
+  );
+}
+
+export async function saveTargets(space: Directory, targets: ReadonlyMap<string, RollbackTarget>): Promise<void> {
+  mkdirSync(dirname(fileIn(space)), { recursive: true, mode: 0o700 });
+  await writeFileAtomic(fileIn(space), `${JSON.stringify(Object.fromEntries(targets))}\n`, 0o644);
+}
+
+export const forgetTargets = (space: Directory): Promise<void> => removeFiles([fileIn(space)]);

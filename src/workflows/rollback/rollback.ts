@@ -1,0 +1,153 @@
+import type { ManagedNode, WorkerNode } from '../../health/connect/managed-node.ts';
+import { GENERATIONS_PATH } from '../../health/state/generations.ts';
+import type { NodeFacts } from '../../machines/node-facts.ts';
+import { newestRevision } from '../../machines/node-facts.ts';
+import { historyIn } from '../../operation/history.ts';
+import type { NodeSelection } from '../../operation/nodes.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { rejectMovedCluster } from '../../rollout/changes/addresses.ts';
+import type { Plan } from '../../rollout/plan/types.ts';
+import { describeKeptFiles } from '../../rollout/step.ts';
+import { survey } from '../../rollout/survey.ts';
+import { BootstrapError, unlessRejected } from '../../util/errors.ts';
+import { mapInOrderOf } from '../../util/order.ts';
+import { listed } from '../../util/text.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
+import { rejectLossOfPods } from '../apply/check/pod-capacity.ts';
+import { planTasks } from '../apply/plan.ts';
+import { earlierNode, type RollbackTarget, rollbackTasks } from '../apply/rollback/earlier-revisions.ts';
+import { type ApplyRequest, type ApplyResult, runTasks } from '../apply/run-tasks.ts';
+import type { Task } from '../apply/task.ts';
+import { definePhase } from '../apply/task.ts';
+import { verifyClusterHealthy } from '../apply/verify/result.ts';
+import { testAfterChange } from '../apply/verify/tests.ts';
+import { withRevisions } from '../read-history.ts';
+import { forgetTargets, readTargets, saveTargets } from './rollback-targets.ts';
+
+export interface RollbackRequest extends Omit<ApplyRequest, 'check' | 'onConfirmed' | 'show'>, NodeSelection {
+  /** The revision to roll every node back to. Default: on each node, the one before its current revision. */
+  readonly to: number | undefined;
+  readonly dryRun: boolean;
+  /** @param targets node name → the revision it is rolled back to */
+  readonly show: (plan: Plan, unreached: ApplyResult['unreached'], targets: ReadonlyMap<string, number>) => void;
+}
+
+/**
+ * Rolls nodes back to revisions that are stored on them. API objects are not changed. The caller must hold the lock of the
+ * cluster directory.
+ */
+export async function rollback(run: Run, request: RollbackRequest): Promise<ApplyResult> {
+  const { space, dryRun } = request;
+  const applied = await withChange(run, { ...request, ...(dryRun && { locks: NO_LOCKS }) }, async (opened, change) => {
+    await rejectNewAddresses(opened);
+    const { connections, targets } = await run.step('finding previous revisions', () =>
+      findTargets(run, request, opened),
+    );
+    const desired = { rendered: opened.rendered, connections, endpoints: undefined };
+    const rememberTargets: Task = () => ({
+      run: () => (request.to === undefined ? saveTargets(space, targets) : forgetTargets(space)),
+    });
+    const tasks = [
+      definePhase('check', request.to === undefined ? [rejectLossOfPods, warnOfOlderChanges] : [rejectLossOfPods]),
+      ...rollbackTasks((node) => targets.get(node)?.revision ?? 0, [rememberTargets]),
+      definePhase('verify', [testAfterChange, verifyClusterHealthy]),
+    ];
+    const revisions = new Map([...targets].map(([node, { revision }]) => [node, revision]));
+    const show: ApplyRequest['show'] = (plan, unreached) => request.show(plan, unreached, revisions);
+    if (dryRun) {
+      const { plan, input } = await planTasks(run, { ...request, ...desired, generations: change.generations }, tasks);
+      return { plan, unreached: input.unreached, revisions: new Map(), objects: [], approved: [] };
+    }
+    return runTasks(run, { ...request, show }, change, desired, tasks);
+  });
+  if (!dryRun && !applied.unreached.size) await forgetTargets(space);
+  return applied;
+}
+
+/** Each node steps back separately, so a node that the last change has left alone loses an older one. */
+const warnOfOlderChanges: Task = async ({ changing, surveyed, read }) => {
+  // an interrupted run has not recorded its nodes
+  if (changing.length < 2 || changing.some(({ plan }) => plan.unfinished)) return undefined;
+  const current = changing.flatMap(({ node: { name }, plan }) => {
+    const revision = surveyed.get(name)?.facts.revisions.find(({ number }) => number === plan.currentRevision);
+    return revision ? [{ ...revision, node: name }] : [];
+  });
+  const recorded = historyIn(await (await read.anyApi())?.get(GENERATIONS_PATH).catch(unlessRejected));
+  const changes = withRevisions(recorded, current).map(({ revisions }) =>
+    current.filter(({ node, number }) => revisions?.[node] === number).map(({ node }) => node),
+  );
+  const newest = changes.findLast((nodes) => nodes.length > 0) ?? [];
+  const older = current.map(({ node }) => node).filter((node) => !newest.includes(node));
+  if (!newest.length || !older.length) return undefined;
+  const command = ['bootstrap rollback', ...newest.map((node) => `--node ${node}`)].join(' ');
+  return {
+    warnings: [
+      `this also undoes an older change on ${listed(older, 5)}. To undo only the last one, run \`${command}\``,
+    ],
+  };
+};
+
+/** All stored revisions have the old addresses. @throws BootstrapError `refused` */
+async function rejectNewAddresses({
+  cluster,
+  connections: { controlPlane, observer },
+}: ConnectedCluster): Promise<void> {
+  if (cluster.etcd.kind !== 'local' || !controlPlane.length) return;
+  const all = { controlPlane, nodes: cluster.controlPlaneNodes.map(({ name }) => name), hasOwnEtcd: true };
+  const found = await survey(all, observer);
+  // undoing an unconfirmed revision is right if its new address was a mistake
+  if ([...found.nodes.values()].some(({ facts }) => facts.transaction)) return;
+  await rejectMovedCluster(all, found);
+}
+
+/** @returns also the connections, in which the desired files of the chosen nodes are those of their targets */
+async function findTargets(run: Run, request: RollbackRequest, { rendered, connections: all }: ConnectedCluster) {
+  const { chosen, needed } = request;
+  const interrupted = readTargets(request.space);
+  const targets = new Map<string, RollbackTarget>();
+  const unreachable = new Map(all.unreachable);
+  const controlPlane = await Promise.all(
+    all.controlPlane.map((node) => (chosen.has(node.name) ? earlier(node) : node)),
+  );
+  const workers = (await Promise.all(all.workers.map(earlierWorkers))).flat();
+  return { connections: { ...all, controlPlane, workers, unreachable: mapInOrderOf(all.names, unreachable) }, targets };
+
+  async function earlier<T extends ManagedNode>(node: T): Promise<T> {
+    const resumed = interrupted.get(node.name);
+    const choose = (facts: NodeFacts) => (resumed?.newest === newestRevision(facts) ? resumed.revision : before(facts));
+    const found = await earlierNode(node, rendered, request.to ?? choose);
+    targets.set(node.name, found.target);
+    for (const line of describeKeptFiles(node.name, found.node.keptPaths)) run.note(line);
+    return found.node;
+  }
+
+  /** Skips a worker that was not selected with `--node` if it has no revision to roll back to. */
+  async function earlierWorkers(node: WorkerNode): Promise<readonly WorkerNode[]> {
+    try {
+      return [await earlier(node)];
+    } catch (error) {
+      if (needed.has(node.name) || !(error instanceof BootstrapError)) throw error;
+      if (error.code === 'unreachable') {
+        unreachable.set(node.name, error);
+        return [];
+      }
+      if (error.code !== 'refused') throw error;
+      run.warn(`${error.message}: it was not changed`, withSlowHint(error.timedOut));
+      return [];
+    }
+  }
+}
+
+/**
+ * The default target of a rollback. If a revision is in progress and not confirmed, that is the current revision. Otherwise it is
+ * the newest older revision with different files, except revisions that were rolled back.
+ */
+function before({ revisions, current, transaction }: NodeFacts): number | undefined {
+  if (transaction && transaction.state !== 'preparing') return current;
+  const now = revisions.find(({ number }) => number === current)?.digest;
+  const isEarlier = (number: number) => current !== undefined && number < current;
+  return revisions.filter(({ number, digest, takenBack }) => isEarlier(number) && digest !== now && !takenBack).at(-1)
+    ?.number;
+}

@@ -1,0 +1,84 @@
+import type { Run } from '../../operation/run.ts';
+import { getOrCreate } from '../../util/cache.ts';
+import { oneLine } from '../../util/text.ts';
+import { scaled } from '../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
+import { STEP_TITLES } from './steps/steps.ts';
+import {
+  type CheckFacts,
+  type CheckOutcome,
+  judgeCheck,
+  markBlockedIfAllPeersFailed,
+  type Verdict,
+} from './verdict.ts';
+
+/** Seconds for which a check must fail. An election takes 15 s, and a node that has failed is marked after 50 s. */
+export const FAILURE_GRACE_SECONDS = scaled(60);
+
+/** Milliseconds between two reports of what is awaited. */
+const PROGRESS_INTERVAL_MS = 15_000;
+
+export interface VerdictOptions {
+  readonly run: Pick<Run, 'signal' | 'onEvent'>;
+  /** Seconds for which a check may fail, unless it has its own limit. */
+  readonly limitFor: (check: CheckOutcome) => number;
+  readonly describe: (check: CheckOutcome) => Omit<CheckFacts, 'state' | 'hasLasted'>;
+  /** See `findFailedPeers`. It is slow, so it is called only before a failed connection would roll a change back. */
+  readonly readFailedPeers?: () => Promise<ReadonlySet<string>>;
+}
+
+export type CheckWithVerdict = CheckOutcome & { readonly verdict: Verdict };
+
+export const isFailure = ({ verdict }: CheckWithVerdict): boolean => verdict === 'roll-back' || verdict === 'fail';
+
+/** `w1: start of a new pod: its container is not running`. */
+export function describeCheck({ node, step, waitsFor = step, text }: CheckOutcome): string {
+  return waitsFor ? [node, STEP_TITLES[waitsFor], text].filter(Boolean).join(': ') : text;
+}
+
+export const describeChecks = (checks: readonly CheckOutcome[]): readonly string[] => [
+  ...new Set(checks.map(describeCheck)),
+];
+
+/** Repeats checks until one of them calls for a rollback, or none is worth waiting for. @throws only if interrupted, or errors of `read` */
+export async function awaitVerdicts(judge: VerdictOptions, read: () => Promise<readonly CheckOutcome[]>) {
+  const judged = await pollChecksUntilVerdict(judge, read);
+  const suspects = judged.filter(({ verdict, peers }) => verdict === 'roll-back' && peers?.length);
+  if (!suspects.length || !judge.readFailedPeers) return judged;
+  const failedPeers = await judge.readFailedPeers();
+  const block = (check: CheckOutcome) => markBlockedIfAllPeersFailed(check, failedPeers);
+  if (suspects.some((check) => block(check).state !== 'blocked')) return judged;
+  return pollChecksUntilVerdict(judge, async () => (await read()).map(block));
+}
+
+async function pollChecksUntilVerdict(
+  { run, limitFor, describe }: VerdictOptions,
+  read: () => Promise<readonly CheckOutcome[]>,
+): Promise<readonly CheckWithVerdict[]> {
+  /** By check: since when it has been in each state. */
+  const clocks = new Map<string, Map<string, number>>();
+  let judged: readonly CheckWithVerdict[] = [];
+  const judge = (check: CheckOutcome): CheckWithVerdict => {
+    const { key, state, waitsFor } = check;
+    // once is not enough: a container runs for a moment between two crashes
+    if (state === 'passed' && judged.some((last) => last.key === key && last.state === 'passed')) clocks.delete(key);
+    const now = performance.now();
+    const clock = getOrCreate(clocks, key, () => new Map<string, number>());
+    const since = getOrCreate(clock, `${state} ${waitsFor}`, () => now);
+    const hasLasted = now - since >= (check.seconds ?? limitFor(check)) * 1000;
+    return { ...check, verdict: judgeCheck({ ...describe(check), state, hasLasted }) };
+  };
+  let reportedAt = performance.now();
+  const look = async () => {
+    judged = (await read()).map(judge);
+    if (judged.some(({ verdict }) => verdict === 'roll-back')) return checkResult([]);
+    const pending = describeChecks(judged.filter(({ verdict }) => verdict === 'wait'));
+    if (pending.length && performance.now() - reportedAt > PROGRESS_INTERVAL_MS) {
+      reportedAt = performance.now();
+      run.onEvent({ kind: 'progress', text: `not working yet: ${oneLine(pending[0] ?? '')}` });
+    }
+    return checkResult(pending);
+  };
+  await waitFor(look, { seconds: Infinity, signal: run.signal, pauseMs: 2000 });
+  return judged;
+}

@@ -1,0 +1,268 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import { retryFor, retryingApi } from '../../clients/api-retry.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
+import type { Problem } from '../../health/causes/diagnose.ts';
+import {
+  type RecordedFailure,
+  readTestRecord,
+  type TestRecord,
+  writeTestRecord,
+} from '../../health/checks/smoke-test-record.ts';
+import { readyApi } from '../../operation/connections.ts';
+import type { Run } from '../../operation/run.ts';
+import { getOrCreate } from '../../util/cache.ts';
+import { BootstrapError, errorText, unlessRejected } from '../../util/errors.ts';
+import { scaled } from '../../util/timeouts.ts';
+import {
+  awaitVerdicts,
+  type CheckWithVerdict,
+  describeCheck,
+  FAILURE_GRACE_SECONDS,
+  type VerdictOptions,
+} from './await-verdict.ts';
+import { FAILED_READS_CHECK_KEY, reportUntested, type TestSession } from './change-test.ts';
+import {
+  filterRecordByNode,
+  findFailuresSinceUnfinishedRun,
+  listBlockingFailures,
+  mergeBaselineWithEarlierRun,
+  mergeTestRecords,
+  type ResumeOptions,
+  type RunStartFacts,
+} from './earlier-runs.ts';
+import {
+  type ClusterUnderTest,
+  cleanUpTestObjects,
+  findMachine,
+  parseNodeFromStepKey,
+  READ_RETRY_TIMEOUT_SECONDS,
+  runChecksWithoutPod,
+  runSmokeTest,
+  type SmokeTestContext,
+  testEndpoint,
+} from './smoke-test.ts';
+import { deleteTestObjects } from './steps/objects.ts';
+import type { Step } from './steps/steps.ts';
+import { chooseTestImage, WORKLOAD_STEPS } from './steps/workload.ts';
+import { type CheckOutcome, listBaselineFailureKeys } from './verdict.ts';
+
+/** Finds out what works before a change, and keeps that in the API until the change has passed its tests. */
+
+export interface BaselineRequest extends ClusterUnderTest, RunStartFacts {
+  /** A digest of the desired settings. */
+  readonly change: string;
+  /** See `listCanaryCandidates`. */
+  readonly candidates: readonly (readonly string[])[];
+  /** All nodes on which the run restarts something. */
+  readonly changing: readonly string[];
+  readonly postponed: readonly Step[];
+  /** The user's timeout for a node. */
+  readonly readySeconds: number;
+  /** The current problems of the cluster. */
+  readonly problems: readonly Problem[];
+}
+
+const EMPTY_TEST_RECORD: TestRecord = { change: '', nodes: [], passed: [], broken: [], failures: [] };
+
+/** While a component fails, a read only gets a second attempt. More would delay the repair of an API server that is down. */
+const FAILED_READ_GRACE_SECONDS = 1;
+
+/** Only new objects need time, and reads that have failed. */
+const shouldRetryCheck = ({ step, waitsFor = step, state, isUnread }: CheckOutcome): boolean =>
+  state === 'delayed' ||
+  isUnread === true ||
+  (waitsFor !== 'admission' && WORKLOAD_STEPS.some((each) => each === waitsFor));
+
+/** The node is full, under pressure, not ready, or too slow. */
+const isPodStartFailure = ({ step, state, node }: CheckOutcome): boolean =>
+  step === 'start' && state !== 'passed' && node !== undefined;
+
+/**
+ * Whether a node can show what a change breaks. It cannot if its test gets no response, if it starts no pod, or if it
+ * still fails a step after an earlier change. Pure.
+ */
+export function canBeCanary(checks: readonly CheckOutcome[], earlier: TestRecord): boolean {
+  const recorded = [...earlier.passed, ...earlier.failures.map(({ key }) => key)];
+  return !checks.some(
+    (check) => check.isUnread || isPodStartFailure(check) || (check.state === 'failed' && recorded.includes(check.key)),
+  );
+}
+
+/** A new Service needs a moment. A connection that a policy denies would never work. */
+const POLICY_GRACE_SECONDS = scaled(8);
+
+function buildBaselineVerdictOptions(run: Run, problems: readonly Problem[], seconds: number): VerdictOptions {
+  const readSeconds = problems.some(({ component }) => component)
+    ? FAILED_READ_GRACE_SECONDS
+    : READ_RETRY_TIMEOUT_SECONDS;
+  const describe: VerdictOptions['describe'] = (check) => ({
+    workedBefore: shouldRetryCheck(check),
+    ...{ isOnChangedNode: false, isPostponed: false, mustPass: false },
+  });
+  const limitFor = ({ isUnread, state, hasOldPolicy }: CheckOutcome) => {
+    if (hasOldPolicy) return Math.min(seconds, POLICY_GRACE_SECONDS);
+    return isUnread && state === 'failed' ? readSeconds : seconds;
+  };
+  return { run, limitFor, describe };
+}
+
+async function runBaselineChecks(
+  tester: SmokeTestContext,
+  judge: VerdictOptions,
+  { candidates, changing }: Pick<BaselineRequest, 'candidates' | 'changing'>,
+  earlier: TestRecord,
+) {
+  const tests = new Map<string, Promise<readonly CheckWithVerdict[]>>();
+  const findCanary = async (nodes: readonly string[]) => {
+    for (const node of nodes)
+      if (canBeCanary(await getOrCreate(tests, node, () => runSmokeTest(tester, judge, node)), earlier)) return;
+  };
+  const others = changing.filter((node) => !candidates.some(([first]) => first === node));
+  const [endpoint, withoutPod] = await Promise.all([
+    awaitVerdicts(judge, () => testEndpoint(tester)),
+    runChecksWithoutPod(tester, judge, others),
+    ...candidates.map(findCanary),
+  ]);
+  const checks = [...endpoint, ...withoutPod, ...(await Promise.all(tests.values())).flat()];
+  // a later candidate has run some steps twice
+  return { nodes: [...tests.keys()], checks: [...new Map(checks.map((check) => [check.key, check])).values()] };
+}
+
+/** What this run can test, and what it leaves to a run with other nodes. Nodes that have left the cluster file are dropped. */
+function splitRecordByReachability(record: TestRecord, { connections }: ClusterUnderTest) {
+  const isConnected = (node: string) =>
+    node ? findMachine(connections, node) !== undefined : connections.nodeClients.size > 0;
+  const isListed = (node: string) =>
+    ['', ...connections.names].some((name) => name.toLowerCase() === node.toLowerCase());
+  return {
+    earlier: filterRecordByNode(record, isConnected),
+    elsewhere: filterRecordByNode(record, (node) => isListed(node) && !isConnected(node)),
+  };
+}
+
+async function measureBaseline(run: Run, request: BaselineRequest): Promise<TestSession> {
+  const { space, loaded, rendered, connections, change, postponed, unconfirmed, untouched, hasUnknown } = request;
+  const ready = await readyApi(connections, READ_RETRY_TIMEOUT_SECONDS);
+  const api = { ...ready, ...retryingApi(ready, retryFor(READ_RETRY_TIMEOUT_SECONDS, run.signal)) };
+  const [found, program] = await Promise.all([readTestRecord(api), chooseTestImage(api, loaded.cluster)]);
+  // the record tells the next run to look for objects
+  await (found ? deleteTestObjects(api) : writeTestRecord(api, EMPTY_TEST_RECORD)).catch(ignoreProbeError);
+  const { earlier, elsewhere } = splitRecordByReachability(found ?? EMPTY_TEST_RECORD, request);
+  const firstSights = new Map(Object.entries(earlier.firstSights ?? {}));
+  const tester: SmokeTestContext = {
+    space,
+    loaded,
+    rendered,
+    connections,
+    program,
+    firstSights,
+    undeleted: new Set(),
+    testPods: new Set(),
+    requiredPeers: new Set(),
+    existingToken: {},
+  };
+  const seconds = Math.min(FAILURE_GRACE_SECONDS, request.readySeconds);
+  const candidates = [...request.candidates, ...earlier.nodes.map((node) => [node])];
+  const changing = [
+    ...new Set([...request.changing, ...earlier.passed.flatMap((key) => parseNodeFromStepKey(key) ?? [])]),
+  ];
+  const baselineJudge = buildBaselineVerdictOptions(run, request.problems, seconds);
+  const { nodes, checks } = await runBaselineChecks(tester, baselineJudge, { candidates, changing }, earlier);
+  // it may come from a revision that is about to be undone
+  if (unconfirmed.length) tester.existingToken.issued = undefined;
+  const broken = [...listBaselineFailureKeys(request.problems), ...(hasUnknown ? [FAILED_READS_CHECK_KEY] : [])];
+  const now = { change, nodes, broken, firstSights: Object.fromEntries(firstSights) };
+  const components = findFailuresSinceUnfinishedRun(earlier, request.problems);
+  const baseline = mergeBaselineWithEarlierRun(earlier, { ...now, unconfirmed, untouched, hasUnknown }, [
+    ...checks,
+    ...components,
+  ]);
+  await writeTestRecord(api, mergeTestRecords(baseline, elsewhere)).catch(ignoreProbeError);
+  const changed = {
+    nodes: new Set<string>(),
+    thresholds: new Set<string>(),
+    hasControlPlane: false,
+    hasApiServer: false,
+    hasNetwork: false,
+  };
+  const test: TestSession = {
+    ...tester,
+    run,
+    seconds,
+    baseline,
+    baselineJudge,
+    candidates,
+    changing,
+    elsewhere,
+    postponed,
+    changed,
+    runningPods: new Map(),
+    settling: new Map(),
+    reported: new Set(),
+  };
+  const unrecorded = checks.filter(({ key }) => !baseline.failures.some((each) => each.key === key));
+  reportUntested(test, unrecorded);
+  return test;
+}
+
+/** @returns undefined if the API does not work, which may be what the change repairs */
+export async function beginTestSession(run: Run, request: BaselineRequest): Promise<TestSession | undefined> {
+  try {
+    return await measureBaseline(run, request);
+  } catch (error) {
+    if (!(error instanceof BootstrapError) || run.signal.aborted) throw error;
+    run.warn(`the smoke test is skipped: ${errorText(error)}`);
+    return undefined;
+  }
+}
+
+/** For a run that must repeat a test, and gets no session. */
+export const buildUntestedChangeError = (): BootstrapError =>
+  new BootstrapError('failed', 'an earlier change has not passed its smoke test, and the test cannot run now', {
+    hint: '`bootstrap status` may show the cause. Fix it and run the same command again, or accept the change with `bootstrap apply --skip-work-checks`',
+  });
+
+/** Replaces the record with the failures that remain, or removes it. Never throws. */
+export async function endTestSession(
+  test: TestSession,
+  remaining: readonly (CheckWithVerdict | RecordedFailure)[],
+): Promise<void> {
+  const { run, connections, baseline, undeleted } = test;
+  const toFailure = (each: CheckWithVerdict | RecordedFailure): RecordedFailure => {
+    if ('change' in each) return each;
+    const recorded = baseline.failures.find(({ key }) => key === each.key);
+    const { change } = recorded && each.verdict !== 'roll-back' ? recorded : baseline;
+    return { key: each.key, text: describeCheck(each), change };
+  };
+  const failures = [...new Map(remaining.map((each) => [each.key, toFailure(each)])).values()];
+  for (const name of undeleted) await cleanUpTestObjects(test, name);
+  const nodes = [...new Set(failures.flatMap(({ key }) => parseNodeFromStepKey(key) ?? []))];
+  try {
+    const record = mergeTestRecords({ ...EMPTY_TEST_RECORD, nodes, failures }, test.elsewhere);
+    const isNeeded = record.failures.length + record.passed.length + undeleted.size > 0;
+    await writeTestRecord(await readyApi(connections, 0), isNeeded ? record : undefined);
+  } catch (error) {
+    run.warn(`the result of the smoke test was not recorded: ${errorText(error)}`, 'the next `apply` repeats the test');
+  }
+}
+
+/** For the option that turns the test off: otherwise, an intended failure would fail all later runs. */
+export async function discardTestRecord(run: Run, api: ApiClient): Promise<void> {
+  const record = await readTestRecord(api).catch(unlessRejected);
+  if (!record) return;
+  await deleteTestObjects(api).catch(unlessRejected);
+  await writeTestRecord(api, undefined);
+  for (const text of new Set(record.failures.map((each) => each.text))) run.warn(`this failure is accepted: ${text}`);
+}
+
+/** A pipeline that retries must not take a change that has failed to more nodes. @throws BootstrapError `failed` */
+export async function rejectStillFailingChange(test: TestSession, hint: string, options: ResumeOptions): Promise<void> {
+  const own = listBlockingFailures(test, options);
+  if (!own.length) return;
+  await endTestSession(test, test.baseline.failures);
+  const lines = [
+    'this change has not passed its test, so no further node gets it:',
+    ...new Set(own.map(({ text }) => text)),
+  ];
+  throw new BootstrapError('failed', lines.join('\n  '), { hint });
+}

@@ -1,0 +1,29 @@
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
+import { groupByKey } from '../../util/text.ts';
+
+const MAX_CANDIDATES = 3;
+
+/**
+ * The candidates for the smoke test among the control-plane nodes, and in each group of workers. The first one that accepts a pod gets it.
+ * @param changes in the order of the rollout. Nodes with a different `kind` of change do not vouch for each other
+ */
+export function listCanaryCandidates(
+  changes: readonly { readonly machine: ManagedNode; readonly kind: string }[],
+): readonly (readonly string[])[] {
+  const groups = groupByKey(
+    changes.map(({ machine: { name, node }, kind }) => [[node.role, node.group, kind].join(), name]),
+  );
+  return [...groups.values()].map((names) => names.slice(0, MAX_CANDIDATES));
+}
+
+/** The next candidate in the group of a canary that can no longer run the test pod. */
+export function findSubstitute(
+  candidates: readonly (readonly string[])[],
+  tested: readonly string[],
+  canary: string,
+): string | undefined {
+  return candidates
+    .filter((group) => group.includes(canary))
+    .flat()
+    .find((node) => !tested.includes(node));
+}

@@ -1,0 +1,105 @@
+import type { Problem } from '../../health/causes/diagnose.ts';
+import type { RecordedFailure, TestRecord } from '../../health/checks/smoke-test-record.ts';
+import { describeCheck } from './await-verdict.ts';
+import type { TestSession } from './change-test.ts';
+import { parseNodeFromStepKey } from './smoke-test.ts';
+import { type CheckOutcome, convertProblemToCheck, findNewFailures } from './verdict.ts';
+
+/** Decides what the test record of a failed or interrupted run means for this run. Everything here is pure. */
+
+export interface RunStartFacts {
+  /** The nodes with an unconfirmed revision, which this run finishes or undoes first. */
+  readonly unconfirmed: readonly string[];
+  /** The nodes that no earlier run has given this change. */
+  readonly untouched: readonly string[];
+  /** Some reads have failed, so problems may have gone unnoticed. */
+  readonly hasUnknown: boolean;
+}
+
+/** The node of any key; '' for the control plane as a whole. The key of a problem is `code,node,…`, or `node is down`. */
+const parseNodeFromCheckKey = (key: string): string =>
+  parseNodeFromStepKey(key.replace(/ is down$/, ' down')) ?? key.split(',')[1] ?? '';
+
+export const isCheckKeyForAnyNode = (key: string, nodes: readonly string[]): boolean =>
+  nodes.some((node) => node.toLowerCase() === parseNodeFromCheckKey(key).toLowerCase());
+
+/** The part of a record that is about these nodes. @param isSelected gets '' for the control plane as a whole */
+export function filterRecordByNode(record: TestRecord, isSelected: (node: string) => boolean): TestRecord {
+  const hasKey = (key: string) => isSelected(parseNodeFromCheckKey(key));
+  return {
+    ...record,
+    nodes: record.nodes.filter(isSelected),
+    passed: record.passed.filter(hasKey),
+    failures: record.failures.filter(({ key }) => hasKey(key)),
+    firstSights: Object.fromEntries(Object.entries(record.firstSights ?? {}).filter(([node]) => isSelected(node))),
+  };
+}
+
+export const mergeTestRecords = (own: TestRecord, other: TestRecord): TestRecord => ({
+  ...own,
+  nodes: [...own.nodes, ...other.nodes],
+  passed: [...own.passed, ...other.passed],
+  failures: [...own.failures, ...other.failures],
+  firstSights: { ...own.firstSights, ...other.firstSights },
+});
+
+/** The components that have failed since an unfinished run began, on its canaries or in the control plane as a whole. */
+export function findFailuresSinceUnfinishedRun(
+  { change, nodes, broken }: TestRecord,
+  problems: readonly Problem[],
+): readonly CheckOutcome[] {
+  if (!change) return [];
+  const names = new Set(nodes.map((node) => node.toLowerCase()));
+  const scope = { nodes: names, hasControlPlane: true, thresholds: new Set<string>() };
+  return findNewFailures(problems, new Set(broken), scope).map(convertProblemToCheck);
+}
+
+/** Combines what works now with what an earlier run has left. */
+export function mergeBaselineWithEarlierRun(
+  earlier: TestRecord,
+  request: Omit<TestRecord, 'passed' | 'failures'> & RunStartFacts,
+  checks: readonly CheckOutcome[],
+): TestRecord {
+  const { unconfirmed, untouched, hasUnknown, ...now } = request;
+  const isResumed = earlier.change === now.change;
+  // the interrupted run has not caused what has happened there since
+  const isUntouched = (key: string) => isResumed && isCheckKeyForAnyNode(key, untouched);
+  // a resumed change is compared with the cluster before its first attempt, and so is a node whose revision is undone
+  const usesEarlierBaseline = (key: string) =>
+    isResumed ? !isUntouched(key) : earlier.change !== '' && isCheckKeyForAnyNode(key, unconfirmed);
+  const passedEarlier = earlier.passed.filter((key) => !isUntouched(key));
+  const passed = checks.filter(({ state }) => state === 'passed').map(({ key }) => key);
+  const stillFails = ({ key }: RecordedFailure) =>
+    checks.some((check) => check.key === key) ? !passed.includes(key) : hasUnknown || now.broken.includes(key);
+  // a run was killed before it could notice these
+  const unnoticed = checks
+    .filter(({ state, isUnread }) => state === 'failed' || isUnread)
+    .filter(({ key, step }) => (step ? passedEarlier.includes(key) : !isUntouched(key)));
+  // a component or a read may have failed for any reason, so that does not stop the change
+  const blameChange = ({ step, isUnread }: CheckOutcome) => (step && !isUnread ? earlier.change : '');
+  const failures = [
+    ...earlier.failures.filter(stillFails),
+    ...unnoticed.map((check) => ({ key: check.key, text: describeCheck(check), change: blameChange(check) })),
+  ];
+  const undone = unnoticed.filter(({ node, step }) => step && node !== undefined && unconfirmed.includes(node));
+  const passedBefore = isResumed ? passedEarlier : undone.map(({ key }) => key);
+  const broken = now.broken.filter((key) => !usesEarlierBaseline(key) || earlier.broken.includes(key));
+  return { ...now, passed: [...new Set([...passed, ...passedBefore])], broken, failures };
+}
+
+export interface ResumeOptions {
+  /** The run has an interrupted step to finish, which may end the failures, or it changes no further node. */
+  readonly isFinishing: boolean;
+}
+
+/** The failures that this change has caused in earlier runs, except those that only result from an interruption. */
+export function listBlockingFailures(
+  { baseline, elsewhere, postponed }: Pick<TestSession, 'baseline' | 'elsewhere' | 'postponed'>,
+  { isFinishing }: ResumeOptions,
+): readonly RecordedFailure[] {
+  const isPostponed = (key: string) => postponed.some((step) => step === key.split(' ').at(-1));
+  const isFromInterruption = (key: string) => baseline.passed.includes(key) && (isFinishing || isPostponed(key));
+  return [...baseline.failures, ...elsewhere.failures].filter(
+    ({ key, change }) => change === baseline.change && !isFromInterruption(key),
+  );
+}

@@ -1,0 +1,76 @@
+import { type ApiClient, listPodsOn } from '../../clients/api-client.ts';
+import { judgePodStop, type RunningPod, type StopKind, summarizePod } from '../../health/pods/stopped.ts';
+import { readNode } from '../../health/state/node-objects.ts';
+import { isMirrorPod, isServing, PATHS, uidOf } from '../../kubernetes/api/objects.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { listed, oneLine } from '../../util/text.ts';
+import { failedOutcome } from './steps/steps.ts';
+import type { CheckOutcome } from './verdict.ts';
+
+/** Compares the pods of a node with those before its restart. It reads only these pods, and their events. */
+
+export interface PodsBeforeRestart {
+  readonly pods: readonly RunningPod[];
+  /** What the restart can explain, and the plan has not announced. */
+  readonly kinds: readonly StopKind[];
+}
+
+/** Static pods have their own checks. @throws ProbeError */
+export async function readRunningPods(
+  api: ApiClient,
+  node: string,
+  kinds: readonly StopKind[],
+  signal: AbortSignal,
+): Promise<PodsBeforeRestart> {
+  const pods = (await listPodsOn(api, node, signal))
+    .filter((pod) => isServing(pod) && !isMirrorPod(pod))
+    .map(summarizePod);
+  const object = kinds.includes('evicted') ? await readNode(api, node, { signal }) : undefined;
+  const isEvicting = object?.status?.conditions?.some(
+    ({ type, status }) => type?.endsWith('Pressure') && status === 'True',
+  );
+  // the new thresholds may be the remedy
+  return { pods, kinds: isEvicting ? kinds.filter((kind) => kind !== 'evicted') : kinds };
+}
+
+/** During its grace period, only the events of a pod show that it is being recreated. Such a setting hits all pods, so a few are enough. */
+const SAMPLE_SIZE = 5;
+
+/** A second look shows if a pod was deleted between the two reads. */
+const CONFIRMATION_SECONDS = 1;
+
+const KEY_PREFIX = 'stopped-pods,';
+
+export const isAboutStoppedPods = ({ key }: Pick<CheckOutcome, 'key'>): boolean => key.startsWith(KEY_PREFIX);
+
+/** @returns a failed check if the restart has stopped pods. @throws ProbeError */
+export async function findStoppedPods(
+  api: ApiClient,
+  node: string,
+  { pods, kinds }: PodsBeforeRestart,
+  signal: AbortSignal,
+): Promise<readonly CheckOutcome[]> {
+  if (!pods.length) return [];
+  const now = new Map((await listPodsOn(api, node, signal)).map((pod) => [uidOf(pod), pod]));
+  const judge = async (before: RunningPod) => {
+    const { uid, namespace, name, containerIds } = before;
+    const pod = now.get(uid);
+    const looksSame = pod && isServing(pod) && summarizePod(pod).containerIds === containerIds;
+    const isSample = kinds.includes('recreated') && pods.indexOf(before) < SAMPLE_SIZE;
+    let stop = judgePodStop(before, pod, []);
+    if (!stop && (!looksSame || isSample)) {
+      const query = { fieldSelector: `involvedObject.uid=${uid}` };
+      stop = judgePodStop(before, pod, await api.list(PATHS.events.in(namespace), { query, signal }));
+    }
+    return stop && kinds.includes(stop.kind) ? [{ ...stop, name: `${namespace}/${name}` }] : [];
+  };
+  const stopped = (await mapConcurrent(pods, judge)).flat();
+  const [first] = stopped;
+  if (!first) return [];
+  const names = listed(
+    stopped.map(({ name }) => name),
+    10,
+  );
+  const text = `${node}: the restart has stopped running pods: ${names} (${oneLine(first.evidence, 300)})`;
+  return [{ key: KEY_PREFIX + node, node, ...failedOutcome(text), seconds: CONFIRMATION_SECONDS }];
+}

@@ -1,0 +1,266 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import type { NodeBaseline } from '../../health/checks/smoke-test-record.ts';
+import type { ManagedNode } from '../../health/connect/managed-node.ts';
+import { firstAnswer } from '../../health/connect/node-client.ts';
+import { probeEndpoint } from '../../health/endpoints/reach.ts';
+import type { ClusterState } from '../../health/state/cluster-state.ts';
+import { formatHostPort } from '../../kubernetes/values/addresses.ts';
+import { type Connections, newClusterState, readyApi } from '../../operation/connections.ts';
+import { getOrCreate } from '../../util/cache.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError, errorTextOn, unlessRejected } from '../../util/errors.ts';
+import { requireFact } from '../../util/fact.ts';
+import { scaled } from '../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../util/wait.ts';
+import type { HealthInput } from '../status/observe-health.ts';
+import { awaitVerdicts, type CheckWithVerdict, isFailure, type VerdictOptions } from './await-verdict.ts';
+import { testDaemonSetAdmission, testWebhooks } from './steps/admission.ts';
+import { NODE_NETWORK_STEPS, testNodeNetwork } from './steps/network.ts';
+import { deleteTestObjects, type TestPodImage } from './steps/objects.ts';
+import {
+  blockedOutcome,
+  buildResultsStuckAtStep,
+  failedOutcome,
+  PASSED,
+  type Step,
+  type StepResult,
+  type TestOutcome,
+} from './steps/steps.ts';
+import {
+  chooseTestImage,
+  generateTestName,
+  testWorkload,
+  WORKLOAD_STEPS,
+  type WorkloadTestInput,
+} from './steps/workload.ts';
+import { type ExistingToken, testExistingToken, testTokenVolume } from './tokens.ts';
+import type { CheckOutcome } from './verdict.ts';
+
+export type ClusterUnderTest = Pick<HealthInput, 'space' | 'loaded' | 'rendered' | 'connections'>;
+
+/** What the smoke tests of one run share. */
+export interface SmokeTestContext extends ClusterUnderTest {
+  readonly program: TestPodImage;
+  /** By node. */
+  readonly firstSights: Map<string, NodeBaseline>;
+  /** The names of tests whose objects may exist. */
+  readonly undeleted: Set<string>;
+  /** The UIDs of their pods. */
+  readonly testPods: Set<string>;
+  /** See `NetworkTestInput`. */
+  readonly requiredPeers: Set<string>;
+  readonly existingToken: ExistingToken;
+}
+
+export const findMachine = ({ controlPlane, workers }: Connections, node: string): ManagedNode | undefined =>
+  [...controlPlane, ...workers].find(({ nodeName }) => nodeName === node.toLowerCase());
+
+/** The API server of the node, or any other for a worker. @throws BootstrapError */
+const openNodeApiClient = (state: ClusterState, node: string): Promise<ApiClient> =>
+  state.nodeClients.get(node)?.api() ?? state.readyApi(0).then(requireFact);
+
+const convertResultsToChecks = (node: string, results: readonly StepResult[]): readonly CheckOutcome[] =>
+  results.map((result) => ({ ...result, key: `${node} ${result.step}`, node: result.component ? undefined : node }));
+
+/** The node of a step's key; undefined for other checks. */
+export const parseNodeFromStepKey = (key: string): string | undefined => /^([\w.-]+) [a-z-]+$/.exec(key)?.[1];
+
+async function buildWorkloadTestInput(
+  tester: SmokeTestContext,
+  machine: ManagedNode,
+  name: string,
+  state: ClusterState,
+): Promise<WorkloadTestInput> {
+  const { connections, loaded, program, firstSights, undeleted, testPods } = tester;
+  const { nodeClients, signal } = connections;
+  const others = [...nodeClients.values()].filter(({ node }) => node !== machine.name);
+  const otherApis = await Promise.all(others.map((client) => client.api().catch(unlessRejected)));
+  const api = await openNodeApiClient(state, machine.name);
+  const own = nodeClients.get(machine.name)?.endpoints().apiServer;
+  return {
+    ...{ cluster: loaded.cluster, machine, name, api, signal },
+    program,
+    testPods,
+    requiredPeers: tester.requiredPeers,
+    otherApis: otherApis.filter((api) => api !== undefined),
+    apiServer: own && own.identity !== 'kubernetes' ? { host: own.identity, port: own.port } : undefined,
+    first: getOrCreate(firstSights, machine.name, () => ({})),
+    onCreate: () => undeleted.add(name),
+  };
+}
+
+async function testAdmission(input: WorkloadTestInput): Promise<readonly StepResult[]> {
+  const [systemPods, webhooks] = await Promise.all([testDaemonSetAdmission(input, input.cluster), testWebhooks(input)]);
+  return [
+    { step: 'system-pods', ...systemPods, component: 'kube-apiserver' },
+    { step: 'webhooks', ...webhooks, component: 'kube-apiserver' },
+  ];
+}
+
+async function testApiServer(input: WorkloadTestInput, tester: SmokeTestContext): Promise<readonly StepResult[]> {
+  const [admission, volume, token] = await Promise.all([
+    testAdmission(input),
+    testTokenVolume(input),
+    testExistingToken(input, tester.existingToken),
+  ]);
+  return [
+    ...admission,
+    { step: 'token-volume', ...volume, component: 'kube-apiserver' },
+    { step: 'existing-token', ...token, component: 'kube-apiserver' },
+  ];
+}
+
+/** Steps that are repeated together until they have a verdict. */
+interface Stage {
+  readonly steps: readonly Step[];
+  readonly test: (input: WorkloadTestInput, tester: SmokeTestContext) => Promise<readonly StepResult[]>;
+}
+
+const ADMISSION_STAGE: Stage = { steps: ['system-pods', 'webhooks'], test: testAdmission };
+const API_SERVER_STAGE: Stage = {
+  steps: [...ADMISSION_STAGE.steps, 'token-volume', 'existing-token'],
+  test: testApiServer,
+};
+const WORKLOAD_STAGE: Stage = { steps: WORKLOAD_STEPS, test: testWorkload };
+const NETWORK_STAGE: Stage = { steps: NODE_NETWORK_STEPS, test: testNodeNetwork };
+
+interface StageTarget {
+  readonly node: string;
+  /** Or why it cannot be read. */
+  readonly machine: ManagedNode | string;
+  /** Of the objects of the test. */
+  readonly name: string;
+}
+
+async function readStage(
+  tester: SmokeTestContext,
+  { steps, test }: Stage,
+  { node, machine, name }: StageTarget,
+  state = newClusterState(tester.connections),
+): Promise<readonly CheckOutcome[]> {
+  const stop = (outcome: TestOutcome) =>
+    convertResultsToChecks(node, buildResultsStuckAtStep(steps, steps[0] as Step, outcome));
+  if (typeof machine === 'string') return stop(blockedOutcome(machine));
+  try {
+    return convertResultsToChecks(node, await test(await buildWorkloadTestInput(tester, machine, name, state), tester));
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    return stop({ ...failedOutcome(error.message), component: 'kube-apiserver', isUnread: true });
+  }
+}
+
+/** Tests admission and tokens at the API server of this node. @throws only if interrupted */
+export const runApiServerChecks = (tester: SmokeTestContext, judge: VerdictOptions, machine: ManagedNode) =>
+  awaitVerdicts(judge, () => readStage(tester, API_SERVER_STAGE, { node: machine.name, machine, name: '' }));
+
+/** Runs the steps that need no pod, on all of these nodes in parallel. They share their reads of the API. @throws only if interrupted */
+export function runChecksWithoutPod(
+  tester: SmokeTestContext,
+  judge: VerdictOptions,
+  nodes: readonly string[],
+): Promise<readonly CheckWithVerdict[]> {
+  const { connections } = tester;
+  const settled = new Map<string, readonly CheckOutcome[]>();
+  const checkNode = async (node: string, state: ClusterState) => {
+    const target = { node, machine: await readMachineWithInstalledFiles(tester, node), name: '' };
+    const stages = connections.nodeClients.has(node) ? [API_SERVER_STAGE, NETWORK_STAGE] : [NETWORK_STAGE];
+    const checks = (await Promise.all(stages.map((stage) => readStage(tester, stage, target, state)))).flat();
+    if (checks.every((check) => check.state === 'passed' || check.state === 'blocked')) settled.set(node, checks);
+    return checks;
+  };
+  return awaitVerdicts(judge, async () => {
+    const state = newClusterState(connections);
+    const read = async (node: string) => settled.get(node) ?? checkNode(node, state);
+    return (await mapConcurrent(nodes, read, MACHINES_AT_ONCE)).flat();
+  });
+}
+
+/** The change may have repaired CoreDNS. */
+async function chooseTestImageAgain({
+  program,
+  connections,
+  loaded: { cluster },
+}: SmokeTestContext): Promise<TestPodImage> {
+  if (program.kind === 'coredns' || cluster.dns.disabled) return program;
+  const api = await readyApi(connections, 0).catch(unlessRejected);
+  return api ? chooseTestImage(api, cluster) : program;
+}
+
+/** Seconds for which a read is repeated, because one failure must not turn the test off. */
+export const READ_RETRY_TIMEOUT_SECONDS = scaled(10);
+
+/** The machine with its installed files, or why it cannot be read. */
+async function readMachineWithInstalledFiles(
+  { connections }: SmokeTestContext,
+  node: string,
+): Promise<ManagedNode | string> {
+  const machine = findMachine(connections, node);
+  if (!machine) return 'this run is not connected to the node';
+  let result: ManagedNode | string = '';
+  const look = async () => {
+    result = await connections.observer.asFound(machine).catch((error: unknown) => errorTextOn(node, error));
+    return checkResult(typeof result === 'string' ? [result] : []);
+  };
+  await waitFor(look, { seconds: READ_RETRY_TIMEOUT_SECONDS, signal: connections.signal });
+  return result;
+}
+
+/** Runs the smoke test on a node, and deletes its objects. It stops after a part that calls for a rollback. @throws only if interrupted */
+export async function runSmokeTest(
+  tester: SmokeTestContext,
+  judge: VerdictOptions,
+  node: string,
+): Promise<readonly CheckWithVerdict[]> {
+  const name = generateTestName();
+  const machine = await readMachineWithInstalledFiles(tester, node);
+  const program = await chooseTestImageAgain(tester);
+  const admission = tester.connections.nodeClients.has(node) ? API_SERVER_STAGE : ADMISSION_STAGE;
+  const checks: CheckWithVerdict[] = [];
+  try {
+    // the last stage connects from the pod of the one before
+    for (const stage of [admission, WORKLOAD_STAGE, NETWORK_STAGE]) {
+      const read = () => readStage({ ...tester, program }, stage, { node, machine, name });
+      checks.push(...(await awaitVerdicts(judge, read)));
+      if (checks.some(({ verdict }) => verdict === 'roll-back')) break;
+    }
+  } finally {
+    await cleanUpTestObjects(tester, name);
+  }
+  const afterwards = checks.some(isFailure) && (await readMachineWithInstalledFiles(tester, node));
+  if (typeof afterwards !== 'string') return checks;
+  // the machine has failed, which no setting explains
+  return awaitVerdicts(judge, async () =>
+    checks.map((check) => ({ ...check, ...blockedOutcome(afterwards), isUnread: false })),
+  );
+}
+
+/** Also works after an interruption, which ends the health checks of the API servers. Never throws. */
+export async function cleanUpTestObjects({ connections, undeleted }: SmokeTestContext, name: string): Promise<void> {
+  const { nodeClients, apiThroughWorker } = connections;
+  const servers = nodeClients.size ? [...nodeClients.values()] : [{ api: apiThroughWorker }];
+  if (!undeleted.has(name)) return;
+  await firstAnswer(servers, (api) => deleteTestObjects(api, name)).then(() => undeleted.delete(name), unlessRejected);
+}
+
+/** Passes if one control-plane node, or this machine, reaches a ready API server through the endpoint. */
+export async function testEndpoint({
+  loaded,
+  connections,
+  rendered,
+}: ClusterUnderTest): Promise<readonly CheckOutcome[]> {
+  const { endpoint } = loaded.cluster;
+  if (!endpoint || !connections.nodeClients.size) return [];
+  const nodes = [...connections.nodeClients].map(([name, client]) => ({
+    name,
+    forward: (address: string, port: number) => client.reach({ address, port }),
+  }));
+  const here = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
+  const check = { key: 'endpoint', step: 'endpoint', node: undefined } as const;
+  let error = '';
+  for (const machines of [nodes.slice(0, 1), [...nodes.slice(1), here]]) {
+    const probes = await probeEndpoint(endpoint, machines, 1, rendered.identities, connections.signal);
+    if (probes.some((probe) => !probe.failed.length)) return [{ ...check, ...PASSED }];
+    error ||= probes[0]?.failed[0]?.seen ?? '';
+  }
+  return [{ ...check, ...failedOutcome(`no machine can connect to ${formatHostPort(endpoint)}: ${error}`) }];
+}

@@ -1,0 +1,128 @@
+import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
+import { listed } from '../../util/text.ts';
+import { scaled } from '../../util/timeouts.ts';
+import { blockedOutcome, type Step, type TestOutcome } from './steps/steps.ts';
+
+/** Decides whether a change is rolled back. Everything here is pure. */
+
+/** The result of a step of the smoke test, or a problem of one of our own components. */
+export interface CheckOutcome extends TestOutcome {
+  /** The same before and after the change, and in later runs. */
+  readonly key: string;
+  /** Undefined for the problem of a component. */
+  readonly step?: Step;
+  /** See `StepResult`. */
+  readonly waitsFor?: Step;
+  /** The node that has to do this work; undefined for the control plane as a whole. */
+  readonly node: string | undefined;
+  /** Of the problem of a component. */
+  readonly cause?: Problem['cause'];
+}
+
+/** What is known about a check when it is judged. */
+export interface CheckFacts {
+  readonly state: CheckOutcome['state'];
+  /** It has not passed within its time. */
+  readonly hasLasted: boolean;
+  readonly workedBefore: boolean;
+  /** This run has changed its node, or the control plane if it has no node. */
+  readonly isOnChangedNode: boolean;
+  /** It cannot pass until the rest of the change is applied. */
+  readonly isPostponed: boolean;
+  /** The run has nothing more to change, and the check is a recorded failure or has got no response from the API. */
+  readonly mustPass: boolean;
+}
+
+export type Verdict = 'continue' | 'wait' | 'not-tested' | 'fail' | 'roll-back';
+
+/** The first row that applies decides. */
+const VERDICT_RULES: readonly (readonly [applies: (facts: CheckFacts) => boolean, verdict: Verdict])[] = [
+  [({ state }) => state === 'passed', 'continue'],
+  [({ isPostponed }) => isPostponed, 'continue'],
+  [({ workedBefore, mustPass }) => !workedBefore && !mustPass, 'not-tested'],
+  [({ state, hasLasted }) => state !== 'blocked' && !hasLasted, 'wait'],
+  [({ state, workedBefore, isOnChangedNode }) => state === 'failed' && workedBefore && isOnChangedNode, 'roll-back'],
+  [({ mustPass }) => mustPass, 'fail'],
+];
+
+export const judgeCheck = (facts: CheckFacts): Verdict =>
+  VERDICT_RULES.find(([applies]) => applies(facts))?.[1] ?? 'not-tested';
+
+/** What a run has changed so far. Nodes have their names in the API. */
+export interface ChangeScope {
+  readonly nodes: ReadonlySet<string>;
+  readonly hasControlPlane: boolean;
+  /** The nodes with new eviction thresholds or reservations. Otherwise, pressure comes from users' pods. */
+  readonly thresholds: ReadonlySet<string>;
+}
+
+/** @param node undefined for the control plane as a whole */
+export const isInChangeScope = ({ nodes, hasControlPlane }: ChangeScope, node: string | undefined): boolean =>
+  node === undefined ? hasControlPlane : nodes.has(node.toLowerCase());
+
+/** A node under pressure accepts no pods. */
+const isSevereProblem = ({ severity, cause }: Problem): boolean => severity === 'error' || cause === 'node-pressure';
+
+const buildNodeDownKey = ({ node }: Problem): string => `${node?.toLowerCase()} is down`;
+
+const isNodeDownProblem = ({ severity, code, component, node }: Problem): boolean =>
+  severity === 'error' && node !== undefined && (component === 'kubelet' || NODE_DOWN_CODES.includes(code));
+
+const NODE_DOWN_CODES: readonly Problem['code'][] = ['unreachable', 'node'];
+
+/** The keys of what does not work before a change. */
+export const listBaselineFailureKeys = (problems: readonly Problem[]): readonly string[] => [
+  ...problems.filter(isSevereProblem).map(({ key }) => key),
+  ...problems.filter(isNodeDownProblem).map(buildNodeDownKey),
+];
+
+/** For problems that a restart cannot explain. Another API server may need a moment to see a new binding. */
+const HARD_FAILURE_GRACE_SECONDS = scaled(2);
+
+export const convertProblemToCheck = (problem: Problem): CheckOutcome => ({
+  key: problem.key,
+  node: problem.node,
+  cause: problem.cause,
+  state: problem.isTransient ? 'delayed' : 'failed',
+  text: withSubject(problem),
+  seconds: problem.isCertain ? HARD_FAILURE_GRACE_SECONDS : undefined,
+});
+
+/**
+ * The failures of our own components that new settings can explain. Old problems and those of unchanged nodes are left out first, so that
+ * they do not hide a new one as its supposed cause.
+ */
+export function findNewFailures(problems: readonly Problem[], broken: ReadonlySet<string>, changed: ChangeScope) {
+  const candidates = problems.filter((problem) => {
+    const { key, node, cause, isCertain } = problem;
+    if (broken.has(key)) return false;
+    // a node that was down may have had any problem unnoticed, except for one that its settings prove
+    const isProven = isCertain && cause !== 'node-pressure';
+    if (!isProven && broken.has(buildNodeDownKey(problem))) return false;
+    return isInChangeScope(cause === 'node-pressure' ? { ...changed, nodes: changed.thresholds } : changed, node);
+  });
+  return diagnose(candidates).filter((each) => !each.causedBy && each.mayBeCausedBySettings && isSevereProblem(each));
+}
+
+/** The unchanged nodes to which no pod can connect, whatever the run has changed. */
+export function findFailedPeers(problems: readonly Problem[], changed: ChangeScope): ReadonlySet<string> {
+  const isUnchanged = (node: string) => !isInChangeScope(changed, node);
+  const suspects = problems.flatMap((problem) => {
+    if (problem.cause !== 'packets-lost')
+      return isNodeDownProblem(problem) || problem.code === 'pod-network' ? (problem.node ?? []) : [];
+    // a loss to or from a changed node does not show which end has failed
+    const losses = problem.evidence.losses.filter(({ from }) => isUnchanged(from)).flatMap(({ to }) => to);
+    return [...losses, problem.causedBy?.node ?? []].flat();
+  });
+  return new Set(suspects.filter(isUnchanged).map((node) => node.toLowerCase()));
+}
+
+/** A connection cannot be tested if all nodes at its other end have failed. */
+export function markBlockedIfAllPeersFailed(check: CheckOutcome, failedPeers: ReadonlySet<string>): CheckOutcome {
+  const { peers = [] } = check;
+  if (!peers.length || !peers.every((peer) => failedPeers.has(peer))) return check;
+  return {
+    ...check,
+    ...blockedOutcome(`the pod network has failed on ${listed([...new Set(peers)])}, which has not changed`),
+  };
+}

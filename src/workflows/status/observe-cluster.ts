@@ -1,0 +1,201 @@
+import { join } from 'node:path';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
+import { type Cluster, s3Of } from '../../config/cluster.ts';
+import { type Finding, finding } from '../../health/causes/table.ts';
+import { addonFindings } from '../../health/checks/addons.ts';
+import { checkAggregatedApis } from '../../health/checks/api-checks.ts';
+import { observePodNetwork } from '../../health/checks/network/findings.ts';
+import { unenforcedPolicies } from '../../health/checks/network/policies.ts';
+import { findRecordedTestFailures } from '../../health/checks/smoke-test-record.ts';
+import type { ClusterObservation } from '../../health/checks/status/observe.ts';
+import { checkWorkloads } from '../../health/checks/work/workloads.ts';
+import { readyz } from '../../health/components/component-health.ts';
+import { type DirectoryTrust, revisionsWithRemovedTrust } from '../../health/state/generations.ts';
+import { isReached, type NodeState } from '../../health/state/node-state.ts';
+import { type ApiView, hasStoppedReporting, nodeThroughApi, servedThroughApi } from '../../health/state/through-api.ts';
+import { formerRevisions } from '../../machines/node-facts.ts';
+import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { newClusterState, refreshAll } from '../../operation/connections.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import type { NodeSelection } from '../../operation/nodes.ts';
+import type { OpenRequest } from '../../operation/open-cluster.ts';
+import { compareWithNodeRecords, withCluster } from '../../operation/open-cluster.ts';
+import type { ReaderInput } from '../../operation/reader.ts';
+import { withReader } from '../../operation/reader.ts';
+import type { Run } from '../../operation/run.ts';
+import { isEncrypted } from '../../pki/age/keys.ts';
+import { sameEndpoint } from '../../pki/records/endpoints.ts';
+import { readReplacement } from '../../pki/records/replacement.ts';
+import { currentRecord } from '../../pki/rotation/journal.ts';
+import { readJournal } from '../../pki/rotation/overlay.ts';
+import { openPlainStore } from '../../pki/store.ts';
+import { API_SERVER_CERTIFICATE } from '../../render/layout.ts';
+import { valueIfKnown } from '../../util/fact.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { oneLine } from '../../util/text.ts';
+import { endpointsOf, reachableAt } from '../desired/endpoints.ts';
+import { missingCertificates, SERVING_CERTIFICATE_HINT, withoutEarlyChecks } from '../desired/kubelet-certificates.ts';
+import {
+  getConfiguredEndpoint,
+  handleNetworkProbeError,
+  observeHealth,
+  POD_NETWORK_CHECK_TEXT,
+} from './observe-health.ts';
+
+/** The observed state of the nodes, and their desired files. */
+type Observed = ClusterObservation & Pick<RenderedDirectory, 'fileSets'>;
+
+/** The state of all machines of a cluster, including unreachable ones. */
+export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelection, 'needed'>): Promise<Observed> {
+  const { chosen } = request;
+  return withCluster(run, request, async ({ space, loaded, cluster, rendered, connections }) => {
+    const { controlPlane, workers } = connections;
+    const { signal } = run;
+    const reached = [...controlPlane, ...workers];
+    // in parallel, so that both share the same request to each machine
+    const [{ outdated }, reachable] = await Promise.all([
+      compareWithNodeRecords(reached, rendered),
+      // unreadable nodes are reported separately
+      reachableAt(connections).catch(() => undefined),
+      refreshAll(connections),
+    ]);
+    // without a ready kube-apiserver, only the machines are checked
+    const state = newClusterState(connections);
+    const api = valueIfKnown(await state.readyApi());
+    const [health, endpoints, addons = [], uncertified, held, policies = []] = await Promise.all([
+      observeHealth({ space, loaded, rendered, connections, chosen, state, api, depth: 'thorough' }),
+      api && reachable && endpointsOf({ cluster, rendered, signal }, reachable, api),
+      api && addonFindings(api, cluster),
+      api && missingCertificates(cluster, connections, rendered.identities, state).catch(() => undefined),
+      withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, state).catch(() => undefined),
+      api && unenforcedPolicies(api, cluster, signal),
+    ]);
+    const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => {
+      const on = { node: oneLine(node, 63), component: 'kubelet' };
+      return finding('warning', 'kubelet-certificate', { why: oneLine(why), hint: SERVING_CERTIFICATE_HINT }, on);
+    });
+    // a stale directory does not know which objects exist, and what was removed later
+    const current = (health.findings ?? []).filter(({ cause }) => !outdated || cause !== 'objects-missing');
+    const hasNoLogin =
+      !reached.length &&
+      cluster.controlPlaneNodes.some(({ name, transport }) => transport === 'ssh' && connections.unreachable.has(name));
+    return {
+      ...health,
+      ...(outdated ? { outdated } : { removedTrust: removedTrustOn(health.nodes, rendered.trust) }),
+      ...aboutCluster(space, cluster),
+      generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
+      commandsWithoutSsh: hasNoLogin ? commandsWithoutSsh(space) : undefined,
+      endpoints,
+      notes: [
+        ...(health.notes ?? []),
+        ...policies.map(
+          ({ message, hint }) => ({ topic: 'policies', text: oneLine(`${message}; ${hint}`, 600) }) as const,
+        ),
+      ],
+      findings: [...current, ...addons, ...ofKubelets],
+      fileSets: (held?.rendered ?? rendered).fileSets,
+    };
+  });
+}
+
+function commandsWithoutSsh({ dir, show }: Workspace): readonly string[] {
+  const file = (name: string) => shellQuoted(show(join(dir, name)));
+  if (!isEncrypted(join(dir, 'pki'))) return [`bootstrap status --kubeconfig ${file('admin.conf')}`];
+  // then admin.conf contains no key
+  return [
+    `bootstrap kubeconfig reader --out ${file('reader.conf')}`,
+    `bootstrap status --kubeconfig ${file('reader.conf')}`,
+  ];
+}
+
+/** The kubelet of a control-plane node uses the local API server, so it also stops reporting if that or its etcd member fails. */
+function findDownNodes({ dir }: Workspace, cluster: Cluster, view: ApiView): readonly Finding[] {
+  const replaced = readReplacement(openPlainStore(dir))?.node;
+  return cluster.controlPlaneNodes.flatMap(({ name }) => {
+    const object = view.nodes.get(name.toLowerCase());
+    if (object && !hasStoppedReporting(object)) return [];
+    const evidence = {
+      hasEtcdMember: cluster.etcd.kind === 'local',
+      isReplaced: name === replaced,
+    };
+    return finding('error', 'node-down', evidence, { node: name });
+  });
+}
+
+function aboutCluster({ dir }: Workspace, cluster: Cluster) {
+  const journal = readJournal(openPlainStore(dir));
+  return {
+    name: cluster.name,
+    kubernetesVersion: cluster.version.text,
+    upgradedFrom: cluster.upgradedFrom?.text,
+    rotation: journal && {
+      subjects: journal.subjects,
+      phase: currentRecord(journal).phase,
+      since: journal.records[0]?.begun ?? '',
+    },
+    certValidity: cluster.pki.certValidityHours * 3.6e6,
+    endpoint: getConfiguredEndpoint(cluster),
+    members: cluster.controlPlaneNodes.map(({ name }) => name),
+  };
+}
+
+/** Observes the cluster through the API only, for read-only access. */
+export function observeThroughApi(
+  run: Run,
+  { space, loaded, chosen, kubeconfig }: ReaderInput & Pick<NodeSelection, 'chosen'>,
+): Promise<Observed> {
+  const { cluster } = loaded;
+  return withReader(run, { space, loaded, kubeconfig }, async ({ api, place, view, fileSets, outdated, unseen }) => {
+    const members = cluster.controlPlaneNodes.map(({ name }) => name);
+    const [served, looks] = await run.step('looking at the endpoint', () =>
+      Promise.all([
+        servedThroughApi(place, members, run.signal),
+        cluster.endpoint && sameEndpoint(place, cluster.endpoint)
+          ? Promise.all(members.map(() => readyz(api, { seconds: 5, signal: run.signal })))
+          : [],
+      ]),
+    );
+    const states = fileSets.map((fileSet) => ({
+      ...nodeThroughApi(view, fileSet),
+      isWorker: !members.includes(fileSet.node),
+      certificates: served.flatMap(({ node, certificate }) =>
+        node === fileSet.node ? [{ ...certificate, path: API_SERVER_CERTIFICATE }] : [],
+      ),
+    }));
+    const isUp = ({ pods, health }: NodeState) => pods?.get('etcd')?.ready === true && health.kubelet?.ok === true;
+    return {
+      ...aboutCluster(space, cluster),
+      ...(outdated && { outdated }),
+      nodes: states.filter(({ node }) => chosen.has(node)),
+      etcd:
+        cluster.etcd.kind === 'external' || !members.length
+          ? { kind: members.length ? 'external' : 'none' }
+          : { kind: 'pods', ready: states.filter(isUp).map(({ node }) => node) },
+      ...(looks.length && { looks: [{ from: undefined, tries: looks.length, failed: looks.filter(({ ok }) => !ok) }] }),
+      podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(handleNetworkProbeError),
+      findings: [
+        ...findDownNodes(space, cluster, view).filter(({ node = '' }) => chosen.has(node)),
+        ...(await addonFindings(api, cluster)),
+        ...(await checkAggregatedApis(api, run.signal)),
+        ...((await findRecordedTestFailures(api).catch(ignoreProbeError)) ?? []),
+        ...((await checkWorkloads({ cluster, api, signal: run.signal }).catch(ignoreProbeError)) ?? []),
+      ],
+      unchecked: [
+        ...unseen,
+        'files, revisions, clocks and disks of the nodes, and the status of etcd members',
+        'whether the API accepts writes, and whether the scheduler and the controllers do their work',
+        `${POD_NETWORK_CHECK_TEXT}: only the nodes can check that`,
+      ],
+      fileSets,
+    };
+  });
+}
+
+function removedTrustOn(nodes: readonly NodeState[], { trust }: DirectoryTrust) {
+  return new Map(
+    nodes.filter(isReached).flatMap(({ node, contact, contents }) => {
+      const revisions = revisionsWithRemovedTrust(contents, formerRevisions(contact.facts), trust);
+      return revisions.length ? [[node, revisions] as const] : [];
+    }),
+  );
+}

@@ -1,0 +1,141 @@
+import type { ApiClient } from '../../clients/api-client.ts';
+import { retryFor } from '../../clients/api-retry.ts';
+import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
+import { readyApi } from '../../operation/connections.ts';
+import type { Run } from '../../operation/run.ts';
+import { objectName } from '../../render/cluster/object.ts';
+import { etcdClientURL } from '../../render/view/common.ts';
+import { upgradeRelease } from '../../rollout/addons/compare-release.ts';
+import { diffObject } from '../../rollout/objects/diff-objects.ts';
+import { listableResources, openDiscovery, resolveObject } from '../../rollout/objects/discovery.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
+import { below, textAt } from '../../util/json.ts';
+import { count, listed } from '../../util/text.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
+import { loadDesiredAddons } from '../apply/finish/addons.ts';
+import { objectsOf } from '../desired/objects.ts';
+import { onOneNode, withOpenedSnapshot } from '../etcd/open-snapshot.ts';
+
+export type RehearsalCheck = {
+  readonly name: 'start' | 'objects' | 'secrets' | 'addons';
+  readonly text: string;
+  /** Empty if it has passed. */
+  readonly problems: readonly string[];
+};
+
+/**
+ * Runs the etcd and kube-apiserver of another version on a new snapshot.
+ * @param directory the cluster with that version
+ */
+export function rehearseUpgrade(run: Run, directory: ClusterDirectory) {
+  return onOneNode(run, directory, undefined, async (next) => {
+    const { node, connections, databaseBytes: size } = next;
+    const live = await readyApi(connections);
+    const [url = ''] = etcdClientURL(node.node, node.node).split(',');
+    const checks: RehearsalCheck[] = [];
+    const notShown = ['workloads, kubelets, kube-controller-manager and kube-scheduler'];
+    const started = (problems: readonly string[]) =>
+      checks.push({ name: 'start', text: 'etcd and kube-apiserver start with the new images and flags', problems });
+    await withOpenedSnapshot(run, next, { url, size }, 'all', async (opened) => {
+      const { api, notReady, signal } = opened;
+      started(notReady.map((check) => `kube-apiserver is not ready: its check ${check} fails`));
+      const { skipped, texts } = await disconnectPods(api);
+      notShown.push(...texts);
+      checks.push(...(await run.step('listing all objects', () => listAll(api, live, skipped, signal))));
+      checks.push(await run.step('trying addons and charts', () => tryAddons(api, next, skipped, signal)));
+    }).catch((error: unknown) => {
+      if (run.signal.aborted || checks.length || !(error instanceof BootstrapError) || error.code !== 'failed')
+        throw error;
+      started([withSlowHint(error.timedOut, error.message)]);
+    });
+    return { node: node.name, checks, notShown };
+  });
+}
+
+/** Whether a resource or its API group is served by pods. */
+type IsSkipped = (resource: string) => boolean;
+
+/** The copy cannot reach any pod, so its webhooks and aggregated APIs are deleted. @returns `texts`: what cannot be tested therefore */
+async function disconnectPods(api: ApiClient) {
+  const find = async (path: string, ...field: readonly string[]) =>
+    (await api.list(`/apis/${path}`))
+      .filter((each) => below(each, ...field))
+      .map((each) => textAt(each, 'metadata', 'name'));
+  const remove = async (path: string, ...field: readonly string[]) => {
+    const names = await find(path, ...field);
+    for (const name of names) await api.delete(`/apis/${path}/${name}`);
+    return names;
+  };
+  const webhooks = [
+    ...(await remove('admissionregistration.k8s.io/v1/validatingwebhookconfigurations', 'webhooks')),
+    ...(await remove('admissionregistration.k8s.io/v1/mutatingwebhookconfigurations', 'webhooks')),
+  ];
+  const aggregated = await remove('apiregistration.k8s.io/v1/apiservices', 'spec', 'service');
+  const converted = await find('apiextensions.k8s.io/v1/customresourcedefinitions', 'spec', 'conversion', 'webhook');
+  const groupOf = (name: string) => name.replace(/^[^.]*\.?/, '');
+  const lists = {
+    'admission webhooks': webhooks,
+    'aggregated APIs': aggregated,
+    'resources with conversion webhooks': converted,
+  };
+  return {
+    skipped: (resource: string) => converted.includes(resource) || aggregated.map(groupOf).includes(groupOf(resource)),
+    texts: Object.entries(lists).flatMap(([what, names]) => (names.length ? `${what}: ${listed(names, 5)}` : [])),
+  };
+}
+
+/** kube-apiserver decrypts and decodes each object that it lists. */
+async function listAll(
+  api: ApiClient,
+  live: ApiClient,
+  skipped: IsSkipped,
+  signal: AbortSignal,
+): Promise<readonly RehearsalCheck[]> {
+  const [before, after] = await Promise.all([listableResources(live), listableResources(api)]);
+  const names = [...new Set([...before.keys(), ...after.keys()])].filter(
+    (name) => !skipped(name) && name !== 'componentstatuses',
+  );
+  const results = await mapConcurrent(names, async (name) => {
+    const path = after.get(name);
+    try {
+      const options = { metadataOnly: true, seconds: 60, signal };
+      if (path) return { name, length: (await api.list(path, options)).length, problems: [] };
+      const { length } = await live.list(before.get(name) ?? '', options);
+      const lost = `${name}: the new version does not serve ${count(length, 'stored object')}`;
+      return { name, length, problems: length ? [lost] : [] };
+    } catch (error) {
+      signal.throwIfAborted();
+      return { name, length: 0, problems: [withSlowHint(isTimeout(error), `${name}: ${errorText(error)}`)] };
+    }
+  });
+  const summary = (name: RehearsalCheck['name'], noun: string, verb: string): RehearsalCheck => {
+    const some = results.filter((each) => (each.name === 'secrets') === (name === 'secrets'));
+    const total = some.reduce((sum, { length }) => sum + length, 0);
+    return { name, text: `${count(total, noun)} can be ${verb}`, problems: some.flatMap(({ problems }) => problems) };
+  };
+  return [summary('objects', 'stored object', 'listed'), summary('secrets', 'Secret', 'decrypted')];
+}
+
+async function tryAddons(
+  api: ApiClient,
+  { loaded, rendered }: RenderedCluster,
+  skipped: IsSkipped,
+  signal: AbortSignal,
+): Promise<RehearsalCheck> {
+  const builtin = objectsOf(loaded, rendered).objects;
+  const { files, charts } = await loadDesiredAddons(loaded, builtin);
+  const find = openDiscovery(api);
+  const objects = [...builtin, ...files.flatMap((file) => file.objects)].map((object) => async () => {
+    const found = await resolveObject(object, find);
+    const isSkipped = skipped(`${found?.resource?.plural}.${object.apiVersion.replace(/\/?[^/]*$/, '')}`);
+    if (!found && !isSkipped)
+      throw new Error(`${objectName(object)}: the new version does not serve this kind in ${object.apiVersion}`);
+    if (found && !isSkipped) await diffObject(api, found, retryFor(10, signal));
+  });
+  const releases = charts.map((chart) => () => upgradeRelease(api, chart, { signal }));
+  const problems = await mapConcurrent([...objects, ...releases], (attempt) => attempt().then(() => [], errorText), 4);
+  signal.throwIfAborted();
+  const text = `the built-in objects, ${count(files.length, 'addon')} and ${count(charts.length, 'chart')} pass a dry run`;
+  return { name: 'addons', text, problems: problems.flat() };
+}

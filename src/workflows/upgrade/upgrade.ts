@@ -1,0 +1,279 @@
+import type { Cluster } from '../../config/cluster.ts';
+import { withSpec } from '../../config/edit/edit-lists.ts';
+import { at } from '../../config/tree.ts';
+import { KNOWN_MINORS, newestPatch, packageVersionProblem, parseVersion } from '../../kubernetes/versions/version.ts';
+import { inventoryOf } from '../../operation/directory/certificates.ts';
+import type { HistoryEntry } from '../../operation/history.ts';
+import type { ClusterOptions, Workspace } from '../../operation/load-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import type { Renewal } from '../../pki/checks/assess.ts';
+import type { EmulationEnd } from '../../rollout/changes/versions.ts';
+import type { Plan } from '../../rollout/plan/types.ts';
+import { BootstrapError, describeOrigin } from '../../util/errors.ts';
+import { isoSeconds, listed } from '../../util/text.ts';
+import { type ApplyClusterRequest, applyCluster, type PlanClusterRequest, planCluster } from '../apply/apply.ts';
+import { checkUpgrade, createUpgradeCheck } from '../apply/check/upgrade-checks.ts';
+import { createControlPlaneTask, updateControlPlane } from '../apply/control-plane/update.ts';
+import { editTasks, removeTask, replaceTask } from '../apply/edit-tasks.ts';
+import { APPLY } from '../apply/phases.ts';
+import { downloadAndInstallPackages, upgradeInstalledPackages } from '../apply/prepare/packages.ts';
+import type { ApplyResult } from '../apply/run-tasks.ts';
+import { definePhase, type PhaseListBuilder, type Task } from '../apply/task.ts';
+import { applyChange, type Change, type ChangeInput, type CheckedChange, checkChange } from '../change-cluster-file.ts';
+
+/** The newest known releases of the minor version in the cluster file and of the next one, if they are newer. */
+export function versionsAhead({ version, upgradedFrom }: Pick<Cluster, 'version' | 'upgradedFrom'>) {
+  const { minor, patch } = version;
+  const newest = newestPatch(minor) ?? 0;
+  // an upgrade in progress must be finished first
+  const next = upgradedFrom ? undefined : newestPatch(minor + 1);
+  return {
+    patch: newest > patch ? `v1.${minor}.${newest}` : undefined,
+    nextMinor: next === undefined ? undefined : `v1.${minor + 1}.${next}`,
+  };
+}
+
+/**
+ * The versions of an upgrade in several steps: the newest patch release of each minor version in between.
+ * @param wanted `v1.37.4`, or `1.37` for its newest patch release
+ * @throws BootstrapError `usage` if it is not a valid version, or older than the current one
+ */
+export function wayTo({ version, upgradedFrom }: Cluster, wanted: string): readonly string[] {
+  const [, minor] = /^v?1\.(\d{1,4})$/.exec(wanted) ?? [];
+  const newest = minor === undefined ? undefined : newestPatch(Number(minor));
+  const to = packageVersionProblem(wanted) ?? parseVersion(newest === undefined ? wanted : `v1.${minor}.${newest}`);
+  if ('error' in to) throw new BootstrapError('usage', `--to: ${to.error}`, to.hint ? { hint: to.hint } : {});
+  if (to.minor < version.minor) {
+    const hint = upgradedFrom
+      ? `\`bootstrap upgrade --undo\` returns to ${upgradedFrom.text}`
+      : 'for a downgrade, restore an etcd snapshot from before the upgrade together with the old version';
+    throw new BootstrapError('usage', `--to ${to.text}: older than ${version.text} in the cluster file`, { hint });
+  }
+  if (to.minor > version.minor && upgradedFrom) {
+    const hint = 'run `bootstrap upgrade --finish`, which makes a downgrade impossible, or `bootstrap upgrade --undo`';
+    throw new BootstrapError('refused', `the upgrade from ${upgradedFrom.text} is not finished`, { hint });
+  }
+  const between = KNOWN_MINORS.filter((each) => each > version.minor && each < to.minor);
+  return [...between.map((each) => `v1.${each}.${newestPatch(each)}`), to.text];
+}
+
+/**
+ * Like kubeadm, an upgrade renews the certificates of the control plane and of admins, but not those of kubelets. Those from the last day
+ * are kept, so that a repeated command does not issue them again.
+ */
+export function renewalOnUpgrade(space: Workspace, cluster: Cluster): Renewal {
+  const { leaves, certValidity } = inventoryOf(space, cluster);
+  const own = leaves.filter(
+    ({ use }) => use.kind !== 'serve' && !(use.kind === 'node' && use.leaf.startsWith('kubelet')),
+  );
+  const within = Math.max(certValidity - 864e5, certValidity / 2);
+  return { paths: new Set(own.map(({ path }) => path)), named: false, within, keepKeys: false };
+}
+
+/** Changes the version in the cluster file. @param allowsDowngrade a new minor version emulates the previous one, to allow a downgrade */
+export function upgradeTo({ cluster, current }: ChangeInput, to: string, allowsDowngrade: boolean): Change {
+  const { version, upgradedFrom } = cluster;
+  const parsed = parseVersion(to);
+  const isNewMinor = !('error' in parsed) && parsed.minor > version.minor;
+  const from = isNewMinor ? (allowsDowngrade ? version : undefined) : upgradedFrom;
+  const said = version.text === to ? `Kubernetes is at ${to}` : `Kubernetes goes from ${version.text} to ${to}`;
+  return {
+    ...changed({ cluster, current }, { kubernetesVersion: to, from: from?.text }, said),
+    endsEmulation: !allowsDowngrade,
+  };
+}
+
+/**
+ * Ends the emulation of the previous minor version. Afterwards a downgrade is impossible.
+ * @param isLater the change is left to `apply`, which would keep the emulation without spec.upgrade.finished
+ * @throws BootstrapError `usage` if no upgrade is in progress; `refused` before the end of the waiting time (spec.upgrade.soak)
+ */
+export function finishUpgrade(input: ChangeInput, isLater = false): Change {
+  const { version, upgradedFrom, soaksUntil } = input.cluster;
+  if (!upgradedFrom) throw nothingOpen();
+  if (soaksUntil > Date.now()) {
+    const message = `the upgrade to ${version.text} cannot be finished before ${isoSeconds(soaksUntil)} (spec.upgrade.soak)`;
+    const hint = 'run the same command then, or set a shorter time in the cluster file';
+    throw new BootstrapError('refused', message, { hint });
+  }
+  const said = `the upgrade from ${upgradedFrom.text} to ${version.text} is finished`;
+  const fields = { kubernetesVersion: version.text, from: undefined, ...(isLater && { finished: version.text }) };
+  return { ...changed(input, fields, said), endsEmulation: true };
+}
+
+/** Returns to the previous version. @throws BootstrapError `usage` if no upgrade is in progress */
+export function undoUpgrade(input: ChangeInput): Change {
+  const { version, upgradedFrom } = input.cluster;
+  if (!upgradedFrom) throw nothingOpen();
+  const said = `Kubernetes goes back from ${version.text} to ${upgradedFrom.text}`;
+  return changed(input, { kubernetesVersion: upgradedFrom.text, from: undefined }, said);
+}
+
+/** The two commands that end an upgrade, as the history records them. */
+export const [UNDO, FINISH] = ['upgrade --undo', 'upgrade --finish'];
+
+/** Whether this command was the last change of the cluster, and did not succeed. It has already edited the cluster file. */
+export function isLastCommandUnfinished(history: readonly HistoryEntry[], command: string): boolean {
+  const last = history.findLast((entry) => entry.command !== undefined);
+  return last?.command === command && (last.ended === undefined || last.error !== undefined);
+}
+
+/** Continues an interrupted `--undo` or `--finish`. */
+export const resumeUpgrade = (input: ChangeInput): Change => upgradeTo(input, input.cluster.version.text, false);
+
+function nothingOpen(): BootstrapError {
+  const hint = 'run `bootstrap apply` to resume an interrupted one; `bootstrap upgrade` shows the available versions';
+  return new BootstrapError('usage', 'no upgrade is in progress', { hint });
+}
+
+function changed(
+  { cluster, current }: Pick<ChangeInput, 'cluster' | 'current'>,
+  {
+    kubernetesVersion,
+    from,
+    finished,
+  }: { readonly kubernetesVersion: string; readonly from: string | undefined; readonly finished?: string },
+  said: string,
+): Change {
+  const { upgradedFrom, version } = cluster;
+  const given = versionOption(cluster);
+  if (given) {
+    const message = `${given.path} is set by ${describeOrigin(given.origin)}, for this run only`;
+    throw new BootstrapError('usage', message, { hint: 'leave that option out: this changes the cluster file' });
+  }
+  const isSame = version.text === kubernetesVersion && upgradedFrom?.text === from;
+  const fields = {
+    kubernetesVersion: version.text === kubernetesVersion ? undefined : kubernetesVersion,
+    upgrade: { from, since: from === undefined ? undefined : isoSeconds(Date.now()), finished },
+  };
+  return {
+    text: isSame ? current.text : withSpec(current, fields),
+    said,
+    data: { kubernetesVersion, from: from ?? null },
+    nodes: undefined,
+  };
+}
+
+/** Adds the emulation that `upgrade --to` would have kept, if the user has changed the minor version in the cluster file directly. */
+function keepEmulation({ cluster, current }: ChangeInput, { from }: EmulationEnd): Change {
+  const said = `a downgrade to ${from} stays possible until \`bootstrap upgrade --finish\``;
+  return changed({ cluster, current }, { kubernetesVersion: cluster.version.text, from }, said);
+}
+
+const versionOption = ({ spec }: Pick<Cluster, 'spec'>) =>
+  [at(spec, ['kubernetesVersion']), at(spec, ['upgrade'])].find((tree) => tree?.origin.kind === 'option');
+
+/** The error if the emulation is missing in the cluster file, and must not be added now. @param but what is not possible */
+function noDowngrade({ from }: EmulationEnd, but: string): BootstrapError {
+  const message = `with this cluster file, the upgrade from ${from} can no longer be undone, so ${but}`;
+  const hint = `first add \`upgrade: {from: ${from}}\` to spec in the cluster file; \`bootstrap upgrade --to\` does this automatically`;
+  return new BootstrapError('refused', message, { hint });
+}
+
+/** The first steps of an upgrade over several minors, and its undoing. */
+export const WITHOUT_PACKAGES = editTasks(
+  APPLY,
+  removeTask(downloadAndInstallPackages),
+  removeTask(upgradeInstalledPackages),
+);
+
+/** The tasks of each step of an upgrade: the first step already checks the machines for the last version. */
+export function stepTasks(way: readonly string[], keepsPackages: boolean): PhaseListBuilder {
+  const last = parseVersion(way.at(-1) ?? '');
+  const checks = 'error' in last ? checkUpgrade : createUpgradeCheck(last);
+  return editTasks(keepsPackages ? WITHOUT_PACKAGES : APPLY, replaceTask(checkUpgrade, checks));
+}
+
+/** The plan would end the emulation of the previous minor version, which the cluster file does not ask for. */
+class EmulationEnds extends Error {
+  readonly end: EmulationEnd;
+
+  constructor(end: EmulationEnd) {
+    super(`the plan ends the emulation of ${end.from}`);
+    this.end = end;
+  }
+}
+
+const updateUnlessEmulationEnds = createControlPlaneTask({
+  onEmulationEnd: (end) => {
+    throw new EmulationEnds(end);
+  },
+});
+
+const rejectUntriedFinish: Task = ({ loaded }) => ({
+  check: rejectUntried(loaded.cluster, 'apply it without spec.upgrade.finished first'),
+});
+
+/** For a cluster file whose version the user may have edited. Planning throws `EmulationEnds`. */
+const guardEmulation =
+  (tasks: PhaseListBuilder): PhaseListBuilder =>
+  (cluster) => {
+    if (cluster.isUpgradeFinished) return [definePhase('check', [rejectUntriedFinish]), ...tasks(cluster)];
+    // a version from a command-line option cannot be kept in the cluster file
+    if (versionOption(cluster)) return tasks(cluster);
+    return editTasks(tasks, replaceTask(updateControlPlane, updateUnlessEmulationEnds))(cluster);
+  };
+
+/** For `catch`: planning has stopped before any change, because the files must be rendered again with the emulation. */
+function emulationEndIn(error: unknown): EmulationEnd {
+  if (error instanceof EmulationEnds) return error.end;
+  throw error;
+}
+
+/**
+ * Applies the cluster file, and keeps the downgrade to the previous minor version possible.
+ * @param options with which the cluster file was read
+ */
+export async function applyKeepingEmulation(
+  run: Run,
+  request: ApplyClusterRequest,
+  options: ClusterOptions,
+): Promise<ApplyResult> {
+  try {
+    return await applyCluster(run, { ...request, tasks: guardEmulation(request.tasks) });
+  } catch (error) {
+    const end = emulationEndIn(error);
+    const change = await checkChange(request.space, options, (input) => keepEmulation(input, end));
+    const { loaded } = change;
+    if (!request.frozen) return applyChange(run, { ...request, loaded }, change);
+    run.note(`a downgrade to ${end.from} stays possible until spec.upgrade.finished is ${loaded.cluster.version.text}`);
+    return applyCluster(run, { ...request, loaded });
+  }
+}
+
+/** Plans what `applyKeepingEmulation` would do. @param options `out` is the file to which the plan will be saved */
+export async function planKeepingEmulation(
+  run: Run,
+  request: PlanClusterRequest,
+  options: ClusterOptions & { readonly out?: string | undefined },
+): ReturnType<typeof planCluster> {
+  try {
+    return await planCluster(run, { ...request, tasks: guardEmulation(request.tasks) });
+  } catch (error) {
+    const end = emulationEndIn(error);
+    // `apply` would edit the cluster file first, but a saved plan is only valid for the current one
+    if (options.out !== undefined) throw noDowngrade(end, 'this plan cannot be saved');
+    const { loaded, current, said } = await checkChange(request.space, options, (input) => keepEmulation(input, end));
+    run.note(`${current.shown}: ${said}`);
+    return planCluster(run, { ...request, loaded });
+  }
+}
+
+/** Applies `--finish`. */
+export function applyFinish(run: Run, request: ApplyClusterRequest, change: CheckedChange): Promise<ApplyResult> {
+  const check = rejectUntried(change.loaded.cluster, 'run `bootstrap apply` first');
+  return applyChange(run, { ...request, check, command: FINISH }, change);
+}
+
+/** Applies `--undo`. */
+export const applyUndo: typeof applyChange = (run, request, change) =>
+  applyChange(run, { ...request, command: UNDO }, change);
+
+/** Rejects the end of the emulation while the new minor version does not run on all control-plane nodes. */
+const rejectUntried =
+  ({ version }: Cluster, hint: string) =>
+  ({ emulationEnd }: Plan): void => {
+    if (!emulationEnd?.untried.length) return;
+    const message = `${listed(emulationEnd.untried)} ${emulationEnd.untried.length > 1 ? 'do' : 'does'} not run ${version.text} yet`;
+    throw new BootstrapError('refused', message, { hint });
+  };
