@@ -293,7 +293,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
   'a saved plan does not exist': {
     typed: 'bootstrap apply plan.json --yes',
     says: /plan\.json: file not found\n {2}create it with `bootstrap plan --out plan\.json`/,
-    // that takes machines: test/cli/rollout/advice.test.ts
+    // that takes machines: test/scenarios/rollout/advice.test.ts
     after: () => {},
   },
   'an option contradicts the cluster file': {

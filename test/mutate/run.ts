@@ -9,19 +9,20 @@ import { parse } from 'yaml';
  * their quick tests. Fails if a change passes them and has no reason in survivors.yaml, or if that file lists a change that is now caught.
  */
 const DECISIONS: Readonly<Record<string, string>> = {
-  'src/health/etcd/data/compare.ts': 'test/health/etcd-data/verdict.test.ts test/workflows/etcd/choose-data.test.ts',
-  'src/health/etcd/data/verdict.ts': 'test/health/etcd-data/verdict.test.ts',
+  'src/health/etcd/data/compare.ts':
+    'test/health/etcd/data/verdict.test.ts test/workflows/recovery/choose-data.test.ts',
+  'src/health/etcd/data/verdict.ts': 'test/health/etcd/data/verdict.test.ts',
   'src/health/etcd/quorum.ts':
-    'test/health/etcd-view.test.ts test/health/probe-quorum.test.ts test/health/works-as.test.ts',
-  'src/health/readiness/kubelet.ts': 'test/health/verdicts.test.ts',
-  'src/health/readiness/node.ts': 'test/health/verdicts.test.ts',
+    'test/health/etcd/etcd-view.test.ts test/health/etcd/probe-quorum.test.ts test/health/etcd/works-as.test.ts',
+  'src/health/readiness/kubelet.ts': 'test/health/readiness/verdicts.test.ts',
+  'src/health/readiness/node.ts': 'test/health/readiness/verdicts.test.ts',
   'src/rollout/control-plane/gates.ts': 'test/rollout/control-plane/gates.test.ts',
   'src/rollout/control-plane/members.ts': 'test/rollout/control-plane/members.test.ts',
   'src/workflows/apply/repair/table.ts': 'test/workflows/apply/repair-table.test.ts',
   'src/workflows/apply/rollback/decide.ts': 'test/workflows/apply/rollback.test.ts',
-  'src/workflows/recovery/choose-data.ts': 'test/workflows/etcd/choose-data.test.ts',
-  'src/workflows/recovery/data-state.ts': 'test/workflows/etcd/data-state.test.ts',
-  'src/workflows/smoke-test/verdict.ts': 'test/workflows/verify/verdict.test.ts',
+  'src/workflows/recovery/choose-data.ts': 'test/workflows/recovery/choose-data.test.ts',
+  'src/workflows/recovery/data-state.ts': 'test/workflows/recovery/data-state.test.ts',
+  'src/workflows/smoke-test/verdict.ts': 'test/workflows/smoke-test/verdict.test.ts',
 };
 
 /** The last one that runs on Node 20. It is installed on first use, so that `npm ci` does not need its 170 packages. */

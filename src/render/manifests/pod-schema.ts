@@ -54,7 +54,7 @@ export function checkSchema(input: NodeInput, { component, data }: PlannedPod): 
   ];
 }
 
-/** The templates of this program make valid pods (test/render/pod-schema.test.ts); checking those would only take time. */
+/** The templates of this program make valid pods (test/render/manifests/pod-schema.test.ts); checking those would only take time. */
 function isCustomized({ node, templates }: NodeInput, component: PodComponent): boolean {
   const { resources, extraEnvs } = node[BLOCK_OF[component]];
   return (

@@ -41,7 +41,7 @@ test('there is a second sample value for each field', () => {
 test('every change that is documented as rejected is tested', () => {
   const all: Readonly<Record<string, FieldChange>> = FIELD_CHANGES;
   const isTried = (field: string) =>
-    // depends on the machine: test/workflows/runtime-places.test.ts
+    // depends on the machine: test/workflows/apply/runtime-places.test.ts
     field === 'spec.containerd' ||
     // depends on the database: quota.test.ts
     field === 'spec.etcd.local.extraArgs.quota-backend-bytes' ||

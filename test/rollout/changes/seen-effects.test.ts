@@ -5,33 +5,33 @@ import { FIELD_CHANGES } from '../../../src/config/field-changes.ts';
 type Field = keyof typeof FIELD_CHANGES;
 
 /** Tests with a table of fields. Each changes them on a running cluster, and sees their effect or their rejection. */
-const TABLES = ['cli/changes/effects', 'cli/changes/living-cluster', 'integration/changes'];
+const TABLES = ['scenarios/changes/effects', 'scenarios/changes/living-cluster', 'integration/changes'];
 
 /** Other tests that do so, with words of their title. */
 const TESTS: readonly (readonly [file: string, title: string, ...fields: readonly Field[]])[] = [
-  ['cli/rollout/endpoint', 'the old endpoint stays valid for a worker', 'spec.controlPlaneEndpoint'],
+  ['scenarios/rollout/endpoint', 'the old endpoint stays valid for a worker', 'spec.controlPlaneEndpoint'],
   [
-    'cli/rollout/hardened',
+    'scenarios/rollout/hardened',
     'can be added and removed',
     'spec.profiles',
     'spec.apiServer.extraArgs.admission-control-config-file',
   ],
-  ['cli/rollout/kubelet-certificates', 'are verified by all API servers', 'spec.kubelet.serverCertificates'],
-  ['cli/rollout/load-balancer', 'installs a local load balancer', 'spec.loadBalancer'],
-  ['cli/rollout/machine-changes', 'get the rules that firewalld lacks', 'spec.packages.openFirewalld'],
-  ['cli/rollout/members', 'grows from one node to three', 'spec.nodes[]'],
+  ['scenarios/rollout/kubelet-certificates', 'are verified by all API servers', 'spec.kubelet.serverCertificates'],
+  ['scenarios/rollout/load-balancer', 'installs a local load balancer', 'spec.loadBalancer'],
+  ['scenarios/rollout/machine-changes', 'get the rules that firewalld lacks', 'spec.packages.openFirewalld'],
+  ['scenarios/rollout/members', 'grows from one node to three', 'spec.nodes[]'],
   ['e2e/changes/profile-templates', 'restarts only its component when a value changes', 'spec.values'],
-  ['cli/rollout/members', 'with a new peer URL', 'spec.etcd.local.extraArgs.initial-advertise-peer-urls'],
-  ['cli/rollout/one-node', 'from the machine itself and over ssh', 'spec.transport'],
-  ['cli/rollout/one-node', 'a new name without a restart', 'spec.apiServer.certSANs'],
-  ['cli/rollout/one-node', 'a file that no process reads', 'spec.files'],
-  ['cli/rollout/upgrade', 'can be finished', 'spec.kubernetesVersion', 'spec.upgrade'],
-  ['cli/rollout/versions', 'in the two suggested steps', 'spec.etcd.local.imageTag'],
+  ['scenarios/rollout/members', 'with a new peer URL', 'spec.etcd.local.extraArgs.initial-advertise-peer-urls'],
+  ['scenarios/rollout/one-node', 'from the machine itself and over ssh', 'spec.transport'],
+  ['scenarios/rollout/one-node', 'a new name without a restart', 'spec.apiServer.certSANs'],
+  ['scenarios/rollout/one-node', 'a file that no process reads', 'spec.files'],
+  ['scenarios/rollout/upgrade', 'can be finished', 'spec.kubernetesVersion', 'spec.upgrade'],
+  ['scenarios/rollout/versions', 'in the two suggested steps', 'spec.etcd.local.imageTag'],
   ['e2e/faults/work', 'gets a larger quota', 'spec.etcd.local.extraArgs.quota-backend-bytes'],
-  ['cli/rotation/encryption', 'are not encrypted by `apply`', 'spec.encryption'],
-  ['cli/rotation/there-and-back', 'the service-account key is replaced', 'spec.pki.serviceAccountAlgorithm'],
-  ['cli/rotation/there-and-back', 'CAs are replaced on workers too', 'spec.pki.caValidity'],
-  ['cli/workers/standalone', 'gets its pods by URL', 'spec.staticPods', 'spec.serve'],
+  ['scenarios/rotation/encryption', 'are not encrypted by `apply`', 'spec.encryption'],
+  ['scenarios/rotation/there-and-back', 'the service-account key is replaced', 'spec.pki.serviceAccountAlgorithm'],
+  ['scenarios/rotation/there-and-back', 'CAs are replaced on workers too', 'spec.pki.caValidity'],
+  ['scenarios/workers/standalone', 'gets its pods by URL', 'spec.staticPods', 'spec.serve'],
   ['e2e/changes/rolling-change', 'a changed API server flag', 'spec.apiServer'],
   ['e2e/changes/rolling-change', 'behind a cloud-style load balancer', 'spec.loadBalancer.shutdownDelay'],
   ['e2e/changes/rolling-change', 'restarts for a changed flag', 'spec.etcd.local'],

@@ -1,0 +1,42 @@
+import { expect, test } from 'vitest';
+import { type ApiClient, buildApi } from '../../../src/clients/api-client.ts';
+import type { Cluster } from '../../../src/config/cluster.ts';
+import { withNewConnections } from '../../../src/workflows/apply/control-plane/observe-replacement.ts';
+import { withoutApiOf } from '../../../src/workflows/nodes/replacement/endpoint.ts';
+import { compareWithStored } from '../../../src/workflows/nodes/replacement/settings.ts';
+
+test.each([
+  ['a load balancer', '10.0.0.10', 'cp2', true],
+  ['another node', '10.0.0.13', 'cp2', true],
+  ['the replaced node', '10.0.0.12', 'cp2', false],
+  ['a name of the replaced node', 'localhost', 'cp1', false],
+])('if the endpoint is %s (%s), the replacement of %s uses it: %s', async (_, host, node, isUsed) => {
+  const controlPlaneNodes = [['127.0.0.1', '::1'], ['10.0.0.12'], ['10.0.0.13']].map((addresses, i) => ({
+    name: `cp${i + 1}`,
+    addresses,
+  }));
+  const cluster = { controlPlaneNodes, workers: [], endpoint: { host, port: 6443 } } as unknown as Cluster;
+  const reachable = await withoutApiOf(cluster, node);
+  expect(reachable.endpoint !== undefined).toBe(isUsed);
+  expect(reachable.controlPlaneNodes).toEqual(controlPlaneNodes.filter(({ name }) => name !== node));
+});
+
+test.each([
+  ['the same key', ['secretbox:a', 'identity'], ['identity', 'secretbox:a'], /^$/],
+  ['a resource without objects', ['secretbox:a'], [], /^$/],
+  ['a resource that is no longer encrypted', ['identity'], ['secretbox:a'], /could not read/],
+  ['a resource that is encrypted now', ['secretbox:a', 'identity'], ['identity'], /stored no secrets with secretbox:a/],
+  ['a new first key', ['aescbc:b', 'aescbc:a'], ['aescbc:a'], /stored no secrets with aescbc:b/],
+])('the encryption of a new machine is compared with the stored objects: %s', (_, providers, stored, expected) => {
+  expect(compareWithStored('secrets', providers, stored).join()).toMatch(expected);
+});
+
+test('a read that reaches the API server without etcd is repeated on a new connection', async () => {
+  let connections = 0;
+  const api = buildApi('the API', async (_method, _path, options) => {
+    if (options?.fresh) connections++;
+    return { status: connections < 2 ? 500 : 200, body: { kind: 'Node' } } as never;
+  });
+  const client = withNewConnections(api as ApiClient, new AbortController().signal);
+  expect(await client.get('/api/v1/nodes/cp1')).toEqual({ kind: 'Node' });
+});
