@@ -33,6 +33,17 @@ test('imports go down the list of folders in docs/architecture.md, never up', ()
   expect(ranked.filter(({ file, path }) => order.indexOf(folderOf(path)) <= order.indexOf(folderOf(file)))).toEqual([]);
 });
 
+function findCycles(names: readonly string[], importsOf: (name: string) => readonly string[]) {
+  const done = new Set<string>();
+  const cyclesFrom = (name: string, path: readonly string[]): readonly string[] => {
+    if (path.includes(name)) return [[...path.slice(path.indexOf(name)), name].join(' → ')];
+    if (done.has(name)) return [];
+    done.add(name);
+    return importsOf(name).flatMap((next) => cyclesFrom(next, [...path, name]));
+  };
+  return names.flatMap((name) => cyclesFrom(name, []));
+}
+
 test('no module imports itself through others at run time', () => {
   const importsOf = (file: string) =>
     [
@@ -40,14 +51,19 @@ test('no module imports itself through others at run time', () => {
         /^(?:import|export) (?!type )(?:[^;']*from )?'(\.[^']+\.ts)'/gm,
       ),
     ].map(([, path = '']) => join(dirname(file), path));
-  const done = new Set<string>();
-  const cyclesFrom = (file: string, path: readonly string[]): readonly string[] => {
-    if (path.includes(file)) return [[...path.slice(path.indexOf(file)), file].join(' → ')];
-    if (done.has(file)) return [];
-    done.add(file);
-    return importsOf(file).flatMap((next) => cyclesFrom(next, [...path, file]));
-  };
-  expect(sources.flatMap(({ file }) => cyclesFrom(file, []))).toEqual([]);
+  const files = sources.map(({ file }) => file);
+  expect(findCycles(files, importsOf)).toEqual([]);
+});
+
+test('no workflow imports itself through others, not even types', () => {
+  const workflowOf = (file: string) => (folderOf(file) === 'workflows' ? file.split(sep).slice(2, 3) : []);
+  const importsOf = (workflow: string) =>
+    sources
+      .filter(({ file }) => workflowOf(file).includes(workflow))
+      .flatMap(({ imports }) => imports.flatMap(workflowOf))
+      .filter((other) => other !== workflow);
+  expect(importsOf('recovery')).toContain('apply');
+  expect(findCycles(readdirSync(join(ROOT, 'src/workflows')), importsOf)).toEqual([]);
 });
 
 test('a folder is reached through the modules that other folders use; only its own tests look further in', () => {
@@ -89,13 +105,13 @@ test('only disrupt-node.ts issues a permit, and nothing stops or restarts withou
   expect(filesWith(/\bwithoutGates\(/).sort()).toEqual([
     'src/rollout/control-plane/all-at-once.ts',
     'src/rollout/control-plane/roll-out.ts',
+    'src/workflows/apply/finish/restored-network.ts',
     'src/workflows/apply/objects/restored-trust.ts',
     'src/workflows/apply/prepare/packages.ts',
-    'src/workflows/recovery/restore.ts',
-    'src/workflows/apply/finish/restored-network.ts',
     'src/workflows/nodes/reset.ts',
     'src/workflows/preflight.ts',
     'src/workflows/recovery/recover.ts',
+    'src/workflows/recovery/restore.ts',
   ]);
 });
 

@@ -198,7 +198,8 @@ describe.runIf(hasTools && hasBucketTools())(`the backups of commit ${COMMIT}`, 
   });
 });
 
-const hasCharts = spawnSync('git', ['cat-file', '-e', `${COMMIT}:src/config/sections/charts.ts`]).status === 0;
+const hasCharts =
+  spawnSync('git', ['grep', '-q', '"charts":', COMMIT, '--', ':/src/config/cluster.schema.json']).status === 0;
 
 describe.runIf(hasCharts && hasChartTools())(`the charts of commit ${COMMIT}`, { timeout: 900_000 }, () => {
   const { dir, setSpec, chart, get, apply, plan, history, uidOf, setReady } = realApi();

@@ -117,7 +117,7 @@ describe('commands', () => {
     [/cli\/(?:definitions|shared-options|habits|program)|kubernetes\/|render\/|config\/field-changes/, []],
     [/from-kubeadm|(?:commands|workflows)\/init|read-kubeadm/, ['init']],
     // a flag of kubelogin
-    [/config\/access/, []],
+    [/sections\/access/, []],
     [/merge-kubeconfig/, ['kubeconfig']],
     [/commands\/images/, ['images login']],
     [/user-data/, ['user-data']],
@@ -133,8 +133,8 @@ describe('commands', () => {
     [/prepare\/commit|changes\/network/, ['apply']],
     [/change-cluster-file|change-file/, FILE_CHANGES],
     [/rollout\/drain/, [...APPLYING, ...MAINTENANCE]],
-    [/verify\/baseline/, [...APPLYING, 'nodes reboot', 'nodes update']],
-    [/rollout\/objects|workflows\/apply|backup\/tasks/, APPLYING],
+    [/smoke-test\/baseline/, [...APPLYING, 'nodes reboot', 'nodes update']],
+    [/rollout\/(?:objects|addons)|workflows\/apply/, APPLYING],
     [
       /rollout-request|ssh-errors|new-machines/,
       [...ROLLOUTS, 'nodes reboot', 'nodes update', 'etcd restore', 'reset', 'preflight'],

@@ -3,7 +3,7 @@ import type { Step } from '../../smoke-test/steps/steps.ts';
 import { WORKLOAD_STEPS } from '../../smoke-test/steps/workload.ts';
 import type { CheckOutcome } from '../../smoke-test/verdict.ts';
 
-/** Decides what is rolled back after a failed test. `verify/verdict.ts` has decided that something is. Everything here is pure. */
+/** Decides what is rolled back after a failed test. `smoke-test/verdict.ts` has decided that something is. Everything here is pure. */
 
 interface ChangedNode {
   readonly name: string;
