@@ -12,7 +12,7 @@ import { inHost } from '../support/rig.ts';
 import { expectNoClientErrors } from '../support/rotation.ts';
 import { withTestClients } from '../support/test-clients.ts';
 
-const RELEASE = '9c30d526';
+const RELEASE = '4ed19357';
 const SCENARIO = `after ${RELEASE}`;
 
 /** Values that change when a process of the control plane, a kubelet, containerd or any pod restarts. */
@@ -42,7 +42,7 @@ describe(`a cluster of release ${RELEASE}`, { timeout: 15 * 60_000 }, () => {
     await waitUntilHealthy();
   }, 15 * 60_000);
 
-  test('restarts only flannel, for its new version, with the first `apply` of this version, and no write fails', async () => {
+  test('restarts nothing with the first `apply` of this version, and no write fails', async () => {
     const checkPods = async () => {
       const before = await everything();
       const seen = await withTestClients(async () => must(await bootstrap('apply', '--yes')));
@@ -50,7 +50,7 @@ describe(`a cluster of release ${RELEASE}`, { timeout: 15 * 60_000 }, () => {
       figure(SCENARIO, 'the first `apply`', seen.did.seconds, 's');
       figure(SCENARIO, `restarted, of ${before.size} pods and processes`, gone.join(', ') || 'none');
       expectNoClientErrors(SCENARIO, seen);
-      expect(gone.filter((name) => !name.startsWith('kube-flannel'))).toEqual([]);
+      expect(gone).toEqual([]);
     };
     expect(await probeCluster(checkPods)).toBe('');
     must(await bootstrap('plan'));

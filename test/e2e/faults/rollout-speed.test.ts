@@ -69,14 +69,13 @@ describe(`a running cluster, in pairs with release ${RELEASE}`, { tags: ['speed'
     must(await bootstrap('plan'));
   });
 
-  // each version is the first one of a pair
-  test.each(['first', 'second'])('restarts components, with this version %s', async (place) => {
-    const first = await timeChanges(place === 'first' ? bootstrap : earlier);
-    const second = await timeChanges(place === 'first' ? earlier : bootstrap);
-    const [now, before] = place === 'first' ? [first, second] : [second, first];
-    for (const [title, seconds] of now) {
-      figure(SCENARIO, `${title}: this version`, seconds, 's');
-      figure(SCENARIO, `${title}: slower than ${RELEASE} by`, seconds - (before.get(title) ?? Number.NaN), 's');
-    }
+  test.each(['first', 'last'])('restarts components, with this version %s', { timeout: 30 * 60_000 }, async (place) => {
+    const programs: [string, typeof bootstrap][] = [
+      ['this version', bootstrap],
+      [RELEASE, earlier],
+      ['--skip-work-checks', (...args) => bootstrap(...args, '--skip-work-checks')],
+    ];
+    for (const [name, program] of place === 'first' ? programs : programs.toReversed())
+      for (const [title, seconds] of await timeChanges(program)) figure(SCENARIO, `${title}: ${name}`, seconds, 's');
   });
 });

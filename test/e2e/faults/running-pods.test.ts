@@ -137,6 +137,11 @@ describe('an application that fills its nodes', () => {
   });
 
   test('loses one pod if a restarted kubelet recreates it', async () => {
+    // the kubelet needs it in all hierarchies of cgroup v1
+    await inHost(
+      'w1',
+      'cd /sys/fs/cgroup && for each in cpuset cpuacct; do [ ! -d $each ] || mkdir -p $each/system.slice; done',
+    );
     edit({ 'spec.nodeGroups.workers.kubelet.config.cgroupRoot': '/system' });
     const { output, ...result } = await apply('pods move to a different cgroup');
     expect(result, output).toEqual({ status: 1, reached: ['w1'] });
