@@ -152,14 +152,15 @@ check_user() {
   case $who in "$name" | UNKNOWN) ;; *) untouched "UID $uid belongs to $who, who could read the etcd data; see docs/hardening.md to change the UID" ;; esac
 }
 
-etcd_flag() { sed -n "s/.* --$1=//p" files/etc/kubernetes/manifests/etcd.yaml; }
+etcd_flag() { tr -d '"' <files/etc/kubernetes/manifests/etcd.yaml | sed -n "s/.* --$1=//p"; }
 
 # User-data that joins etcd works only once. A second machine would become the voting member of the first one, without its log, and
 # could make the others lose acknowledged writes. Only reads; without curl or a response, the installation continues.
 check_learner() {
   [ ! -d "$root$etcd/member" ] || return 0
   for peer in $(etcd_flag initial-cluster | tr , ' '); do
-    curl -gsf -m 5 --noproxy '*' --cacert "files$(etcd_flag peer-trusted-ca-file)" --cert "files$(etcd_flag peer-cert-file)" \
+    # the peer port offers HTTP/2, but does not serve this path with it
+    curl -gsf -m 5 --no-alpn --noproxy '*' --cacert "files$(etcd_flag peer-trusted-ca-file)" --cert "files$(etcd_flag peer-cert-file)" \
       --key "files$(etcd_flag peer-key-file)" "${peer#*=}/members" || :
   done >members
   [ ! -s members ] || tr '{' '\n' <members | grep -F "$(etcd_flag initial-advertise-peer-urls | cut -d, -f1)" | grep -q 'isLearner.:true' ||
