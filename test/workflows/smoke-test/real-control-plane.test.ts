@@ -2,19 +2,19 @@ import { setMaxListeners } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
-import { openApi } from '../../src/clients/api-client.ts';
-import { readKubeconfig } from '../../src/clients/kubeconfig.ts';
-import type { Cluster } from '../../src/config/cluster.ts';
-import { diagnose } from '../../src/health/causes/diagnose.ts';
-import { checkClusterWork } from '../../src/health/checks/work/work.ts';
-import type { ManagedNode } from '../../src/health/connect/managed-node.ts';
-import type { NodeClient } from '../../src/health/connect/node-client.ts';
-import { testDaemonSetAdmission } from '../../src/workflows/smoke-test/steps/admission.ts';
-import { deleteTestObjects } from '../../src/workflows/smoke-test/steps/objects.ts';
-import { generateTestName, testWorkload } from '../../src/workflows/smoke-test/steps/workload.ts';
-import { realApi } from '../support/real-api.ts';
-import { stateOf } from '../support/status-fixtures.ts';
-import { needTool } from '../support/tools.ts';
+import { openApi } from '../../../src/clients/api-client.ts';
+import { readKubeconfig } from '../../../src/clients/kubeconfig.ts';
+import type { Cluster } from '../../../src/config/cluster.ts';
+import { diagnose } from '../../../src/health/causes/diagnose.ts';
+import { checkClusterWork } from '../../../src/health/checks/work/work.ts';
+import type { ManagedNode } from '../../../src/health/connect/managed-node.ts';
+import type { NodeClient } from '../../../src/health/connect/node-client.ts';
+import { testDaemonSetAdmission } from '../../../src/workflows/smoke-test/steps/admission.ts';
+import { deleteTestObjects } from '../../../src/workflows/smoke-test/steps/objects.ts';
+import { generateTestName, testWorkload } from '../../../src/workflows/smoke-test/steps/workload.ts';
+import { realApi } from '../../support/real-api.ts';
+import { stateOf } from '../../support/status-fixtures.ts';
+import { needTool } from '../../support/tools.ts';
 
 // @module-tag slow: 40 s
 
