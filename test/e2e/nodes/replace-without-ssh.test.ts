@@ -139,9 +139,10 @@ describe('a cluster from user-data, of which only the endpoint is reachable', { 
     whileWriting('cp2 was lost', NODE_ADDRESSES.cp1, async () => {
       await bootWith(['cp2']);
       await until('the API notices it', async () => /NotReady/.test(await kubectl('get', 'node', 'cp2')) || undefined);
-      const [repair = []] = adviceIn((await bootstrap('status', '--kubeconfig', 'admin.conf')).stdout);
+      const { stdout } = await bootstrap('status', '--kubeconfig', 'admin.conf');
+      const [repair = []] = adviceIn(stdout.slice(stdout.indexOf('what to do')));
       expect(repair).toEqual(['nodes', 'replace', 'cp2', '--user-data']);
-      expect(adviceIn((await finish()).stderr)).toEqual([repair]);
+      expect.soft(adviceIn((await finish()).stderr)).toEqual([repair]);
       const [generate = [], apply = []] = adviceIn(must(await bootstrap(...repair, '--yes')).stdout);
       must(await bootstrap(...generate, '--provider', 'nocloud', '--out', OUT));
       await bootWith(['cp2']);
@@ -158,10 +159,10 @@ describe('a cluster from user-data, of which only the endpoint is reachable', { 
       await killed.ended;
       expect(await members('cp2')).not.toContain('cp1');
       const rejected = { status: 76, stderr: expect.stringContaining('the replacement of cp1 is not finished') };
-      expect(await replace('cp3').ended).toMatchObject(rejected);
+      expect.soft(await replace('cp3').ended).toMatchObject(rejected);
       must(await replace('cp1').ended);
       await createMachine('cp1');
-      expect(await replace('cp3').ended).toMatchObject(rejected);
+      expect.soft(await replace('cp3').ended).toMatchObject(rejected);
       expect(await members('cp2')).toEqual(['cp2', 'cp3', 'learner']);
       const finishing = start('apply', '--objects', '--yes');
       await finishing.line(/is a voting etcd member now/);
