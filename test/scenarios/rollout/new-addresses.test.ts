@@ -1,4 +1,4 @@
-import { existsSync, readdirSync, writeFileSync } from 'node:fs';
+import { existsSync, readdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
@@ -44,10 +44,13 @@ describe.runIf(HAS_TOOLS)('one of three nodes gets a new address', { timeout: TI
     await damage([given().node('cp2'), given().node('cp3')]);
     const data = () => given().names.map((name) => readdirSync(dataOf(given().node(name))));
     const before = data();
+    const cgroup = join(given().node('cp1').root, 'sys/fs/cgroup/cgroup.controllers');
+    renameSync(cgroup, `${cgroup}.off`);
     for (const [edit, reason] of [
       [{ apiServer: { extraArgs: { 'etcd-prefix': '/other' } } }, 'not below /other'],
       [{ imageRepository: 'missing.invalid' }, 'cannot be pulled'],
       [{ kubelet: { config: { systemReserved: { memory: '1Gi' } } } }, 'may stop running pods'],
+      [{ kubernetesVersion: 'v1.37.0' }, 'it uses cgroup v1'],
     ] as const) {
       given().clusterFile(edit);
       const { stderr } = bootstrap(76, 'recover', '--yes');
@@ -55,6 +58,7 @@ describe.runIf(HAS_TOOLS)('one of three nodes gets a new address', { timeout: TI
       expect(stderr).toContain('nothing was changed');
       expect(data()).toEqual(before);
     }
+    renameSync(`${cgroup}.off`, cgroup);
   });
 
   test('and is recovered completely although a chart is invalid', async () => {

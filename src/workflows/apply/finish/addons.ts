@@ -1,6 +1,8 @@
 import { retryFor } from '../../../clients/api-retry.ts';
-import { INSTALL_HELM } from '../../../clients/helm.ts';
+import { hasHelm, INSTALL_HELM } from '../../../clients/helm.ts';
+import { storeCharts } from '../../../operation/chart-archives.ts';
 import { rejectLocked } from '../../../operation/load-addons.ts';
+import { renderCharts } from '../../../operation/render-charts.ts';
 import { addonWarnings, isDefinition } from '../../../render/cluster/addons.ts';
 import { policiesWithoutEffect } from '../../../render/cluster/network-addons.ts';
 import type { ClusterObject } from '../../../render/cluster/object.ts';
@@ -92,29 +94,29 @@ export const installAddons = defineApiTask(async (input) => {
   };
 });
 
-/** @param select leaves out what `applyCilium` must not touch */
-const createCiliumTask = (read: typeof compareAddons, select = (run: AddonsRun) => run) =>
-  defineApiTask(async (input) => {
-    const planned = input.loaded.cluster.networking.plugin === 'cilium' ? await read(input) : undefined;
-    if (!planned) return undefined;
-    return {
-      step: 'Cilium',
-      when: shouldApplyObjects,
-      run: async (context) => applyCilium(select(await lockAndPrepareAddonInstall(input, context, planned))),
-    };
-  });
-
 /** Workers need the pod network, and it needs the current API endpoint. Its changes are in the plan of `installAddons`. */
-export const installCilium = createCiliumTask((input) => input.read.addons());
+export const installCilium = defineApiTask(async (input) => {
+  const planned = input.loaded.cluster.networking.plugin === 'cilium' ? await input.read.addons() : undefined;
+  if (!planned) return undefined;
+  return {
+    step: 'Cilium',
+    when: shouldApplyObjects,
+    run: async (context) => applyCilium(await lockAndPrepareAddonInstall(input, context, planned)),
+  };
+});
 
-/** Without the plan and the CRDs of the other addons, which may be invalid. */
-export const installOnlyCilium = createCiliumTask(
-  async ({ loaded, warn }) => ({
-    desired: { files: loaded.addons() ?? [], charts: await loaded.renderCharts(), prunes: () => false, warn },
-    plan: undefined,
-  }),
-  (run) => ({ ...run, files: [], charts: run.charts.filter(({ isCilium }) => isCilium) }),
-);
+/** For a recovery: ignores all other addons, which may be invalid. */
+export const installOnlyCilium = defineApiTask(async (input) => {
+  const { loaded, warn } = input;
+  if (loaded.cluster.networking.plugin !== 'cilium' || !(await hasHelm())) return undefined;
+  const run = async (context: ApiTaskContext) => {
+    const cilium = loaded.charts().filter(({ isCilium }) => isCilium);
+    await storeCharts(cilium, loaded.cluster, false);
+    const desired = { files: [], charts: await renderCharts(cilium, [], loaded.cluster), prunes: () => false, warn };
+    await applyCilium(await lockAndPrepareAddonInstall(input, context, { desired, plan: undefined }));
+  };
+  return { step: 'Cilium', when: alwaysRun, run };
+});
 
 /** Fails if a chart has changed and Helm is missing, after the tasks that do not need it. */
 export const failIfChartsSkipped = defineApiTask(() => {
