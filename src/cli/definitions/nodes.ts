@@ -19,7 +19,7 @@ export const NODES_REPLACE_OPTIONS = {
   ...FILE_CHANGE,
   '--address <address>': 'address of the new machine, if it has changed',
   '--provider-id <id>':
-    'ID of the new machine in the cloud; required if the node has a providerID, which --user-data otherwise removes',
+    'ID of the new machine in the cloud; required if the node has a providerID, except with --user-data',
   '--user-data': {
     text: 'without SSH: prepare etcd through the API for a control-plane machine that you create from new user-data',
     conflicts: ['apply', 'waitForSsh', 'acceptNewHostKeys'],

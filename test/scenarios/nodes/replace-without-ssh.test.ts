@@ -180,7 +180,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
     /** Runs the installer of this user-data in an empty directory. */
     function firstBoot(userData: string): string {
       const boot = scratchBoot();
-      for (const { path, content } of parse(userData).write_files) boot.write(path, content);
+      for (const { path, content, encoding } of parse(userData).write_files)
+        boot.write(path, Buffer.from(content, encoding ? 'base64' : 'utf8'));
       const { stderr } = boot.run();
       const hasEtcd = boot.has('/etc/kubernetes/manifests/etcd.yaml');
       boot.remove();
@@ -188,7 +189,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
     }
 
     test('`apply --objects` finishes the replacement, and its user-data then installs no second machine', async () => {
-      const file = textAt(parsed(bootstrap('user-data --readable --node cp2 -o json')), 'nodes', 0, 'file');
+      const file = textAt(parsed(bootstrap('user-data --node cp2 -o json')), 'nodes', 0, 'file');
       const userData = readFileSync(join(given().dir, file), 'utf8');
       expect(firstBoot(userData)).toBe('installed');
       await createMachine('cp2');

@@ -73,7 +73,7 @@ function planLines(
     notes.push('If the old machine may still run pods, turn it off first: they are started on other nodes.');
   if (step.kind === 'remove' && step.member.healthy)
     notes.push(
-      `Before you continue, check the warnings of \`bootstrap user-data --node ${node}\`, with your usual options.`,
+      `Continue only if you have tried \`bootstrap user-data --node ${node}\` with your usual options, and read its warnings.`,
     );
   const isMoved = step.kind === 'remove' && step.member.peerUrls.join() !== peerUrls.join();
   if (isMoved && ['local', 'haproxy-keepalived'].includes(loadBalancer.type))
