@@ -59,6 +59,9 @@ src/workflows/recovery/data-state.ts:
     - "observed.leader !== undefined => false"
   no node is named undefined:
     - "only !== undefined => true"
+src/workflows/apply/rollback/decide.ts:
+  an earlier row decides if a failure has no node:
+    - "failure.node?.toLowerCase => failure.node.toLowerCase"
 src/workflows/smoke-test/verdict.ts:
   both sides of the comparison use this key:
     - "node?.toLowerCase() => node?.toUpperCase()"

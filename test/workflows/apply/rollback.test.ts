@@ -26,7 +26,7 @@ function decide(facts: Partial<RollbackFacts>): string {
     ...facts,
   });
   if (decision.kind !== 'roll-back') return decision.kind;
-  return [...decision.nodes, decision.workloads ? 'workloads' : ''].join(' ').trim();
+  return decision.nodes.concat(decision.workloads ? ['workloads'] : []).join(' ');
 }
 
 test.each<[string, Partial<RollbackFacts>, string]>([
