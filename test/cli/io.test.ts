@@ -102,6 +102,6 @@ test('data and documents are printed unchanged', () => {
   expect(said()).toBe(EVIL);
 });
 
-test('commands after a label name the program as it was started', () => {
+test('suggested commands after a label use the name that started the program', () => {
   expect(advisedAs('Roll back:  bootstrap certs rotate-ca', './b')).toBe('Roll back:  ./b certs rotate-ca');
 });
