@@ -1,5 +1,5 @@
 import type { NodeFacts, PlanFacts } from '../../machines/node-facts.ts';
-import type { NodeFiles } from '../../node-files/node-files.ts';
+import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { MANIFESTS } from '../../render/layout.ts';
 import { sha256 } from '../../util/sha256.ts';
 
@@ -25,6 +25,10 @@ export function driftOf({ index, files, transaction, shutOut }: PlanFacts): read
   return [...drifted, { path, what: 'owner', detail: `belongs to ${owner}, but etcd runs as ${wanted}` }];
 }
 
+/** Whether the node has the content of this file, whoever has put it there. */
+export const isOnNode = (file: NodeFile, { files }: Pick<PlanFacts, 'files'>): boolean =>
+  files.get(file.path)?.sha256 === (file.sha256 ?? sha256(file.content));
+
 /** Like `driftOf`, without desired files that a rollback has kept. They work, and `apply` would not restore them. */
 export function findUnwantedDrift(
   desired: NodeFiles,
@@ -33,7 +37,7 @@ export function findUnwantedDrift(
   const isKept = ({ path, what }: Drift) => {
     if (what !== 'changed' || !(facts.reverted || /(\.crt|\.key|\/admin\.conf)$/.test(path))) return false;
     const file = desired.files.find((each) => each.path === path);
-    return file !== undefined && facts.files.get(path)?.sha256 === (file.sha256 ?? sha256(file.content));
+    return file !== undefined && isOnNode(file, facts);
   };
   return driftOf(facts).filter((drift) => !isKept(drift));
 }

@@ -11,7 +11,7 @@ import { ETCD_MANIFEST } from '../../connect/managed-node.ts';
 import { kubeletConfigIn } from '../../pods/desired.ts';
 import { lastError } from '../../pods/problems.ts';
 import { isReached, type NodeState, type ReachedNode } from '../../state/node-state.ts';
-import type { Drift } from '../drift.ts';
+import { type Drift, isOnNode } from '../drift.ts';
 import { reportFindings } from '../work/kubelet.ts';
 import { backupFindings } from './backups.ts';
 import { machineFindings } from './machines.ts';
@@ -58,7 +58,7 @@ function ownFindings(
     ...(path === undefined ? [] : [finding('warning', 'etcd-data-left', { path: oneLine(path) })]),
     // its missing components are not reported separately
     ...(isNew ? (lostData.length ? [] : [neverApplied(status)]) : [...processes, ...objectFindings(seen, wanted)]),
-    ...revisionFindings(status),
+    ...revisionFindings(status, seen, wanted),
     // a node holds this manifest back at boot if its data is missing
     ...fileFindings(
       { ...status, drift: status.drift.filter(({ path }) => !lostData.length || path !== ETCD_MANIFEST) },
@@ -97,14 +97,20 @@ function dataFindings(
   return [finding('error', 'etcd-data-missing', { others, hasRevision }, hasRevision ? { component: 'etcd' } : {})];
 }
 
-function revisionFindings({ revision, lock }: NodeStatus): readonly Finding[] {
+function revisionFindings(
+  { revision, lock }: NodeStatus,
+  { contact }: ReachedNode,
+  desired: NodeFiles | undefined,
+): readonly Finding[] {
   const { unfinished, reverted, wanted } = revision;
   if (unfinished)
     return unfinished.live
       ? []
       : [finding('warning', 'unfinished', { revision: unfinished.to, state: unfinished.state })];
   if (wanted !== false || revision.current === undefined) return [];
-  if (reverted) return [finding('warning', 'reverted', reverted)];
+  // only `apply` deletes the record of a rollback, and users who deliver the files themselves never run that
+  const isDelivered = desired?.files.every((file) => isOnNode(file, contact.facts));
+  if (reverted && !isDelivered) return [finding('warning', 'reverted', reverted)];
   return lock?.live ? [] : [finding('warning', 'not-applied', undefined)];
 }
 

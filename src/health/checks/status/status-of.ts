@@ -1,5 +1,4 @@
 import { endOfLifeNote } from '../../../kubernetes/versions/end-of-life.ts';
-import type { NodeFacts } from '../../../machines/node-facts.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../../node-files/node-files.ts';
 import { keepingFirstFlags } from '../../../render/etcd/initial-cluster.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
@@ -204,20 +203,13 @@ function nodeStatus(
   };
 }
 
-/** Only `apply` deletes the record of a rollback, and users who deliver the files themselves never run that. */
-function isRollbackCorrected({ current, revisions, reverted }: NodeFacts, desired: NodeFiles): boolean {
-  const failed = revisions.find(({ number }) => number === reverted?.revision);
-  return current !== undefined && failed !== undefined && failed.digest !== nodeFilesDigest(desired);
-}
-
 function revisionStatus({ contact, contents }: NodeState, fileSet: NodeFiles | undefined): RevisionStatus {
   if (contact.kind !== 'reached') {
     const none = undefined;
     const wanted = contact.kind === 'api' && fileSet ? runsAsDesired(fileSet, contents) : none;
     return { current: none, at: none, by: none, wanted, unfinished: none, reverted: none };
   }
-  const { current, revisions, transaction, lock } = contact.facts;
-  const reverted = fileSet && isRollbackCorrected(contact.facts, fileSet) ? undefined : contact.facts.reverted;
+  const { current, revisions, transaction, lock, reverted } = contact.facts;
   const revision = revisions.find(({ number }) => number === current);
   const isWanted = fileSet && (revision?.digest === nodeFilesDigest(fileSet) || isRecorded(fileSet, contact.facts));
   return {

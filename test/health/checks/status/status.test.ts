@@ -3,6 +3,7 @@ import type { Problem } from '../../../../src/health/causes/diagnose.ts';
 import type { ClusterObservation } from '../../../../src/health/checks/status/observe.ts';
 import { statusOf } from '../../../../src/health/checks/status/status-of.ts';
 import { endOfLife } from '../../../../src/kubernetes/versions/end-of-life.ts';
+import { sha256 } from '../../../../src/util/sha256.ts';
 import { listed } from '../../../../src/util/text.ts';
 import { member } from '../../../support/member-fixtures.ts';
 import {
@@ -440,6 +441,19 @@ describe('harmless states in status', () => {
   });
   test('a rolled-back revision is not a problem if the cluster file matches the current revision again', () => {
     none(withNode('cp1', { contact: reached({ reverted: { revision: 5, at: 'a', why: 'w' } }) }));
+  });
+  test('a rollback is reported after further edits, until the node has the desired files', () => {
+    const causesWith = (content: string) => {
+      const file = { type: 'file', sha256: sha256(content), mode: 0o600, owner: 'root:root' } as const;
+      const contact = reached({
+        reverted: { revision: 5, at: 'a', why: 'w' },
+        revisions: [4, 5].map((number) => ({ number, digest: `digest ${number}`, at: '', by: '' })),
+        files: new Map([['/etc/kubernetes/x', file]]),
+      });
+      return problemsOf(withNode('cp1', { contact })).map(({ cause }) => cause);
+    };
+    expect(causesWith('earlier')).toEqual(['reverted']);
+    expect(causesWith('a')).toEqual(['not-applied']);
   });
   test('possible clock skew is only mentioned if the connection is too slow to measure it', () => {
     const contact = {
