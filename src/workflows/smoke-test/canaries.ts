@@ -9,11 +9,12 @@ const MAX_CANDIDATES = 3;
  */
 export function listCanaryCandidates(
   changes: readonly { readonly machine: ManagedNode; readonly kind: string }[],
+  perGroup = MAX_CANDIDATES,
 ): readonly (readonly string[])[] {
   const groups = groupByKey(
     changes.map(({ machine: { name, node }, kind }) => [[node.role, node.group, kind].join(), name]),
   );
-  return [...groups.values()].map((names) => names.slice(0, MAX_CANDIDATES));
+  return [...groups.values()].map((names) => names.slice(0, perGroup));
 }
 
 /** The next candidate in the group of a canary that can no longer run the test pod. */

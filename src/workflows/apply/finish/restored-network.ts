@@ -197,7 +197,8 @@ export async function verifyNetwork(run: Run, { loaded: { cluster }, connections
 export const RESETTING = 'restarting kube-proxy, CoreDNS and the pod network';
 export const VERIFYING = 'checking that pods can use the cluster';
 
-async function isRestored({ loaded, chosen, read }: TaskInput): Promise<boolean> {
+/** Whether this run resets the network after a restore. */
+export async function isRestored({ loaded, chosen, read }: TaskInput): Promise<boolean> {
   return allNodes(loaded.cluster).every(({ name }) => chosen.has(name)) && (await read.annotation(RESTORED)) !== '';
 }
 

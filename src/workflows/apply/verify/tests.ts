@@ -27,6 +27,7 @@ import {
 } from '../../smoke-test/change-test.ts';
 import type { ChangeProgress } from '../change.ts';
 import type { TaskContext } from '../context.ts';
+import { isRestored } from '../finish/restored-network.ts';
 import type { TaskInput } from '../input.ts';
 import { isKubeletOrRuntimeMissing } from '../prepare/package-changes.ts';
 import { readKnownAndNewProblems, runQuickHealthCheck } from '../repair/problems.ts';
@@ -127,9 +128,10 @@ export const testBeforeChange: Task = async (input) => {
   const upgrades = (await input.read.packages())?.changes.filter((each) => !isKubeletOrRuntimeMissing(each)) ?? [];
   const revisions = planTestsForReconfiguredNodes(input);
   const planned = [...planWorkloadTests(input, workloads), ...revisions, ...planPackageTests(upgrades)];
-  const candidates = listCanaryCandidates(planned);
+  if (!planned.length) return undefined;
+  // until the network is reset, no node may start a pod, and each further candidate would delay the recovery by a minute
+  const candidates = listCanaryCandidates(planned, (await isRestored(input)) ? 1 : undefined);
   const nodes = [...new Set(candidates.flatMap((names) => names.slice(0, 1)))];
-  if (!nodes.length) return undefined;
   const hasFailedBefore = await hasRecordedFailure(input);
   const run = async (context: TaskContext) => {
     const { plan, change } = context;
