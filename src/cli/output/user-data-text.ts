@@ -109,6 +109,8 @@ function* nextSteps({ written, contents }: UserDataResult, settings: UserDataSet
   if (first && first.file !== TO_STDOUT) yield handOver(first, settings);
   const when = 'when all machines are running';
   if (settings.secrets.kind === 'none') yield [`${when}, install the secrets:`, `bootstrap apply${flags}`];
+  else if (contents.replacement)
+    yield ['wait for the new machine, and finish the replacement:', `bootstrap apply --objects${flags}`];
   else if (contents.controlPlane)
     yield [`${when}, create RBAC objects, CoreDNS and kube-proxy:`, `bootstrap apply --objects${flags}`];
   else

@@ -30,6 +30,8 @@ export interface UserDataResult {
 export interface Contents {
   /** User-data of at least one control-plane node. */
   readonly controlPlane: boolean;
+  /** User-data of the node that is being replaced. */
+  readonly replacement: boolean;
   readonly secrets: boolean;
   /** The key of the cluster CA. */
   readonly authority: boolean;
@@ -115,6 +117,7 @@ function contentsOf(
   const files = rendered.fileSets.filter(({ node }) => nodes.has(node)).flatMap((fileSet) => fileSet.files);
   return {
     controlPlane: loaded.cluster.controlPlaneNodes.some(({ name }) => nodes.has(name)),
+    replacement: nodes.has(rendered.identities.replacement?.node ?? ''),
     secrets: files.some(({ sensitive }) => sensitive),
     authority: files.some(({ path }) => path === `${PKI}/ca.key`),
     token,
