@@ -16,6 +16,7 @@ import { mapInOrderOf } from '../../util/order.ts';
 import { listed } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import { rejectLossOfPods } from '../apply/check/pod-capacity.ts';
+import { lockObjects } from '../apply/objects/api-objects.ts';
 import { planTasks } from '../apply/plan.ts';
 import { earlierNode, type RollbackTarget, rollbackTasks } from '../apply/rollback/earlier-revisions.ts';
 import { type ApplyRequest, type ApplyResult, runTasks } from '../apply/run-tasks.ts';
@@ -50,7 +51,8 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
       run: () => (request.to === undefined ? saveTargets(space, targets) : forgetTargets(space)),
     });
     const tasks = [
-      definePhase('check', request.to === undefined ? [rejectLossOfPods, warnOfOlderChanges] : [rejectLossOfPods]),
+      // a replacement without SSH sees only the lock of the objects
+      definePhase('check', [lockObjects, rejectLossOfPods, ...(request.to === undefined ? [warnOfOlderChanges] : [])]),
       ...rollbackTasks((node) => targets.get(node)?.revision ?? 0, [rememberTargets]),
       definePhase('verify', [testAfterChange, verifyClusterHealthy]),
     ];

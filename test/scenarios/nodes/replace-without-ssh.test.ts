@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { cpSync, existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
@@ -108,20 +108,27 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       given().clusterFile(NO_SSH);
     });
 
-    test('no replacement starts while another copy of the directory reboots a node', async () => {
-      const copy = join(given().dir, '../job');
-      given().clusterFile(ENCRYPTED);
+    /** Runs a command in a copy of the directory, and keeps it at its gate during `work`. */
+    async function whileCopyRuns(command: string, work: () => void): Promise<void> {
+      const copy = mkdtempSync(join(given().dir, '../job-'));
       cpSync(given().dir, copy, { recursive: true });
-      given().clusterFile(NO_SSH);
       const gate = join(copy, 'gate');
       writeFileSync(gate, '#!/bin/sh\n: >"$0.waits"\nwhile [ -e "$0.waits" ]; do sleep 1; done\nexit 1\n', {
         mode: 0o755,
       });
-      const reboot = begin(copy, ['nodes', 'reboot', 'cp1', '--yes', '--gate', gate, '--trust-cluster-file']);
-      await eventually('the reboot has begun', () => existsSync(`${gate}.waits`));
-      expect(said('nodes replace cp2 --user-data --yes', 75)).toContain('nodes reboot');
+      const other = begin(copy, [...command.split(' '), '--yes', '--gate', gate, '--trust-cluster-file']);
+      await eventually('it has reached its gate', () => existsSync(`${gate}.waits`));
+      work();
       rmSync(`${gate}.waits`);
-      await reboot.ended;
+      await other.ended;
+    }
+
+    test('no replacement starts while another copy of the directory reboots a node', async () => {
+      given().clusterFile(ENCRYPTED);
+      await whileCopyRuns('nodes reboot cp1', () => {
+        given().clusterFile(NO_SSH);
+        expect(said('nodes replace cp2 --user-data --yes', 75)).toContain('nodes reboot');
+      });
     });
 
     test('a machine that was created again gets one advice, with and without SSH', async () => {
@@ -163,6 +170,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       bootstrap('nodes replace cp2 --user-data --yes');
       const prepared = memberList();
       expect(said('nodes replace cp2 --user-data --yes')).toContain('`bootstrap user-data --node cp2`');
+      expect(said('user-data --node cp2')).toContain('finish the replacement: bootstrap apply --objects');
       expect(said('apply --objects --yes --timeout 1s', 1)).toContain('waiting for etcd to start on the new machine');
       expect([memberList(), members()]).toEqual([prepared, ['cp1', 'cp3', 'learner']]);
     });
@@ -220,6 +228,12 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       bootstrap('apply --yes');
       expect([members(), isRecorded()]).toEqual([given().names, false]);
       bootstrap('plan');
+    });
+
+    test('no rollback starts while another copy of the directory prepares a replacement', async () => {
+      await whileCopyRuns('nodes replace cp2 --user-data', () => {
+        expect(said('rollback --node cp1 --to 1 --yes', 75)).toContain('nodes replace');
+      });
     });
 
     test('`nodes replace` over SSH adds the old machine again', () => {
