@@ -114,6 +114,10 @@ test.runIf(canRunOffline())(
   },
 );
 
+test('no command has a comment, which an interactive zsh would pass as arguments', () => {
+  expect(blocksOf('README.md', 'sh').join('')).not.toMatch(/(?:^|\s)#/);
+});
+
 test('the command for the tests is what CI runs with only Node.js and git', () => {
   const inCi = read('.ci/run').match(/(?<=^PATH=\$bare )npm \w+/gm);
   expect(TESTS).toEqual([inCi?.join(' && ')]);
