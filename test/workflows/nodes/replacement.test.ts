@@ -1,3 +1,4 @@
+import { setTimeout as delay } from 'node:timers/promises';
 import { expect, test } from 'vitest';
 import { type ApiClient, buildApi } from '../../../src/clients/api-client.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
@@ -39,4 +40,13 @@ test('a read that reaches the API server without etcd is repeated on a new conne
   });
   const client = withNewConnections(api as ApiClient, new AbortController().signal);
   expect(await client.get('/api/v1/nodes/cp1')).toEqual({ kind: 'Node' });
+});
+
+test('a watch can be stopped, so that the command exits when it has finished', async () => {
+  const api = buildApi('the API', (_method, _path, options) => delay(5000, {} as never, { signal: options?.signal }));
+  const client = withNewConnections(api as ApiClient, new AbortController().signal);
+  const stop = new AbortController();
+  const watch = client.request('GET', '/api/v1/nodes', { query: { watch: true }, signal: stop.signal });
+  stop.abort();
+  await expect(watch).rejects.toThrow('aborted');
 });

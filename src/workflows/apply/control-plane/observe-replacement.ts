@@ -40,8 +40,9 @@ export function withNewConnections(api: ApiClient, signal: AbortSignal): ApiClie
   const request: ApiClient['request'] = (method, path, options) => {
     const once = { ...options, seconds: options?.seconds ?? 5, fresh: true };
     const isRead = method === 'GET' || options?.query?.['dryRun'] !== undefined;
+    // a watch has its own signal, which ends it before the command ends
     return isRead
-      ? requestWithRetry(api, method, path, once, retryFor(scaled(60), signal))
+      ? requestWithRetry(api, method, path, once, retryFor(scaled(60), options?.signal ?? signal))
       : api.request(method, path, once);
   };
   return { ...api, ...buildApi(api.what, request) };
