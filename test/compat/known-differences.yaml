@@ -16,6 +16,9 @@
   releases: [2285306, cb1ff91, bd70f61, c781eeff, 564c1ee7, 9c30d526, 4ed19357]
   differences:
     - "*: user-data/*/{etcd-data.sh,bootstrap-etcd-data.service,30-user-data.conf}: added"
+- changelog: user-data has new scripts
+  releases: [cb1ff91, bd70f61, c781eeff, 564c1ee7, 9c30d526, 4ed19357]
+  differences:
     - "*: user-data/*/etc/bootstrap/payload: removed"
 - changelog: user-data has new scripts
   releases: [c781eeff, 564c1ee7, 9c30d526, 4ed19357]
