@@ -105,16 +105,21 @@ export const installCilium = defineApiTask(async (input) => {
   };
 });
 
-/** For a recovery: ignores all other addons, which may be invalid. */
+/** For a recovery: ignores all other addons, which may be invalid. So may Cilium's chart, which must not stop the later tasks. */
 export const installOnlyCilium = defineApiTask(async (input) => {
   const { loaded, warn } = input;
   if (loaded.cluster.networking.plugin !== 'cilium' || !(await hasHelm())) return undefined;
-  const run = async (context: ApiTaskContext) => {
+  const install = async (context: ApiTaskContext) => {
     const cilium = loaded.charts().filter(({ isCilium }) => isCilium);
     await storeCharts(cilium, loaded.cluster, false);
     const desired = { files: [], charts: await renderCharts(cilium, [], loaded.cluster), prunes: () => false, warn };
     await applyCilium(await lockAndPrepareAddonInstall(input, context, { desired, plan: undefined }));
   };
+  const run = (context: ApiTaskContext) =>
+    install(context).catch((error: unknown) => {
+      if (context.signal.aborted || !(error instanceof BootstrapError)) throw error;
+      warn(`Cilium was not updated: ${error.message}`, error.hint);
+    });
   return { step: 'Cilium', when: alwaysRun, run };
 });
 
