@@ -26,6 +26,8 @@ export interface RetryOptions {
   /** How long the API server may be unavailable. */
   readonly seconds: number;
   readonly signal?: AbortSignal;
+  /** Errors that a retry would not change. */
+  readonly isFinal?: (answer: ApiAnswer) => boolean;
   /** Monotonic clock in milliseconds. */
   readonly now: () => number;
   readonly pause: (ms: number, signal: AbortSignal | undefined) => Promise<void>;
@@ -63,7 +65,7 @@ export async function requestWithRetry(
     try {
       const answer = await api.request(method, path, { ...request, ...(signal && { signal }) });
       const isPassing = answer.status === 429 || (answer.status >= 500 && !isMistyped(answer)) || again(answer);
-      if (!isPassing || left() <= 0) return answer;
+      if (!isPassing || retry.isFinal?.(answer) || left() <= 0) return answer;
     } catch (error) {
       const isPassing = error instanceof ProbeError && TEMPORARY_PROBLEMS.has(error.problem);
       if (!isPassing || left() <= 0) throw error;

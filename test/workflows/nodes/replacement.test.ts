@@ -36,7 +36,7 @@ test('a read that reaches the API server without etcd is repeated on a new conne
   let connections = 0;
   const api = buildApi('the API', async (_method, _path, options) => {
     if (options?.fresh) connections++;
-    return { status: connections < 2 ? 500 : 200, body: { kind: 'Node' } } as never;
+    return { status: connections < 2 ? 500 : 200, text: '', body: { kind: 'Node' } } as never;
   });
   const client = withNewConnections(api as ApiClient, new AbortController().signal);
   expect(await client.get('/api/v1/nodes/cp1')).toEqual({ kind: 'Node' });
@@ -49,4 +49,13 @@ test('a watch can be stopped, so that the command exits when it has finished', a
   const watch = client.request('GET', '/api/v1/nodes', { query: { watch: true }, signal: stop.signal });
   stop.abort();
   await expect(watch).rejects.toThrow('aborted');
+});
+
+test('a dry run is not repeated for a webhook that is down, which would delay the promotion of the new member', async () => {
+  let requests = 0;
+  const body = { message: 'Internal error occurred: failed calling webhook "policy.example.com": connection refused' };
+  const api = buildApi('the API', async () => ({ status: ++requests < 2 ? 500 : 200, text: '', body }));
+  const client = withNewConnections(api as ApiClient, new AbortController().signal);
+  await client.request('PATCH', '/api/v1/namespaces/shop', { query: { dryRun: 'All' } });
+  expect(requests).toBe(1);
 });

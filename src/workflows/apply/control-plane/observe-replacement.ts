@@ -1,4 +1,4 @@
-import { type ApiClient, buildApi } from '../../../clients/api-client.ts';
+import { type ApiAnswer, type ApiClient, buildApi, messageOf } from '../../../clients/api-client.ts';
 import { requestWithRetry, retryFor } from '../../../clients/api-retry.ts';
 import { connectedPeers } from '../../../clients/etcd-client.ts';
 import type { HttpClient } from '../../../clients/https-client.ts';
@@ -35,15 +35,18 @@ export interface ObservedReplacement extends ReplacementFacts {
   readonly fileSet: NodeFiles;
 }
 
+/** Another API server would respond in the same way (k8s.io/apiserver, ErrCallingWebhook). */
+const isWebhookFailure = (answer: ApiAnswer): boolean => messageOf(answer).includes('failed calling webhook');
+
 /** The endpoint may still lead to the API server of the old machine, which has no etcd. So reads are retried, and no connection is reused. */
 export function withNewConnections(api: ApiClient, signal: AbortSignal): ApiClient {
   const request: ApiClient['request'] = (method, path, options) => {
     const once = { ...options, seconds: options?.seconds ?? 5, fresh: true };
     const isRead = method === 'GET' || options?.query?.['dryRun'] !== undefined;
+    if (!isRead) return api.request(method, path, once);
     // a watch has its own signal, which ends it before the command ends
-    return isRead
-      ? requestWithRetry(api, method, path, once, retryFor(scaled(60), options?.signal ?? signal))
-      : api.request(method, path, once);
+    const retry = retryFor(scaled(60), options?.signal ?? signal);
+    return requestWithRetry(api, method, path, once, { ...retry, isFinal: isWebhookFailure });
   };
   return { ...api, ...buildApi(api.what, request) };
 }
