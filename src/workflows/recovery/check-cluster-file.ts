@@ -61,7 +61,7 @@ export async function checkClusterFile(
         await checkMachines(run, desired, recovery, { force, isUpgrade: newUpgrades(change).length > 0 });
       } catch (error) {
         if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
-        throw replaceHint(error, 'undo these edits of the cluster file, and run `bootstrap recover` again');
+        throw replaceHint(error, 'correct the cluster file, and run `bootstrap recover` again');
       }
     });
   });
@@ -198,15 +198,16 @@ export function mayStopPods(now: JsonMap, desired: JsonMap | undefined, flagDiff
 }
 
 /** Only a working API shows whether the pods of a node survive these settings. */
-function findCapacityChange(planned: PlannedNode): readonly Rejection[] {
+export function findCapacityChange(planned: PlannedNode): readonly Rejection[] {
   const { node, running, plan } = planned;
   if (!running.kubelet || (plan.recorded && !revertsKubeletEdit(planned))) return [];
   if (!mayStopPods(running.kubelet, runningWith(node.fileSet).kubelet, changedLines(planned, KUBELET_DROP_IN)))
     return [];
   const what = `the new resource settings of ${node.name} may stop running pods, which cannot be checked during a recovery`;
-  return [
-    { field: 'spec.kubelet', what, way: 'keep the previous values until the recovery has finished, or use --force' },
-  ];
+  const way = plan.recorded
+    ? `the kubelet's settings were edited on ${node.name}: copy them from ${KUBELET_CONFIG} and its drop-in to the cluster file`
+    : 'keep the previous values until the recovery has finished';
+  return [{ field: 'spec.kubelet', what, way: `${way}, or use --force` }];
 }
 
 /** Only images that an edit adds: the registry of the others may run in this cluster. */

@@ -29,7 +29,7 @@ const WITHOUT_OPTIONAL_TASKS = [
  * @throws BootstrapError the error of `apply`, with the state of the recovery
  */
 export async function finishRecovery(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
-  // `checkClusterFile` has rejected kubelet settings that leave less room
+  // the data has changed, so it is too late to refuse
   const tasks = editTasks(requireHealthyClusterAtEnd(request.tasks), replaceTask(rejectLossOfPods, announceLossOfPods));
   const complete = await applyUnlessBlocked(run, { ...request, tasks });
   if (!(complete instanceof BootstrapError)) return complete;

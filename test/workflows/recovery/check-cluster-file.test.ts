@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest';
-import { mayStopPods } from '../../../src/workflows/recovery/check-cluster-file.ts';
+import { findCapacityChange, mayStopPods } from '../../../src/workflows/recovery/check-cluster-file.ts';
+import { planKubeletChange } from '../../support/kubelet-changes.ts';
 
 const reserves = (memory: string) => ({ systemReserved: { memory } });
 
@@ -17,4 +18,16 @@ test.each([
 test('a recovery notices a threshold that is larger only on small nodes', () => {
   const evictsAt = (threshold: string) => ({ evictionHard: { 'memory.available': threshold } });
   expect(mayStopPods(evictsAt('5%'), evictsAt('2Gi'), '')).toBe(true);
+});
+
+test.each([
+  ['applied', 'keep the previous values'],
+  ['edited', 'edited on cp1: copy them from /var/lib/kubelet/config.yaml'],
+] as const)('a recovery says how to keep %s kubelet settings, and accepts the result', async (origin, way) => {
+  const rejectionsOf = async (maxPods: number) => {
+    const { nodes } = await planKubeletChange({ maxPods: 200 }, { maxPods }, origin);
+    return findCapacityChange(nodes[0] as never);
+  };
+  expect(await rejectionsOf(100)).toMatchObject([{ way: expect.stringContaining(way) }]);
+  expect(await rejectionsOf(200)).toEqual([]);
 });
