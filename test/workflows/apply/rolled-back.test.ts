@@ -1,5 +1,8 @@
 import { expect, test } from 'vitest';
+import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
 import { wasInterrupted } from '../../../src/workflows/apply/check/rolled-back.ts';
+import { isChangeCorrected, rememberRolledBackChange } from '../../../src/workflows/apply/rollback/memory.ts';
+import { render, specOf } from '../../support/render-fixtures.ts';
 
 test.each([
   ['not-confirmed', true],
@@ -24,4 +27,34 @@ test.each([
   ['', false],
 ])('after the record "%s" of an earlier release, apply resumes: %s', (why, resumes) => {
   expect(wasInterrupted({ why })).toBe(resumes);
+});
+
+const OTHER_FLAG = specOf(3, { scheduler: { extraArgs: { v: 2 } } });
+
+test.each([
+  ['the same cluster file', false, specOf(3), '2000'],
+  ['another flag', true, OTHER_FLAG, '2000'],
+  ['another flag, after a later rollback that the API has not recorded', false, OTHER_FLAG, '2999'],
+  ['more control-plane nodes', false, specOf(5), '2000'],
+])('%s corrects a change that was rolled back: %s', async (_, expected, spec, rolledBackAt) => {
+  let stored: unknown;
+  const request = async (_method: string, _path: string, { body = stored }) => {
+    stored = body;
+    return { status: 200, body };
+  };
+  const anyApi = async () => ({ request });
+  const inputFor = async (given: object) => {
+    const rendered = await render(given);
+    return {
+      rendered,
+      loaded: { ...rendered, addons: () => [], charts: () => [] },
+      surveyed: new Map(),
+      read: { anyApi, addons: async () => undefined },
+      connections: { nodeClients: new Map(), workers: [{}], apiThroughWorker: anyApi },
+    } as never;
+  };
+  const change = { ...createChangeProgress(), hasRolledBack: true };
+  await (await rememberRolledBackChange(await inputFor(specOf(3))))?.run?.({ change } as never);
+  await change.rememberRollback?.();
+  expect(await isChangeCorrected(await inputFor(spec), [rolledBackAt])).toBe(expected);
 });

@@ -17,7 +17,7 @@ import { alwaysRun, type Task } from '../task.ts';
 
 /**
  * Nodes and workloads record what they have rolled back, also without an API. This annotation of the ConfigMap `kube-system/bootstrap` has
- * the digests of the entire change, and the time. Their records no longer count once any part of that is corrected.
+ * the digests of the entire change, the control-plane nodes, and the time. Their records no longer count once any part of that is corrected.
  */
 const CHANGE_ANNOTATION = 'rolled-back-change';
 
@@ -39,6 +39,9 @@ function computeChangeDigests({ loaded, rendered }: TaskInput): Map<string, stri
   return new Map([...parts].map(([part, content]) => [part, sha256(jsonText(content)).slice(0, 8)]));
 }
 
+const describeMembers = ({ loaded }: TaskInput): string =>
+  loaded.cluster.controlPlaneNodes.map(({ name, addresses }) => `${name}=${addresses}`).join(' ');
+
 /**
  * Whether the settings differ from those of the last run that was rolled back; false if these are unknown. An added or removed
  * node is not a correction.
@@ -48,6 +51,8 @@ export async function isChangeCorrected(input: TaskInput, rolledBackAt: readonly
   const api = input.loaded.cluster.controlPlaneNodes.length ? await input.read.anyApi() : undefined;
   const text = api && (await recordAnnotation(api, CHANGE_ANNOTATION).catch(unlessRejected));
   const record = parseJson(text ?? '');
+  // the files of other nodes depend on them
+  if (textAt(record, 'members') !== describeMembers(input)) return false;
   if (rolledBackAt.some((at) => at > textAt(record, 'at'))) return false;
   return [...computeChangeDigests(input)].some(([part, digest]) => {
     const recorded = textAt(record, 'digests', part);
@@ -76,7 +81,11 @@ export const rememberRolledBackChange: Task = (input) => {
         const digests = computeChangeDigests(input);
         // otherwise, each routine update of an addon would repeat the change
         if (!(await input.read.addons().catch(unlessRejected))?.plan?.changes.length) digests.delete('addons');
-        const text = JSON.stringify({ at: isoSeconds(Date.now() + aheadMs), digests: Object.fromEntries(digests) });
+        const text = JSON.stringify({
+          at: isoSeconds(Date.now() + aheadMs),
+          members: describeMembers(input),
+          digests: Object.fromEntries(digests),
+        });
         await annotate(input, CHANGE_ANNOTATION, text);
       };
     },
