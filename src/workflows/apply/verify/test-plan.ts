@@ -91,19 +91,17 @@ export function planTestsForReconfiguredNodes({ controlPlane, workers }: TaskInp
   );
   return nodes.flatMap((each) => {
     const restarted = listRestarts(each);
-    // the test cannot pass on an unhealthy node, so the next one gets it too
-    const kind = [restarted, listChangedKubeletFields(each), controlPlane?.plan.unhealthy.has(each.node.name)].join();
-    return restarted.length
-      ? [
-          {
-            machine: each.node,
-            kind,
-            restarted,
-            drains: each.plan.staleState?.drains === true,
-            hasNewThresholds: hasEvictionThresholdChange(each),
-          },
-        ]
-      : [];
+    if (!restarted.length) return [];
+    const hasNewThresholds = hasEvictionThresholdChange(each);
+    const kind = [
+      restarted,
+      listChangedKubeletFields(each),
+      // the test cannot pass on an unhealthy node, so the next one gets it too
+      controlPlane?.plan.unhealthy.has(each.node.name),
+      // no revision has the edited thresholds, so each such node is watched while it can still return to them
+      hasNewThresholds && revertsKubeletEdit(each) && each.node.name,
+    ].join();
+    return [{ machine: each.node, kind, restarted, drains: each.plan.staleState?.drains === true, hasNewThresholds }];
   });
 }
 
