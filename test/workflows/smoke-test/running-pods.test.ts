@@ -1,5 +1,10 @@
 import { expect, test } from 'vitest';
-import type { ApiClient } from '../../../src/clients/api-client.ts';
+import { type ApiClient, buildApi } from '../../../src/clients/api-client.ts';
+import {
+  recordRunningPods,
+  type TestSession,
+  testEarlierNodes,
+} from '../../../src/workflows/smoke-test/change-test.ts';
 import { findStoppedPods, readRunningPods } from '../../../src/workflows/smoke-test/running-pods.ts';
 
 test.each([
@@ -15,4 +20,29 @@ test.each([
   const before = await readRunningPods(api, 'w1', ['evicted'], signal);
   status = { phase: 'Failed', reason: 'Evicted', message: 'The node was low on resource: ephemeral-storage' };
   expect(await findStoppedPods(api, 'w1', before, signal)).toHaveLength(failures);
+});
+
+test('an eviction on a node that has just passed keeps the next node from being changed', async () => {
+  let status: object = { phase: 'Running', conditions: [{ type: 'Ready', status: 'True' }] };
+  const api = buildApi('the API', async () => {
+    const body = { items: [{ metadata: { namespace: 'shop', name: 'web', uid: '1' }, status }] };
+    return { status: 200, text: '', body } as never;
+  });
+  const session = {
+    run: { signal: new AbortController().signal },
+    connections: {
+      nodeClients: new Map(),
+      controlPlane: [],
+      workers: [{ name: 'w3', nodeName: 'w3' }],
+      apiThroughWorker: async () => api,
+    },
+    baseline: { nodes: [], passed: [], broken: [], failures: [] },
+    changed: { nodes: new Set(['w2']) },
+    settling: new Map([['w2', Infinity]]),
+    runningPods: new Map(),
+  } as unknown as TestSession;
+  await recordRunningPods(session, 'w2', ['evicted']);
+  expect(await testEarlierNodes(session, 'w3')).toEqual([]);
+  status = { phase: 'Failed', reason: 'Evicted', message: 'The node was low on resource: memory' };
+  expect(await testEarlierNodes(session, 'w3')).toMatchObject([{ node: 'w2', verdict: 'roll-back' }]);
 });
