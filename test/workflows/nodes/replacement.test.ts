@@ -4,6 +4,7 @@ import { type ApiClient, buildApi } from '../../../src/clients/api-client.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
 import { withNewConnections } from '../../../src/workflows/apply/control-plane/observe-replacement.ts';
 import { withoutApiOf } from '../../../src/workflows/nodes/replacement/endpoint.ts';
+import { rejectUnconfirmed } from '../../../src/workflows/nodes/replacement/prepare.ts';
 import { compareWithStored } from '../../../src/workflows/nodes/replacement/settings.ts';
 
 test.each([
@@ -58,4 +59,12 @@ test('a dry run is not repeated for a webhook that is down, which would delay th
   const client = withNewConnections(api as ApiClient, new AbortController().signal);
   await client.request('PATCH', '/api/v1/namespaces/shop', { query: { dryRun: 'All' } });
   expect(requests).toBe(1);
+});
+
+test('a member that has returned or changed while the prompt waited is not removed', () => {
+  const removal = (id: string, healthy: boolean) => ({ kind: 'remove', member: { id, healthy } }) as never;
+  const confirmed = { step: removal('a', false), observed: { own: { node: 'cp2' } } } as never;
+  expect(() => rejectUnconfirmed(removal('a', false), confirmed)).not.toThrow();
+  expect(() => rejectUnconfirmed(removal('a', true), confirmed)).toThrow('of cp2 is healthy again');
+  expect(() => rejectUnconfirmed(removal('b', false), confirmed)).toThrow('of cp2 has changed');
 });

@@ -156,7 +156,7 @@ async function replaceMember(run: Run, preparation: Preparation, plan: Replaceme
 }
 
 /** @throws BootstrapError `refused` if a member would be removed that the user has not seen in this state */
-function rejectUnconfirmed(step: PreparationStep, { step: confirmed, observed }: ReplacementPlan): void {
+export function rejectUnconfirmed(step: PreparationStep, { step: confirmed, observed }: ReplacementPlan): void {
   if (step.kind !== 'remove') return;
   const isSame = confirmed.kind === 'remove' && confirmed.member.id === step.member.id;
   if (isSame && (confirmed.member.healthy || !step.member.healthy)) return;
