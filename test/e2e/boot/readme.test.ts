@@ -58,7 +58,7 @@ async function expectService(): Promise<void> {
     );
 }
 
-/** @returns what the terminal shows before the reset; `status` comes last, because viewers without animation show only that */
+/** @returns what the terminal shows for the README's commands before the reset */
 async function quickStart(): Promise<readonly Written[]> {
   const written: Written[] = [];
   const reset = QUICK_START.at(-1) ?? '';
@@ -72,7 +72,7 @@ async function quickStart(): Promise<readonly Written[]> {
   const left = `ls -d /etc/kubernetes /var/lib/etcd/member /var/lib/bootstrap /sys/class/net/cni0 2>/dev/null
     pgrep -l 'kube|etcd|nginx|flannel|coredns'; ip -o address | grep -F 10.99.0.20; :`;
   for (const node of NAMES) expect(await inHost(node, left), node).toBe('');
-  return [...written, ...status];
+  return written;
 }
 
 describe("the README's commands, on machines without containerd and a kubelet", { timeout: 20 * 60_000 }, () => {
