@@ -25,7 +25,7 @@ export function driftOf({ index, files, transaction, shutOut }: PlanFacts): read
   return [...drifted, { path, what: 'owner', detail: `belongs to ${owner}, but etcd runs as ${wanted}` }];
 }
 
-/** Whether the node has the content of this file, whoever has put it there. */
+/** Whether the node has the content of this file, also if another tool has installed it. */
 export const isOnNode = (file: NodeFile, { files }: Pick<PlanFacts, 'files'>): boolean =>
   files.get(file.path)?.sha256 === (file.sha256 ?? sha256(file.content));
 
