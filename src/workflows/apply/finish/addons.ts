@@ -105,7 +105,7 @@ export const installCilium = defineApiTask(async (input) => {
   };
 });
 
-/** For a recovery: ignores all other addons, which may be invalid. So may Cilium's chart, which must not stop the later tasks. */
+/** For a recovery: ignores all other addons, which may be invalid. If Cilium fails too, that is only a warning. */
 export const installOnlyCilium = defineApiTask(async (input) => {
   const { loaded, warn } = input;
   if (loaded.cluster.networking.plugin !== 'cilium' || !(await hasHelm())) return undefined;

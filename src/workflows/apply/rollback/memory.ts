@@ -51,7 +51,7 @@ export async function isChangeCorrected(input: TaskInput, rolledBackAt: readonly
   const api = input.loaded.cluster.controlPlaneNodes.length ? await input.read.anyApi() : undefined;
   const text = api && (await recordAnnotation(api, CHANGE_ANNOTATION).catch(unlessRejected));
   const record = parseJson(text ?? '');
-  // the files of other nodes depend on them
+  // a new or removed member changes the files of the other nodes, but corrects nothing
   if (textAt(record, 'members') !== describeMembers(input)) return false;
   if (rolledBackAt.some((at) => at > textAt(record, 'at'))) return false;
   return [...computeChangeDigests(input)].some(([part, digest]) => {

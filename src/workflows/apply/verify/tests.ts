@@ -129,7 +129,7 @@ export const testBeforeChange: Task = async (input) => {
   const revisions = planTestsForReconfiguredNodes(input);
   const planned = [...planWorkloadTests(input, workloads), ...revisions, ...planPackageTests(upgrades)];
   if (!planned.length) return undefined;
-  // until the network is reset, no node may start a pod, and each further candidate would delay the recovery by a minute
+  // until the network is reset, pods can fail on all nodes, and each further candidate would delay the recovery by a minute
   const candidates = listCanaryCandidates(planned, (await isRestored(input)) ? 1 : undefined);
   const nodes = [...new Set(candidates.flatMap((names) => names.slice(0, 1)))];
   const hasFailedBefore = await hasRecordedFailure(input);
