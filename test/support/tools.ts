@@ -1,4 +1,6 @@
 import { spawnSync } from 'node:child_process';
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
 
 export interface Need {
   readonly install: string;
@@ -7,6 +9,8 @@ export interface Need {
   readonly tests: string;
   /** Other programs that are needed too. */
   readonly also?: readonly string[];
+  /** For a package without a program in PATH: its folder, relative to a directory in PATH. */
+  readonly folder?: string;
 }
 
 /** Programs that users do not need. */
@@ -24,6 +28,7 @@ export const TOOLS = {
   'docker-registry': { install: 'docker-registry', tests: 'registries with a login and a private CA' },
   etcd: { install: 'etcd-server', tests: 'control planes with a real etcd' },
   etcdctl: { install: 'etcd-client', tests: 'etcd members with etcdctl' },
+  faketime: { install: 'faketime', tests: 'commands on later days' },
   fish: { install: 'fish', tests: 'completion in fish' },
   genisoimage: { install: 'genisoimage', tests: 'NoCloud images created by genisoimage' },
   gpg: { install: 'gnupg', tests: 'expired keys of package repositories', also: ['gpg-agent', 'gpgconf'] },
@@ -50,6 +55,12 @@ export const TOOLS = {
   strace: { install: 'strace', tests: 'the order of steps at the first boot' },
   'systemd-analyze': { install: 'systemd', tests: 'systemd units' },
   tcsh: { install: 'tcsh', tests: 'nodes with tcsh as the login shell' },
+  'terraform-provider-external': {
+    install: 'terraform-provider-external',
+    from: 'conda-forge',
+    tests: 'the Terraform example for user-data',
+    folder: '../plugins/registry.terraform.io/hashicorp/external',
+  },
   tofu: { install: 'opentofu', from: 'conda-forge', tests: 'outputs of OpenTofu' },
   unshare: { install: 'util-linux', tests: 'simulated machines in namespaces' },
   weed: { install: 'seaweedfs', from: 'conda-forge', tests: 'backups in a real S3 server' },
@@ -77,11 +88,17 @@ export function needTool(name: Tool): boolean {
 }
 
 export function isHere(name: Tool): boolean {
-  const { also = [] }: Need = TOOLS[name];
+  const { also = [], folder }: Need = TOOLS[name];
+  if (folder) return findBesidePath(folder) !== undefined;
   return [name, ...also].every(
     // sshd is in a directory that only root has in PATH
     (program) => spawnSync('sh', ['-c', `PATH="$PATH:/usr/sbin:/sbin"; command -v ${program}`]).status === 0,
   );
+}
+
+export function findBesidePath(folder: string): string | undefined {
+  const directories = (process.env['PATH'] ?? '').split(':');
+  return directories.map((dir) => join(dir, folder)).find(existsSync);
 }
 
 /** For programs in directories that only root has in PATH. */
