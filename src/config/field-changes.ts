@@ -44,6 +44,10 @@ const MANAGER_POLICY = {
   restarts: ['kubelet'],
   note: 'before the restart, bootstrap drains the node and deletes the state file of the CPU or memory manager. bootstrap repeats both steps if it rolls the change back',
 } as const;
+const NEEDS_EMPTY_NODE = {
+  restarts: ['kubelet'],
+  note: 'before the restart, bootstrap drains the node, because the state of running pods depends on this setting',
+} as const;
 const LOSES_ACCESS = 'all pods would lose access to the API';
 
 /**
@@ -389,6 +393,16 @@ export const FIELD_CHANGES = {
   'spec.kubelet.config.registerWithTaints': AT_REGISTRATION,
   'spec.kubelet.config.cpuManagerPolicy': MANAGER_POLICY,
   'spec.kubelet.config.memoryManagerPolicy': MANAGER_POLICY,
+  'spec.kubelet.extraArgs.root-dir': {
+    restarts: ['kubelet'],
+    note: 'before the restart, bootstrap drains the node. The remaining pods with volumes, such as those of DaemonSets, restart with new volumes. The old directory is not deleted',
+  },
+  'spec.kubelet.config.cgroupRoot': NEEDS_EMPTY_NODE,
+  'spec.kubelet.config.cgroupDriver': NEEDS_EMPTY_NODE,
+  'spec.kubelet.config.cgroupsPerQOS': NEEDS_EMPTY_NODE,
+  'spec.kubelet.config.podLogsDir': NEEDS_EMPTY_NODE,
+  'spec.kubelet.config.userNamespaces': NEEDS_EMPTY_NODE,
+  'spec.kubelet.config.enableControllerAttachDetach': NEEDS_EMPTY_NODE,
   'spec.kubelet.criSocket': {
     restarts: ['kubelet'],
     refused: {
@@ -477,6 +491,10 @@ const SAME: Readonly<Record<string, keyof Fields>> = {
   'spec.kubelet.extraArgs.register-with-taints': 'spec.kubelet.config.registerWithTaints',
   'spec.kubelet.extraArgs.cpu-manager-policy': 'spec.kubelet.config.cpuManagerPolicy',
   'spec.kubelet.extraArgs.memory-manager-policy': 'spec.kubelet.config.memoryManagerPolicy',
+  'spec.kubelet.extraArgs.cgroup-root': 'spec.kubelet.config.cgroupRoot',
+  'spec.kubelet.extraArgs.cgroup-driver': 'spec.kubelet.config.cgroupDriver',
+  'spec.kubelet.extraArgs.cgroups-per-qos': 'spec.kubelet.config.cgroupsPerQOS',
+  'spec.kubelet.extraArgs.enable-controller-attach-detach': 'spec.kubelet.config.enableControllerAttachDetach',
   'spec.etcd.local.extraArgs.data-dir': 'spec.etcd.local.dataDir',
   'spec.kubelet.config.containerRuntimeEndpoint': 'spec.kubelet.criSocket',
 };

@@ -281,7 +281,7 @@ interface ActivateOptions {
   readonly later?: boolean;
   /** The etcd member is a learner, so the API server is not started yet: `apiServer('start')` or the next activation does that. */
   readonly isLearner?: boolean | undefined;
-  /** Files that are removed while the kubelet is stopped for its restart, also in a rollback. */
+  /** Files that are removed while the kubelet is stopped for its restart, also in a rollback. For a directory `pods`, its pods are stopped instead. */
   readonly staleFiles?: readonly string[];
   readonly guards?: RollbackGuards;
   /** Files that are not replaced by those of the revision. */

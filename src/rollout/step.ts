@@ -316,7 +316,8 @@ export function buildContainerdActions(
 /** What the node records with the first activation of a revision. */
 async function buildJournalOptions({ node, plan, findGuards }: RevisionStep) {
   const guards = { ...guardRenewals(plan.changes), ...(await findGuards?.()) };
-  return { guards, keptPaths: node.keptPaths, ...(plan.staleState && { staleFiles: plan.staleState.files }) };
+  const { files = [], podDirs = [] } = plan.staleState ?? {};
+  return { guards, keptPaths: node.keptPaths, ...(plan.staleState && { staleFiles: [...files, ...podDirs] }) };
 }
 
 /** Activates the revision, but does not commit it. The script on the node stops the API server before etcd. */

@@ -139,7 +139,7 @@ export function planNodeChanges(
   const plan = planNode({ ...seen, fileSet, contents, now, diff });
   if (mayHaveUnreadFiles && !plan.recorded && plan.kubelet === 'none')
     return { ...plan, kubelet: 'restart', kubeletWhy: ['it may not have read the files that you copied'] };
-  return withStaleState(plan, fileSet, { ...seen, config: seen.running.kubelet });
+  return withStaleState(plan, fileSet, { ...seen, config: seen.running.kubelet, flags: seen.running.kubeletFlags });
 }
 
 /**

@@ -194,6 +194,8 @@ function restartSummaries(nodes: readonly NodePlan[], hasMore: boolean): readonl
     const list = [...byPlace].map(([place, whats]) => `${whats.join(', ')} ${place}`).join('; ');
     return list ? [`${PODS_DO[kind]}: ${list}`] : [];
   });
+  const emptied = nodes.filter(({ staleState }) => staleState?.drains || staleState?.podDirs).map(({ node }) => node);
+  if (emptied.length) return [...texts, `pods are evicted or restarted ${where(emptied)}`];
   if (!nodes.length || hasMore) return texts;
   if (found.some(({ kind }) => kind !== 'start')) return [...texts, 'nothing else stops'];
   return [...texts, texts.length ? 'nothing stops' : 'nothing restarts'];

@@ -1,4 +1,6 @@
 import { readManifest } from '../../kubernetes/api/manifest.ts';
+import { kubeletFlagsOf, unitCommand } from '../../kubernetes/kubelet/kubelet-unit.ts';
+import type { KubeletSetup } from '../../kubernetes/kubelet/pod-state.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN, PORTS } from '../../render/layout.ts';
 import { below, type JsonMap } from '../../util/json.ts';
@@ -24,6 +26,14 @@ export function kubeletConfigIn({ files }: NodeFiles): JsonMap | undefined {
   const file = files.find(({ path }) => path === KUBELET_CONFIG);
   return file && readManifest(file.content);
 }
+
+export const flagsInDropIn = (content: Buffer | undefined): KubeletSetup['kubeletFlags'] =>
+  content && kubeletFlagsOf(unitCommand(new Map([[KUBELET_DROP_IN, content.toString()]])));
+
+export const kubeletSetupIn = (fileSet: NodeFiles): KubeletSetup => ({
+  kubelet: kubeletConfigIn(fileSet),
+  kubeletFlags: flagsInDropIn(fileSet.files.find(({ path }) => path === KUBELET_DROP_IN)?.content),
+});
 
 /** The loopback port of the kubelet's health endpoint; undefined if the file set does not set it, or it is disabled. */
 export function kubeletHealthPort(fileSet: NodeFiles): number | undefined {

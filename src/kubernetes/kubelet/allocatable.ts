@@ -1,4 +1,4 @@
-import { below, type Json, type JsonMap, mapOf, textAt } from '../../util/json.ts';
+import { below, type Json, type JsonMap, listAt, mapOf, textAt } from '../../util/json.ts';
 import { compareTexts } from '../../util/text.ts';
 import { isMirrorPod, type Node, type Pod } from '../api/objects.ts';
 import { thousandthsOf } from '../values/quantity.ts';
@@ -73,23 +73,33 @@ export function computeAllocatable({ status }: Node, settings: KubeletSettings, 
   return Math.max(0, capacity - reserved);
 }
 
-/** kubernetes.io/docs/concepts/workloads/pods/sidecar-containers, "Resource sharing within containers". */
-export function computeRequest({ spec }: Pod, resource: Resource): number {
+/**
+ * kubernetes.io/docs/concepts/workloads/pods/sidecar-containers, "Resource sharing within containers". A pod that waits for a resize is
+ * admitted with its allocated resources (pkg/kubelet/allocation/allocation_manager.go, AddPod).
+ */
+export function computeRequest({ spec, status }: Pod, resource: Resource): number {
   if (resource === 'pods') return 1000;
-  // in a manifest, the request has not been defaulted yet
-  const requestOf = (container: JsonMap) =>
-    thousandthsOf(
-      below(container, 'resources', 'requests', resource) ?? below(container, 'resources', 'limits', resource),
-    );
-  let [sidecars, atStart] = [0, 0];
+
+  const statuses = [...listAt(status, 'initContainerStatuses'), ...listAt(status, 'containerStatuses')];
+  const requestOf = (container: JsonMap) => {
+    const own = statuses.find((each) => textAt(each, 'name') === textAt(container, 'name'));
+    const requests = below(own, 'allocatedResources') ?? below(container, 'resources', 'requests');
+    // in a manifest, the request has not been defaulted yet
+    const limit = own ? undefined : below(container, 'resources', 'limits', resource);
+    return thousandthsOf(below(requests, resource) ?? limit);
+  };
+  let sidecars = 0;
+  let atStart = 0;
   for (const container of spec?.initContainers ?? []) {
     atStart = Math.max(atStart, sidecars + requestOf(container));
     if (container.restartPolicy === 'Always') sidecars += requestOf(container);
   }
   const ofContainers = Math.max(atStart, sidecars + sum((spec?.containers ?? []).map(requestOf)));
-  return (
-    (thousandthsOf(spec?.resources?.requests?.[resource]) || ofContainers) + thousandthsOf(spec?.overhead?.[resource])
-  );
+  const ofPod = thousandthsOf(spec?.resources?.requests?.[resource]);
+  const overhead = thousandthsOf(spec?.overhead?.[resource]);
+  if (!ofPod) return ofContainers + overhead;
+
+  return thousandthsOf(below(status, 'allocatedResources', resource)) || ofPod + overhead;
 }
 
 export interface Shortage {
@@ -110,6 +120,25 @@ const compareAdmission = (a: Pod, b: Pod): number =>
   Number(isCritical(b)) - Number(isCritical(a)) ||
   compareTexts(a.metadata?.creationTimestamp ?? '', b.metadata?.creationTimestamp ?? '');
 
+function listRejectedPods(pods: readonly Pod[], resource: Resource, available: number): readonly Pod[] {
+  let free = available;
+  const rejected: Pod[] = [];
+  for (const pod of pods.toSorted(compareAdmission)) {
+    const request = computeRequest(pod, resource);
+    if (request > 0 && request > free) rejected.push(pod);
+    else free -= request;
+  }
+  return rejected;
+}
+
+/** The pods that fit into what the Node reports now. A change takes nothing from the others. */
+export function listFittingPods({ status }: Node, pods: readonly Pod[]): readonly Pod[] {
+  const rejected = RESOURCES.flatMap((resource) =>
+    listRejectedPods(pods, resource, thousandthsOf(status?.allocatable?.[resource]) || Infinity),
+  );
+  return pods.filter((pod) => !rejected.includes(pod));
+}
+
 /** @param pods those that run on the node now. @param added the manifests of static pods that will start there */
 export function findShortages(
   node: Node,
@@ -120,13 +149,7 @@ export function findShortages(
   return RESOURCES.flatMap((resource) => {
     const allocatable = computeAllocatable(node, settings, resource);
     const sumRequests = (some: readonly Pod[]) => sum(some.map((pod) => computeRequest(pod, resource)));
-    let free = allocatable - sumRequests(added);
-    const rejected: Pod[] = [];
-    for (const pod of pods.toSorted(compareAdmission)) {
-      const request = computeRequest(pod, resource);
-      if (request > 0 && request > free) rejected.push(pod);
-      else free -= request;
-    }
+    const rejected = listRejectedPods(pods, resource, allocatable - sumRequests(added));
     return rejected.length
       ? [{ resource, allocatable, requested: sumRequests([...added, ...pods]), pods: rejected }]
       : [];

@@ -1,4 +1,5 @@
 import { posix } from 'node:path';
+import { flagsIn, valuesByName } from '../flags/command-line.ts';
 
 /** Where systemd looks for units, in the order of precedence (systemd.unit(5)). */
 const UNIT_DIRS = ['/etc', '/run', '/usr/local/lib', '/usr/lib', '/lib'].map((dir) => `${dir}/systemd/system`);
@@ -76,6 +77,12 @@ export function unitCommand(files: Files): readonly string[] {
       ? splitWords(variables.get(word.slice(1)) ?? '')
       : word.replace(/\$\$|\$\{(\w+)\}/g, (_, name?: string) => (name ? (variables.get(name) ?? '') : '$')),
   );
+}
+
+/** The flags in the command line of a kubelet, which reads `_` in their names as `-`. Undefined if it is empty. */
+export function kubeletFlagsOf(command: readonly string[]) {
+  if (!command.length) return undefined;
+  return valuesByName(flagsIn(command).map(({ name, value }) => ({ name: name.replaceAll('_', '-'), value })));
 }
 
 const splitWords = (text: string): readonly string[] =>

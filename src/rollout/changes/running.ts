@@ -1,5 +1,6 @@
 import { fileTexts, manifestFor, processOf } from '../../health/components/process.ts';
 import { REACHABLE_PATHS, reachableBy } from '../../health/endpoints/report.ts';
+import { flagsInDropIn } from '../../health/pods/desired.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/values/addresses.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
@@ -11,6 +12,7 @@ import {
   HAPROXY_MANIFEST,
   KEEPALIVED_MANIFEST,
   KUBELET_CONFIG,
+  KUBELET_DROP_IN,
   KUBELET_KUBECONFIG,
   POD_COMPONENTS,
   PORTS,
@@ -40,6 +42,7 @@ export interface HeldPlace extends HostPort {
 export const RUNNING_PATHS: readonly string[] = [
   ...COMPONENT_MANIFESTS,
   KUBELET_CONFIG,
+  KUBELET_DROP_IN,
   ...REACHABLE_PATHS,
   KUBELET_KUBECONFIG,
   KUBE_VIP_MANIFEST,
@@ -61,6 +64,7 @@ export function runningBy(contents: ReadonlyMap<string, Buffer>) {
     return file && readManifest(Buffer.from(file.text));
   };
   const user = below(read(KUBELET_KUBECONFIG), 'users', 0, 'name');
+  const kubeletFlags = flagsInDropIn(contents.get(KUBELET_DROP_IN));
   const keepalived = read(KEEPALIVED_MANIFEST);
   return {
     /** The API address that the control-plane nodes hold for clients; undefined if there is none. */
@@ -71,6 +75,8 @@ export function runningBy(contents: ReadonlyMap<string, Buffer>) {
     processes: new Map(processes),
     /** The KubeletConfiguration. */
     kubelet: read(KUBELET_CONFIG),
+    /** Undefined without our drop-in. */
+    ...(kubeletFlags && { kubeletFlags }),
     /** How its kube-apiserver encrypts stored data, if spec.encryption configures that. */
     encryption: readProviders(files.find(({ path }) => path === ENCRYPTION_PROVIDERS)?.text ?? ''),
     /** The node name with which the kubelet authenticates; undefined if its kubeconfig does not contain one. */

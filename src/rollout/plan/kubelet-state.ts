@@ -1,60 +1,64 @@
 import { posix } from 'node:path';
 import { keepsExiting } from '../../health/checks/work/kubelet.ts';
-import { kubeletConfigIn } from '../../health/pods/desired.ts';
+import { kubeletSetupIn } from '../../health/pods/desired.ts';
+import { kubeletFlagsOf } from '../../kubernetes/kubelet/kubelet-unit.ts';
+import {
+  CGROUP_SETTINGS,
+  type KubeletSetup,
+  listStateChanges,
+  MANAGERS,
+  ROOT_DIR,
+  readSetting,
+  settingName,
+} from '../../kubernetes/kubelet/pod-state.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
-import { KUBELET_DROP_IN } from '../../render/layout.ts';
-import { below, type JsonMap, parseJson, sameJson, textAt } from '../../util/json.ts';
+import { type JsonMap, parseJson, textAt } from '../../util/json.ts';
+import { listed } from '../../util/text.ts';
 import type { NodePlan } from './types.ts';
 
-/**
- * The kubelet records what its CPU and memory managers have assigned, and does not start if their policy differs from that record
- * (kubernetes.io/docs/tasks/administer-cluster/cpu-management-policies, "Changing the CPU Manager Policy").
- */
-const MANAGERS = [
-  { name: 'cpu', field: 'cpuManagerPolicy', options: ['cpuManagerPolicyOptions', 'reservedSystemCPUs'] },
-  { name: 'memory', field: 'memoryManagerPolicy', options: ['reservedMemory'] },
-] as const;
+const inRootDir = (setup: KubeletSetup, name: string): string => posix.join(readSetting(setup, ROOT_DIR), name);
 
-/** The value of a flag in the kubelet's drop-in. */
-export function kubeletFlag({ files }: NodeFiles, name: string): string | undefined {
-  const dropIn = String(files.find(({ path }) => path === KUBELET_DROP_IN)?.content ?? '');
-  return new RegExp(`--${name}=([^\\s"']+)`).exec(dropIn)?.[1];
+export function stateFilesOf(fileSet: NodeFiles): readonly string[] {
+  const setup = kubeletSetupIn(fileSet);
+  return MANAGERS.map(({ file }) => inRootDir(setup, file));
 }
 
-const stateFile = (fileSet: NodeFiles, manager: string): string =>
-  posix.join(kubeletFlag(fileSet, 'root-dir') ?? '/var/lib/kubelet', `${manager}_manager_state`);
-
-export const stateFilesOf = (fileSet: NodeFiles): readonly string[] =>
-  MANAGERS.map(({ name }) => stateFile(fileSet, name));
-
 interface KubeletNow {
-  readonly facts: Pick<NodeFacts, 'kubelet' | 'kubeletProcess'>;
+  readonly facts: Pick<NodeFacts, 'kubelet' | 'kubeletProcess' | 'kubeletCommand'>;
   /** Its configuration file. */
   readonly config: JsonMap | undefined;
+  /** Those of its drop-in. */
+  readonly flags?: KubeletSetup['kubeletFlags'];
   /** With those of `stateFilesOf` that exist. */
   readonly contents: ReadonlyMap<string, Buffer>;
 }
 
-/** Adds the state files that the restarted kubelet would reject. Pure. */
-export function withStaleState(plan: NodePlan, fileSet: NodeFiles, { facts, config, contents }: KubeletNow): NodePlan {
-  const wanted = plan.kubelet === 'none' ? undefined : kubeletConfigIn(fileSet);
-  if (!wanted || !config) return plan;
-  const stale = MANAGERS.filter(({ name, field, options }) => {
-    const recorded = textAt(parseJson(String(contents.get(stateFile(fileSet, name)) ?? '')), 'policyName');
-    const flag = kubeletFlag(fileSet, `${name}-manager-policy`);
-    // without a record, a flag of the running kubelet is unknown
-    const now = (recorded || textAt(config, field) || flag || 'none').toLowerCase();
-    const next = (flag || textAt(wanted, field) || 'none').toLowerCase();
-    return (
-      now !== next || (next !== 'none' && options.some((each) => !sameJson(below(config, each), below(wanted, each))))
-    );
-  });
-  if (!stale.length) return plan;
-  const files = stale.map(({ name }) => stateFile(fileSet, name));
+/** Adds what must happen before the kubelet gets settings that the state of its pods depends on. Pure. */
+export function withStaleState(
+  plan: NodePlan,
+  fileSet: NodeFiles,
+  { facts, config, flags, contents }: KubeletNow,
+): NodePlan {
+  if (plan.kubelet === 'none') return plan;
+
+  const now = { kubelet: config, kubeletFlags: kubeletFlagsOf(facts.kubeletCommand ?? []) ?? flags };
+  const wanted = kubeletSetupIn(fileSet);
+  const recordedPolicy = (file: string) =>
+    textAt(parseJson(String(contents.get(inRootDir(wanted, file)) ?? '')), 'policyName');
+  const changed = listStateChanges(now, wanted, recordedPolicy);
+  if (!changed.length) return plan;
+
+  const files = MANAGERS.filter((each) => changed.includes(each)).map(({ file }) => inRootDir(wanted, file));
+  const podDirs = changed.includes(ROOT_DIR) && [now, wanted].map((setup) => inRootDir(setup, 'pods'));
   // evicted pods would never terminate
   const drains = facts.kubelet.active === 'active' && !keepsExiting(facts.kubeletProcess);
-  const removes = `${files.join(' and ')} ${files.length > 1 ? 'are' : 'is'} removed`;
-  const why = `its ${stale.map(({ field }) => field).join(' and ')} changes, so ${drains ? 'the node is drained and ' : ''}${removes}`;
-  return { ...plan, staleState: { files, drains }, kubeletWhy: [...plan.kubeletWhy, why] };
+
+  const effects = [drains ? 'the node is drained' : 'the node cannot be drained while its kubelet is down'];
+  if (files.length) effects.push(`${listed(files)} ${files.length > 1 ? 'are' : 'is'} removed`);
+  if (podDirs) effects.push('its remaining pods with volumes restart, with empty emptyDirs');
+  if (CGROUP_SETTINGS.some((each) => changed.includes(each))) effects.push('its static and DaemonSet pods may restart');
+
+  const why = `its ${listed(changed.map(settingName))} changes${drains ? ', so' : ':'} ${listed(effects)}`;
+  return { ...plan, staleState: { files, drains, ...(podDirs && { podDirs }) }, kubeletWhy: [...plan.kubeletWhy, why] };
 }

@@ -122,8 +122,14 @@ export interface NodePlan {
   readonly kubeletCommand?: { readonly before: readonly string[]; readonly after: readonly string[] };
   /** The kubelet discards the client certificate that it has renewed itself, and uses the one from the revision. */
   readonly givesUpIdentity: boolean;
-  /** State files that the kubelet would reject with its new settings, and whether the node is drained before they are removed. */
-  readonly staleState?: { readonly files: readonly string[]; readonly drains: boolean };
+  /** Set if the kubelet gets settings that the state of its pods depends on. */
+  readonly staleState?: {
+    /** State files that it would reject. */
+    readonly files: readonly string[];
+    readonly drains: boolean;
+    /** The old and the new directory for the volumes of pods, if they differ. */
+    readonly podDirs?: readonly string[];
+  };
   /** Pods that the kubelet creates, replaces or terminates. */
   readonly pods: readonly PodChange[];
   /** A revision that was interrupted or never confirmed. */

@@ -9,7 +9,7 @@ do_activate() {
   [ $# -ge 4 ] || usage
   case ${5:-} in '' | runtime | /* | *:*) ;; learner) is_learner=yes ;; *) usage ;; esac
   stale=
-  for file; do case $file in /*_manager_state) stale=$stale$file$nl ;; esac done
+  for file; do case $file in /*_manager_state | /pods | /*/pods) stale=$stale$file$nl ;; esac done
   is_number "$2" && is_number "$3" || usage
   action=${4%-later}
   set_rank "$action"

@@ -1,4 +1,4 @@
-# Uses: transaction
+# Uses: pods transaction kubelet-dir
 
 # Sets $rank: each action includes the ones before it.
 set_rank() {
@@ -29,7 +29,40 @@ was_disabled() { [ -f "$state/current" ] && ! systemd is-enabled kubelet.service
 remove_stale_state() {
   [ -f "$tx/stale" ] && [ "$tx_action" != none ] || return 0
   [ -n "$at_boot" ] || systemd stop kubelet.service || return 1
-  while IFS= read -r file; do [ -z "$file" ] || rm -f -- "$root$file"; done <"$tx/stale"
+  while IFS= read -r file; do
+    case $file in
+      */pods) [ -n "$at_boot" ] || stop_detached_pods "$root$file" </dev/null ;;
+      ?*) rm -f -- "$root$file" ;;
+    esac
+  done <"$tx/stale"
+}
+
+# DIRECTORY: stops the pods that have volumes there, unless the kubelet will use it. A drain leaves the pods of DaemonSets, whose tokens
+# would expire. The kubelet starts them again with new volumes.
+stop_detached_pods() (
+  words
+  # shellcheck disable=SC3013 # POSIX since 2024
+  [ ! "$1" -ef "$root$(kubelet_dir)/pods" ] || exit 0
+  for dir in "$1"/*; do
+    set -- "$dir"/volumes/*/*
+    [ ! -e "$1" ] || stop_sandbox "${dir##*/}" >/dev/null 2>&1 &
+  done
+  wait
+)
+
+# UID of a pod.
+stop_sandbox() {
+  if find_crictl; then
+    for id in $(crictl ps -q --label "io.kubernetes.pod.uid=$1"); do crictl stop --timeout 10 "$id"; done
+    for id in $(crictl pods -q --label "io.kubernetes.pod.uid=$1"); do crictl stopp "$id"; done
+    return
+  fi
+  # systemd writes _ for -
+  pod_cgroups "$1"
+  [ -n "$groups" ] || pod_cgroups "$(printf '%s' "$1" | tr - _)"
+  for group in $groups; do
+    cat -- "$group"/*/cgroup.procs | while read -r process; do [ "$process" = 0 ] || kill -KILL "$process"; done
+  done
 }
 
 # For a rollback. At boot, the kubelet starts later anyway. A kubelet that the revision has started keeps running.

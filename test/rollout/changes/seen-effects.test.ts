@@ -66,7 +66,16 @@ const UNSEEN: Readonly<Record<string, readonly Field[]>> = {
     'spec.httpProxy',
     'spec.extraImages',
   ],
-  'it takes the same steps as the CPU manager policy': ['spec.kubelet.config.memoryManagerPolicy'],
+  'it takes the same steps as the CPU manager policy': [
+    'spec.kubelet.config.memoryManagerPolicy',
+    'spec.kubelet.extraArgs.root-dir',
+    'spec.kubelet.config.cgroupRoot',
+    'spec.kubelet.config.cgroupDriver',
+    'spec.kubelet.config.cgroupsPerQOS',
+    'spec.kubelet.config.podLogsDir',
+    'spec.kubelet.config.userNamespaces',
+    'spec.kubelet.config.enableControllerAttachDetach',
+  ],
   'the machines of test clusters cannot change their addresses': ['spec.nodes[].addresses'],
   'no running test cluster has an external etcd or its own EncryptionConfiguration': [
     'spec.etcd.external',

@@ -1,5 +1,5 @@
 import { type ApiClient, listPodsOn } from '../../../clients/api-client.ts';
-import { kubeletConfigIn } from '../../../health/pods/desired.ts';
+import { kubeletSetupIn } from '../../../health/pods/desired.ts';
 import { nameOnNode } from '../../../health/pods/manifest.ts';
 import { readNode } from '../../../health/state/node-objects.ts';
 import { fullName, nameOf, readManifest } from '../../../kubernetes/api/manifest.ts';
@@ -11,11 +11,15 @@ import {
   namespaceOf,
   type Pod,
 } from '../../../kubernetes/api/objects.ts';
-import { findShortages, type Resource, type Shortage } from '../../../kubernetes/kubelet/allocatable.ts';
+import {
+  findShortages,
+  listFittingPods,
+  type Resource,
+  type Shortage,
+} from '../../../kubernetes/kubelet/allocatable.ts';
 import { KUBELET_DROP_IN } from '../../../render/layout.ts';
 import { podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { startingPods } from '../../../rollout/plan/has-changes.ts';
-import { kubeletFlag } from '../../../rollout/plan/kubelet-state.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
@@ -45,15 +49,16 @@ async function readShortages(
   const [object, found] = await Promise.all([readNode(api, name, { signal }), listPodsOn(api, name, signal)]);
   if (!object) return [];
   const replaced = plan.pods.map(({ pod }) => nameOnNode(pod, name));
-  const staying = found.filter((pod) => {
-    if (isFinished(pod) || isTerminating(pod)) return false;
+  const active = found.filter((pod) => !isFinished(pod) && !isTerminating(pod));
+  const staying = listFittingPods(object, active).filter((pod) => {
     if (isMirrorPod(pod)) return !replaced.includes(podNameOf(namespaceOf(pod), nameOf(pod)));
     return !plan.staleState?.drains || controllerOf(pod)?.kind === 'DaemonSet';
   });
   const added = fileSet.files
     .filter(({ effect }) => effect.kind === 'manifest' && startingPods(plan).includes(effect.pod))
     .map(({ content }): Pod => readManifest(content) ?? {});
-  const settings = { config: kubeletConfigIn(fileSet), flag: (flag: string) => kubeletFlag(fileSet, flag) };
+  const { kubelet, kubeletFlags } = kubeletSetupIn(fileSet);
+  const settings = { config: kubelet, flag: (flag: string) => kubeletFlags?.get(flag)?.at(-1) };
   return findShortages(object, settings, staying, added);
 }
 

@@ -5,6 +5,7 @@ import type { NodeDrainer } from '../../../rollout/step.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
 import { drainAndReport } from '../finish/removed-nodes.ts';
+import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
 /** It also runs after an interruption, and does not hide the result of the change. */
@@ -16,7 +17,17 @@ async function uncordonOrWarn(run: Run, connections: Connections, node: string):
   }
 }
 
-/** Drains the nodes whose kubelet gets a different CPU or memory manager policy: running pods keep what the old one has assigned. */
+/** Without an API, it is unknown which pods would lose their volumes. */
+function listUndrainedMoves({ changing, controlPlane, force }: TaskInput): readonly string[] {
+  if (force || controlPlane?.plan.mode === 'first-boot') return [];
+
+  const advice = 'restore the API with the previous value first, or use --force';
+  return changing
+    .filter(({ plan }) => plan.staleState?.drains && plan.staleState.podDirs && !plan.recorded)
+    .map(({ node }) => `${node.name}: a new --root-dir needs a drain, but no API server is ready: ${advice}`);
+}
+
+/** Drains the nodes whose kubelet gets settings that the state of its pods depends on (src/kubernetes/kubelet/pod-state.ts). */
 export const drainForKubeletPolicyChange: Task = async (input) => {
   const { changing, connections, force = false, signal } = input;
   const drained = changing.filter(({ plan }) => plan.staleState?.drains).map(({ node }) => node.name);
@@ -24,14 +35,21 @@ export const drainForKubeletPolicyChange: Task = async (input) => {
   const resumed = changing.filter(({ plan }) => plan.unfinished).map(({ node }) => node.name);
   if ((!drained.length && !resumed.length) || !input.loaded.cluster.controlPlaneNodes.length) return undefined;
   const api = input.controlPlane ? input.api : await input.read.anyApi();
-  if (!api) return { warnings: drained.map((node) => `${node} is not drained, because no API server is ready`) };
+  if (!api)
+    return {
+      warnings: drained.map((node) => `${node} is not drained, because no API server is ready`),
+      obstacles: listUndrainedMoves(input),
+    };
   const losses = await mapConcurrent(force ? [] : drained, async (node) =>
     (await drainObstacles(api, node, signal)).losses.map((loss) => `${node}: ${loss}`),
   );
   return {
     check: () => {
       if (!losses.flat().length) return;
-      const message = ['the new policy of the kubelet needs a drain, which would lose pods or data:', ...losses.flat()];
+      const message = [
+        'the new setting of the kubelet needs a drain, which would lose pods or data:',
+        ...losses.flat(),
+      ];
       throw new BootstrapError('refused', message.join('\n  '), {
         hint: 'move them first, or accept this with --force',
       });
