@@ -7,7 +7,7 @@ import type { ClusterDirectory, DirectoryAccess } from '../operation/cluster-dir
 import { type ClusterOptions, checkProfileNames, loadChecked, type Workspace } from '../operation/load-cluster.ts';
 import { hasAsset, readAsset } from '../util/assets.ts';
 import { BootstrapError } from '../util/errors.ts';
-import { acquireLock } from '../util/lock.ts';
+import { acquireLock, acquireLockInTurn } from '../util/lock.ts';
 import { forRenewal, loadForCertificates } from '../workflows/certs/load.ts';
 import type { CommonOptions, ReaderOptions } from './command-parts.ts';
 import { type Io, onSignal, processIo } from './io.ts';
@@ -123,7 +123,23 @@ export function packageVersion(): string {
  * @throws BootstrapError `locked` if another command holds the lock, and the errors of `work`
  */
 export async function withLock<T>(dir: string, command: string, io: Io, work: () => Promise<T>): Promise<T> {
-  const lock = acquireLock(dir, command, new Date());
+  return holding(acquireLock(dir, command, new Date()), command, io, work);
+}
+
+/** Like `withLock`, for a command that pipelines run in parallel: its runs wait for each other. */
+export async function withLockInTurn<T>(
+  { io, space, cluster }: OpenedCluster,
+  command: string,
+  work: () => Promise<T>,
+): Promise<T> {
+  return holding(await acquireLockInTurn(space.dir, command), command, io, async () => {
+    // an earlier run may have written new keys
+    await unlock(io, space, cluster);
+    return work();
+  });
+}
+
+async function holding<T>(lock: { release(): void }, command: string, io: Io, work: () => Promise<T>): Promise<T> {
   const ignoreSignals = onSignal((status) => {
     lock.release();
     io.progress('');

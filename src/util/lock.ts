@@ -1,6 +1,7 @@
 import {
   closeSync,
   linkSync,
+  lstatSync,
   openSync,
   readFileSync,
   readlinkSync,
@@ -12,8 +13,10 @@ import {
 } from 'node:fs';
 import { hostname, userInfo } from 'node:os';
 import { basename, join } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
 import { Worker } from 'node:worker_threads';
 import { removeStaleTemps, temporaryPath } from './atomic-file.ts';
+import { pause } from './concurrency.ts';
 import { BootstrapError, systemErrorCode, systemErrorReason } from './errors.ts';
 import { fileError } from './file-error.ts';
 
@@ -141,13 +144,42 @@ export function acquireLock(dir: string, command: string, now: Date): { release(
       // both times are from the clock of the file system
       const left = other ? remainingMs(other, modifiedMs(own) - modifiedMs(path)) : 0;
       if (other && left) throw lockedError(path, other, left);
-      moveAway(path, other);
+      // its holder may have just released it, and the next one must not lose it
+      const isAbandoned = lstatSync(path, { throwIfNoEntry: false }) && isDeepStrictEqual(readHolder(path), other);
+      if (isAbandoned) moveAway(path, other);
     }
     throw new BootstrapError('locked', `${path}: other commands keep acquiring the lock`);
   } catch (error) {
     throw systemErrorCode(error) === undefined ? error : lockFileError(path, 'written', error);
   } finally {
     discard(own);
+  }
+}
+
+/** How long one run may keep the others waiting. The lock of a killed run expires earlier. */
+const TURN_MS = LEASE_MS + 60_000;
+const POLLING_MS = 100;
+
+/**
+ * Like `acquireLock`, but waits while other runs of the same command have the lock.
+ * @throws BootstrapError `locked` if a different command has it, or one run does not finish
+ */
+export async function acquireLockInTurn(dir: string, command: string): Promise<{ release(): void }> {
+  let awaited: Holder | undefined;
+  let since = performance.now();
+  for (;;) {
+    try {
+      return acquireLock(dir, command, new Date());
+    } catch (error) {
+      if (!(error instanceof BootstrapError) || error.code !== 'locked') throw error;
+      const holder = readHolder(join(dir, LOCK));
+      if (holder && holder.command !== command) throw error;
+
+      if (!isDeepStrictEqual(holder, awaited)) since = performance.now();
+      if (performance.now() - since > TURN_MS) throw error;
+      awaited = holder;
+    }
+    await pause(POLLING_MS, undefined);
   }
 }
 

@@ -103,7 +103,7 @@ describe('readable user-data', () => {
     const chosen = (...args: readonly string[]) =>
       nodesOf(dir, '--node', 'cp1', ...args).map(({ layout, file }) => `${layout} ${file}`)[0];
     expect(chosen()).toBe('packed user-data/cp1.yaml');
-    expect(bootstrap(dir, 'user-data').stderr).toContain('add --readable');
+    expect(bootstrap(dir, 'user-data', '-v').stderr).toContain('--readable --out review');
     expect(chosen('--provider', 'gcp')).toBe('readable user-data/cp1.yaml');
     expect(chosen('--provider', 'gcp', '--packed')).toBe('packed user-data/cp1.yaml');
     expect(chosen('--provider', 'aws')).toBe('packed user-data/cp1.yaml.gz');

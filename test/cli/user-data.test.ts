@@ -111,7 +111,7 @@ describe('user-data', () => {
 
   test('shows who can read it, and how to restrict this for the provider', () => {
     const dir = cluster(THREE, ALL_ECDSA);
-    const { stderr } = run(dir, ['--provider', 'aws']);
+    const { stderr } = run(dir, ['--provider', 'aws', '--verbose']);
     expect(stderr).toMatch(/private keys[\s\S]*IMDSv2[\s\S]*fileb:\/\/user-data\/cp1\.yaml\.gz[\s\S]*apply --objects/);
     for (const line of stderr.split('\n')) expect(line.length).toBeLessThanOrEqual(80);
     expect(run(dir, ['--provider', 'aws', '--quiet']).stderr).toBe('');

@@ -8,7 +8,7 @@ import type { Cluster } from '../../src/config/cluster.ts';
 import { openPackages } from '../../src/machines/packages.ts';
 import type { Transport } from '../../src/machines/transport.ts';
 import { load } from '../../src/operation/load-cluster.ts';
-import { ADDITIONS } from '../../src/publish/user-data/additions.ts';
+import { ADDITIONS } from '../../src/publish/user-data/parts.ts';
 import { buildUserData } from '../../src/publish/user-data/user-data.ts';
 import { clusterDir } from '../support/cli.ts';
 import { file } from '../support/spec.ts';

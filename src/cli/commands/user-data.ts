@@ -5,9 +5,11 @@ import { load } from '../../operation/load-cluster.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { USER_DATA } from '../../operation/own-files.ts';
 import { type Own, readOwn } from '../../publish/user-data/merge.ts';
+import { ADDITIONS, type Addition } from '../../publish/user-data/parts.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { groupEntry } from '../../publish/user-data/worker-group.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
+import { oneOf } from '../../util/text.ts';
 import {
   extendGroupToken,
   generateUserData,
@@ -23,7 +25,7 @@ import { parseTime, reportDiagnostics, wrap } from '../output/format.ts';
 import { noteRendered } from '../output/render-text.ts';
 import { adviceText, userDataData, userDataText, withoutPackages } from '../output/user-data-text.ts';
 import { withRun } from '../run.ts';
-import { keyProgress, type OpenedCluster, openCluster, withLock, workspace } from '../workspace.ts';
+import { keyProgress, type OpenedCluster, openCluster, withLockInTurn, workspace } from '../workspace.ts';
 
 type UserDataOptions = OptionsOf<typeof USER_DATA_OPTIONS>;
 
@@ -34,10 +36,10 @@ export async function userData(given: UserDataOptions): Promise<number> {
   const settings = settingsOf(given, given.merge === undefined ? undefined : readOwnFile(given.merge));
   const options = given.workers === undefined ? given : withGroup(given, given.workers);
   const opened = await openCluster({ ...options, onlyWorkers: options.node?.length ? options.node : undefined });
-  const { io, space } = opened;
+  const { io } = opened;
   const request = requestOf(options, settings, opened);
   checkRequest(opened, request);
-  const result = await withLock(space.dir, COMMAND, io, () => generateUserData(opened, request, hooksOf(options, io)));
+  const result = await withLockInTurn(opened, COMMAND, () => generateUserData(opened, request, hooksOf(options, io)));
   print(result, request, opened);
   return 0;
 }
@@ -45,9 +47,9 @@ export async function userData(given: UserDataOptions): Promise<number> {
 function requestOf(
   { node, workers, out, iso }: UserDataOptions,
   settings: UserDataSettings,
-  { cluster, space }: OpenedCluster,
+  { cluster, space, io }: OpenedCluster,
 ): UserDataRequest {
-  const common = { nodes: chosenNodes(cluster, node), group: workers, settings };
+  const common = { nodes: chosenNodes(cluster, node), group: workers, settings, isData: io.isData };
   const folder = join(space.dir, USER_DATA);
   if (out === TO_STDOUT) return { ...common, output: 'stdout', folder };
   return { ...common, output: iso ? 'iso' : 'files', folder: resolve(out ?? folder) };
@@ -70,7 +72,7 @@ function hooksOf({ workers, ttl = '7d' }: UserDataOptions, io: Io): UserDataHook
 function print(result: UserDataResult, { settings, output }: UserDataRequest, { io, cluster }: OpenedCluster): void {
   const { made, written, contents } = result;
   reportDiagnostics(result.warnings, io);
-  if (output === 'stdout') io.document(made[0]?.document.content ?? Buffer.alloc(0));
+  if (output === 'stdout' && !io.isData) io.document(made[0]?.document.content ?? Buffer.alloc(0));
   else io.result(userDataData(written, settings, contents.token), () => userDataText(written, settings));
   for (const line of adviceText(result, settings, io)) io.note(line);
   if (contents.controlPlane && s3Of(cluster))
@@ -137,5 +139,15 @@ function settingsOf(options: UserDataOptions, own: Own | undefined): UserDataSet
     own,
     layout,
     distribution: options.distribution,
+    required: options.require?.map(partNamed) ?? [],
   };
+}
+
+/** @throws BootstrapError `usage` if user-data has no such part */
+function partNamed(name: string): Addition {
+  const part = ADDITIONS.find((each) => each === name);
+  if (part) return part;
+  throw new BootstrapError('usage', `--require ${name}: is not a part of user-data`, {
+    hint: `use ${oneOf(ADDITIONS)}`,
+  });
 }

@@ -1,4 +1,5 @@
 import { COMPRESS, USER_DATA_FORMATS } from '../../publish/user-data/encode.ts';
+import { ADDITIONS } from '../../publish/user-data/parts.ts';
 import {
   type Distribution,
   PACKAGE_MANAGERS,
@@ -116,6 +117,11 @@ export const USER_DATA_OPTIONS = {
     text: 'of the machines, or the one it derives from; saves the space of the other package manager',
     choices: Object.keys(PACKAGE_MANAGERS) as readonly Distribution[],
   },
+  '--require <part>': {
+    text: 'fail if this part does not fit, instead of leaving it out (repeatable)',
+    choices: ADDITIONS,
+    list: collectList,
+  },
   '--compress <how>': { text: 'compression; auto: if the provider supports it', choices: COMPRESS, default: 'auto' },
   '--secrets <how>': {
     text: 'inline: in the user-data; none: installed later by `apply`; fetch: downloaded by the machine, encrypted',
@@ -126,7 +132,8 @@ export const USER_DATA_OPTIONS = {
   '--merge <file>': 'your own cloud-config or script, added for every machine',
   '--allow-metadata': 'let pods on control-plane nodes connect to the metadata service, which returns the keys',
   '--iso': 'with --provider nocloud: also create an ISO image with the label cidata',
-  '--out <dir>': 'directory for the files; - for stdout (default: user-data in the cluster directory)',
+  '--out <dir>':
+    'directory for the files; - for stdout, in base64 with -o json (default: user-data in the cluster directory)',
 } as const satisfies OptionTable;
 
 export function userDataCommand(root: CliCommand): void {
@@ -136,7 +143,7 @@ export function userDataCommand(root: CliCommand): void {
     .runs(async () => (await import('../commands/user-data.ts')).userData)
     .examples(
       'bootstrap user-data --readable',
-      'bootstrap user-data --provider aws',
+      'bootstrap user-data --provider aws --require packages',
       'bootstrap user-data --format ignition --node cp1 --out - > cp1.ign',
       'bootstrap user-data --workers pool1',
     );

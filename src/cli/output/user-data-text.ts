@@ -12,15 +12,15 @@ import { table, wrap } from './format.ts';
 /** A table of the files with their size and the limit of the provider. */
 export function userDataText(written: readonly Written[], settings: UserDataSettings): string {
   const { limit } = PROVIDERS[settings.provider];
-  const rows = written.map(({ made: { node, document }, file, iso }) => {
+  const rows = written.map(({ made: { node, document }, file, copy, iso }) => {
     const bytes = document.counted;
     const used = limit === undefined ? [] : [String(limit), `${Math.floor((bytes / limit) * 100)} %`];
-    return [node, String(bytes), ...used, iso ?? file];
+    return [node, String(bytes), ...used, copy ? `${file}, ${copy}` : (iso ?? file)];
   });
   return table(['NODE', 'BYTES', ...(limit === undefined ? [] : ['LIMIT', 'USED']), 'FILE'], rows);
 }
 
-/** The result for `-o json`, without file contents, URLs or keys. */
+/** The result for `-o json`, without URLs. It contains the user-data, and so keys, only with `--out -`. */
 export function userDataData(
   written: readonly Written[],
   { format, provider, secrets }: UserDataSettings,
@@ -43,15 +43,18 @@ export function userDataData(
       layout: format === 'cloud-config' ? layout : undefined,
       leftOut,
       upload: upload && { file: files.upload, sha256: upload.sealed.sha256 },
+      ...(file === TO_STDOUT && { base64: document.content.toString('base64') }),
     })),
   };
 }
 
-/** What the user-data contains, and the next steps. */
+/** The warning about keys, and the next steps. With `--verbose`, also what the machines do. */
 export function adviceText(result: UserDataResult, settings: UserDataSettings, io: TextOptions): readonly string[] {
-  const paragraphs = [...aboutSecrets(result.contents, settings), ...aboutContents(result.made, settings)];
+  const paragraphs = [...aboutSecrets(result.contents, settings, io), ...aboutImages(settings)];
+  if (io.verbose) paragraphs.push(...aboutContents(result.made, settings));
   const lines = paragraphs.flatMap((text) => wrap(text, io.columns, '', 2));
-  if (!result.written.length) return lines;
+  if (result.written.every(({ file, upload }) => file === TO_STDOUT && !upload)) return lines;
+
   lines.push('', 'Next');
   for (const [text, command] of nextSteps(result, settings, io.clusterFlags ?? '')) {
     lines.push(...wrap(text, io.columns, '  '));
@@ -61,7 +64,11 @@ export function adviceText(result: UserDataResult, settings: UserDataSettings, i
   return lines;
 }
 
-function* aboutSecrets(contents: Contents, { provider, format, secrets }: UserDataSettings): Generator<string> {
+function* aboutSecrets(
+  contents: Contents,
+  { provider, format, secrets }: UserDataSettings,
+  { verbose }: TextOptions,
+): Generator<string> {
   const { readBy, narrow } = PROVIDERS[provider];
   const { token, sharedSecrets, authority } = contents;
   if (token) {
@@ -69,32 +76,40 @@ function* aboutSecrets(contents: Contents, { provider, format, secrets }: UserDa
     yield `The user-data contains the bootstrap token ${token.id}, with which machines can join the cluster until ${until}. To extend it, run this command again: the user-data stays the same.`;
     if (!sharedSecrets.length) return;
     yield `It also contains these files with passwords or other secrets, unencrypted: ${listed(sharedSecrets, 9)}.`;
-    if (format !== 'tar') yield readBy;
+    if (verbose && format !== 'tar') yield readBy;
   } else if (secrets.kind === 'none') {
     yield 'The user-data contains no secrets: kubelets start when `bootstrap apply` has installed them.';
   } else if (secrets.kind === 'inline' && contents.secrets) {
     const sentences = [
       `The user-data contains private keys${authority ? ', including the key of the cluster CA' : ''}.`,
     ];
-    if (format !== 'tar') {
+    if (format !== 'tar') sentences.push('--secrets fetch or none leaves them out.');
+    if (format !== 'tar' && !verbose) sentences.push('--verbose shows who can read them.');
+    if (format !== 'tar' && verbose) {
       sentences.push(readBy);
       if (narrow) sentences.push(narrow);
       if (format === 'cloud-config') sentences.push(KEPT_ON_THE_MACHINE);
-      sentences.push('--secrets fetch or none leaves the keys out.');
     }
     yield sentences.join(' ');
+  } else if (contents.secrets) {
+    yield 'Anyone who can read the user-data can download and decrypt the private keys, until you delete the uploads.';
   }
 }
 
-function* aboutContents(made: readonly UserData[], { format, provider, layout }: UserDataSettings): Generator<string> {
+/** If the distribution is known, there is a warning instead, or no problem. */
+function* aboutImages({ provider, format, distribution }: UserDataSettings): Generator<string> {
+  const { unfitImages } = PROVIDERS[provider];
+  if (unfitImages && format === 'cloud-config' && !distribution) yield `${unfitImages.problem}: ${unfitImages.fix}.`;
+}
+
+function* aboutContents(made: readonly UserData[], { format, layout }: UserDataSettings): Generator<string> {
   const added = new Set(made.flatMap((each) => each.added));
   if (added.has('packages')) yield 'The machines install containerd and the kubelet at first boot.';
   if (added.has('backup')) yield 'Control-plane nodes take the scheduled snapshots of spec.etcd.backup.';
   if (added.has('metadata'))
     yield 'Control-plane nodes use iptables to block pods without hostNetwork from the metadata service. If such pods need it, use --allow-metadata.';
   if (format !== 'cloud-config' || layout || made.every((each) => each.layout === 'readable')) return;
-  if (provider === 'none') yield 'The files are packed. For larger user-data that you can review, add --readable.';
-  else yield 'The files are packed. To review them, use --readable instead of --provider.';
+  yield 'The files are packed. To review them, use `--readable --out review` without --provider.';
 }
 
 type Step = readonly [text: string, command?: string];

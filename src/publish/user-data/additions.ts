@@ -8,30 +8,10 @@ import { FLEX_VOLUME_HINT, needsWritableUsr, usesContainerd } from '../../render
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Format } from './encode.ts';
+import type { Addition } from './parts.ts';
 import type { RecordFile } from './payload.ts';
 import { type Distribution, PACKAGE_MANAGERS, PROVIDERS, type ProviderName } from './providers.ts';
 import type { InstallScripts } from './scripts.ts';
-
-/**
- * What user-data installs in addition to the files of the node if the provider has space, the most important first. `custom-images` is
- * the code of `packages` that stock images do not need. The names are part of the JSON output.
- */
-export const ADDITIONS = [
-  'metadata',
-  'containerd',
-  'packages',
-  'learner-check',
-  'backup',
-  'custom-images',
-  'etcd-check',
-] as const;
-export type Addition = (typeof ADDITIONS)[number];
-
-/** Additions that do not work without another one. Docker's containerd runs no pods until it is configured. */
-export const REQUIRES: Readonly<Partial<Record<Addition, Addition>>> = {
-  packages: 'containerd',
-  'custom-images': 'packages',
-};
 
 /** The features of templates/user-data/packages.sh. */
 export function packageFeatures(

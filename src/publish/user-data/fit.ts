@@ -1,7 +1,7 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { ADDITIONS, type Addition, REQUIRES } from './additions.ts';
 import { type Encoded, fits } from './encode.ts';
+import { ADDITIONS, type Addition, REQUIRES } from './parts.ts';
 import { PROVIDERS } from './providers.ts';
 import type { Layout } from './scripts.ts';
 import {
@@ -97,7 +97,7 @@ function tooLargeToRead({ node, document }: UserData, { provider }: UserDataSett
     'usage',
     `--readable: ${node} needs ${document.counted} bytes, but the limit of ${title} is ${limit}`,
     {
-      hint: 'remove --readable; to review the files, remove --provider instead',
+      hint: 'remove --readable; to review the files, remove --provider instead, and add --out review',
     },
   );
 }

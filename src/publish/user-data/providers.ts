@@ -54,6 +54,8 @@ export interface CloudProvider {
   readonly metadata?: readonly string[];
   /** What prevents a virtual IP address there; continues "which PROVIDER …". */
   readonly virtualIp?: string;
+  /** The provider's images of a distribution that do not work unchanged. */
+  readonly unfitImages?: { readonly distribution: Distribution; readonly problem: string; readonly fix: string };
 }
 
 /** Applies to every machine that cloud-init has set up (cloudinit/helpers.py: user-data.txt; cloudinit/sources: obj.pkl). */
@@ -118,6 +120,12 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     readBy: `${METADATA} if it sends \`Metadata-Flavor: Google\`, and so can all users of the project with the permission compute.instances.get.`,
     narrow: `Remove it when the machine is running: \`gcloud compute instances remove-metadata … --keys=user-data\`.`,
     metadata: [ADDRESS, 'fd20:ce::254'],
+    // kubernetes/kops#17737
+    unfitImages: {
+      distribution: 'debian',
+      problem: "Google's Debian images have no cloud-init, and ignore user-data",
+      fix: 'use Ubuntu, or your own image with cloud-init',
+    },
     virtualIp: NO_ARP,
   },
   openstack: {
@@ -189,6 +197,12 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     readBy: `${METADATA} if it sends \`Authorization: Bearer Oracle\`, and so can all users with access to the instances of the compartment.`,
     narrow: `Disable version 1 of the service, which requires no header (\`--instance-options '{"areLegacyImdsEndpointsDisabled": true}'\`).`,
     metadata: [ADDRESS, 'fd00:c1::a9fe:a9fe'],
+    // canonical/microk8s#1692
+    unfitImages: {
+      distribution: 'ubuntu',
+      problem: "Oracle's Ubuntu images reject the traffic of nodes and pods in iptables",
+      fix: 'allow it in /etc/iptables/rules.v4, for example with --merge',
+    },
     virtualIp: NO_ARP,
   },
   nocloud: {

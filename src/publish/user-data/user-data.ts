@@ -7,12 +7,13 @@ import { BACKUP_SERVICE, BACKUP_TIMER, BUCKET_DIR } from '../../render/layout.ts
 import { prepareArguments, rejectsSwap } from '../../render/machine/machine-options.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
-import { ADDITIONS, type Addition, additionalFiles, packageFeatures, packageInstaller } from './additions.ts';
+import { additionalFiles, packageFeatures, packageInstaller } from './additions.ts';
 import { cloudConfig, cloudConfigText } from './cloud-config.ts';
 import { type Compress, type Encoded, encode, type Format, fits } from './encode.ts';
 import { featuresOf, firstBootFiles } from './first-boot.ts';
 import { ignitionConfig } from './ignition.ts';
 import { checkOwn, mergeOwn, type Own } from './merge.ts';
+import { ADDITIONS, type Addition } from './parts.ts';
 import { packPayload, plainFiles, tarOf } from './payload.ts';
 import { type Distribution, PROVIDERS, type ProviderName } from './providers.ts';
 import type { InstallScripts, Layout } from './scripts.ts';
@@ -41,6 +42,8 @@ export interface UserDataSettings {
   readonly generations?: readonly Generation[];
   /** Default: readable if that fits a named provider. */
   readonly layout?: Layout | undefined;
+  /** The additions that must not be left out. */
+  readonly required?: readonly Addition[];
   /** Of the machines. Default: any. */
   readonly distribution?: Distribution | undefined;
 }

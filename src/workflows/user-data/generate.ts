@@ -15,7 +15,9 @@ import { secretPaths, withToken } from '../../publish/user-data/worker-group.ts'
 import { PKI } from '../../render/layout.ts';
 import { type CreatedToken, extendToken } from '../../rollout/token.ts';
 import type { Diagnostic } from '../../util/errors.ts';
+import { replacedFiles } from './earlier-files.ts';
 import type { UserDataRequest } from './request.ts';
+import { checkRequired } from './required.ts';
 import { userDataWarnings } from './warnings.ts';
 import { type Written, writeUserData } from './write-files.ts';
 
@@ -67,13 +69,16 @@ export async function generateUserData(
   const source = { space, loaded, rendered };
   const token = group === undefined ? undefined : await hooks.tokenFor(group, source);
   const made = await documentsOf(source, request, token);
+  checkRequired(loaded.cluster, request.settings, made);
+
   rendered.markApplied?.();
+  const replaced = replacedFiles(space, request, made);
   const written = await writeUserData(source, request, made);
   return {
     made,
     written,
     contents: contentsOf(source, nodes, token),
-    warnings: userDataWarnings(source, request, made),
+    warnings: [...userDataWarnings(source, request, made), ...replaced],
   };
 }
 

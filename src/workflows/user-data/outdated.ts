@@ -28,6 +28,8 @@ interface Source {
   readonly name: string;
   readonly isGroup: boolean;
   readonly canInstallPackages: boolean;
+  /** Earlier versions did not record it. */
+  readonly provider?: string;
   readonly digest: string | undefined;
   /** Of the file. If it differs, something else has written the file since. */
   readonly sha256: string;
@@ -37,12 +39,12 @@ interface Source {
 export async function recordUserData(
   cluster: RenderedCluster,
   files: ReadonlyMap<string, string>,
-  { isGroup = false, format }: UserDataSettings,
+  { isGroup = false, format, provider }: UserDataSettings,
 ): Promise<void> {
   const { dir } = cluster.space;
   const sources = readSources(dir);
   for (const [path, name] of files) {
-    const machine = { name, isGroup, canInstallPackages: format === 'cloud-config' };
+    const machine = { name, isGroup, provider, canInstallPackages: format === 'cloud-config' };
     sources.set(path, { ...machine, digest: sourceDigest(cluster, machine), sha256: sha256(readFileSync(path)) });
   }
   if (!existsSync(join(dir, USER_DATA))) {
@@ -128,7 +130,7 @@ async function tryRendering(space: Workspace, options: () => ClusterOptions): Pr
 }
 
 /** The recorded files that still exist unchanged, by their absolute paths. */
-function readSources(dir: string): Map<string, Source> {
+export function readSources(dir: string): Map<string, Source> {
   const record = parseJson(contentOf(join(dir, RECORD))?.toString() ?? '');
   const sources = new Map<string, Source>();
   for (const [path, source] of Object.entries(isMap(record) ? record : {})) {

@@ -12,6 +12,8 @@ export interface UserDataRequest {
   readonly settings: UserDataSettings;
   /** `iso`: files, and a NoCloud image of them. `stdout`: the caller prints the document. */
   readonly output: 'files' | 'iso' | 'stdout';
+  /** The result is printed as JSON or YAML, which can contain several documents. */
+  readonly isData: boolean;
   /** An absolute path. With `stdout`, it only gets the file to upload. */
   readonly folder: string;
 }
@@ -22,9 +24,9 @@ export function checkRequest({ space }: ClusterDirectory, request: UserDataReque
   const { secrets } = request.settings;
   const nodes = [...request.nodes];
   if (secrets.kind === 'fetch') checkUrl(secrets.url, nodes);
-  if (output === 'stdout' && nodes.length > 1) {
+  if (output === 'stdout' && !request.isData && nodes.length > 1) {
     throw new BootstrapError('usage', `--out -: only works with one node, not ${nodes.length}`, {
-      hint: `add --node ${nodes[0]}`,
+      hint: `add --node ${nodes[0]}, or -o json`,
     });
   }
   const storesKeys = output !== 'stdout' && !group && secrets.kind !== 'none';

@@ -1,18 +1,21 @@
-import { existsSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { mayKubeletSetLabel } from '../../kubernetes/kubelet/node-labels.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
 import { warnIfUnpublished } from '../../operation/served-pods.ts';
-import { type Addition, unsupportedSettings } from '../../publish/user-data/additions.ts';
-import { decode } from '../../publish/user-data/encode.ts';
-import type { Layout } from '../../publish/user-data/scripts.ts';
+import { unsupportedSettings } from '../../publish/user-data/additions.ts';
+import type { Addition } from '../../publish/user-data/parts.ts';
+import { PROVIDERS } from '../../publish/user-data/providers.ts';
 import type { UserData, UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { checkGroupTemplates } from '../../publish/user-data/worker-group.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { groupByKey, listed } from '../../util/text.ts';
+import { olderFiles } from './earlier-files.ts';
 import type { UserDataRequest } from './request.ts';
+
+const NO_PACKAGES = warning(
+  '--require packages: the cluster file has no spec.packages',
+  'add it; otherwise the image must have containerd and the kubelet',
+);
 
 /** All warnings of a run, including those about the cluster file. */
 export function userDataWarnings(
@@ -33,6 +36,10 @@ export function userDataWarnings(
   else warnings.push(...warnIfUnpublished(source, request.nodes));
   if (request.output !== 'stdout') warnings.push(...olderFiles(made, request.folder, space));
   if (settings.own) warnings.push(...settings.own.warnings);
+  if (settings.required?.includes('packages') && !cluster.packages && !cluster.bundle) warnings.push(NO_PACKAGES);
+
+  const images = PROVIDERS[settings.provider].unfitImages;
+  if (images && images.distribution === settings.distribution) warnings.push(warning(images.problem, images.fix));
   return warnings;
 }
 
@@ -86,28 +93,4 @@ function tooLargeFor(made: readonly UserData[], settings: UserDataSettings): rea
     const message = `${listed(names)}: the user-data does not ${what}, because it would be too large for the provider`;
     return warning(message, `${fix}; otherwise ${otherwise}`);
   });
-}
-
-/** Cloud-configs of the same nodes from runs with other options, which are easily taken for the new ones. */
-function olderFiles(made: readonly UserData[], out: string, { show }: Workspace): readonly Diagnostic[] {
-  const older = made.flatMap(({ node, document, digest, layout }) =>
-    ['yaml', 'mime']
-      .flatMap((type) => [type, `${type}.gz`, `${type}.gz.b64`])
-      .filter((extension) => /^(?:yaml|mime)/.test(document.extension) && extension !== document.extension)
-      .map((extension) => join(out, `${node}.${extension}`))
-      .filter((path) => existsSync(path) && !isOtherLayout(path, digest, layout)),
-  );
-  return older.length
-    ? [warning(`${listed(older.map(show))}: left from an earlier run`, 'delete what you no longer use')]
-    : [];
-}
-
-/** Whether a cloud-config has the same files of the node in the other layout, like a copy for a review. */
-function isOtherLayout(path: string, digest: string, layout: Layout): boolean {
-  try {
-    const text = decode(readFileSync(path), path).toString();
-    return text.includes(`digest=${digest}`) && text.includes('path: /etc/bootstrap/list') !== (layout === 'readable');
-  } catch {
-    return false;
-  }
 }

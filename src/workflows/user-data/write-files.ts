@@ -5,7 +5,8 @@ import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
 import type { UserData } from '../../publish/user-data/user-data.ts';
 import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
-import { recordUserData } from './outdated.ts';
+import { nameWithoutMerge } from './earlier-files.ts';
+import { readSources, recordUserData } from './outdated.ts';
 import type { UserDataRequest } from './request.ts';
 
 export const TO_STDOUT = '-';
@@ -14,9 +15,11 @@ export const TO_STDOUT = '-';
 export interface Written {
   readonly made: UserData;
   readonly file: string;
-  readonly metaData: string | undefined;
-  readonly iso: string | undefined;
-  readonly upload: string | undefined;
+  /** See {@link nameWithoutMerge}. */
+  readonly copy?: string | undefined;
+  readonly metaData?: string | undefined;
+  readonly iso?: string | undefined;
+  readonly upload?: string | undefined;
 }
 
 /**
@@ -34,7 +37,8 @@ export async function writeUserData(
   const { provider, format } = settings;
   const isPiped = output === 'stdout';
   const iso = output === 'iso';
-  if (isPiped && !all.some(({ upload }) => upload)) return [];
+  if (isPiped && !all.some(({ upload }) => upload)) return all.map((made) => ({ made, file: TO_STDOUT }));
+
   const isNew = !existsSync(out);
   await makeDirectory(out, 0o700);
   if (isNew) await keepFolderOutOfGit(out);
@@ -45,13 +49,16 @@ export async function writeUserData(
     return show(join(out, path));
   };
   const isSeed = !isPiped && provider === 'nocloud' && format === 'cloud-config';
+  const recorded = readSources(source.space.dir);
   const written: Written[] = [];
   for (const made of all) {
     const { node, document, upload, hostname = node } = made;
     if (isSeed && !existsSync(join(out, node))) await makeDirectory(join(out, node), 0o700);
+    const formerName = isPiped || isSeed ? undefined : nameWithoutMerge(made);
     written.push({
       made,
       file: isPiped ? TO_STDOUT : add(isSeed ? `${node}/user-data` : `${node}.${document.extension}`, document.content),
+      copy: formerName && recorded.has(join(out, formerName)) ? add(formerName, document.content) : undefined,
       metaData: isSeed ? add(`${node}/meta-data`, metaData(instanceId(cluster.name, node), hostname)) : undefined,
       iso: iso ? show(join(out, `${node}.iso`)) : undefined,
       upload: upload && add(upload.name, upload.sealed.content),
@@ -63,8 +70,8 @@ export async function writeUserData(
   await writeFilesAtomic(files, { durable: false });
   for (const image of images) await writeIso(image.replace(/\.iso$/, ''), image);
   const names = new Map<string, string>();
-  for (const { made, file, iso, upload } of written)
-    for (const path of [file, iso, upload]) if (path && path !== TO_STDOUT) names.set(resolve(path), made.node);
+  for (const { made, file, copy, iso, upload } of written)
+    for (const path of [file, copy, iso, upload]) if (path && path !== TO_STDOUT) names.set(resolve(path), made.node);
   await recordUserData(source, names, settings);
   return written;
 }

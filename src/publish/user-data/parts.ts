@@ -1,0 +1,20 @@
+/**
+ * What user-data installs in addition to the files of the node if the provider has space, the most important first. `custom-images` is
+ * the code of `packages` that stock images do not need. The names are part of the JSON output, and the values of `--require`.
+ */
+export const ADDITIONS = [
+  'metadata',
+  'containerd',
+  'packages',
+  'learner-check',
+  'backup',
+  'custom-images',
+  'etcd-check',
+] as const;
+export type Addition = (typeof ADDITIONS)[number];
+
+/** Additions that do not work without another one. Docker's containerd runs no pods until it is configured. */
+export const REQUIRES: Readonly<Partial<Record<Addition, Addition>>> = {
+  packages: 'containerd',
+  'custom-images': 'packages',
+};

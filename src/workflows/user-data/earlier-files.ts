@@ -1,0 +1,65 @@
+import { existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { decode } from '../../publish/user-data/encode.ts';
+import type { UserData } from '../../publish/user-data/user-data.ts';
+import { type Diagnostic, warning } from '../../util/errors.ts';
+import { groupByKey, listed } from '../../util/text.ts';
+import { readSources } from './outdated.ts';
+import type { UserDataRequest } from './request.ts';
+
+/** The name that merged user-data has without `--merge`. Scripts may still read that file, so it is updated too if it exists. */
+export function nameWithoutMerge({ node, document: { extension } }: UserData): string | undefined {
+  return extension.startsWith('mime') ? `${node}.${extension.replace('mime', 'yaml')}` : undefined;
+}
+
+/** Warns about files that suited a provider, and get a content that may not. Call it before they are written. */
+export function replacedFiles(
+  { dir, show }: Workspace,
+  { folder, output, settings }: UserDataRequest,
+  made: readonly UserData[],
+): readonly Diagnostic[] {
+  if (output === 'stdout' || settings.provider !== 'none') return [];
+
+  const sources = readSources(dir);
+  const replaced: (readonly [provider: string, file: string])[] = [];
+  for (const each of made) {
+    for (const name of [`${each.node}.${each.document.extension}`, nameWithoutMerge(each) ?? []].flat()) {
+      const path = join(folder, name);
+      const { provider = 'none' } = sources.get(path) ?? {};
+      if (provider !== 'none') replaced.push([provider, show(path)]);
+    }
+  }
+  return [...groupByKey(replaced)].map(([provider, files]) =>
+    warning(
+      `${listed(files)}: the user-data for ${provider} was overwritten, and may no longer fit`,
+      `generate it again with --provider ${provider}; for a review, use a different --out`,
+    ),
+  );
+}
+
+/** Cloud-configs of the same nodes from runs with other options, which are easily taken for the new ones. */
+export function olderFiles(made: readonly UserData[], out: string, { show }: Workspace): readonly Diagnostic[] {
+  const older = made.flatMap((each) =>
+    ['yaml', 'mime']
+      .flatMap((type) => [type, `${type}.gz`, `${type}.gz.b64`])
+      .filter((extension) => /^(?:yaml|mime)/.test(each.document.extension) && extension !== each.document.extension)
+      .map((extension) => join(out, `${each.node}.${extension}`))
+      .filter((path) => existsSync(path) && !isCopy(path, each)),
+  );
+  return older.length
+    ? [warning(`${listed(older.map(show))}: left from an earlier run`, 'delete what you no longer use')]
+    : [];
+}
+
+/** Whether a cloud-config is identical, or has the same files of the node in the other layout, like a copy for a review. */
+function isCopy(path: string, { document, digest, layout }: UserData): boolean {
+  try {
+    const content = readFileSync(path);
+    if (content.equals(document.content)) return true;
+    const text = decode(content, path).toString();
+    return text.includes(`digest=${digest}`) && text.includes('path: /etc/bootstrap/list') !== (layout === 'readable');
+  } catch {
+    return false;
+  }
+}
