@@ -39,6 +39,8 @@ export interface Connections {
   readonly workers: readonly WorkerNode[];
   readonly nodeClients: ReadonlyMap<string, NodeClient>;
   readonly observer: Observer;
+  /** Set by `withApiFallback` if no control-plane node is connected. */
+  readonly directApi?: ApiClient;
   /** The API at its endpoint, through a worker: for use without connected control-plane nodes. */
   readonly apiThroughWorker: () => Promise<ApiClient>;
   /**
@@ -215,9 +217,14 @@ export function withDesiredFiles(connections: Connections, fileSets: readonly No
 
 /** @throws BootstrapError `unreachable` with these errors, if there are any */
 export function rejectUnreachable(errors: readonly BootstrapError[], what = 'nodes'): void {
+  const error = unreachableError(errors, what);
+  if (error) throw error;
+}
+
+/** Combines the errors of unreachable nodes; undefined if there are none. */
+export function unreachableError(errors: readonly BootstrapError[], what: string): BootstrapError | undefined {
   const [first] = errors;
-  if (!first) return;
-  if (errors.length === 1) throw first;
+  if (!first || errors.length === 1) return first;
   // print a hint that applies to all nodes only once
   const hint = errors.every((error) => error.hint === first.hint) ? first.hint : undefined;
   const lines = errors.flatMap((error) => [
@@ -225,7 +232,7 @@ export function rejectUnreachable(errors: readonly BootstrapError[], what = 'nod
     ...(error.hint && !hint ? [`    ${error.hint}`] : []),
   ]);
   const message = [`${errors.length} ${what} cannot be reached`, ...lines].join('\n');
-  throw new BootstrapError('unreachable', message, {
+  return new BootstrapError('unreachable', message, {
     timedOut: errors.some(isTimeout),
     ...(hint !== undefined && { hint }),
   });
@@ -245,7 +252,8 @@ const API_SECONDS = 60;
  * @throws BootstrapError `unreachable` if there is none; `failed` if interrupted
  */
 export async function readyApi(connections: Connections, seconds?: number): Promise<ApiClient> {
-  const { nodeClients, workers, apiThroughWorker, signal } = connections;
+  const { nodeClients, workers, directApi, apiThroughWorker, signal } = connections;
+  if (directApi) return directApi;
   if (!nodeClients.size && workers.length) return apiThroughWorker();
   const first = await firstReady(connections);
   if (first.ready) return first.ready.api();
@@ -286,8 +294,14 @@ async function firstReady({ nodeClients, unreachable, names }: Connections): Pro
   return { problems: [...mapInOrderOf(names, failures)].map(([node, failure]) => prefixed(node, failure)) };
 }
 
-/** The API servers of all connected control-plane nodes; without these, the endpoint through a worker. */
-export function apisOf({ nodeClients, workers, apiThroughWorker }: Connections): readonly Pick<NodeClient, 'api'>[] {
+/** The API servers of all connected control-plane nodes; without these, the direct connection, or the endpoint through a worker. */
+export function apisOf({
+  nodeClients,
+  workers,
+  directApi,
+  apiThroughWorker,
+}: Connections): readonly Pick<NodeClient, 'api'>[] {
+  if (directApi) return [{ api: async () => directApi }];
   return nodeClients.size || !workers.length ? [...nodeClients.values()] : [{ api: apiThroughWorker }];
 }
 

@@ -17,6 +17,7 @@ import type { Pki } from '../pki/pki.ts';
 import type { RenderContext } from '../render/context.ts';
 import { renderCluster } from '../render/render.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { tryDirectApi, withApiFallback } from './api-fallback.ts';
 import type {
   ClusterDirectory,
   RenderDirectoryOptions,
@@ -67,6 +68,8 @@ export interface OpenRequest extends ClusterDirectory, Pick<ConnectionsInput, 'n
   readonly onRendered?: ((rendered: RenderedDirectory) => void) | undefined;
   /** Machines that are no longer in the cluster file. They are connected like workers without files. */
   readonly removed?: readonly ClusterNode[];
+  /** The command needs only the API, so it connects directly if SSH reaches no control-plane node. */
+  readonly fallsBackToApi?: boolean;
 }
 
 export interface ConnectedCluster extends RenderedCluster {
@@ -119,8 +122,9 @@ export async function withCluster<T>(
   const fileSets = [...rendered.fileSets, ...removed.map(({ name }) => makeNodeFiles(name, [], []))];
   const workers = [...cluster.workers, ...removed];
   const input = { ...request, cluster: { ...cluster, workers }, rendered: { ...rendered, fileSets } };
+  const workWith = (connections: Connections) => work({ space, loaded, cluster, rendered, connections, renderWith });
   return withConnections(run, input, (connections) =>
-    work({ space, loaded, cluster, rendered, connections, renderWith }),
+    request.fallsBackToApi ? withApiFallback(run, input, connections, workWith) : workWith(connections),
   );
 }
 
@@ -148,13 +152,13 @@ export function withChange<T>(
   return withCluster(run, request, (opened) => beginChange(run, opened, request, (change) => work(opened, change)));
 }
 
-/** Opens a cluster to use only its API, through SSH. */
+/** Opens a cluster to use only its API: through SSH, or otherwise directly. */
 export function withApi<T>(
   run: Run,
   request: OpenRequest,
   work: (api: ApiClient, opened: ConnectedCluster) => Promise<T>,
 ): Promise<T> {
-  return withCluster(run, request, async (opened) => {
+  return withCluster(run, { ...request, fallsBackToApi: true }, async (opened) => {
     await refreshAll(opened.connections);
     return work(await readyApi(opened.connections), opened);
   });
@@ -178,16 +182,6 @@ export async function withDirectApiChange<T>(
   }
 }
 
-/** Like `withApi`, without SSH. @throws BootstrapError `unreachable` if no API server is ready */
-export async function withDirectApi<T>(
-  run: Run,
-  { loaded, rendered }: RenderedCluster,
-  work: (api: ApiClient) => Promise<T>,
-): Promise<T> {
-  const api = await findApi(loaded.cluster, rendered.identities, retryFor(0, run.signal), () => {});
-  return work(api).finally(() => api.close());
-}
-
 /**
  * Like `withDirectApiChange`, for a command that changes the cluster directory, also if no API server is ready.
  * @param work gets the API, or the reason why there is none
@@ -198,13 +192,8 @@ export async function withOptionalApi<T>(
   work: (api: ApiClient | string) => Promise<T>,
 ): Promise<T> {
   const { loaded, rendered } = request;
-  const api = await findApi(loaded.cluster, rendered.identities, retryFor(0, run.signal), () => {}).catch(
-    (error: unknown) => {
-      if (error instanceof BootstrapError && error.code === 'unreachable') return error.message;
-      throw error;
-    },
-  );
-  if (typeof api === 'string') return work(api);
+  const api = await tryDirectApi(loaded.cluster, rendered.identities, run.signal);
+  if (api instanceof BootstrapError) return work(api.message);
   try {
     await beginApiChange(api, request);
     return await work(api);
@@ -225,6 +214,7 @@ export function beginChange<T>(
     const generations = await compareWithNodeRecords(nodes, rendered);
     const { outdated } = generations;
     if (outdated && !tolerates?.(outdated)) rejectOutdatedDirectory(outdated);
+    if (connections.directApi) await beginApiChange(connections.directApi, { space, rendered });
     const apis = apisOf(connections);
     const record: RecordChange = (change, details) => {
       rendered.markApplied?.();

@@ -4,6 +4,8 @@ import { type ApiClient, isSuccess, messageOf, openApi, type ReadingApi, reasonO
 import { readKubeconfig, unusedProxy } from '../clients/kubeconfig.ts';
 import { ProbeError } from '../clients/probe-error.ts';
 import type { Cluster } from '../config/cluster.ts';
+import { withEtcdThroughApi } from '../health/etcd/etcd-through-api.ts';
+import { type EtcdView, etcdView } from '../health/etcd/quorum.ts';
 import { nameOnNode } from '../health/pods/manifest.ts';
 import {
   type DirectoryTrust,
@@ -56,6 +58,11 @@ export interface ReaderContext {
   readonly isRendered: (node: string) => boolean;
   /** Files that pods read at startup and that cannot be checked. */
   readonly unseen: readonly string[];
+  /**
+   * Queries the etcd members. That needs the permission for port-forwards, and the keys in the cluster directory.
+   * @returns their state, or why it is unknown
+   */
+  readonly queryEtcd: () => Promise<EtcdView | string>;
 }
 
 type RenderedFile = (node: string, path: string) => Buffer | undefined;
@@ -65,15 +72,17 @@ export interface ReaderInput {
   readonly loaded: CheckedCluster;
   /** Path of the file. */
   readonly kubeconfig: string;
+  /** Decrypts the keys for `queryEtcd`. */
+  readonly unlockKeys?: (() => Promise<void>) | undefined;
 }
 
 /**
- * Works only with the API: does not use SSH or etcd, does not read private keys, and sends only GET requests.
+ * Works only with the API: does not use SSH, and sends only GET requests. Only `queryEtcd` reads private keys.
  * @throws BootstrapError if the kubeconfig or the cluster does not allow that
  */
 export async function withReader<T>(
   run: Run,
-  { space, loaded, kubeconfig }: ReaderInput,
+  { space, loaded, kubeconfig, unlockKeys }: ReaderInput,
   work: (context: ReaderContext) => Promise<T>,
 ): Promise<T> {
   const shown = space.show(kubeconfig);
@@ -88,7 +97,8 @@ export async function withReader<T>(
     throw new BootstrapError('failed', `${shown}: its certificate has expired on ${day(notAfter)}`, { hint: ANOTHER });
   const client = openApi({ ...access, what: `the API at ${server}` });
   try {
-    const api = readingOnly(client, certificate.x509.subject.split('\n').includes(`O=${READERS}`));
+    const isReader = certificate.x509.subject.split('\n').includes(`O=${READERS}`);
+    const api = readingOnly(client, isReader);
     const stored = openPkiStore(space.dir);
     const read: PkiStore['read'] = (path) => {
       rejectOutsidePaths(space, stored.shown(path));
@@ -112,8 +122,18 @@ export async function withReader<T>(
       return existsSync(file) ? readFileSync(file) : undefined;
     };
     const wanted = renderOpen(loaded, identities, view, rendered);
+    const loadKeys = async () => {
+      await unlockKeys?.();
+      return availablePki(inventoryOf(space, loaded.cluster), { ...stored, read });
+    };
+    const queryEtcd = async () => {
+      // an attempt would be a denial in the audit log
+      if (isReader) return 'read-only users may not connect to them';
+      return queryMembers(client, wanted.fileSets, loadKeys, run.signal);
+    };
     return await work({
       api,
+      queryEtcd,
       place: access.reach,
       view,
       store,
@@ -126,6 +146,27 @@ export async function withReader<T>(
     });
   } finally {
     client.close();
+  }
+}
+
+async function queryMembers(
+  api: ApiClient,
+  fileSets: readonly NodeFiles[],
+  loadKeys: () => Promise<Pki>,
+  signal: AbortSignal,
+): Promise<EtcdView | string> {
+  try {
+    const identities = await loadKeys();
+    const clients = [...identities.nodes.values()].flatMap((pairs) => pairs.get('etcd/healthcheck-client') ?? []);
+    if (clients.some(({ key }) => !key.reveal()))
+      return 'their client keys in pki/ are missing, or need BOOTSTRAP_AGE_IDENTITY';
+
+    const reports = await withEtcdThroughApi(api, { fileSets, identities }, signal, (etcd) => etcd.reports());
+    const view = etcdView(reports);
+    return view.members.length ? view : (reports[0]?.problem ?? 'none of them responds');
+  } catch (error) {
+    if (signal.aborted || !(error instanceof BootstrapError)) throw error;
+    return error.message;
   }
 }
 

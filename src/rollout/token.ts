@@ -98,6 +98,10 @@ export async function extendToken(api: ObjectApi, purpose: string, options: Toke
   return { id, token: `${id}.${decodeBase64(found.data?.['token-secret'])}`, expires };
 }
 
+/** The group of workers whose user-data contains this token; undefined for other tokens. */
+export const workerGroupOf = ({ description }: ListedToken): string | undefined =>
+  /^workers (\S+)$/.exec(description)?.[1];
+
 export async function listTokens(api: ObjectApi): Promise<readonly ListedToken[]> {
   const query = { fieldSelector: `type=${TYPE}` };
   const answer = await requestWithRetry(api, 'GET', SECRETS, { query }, RETRY);

@@ -1,11 +1,10 @@
 import { factsRequest, readReachable } from '../health/connect/managed-node.ts';
 import { firstAnswer } from '../health/connect/node-client.ts';
 import { GENERATIONS_PATH } from '../health/state/generations.ts';
-import type { ClusterDirectory } from '../operation/cluster-directory.ts';
 import { apisOf, refreshAll, rejectUnreachable } from '../operation/connections.ts';
 import type { HistoryEntry } from '../operation/history.ts';
 import { historyIn } from '../operation/history.ts';
-import { withCluster } from '../operation/open-cluster.ts';
+import { type OpenRequest, withCluster } from '../operation/open-cluster.ts';
 import { type ReaderInput, withReader } from '../operation/reader.ts';
 import type { Run } from '../operation/run.ts';
 import { groupByKey } from '../util/text.ts';
@@ -49,8 +48,8 @@ export function readHistoryThroughApi(run: Run, input: ReaderInput): Promise<rea
  * @returns also why the API is unavailable, and which nodes are unreachable
  * @throws BootstrapError `unreachable` if neither the API nor a node can be read
  */
-export function readHistory(run: Run, directory: ClusterDirectory) {
-  return withCluster(run, directory, async ({ connections }) => {
+export function readHistory(run: Run, request: OpenRequest) {
+  return withCluster(run, request, async ({ connections }) => {
     await refreshAll(connections);
     const inApi = firstAnswer(apisOf(connections), (api) => api.get(GENERATIONS_PATH, { seconds: 5 }));
     const [object, { found, unreachable }] = await Promise.all([

@@ -15,13 +15,13 @@ export async function history(options: ReaderOptions): Promise<number> {
   const { io, cluster } = opened;
   const { entries, silent, unreachable } = await withRun(io, { command: 'bootstrap history' }, async (run) =>
     kubeconfig === undefined
-      ? readHistory(run, opened)
+      ? readHistory(run, { ...opened, fallsBackToApi: true })
       : { entries: await readHistoryThroughApi(run, { ...opened, kubeconfig }), silent: undefined, unreachable: [] },
   );
   io.progress('');
   if (silent !== undefined)
     io.warn(`cannot connect to the API, so only the revisions on the nodes are shown: ${silent}`);
-  if (unreachable.length) io.warn(`unreachable, so their revisions are not shown: ${listed(unreachable, 9)}`);
+  if (unreachable.length) io.warn(`unreachable over SSH, so their revisions are not shown: ${listed(unreachable, 9)}`);
   io.result({ cluster: cluster.name, changes: entries.map(entryData) }, () =>
     entries.length
       ? historyText(entries)

@@ -13,6 +13,7 @@ import { reportDiagnostics } from '../output/format.ts';
 import { metricsText } from '../output/status-metrics.ts';
 import { statusText } from '../output/status-text.ts';
 import { withRun } from '../run.ts';
+import { givenIdentity, unlock } from '../unlock.ts';
 import { openCluster } from '../workspace.ts';
 
 /** `status`: shows the state of the nodes and their problems. Returns 2 if there are any. */
@@ -23,10 +24,12 @@ export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise
   const onRendered = ({ warnings }: Pick<RenderedDirectory, 'warnings'>) =>
     reportDiagnostics([...loaded.warnings, ...warnings], io);
   if (kubeconfig !== undefined) onRendered({ warnings: [] });
+  // with a kubeconfig, the keys are optional, and not worth a prompt
+  const unlockKeys = givenIdentity() ? () => unlock(io, space) : undefined;
   const observed = await withRun(io, { command: 'bootstrap status' }, (run) =>
     kubeconfig === undefined
       ? observeCluster(run, { space, loaded, chosen, machines, onRendered })
-      : observeThroughApi(run, { space, loaded, chosen, kubeconfig }),
+      : observeThroughApi(run, { space, loaded, chosen, kubeconfig, unlockKeys }),
   );
   io.progress('');
   const now = Date.now();
@@ -53,7 +56,7 @@ export function statusData(status: Status): Data {
         alarms: member.alarms,
       })),
       ...pick(etcd, 'voters', 'healthyVoters', 'needed'),
-      mayFail: Math.max(0, etcd.spare),
+      mayFail: etcd.spare === undefined ? null : Math.max(0, etcd.spare),
       leader: etcd.leader,
       error: etcd.silent,
     },

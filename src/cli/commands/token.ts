@@ -2,7 +2,7 @@ import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { beginApiChange, type ConnectedCluster, withApi } from '../../operation/open-cluster.ts';
 import { authorityOf } from '../../render/credentials/kubeconfig.ts';
-import { caHashes, createToken, deleteToken, joinCommand, listTokens } from '../../rollout/token.ts';
+import { caHashes, createToken, deleteToken, joinCommand, listTokens, workerGroupOf } from '../../rollout/token.ts';
 import type { CommonOptions, OptionsOf } from '../command-parts.ts';
 import type { TOKEN_CREATE_OPTIONS } from '../definitions/nodes.ts';
 import type { Io } from '../io.ts';
@@ -59,12 +59,20 @@ export function tokenList(options: CommonOptions): Promise<number> {
 export function tokenDelete(options: CommonOptions, token = ''): Promise<number> {
   return connected(options, async (api, opened, io) => {
     const record = await beginApiChange(api, opened);
+    const found = (await listTokens(api)).find(({ id }) => token.startsWith(id));
     // without the token's secret
     const id = await record(() => deleteToken(api, token), { command: `token delete ${token.slice(0, 6)}` });
-    io.result({ deleted: id }, () => `deleted the bootstrap token ${id}`);
+
+    const workerGroup = found && workerGroupOf(found);
+    const warning = workerGroup && revokedText(workerGroup);
+    io.result({ deleted: id, ...(workerGroup && { workerGroup, warning }) }, () => `deleted the bootstrap token ${id}`);
+    if (warning) io.warn(warning);
     return 0;
   });
 }
+
+const revokedText = (group: string): string =>
+  `no more workers can join with the user-data of ${group}; those that have joined keep their access. For a new token, run \`bootstrap user-data --workers ${group}\` with your usual options, and update your launch template`;
 
 type Work = (api: ApiClient, opened: ConnectedCluster, io: Io) => Promise<number>;
 

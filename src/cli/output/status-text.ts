@@ -87,7 +87,8 @@ function etcdLine({ members, voters, healthyVoters, unknownVoters, needed, spare
   return figures.length ? `${quorum}; ${figures.join(', ')}` : quorum;
 }
 
-function mayFail(spare: number, unknownVoters: number): string {
+function mayFail(spare: number | undefined, unknownVoters: number): string {
+  if (spare === undefined) return 'according to their pods, which can be a minute behind';
   if (spare < 0) return unknownVoters ? 'the state of the others is unknown' : 'no quorum';
   if (spare === 0) return 'no other member may fail';
   return spare === 1 ? 'one may fail' : `${spare} may fail`;

@@ -236,7 +236,7 @@ export const COMPONENT_CAUSES = {
     repair: (_, { node, component }) =>
       component === 'kubelet'
         ? `check that ${node} uses systemd`
-        : 'run `bootstrap status` again when an API server responds',
+        : `check that ${node} and its API server are running, then run this command again`,
     follows: (_, place) => [...itselfOrItsNeeds(_, place), 'kube-apiserver'],
   }),
   'kubelet-version': cause<{ readonly kubelet: string; readonly cluster: string; readonly isTooNew: boolean }>({

@@ -184,7 +184,8 @@ export async function firstAnswer<T>(
 
 const isResponse = (error: unknown): boolean => error instanceof ProbeError && error.problem === 'http';
 
-function tlsEndpoint(endpoints: NodeEndpoints, server: Server, kubeletPort?: number): Endpoint | undefined {
+/** Undefined if the server does not exist, or has no TLS. */
+export function tlsEndpoint(endpoints: NodeEndpoints, server: Server, kubeletPort?: number): Endpoint | undefined {
   const { apiServer, etcd, etcdPeer, controllerManager, scheduler } = endpoints;
   const all: Readonly<Record<Server, Endpoint | undefined>> = {
     'kube-apiserver': apiServer,

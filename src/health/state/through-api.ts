@@ -90,6 +90,11 @@ export function nodeThroughApi(view: ApiView, fileSet: NodeFiles): NodeState {
   };
 }
 
+export function hasReadyApiServer(view: ApiView, fileSet: NodeFiles): boolean {
+  const { health } = nodeThroughApi(view, fileSet);
+  return health.kubelet?.ok === true && health['kube-apiserver']?.ok === true;
+}
+
 /**
  * The manifests on a node, by path, reconstructed from mirror pods: the desired content if the pod matches it, otherwise the
  * content according to the API. The digest is not sufficient, because a manual change of the manifest does not change it.

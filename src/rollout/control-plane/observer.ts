@@ -192,8 +192,7 @@ export function liveObserver(
         etcdReports(nodes, clients, 'certain'),
         Promise.all([...clients].map(ifReady)),
       ]);
-      const view = etcdView(reports);
-      return clusterView(view, new Set(ready.flat()), hasOwnEtcd ? mayNotLose(view, nodes) : () => []);
+      return clusterView(etcdView(reports), new Set(ready.flat()), nodes, hasOwnEtcd);
     },
     kubelets: () =>
       firstAnswer([...nodeClients.values()], kubeletsOf).catch((error: unknown) =>
@@ -206,18 +205,9 @@ export function liveObserver(
         [podsOn(node), leasePath(node)],
       ),
     moveLeader: async (node) => {
-      const view = await etcd('answers');
-      const leader = view.members.find((member) => member.leader);
-      if (leader?.endpointNode !== node) return undefined;
-      const next = view.members.find((member) => member.healthy && member.voter && !member.leader);
-      if (!next) return undefined;
       const own = nodeClients.get(node);
       const [other] = nodeClients.values();
-      // if this fails, the restart causes an election: slower, but safe
-      return (own?.etcdClient() ?? other?.etcdClient(leader.clientUrls[0]))
-        ?.then((client) => moveLeader(client, next.id))
-        .then(() => next.endpointNode ?? next.name)
-        .catch(() => undefined);
+      return moveLeaderFrom(node, await etcd('answers'), (url) => own?.etcdClient() ?? other?.etcdClient(url));
     },
     changeMembers: async (change) => {
       const { members } = await etcd('answers');
@@ -232,10 +222,29 @@ export function liveObserver(
 const readFiles = async ({ agent }: ManagedNode, paths: readonly string[]): Promise<readonly ManifestText[]> =>
   fileTexts(paths, await agent.read(paths));
 
-function clusterView(
+/** See `Observer.moveLeader`. */
+export async function moveLeaderFrom(
+  node: string,
+  { members }: EtcdView,
+  connectToLeader: (clientUrl: string | undefined) => Promise<HttpClient> | undefined,
+): Promise<string | undefined> {
+  const leader = members.find((member) => member.leader);
+  const next = members.find((member) => member.healthy && member.voter && !member.leader);
+  if (leader?.endpointNode !== node || !next) return undefined;
+
+  // if this fails, the restart causes an election: slower, but safe
+  return connectToLeader(leader.clientUrls[0])
+    ?.then((client) => moveLeader(client, next.id))
+    .then(() => next.endpointNode ?? next.name)
+    .catch(() => undefined);
+}
+
+/** @param nodes all control-plane nodes of the cluster */
+export function clusterView(
   view: EtcdView,
   readyApis: ReadonlySet<string>,
-  notToLose: ClusterView['etcd']['mayNotLose'],
+  nodes: readonly string[],
+  hasOwnEtcd: boolean,
 ): ClusterView {
   const nodesOf = (members: EtcdView['members']): ReadonlySet<string> =>
     new Set(members.flatMap(({ endpointNode }) => (endpointNode === undefined ? [] : [endpointNode])));
@@ -255,7 +264,7 @@ function clusterView(
       ),
       worksAs: etcdClusterVersion(view),
       members: view.members,
-      mayNotLose: notToLose,
+      mayNotLose: hasOwnEtcd ? mayNotLose(view, nodes) : () => [],
       mayNotAdd: (peerUrls: readonly string[]) => reasonsNotToAdd(view, peerUrls),
       mayNotRemove: (id: string) => reasonsNotToRemove(view, id),
     },

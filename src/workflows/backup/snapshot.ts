@@ -13,7 +13,7 @@ import type { NodeAgent, SnapshotFile, TriedSnapshot } from '../../machines/agen
 import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
 import { type Connections, clientOf, refreshAll } from '../../operation/connections.ts';
 import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
-import { type ConnectedCluster, withDirectApi } from '../../operation/open-cluster.ts';
+import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { isEncrypted, readOpened } from '../../pki/age/keys.ts';
 import { encrypting, type Take } from '../../pki/age/stream.ts';
@@ -154,15 +154,14 @@ export function snapshotText({ bytes, revision, keys, proven, why }: SnapshotNot
 }
 
 /**
- * Saves an etcd snapshot, encrypted if the directory's keys are. Verifies that it can be restored, and writes its metadata. If no
- * control-plane node is connected, it uses the API instead.
+ * Saves an etcd snapshot, encrypted if the directory's keys are. Verifies that it can be restored, and writes its metadata.
  * @throws BootstrapError if no member responds, or the snapshot is incomplete
  */
 export async function saveSnapshot(run: Run, input: SnapshotInput, file: string): Promise<SnapshotNote> {
-  if (input.connections.nodeClients.size) return downloadSnapshot(run, input, overSsh(run, input), file);
-  run.note('no control-plane node can be reached over SSH: connecting to etcd through the API');
-  return withDirectApi(run, input, (api) =>
-    withEtcdThroughApi(api, input.rendered, run.signal, (etcd) => downloadSnapshot(run, input, throughApi(etcd), file)),
+  const { directApi } = input.connections;
+  if (!directApi) return downloadSnapshot(run, input, overSsh(run, input), file);
+  return withEtcdThroughApi(directApi, input.rendered, run.signal, (etcd) =>
+    downloadSnapshot(run, input, throughApi(etcd), file),
   );
 }
 

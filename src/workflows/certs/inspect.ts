@@ -1,17 +1,21 @@
+import { ignoreProbeError } from '../../clients/probe-error.ts';
 import type { CertificateInventory } from '../../health/certificates/inventory.ts';
 import type { LiveInput } from '../../health/certificates/live.ts';
 import { allServed } from '../../health/certificates/served.ts';
+import { servedWithoutSsh } from '../../health/certificates/served-without-ssh.ts';
 import { fileTexts } from '../../health/components/process.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import type { NodeClient } from '../../health/connect/node-client.ts';
 import { type NodeState, readNodeState, readNodeStates } from '../../health/state/node-state.ts';
 import { nodeThroughApi, servedThroughApi } from '../../health/state/through-api.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
+import { tryDirectApi } from '../../operation/api-fallback.ts';
 import { type StoredCertificates, withStoredCertificates } from '../../operation/open-cluster.ts';
 import { type ReaderInput, withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
 import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
 import { kubeletListeners } from '../../render/machine/listeners.ts';
+import { BootstrapError } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
 
 interface CertificatesRequest extends StoredCertificates, Pick<CertificateInventory, 'plans' | 'placement'> {
@@ -28,12 +32,46 @@ export function inspectCertificates(run: Run, request: CertificatesRequest): Pro
     async (connections, fileSets) => {
       const { controlPlane, workers, nodeClients, unreachable } = connections;
       const reached = [...controlPlane, ...workers];
-      const nodes = await readNodeStates(request.nodes, { reached, unreachable, signal: run.signal }, (node) =>
+      const states = await readNodeStates(request.nodes, { reached, unreachable, signal: run.signal }, (node) =>
         readCertificatesOn(node, nodeClients.get(node.name), request),
       );
+      const nodes = controlPlane.length ? states : await addServedWithoutSsh(run, request, states, fileSets);
       return { nodes, digests: new Map(fileSets.map((fileSet) => [fileSet.node, kubeconfigDigests(fileSet)])) };
     },
   );
+}
+
+/** Adds the certificates that control-plane nodes serve. A node that shows none remains unreachable. */
+async function addServedWithoutSsh(
+  { signal, step }: Run,
+  { cluster, identities, plans }: CertificatesRequest,
+  states: readonly NodeState[],
+  fileSets: readonly NodeFiles[],
+): Promise<readonly NodeState[]> {
+  const names = cluster.controlPlaneNodes.map(({ name }) => name);
+  if (!states.some(({ node }) => names.includes(node))) return states;
+
+  const [found, endpointCertificates] = await step('connecting to the API without SSH', () =>
+    Promise.all([
+      // the stored certificate of super-admin may be damaged
+      tryDirectApi(cluster, identities, signal).catch(ignoreProbeError),
+      cluster.endpoint ? servedThroughApi(cluster.endpoint, names, signal) : [],
+    ]),
+  );
+  const api = found instanceof BootstrapError ? undefined : found;
+
+  const addServed = async (state: NodeState): Promise<NodeState> => {
+    const node = cluster.controlPlaneNodes.find(({ name }) => name === state.node);
+    const fileSet = fileSets.find((each) => each.node === state.node);
+    if (!node || !fileSet) return state;
+
+    const atEndpoint = endpointCertificates.find((each) => each.node === node.name)?.certificate;
+    const kubeletPort = kubeletPortOf(plans, node.name);
+    const served = await servedWithoutSsh({ node, fileSet, kubeletPort, identities, api, atEndpoint, signal });
+    const isSeen = served.some(({ certificate }) => typeof certificate !== 'string');
+    return isSeen ? { ...state, contact: { kind: 'api', isKnown: true }, served } : state;
+  };
+  return Promise.all(states.map(addServed)).finally(() => api?.close());
 }
 
 const kubeconfigDigests = ({ files }: NodeFiles) =>
@@ -74,7 +112,11 @@ async function readCertificatesOn(
   const state = await readNodeState(node, { paths, contents: () => [...open, ...manifests], identity: true });
   if (!nodeClient) return state;
   nodeClient.learn(fileTexts(manifests, state.contents));
-  const plan = plans.find(({ input }) => input.node.name === node.name);
+  return { ...state, served: await allServed(nodeClient, kubeletPortOf(plans, node.name)) };
+}
+
+function kubeletPortOf(plans: CertificatesRequest['plans'], node: string): number | undefined {
+  const plan = plans.find(({ input }) => input.node.name === node);
   const listeners = plan?.kubelet ? kubeletListeners(plan.input, plan.kubelet.config, plan.kubelet.flags) : [];
-  return { ...state, served: await allServed(nodeClient, listeners.find(({ field }) => field === 'port')?.port) };
+  return listeners.find(({ field }) => field === 'port')?.port;
 }

@@ -1,19 +1,15 @@
 import { compact, defragment as defragmentMember, disarm, endpointStatus } from '../../clients/etcd-client.ts';
 import { healthFailure } from '../../health/components/component-health.ts';
-import { etcdReports } from '../../health/etcd/etcd-report.ts';
 import {
   type EtcdMemberView,
   type EtcdView,
-  etcdView,
   NO_SPACE,
   reasonsNotToStop,
   withoutNoSpace,
 } from '../../health/etcd/quorum.ts';
 import { withNodeLocks } from '../../machines/node-locks.ts';
 import type { Permit } from '../../machines/permit.ts';
-import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import { clientOf, refreshAll } from '../../operation/connections.ts';
-import { type ConnectedCluster, NO_LOCKS, withChange, withCluster } from '../../operation/open-cluster.ts';
+import { clientOf } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS, quorumChecks, unsafe, waitAtGate } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
@@ -22,7 +18,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, prefixed } from '../../util/failed-check.ts';
 import { bytesInWords } from '../../util/text.ts';
 import { checkResult } from '../../util/wait.ts';
-import { noMember } from '../backup/snapshot.ts';
+import type { OpenedEtcd } from './open-etcd.ts';
 
 /** The size of a member's database before and after, in bytes. */
 export type DefragResult = {
@@ -51,9 +47,8 @@ export async function defragmentMembers(
   etcd: OpenedEtcd,
   chosen: ReadonlySet<string>,
 ): Promise<readonly DefragResult[]> {
-  const { connections, look } = etcd;
   const { signal } = run;
-  const all = (await look()).members;
+  const all = (await etcd.look()).members;
   const members = all.filter(({ endpointNode = '' }) => chosen.has(endpointNode));
   // with fewer members all API servers wait anyway, and with an alarm all writes fail
   const canSpare = all.filter(({ voter }) => voter).length > 2 && all.every(({ alarms }) => !alarms.length);
@@ -62,12 +57,12 @@ export async function defragmentMembers(
   // API servers compact the history with a write, which the alarm rejects
   if (asked !== undefined && all.some(({ alarms }) => alarms.includes(NO_SPACE)))
     await run.step('compacting the history', async () =>
-      compact(await clientOf(connections, asked).etcdClient(), { signal, seconds: DEFRAGMENT_SECONDS }),
+      compact(await etcd.client(asked), { signal, seconds: DEFRAGMENT_SECONDS }),
     );
   for (const member of members.toSorted((a, b) => Number(a.leader) - Number(b.leader))) {
     const { name, endpointNode: node = name, dbSizeInUse = 0 } = member;
     const work = async () => {
-      const client = await clientOf(connections, node).etcdClient();
+      const client = await etcd.client(node);
       const { dbSize: before } = await endpointStatus(client, { signal });
       await defragmentMember(client, { signal, seconds: DEFRAGMENT_SECONDS });
       const { dbSize: after } = await endpointStatus(client, { signal });
@@ -157,7 +152,7 @@ export type Alarm = {
 /** The active alarms and their causes. @param isDisarmed clears alarms whose cause is resolved */
 export async function checkAlarms(
   run: Run,
-  { connections, look }: OpenedEtcd,
+  { look, client }: OpenedEtcd,
   isDisarmed: boolean,
 ): Promise<readonly Alarm[]> {
   const view = await look();
@@ -176,10 +171,7 @@ export async function checkAlarms(
   return Promise.all(
     found.map(async ({ member, memberId, alarm, cause }): Promise<Alarm> => {
       const disarmed = isDisarmed && cause === undefined && asked !== undefined;
-      if (disarmed) {
-        const client = await clientOf(connections, asked).etcdClient();
-        await disarm(client, { memberId, alarm }, { signal: run.signal });
-      }
+      if (disarmed) await disarm(await client(asked), { memberId, alarm }, { signal: run.signal });
       return { member, alarm, cause, disarmed };
     }),
   );
@@ -191,41 +183,4 @@ function causeOf({ dbSize = 0, dbSizeInUse = 0, dbSizeQuota }: EtcdMemberView, a
   if (dbSizeQuota === undefined || dbSize < dbSizeQuota) return undefined;
   const free = Math.max(0, dbSize - dbSizeInUse);
   return `its database has reached its quota of ${bytesInWords(dbSizeQuota)}, ${bytesInWords(free)} of it are free space`;
-}
-
-/** The reachable etcd members of a cluster. */
-export interface OpenedEtcd extends ConnectedCluster {
-  /** Queries the status of all members. @throws BootstrapError `unreachable` if none responds */
-  readonly look: () => Promise<EtcdView>;
-}
-
-/** Provides the etcd members. @param isChange see `withChange`. @throws BootstrapError with an external etcd */
-export function withEtcd<T>(
-  run: Run,
-  directory: ClusterDirectory,
-  isChange: boolean,
-  work: (etcd: OpenedEtcd) => Promise<T>,
-) {
-  const { cluster } = directory.loaded;
-  if (cluster.etcd.kind === 'external' || !cluster.controlPlaneNodes.length)
-    throw new BootstrapError('usage', 'no etcd runs on the nodes of this cluster', {
-      hint: 'manage an external etcd with `etcdctl --endpoints=…`',
-    });
-  const names = cluster.controlPlaneNodes.map(({ name }) => name);
-  const open = async (opened: ConnectedCluster): Promise<OpenedEtcd> => {
-    const { connections } = opened;
-    await refreshAll(connections);
-    const look = async () => {
-      const reports = await etcdReports(names, connections.nodeClients, 'certain');
-      const view = etcdView(reports);
-      if (view.members.length) return view;
-      throw noMember(reports);
-    };
-    return { ...opened, look };
-  };
-  if (!isChange) return withCluster(run, directory, async (opened) => work(await open(opened)));
-  return withChange(run, { ...directory, locks: NO_LOCKS }, async (opened, { record }) => {
-    const etcd = await open(opened);
-    return record(() => work(etcd));
-  });
 }

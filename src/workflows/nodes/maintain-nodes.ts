@@ -1,7 +1,15 @@
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { anyApi, type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
-import { beginApiChange, NO_LOCKS, type RecordChange, withApi, withChange } from '../../operation/open-cluster.ts';
+import type { ObjectLock } from '../../operation/object-lock.ts';
+import {
+  beginApiChange,
+  type ConnectedCluster,
+  NO_LOCKS,
+  type RecordChange,
+  withApi,
+  withChange,
+} from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import type { ApplyContext } from '../../rollout/control-plane/observer.ts';
@@ -75,7 +83,7 @@ export interface Maintenance extends ClusterUnderTest {
   readonly disrupt: (node: string, change: Change, isAllowed?: boolean) => Promise<unknown>;
 }
 
-/** Connects to the control-plane nodes and these machines, and locks what will change. */
+/** Connects to the control-plane nodes and these machines, and locks what will change. Without machines, the API is sufficient. */
 export function withMaintenance<T>(
   run: Run,
   { space, loaded, nodes, seconds, gate, dryRun }: MaintenanceRequest,
@@ -83,30 +91,48 @@ export function withMaintenance<T>(
   work: (maintenance: Maintenance) => Promise<T>,
 ): Promise<T> {
   const names = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
-  const input = { space, loaded, needed: new Set(machines), machines: new Set([...names, ...machines]) };
+  const input = {
+    space,
+    loaded,
+    needed: new Set(machines),
+    machines: new Set([...names, ...machines]),
+    fallsBackToApi: !machines.length,
+  };
   const hasControlPlane = nodes.some((node) => names.includes(node));
   const locks = ({ controlPlane, workers }: Connections) => [...(hasControlPlane ? controlPlane : []), ...workers];
   return withChange(
     run,
     { ...input, locks: dryRun ? NO_LOCKS : locks },
     async ({ connections, rendered }, { record, objectLock }) => {
-      const { controlPlane, observer } = connections;
+      const { controlPlane, observer, directApi } = connections;
       const { signal, onEvent } = run;
       const times = { gateSeconds: GATE_SECONDS, readySeconds: seconds, confirmSeconds: 0 };
       const context: ApplyContext = { observer, signal, onEvent, ...times };
-      const role = { context, controlPlane, nodes: names, stopsEtcd: true };
+      // without SSH, an API server may serve although it cannot be checked
+      const needsOtherApi = directApi !== undefined;
+      const role = { context, controlPlane, nodes: names, stopsEtcd: true, needsOtherApi };
       const disrupt: Maintenance['disrupt'] = (node, change, isAllowed) =>
         disruptNode(
           { ...context, gate: isAllowed ? undefined : gate },
           { node, controlPlane: names.includes(node) ? role : undefined, ...change },
         );
       await refreshAll(connections);
-      if (hasControlPlane && !dryRun) {
-        // a replacement without SSH cannot see the locks on the nodes
-        const api = await anyApi(connections);
-        if (api) await objectLock.hold(api, 0).catch(ignoreProbeError);
-      }
+      if (hasControlPlane && !dryRun) await holdObjectLock({ space, rendered, connections }, objectLock);
       return work({ space, loaded, rendered, connections, record, disrupt });
     },
   );
+}
+
+/** Commands without SSH cannot see the locks on the nodes. For them, this lock is the only one, so it must succeed. */
+async function holdObjectLock(
+  opened: Pick<ConnectedCluster, 'space' | 'rendered' | 'connections'>,
+  lock: ObjectLock,
+): Promise<void> {
+  const api = await anyApi(opened.connections);
+  if (!api) return;
+  if (!opened.connections.directApi) return lock.hold(api, 0).catch(ignoreProbeError);
+
+  await lock.hold(api, 0);
+  // the previous holder may have added a generation
+  await beginApiChange(api, opened);
 }

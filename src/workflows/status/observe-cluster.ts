@@ -7,7 +7,7 @@ import { checkAggregatedApis } from '../../health/checks/api-checks.ts';
 import { observePodNetwork } from '../../health/checks/network/findings.ts';
 import { unenforcedPolicies } from '../../health/checks/network/policies.ts';
 import { findRecordedTestFailures } from '../../health/checks/smoke-test-record.ts';
-import type { ClusterObservation } from '../../health/checks/status/observe.ts';
+import type { ClusterObservation, EtcdObservation } from '../../health/checks/status/observe.ts';
 import { checkWorkloads } from '../../health/checks/work/workloads.ts';
 import { readyz } from '../../health/components/component-health.ts';
 import { type DirectoryTrust, revisionsWithRemovedTrust } from '../../health/state/generations.ts';
@@ -20,7 +20,7 @@ import type { Workspace } from '../../operation/load-cluster.ts';
 import type { NodeSelection } from '../../operation/nodes.ts';
 import type { OpenRequest } from '../../operation/open-cluster.ts';
 import { compareWithNodeRecords, withCluster } from '../../operation/open-cluster.ts';
-import type { ReaderInput } from '../../operation/reader.ts';
+import type { ReaderContext, ReaderInput } from '../../operation/reader.ts';
 import { withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
@@ -140,12 +140,10 @@ function aboutCluster({ dir }: Workspace, cluster: Cluster) {
 }
 
 /** Observes the cluster through the API only, for read-only access. */
-export function observeThroughApi(
-  run: Run,
-  { space, loaded, chosen, kubeconfig }: ReaderInput & Pick<NodeSelection, 'chosen'>,
-): Promise<Observed> {
+export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelection, 'chosen'>): Promise<Observed> {
+  const { space, loaded, chosen } = input;
   const { cluster } = loaded;
-  return withReader(run, { space, loaded, kubeconfig }, async ({ api, place, view, fileSets, outdated, unseen }) => {
+  return withReader(run, input, async ({ api, place, view, fileSets, outdated, unseen, queryEtcd }) => {
     const members = cluster.controlPlaneNodes.map(({ name }) => name);
     const [served, looks] = await run.step('looking at the endpoint', () =>
       Promise.all([
@@ -162,15 +160,12 @@ export function observeThroughApi(
         node === fileSet.node ? [{ ...certificate, path: API_SERVER_CERTIFICATE }] : [],
       ),
     }));
-    const isUp = ({ pods, health }: NodeState) => pods?.get('etcd')?.ready === true && health.kubelet?.ok === true;
+    const etcd = await observeEtcdThroughApi(cluster, states, queryEtcd);
     return {
       ...aboutCluster(space, cluster),
       ...(outdated && { outdated }),
       nodes: states.filter(({ node }) => chosen.has(node)),
-      etcd:
-        cluster.etcd.kind === 'external' || !members.length
-          ? { kind: members.length ? 'external' : 'none' }
-          : { kind: 'pods', ready: states.filter(isUp).map(({ node }) => node) },
+      etcd,
       ...(looks.length && { looks: [{ from: undefined, tries: looks.length, failed: looks.filter(({ ok }) => !ok) }] }),
       podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(handleNetworkProbeError),
       findings: [
@@ -182,13 +177,29 @@ export function observeThroughApi(
       ],
       unchecked: [
         ...unseen,
-        'files, revisions, clocks and disks of the nodes, and the status of etcd members',
+        'files, revisions, clocks and disks of the nodes',
+        ...(etcd.kind === 'pods' ? [`the status of the etcd members: ${oneLine(etcd.why)}`] : []),
         'whether the API accepts writes, and whether the scheduler and the controllers do their work',
         `${POD_NETWORK_CHECK_TEXT}: only the nodes can check that`,
       ],
       fileSets,
     };
   });
+}
+
+async function observeEtcdThroughApi(
+  cluster: Cluster,
+  states: readonly NodeState[],
+  queryEtcd: ReaderContext['queryEtcd'],
+): Promise<EtcdObservation> {
+  if (!cluster.controlPlaneNodes.length) return { kind: 'none' };
+  if (cluster.etcd.kind === 'external') return { kind: 'external' };
+
+  const answer = await queryEtcd();
+  if (typeof answer !== 'string') return { kind: 'seen', view: answer, isThroughApi: true };
+
+  const isUp = ({ pods, health }: NodeState) => pods?.get('etcd')?.ready === true && health.kubelet?.ok === true;
+  return { kind: 'pods', ready: states.filter(isUp).map(({ node }) => node), why: answer };
 }
 
 function removedTrustOn(nodes: readonly NodeState[], { trust }: DirectoryTrust) {

@@ -11,7 +11,14 @@ import { exposition, mergedSamples, type Sample, wholeSeconds } from '../../../u
 import { groupByKey, isoTime } from '../../../util/text.ts';
 import { type Data, pick, processIo, type TextOptions, yamlText } from '../../io.ts';
 import { table, wrap } from '../../output/format.ts';
-import { collectOverview, type Overview, type OverviewOptions, onNode, warnOfUnreachable } from './overview.ts';
+import {
+  collectOverview,
+  isUnreachable,
+  type Overview,
+  type OverviewOptions,
+  onNode,
+  warnOfUnreachable,
+} from './overview.ts';
 
 /** `certs list`: every certificate with its path, its users and the effect of renewing it. */
 export async function certsList(options: OverviewOptions): Promise<number> {
@@ -205,8 +212,10 @@ function liveOnly({ live, now }: Overview): readonly string[] {
   if (!live) return [];
   const left = ({ facts }: { readonly facts: CertificateFacts }) =>
     `until ${day(facts.notAfter)}, ${leftInWords(facts.notAfter, now.getTime())}`;
+  const hasReadFiles = live.nodes.some(({ why }) => why === undefined);
+  const silence = hasReadFiles ? 'serves no certificate' : 'cannot be checked without SSH';
   return [
-    ...(live.nodes.length ? [] : ['only the API was checked, not the files on the nodes']),
+    ...(hasReadFiles || isUnreachable(live) ? [] : ['only the API was checked, not the files on the nodes']),
     ...live.nodes.flatMap(({ name, why }) => (why === undefined ? [] : [`${name}: cannot be checked: ${why}`])),
     ...live.foreign.map((each) =>
       each.kind === 'own'
@@ -219,9 +228,7 @@ function liveOnly({ live, now }: Overview): readonly string[] {
         const by = each.facts.issuedBy === 'itself' ? 'self-signed' : `issued by the ${each.facts.issuer}`;
         return `${each.node} ${each.server}: port ${each.port} serves its own certificate, ${by}, ${left(each)}`;
       }),
-    ...live.silent.map(
-      ({ node, server, port, why }) => `${node} ${server}: port ${port} serves no certificate: ${why}`,
-    ),
+    ...live.silent.map(({ node, server, port, why }) => `${node} ${server}: port ${port} ${silence}: ${why}`),
   ];
 }
 

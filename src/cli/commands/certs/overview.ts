@@ -85,7 +85,10 @@ export function warnOfUnreachable({ live }: Overview, io: Io): boolean {
 
 /** Whether nodes were requested, and none could be checked. */
 export const isUnreachable = (live: Overview['live']): boolean =>
-  live !== undefined && live.nodes.length > 0 && live.nodes.every(({ why }) => why !== undefined);
+  live !== undefined &&
+  live.nodes.length > 0 &&
+  !live.served.length &&
+  live.nodes.every(({ why }) => why !== undefined);
 
 function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, space: Workspace, isReader: boolean): void {
   if ((serviceAccount.hasKey && !isReader) || certificates.some(({ state }) => state !== 'missing')) return;

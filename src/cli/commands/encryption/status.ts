@@ -8,25 +8,30 @@ import { rotationText } from '../../output/rotation-text.ts';
 import { onEtcd } from '../etcd/connect.ts';
 
 export function encryptionStatus(options: CommonOptions): Promise<number> {
-  return onEtcd(options, 'encryption status', false, async (run, { connections, rendered }, { io, space, cluster }) => {
-    const lists = rendered.identities.encryption?.providers ?? new Map();
-    const found = await run.step('reading stored objects from etcd', () =>
-      storedIn(connections, cluster, lists, run.signal),
-    );
-    // with a custom encryption configuration, the provider for new objects is unknown
-    const isOwn = encryptsItself(rendered);
-    const rows = found.map((each) => ({ ...each, isPresent: isOwn ? null : each.isPresent }));
-    const journal = readJournal(openPlainStore(space.dir));
-    const rotation = journal?.encryption ? journal : undefined;
-    const stored = rows.map((each) => ({ ...each, objects: each.objects.length }));
-    io.result({ stored, rotation: rotation?.records.at(-1)?.phase }, () =>
-      table(['RESOURCE', 'OBJECTS', 'STORED WITH', ''], rows.map(row)),
-    );
-    const isOld = rows.some(({ isPresent }) => isPresent === false);
-    if (rotation) io.note(rotationText(rotation, io));
-    else if (isOld) io.note(`\`bootstrap encryption rotate --apply\` rewrites them`);
-    return isOld || rotation ? 2 : 0;
-  });
+  return onEtcd(
+    options,
+    'encryption status',
+    { isChange: false },
+    async (run, { connections, rendered }, { io, space, cluster }) => {
+      const lists = rendered.identities.encryption?.providers ?? new Map();
+      const found = await run.step('reading stored objects from etcd', () =>
+        storedIn(connections, cluster, lists, run.signal),
+      );
+      // with a custom encryption configuration, the provider for new objects is unknown
+      const isOwn = encryptsItself(rendered);
+      const rows = found.map((each) => ({ ...each, isPresent: isOwn ? null : each.isPresent }));
+      const journal = readJournal(openPlainStore(space.dir));
+      const rotation = journal?.encryption ? journal : undefined;
+      const stored = rows.map((each) => ({ ...each, objects: each.objects.length }));
+      io.result({ stored, rotation: rotation?.records.at(-1)?.phase }, () =>
+        table(['RESOURCE', 'OBJECTS', 'STORED WITH', ''], rows.map(row)),
+      );
+      const isOld = rows.some(({ isPresent }) => isPresent === false);
+      if (rotation) io.note(rotationText(rotation, io));
+      else if (isOld) io.note(`\`bootstrap encryption rotate --apply\` rewrites them`);
+      return isOld || rotation ? 2 : 0;
+    },
+  );
 }
 
 type Row = Omit<ObjectsByProvider, 'isPresent'> & { readonly isPresent: boolean | null };

@@ -5,7 +5,7 @@ import { onEtcd } from './connect.ts';
 
 export function etcdAlarms(options: OptionsOf<typeof ETCD_ALARMS_OPTIONS>): Promise<number> {
   const { disarm = false } = options;
-  return onEtcd(options, 'etcd alarms', disarm, async (run, etcd, { io }) => {
+  return onEtcd(options, 'etcd alarms', { isChange: disarm, fallsBackToApi: true }, async (run, etcd, { io }) => {
     const found = await checkAlarms(run, etcd, disarm);
     io.result(found, () => found.map(alarmText).join('\n') || 'no member has raised an alarm');
     if (!disarm && found.some(({ cause }) => cause === undefined))

@@ -1,15 +1,15 @@
 import type { Run } from '../../../operation/run.ts';
-import { type OpenedEtcd, withEtcd } from '../../../workflows/etcd/defragment.ts';
+import { type EtcdUse, type OpenedEtcd, withEtcd } from '../../../workflows/etcd/open-etcd.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { awaitNewMachines, type SshOptions } from '../../new-machines.ts';
 import { withRun } from '../../run.ts';
 import { type OpenedCluster, openCluster } from '../../workspace.ts';
 
-/** Connects to the etcd of the cluster. @param isChange rejected if the cluster directory is out of date */
+/** Connects to the etcd of the cluster. */
 export async function onEtcd<T>(
   options: CommonOptions & SshOptions,
   command: string,
-  isChange: boolean,
+  use: EtcdUse,
   work: (run: Run, etcd: OpenedEtcd, opened: OpenedCluster) => Promise<T>,
 ): Promise<T> {
   const opened = await openCluster(options, 'keep');
@@ -19,6 +19,6 @@ export async function onEtcd<T>(
     opened.cluster.controlPlaneNodes.map(({ name }) => name),
   );
   return withRun(opened.io, { command: `bootstrap ${command}` }, (run) =>
-    withEtcd(run, opened, isChange, (etcd) => work(run, etcd, opened)),
+    withEtcd(run, { ...opened, ...use }, (etcd) => work(run, etcd, opened)),
   );
 }

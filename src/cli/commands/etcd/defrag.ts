@@ -7,7 +7,7 @@ import { onEtcd } from './connect.ts';
 
 export function etcdDefrag(options: OptionsOf<typeof ETCD_DEFRAG_OPTIONS>): Promise<number> {
   if (options.dryRun) return showFreeSpace(options);
-  return onEtcd(options, 'etcd defrag', true, async (run, etcd, { io, cluster }) => {
+  return onEtcd(options, 'etcd defrag', { isChange: true }, async (run, etcd, { io, cluster }) => {
     const gains = await defragmentMembers(run, etcd, chosenNodes(cluster, options.node));
     const released = gains.reduce((sum, { before, after }) => sum + Math.max(0, before - after), 0);
     io.result(gains, () => `${gains.map(({ member }) => member).join(', ')}: ${bytesInWords(released)} released`);
@@ -16,7 +16,7 @@ export function etcdDefrag(options: OptionsOf<typeof ETCD_DEFRAG_OPTIONS>): Prom
 }
 
 function showFreeSpace(options: NodeOptions): Promise<number> {
-  return onEtcd(options, 'etcd defrag', false, async (_run, { look }, { io, cluster }) => {
+  return onEtcd(options, 'etcd defrag', { isChange: false }, async (_run, { look }, { io, cluster }) => {
     const chosen = chosenNodes(cluster, options.node);
     const members = (await look()).members
       .filter(({ endpointNode = '' }) => chosen.has(endpointNode))

@@ -10,7 +10,7 @@ export async function list(options: CommonOptions): Promise<number> {
   const opened = await openCluster(options, 'keep');
   const { io, space } = opened;
   const { nodes, silent, isUnreachable } = await withRun(io, { command: 'bootstrap nodes list' }, (run) =>
-    listNodes(run, opened),
+    listNodes(run, { ...opened, fallsBackToApi: true }),
   );
   if (silent !== undefined) io.warn(`cannot connect to the API: ${silent}`);
   const file = space.show(space.clusterFile);

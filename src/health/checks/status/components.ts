@@ -151,9 +151,12 @@ function judgeComponent(evidence: Evidence): ComponentVerdict {
   return unknown('neither it nor an API server responds');
 }
 
-function judgeWithoutMachine({ node, own, reported }: Evidence): ComponentVerdict {
-  if (node.contact.kind === 'api' && node.health.kubelet?.ok)
+function judgeWithoutMachine({ node, component, own, reported }: Evidence): ComponentVerdict {
+  if (node.contact.kind === 'api' && node.health.kubelet?.ok) {
+    // the member itself is more current than its pod
+    if (component === 'etcd' && own && (reported?.state === 'ok' || MEMBER_CAUSES.includes(own.cause))) return own;
     return reported ?? { state: 'absent', detail: 'the API has no pod of it', cause: 'unhealthy' };
+  }
   if (own?.state === 'ok') return own;
   // the API reports pods of a dead machine as ready for a while
   return reported?.state === 'failing' ? reported : unknown('');
@@ -310,6 +313,8 @@ function etcdVerdict(seen: NodeState, etcd: EtcdObservation): ComponentVerdict |
       `alarm ${listed(alarms.map((alarm) => oneLine(alarm, 40)))}`,
       alarms.includes('NOSPACE') ? 'quota-exceeded' : 'unhealthy',
     );
+  if (etcd.isThroughApi && version === undefined)
+    return unknown(`its member does not respond: ${oneLine(problem ?? '', 120)}`);
   if (!healthy) {
     const silent = slowNodes.includes(node) ? hangsOrSlow(seen) : 'unhealthy';
     return failing(

@@ -3,7 +3,7 @@ import { oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { DEFAULT_QUOTA, type EtcdMemberView, etcdView, quorumOf } from '../../etcd/quorum.ts';
 import { isReached } from '../../state/node-state.ts';
-import type { ClusterObservation } from './observe.ts';
+import type { ClusterObservation, EtcdObservation } from './observe.ts';
 import type { EtcdStatus, MemberStatus } from './status.ts';
 
 /** The members, and how many of them may fail. Undefined with an external etcd. */
@@ -16,18 +16,23 @@ export function etcdStatus({ etcd, members, nodes }: ClusterObservation): EtcdSt
   const voters = etcd.kind === 'seen' ? voting.length : members.length;
   const healthyVoters = etcd.kind === 'pods' ? etcd.ready.length : view.healthyVoters;
   const needed = quorumOf(voters);
+  const spare = healthyVoters - needed;
+  const isUnknown = ({ name, healthy, version }: EtcdMemberView) =>
+    isThroughApi(etcd) ? version === undefined : !healthy && unreached.has(name);
   return {
     members: view.members.map((member) => memberStatus(member, members)),
     voters,
     healthyVoters,
-    unknownVoters: voting.filter(({ name, healthy }) => !healthy && unreached.has(name)).length,
+    unknownVoters: voting.filter(isUnknown).length,
     needed,
-    spare: healthyVoters - needed,
+    spare: etcd.kind === 'pods' && spare > 0 ? undefined : spare,
     leader: view.leader && oneLine(view.leader, 60),
     disagreements: view.disagreements.map((each) => oneLine(each)),
     silent: etcd.kind === 'silent' ? oneLine(etcd.why) : undefined,
   };
 }
+
+const isThroughApi = (etcd: EtcdObservation): boolean => etcd.kind === 'seen' && etcd.isThroughApi === true;
 
 function memberStatus(member: EtcdMemberView, nodes: readonly string[]): MemberStatus {
   return {
@@ -43,8 +48,10 @@ const OF_ETCD = { component: 'etcd' };
 
 /** Findings about etcd as a whole, and about the size of its databases; an unhealthy member is a finding of its node. */
 export function etcdFindings(etcd: EtcdStatus, observed: ClusterObservation): readonly Finding[] {
+  // the learner of a replacement has no name until its machine starts
+  const isNodeDown = observed.findings?.some(({ cause }) => cause === 'node-down');
   const unknown = etcd.members
-    .filter(({ foreign }) => foreign)
+    .filter(({ foreign, learner }) => foreign && !(learner && isNodeDown))
     .map(({ name, id }) => finding('warning', 'member-unknown', { name, id }, OF_ETCD));
   const quorum = quorumFinding(etcd, observed);
   const orphaned = (observed.etcd.kind === 'seen' && observed.etcd.view.orphanedAlarms) || [];
@@ -78,11 +85,13 @@ function quorumFinding(etcd: EtcdStatus, observed: ClusterObservation): Finding 
 /** The part of the quota at which there is a warning. */
 const NEAR_QUOTA = 0.8;
 
-function sizeFindings({ members }: EtcdStatus, { cluster }: ClusterObservation): readonly Finding[] {
+function sizeFindings({ members }: EtcdStatus, { cluster, etcd }: ClusterObservation): readonly Finding[] {
+  // an observation through the API has no flags, so only a reported quota is known
+  const defaultQuota = isThroughApi(etcd) ? 0 : DEFAULT_QUOTA;
   const databases = members.map(({ name, endpointNode, alarms, dbSize = 0, dbSizeInUse = dbSize, dbSizeQuota }) => {
     const node = cluster?.controlPlaneNodes.find((each) => each.name === endpointNode);
     // etcd reports its quota from 3.6 on; a negative one disables it
-    const quota = dbSizeQuota || Number(node && argValue(node.etcd.extraArgs, 'quota-backend-bytes')) || DEFAULT_QUOTA;
+    const quota = dbSizeQuota || Number(node && argValue(node.etcd.extraArgs, 'quota-backend-bytes')) || defaultQuota;
     return {
       name,
       node: endpointNode ?? name,

@@ -60,10 +60,11 @@ export type EtcdObservation =
   | { readonly kind: 'external' }
   /** No control-plane node was checked, or none exists. */
   | { readonly kind: 'none' }
-  /** Only the API was used: names of the control-plane nodes whose etcd pod is ready. */
-  | { readonly kind: 'pods'; readonly ready: readonly string[] }
+  /** The members could not be queried through the API. `ready` has the names of the control-plane nodes whose etcd pod is ready. */
+  | { readonly kind: 'pods'; readonly ready: readonly string[]; readonly why: string }
   | { readonly kind: 'silent'; readonly why: string; readonly slow?: ReadonlyMap<string, string> }
-  | { readonly kind: 'seen'; readonly view: EtcdView };
+  /** Through the API, a member that does not respond may be healthy: the port-forward also needs its kubelet. */
+  | { readonly kind: 'seen'; readonly view: EtcdView; readonly isThroughApi?: true };
 
 /** Reads the state of a node: its machine, manifests, certificates and processes. */
 export function observeNode(node: ManagedNode, parts: Pick<NodeParts, 'state' | 'processes'>): Promise<NodeState> {

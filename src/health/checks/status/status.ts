@@ -123,8 +123,11 @@ export interface EtcdStatus {
   /** Voting members on unreachable nodes. */
   readonly unknownVoters: number;
   readonly needed: number;
-  /** How many more members may fail before etcd loses its quorum; negative if it already has. */
-  readonly spare: number;
+  /**
+   * How many more members may fail before etcd loses its quorum; negative if it already has. Undefined if only their pods suggest that
+   * one may: those of a lost machine are ready for about a minute.
+   */
+  readonly spare: number | undefined;
   readonly leader: string | undefined;
   readonly disagreements: readonly string[];
   /** Why its state is unknown. */

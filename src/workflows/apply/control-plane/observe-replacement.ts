@@ -9,7 +9,7 @@ import type { EtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
 import { etcdView } from '../../../health/etcd/quorum.ts';
 import { desiredPods } from '../../../health/pods/desired.ts';
 import { digestIn } from '../../../health/pods/manifest.ts';
-import { type ApiView, lookThroughApi, nodeThroughApi } from '../../../health/state/through-api.ts';
+import { type ApiView, hasReadyApiServer, lookThroughApi, nodeThroughApi } from '../../../health/state/through-api.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import { readReplacement } from '../../../pki/records/replacement.ts';
 import type { PkiStore } from '../../../pki/store.ts';
@@ -65,17 +65,13 @@ export async function observeReplacement(access: ReplacementAccess): Promise<Obs
   const view = etcdView(reports.filter((report) => report.node !== node || report.serves));
   const leader = view.members.find((member) => member.leader && member.healthy)?.endpointNode;
   const peers = leader && (await connectedPeers(etcd.client(leader), { signal }).catch(ignoreProbeError));
-  const isApiReady = (fileSet: NodeFiles) => {
-    const { health } = nodeThroughApi(objects, fileSet);
-    return health.kubelet?.ok && health['kube-apiserver']?.ok;
-  };
   return {
     own,
     others: desired.filter((each) => each !== own),
     recorded: readReplacement(store),
     view,
     disconnected: view.members.filter(({ id, leader }) => peers && !leader && !peers.has(id)).map(({ id }) => id),
-    readyApis: new Set(fileSets.filter(isApiReady).map((fileSet) => fileSet.node)),
+    readyApis: new Set(fileSets.filter((each) => hasReadyApiServer(objects, each)).map((fileSet) => fileSet.node)),
     healthyNodes: new Set(
       fileSets.filter((each) => !unhealthyComponents(objects, each).length).map((each) => each.node),
     ),

@@ -1,0 +1,48 @@
+import type { ApiClient } from '../clients/api-client.ts';
+import { retryFor } from '../clients/api-retry.ts';
+import type { Cluster } from '../config/cluster.ts';
+import { findApi } from '../health/connect/find-api.ts';
+import type { Pki } from '../pki/pki.ts';
+import { observerThroughApi } from '../rollout/control-plane/observer-through-api.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { type Connections, type ConnectionsInput, unreachableError } from './connections.ts';
+import type { Run } from './run.ts';
+
+/**
+ * Connects directly to the API if SSH reaches no control-plane node. Otherwise, `work` gets the same connections.
+ * @throws BootstrapError `unreachable` with the errors of both ways
+ */
+export async function withApiFallback<T>(
+  { signal, step }: Pick<Run, 'signal' | 'step'>,
+  { cluster, rendered }: ConnectionsInput,
+  connections: Connections,
+  work: (connections: Connections) => Promise<T>,
+): Promise<T> {
+  const sshError = unreachableError([...connections.unreachable.values()], 'control-plane nodes');
+  if (connections.controlPlane.length || !sshError) return work(connections);
+
+  const api = await step('connecting to the API without SSH', () => tryDirectApi(cluster, rendered.identities, signal));
+  if (api instanceof BootstrapError) throw noAccessError(sshError, api);
+
+  const observer = { ...connections.observer, ...observerThroughApi({ api, cluster, rendered, signal }) };
+  return work({ ...connections, directApi: api, observer }).finally(() => api.close());
+}
+
+/**
+ * Checks once for a ready API server with a certificate of the cluster CA.
+ * @returns its client, which the caller must close, or why there is none
+ */
+export function tryDirectApi(cluster: Cluster, pki: Pki, signal: AbortSignal): Promise<ApiClient | BootstrapError> {
+  return findApi(cluster, pki, retryFor(0, signal), () => {}).catch((error: unknown) => {
+    if (error instanceof BootstrapError && error.code === 'unreachable') return error;
+    throw error;
+  });
+}
+
+function noAccessError(ssh: BootstrapError, api: BootstrapError): BootstrapError {
+  const forSsh = ssh.hint ? `. For SSH, ${ssh.hint}` : '';
+  return new BootstrapError('unreachable', `${api.message}\nSSH fails too: ${ssh.message}`, {
+    hint: `this command needs the API or SSH. For the API, check DNS, load balancer and firewall${forSsh}`,
+    timedOut: ssh.timedOut || api.timedOut,
+  });
+}

@@ -1,0 +1,47 @@
+import { type ApiClient, isSuccess } from '../../clients/api-client.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import { withEtcdThroughApi } from '../../health/etcd/etcd-through-api.ts';
+import { etcdView } from '../../health/etcd/quorum.ts';
+import { hasReadyApiServer, lookThroughApi } from '../../health/state/through-api.ts';
+import { PATHS } from '../../kubernetes/api/objects.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import type { Pki } from '../../pki/pki.ts';
+import { clusterView, moveLeaderFrom, type Observer } from './observer.ts';
+
+interface ApiAccess {
+  readonly api: ApiClient;
+  readonly cluster: Cluster;
+  readonly rendered: { readonly fileSets: readonly NodeFiles[]; readonly identities: Pki };
+  readonly signal: AbortSignal;
+}
+
+/** What the gates need of an observer, without SSH. */
+export function observerThroughApi(access: ApiAccess): Pick<Observer, 'cluster' | 'moveLeader'> {
+  const { api, cluster, rendered, signal } = access;
+  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
+  return {
+    cluster: () =>
+      withEtcdThroughApi(api, rendered, signal, async (etcd) => {
+        const [reports, readyApis] = await Promise.all([etcd.reports(), findReadyApis(access)]);
+        return clusterView(etcdView(reports), readyApis, nodes, cluster.etcd.kind === 'local');
+      }),
+    moveLeader: (node) =>
+      withEtcdThroughApi(api, rendered, signal, async (etcd) =>
+        moveLeaderFrom(node, etcdView(await etcd.reports()), async () => etcd.client(node)),
+      ),
+  };
+}
+
+/** The pods of a lost machine are ready for about a minute, so its kubelet must respond too. */
+async function findReadyApis({ api, rendered, signal }: ApiAccess): Promise<ReadonlySet<string>> {
+  const view = await lookThroughApi(api, { signal }).catch(ignoreProbeError);
+  const reportedReady = rendered.fileSets.filter((fileSet) => view && hasReadyApiServer(view, fileSet));
+
+  const responding = reportedReady.map(async ({ node }) => {
+    const path = `${PATHS.nodes.named(node.toLowerCase())}/proxy/healthz`;
+    const answer = await api.request('GET', path, { seconds: 5, signal }).catch(ignoreProbeError);
+    return answer && isSuccess(answer) ? [node] : [];
+  });
+  return new Set((await Promise.all(responding)).flat());
+}
