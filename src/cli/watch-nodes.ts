@@ -1,19 +1,33 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import type { Workspace } from '../operation/load-cluster.ts';
+import { readReplaced, undeliveredByNode } from '../pki/records/undelivered.ts';
+import { openPlainStore } from '../pki/store.ts';
 import { groupByKey } from '../util/text.ts';
 import type { CommonOptions } from './command-parts.ts';
 import { processIo } from './io.ts';
+import { reportRenewal, warnOfUndelivered } from './output/undelivered-text.ts';
 
-/** A command may write `nodes/` several times, undo that, or fail half way. So outdated user-data is named once, when it has ended. */
-export function watchNodes(command: string, options: CommonOptions) {
+/** A command may write `nodes/` several times, undo that, or fail half way. So outdated user-data and undelivered certificates are named once, when it has ended. */
+export function watchNodes(command: string, options: CommonOptions & { readonly apply?: boolean }) {
+  let rendered: Workspace | undefined;
   let written: Workspace | undefined;
   const changed = new Set<string>();
   return {
     onNodesWritten(space: Workspace, paths: readonly string[]): void {
+      rendered = space;
       // other commands run from timers, which must stay silent if nothing has changed
       if (paths.length || command === 'render') written = space;
       for (const path of paths) changed.add(path);
+    },
+    reportUndelivered(): void {
+      // `user-data` reports them itself, because it may render only in memory
+      if (!rendered || command === 'user-data') return;
+      const undelivered = undeliveredByNode(readReplaced(openPlainStore(rendered.dir)), new Date());
+      const installs = command === 'apply' || options.apply;
+      const hasRenewed = [...changed].some((path) => /(?<!ca|ca-bundle)\.crt$|\/admin\.conf$/.test(path));
+      const report = hasRenewed && !installs ? reportRenewal : warnOfUndelivered;
+      report(processIo(options), undelivered);
     },
     async warnOfOutdatedUserData(): Promise<void> {
       // without loading the workflow, which most clusters do not need

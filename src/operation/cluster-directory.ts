@@ -31,6 +31,8 @@ export interface RenderedDirectory extends Certificates {
   readonly kubeconfigs: readonly string[];
   /** Call this before the files leave the directory: clients may then use their endpoint. Undefined in a dry run. */
   readonly markApplied?: () => void;
+  /** Call this when these nodes have the rendered certificates. Undefined in a dry run. */
+  readonly markDelivered?: (nodes: readonly string[]) => Promise<void>;
 }
 
 /** A cluster directory with its checked cluster file. */

@@ -7,8 +7,9 @@ import { count, groupByKey, isoTime } from '../../util/text.ts';
 import type { Io, TextOptions } from '../io.ts';
 import { paintedDiff } from './format.ts';
 import { MARK } from './plan-nodes-text.ts';
+import { undeliveredData } from './undelivered-text.ts';
 
-export function renderedData({ pki, imported, nodes, kubeconfigs }: RenderedDirectory): JsonMap {
+export function renderedData({ pki, imported, nodes, kubeconfigs, undelivered }: RenderedDirectory): JsonMap {
   return {
     imported,
     certificates: pki.map(({ kind, path, reasons }) => ({ kind, path, reasons })),
@@ -16,6 +17,7 @@ export function renderedData({ pki, imported, nodes, kubeconfigs }: RenderedDire
     kubeconfigs,
     strays: nodes.strays.map((path) => `nodes/${path}`),
     unchanged: nodes.unchanged,
+    undelivered: undeliveredData(undelivered),
   };
 }
 

@@ -57,9 +57,7 @@ export function certificateInventory(
   const anyControlPlaneNode = cluster.controlPlaneNodes[0]?.name ?? '';
   const keyFiles = placement.get(anyControlPlaneNode)?.get(SERVICE_ACCOUNT_PLACE) ?? [];
   const keys = { ...listed.serviceAccount, change: onChange(keyFiles, uses.get(anyControlPlaneNode) ?? []) };
-  const selfRotating = new Set(
-    plans.filter(({ kubelet }) => below(kubelet?.config, 'rotateCertificates') === true).map(nameOf),
-  );
+  const selfRotating = selfRotatingKubelets(plans);
   const rows = listed.certificates.map((certificate): CertificateRow => {
     const { kind, name, node } = certificate;
     if (kind === 'leaf' && node === undefined) return { ...certificate, ...ofDirectory(name, cluster), places: [] };
@@ -73,6 +71,10 @@ export function certificateInventory(
   });
   return { rows, keys, plans, placement, uses, issuerOf: listed.issuerOf };
 }
+
+/** The nodes whose kubelet renews its client certificate itself. */
+export const selfRotatingKubelets = (plans: readonly NodeDraft[]): ReadonlySet<string> =>
+  new Set(plans.filter(({ kubelet }) => below(kubelet?.config, 'rotateCertificates') === true).map(nameOf));
 
 export function placesOf(
   { kind, name, roles }: Pick<ListedCertificate, 'kind' | 'name' | 'roles'>,

@@ -12,6 +12,7 @@ import { type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { ENDPOINTS, type Endpoints, endpointsText, readEndpoints } from '../../pki/records/endpoints.ts';
 import { GENERATIONS, noteGeneration, trustOf } from '../../pki/records/generation.ts';
+import type { Undelivered } from '../../pki/records/undelivered.ts';
 import { currentRecord } from '../../pki/rotation/journal.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
 import { subjectsText } from '../../pki/rotation/phases.ts';
@@ -30,6 +31,7 @@ import type { CheckedCluster, Workspace } from '../load-cluster.ts';
 import { rejectOutsidePaths } from '../own-files.ts';
 import { forgottenEndpoint, type KnownEndpoints, knownEndpoints } from './endpoints.ts';
 import { guardPki } from './guard-pki.ts';
+import { trackRenewals } from './renewals.ts';
 
 export interface CertificateOptions {
   /** Milliseconds; default 30 days, or a third of the certificate's lifetime if that is shorter. */
@@ -38,6 +40,8 @@ export interface CertificateOptions {
   readonly dryRun?: boolean;
   /** Certificates to renew although they are still valid. */
   readonly renewal?: Renewal | undefined;
+  /** The run generates user-data, so running nodes do not get what it renews. */
+  readonly byUserData?: boolean;
   /** Allow the creation of CAs. */
   readonly founding?: boolean;
   /** Import the CAs and the service-account key from here first. */
@@ -65,6 +69,8 @@ export interface Certificates {
   readonly unsaved: readonly string[];
   /** Certificates that are due for renewal, but whose CA key is external. */
   readonly elsewhere: readonly string[];
+  /** Nodes that have not been seen with their renewed certificates, of this run or an earlier one. */
+  readonly undelivered: readonly Undelivered[];
   /** All certificates and keys after this run. */
   readonly identities: Pki;
   /** The CAs and keys that the cluster trusts, with their history. */
@@ -118,7 +124,8 @@ export async function ensureCertificates(
   // before any certificate is issued: certificates without a previous endpoint could already be copied to nodes
   await saveEndpoints(store, plan);
   const generateKey = countedKeys(space, options.onKey);
-  const ensured = await ensurePki(inventory, store, { now, randomBytes, generateKey, renewBefore, renewal });
+  const renewals = trackRenewals(store, loaded, { ...options, now, isRequested: Boolean(renewal || renewBefore) });
+  const ensured = await ensurePki(inventory, renewals.store, { now, randomBytes, generateKey, renewBefore, renewal });
   const identities = await withOtherSecrets(ensured.pki, loaded, store, plan);
   const trust = trustOf(identities);
   const change = { since: new Date().toISOString(), by: thisUser(), what: whatHasChanged(onDisk) };
@@ -131,6 +138,7 @@ export async function ensureCertificates(
     trust: { generations, trust },
     pki: ensured.changes,
     elsewhere: ensured.elsewhere,
+    undelivered: renewals.undelivered(),
     unsaved: pathsToKeep(onDisk, [...unsaved.values()]).map(space.show),
     imported: imported?.written ?? [],
     notes: imported?.notes ?? [],

@@ -4,6 +4,8 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import type { Pki } from '../../pki/pki.ts';
+import { markDelivered } from '../../pki/records/undelivered.ts';
+import { openPlainStore } from '../../pki/store.ts';
 import {
   type DirectoryPlan,
   planDirectory,
@@ -84,7 +86,11 @@ export async function renderFiles(
   await writeFilesAtomic(kubeconfigs, { durable: false });
   if (endpointMove === 'new') await recordUnapplied(space, apiPlace(cluster));
   if (endpointMove === 'back') markApplied(space);
-  return { ...rendered, markApplied: () => markApplied(space) };
+  return {
+    ...rendered,
+    markApplied: () => markApplied(space),
+    markDelivered: (names) => markDelivered(openPlainStore(space.dir), names),
+  };
 }
 
 /** Compares the file sets with `nodes/`. @returns `isComplete`: all files of all nodes are written */

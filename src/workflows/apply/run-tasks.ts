@@ -10,6 +10,7 @@ import type { DesiredState } from '../desired/endpoints.ts';
 import { createChangeProgress } from './change.ts';
 import type { ApiTaskContext, TaskContext, TaskResults } from './context.ts';
 import type { NodePlans, PlanRequest } from './input.ts';
+import { listDeliveredNodes } from './installed-certificates.ts';
 import { rejectBlockedPlan } from './obstacles.ts';
 import type { TaskInPhase } from './plan.ts';
 import { type PlanWithTasks, planTasks } from './plan.ts';
@@ -75,6 +76,7 @@ export async function runTasks(
   else await prepare().then(() => record(change));
 
   const { results } = context;
+  await desired.rendered.markDelivered?.(listDeliveredNodes(desired, plan, results.revisions));
   return { ...results, revisions: mapInOrderOf(plan.fileOrder, results.revisions), plan, unreached: input.unreached };
 }
 

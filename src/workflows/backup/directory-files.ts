@@ -5,6 +5,7 @@ import { commonDir, GENERATED_DIRS, pathBelow } from '../../config/read/contents
 import type { Tree } from '../../config/tree.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { referencesIn } from '../../operation/own-files.ts';
+import { UNDELIVERED } from '../../pki/records/undelivered.ts';
 import type { TarFile } from '../../util/tar.ts';
 
 export const CLUSTER_FILE = 'cluster.yaml';
@@ -56,7 +57,8 @@ export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number
   };
   const all = [
     ...(common ? entriesBelow(common, FOLDERS).filter((entry) => !isHidden(entry)) : []),
-    ...entriesBelow(dir, [...FOLDERS, 'charts', 'pki']),
+    // the record changes after the upload of a renewal, and a recovery installs all certificates
+    ...entriesBelow(dir, [...FOLDERS, 'charts', 'pki']).filter(({ name }) => name !== join('pki', UNDELIVERED)),
     ...namedEntries(space, cluster),
   ];
   const kept = new Set(all.filter((entry) => isAllowed(entry) && statSync(entry.path).size < maxBytes));

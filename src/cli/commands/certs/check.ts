@@ -8,11 +8,16 @@ import {
   RENEWED_CA_ADVICE,
 } from '../../../pki/checks/life.ts';
 import { authorityLabel, type ListedState } from '../../../pki/list.ts';
+import { readReplaced, type Undelivered, undeliveredByNode } from '../../../pki/records/undelivered.ts';
+import { openPlainStore } from '../../../pki/store.ts';
 import type { CertificateFacts } from '../../../pki/x509/facts.ts';
-import { EXIT_STATUS } from '../../../util/errors.ts';
-import { count, groupByKey } from '../../../util/text.ts';
+import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
+import { count, groupByKey, listed } from '../../../util/text.ts';
+import { isDelivered, recordDelivery } from '../../../workflows/certs/confirm-delivery.ts';
 import { type Data, type Io, processIo } from '../../io.ts';
-import { wrap } from '../../output/format.ts';
+import { parseTime, wrap } from '../../output/format.ts';
+import { isUrgent, reportRenewal, undeliveredData } from '../../output/undelivered-text.ts';
+import { workspace } from '../../workspace.ts';
 import { factsData, nodeData } from './list.ts';
 import {
   collectOverview,
@@ -28,14 +33,61 @@ export async function certsCheck(options: OverviewOptions): Promise<number> {
   const io = processIo(options);
   const found = await collectOverview(options, io);
   const findings = findingsOf(found);
-  io.result(checkData(found, findings), () => checkText(found, findings, io));
+  const undelivered = await findUndelivered(found, options, io);
+  // after `certs renew` or `render`, a script may have delivered the files, and expects status 0
+  const hasProblems = findings.length > 0 || undelivered.some((each) => isUrgent(each) && each.byUserData);
+  const notSeen = listNotSeen(found);
+
+  const data = { ...checkData(found, findings, hasProblems), undelivered: undeliveredData(undelivered), notSeen };
+  io.result(data, () => [
+    checkText(found, findings, io, undelivered),
+    ...notSeen.flatMap((text) => wrap(`not seen: ${text}`, io, '', 2)),
+  ]);
+  reportRenewal(io, undelivered);
   if (!warnOfUnreachable(found, io)) return EXIT_STATUS.unreachable;
-  return findings.length ? EXIT_STATUS.difference : 0;
+  return hasProblems ? EXIT_STATUS.difference : 0;
+}
+
+/** The selected nodes that have not been seen with their renewed certificates. Records those that this run has seen with them. */
+async function findUndelivered(
+  { rows, now, live }: Overview,
+  options: OverviewOptions,
+  io: Io,
+): Promise<readonly Undelivered[]> {
+  const { dir } = workspace(options);
+  const within = options.expiresWithin === undefined ? undefined : parseTime('--expires-within', options.expiresWithin);
+  const selected = new Set(rows.map(({ node }) => node));
+  const replaced = readReplaced(openPlainStore(dir)).filter(({ node }) => selected.has(node));
+  const recorded = undeliveredByNode(replaced, now, within);
+  const delivered = recorded.filter((each) => live && isDelivered(each, live)).map(({ node }) => node);
+  if (!delivered.length) return recorded;
+
+  try {
+    await recordDelivery(dir, delivered);
+    io.note(`the renewed certificates have arrived on ${listed(delivered, 5)}; recorded in pki/`);
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    io.warn(`the delivery to ${listed(delivered, 5)} was not recorded: ${error.message}`);
+  }
+  return recorded.filter(({ node }) => !delivered.includes(node));
+}
+
+function listNotSeen({ rows, live }: Overview): readonly string[] {
+  if (!live) return ['the certificates on the nodes; --live checks them'];
+  const read = live.nodes.filter(({ why }) => why === undefined).map(({ name }) => name);
+  const unread = [...new Set(rows.flatMap(({ node }) => node ?? []))].filter((node) => !read.includes(node));
+  return unread.length ? [`the certificate files on ${listed(unread, 5)}`] : [];
 }
 
 /** A line for each certificate, and below each group the command that fixes it. */
-function checkText(found: Overview, findings: readonly CertificateFinding[], { columns, color }: Io): string {
-  if (!findings.length) return wrap(allValidText(found), columns).join('\n');
+function checkText(
+  found: Overview,
+  findings: readonly CertificateFinding[],
+  { columns, color }: Io,
+  undelivered: readonly Undelivered[],
+): string {
+  const place = undelivered.some(isUrgent) ? 'renewed certificates must be delivered; in pki/: ' : '';
+  if (!findings.length) return wrap(place + allValidText(found), columns).join('\n');
   const now = found.now.getTime();
   const label = ({ node, name }: CertificateFinding) => onNode(node, name);
   const width = Math.max(...findings.map((finding) => label(finding).length)) + 4;
@@ -78,10 +130,14 @@ function allValidText({ rows, now, live, expiresWithin }: Overview): string {
   return `${where}${count(rows.length, 'certificate')}, none expires within ${expiresWithin}: ${end}`;
 }
 
-function checkData({ cluster, now, live, expiresWithin }: Overview, findings: readonly CertificateFinding[]): Data {
+function checkData(
+  { cluster, now, live, expiresWithin }: Overview,
+  findings: readonly CertificateFinding[],
+  hasProblems: boolean,
+): Readonly<Record<string, Data>> {
   return {
     cluster: cluster.name,
-    ok: findings.length === 0 && !isUnreachable(live),
+    ok: !hasProblems && !isUnreachable(live),
     expiresWithin,
     certificates: findings.map(
       ({ node, name, row, state, facts, where = 'in the cluster directory', command, advice }) => ({

@@ -1,6 +1,7 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, join, relative, resolve } from 'node:path';
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
+import { trackRenewals } from '../../../operation/directory/renewals.ts';
 import { day } from '../../../pki/checks/life.ts';
 import { type Accepted, acceptGiven, type GivenFile, takeIn } from '../../../pki/external/accept.ts';
 import { stillMissing } from '../../../pki/external/requests.ts';
@@ -13,6 +14,7 @@ import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_IMPORT_OPTIONS } from '../../definitions/certs.ts';
 import type { Data, Io, TextOptions } from '../../io.ts';
 import { reportDiagnostics, wrap } from '../../output/format.ts';
+import { reportRenewal, undeliveredData } from '../../output/undelivered-text.ts';
 import { unlockCopies } from '../../unlock.ts';
 import { openForRenewal, withLock } from '../../workspace.ts';
 import { certificates, daySpan, leafLines } from './overview.ts';
@@ -33,10 +35,12 @@ export async function certsImport(
     if (!dryRun) store.removeStaleTemps();
     const accepted = acceptGiven(inventory, store, files, now);
     if (accepted.authorities.length) rejectDuringRotation(store, 'imported');
-    const written = dryRun ? [] : await takeIn(accepted, store);
-    return { accepted, written, missing: dryRun ? [] : stillMissing(inventory, store, now) };
+    const renewals = trackRenewals(store, loaded, { now, isRequested: false });
+    const written = dryRun ? [] : await takeIn(accepted, renewals.store);
+    const missing = dryRun ? [] : stillMissing(inventory, store, now);
+    return { accepted, written, missing, undelivered: renewals.undelivered() };
   };
-  const { accepted, written, missing } = await (dryRun
+  const { accepted, written, missing, undelivered } = await (dryRun
     ? work()
     : withLock(space.dir, 'bootstrap certs import', io, work));
   reportDiagnostics([...loaded.warnings, ...accepted.warnings], io);
@@ -65,6 +69,7 @@ export async function certsImport(
     written,
     missing: missing.map(({ path }) => `pki/${path}.crt`),
     notes: accepted.notes,
+    undelivered: undeliveredData(undelivered),
   };
   const next = existsSync(join(space.dir, 'nodes'))
     ? `  bootstrap apply${io.clusterFlags}    installs them on the nodes`
@@ -79,6 +84,7 @@ export async function certsImport(
       ...afterRenewalLines(accepted, io),
     ].join('\n');
   });
+  reportRenewal(io, undelivered);
   return 0;
 }
 

@@ -18,6 +18,7 @@ import { awaitNewMachines, checkSshOptions } from '../../new-machines.ts';
 import { appliedData, appliedText } from '../../output/apply-text.ts';
 import { reportDiagnostics, reportError, wrap } from '../../output/format.ts';
 import { deliverySteps, renderedLines } from '../../output/render-text.ts';
+import { undeliveredData } from '../../output/undelivered-text.ts';
 import { exitStatusWithSkipped, rolloutRequest, rolloutTimes, withRollout } from '../../rollout/rollout-request.ts';
 import { keyProgress, openForRenewal, withLock } from '../../workspace.ts';
 import { certificates, chosenLeaves, daySpan, expiresWithin, leafLines } from './overview.ts';
@@ -57,7 +58,9 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
     reportDiagnostics(served?.warnings ?? [], io);
     if (served?.isRenewed) io.note('serve/ has the new server certificate; update any copies of this folder');
     const result = resultOf(renewed);
-    io.result(renewedData(result), () => renewedText(result, io));
+    io.result({ ...renewedData(result), undelivered: undeliveredData(renewed.undelivered) }, () =>
+      renewedText(result, io),
+    );
     return 0;
   }
   await awaitNewMachines(opened, options);

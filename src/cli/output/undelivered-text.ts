@@ -1,0 +1,41 @@
+import { day, leftInWords } from '../../pki/checks/life.ts';
+import { UNDELIVERED, type Undelivered } from '../../pki/records/undelivered.ts';
+import { listed } from '../../util/text.ts';
+import type { Io } from '../io.ts';
+
+export const undeliveredData = (undelivered: readonly Undelivered[]) =>
+  undelivered.map(({ node, notAfter, state, certificates }) => ({
+    node,
+    notAfter: new Date(notAfter).toISOString(),
+    state,
+    certificates,
+  }));
+
+export const isUrgent = ({ state }: Undelivered): boolean => state !== 'ok';
+
+/** When the installed certificates of these nodes expire. */
+function undeliveredText(undelivered: readonly Undelivered[]): string {
+  const nodes = listed(
+    undelivered.map(({ node }) => node),
+    5,
+  );
+  const first = Math.min(...undelivered.map(({ notAfter }) => notAfter));
+  return `renewed certificates have not been seen on ${nodes}: the installed ones expire on ${day(first)} (${leftInWords(first, Date.now())})`;
+}
+
+const HOW_TO_DELIVER = [
+  'over SSH, run `bootstrap certs renew --apply`. Without SSH, see docs/guides/certs.md#renew-without-ssh',
+  `after a delivery, \`bootstrap certs check --live\` confirms it; without access to the nodes, delete pki/${UNDELIVERED}`,
+];
+
+/** Warns if installed certificates expire soon, also with --quiet. */
+export function warnOfUndelivered(io: Io, undelivered: readonly Undelivered[]): void {
+  const urgent = undelivered.filter(isUrgent);
+  if (urgent.length) io.warn([undeliveredText(urgent), ...HOW_TO_DELIVER].join('\n  '));
+}
+
+/** Like {@link warnOfUndelivered}, but also reports certificates that have time left. */
+export function reportRenewal(io: Io, undelivered: readonly Undelivered[]): void {
+  if (undelivered.some(isUrgent)) warnOfUndelivered(io, undelivered);
+  else if (undelivered.length) io.err([undeliveredText(undelivered), ...HOW_TO_DELIVER].join('\n  '));
+}

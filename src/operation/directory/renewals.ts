@@ -1,0 +1,92 @@
+import { allNodes } from '../../config/cluster.ts';
+import { selfRotatingKubelets } from '../../health/certificates/inventory.ts';
+import { lifeState } from '../../pki/checks/life.ts';
+import {
+  type ReplacedCertificate,
+  readReplaced,
+  undeliveredByNode,
+  writeReplaced,
+} from '../../pki/records/undelivered.ts';
+import { JOURNAL } from '../../pki/rotation/journal.ts';
+import type { PkiFile, PkiStore } from '../../pki/store.ts';
+import { type Certificate, certificatesIn } from '../../pki/x509/certificate.ts';
+import { draftCluster } from '../../render/draft-node.ts';
+import type { CheckedCluster } from '../load-cluster.ts';
+
+interface TrackingOptions {
+  readonly now: Date;
+  readonly dryRun?: boolean | undefined;
+  /** The user has asked for a renewal. */
+  readonly isRequested: boolean;
+  readonly byUserData?: boolean | undefined;
+}
+
+/** A certificate of a node that is about to be overwritten. */
+interface Overwritten extends Pick<ReplacedCertificate, 'node' | 'name'> {
+  readonly before: Certificate;
+  readonly after: Certificate;
+}
+
+const DAY_MS = 864e5;
+
+/** The OID of authorityKeyIdentifier in DER. */
+const AUTHORITY_KEY = '551d23';
+
+/**
+ * Keeps the expiry dates of the installed certificates, which a renewal would hide.
+ * @returns `store`: records certificates of nodes before it overwrites them; `undelivered`: the nodes that may still have them
+ */
+export function trackRenewals(store: PkiStore, loaded: CheckedCluster, options: TrackingOptions) {
+  const { now, dryRun, byUserData = false } = options;
+  const nodes = new Set(allNodes(loaded.cluster).map(({ name }) => name));
+  const replaced = new Map(
+    readReplaced(store)
+      .filter(({ node }) => nodes.has(node))
+      .map((each) => [keyOf(each), each]),
+  );
+
+  const record = (overwritten: Overwritten) => {
+    const { node, name, before } = overwritten;
+    const key = keyOf(overwritten);
+    // a rotation checks the delivery of its own certificates
+    if (hasNewIssuer(overwritten) && store.read(JOURNAL)) return void replaced.delete(key);
+    // after two renewals without a delivery, the node still has the oldest certificate
+    if (replaced.has(key) || !isRenewal(overwritten, options)) return;
+    if (name === 'kubelet' && renewsItself(node, loaded, store)) return;
+    replaced.set(key, { node, name, notBefore: before.notBefore, notAfter: before.notAfter, byUserData });
+  };
+  const write = async (files: readonly PkiFile[]) => {
+    for (const overwritten of files.flatMap((file) => overwrittenBy(file, store) ?? [])) record(overwritten);
+    if (!dryRun) await writeReplaced(store, [...replaced.values()]);
+    await store.write(files);
+  };
+  return { store: { ...store, write }, undelivered: () => undeliveredByNode([...replaced.values()], now) };
+}
+
+const keyOf = ({ node, name }: Pick<ReplacedCertificate, 'node' | 'name'>): string => `${node}/${name}`;
+
+function overwrittenBy({ path, content }: PkiFile, store: PkiStore): Overwritten | undefined {
+  const [, node, name] = /^nodes\/([^/]+)\/(.+)\.crt$/.exec(path) ?? [];
+  if (!node || !name || typeof content !== 'string') return undefined;
+  const stored = store.read(path);
+  if (!stored) return undefined;
+
+  const [before] = certificatesIn(stored.text);
+  const [after] = certificatesIn(content);
+  return before && after && { node, name, before, after };
+}
+
+const issuerKeyOf = ({ extensions }: Certificate) => extensions.get(AUTHORITY_KEY)?.toString('hex');
+
+const hasNewIssuer = ({ before, after }: Overwritten): boolean => issuerKeyOf(before) !== issuerKeyOf(after);
+
+/** A certificate that is reissued on its first day, for example with another name, hides no expiry date. */
+function isRenewal({ before, after }: Overwritten, { now, isRequested }: TrackingOptions): boolean {
+  return isRequested || lifeState(before, now.getTime()) !== 'ok' || after.notAfter - before.notAfter > DAY_MS;
+}
+
+/** Such a kubelet needs the certificate from `pki/` only for its first login. */
+function renewsItself(node: string, { cluster, context }: CheckedCluster, store: PkiStore): boolean {
+  const signs = store.read('ca.key') !== undefined;
+  return selfRotatingKubelets(draftCluster(cluster, context, signs)).has(node);
+}
