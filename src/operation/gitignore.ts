@@ -1,5 +1,5 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { join, resolve } from 'node:path';
 import { pathBelow } from '../config/read/contents.ts';
 import { isEncrypted } from '../pki/age/keys.ts';
 import { writeFileAtomic } from '../util/atomic-file.ts';
@@ -59,6 +59,24 @@ export async function keepOutOfGit(dir: string, ...files: readonly string[]): Pr
     .filter((line) => !present.includes(line) && !present.includes('*'));
   if (!missing.length) return;
   await writeFileAtomic(path, `${before.replace(/([^\n])$/, '$1\n')}${missing.join('\n')}\n`, 0o644);
+}
+
+/** @param paths files and folders from which keys are imported; those outside of the cluster directory are skipped */
+export async function keepKeysOutOfGit(dir: string, paths: readonly string[]): Promise<void> {
+  const inside = paths.map((path) => resolve(path)).filter((path) => existsSync(path) && pathBelow(dir, path));
+  const keys = inside.flatMap((path) => {
+    const stat = statSync(path);
+    if (stat.isDirectory()) return plainKeysIn(path);
+    return stat.isFile() && holdsKey(readFileSync(path, 'latin1')) ? path : [];
+  });
+  await keepOutOfGit(dir, ...keys);
+}
+
+/** Whether `init` has run in another copy of this directory, whose `pki/` git has left out. */
+export function isCloneWithoutPki(dir: string): boolean {
+  const path = join(dir, '.gitignore');
+  if (existsSync(join(dir, 'pki')) || !existsSync(path)) return false;
+  return readFileSync(path, 'utf8').includes('# made by bootstrap init');
 }
 
 /** Ignores a complete directory of secrets, in any git repository. */

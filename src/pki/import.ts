@@ -125,8 +125,10 @@ export async function importPki(
   if (key) keys.push({ path: SERVICE_ACCOUNT.key, content: key });
   else if (publicKeys !== undefined || source.leaves) diagnostic(SERVICE_ACCOUNT.key, 'is missing');
   else {
-    const effect = 'a new key pair will be generated, which invalidates all existing service account tokens';
-    notFound(SERVICE_ACCOUNT.key, effect);
+    // a directory with only CAs is for a new cluster, which has no tokens
+    const hasTokens = source.read('apiserver.crt') !== undefined || source.read('admin.crt') !== undefined;
+    const loss = hasTokens ? ', which invalidates all existing service account tokens' : '';
+    notFound(SERVICE_ACCOUNT.key, `a new key pair will be generated${loss}`);
   }
 
   // certificates first: for a CA with only a key, the next `init` would issue a new certificate

@@ -23,6 +23,7 @@ import {
   recipientsOf,
   sealIdentities,
 } from './age.ts';
+import { forgetKeptRecipients, keepRecipients, readKeptRecipients } from './kept-recipients.ts';
 import { readDecrypted } from './stream.ts';
 
 /** How the user can decrypt keys. */
@@ -47,6 +48,8 @@ export interface Sealed {
   readonly recipients: readonly string[];
   /** The previous recipients that the files list. */
   readonly before: readonly string[];
+  /** Recipients from before `pki decrypt` that were left out, because their signatures are not valid. */
+  readonly unverified?: readonly string[];
 }
 
 /** Secret files under `pki/`: keys, the tokens of nodes, and logins. Other files are never encrypted. */
@@ -126,13 +129,17 @@ export async function encryptKeys(root: string, sealing: Sealing): Promise<Seale
       hint: `\`${recipientCommand(later)}\` adds recipients`,
     });
   }
-  if (plain.length) rejectUnknownRecipients(root, sealed, identities, sealing);
+  const kept = readKeptRecipients(root, allOf(mine));
+  const known = [...sealing.recipients, ...kept.verified];
+  if (plain.length) rejectUnknownRecipients(root, sealed, identities, { ...sealing, recipients: known });
   if (isNew) await writeFileAtomic(own, await sealIdentities(identities, await sealing.askNewPassphrase()), 0o600);
   rememberIdentities(root, sealing, mine);
   // from here on, new secrets are written encrypted, and all other commands reject unencrypted ones
-  const recipients = await writeRecipients(root, sealing.recipients, identities);
+  const recipients = await writeRecipients(root, sealing.recipients, identities, { initial: kept.list });
   await encryptFiles(plain, recipients, identities, sealing);
-  return { files: plain, recipients, before: recipients };
+  await forgetKeptRecipients(root);
+  const unverified = kept.unverified.filter((recipient) => !recipients.includes(recipient));
+  return { files: plain, recipients, before: recipients, unverified };
 }
 
 /**
@@ -160,7 +167,7 @@ export async function rekeyKeys(root: string, sealing: Sealing): Promise<Sealed>
     rememberIdentities(root, sealing, { identities: all, others, file });
     next = [fresh];
   }
-  const recipients = await writeRecipients(root, sealing.recipients, next, givenUp);
+  const recipients = await writeRecipients(root, sealing.recipients, next, { givenUp });
   await encryptFiles(files, recipients, next, sealing);
   return { files, recipients, before };
 }
@@ -197,9 +204,11 @@ export async function decryptKeys(
 ): Promise<readonly string[]> {
   removeStaleTemps(root);
   const { plain, sealed } = secretsIn(root);
-  await openAll(sealed, identityLoader(root, unlocking), unlocking);
+  const ask = identityLoader(root, unlocking);
+  await openAll(sealed, ask, unlocking);
   rejectDifferentCopies(plain, unlocking);
   await others();
+  if (sealed.length) await keepRecipients(root, commonRecipients(sealed), (await ask()).identities);
   const files = sealed.map((path) => path.slice(0, -SEALED.length));
   const secrets = files.map((path) => ({ path, content: new SecretText(readStored(path)?.text ?? '') }));
   await writeFilesAtomic(await filesToWrite(secrets, undefined));
@@ -238,11 +247,14 @@ function rejectUnencrypted([first, ...more]: readonly string[], { show }: Unlock
   });
 }
 
-const recipientCommand = (recipients: readonly string[], verb = 'rekey'): string =>
+export const recipientCommand = (recipients: readonly string[], verb = 'rekey'): string =>
   [`bootstrap pki ${verb}`, ...recipients.map((recipient) => `--recipient ${recipient}`)].join(' ');
 
 /** The recipients that a decrypted file lists. */
 const listedRecipients = (file: string): readonly string[] => recipientsOf(readAsItIs(file)?.text ?? '');
+
+const commonRecipients = (files: readonly string[]): readonly string[] =>
+  files.map(listedRecipients).reduce((common, named) => common.filter((recipient) => named.includes(recipient)));
 
 /** Detects changes of `recipients.txt` by someone who cannot decrypt keys: the keys themselves list their recipients. */
 function rejectChangedRecipients(
@@ -409,12 +421,12 @@ async function writeRecipients(
   root: string,
   others: readonly string[],
   mine: readonly Identity[],
-  givenUp: readonly Identity[] = [],
+  { givenUp = [], initial = HEAD }: { readonly givenUp?: readonly Identity[]; readonly initial?: string | undefined },
 ): Promise<readonly string[]> {
   const path = join(root, RECIPIENTS);
   const before = readAsItIs(path)?.text;
   const isGivenUp = (line: string) => givenUp.some(({ recipient }) => recipient === line.trim());
-  const kept = (before ?? HEAD).split('\n').filter((line) => !isGivenUp(line));
+  const kept = (before ?? initial).split('\n').filter((line) => !isGivenUp(line));
   const isNamed = (recipient: string) => kept.some((line) => line.trim() === recipient);
   const [first] = mine;
   const own = first && !mine.some(({ recipient }) => isNamed(recipient)) ? [first.recipient] : [];

@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { DirectoryAccess, RenderedCluster } from '../../operation/cluster-directory.ts';
 import {
@@ -6,8 +7,10 @@ import {
   planCertificates,
 } from '../../operation/directory/certificates.ts';
 import { renderFiles } from '../../operation/directory/files.ts';
+import { keepKeysOutOfGit } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { pkiDirectory } from '../../pki/import.ts';
+import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
 import { type Draft, loadDraft, saveDraft } from './draft.ts';
@@ -26,6 +29,8 @@ interface InitRequest extends Pick<CertificateOptions, 'renewBefore' | 'onKey'> 
 
 export interface InitResult extends RenderedCluster {
   readonly draft: Draft;
+  /** The unencrypted keys of `--pki`. */
+  readonly originalKeys: readonly string[];
   readonly dryRun: boolean;
 }
 
@@ -38,12 +43,13 @@ export async function initCluster(
   request: InitRequest,
   access: DirectoryAccess,
 ): Promise<InitResult> {
-  const { dryRun } = request;
+  const { dryRun, pkiDir } = request;
 
   // configuration
   const draft = await draftClusterFile(space, request);
   const loaded = await loadDraft(space, draft);
   const directory = { space, loaded };
+  const originalKeys = pkiDir === undefined ? [] : keysIn(pkiDir);
   await access.decryptKeys(loaded.cluster);
   if (!dryRun) await makeDirectory(space.dir, 0o755);
 
@@ -52,11 +58,12 @@ export async function initCluster(
     const plan = await planCertificates(directory, { ...request, ...keysToImport(draft, request), founding: true });
     // not earlier: after a failed import, the next run would create new CAs for this file
     if (!dryRun) await saveDraft(space, draft);
+    if (!dryRun && pkiDir !== undefined) await keepKeysOutOfGit(space.dir, [pkiDir, ...originalKeys]);
     const certificates = await ensureCertificates(directory, plan);
 
     // files
     const rendered = await renderFiles(directory, certificates, { dryRun });
-    return { space, loaded, rendered, draft, dryRun };
+    return { space, loaded, rendered, draft, dryRun, originalKeys };
   });
 }
 
@@ -79,6 +86,11 @@ function keysToImport({ origin }: Draft, { pkiDir }: InitRequest): CertificateOp
   if (pkiDir !== undefined) return { importFrom: pkiDirectory(resolve(pkiDir)) };
   return {};
 }
+
+const keysIn = (pkiDir: string): readonly string[] =>
+  [...Object.values(AUTHORITY_PATHS), 'sa']
+    .map((path) => resolve(pkiDir, `${path}.key`))
+    .filter((file) => existsSync(file));
 
 /** CAs whose keys are neither on the nodes nor in the restored cluster directory. */
 export function lostAuthorities({ draft: { origin }, rendered }: InitResult): readonly AuthorityName[] {

@@ -2,6 +2,7 @@ import { existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, join, relative, resolve } from 'node:path';
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
 import { trackRenewals } from '../../../operation/directory/renewals.ts';
+import { keepKeysOutOfGit } from '../../../operation/gitignore.ts';
 import { day } from '../../../pki/checks/life.ts';
 import { type Accepted, acceptGiven, type GivenFile, takeIn } from '../../../pki/external/accept.ts';
 import { stillMissing } from '../../../pki/external/requests.ts';
@@ -35,6 +36,11 @@ export async function certsImport(
     if (!dryRun) store.removeStaleTemps();
     const accepted = acceptGiven(inventory, store, files, now);
     if (accepted.authorities.length) rejectDuringRotation(store, 'imported');
+    if (!dryRun)
+      await keepKeysOutOfGit(
+        space.dir,
+        files.map(({ name }) => name),
+      );
     const renewals = trackRenewals(store, loaded, { now, isRequested: false });
     const written = dryRun ? [] : await takeIn(accepted, renewals.store);
     const missing = dryRun ? [] : stillMissing(inventory, store, now);

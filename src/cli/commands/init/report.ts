@@ -35,10 +35,15 @@ function warningsOf({ space, draft, loaded, rendered, dryRun }: InitResult): rea
   return diagnosticsAsWritten([...(draft.conversion?.warnings ?? []), ...found], draft.settings);
 }
 
-function notesOf({ draft, loaded, rendered }: InitResult, unused: UnusedInventory = []): readonly string[] {
+function notesOf(
+  { space, draft, loaded, rendered, originalKeys }: InitResult,
+  unused: UnusedInventory = [],
+): readonly string[] {
   const notes = [...unused.map(notCarriedText), ...draft.notes];
   const endOfLife = endOfLifeNote(loaded.cluster.version.text, Date.now());
   if (endOfLife) notes.push(endOfLife);
+  if (originalKeys.length && rendered.imported.length)
+    notes.push(`${originalKeys.map(space.show).join(', ')}: not needed after the import, and must stay out of git`);
   return [...notes, ...rendered.notes];
 }
 

@@ -1,11 +1,21 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
-import { writeGitignore } from '../../../operation/gitignore.ts';
+import { keepOutOfGit, writeGitignore } from '../../../operation/gitignore.ts';
+import { findKeyCopies } from '../../../operation/key-copies.ts';
 import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
 import { USER_DATA } from '../../../operation/own-files.ts';
 import { openAddonFiles, rekeyAddonFiles, sealedAddonFiles } from '../../../pki/age/addon-files.ts';
-import { decryptKeys, encryptKeys, isEncrypted, openCopies, rekeyKeys, type Sealed } from '../../../pki/age/keys.ts';
+import { KEPT_RECIPIENTS } from '../../../pki/age/kept-recipients.ts';
+import {
+  decryptKeys,
+  encryptKeys,
+  isEncrypted,
+  openCopies,
+  recipientCommand,
+  rekeyKeys,
+  type Sealed,
+} from '../../../pki/age/keys.ts';
 import { readRecipients, SEALED } from '../../../pki/store.ts';
 import { wasRendered } from '../../../publish/directory.ts';
 import { KEY, sealServedKey } from '../../../publish/serve/published.ts';
@@ -33,6 +43,17 @@ export async function encrypt(options: EncryptOptions, ...named: readonly string
     ({ recipients }) => snapshots(recipients, 'others'),
   );
   const { done, after } = result;
+  if (done.unverified?.length)
+    io.warn(
+      `some previous recipients could not be verified, and have no access. If you know them, run \`${recipientCommand(done.unverified)}\``,
+    );
+  const copies = findKeyCopies(space.dir);
+  await keepOutOfGit(space.dir, ...copies);
+  for (const file of copies)
+    io.warn(
+      `${space.show(file)} is an unencrypted key of this cluster, so .gitignore lists it; move it to a safe place`,
+    );
+
   const isNew = done.files.length + after.written.length > 0;
   const hasUserData = existsSync(join(space.dir, USER_DATA));
   const unchanged = hasKeys(space.dir)
@@ -60,7 +81,8 @@ export async function rekey(options: EncryptOptions): Promise<number> {
   );
   const advice = `Previous recipients can still decrypt older copies, and files in the git history. To make those keys useless, run \`bootstrap certs rotate-ca all\`, \`certs rotate-sa-key\` and \`encryption rotate\`, each with \`--apply${io.clusterFlags}\`. Older etcd snapshots remain readable.`;
   const heading = `encrypted ${what(result.done.files, result.after)} again`;
-  return report(io, space, result, heading, options.quiet ? [] : [advice]);
+  const hasRemoved = result.done.before.some((recipient) => !result.done.recipients.includes(recipient));
+  return report(io, space, result, heading, hasRemoved ? [advice] : []);
 }
 
 export async function decrypt(options: CommonOptions, ...named: readonly string[]): Promise<number> {
@@ -93,6 +115,8 @@ export async function decrypt(options: CommonOptions, ...named: readonly string[
   const all = [...files, ...copies.written].map(space.show);
   const done = all.length ? `${what(files, copies)} decrypted` : 'all keys are unencrypted';
   io.result({ files: all }, () => `${done}: do not add them to git`);
+  const kept = join(space.dir, 'pki', KEPT_RECIPIENTS);
+  if (existsSync(kept)) io.note(`${space.show(kept)} keeps the recipients for the next \`bootstrap pki encrypt\``);
   return 0;
 }
 

@@ -1,0 +1,46 @@
+import { createPublicKey } from 'node:crypto';
+import { readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import { GENERATED_DIRS } from '../config/read/contents.ts';
+import { AUTHORITY_PATHS } from '../pki/inventory.ts';
+import { openPlainStore, readAsItIs } from '../pki/store.ts';
+import { holdsKey } from '../util/secret.ts';
+
+/** Deep enough for `secrets/company/etcd/ca.key`. A cluster directory may be the user's home. */
+const MAX_DEPTH = 3;
+
+/** Unencrypted copies of the CA keys and the service-account key among the user's own files in the cluster directory. */
+export function findKeyCopies(dir: string): readonly string[] {
+  const store = openPlainStore(dir);
+  const publicFiles = [...Object.values(AUTHORITY_PATHS).map((path) => `${path}.crt`), 'sa.pub'];
+  const isCopy = (file: string) => {
+    try {
+      const text = readAsItIs(file)?.text ?? '';
+      const own = publicFiles.flatMap((path) => store.read(path)?.text ?? []);
+      return holdsKey(text) && own.map(publicKeyOf).includes(publicKeyOf(text));
+    } catch {
+      // unreadable, or protected by a passphrase
+      return false;
+    }
+  };
+  return keyFilesIn(dir, 0).filter(isCopy);
+}
+
+const publicKeyOf = (pem: string) => createPublicKey(pem).export({ type: 'spki', format: 'pem' });
+
+function keyFilesIn(folder: string, depth: number): readonly string[] {
+  return entriesOf(folder).flatMap((entry) => {
+    const path = join(folder, entry.name);
+    if (entry.isFile()) return /\.(key|pem)$/.test(entry.name) ? path : [];
+    const isSkipped = entry.name === '.git' || (depth === 0 && GENERATED_DIRS.includes(entry.name));
+    return entry.isDirectory() && !isSkipped && depth < MAX_DEPTH ? keyFilesIn(path, depth + 1) : [];
+  });
+}
+
+function entriesOf(folder: string) {
+  try {
+    return readdirSync(folder, { withFileTypes: true });
+  } catch {
+    return [];
+  }
+}
