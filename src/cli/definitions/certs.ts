@@ -38,8 +38,7 @@ const NEXT_PHASE = {
     conflicts: ['apply', 'status', 'fromNodes', 'gate'],
   },
   '--force': `with --apply: ${NEW_KEYS['--force']}; with --next-phase: continue even if the API no longer responds to this machine`,
-  '--restart-workloads':
-    'restart pods that still use the old CA or key; with --apply, also static pods of the cluster file that mount a changed file',
+  '--restart-workloads': 'restart pods that still use the old CA or key, like `kubectl rollout restart`',
 } as const satisfies OptionTable;
 
 export const CERTS_ROTATE_CA_OPTIONS = {

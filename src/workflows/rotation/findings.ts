@@ -36,8 +36,6 @@ export interface RotationFinding extends Required<Pick<Diagnostic, 'severity' | 
   readonly object: string;
   /** The workload whose restart resolves it. */
   readonly workload?: Workload;
-  /** It is a static pod that --restart-workloads can restart. */
-  readonly isRestartable?: boolean;
 }
 
 export interface ApiReader {
@@ -120,7 +118,7 @@ export function rejectBlocking({ run, journal }: PhaseContext, findings: readonl
   const blocking = findings.filter(isBlocking);
   if (!blocking.length || run.settings.acceptLosses) return;
   const lines = blocking.flatMap((finding) => [`  ${findingText(finding)}`, `    ${finding.hint}`]);
-  const canRestart = blocking.some(({ workload, isRestartable }) => workload || isRestartable);
+  const canRestart = blocking.some(({ workload }) => workload);
   const restart = canRestart ? '; --restart-workloads restarts the pods' : '';
   const next = nextPhase(journal);
   const title = next

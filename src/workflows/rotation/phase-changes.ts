@@ -29,10 +29,13 @@ export function findPhaseChanges(context: PhaseContext): readonly PhaseChanges[]
   return compareWith(context, previousIdentities(context));
 }
 
-/** The files that any phase of a CA rotation changes. */
+/** The files that any phase of a rotation of CAs or the service-account key changes. */
 export function findRotationChanges(context: PhaseContext): readonly PhaseChanges[] {
   const { identities } = context.rendered;
   const { certificate, key } = REPLACED;
+  if (context.journal.subjects.includes('service-account'))
+    return compareWith(context, { ...identities, serviceAccount: { key, publicKeys: certificate } });
+
   const authorities = new Map(identities.authorities);
   for (const [name, now] of identities.authorities)
     if (context.journal.subjects.includes(name))

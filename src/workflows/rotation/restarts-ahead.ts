@@ -2,19 +2,16 @@ import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes } from '../../config/cluster.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import { controllerOf } from '../../kubernetes/api/objects.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { anyApi, refreshAll } from '../../operation/connections.ts';
 import { isNotDeployed, isRollback, type Journal } from '../../pki/rotation/journal.ts';
 import { workloadLabel } from '../../rollout/objects/restart-workloads.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { withControlPlane } from './apply-phase.ts';
-import type { PhaseContext, RotationRun } from './context.ts';
+import type { RotationRun } from './context.ts';
 import { type ApiReader, listNodesForRotation, sortFindings, workloadsOf } from './findings.ts';
-import { findRotationChanges } from './phase-changes.ts';
 import { listApiClients, podFindings } from './pod-findings.ts';
 import { signingKeyOf } from './service-account.ts';
-import { listAffectedPods, staticPodLabel } from './static-pods.ts';
 import { nodeObject } from './survey.ts';
 import { surveyTokens } from './tokens.ts';
 
@@ -38,7 +35,7 @@ export async function decideOnRestarts(run: RotationRun, journal: Journal, ask: 
   const { acceptLosses, pauseBefore, tokensLastMs } = run.settings;
   if (!isNotDeployed(journal) || isRollback(journal) || acceptLosses) return run;
   if (journal.subjects.includes('kubernetes') && pauseBefore !== 'trust' && pauseBefore !== 'issue')
-    return decideOnCaClients(run, journal, ask);
+    return decideOnCaClients(run, ask);
   // with a longer --tokens-last, the kubelets replace the tokens during the pause before `distrust`
   if (journal.subjects.includes('service-account') && !pauseBefore && !tokensLastMs) return decideOnOldTokens(run, ask);
   return run;
@@ -50,16 +47,16 @@ const withRestarts = (run: RotationRun): RotationRun => ({
 });
 
 /** Undefined without an API: the check of the cluster's health then rejects the rotation. */
-function readApi<T>(run: RotationRun, read: (reader: ApiReader, rendered: RenderedDirectory) => Promise<T>) {
-  return withControlPlane(run, {}, async ({ connections, rendered }) => {
+function readApi<T>(run: RotationRun, read: (reader: ApiReader) => Promise<T>) {
+  return withControlPlane(run, {}, async ({ connections }) => {
     await refreshAll(connections);
     const api = await anyApi(connections);
-    return api && read({ api, signal: run.signal }, rendered).catch(ignoreProbeError);
+    return api && read({ api, signal: run.signal }).catch(ignoreProbeError);
   });
 }
 
-async function decideOnCaClients(run: RotationRun, journal: Journal, ask: Ask): Promise<RotationRun> {
-  const found = await readApi(run, (reader, rendered) => findRestarts({ run, journal, rendered }, reader));
+async function decideOnCaClients(run: RotationRun, ask: Ask): Promise<RotationRun> {
+  const found = await readApi(run, (reader) => findRestarts(run, reader));
   if (!found) return run;
   const { manual } = found;
   const workloads = run.settings.restartWorkloads ? [] : found.workloads;
@@ -85,21 +82,16 @@ async function decideOnOldTokens(run: RotationRun, ask: Ask): Promise<RotationRu
   return restarts ? withRestarts(run) : run;
 }
 
-async function findRestarts(context: PhaseContext, reader: ApiReader): Promise<Restarts> {
+async function findRestarts(run: RotationRun, reader: ApiReader): Promise<Restarts> {
   const [nodes, clients] = await Promise.all([listNodesForRotation(reader), listApiClients(reader)]);
   // Jobs may have finished by then
   const pods = clients.pods.filter((pod) => controllerOf(pod)?.kind !== 'Job');
   const secrets = new Set(clients.tokenSecrets.map(fullName));
   const findings = sortFindings(podFindings(pods, clients.replicaSets, secrets, Number.POSITIVE_INFINITY));
-  const own = new Set(allNodes(context.run.loaded.cluster).map(({ name }) => name.toLowerCase()));
+  const own = new Set(allNodes(run.loaded.cluster).map(({ name }) => name.toLowerCase()));
   const others = nodes.map(nameOf).filter((name) => !own.has(name));
   return {
-    workloads: [
-      ...workloadsOf(findings).map(workloadLabel),
-      ...listAffectedPods(context, findRotationChanges)
-        .filter(({ isIncidental }) => !isIncidental)
-        .map(staticPodLabel),
-    ],
+    workloads: workloadsOf(findings).map(workloadLabel),
     manual: [
       ...findings.flatMap(({ workload, object }) =>
         workload ? [] : `${object}: is not a Deployment, DaemonSet or StatefulSet`,

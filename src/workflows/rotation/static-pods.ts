@@ -10,7 +10,8 @@ import {
 } from '../../health/pods/mounting-pods.ts';
 import { fullName } from '../../kubernetes/api/manifest.ts';
 import { isServing, type List, PATHS, type Pod } from '../../kubernetes/api/objects.ts';
-import { currentRecord, isNotDeployed, nextPhase } from '../../pki/rotation/journal.ts';
+import { renderIfPossible } from '../../operation/cluster-directory.ts';
+import { currentRecord, isNotDeployed, type Journal, nextPhase } from '../../pki/rotation/journal.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import {
   apiOf,
@@ -18,10 +19,11 @@ import {
   type DirectContext,
   type PhaseContext,
   type RotationContext,
+  type RotationRun,
   workersBehind,
 } from './context.ts';
-import { type RotationFinding, rejectBlocking, reportFindings } from './findings.ts';
-import { findPhaseChanges } from './phase-changes.ts';
+import { type RotationFinding, reportFindings } from './findings.ts';
+import { findPhaseChanges, findRotationChanges } from './phase-changes.ts';
 import { restartOnNode } from './restart-on-node.ts';
 import { awaitPhaseChecks } from './wait.ts';
 
@@ -42,11 +44,11 @@ export function listAffectedPods(context: PhaseContext, findChanges = findPhaseC
   });
 }
 
-export const staticPodLabel = ({ name, node }: MountingPod): string => `static pod ${name} on ${node}`;
+const staticPodLabel = ({ name, node }: MountingPod): string => `static pod ${name} on ${node}`;
 
 /**
- * Finds the static pods that are older than the files of the current phase. With --restart-workloads, it restarts them one at a time.
- * @param isPausing the user restarts them during a pause, so they block nothing yet
+ * Restarts the static pods that are older than the files of the current phase, one at a time.
+ * @param isPausing those that cannot be restarted block nothing yet
  * @throws BootstrapError `refused` if they would lose access in the next phase; `failed` if a restarted pod does not become ready again
  */
 export async function updateStaticPods(context: RotationContext, isPausing: boolean): Promise<void> {
@@ -63,21 +65,42 @@ export async function updateStaticPods(context: RotationContext, isPausing: bool
     if (!running) findings.push(notRunning(pod));
     if (!isOutdated) {
       if (!running?.isReady && !pod.mayFinish) unready.push(pod);
-    } else if (node && run.settings.restartWorkloads) {
-      rejectIfOtherFails(context, pod, unready);
-      await restartPod(context, node, pod, running);
-    } else findings.push({ ...outdated(context, pod, isPausing), isRestartable: node !== undefined });
+      continue;
+    }
+
+    const finding = outdated(context, pod, isPausing);
+    // if a pod does not survive its restart, each repeated run would otherwise stop it on one more node
+    const failing = unready.find(({ name }) => name === pod.name);
+    if (!node) findings.push(finding);
+    else if (failing) findings.push(failsElsewhere(finding, failing));
+    else if (await canRestart(node, pod)) await restartPod(context, node, pod, running);
+    else findings.push({ ...finding, severity: 'warning', hint: `install crictl, and run this ${finding.hint}` });
   }
   reportFindings(context, findings);
 }
 
-/** If a pod does not survive its restart, each repeated run would otherwise stop it on one more node. */
-function rejectIfOtherFails(context: PhaseContext, pod: MountingPod, unready: readonly MountingPod[]): void {
-  const other = unready.find(({ name }) => name === pod.name);
-  if (!other) return;
-  const message = `was not restarted, because the same pod is not ready on ${other.node}`;
-  const hint = '`bootstrap pods list` shows its problem';
-  rejectBlocking(context, [{ kind: 'static-pod', severity: 'error', object: staticPodLabel(pod), message, hint }]);
+const failsElsewhere = (finding: RotationFinding, other: MountingPod): RotationFinding => ({
+  ...finding,
+  message: `was not restarted, because the same pod is not ready on ${other.node}`,
+  hint: '`bootstrap pods list` shows its problem',
+});
+
+/** A pod by URL has no manifest to move, so its restart needs crictl. */
+async function canRestart({ agent }: ManagedNode, { manifest }: MountingPod): Promise<boolean> {
+  return manifest !== undefined || (await agent.runtimePods()).source === 'crictl';
+}
+
+/** Lists the static pods that a rotation over SSH will restart, before the user confirms it. */
+export async function announceStaticPods(run: RotationRun, journal: Journal): Promise<void> {
+  if (!mayRestartStaticPods({ run, journal })) return;
+  const rendered = await renderIfPossible(run, { dryRun: true });
+  const pods = rendered ? listAffectedPods({ run, journal, rendered }, findRotationChanges) : [];
+  if (!pods.length) return;
+  run.note(
+    ['These are restarted after each phase that changes a file that they mount:', ...pods.map(staticPodLabel)].join(
+      '\n  ',
+    ),
+  );
 }
 
 /** Without SSH: the static pods that the user has not restarted in the current phase. */
