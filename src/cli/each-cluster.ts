@@ -141,7 +141,11 @@ interface Results {
   readonly 'bootstrap certs list': {
     readonly certificates: readonly { readonly name: string; readonly daysLeft: number | null }[];
   };
-  readonly 'bootstrap certs check': { readonly certificates: readonly unknown[]; readonly ok: boolean };
+  readonly 'bootstrap certs check': {
+    readonly certificates: readonly unknown[];
+    readonly ok: boolean;
+    readonly undelivered: readonly { readonly state: string }[];
+  };
   readonly 'bootstrap config validate': {
     readonly valid: boolean;
     readonly faults: readonly { readonly severity: string; readonly path?: string; readonly message: string }[];
@@ -181,8 +185,9 @@ const SUMMARIES: { readonly [name in keyof Results]: (found: Results[name]) => s
     if (!first) return 'no certificates';
     return `${first.name} ${first.daysLeft < 0 ? 'has expired' : `expires first, in ${count(first.daysLeft, 'day')}`}`;
   },
-  'bootstrap certs check': ({ certificates: { length }, ok }) => {
+  'bootstrap certs check': ({ certificates: { length }, ok, undelivered }) => {
     if (length) return `${count(length, 'certificate')} to renew or repair`;
+    if (undelivered.some(({ state }) => state !== 'ok')) return 'renewed certificates must be delivered';
     return ok ? 'no certificate expires soon' : 'not all nodes could be checked';
   },
   'bootstrap config validate': ({ valid, faults }) => {

@@ -1,5 +1,5 @@
 import { randomBytes } from 'node:crypto';
-import { createReadStream, readFileSync, writeSync } from 'node:fs';
+import { createReadStream, readFileSync } from 'node:fs';
 import { constants } from 'node:os';
 import { pipeline } from 'node:stream/promises';
 import { createColors } from 'picocolors';
@@ -8,6 +8,8 @@ import { emitYaml } from '../util/yaml-emit.ts';
 import type { CommonOptions } from './command-parts.ts';
 import { startedAs } from './entry/started-as.ts';
 import { advisedAs, clusterFlagsOf, printable, withClusterFlags } from './output/format.ts';
+import { withManualPaths } from './output/manual-paths.ts';
+import { requireCompleteOutput } from './streams.ts';
 
 const COLORS = ['bold', 'dim', 'red', 'green', 'yellow', 'cyan'] as const;
 
@@ -67,8 +69,9 @@ export const yamlText = (data: Data): string => emitYaml(JSON.parse(jsonText(dat
 /** Uses the streams of the process. Colours only on a terminal, and not with NO_COLOR or --no-color. */
 export function processIo(options: IoOptions, place: Place = process): Io {
   const { output, quiet = false, verbose = false } = options;
-  const advice = (text: string) =>
+  const withCommands = (text: string) =>
     text.includes('bootstrap ') ? advisedAs(withClusterFlags(text, clusterFlagsOf(options)), startedAs(place)) : text;
+  const advice = (text: string) => withManualPaths(withCommands(text), place.argv[1]);
   const { stdout, stderr, env } = place;
   const colorful =
     options.color !== false &&
@@ -92,8 +95,14 @@ export function processIo(options: IoOptions, place: Place = process): Io {
     },
     isData: output === 'json' || output === 'yaml',
     out,
-    document: (content) => void stdout.write(stdout.isTTY ? escapeOutput(content.toString()) : content),
-    copy: (file) => pipeline(createReadStream(file), stdout, { end: false }),
+    document: (content) => {
+      requireCompleteOutput();
+      stdout.write(stdout.isTTY ? escapeOutput(content.toString()) : content);
+    },
+    copy: (file) => {
+      requireCompleteOutput();
+      return pipeline(createReadStream(file), stdout, { end: false });
+    },
     err,
     warn: (text) => err(`${painter('yellow')('warning:')} ${text}`),
     note: (text) => void (quiet || err(text)),
@@ -140,43 +149,6 @@ export function onSignal(end: (status: number) => void): () => void {
   return () => {
     for (const remove of handlers) remove();
   };
-}
-
-/** Number of running operations that must be completed even if their output cannot be written. */
-let outliving = 0;
-
-/**
- * Exits if the output cannot be written. A closed pipe, as in `bootstrap config schema | head -1`, is not an error; a full
- * disk is, and is reported on stderr.
- * @param status the exit status of the command; 0 while it is running
- */
-export function endOnClosedStreams(status: () => number = () => 0): void {
-  for (const [name, stream] of Object.entries({ stdout: process.stdout, stderr: process.stderr })) {
-    stream.on('error', ({ code, message }: NodeJS.ErrnoException) => {
-      if (outliving) return;
-      // ECONNRESET: the reader is a socket, as in Node's child processes
-      if (code === 'EPIPE' || code === 'ECONNRESET') process.exit(status());
-      try {
-        writeSync(2, `error: cannot write to ${name}: ${message.replace(/^[A-Z]+: |, write$/g, '')}\n`);
-      } catch {
-        // stderr is the stream that failed
-      }
-      process.exit(1);
-    });
-  }
-}
-
-/**
- * Completes an operation even if its output cannot be written: closing a pager or a terminal must not interrupt a change
- * of control-plane nodes. (Closing a terminal also sends SIGHUP, which is handled.)
- */
-export async function outlivingStreams<T>(work: () => Promise<T>): Promise<T> {
-  outliving += 1;
-  try {
-    return await work();
-  } finally {
-    outliving -= 1;
-  }
 }
 
 /** Limits repeated messages. @returns a function that returns whether this time has passed since the last one with the key */

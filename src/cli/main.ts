@@ -6,9 +6,10 @@ import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 import { convertFileError } from '../util/file-error.ts';
 import { logFile } from '../util/log.ts';
 import { commandFirst } from './habits.ts';
-import { endOnClosedStreams, type Io, processIo } from './io.ts';
+import { type Io, processIo } from './io.ts';
 import { Interrupted, reportError, reportErrorData } from './output/format.ts';
 import { program } from './program.ts';
+import { endOnClosedStreams, hasLostOutput } from './streams.ts';
 
 /**
  * Runs a command line. Only this function turns errors into messages and an exit status.
@@ -41,7 +42,8 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     io.progress('');
     status = reportFailure(correctClaims(convertFileError(error)), argv, io);
   }
-  process.exitCode = status;
+  const isResult = status === 0 || status === EXIT_STATUS.difference;
+  process.exitCode = isResult && hasLostOutput() ? EXIT_STATUS.failed : status;
 }
 
 /** Prints the error and returns the exit status. */

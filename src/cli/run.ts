@@ -8,8 +8,9 @@ import { BootstrapError } from '../util/errors.ts';
 import { acquireLock } from '../util/lock.ts';
 import { count } from '../util/text.ts';
 import { checkTimeoutFactor } from '../util/timeouts.ts';
-import { atMostEvery, type Io, onSignal, outlivingStreams } from './io.ts';
+import { atMostEvery, type Io, onSignal } from './io.ts';
 import { Interrupted, reportDiagnostics } from './output/format.ts';
+import { outlivingStreams } from './streams.ts';
 import { packageVersion, VERSION_FILE } from './workspace.ts';
 
 interface RunOptions {

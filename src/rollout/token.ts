@@ -35,6 +35,8 @@ export interface CreatedToken {
   readonly token: string;
   /** ISO 8601; undefined = never. */
   readonly expires: string | undefined;
+  /** False if an existing token was extended. */
+  readonly isNew: boolean;
 }
 
 /** A token in a list, without its secret. */
@@ -70,7 +72,7 @@ export async function createToken(api: ObjectApi, options: TokenOptions): Promis
       ...Object.fromEntries(TOKEN_USAGES.map((usage) => [`usage-bootstrap-${usage}`, 'true'])),
     });
     const answer = await requestWithRetry(api, 'POST', SECRETS, { body, query: { fieldManager: 'bootstrap' } }, RETRY);
-    const made = { id, token: `${id}.${secret}`, expires };
+    const made = { id, token: `${id}.${secret}`, expires, isNew: true };
     if (isSuccess(answer)) return made;
     if (answer.status === 409 && (await exists(api, id, body))) return made;
     if (answer.status === 409 && attempt < 3) continue;
@@ -95,7 +97,7 @@ export async function extendToken(api: ObjectApi, purpose: string, options: Toke
   const answer = await patchObject(api, path, { data }, RETRY);
   if (!isSuccess(answer))
     throw new BootstrapError('failed', `the apiserver does not extend the bootstrap token ${id} (${reasonOf(answer)})`);
-  return { id, token: `${id}.${decodeBase64(found.data?.['token-secret'])}`, expires };
+  return { id, token: `${id}.${decodeBase64(found.data?.['token-secret'])}`, expires, isNew: false };
 }
 
 /** The group of workers whose user-data contains this token; undefined for other tokens. */

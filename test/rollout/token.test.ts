@@ -60,7 +60,7 @@ describe('a bootstrap token', () => {
     const first = await extendToken(api, 'workers pool1', options);
     expect((await extendToken(api, 'workers pool2', options)).id).not.toBe(first.id);
     const later = await extendToken(api, 'workers pool1', { ...options, ttl: 604_800 });
-    expect(later).toEqual({ ...first, expires: '2026-11-30T09:15:52Z' });
+    expect(later).toEqual({ ...first, expires: '2026-11-30T09:15:52Z', isNew: false });
     const data = below(stored.get(`${SECRETS}/bootstrap-token-${first.id}`)?.object, 'data');
     const texts = ['description', 'expiration', 'token-secret'].map((key) => String(below(data, key)));
     expect(texts.map((text) => Buffer.from(text, 'base64').toString())).toEqual([
@@ -70,6 +70,7 @@ describe('a bootstrap token', () => {
     ]);
     await deleteToken(api, first.id);
     const next = await extendToken(api, 'workers pool1', options);
+    expect([first.isNew, next.isNew]).toEqual([true, true]);
     expect([next.id, next.token === first.token]).toEqual([first.id, false]);
   });
 

@@ -8,6 +8,7 @@ import type { TOKEN_CREATE_OPTIONS } from '../definitions/nodes.ts';
 import type { Io } from '../io.ts';
 import { parseTime, table } from '../output/format.ts';
 import { withRun } from '../run.ts';
+import { requireCompleteOutput } from '../streams.ts';
 import { openCluster } from '../workspace.ts';
 
 type TokenCreateOptions = OptionsOf<typeof TOKEN_CREATE_OPTIONS>;
@@ -31,6 +32,7 @@ export function tokenCreate(options: TokenCreateOptions): Promise<number> {
       io.note(
         'note: use `bootstrap nodes add` for workers of this cluster: a worker that joins with a token gets no local load balancer, so Services do not work on it',
       );
+    requireCompleteOutput();
     io.result({ id, token, expires, caCertHashes: hashes, command }, () => command);
     if (cluster.common.kubelet.serverCertificates)
       io.note(`when the worker has joined, run \`bootstrap apply\` to approve the serving certificate of its kubelet`);

@@ -23,8 +23,10 @@ import type { USER_DATA_OPTIONS } from '../definitions/create.ts';
 import type { Io } from '../io.ts';
 import { parseTime, reportDiagnostics, wrap } from '../output/format.ts';
 import { noteRendered } from '../output/render-text.ts';
-import { adviceText, userDataData, userDataText, withoutPackages } from '../output/user-data-text.ts';
+import { warnOfUndelivered } from '../output/undelivered-text.ts';
+import { adviceText, newTokenText, userDataData, userDataText, withoutPackages } from '../output/user-data-text.ts';
 import { withRun } from '../run.ts';
+import { requireCompleteOutput } from '../streams.ts';
 import { keyProgress, type OpenedCluster, openCluster, withLockInTurn, workspace } from '../workspace.ts';
 
 type UserDataOptions = OptionsOf<typeof USER_DATA_OPTIONS>;
@@ -61,10 +63,14 @@ function hooksOf({ workers, ttl = '7d' }: UserDataOptions, io: Io): UserDataHook
     onRendered(rendered) {
       io.progress('');
       if (workers === undefined) noteRendered(io, rendered);
+      warnOfUndelivered(io, rendered.undelivered);
     },
-    tokenFor(group, source) {
+    async tokenFor(group, source) {
       const seconds = parseTime('--ttl', ttl) / 1000;
-      return withRun(io, { command: COMMAND }, (run) => extendGroupToken(run, source, group, seconds));
+      const token = await withRun(io, { command: COMMAND }, (run) => extendGroupToken(run, source, group, seconds));
+      // now, because this run may still fail, and the next one only extends the token
+      if (token.isNew) io.err(wrap(newTokenText(token, group), io, '', 2).join('\n'));
+      return token;
     },
   };
 }
@@ -72,8 +78,9 @@ function hooksOf({ workers, ttl = '7d' }: UserDataOptions, io: Io): UserDataHook
 function print(result: UserDataResult, { settings, output }: UserDataRequest, { io, cluster }: OpenedCluster): void {
   const { made, written, contents } = result;
   reportDiagnostics(result.warnings, io);
+  if (output === 'stdout') requireCompleteOutput();
   if (output === 'stdout' && !io.isData) io.document(made[0]?.document.content ?? Buffer.alloc(0));
-  else io.result(userDataData(written, settings, contents.token), () => userDataText(written, settings));
+  else io.result(userDataData(result, settings), () => userDataText(written, settings));
   for (const line of adviceText(result, settings, io)) io.note(line);
   if (contents.controlPlane && s3Of(cluster))
     io.note('Uploads to the bucket start after the first `bootstrap apply` over SSH.');

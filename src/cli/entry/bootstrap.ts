@@ -2,7 +2,7 @@
 import { join } from 'node:path';
 import { HELP } from '../../generated/help.ts';
 import { hasAsset } from '../../util/assets.ts';
-import { endOnClosedStreams } from '../io.ts';
+import { endOnClosedStreams } from '../streams.ts';
 import { cacheName, loadScript, tuneV8 } from './load-program.ts';
 
 const argv = process.argv.slice(2);

@@ -8,6 +8,7 @@ import { waysToShrink } from '../../workflows/user-data/warnings.ts';
 import { TO_STDOUT, type Written } from '../../workflows/user-data/write-files.ts';
 import type { Data, TextOptions } from '../io.ts';
 import { table, wrap } from './format.ts';
+import { undeliveredData } from './undelivered-text.ts';
 
 /** A table of the files with their size and the limit of the provider. */
 export function userDataText(written: readonly Written[], settings: UserDataSettings): string {
@@ -22,16 +23,18 @@ export function userDataText(written: readonly Written[], settings: UserDataSett
 
 /** The result for `-o json`, without URLs. It contains the user-data, and so keys, only with `--out -`. */
 export function userDataData(
-  written: readonly Written[],
+  { written, contents: { token }, renewed, undelivered, warnings }: UserDataResult,
   { format, provider, secrets }: UserDataSettings,
-  token: CreatedToken | undefined,
 ): Data {
   const { limit } = PROVIDERS[provider];
   return {
     format,
     provider,
     secrets: secrets.kind,
-    ...(token && { token: { id: token.id, expires: token.expires } }),
+    ...(token && { token: { id: token.id, expires: token.expires, isNew: token.isNew } }),
+    renewed,
+    undelivered: undeliveredData(undelivered),
+    warnings: warnings.map(({ message }) => message),
     nodes: written.map(({ made: { node, document, upload, layout, leftOut }, file, metaData, iso, ...files }) => ({
       node,
       file,
@@ -47,6 +50,9 @@ export function userDataData(
     })),
   };
 }
+
+export const newTokenText = ({ id }: CreatedToken, group: string): string =>
+  `Created a new token for ${group} (ID ${id}). Machines cannot join with earlier user-data of this group: update your launch template.`;
 
 /** The warning about keys, and the next steps. With `--verbose`, also what the machines do. */
 export function adviceText(result: UserDataResult, settings: UserDataSettings, io: TextOptions): readonly string[] {
@@ -73,7 +79,7 @@ function* aboutSecrets(
   const { token, sharedSecrets, authority } = contents;
   if (token) {
     const until = token.expires ?? 'you delete it';
-    yield `The user-data contains the bootstrap token ${token.id}, with which machines can join the cluster until ${until}. To extend it, run this command again: the user-data stays the same.`;
+    yield `The user-data contains the bootstrap token ${token.id}, with which machines can join the cluster until ${until}. To extend it, run this command again before then.`;
     if (!sharedSecrets.length) return;
     yield `It also contains these files with passwords or other secrets, unencrypted: ${listed(sharedSecrets, 9)}.`;
     if (verbose && format !== 'tar') yield readBy;

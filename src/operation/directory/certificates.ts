@@ -27,10 +27,11 @@ import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import { thisUser } from '../../util/lock.ts';
 import { Secret } from '../../util/secret.ts';
 import type { ClusterDirectory } from '../cluster-directory.ts';
+import { isCloneWithoutPki } from '../gitignore.ts';
 import type { CheckedCluster, Workspace } from '../load-cluster.ts';
 import { rejectOutsidePaths } from '../own-files.ts';
 import { forgottenEndpoint, type KnownEndpoints, knownEndpoints } from './endpoints.ts';
-import { guardPki } from './guard-pki.ts';
+import { guardPki, NEW_CAS_IN_CLONE } from './guard-pki.ts';
 import { trackRenewals } from './renewals.ts';
 
 export interface CertificateOptions {
@@ -60,6 +61,8 @@ interface CertificatePlan {
   readonly inventory: PkiInventory;
   readonly known: KnownEndpoints;
   readonly onDisk: PkiStore;
+  /** The cluster may already have CAs, in another copy of the directory. */
+  readonly isClone: boolean;
 }
 
 /** The state of `pki/` after a run. */
@@ -104,7 +107,7 @@ export async function planCertificates(
   if (importFrom) await importPki(importFrom, inventory, trial, { now: new Date() });
   guardPki(space, cluster, inventory, trial, founding);
   rejectOutsidePaths(space, join(space.dir, 'nodes'));
-  return { options, inventory, known, onDisk };
+  return { options, inventory, known, onDisk, isClone: isCloneWithoutPki(space.dir) };
 }
 
 /** Imports, issues and renews certificates and keys. Except in a dry run, the caller must hold the lock of the directory. */
@@ -132,6 +135,7 @@ export async function ensureCertificates(
   const generations = await noteGeneration(store, new Set([...trust, ...rosterOf(loaded.cluster)]), change);
 
   const warnings = [...ensured.warnings];
+  if (plan.isClone && !importFrom && !options.dryRun) warnings.push(NEW_CAS_IN_CLONE);
   if (known.forgotten && ensured.changes.length) warnings.push(forgottenEndpoint(known.forgotten));
   return {
     identities,

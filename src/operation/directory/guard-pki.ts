@@ -5,7 +5,7 @@ import type { PkiInventory } from '../../pki/inventory.ts';
 import { JOURNAL } from '../../pki/rotation/journal.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import { wasRendered } from '../../publish/directory.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, warning } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { Workspace } from '../load-cluster.ts';
 
@@ -44,7 +44,7 @@ export function guardPki(
     throw new BootstrapError('refused', message, { hint });
   }
   if (absent.length && !founding) {
-    const hint = otherPkiHint(space) ?? '`bootstrap init` creates it, and `bootstrap init --pki DIR` imports it';
+    const hint = missingPkiHint(space);
     throw new BootstrapError('usage', `${space.show(join(space.dir, 'pki'))} does not contain a PKI yet`, { hint });
   }
   const [copy] = copies('ca.key');
@@ -57,8 +57,21 @@ export function guardPki(
   }
 }
 
-/** For an empty `pki/`: a hint if the keys are next to the cluster file. `init` would create a second cluster. */
-export function otherPkiHint({ dir, clusterFile, show }: Workspace): string | undefined {
+const GET_PKI =
+  'copy pki/ from the directory that created it, or from a backup: git ignores pki/ until its keys are encrypted';
+
+/** What to do about an empty `pki/`. In a clone, `init` would create a second cluster. */
+export const missingPkiHint = (space: Workspace): string =>
+  otherPkiHint(space) ??
+  `if the cluster already exists, ${GET_PKI}.\n  Only for a new cluster: \`bootstrap init\` creates new CAs, and \`bootstrap init --pki DIR\` imports yours`;
+
+export const NEW_CAS_IN_CLONE = warning(
+  'this directory was initialized before, but had no pki/: no existing cluster trusts its new CAs',
+  `if the cluster already exists, remove pki/, nodes/ and both kubeconfigs. Then ${GET_PKI}`,
+);
+
+/** A hint if the keys are next to the cluster file. */
+function otherPkiHint({ dir, clusterFile, show }: Workspace): string | undefined {
   const other = dirname(clusterFile);
   return other !== dir && existsSync(join(other, 'pki/ca.crt'))
     ? `--file selects only the cluster file; to use the keys next to it, add --dir ${shellQuoted(show(other))}`

@@ -3,7 +3,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Cluster } from '../../config/cluster.ts';
 import { type OutdatedDirectory, trustBundlesOn } from '../../health/state/generations.ts';
 import { countedKeys, rosterOf } from '../../operation/directory/certificates.ts';
-import { otherPkiHint } from '../../operation/directory/guard-pki.ts';
+import { missingPkiHint } from '../../operation/directory/guard-pki.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { AUTHORITY_PATHS, pkiInventory } from '../../pki/inventory.ts';
@@ -20,7 +20,7 @@ import {
 import { isPrepared, rejectSameTrust, warnAboutNewAuthority } from '../../pki/rotation/new-authority.ts';
 import { knownCertificates, readJournal } from '../../pki/rotation/overlay.ts';
 import { commandOf, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
-import { prepareGiven, prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
+import { finishRotation, prepareGiven, prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
 import { restoreJournal } from '../../pki/rotation/restore.ts';
 import { encryptionSettingsOf } from '../../pki/secrets/encryption.ts';
 import { findIssuers } from '../../pki/trust/chain.ts';
@@ -56,6 +56,18 @@ export async function beginRotation(
   const ofIssuers = settings.given.length ? warnAboutIssuers(pkiInventory(loaded.cluster), store) : [];
   run.onEvent({ kind: 'diagnostics', diagnostics: [...warnAboutNewAuthorities(run), ...ofIssuers] });
   return prepared;
+}
+
+/** If `work` starts a rotation but fails before its first phase, no rotation stays in progress. */
+export async function discardIfRejected<T>({ store }: RotationRun, work: () => Promise<T>): Promise<T> {
+  if (readJournal(store)) return work();
+  try {
+    return await work();
+  } catch (error) {
+    const journal = readJournal(store);
+    if (journal && isNotDeployed(journal)) await finishRotation(store, journal);
+    throw error;
+  }
 }
 
 export function warnAboutNewAuthorities({ loaded, store, settings }: RotationRun): readonly Diagnostic[] {
@@ -101,7 +113,7 @@ async function prepareJournal(run: RotationRun, listsFiles: boolean): Promise<Jo
   const inventory = pkiInventory(loaded.cluster);
   if (!store.read('ca.crt')) {
     const message = `${store.directory} does not contain a PKI yet`;
-    throw new BootstrapError('usage', message, { hint: otherPkiHint(run.space) ?? '`bootstrap init` creates it' });
+    throw new BootstrapError('usage', message, { hint: missingPkiHint(run.space) });
   }
   const { subjects, given, isKeyLost } = settings;
   const sources = { now: new Date(), randomBytes, generateKey: countedKeys(run.space) };

@@ -26,6 +26,9 @@ export interface UserDataResult {
   readonly written: readonly Written[];
   readonly contents: Contents;
   readonly warnings: readonly Diagnostic[];
+  /** The certificates in `pki/` that this run has replaced. */
+  readonly renewed: readonly string[];
+  readonly undelivered: RenderedDirectory['undelivered'];
 }
 
 /** What a reader of the user-data gets. */
@@ -62,6 +65,7 @@ export async function generateUserData(
   const { nodes, group } = request;
   const rendered = await renderClusterDirectory(space, loaded, {
     onKey: hooks.onKey,
+    byUserData: true,
     // the node of a group exists only in this run
     dryRun: group !== undefined,
   });
@@ -71,6 +75,7 @@ export async function generateUserData(
   const made = await documentsOf(source, request, token);
   checkRequired(loaded.cluster, request.settings, made);
 
+  const isSaved = rendered.markApplied !== undefined;
   rendered.markApplied?.();
   const replaced = replacedFiles(space, request, made);
   const written = await writeUserData(source, request, made);
@@ -78,6 +83,8 @@ export async function generateUserData(
     made,
     written,
     contents: contentsOf(source, nodes, token),
+    renewed: rendered.pki.filter(({ kind }) => isSaved && kind !== 'created').map(({ path }) => path),
+    undelivered: rendered.undelivered,
     warnings: [...userDataWarnings(source, request, made), ...replaced],
   };
 }

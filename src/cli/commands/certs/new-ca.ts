@@ -33,6 +33,10 @@ export function readNewCaOptions(
   }
 }
 
+/** The files that these options name. */
+export const newCaFiles = ({ newCa = [], newCaKey = [] }: NewCaOptions): readonly string[] =>
+  [...newCa, ...newCaKey].map((value) => value.slice(value.indexOf('=') + 1));
+
 /** @param values such as `etcd=new-ca.crt` */
 function readFilesByCa(option: string, values: readonly string[], subjects: readonly Subject[]) {
   const files = new Map<Subject, NamedText>();

@@ -10,6 +10,7 @@ import {
   nextPhase,
 } from '../../../pki/rotation/journal.ts';
 import { commandOf, phasesOf } from '../../../pki/rotation/phases.ts';
+import { finishRotation } from '../../../pki/rotation/prepare.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { warnAboutNewAuthorities } from '../../../workflows/rotation/begin.ts';
 import type { PhaseContext, RotationRun } from '../../../workflows/rotation/context.ts';
@@ -21,6 +22,7 @@ import { detailedStepLines, regeneratedText, shortStepLines } from '../../output
 import { wrap } from '../../output/format.ts';
 import { outcomeData, outcomeText, rotationData, rotationText } from '../../output/rotation-text.ts';
 import { confirm } from '../../rollout/rollout-request.ts';
+import { printCompletely } from '../../streams.ts';
 
 type NextPhaseOptions = Partial<Readonly<Record<'yes' | 'rollback', boolean | undefined>>>;
 
@@ -55,18 +57,24 @@ export async function runNextPhase(
   const { journal, unverified } = outcome;
   if (outcome.kind === 'deliver') {
     const delivery = describeDelivery(outcome, io, io.verbose);
-    io.result({ outcome: 'deliver', ...delivery.data, unverified }, () => [
-      ...unverifiedLines(unverified, io),
-      ...delivery.lines,
-    ]);
+    await printCompletely(() =>
+      io.result({ outcome: 'deliver', ...delivery.data, unverified }, () => [
+        ...unverifiedLines(unverified, io),
+        ...delivery.lines,
+      ]),
+    );
     await recordPrinted(outcome);
     return 0;
   }
   const result = { journal, pause: outcome.kind === 'paused' ? outcome.why : undefined };
-  io.result({ ...outcomeData(result), steps: [], unverified }, () => [
-    ...unverifiedLines(unverified, io),
-    outcome.kind === 'finished' ? finishedText(journal) : outcomeText(result, io),
-  ]);
+  await printCompletely(() =>
+    io.result({ ...outcomeData(result), steps: [], unverified }, () => [
+      ...unverifiedLines(unverified, io),
+      outcome.kind === 'finished' ? finishedText(journal) : outcomeText(result, io),
+    ]),
+  );
+  // not earlier: if the result is lost, the same command must not start another rotation
+  if (outcome.kind === 'finished') await finishRotation(run.store, journal);
   return 0;
 }
 

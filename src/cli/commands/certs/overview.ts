@@ -3,7 +3,7 @@ import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { type CertificateInventory, certificateInventory } from '../../../health/certificates/inventory.ts';
 import { type LiveView, liveView } from '../../../health/certificates/live.ts';
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
-import { otherPkiHint } from '../../../operation/directory/guard-pki.ts';
+import { missingPkiHint } from '../../../operation/directory/guard-pki.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { day, renewalWindow } from '../../../pki/checks/life.ts';
@@ -98,7 +98,7 @@ function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, space: Work
       hint: 'git contains them once you have run `bootstrap pki encrypt`. `status` and `plan` need no certificates: run them with the same --kubeconfig',
     });
   throw new BootstrapError('usage', `${pki} contains no CAs and keys of this cluster yet`, {
-    hint: otherPkiHint(space) ?? '`bootstrap init` creates them, and `bootstrap init --pki DIR` copies existing ones',
+    hint: missingPkiHint(space),
   });
 }
 

@@ -1,6 +1,7 @@
 import type { Cluster } from '../../../config/cluster.ts';
 import { reloadSeconds } from '../../../kubernetes/flags/file-flags.ts';
 import { minorFacts } from '../../../kubernetes/versions/facts.ts';
+import { keepKeysOutOfGit } from '../../../operation/gitignore.ts';
 import { loadChecked } from '../../../operation/load-cluster.ts';
 import type { Run } from '../../../operation/run.ts';
 import { beginRollback, currentRecord, isNotDeployed, type Journal } from '../../../pki/rotation/journal.ts';
@@ -11,15 +12,16 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { didYouMean } from '../../../util/text.ts';
 import { loadForCertificates } from '../../../workflows/certs/load.ts';
 import { rejectionOfEdit } from '../../../workflows/render/edited-input.ts';
-import { beginRotation, restoreRotation } from '../../../workflows/rotation/begin.ts';
+import { beginRotation, discardIfRejected, restoreRotation } from '../../../workflows/rotation/begin.ts';
 import type { RotationRun, RotationSettings } from '../../../workflows/rotation/context.ts';
 import { rejectEncryptedKeys } from '../../../workflows/rotation/manual/next-phase.ts';
 import { decideOnRestarts } from '../../../workflows/rotation/restarts-ahead.ts';
 import { rollBackRotation, rotate } from '../../../workflows/rotation/rotate.ts';
+import { announceStaticPods } from '../../../workflows/rotation/static-pods.ts';
 import { warnAboutUserKubeconfigs } from '../../../workflows/rotation/user-kubeconfigs.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_ROTATE_CA_OPTIONS, CERTS_ROTATE_SA_KEY_OPTIONS } from '../../definitions/certs.ts';
-import { processIo } from '../../io.ts';
+import { type Io, processIo } from '../../io.ts';
 import { awaitNewMachines } from '../../new-machines.ts';
 import { parseTime } from '../../output/format.ts';
 import { planText } from '../../output/plan-text.ts';
@@ -28,7 +30,7 @@ import { askYesOrNo, confirm, consentFor, rejectWithoutTerminal, rolloutTimes } 
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
-import { readNewCaOptions } from './new-ca.ts';
+import { newCaFiles, readNewCaOptions } from './new-ca.ts';
 import { runNextPhase, showDelivery } from './next-phase.ts';
 
 export function rotateCa(options: RotationOptions, which?: string): Promise<number> {
@@ -102,8 +104,12 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
   return withRun(io, { command: commandOf(subjectsOf()), locked: space, saying }, async (run) => {
     const rotation = rotationOf(run, subjectsOf());
     const listsFiles = io.verbose || !options.nextPhase;
-    const journal = await beginRotation(rotation, { rollback: options.rollback === true, listsFiles });
-    if (options.nextPhase) return runNextPhase(rotation, journal, io, options);
+    await keepKeysOutOfGit(space.dir, newCaFiles(options));
+    const begin = () => beginRotation(rotation, { rollback: options.rollback === true, listsFiles });
+    if (options.nextPhase)
+      return discardIfRejected(rotation, async () => runNextPhase(rotation, await begin(), io, options));
+
+    const journal = await begin();
     if (isNotDeployed(journal) && !options.rollback)
       warnAboutUserKubeconfigs(
         rotation,
@@ -111,12 +117,25 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
       );
     if (!options.apply) return show(journal);
     if (!options.quiet) io.note(rotationText(options.rollback ? beginRollback(journal, new Date()) : journal, io));
-    const decided = options.rollback ? rotation : await decideOnRestarts(rotation, journal, askToRestart);
-    await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
-    const outcome = await (options.rollback ? rollBackRotation : rotate)(decided, journal);
-    io.result(outcomeData(outcome), () => outcomeText(outcome, io));
-    return 0;
+    try {
+      await announceStaticPods(rotation, journal);
+      const decided = options.rollback ? rotation : await decideOnRestarts(rotation, journal, askToRestart);
+      await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
+      const outcome = await (options.rollback ? rollBackRotation : rotate)(decided, journal);
+      io.result(outcomeData(outcome), () => outcomeText(outcome, io));
+      return 0;
+    } catch (error) {
+      if (!options.rollback) notePrepared(readJournal(store), io);
+      throw error;
+    }
   });
+}
+
+/** A prepared rotation blocks other ones, although its command has failed. */
+function notePrepared(journal: Journal | undefined, io: Io): void {
+  if (!journal || !isNotDeployed(journal)) return;
+  io.progress('');
+  io.err(`The rotation stays prepared; \`${commandOf(journal.subjects)} --rollback --apply\` discards it.`);
 }
 
 type RotationOptions = Partial<

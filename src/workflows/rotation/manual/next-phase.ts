@@ -21,7 +21,7 @@ import {
 } from '../../../pki/rotation/journal.ts';
 import { withRotation } from '../../../pki/rotation/overlay.ts';
 import { commandOf, hasReached } from '../../../pki/rotation/phases.ts';
-import { finishRotation, writeJournal } from '../../../pki/rotation/prepare.ts';
+import { writeJournal } from '../../../pki/rotation/prepare.ts';
 import type { PkiStore } from '../../../pki/store.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count, listed } from '../../../util/text.ts';
@@ -37,7 +37,7 @@ import { checkThroughApi, readPodCasUpdate } from './check-api.ts';
 import { checkApiCertificates, checkServedPods, checkTrustedCas } from './check-servers.ts';
 import type { Evidence } from './evidence.ts';
 
-/** The result of one run without SSH. */
+/** The result of one run without SSH. After printing it, the caller records a delivery, or finishes the rotation. */
 export type ManualOutcome = { readonly journal: Journal; readonly unverified: readonly string[] } & (
   | ({ readonly kind: 'deliver' } & PhaseContext)
   | { readonly kind: 'paused'; readonly why: string }
@@ -56,7 +56,7 @@ export function rejectEncryptedKeys({ directory }: PkiStore): void {
 }
 
 /**
- * Enters the next phase for a user who delivers the files, or ends the rotation after the last one. It never leaves a phase whose
+ * Enters the next phase for a user who delivers the files, or completes the last one. It never leaves a phase whose
  * steps were not printed, so the same call resumes an interrupted run, also one with SSH.
  * @throws BootstrapError `refused` if the cluster shows that the current phase was not delivered, or a client would lose access
  */
@@ -86,10 +86,7 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
   if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
   const why = pauseBeforeNext({ ...context, journal });
   if (why !== undefined) return { kind: 'paused', journal: await writeJournal(run.store, journal), unverified, why };
-  if (!next) {
-    await finishRotation(run.store, await writeJournal(run.store, journal));
-    return { kind: 'finished', journal, unverified };
-  }
+  if (!next) return { kind: 'finished', journal: await writeJournal(run.store, journal), unverified };
   const settings = settingsDigest(run.loaded.cluster, journal.subjects);
   return renderPhase(
     run,
@@ -100,11 +97,7 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
 
 /** Returns to the previous phase. That is safe however much of the current one was delivered, so the cluster need not be healthy. */
 export async function reverseOnePhase(run: RotationRun, from: Journal): Promise<ManualOutcome> {
-  if (isNotDeployed(from)) {
-    const journal = await recordRollback(run, from);
-    await finishRotation(run.store, journal);
-    return { kind: 'finished', journal, unverified: [] };
-  }
+  if (isNotDeployed(from)) return { kind: 'finished', journal: await recordRollback(run, from), unverified: [] };
   const rendered = await renderIfPossible(run, { dryRun: true });
   if (rendered) {
     const context = { run, journal: from, rendered };
