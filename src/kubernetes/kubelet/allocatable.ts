@@ -17,7 +17,14 @@ export interface KubeletSettings {
   readonly flag: (name: string) => string | undefined;
 }
 
-const EVICTION_DEFAULTS: JsonMap = { 'memory.available': '100Mi', 'nodefs.available': '10%' };
+/** pkg/kubelet/eviction/defaults_linux.go. */
+export const EVICTION_DEFAULTS: JsonMap = {
+  'memory.available': '100Mi',
+  'nodefs.available': '10%',
+  'nodefs.inodesFree': '5%',
+  'imagefs.available': '15%',
+  'imagefs.inodesFree': '5%',
+};
 const EVICTION_SIGNALS = { memory: 'memory.available', 'ephemeral-storage': 'nodefs.available' };
 const DEFAULT_MAX_PODS = 110;
 

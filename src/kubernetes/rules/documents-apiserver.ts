@@ -9,6 +9,7 @@ import { gated, isSet, type Reading, text, unique } from './documents.ts';
 import { checkKubeconfig, hasCertificates, missing } from './kubeconfig.ts';
 import { type FieldCheck, type FieldChecks, valuesAt, violation } from './rule.ts';
 import { endpointProblem } from './shared.ts';
+import { findUrlMistake } from './urls.ts';
 
 const DOMAIN_PATH = /^([^/]+)\/([A-Za-z0-9/\-._~%!$&'()*+,;=:]+)$/;
 const tooLong = (list: Json | undefined) => isList(list) && list.length > 64 && 'has more than 64 entries';
@@ -68,12 +69,13 @@ const AUTHENTICATION: FieldChecks = {
   'jwt[]': verifiedEmail,
   'jwt[].issuer.url': [
     issuerUrl,
+    findUrlMistake,
     text(
       (url, settings) =>
         settings.all('service-account-issuer').includes(url) && `${quote(url)} is the issuer of service accounts`,
     ),
   ],
-  'jwt[].issuer.discoveryURL': issuerUrl,
+  'jwt[].issuer.discoveryURL': [issuerUrl, findUrlMistake],
   'jwt[].issuer': [
     (issuer) =>
       isSet(issuer, 'discoveryURL') &&

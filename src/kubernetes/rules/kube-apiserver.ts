@@ -20,6 +20,7 @@ import {
 } from './rule.ts';
 import type { Settings } from './settings.ts';
 import { emulatedBy } from './shared.ts';
+import { findUrlMistake } from './urls.ts';
 
 const SERVER = 'staging/src/k8s.io/apiserver/pkg/server/options';
 const AUTHENTICATION = 'pkg/kubeapiserver/options/authentication.go, Validate';
@@ -178,6 +179,8 @@ export const API_SERVER_RULES: FlagRules = {
         return issuers.indexOf(issuer) < i && `${quote(issuer)} is listed twice; remove one`;
       });
     },
+    'oidc-issuer-url service-account-issuer service-account-jwks-uri': (_, settings, flag) =>
+      settings.all(flag).map(findUrlMistake),
     'service-account-jwks-uri': (url) => !/^(?:https:|$)/i.test(url) && 'does not begin with https://',
     'requestheader-client-ca-file': since(35, (path, settings) => {
       // a bundle contains the CA with the same name

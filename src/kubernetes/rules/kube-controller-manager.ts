@@ -1,4 +1,6 @@
+import { listed } from '../../util/text.ts';
 import { type Cidr, parseCidr } from '../values/addresses.ts';
+import { isControllerEnabled, listDisabledControllers } from './disabled-work.ts';
 import { holds, isKeyOf, keyPair } from './pem.ts';
 import { atFlag, type FlagRules, REQUIRED, required, type Violation, warns, within } from './rule.ts';
 import type { Settings } from './settings.ts';
@@ -12,6 +14,15 @@ const SIGNERS = ['kube-apiserver-client', 'kubelet-client', 'kubelet-serving', '
 );
 
 export const CONTROLLER_MANAGER_RULES: FlagRules = {
+  'staging/src/k8s.io/controller-manager/app/helper.go, IsControllerEnabled': {
+    controllers: warns((_, settings) => {
+      const disabled = listDisabledControllers(controllersOf(settings));
+      return (
+        disabled.length > 0 &&
+        `turns off ${listed(disabled)}, so workloads get no pods or no endpoints; start the list with *, and do not exclude them`
+      );
+    }),
+  },
   [REQUIRED]: {
     kubeconfig: required('kube-controller-manager does not start without it'),
     'service-account-private-key-file': warns(required('Secrets of type service-account-token would stay empty')),
@@ -61,12 +72,10 @@ export const CONTROLLER_MANAGER_RULES: FlagRules = {
   },
 };
 
-/** Whether a controller runs, according to --controllers (staging/src/k8s.io/controller-manager/app/helper.go, IsControllerEnabled). */
-function isEnabled(settings: Settings, ...names: readonly string[]): boolean {
-  const controllers = settings.has('controllers') ? settings.list('controllers') : ['*'];
-  const own = controllers.find((text) => names.includes(text.replace(/^-/, '')));
-  return own === undefined ? controllers.includes('*') : !own.startsWith('-');
-}
+const controllersOf = (settings: Settings) => (settings.has('controllers') ? settings.list('controllers') : ['*']);
+
+const isEnabled = (settings: Settings, ...names: readonly string[]): boolean =>
+  isControllerEnabled(controllersOf(settings), names);
 
 /** The range of each node must fit into the pod network of its IP family. */
 function nodeRangeViolations(settings: Settings): readonly Violation[] {

@@ -6,6 +6,7 @@ import type { ValueProblem } from '../problem.ts';
 import { checkFile, type Reading } from './documents.ts';
 import { nested, type Path, type Problems, type Violation, violation } from './rule.ts';
 import type { Settings } from './settings.ts';
+import { findUrlMistake } from './urls.ts';
 
 /** Reports a file that does not exist, as far as this is known. */
 export const missing = (path: string, settings: Settings, at: Path = []): Violation | false =>
@@ -68,7 +69,7 @@ const isEmbedded = (map: Json | undefined, name: string) => {
   return data === '' || hasCertificates(Buffer.from(data, 'base64').toString());
 };
 
-function clusterProblems(cluster: Json | undefined): readonly ValueProblem[] {
+function clusterProblems(cluster: Json | undefined): Problems {
   if (cluster === undefined) return [];
   const has = (name: string) => textAt(cluster, name) !== '';
   const [file, data] = [has('certificate-authority'), has('certificate-authority-data')];
@@ -76,6 +77,7 @@ function clusterProblems(cluster: Json | undefined): readonly ValueProblem[] {
     !/^(?:$|https?:|socks5:)/.test(textAt(cluster, 'proxy-url')) &&
       'has a proxy-url that is not supported; use http, https or socks5',
     !has('server') && 'has no server',
+    ...nested(['server'], [findUrlMistake(textAt(cluster, 'server'))]),
     !isEmbedded(cluster, 'certificate-authority-data') &&
       'has certificate-authority-data without valid certificates; use PEM in base64',
     below(cluster, 'insecure-skip-tls-verify') === true &&

@@ -27,12 +27,18 @@ function timesProblem(settings: Settings): ValueProblem {
   return lease <= renew && `the lease duration (${lease}s) must be longer than the renew deadline (${renew}s)`;
 }
 
+function warnOfSeveralLeaders({ controlPlane, has }: Settings) {
+  const problem = `leader election is off, so the instances on the ${controlPlane} control-plane nodes act at the same time, and conflict; turn it on`;
+  return controlPlane > 1 && { ...atFlag(has('leader-elect') ? 'leader-elect' : 'config', problem), isHarmless: true };
+}
+
 /** For kube-controller-manager and kube-scheduler, whose flags take precedence over its configuration file. */
 export const LEADER_ELECTION: FlagRules = {
   'staging/src/k8s.io/client-go/tools/leaderelection: leaderelection.go, NewLeaderElector; resourcelock/interface.go, New':
     {
       'leader-elect': (_, settings) => {
-        if (!settings.isOn('leader-elect', below(configOf(settings), 'leaderElect') !== false)) return undefined;
+        if (!settings.isOn('leader-elect', below(configOf(settings), 'leaderElect') !== false))
+          return warnOfSeveralLeaders(settings);
         const lock =
           settings.text('leader-elect-resource-lock') || textAt(configOf(settings), 'resourceLock') || 'leases';
         const problem =

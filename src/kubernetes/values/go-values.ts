@@ -86,6 +86,13 @@ export function parseStringMap(text: string): ReadonlyMap<string, string> | unde
   return new Map(pairs.map((pair) => [pair.replace(/=.*$/s, ''), pair.replace(/^[^=]*=/, '')]));
 }
 
+/** Whether net/url parses it too. Unlike JavaScript, Go does not accept or repair braces, blanks and wrong escapes in a host. */
+export function isGoUrl(text: string): boolean {
+  const host = /^[^:]+:\/\/(?:[^/?#]*@)?([^/?#]*)/.exec(text)?.[1] ?? '';
+  const hasWrongEscape = host !== '' && /%(?![0-9a-f]{2})/i.test(text.replace(/\?[^#]*/, ''));
+  return URL.canParse(text) && !/^ |[\t\r\n]/.test(text) && !/[ {}|^`\\]|%(?!25)[0-7]/.test(host) && !hasWrongEscape;
+}
+
 /** Why Go's regexp rejects an expression. Both languages have the same syntax, except for a few groups and escapes. */
 export function goRegexpProblem(text: string): string | undefined {
   const bare = text.replaceAll('\\\\', 'x').replace(/\\Q.*?(?:\\E|$)/gs, 'x');

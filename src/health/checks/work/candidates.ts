@@ -1,8 +1,9 @@
 import { readManifest } from '../../../kubernetes/api/manifest.ts';
 import { lastFlag } from '../../../kubernetes/flags/command-line.ts';
+import { lacksDefaultProfile, listDisabledControllers } from '../../../kubernetes/rules/disabled-work.ts';
 import { parseDuration } from '../../../kubernetes/values/duration.ts';
 import { onHost } from '../../../render/check/mounts.ts';
-import { below, type JsonMap, listAt, textAt } from '../../../util/json.ts';
+import { below, type JsonMap, textAt } from '../../../util/json.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { manifestFor, type Process, processOf } from '../../components/process.ts';
 import type { ManagedNode } from '../../connect/managed-node.ts';
@@ -75,36 +76,18 @@ export function userOf(candidate: Pick<Candidate, 'component' | 'process' | 'con
   return path === `/etc/kubernetes/${component.replace('kube-', '')}.conf` ? `system:${component}` : undefined;
 }
 
-/** The controllers without which a Deployment gets no pods, or its Service no endpoints. */
-export const CONTROLLERS = [
-  { name: 'deployment', account: 'deployment-controller', queue: 'deployment', creates: 'apps/replicasets' },
-  { name: 'replicaset', account: 'replicaset-controller', queue: 'replicaset', creates: '/pods' },
-  { name: 'daemonset', account: 'daemon-set-controller', queue: 'daemonset', creates: '/pods' },
-  {
-    name: 'endpointslice',
-    account: 'endpointslice-controller',
-    queue: 'endpoint_slice',
-    creates: 'discovery.k8s.io/endpointslices',
-  },
-] as const;
-
-/** The first word that names it decides, otherwise `*` (k8s.io/controller-manager/app, IsControllerEnabled). */
-function isEnabled({ process }: Pick<Candidate, 'process'>, controller: string): boolean {
-  const words = process.flags.flatMap(({ name, value = '' }) => (name === 'controllers' ? value.split(',') : []));
-  const own = words.find((word) => word.replace(/^-|-controller$/g, '') === controller);
-  return own === undefined ? !words.length || words.includes('*') : !own.startsWith('-');
-}
-
 /** Work that a process would not do as the leader. */
 export function disabledWork(candidate: Pick<Candidate, 'node' | 'component' | 'process' | 'config'>): Finding[] {
   const on = { node: candidate.node.name, component: candidate.component };
   if (candidate.component === 'kube-scheduler') {
-    const names = listAt(candidate.config, 'profiles').map((each) => textAt(each, 'schedulerName'));
-    if (!names.length || names.some((name) => name === '' || name === 'default-scheduler')) return [];
+    if (!lacksDefaultProfile(candidate.config)) return [];
     const evidence = { what: 'the profile default-scheduler', setting: 'its configuration file' };
     return [finding('error', 'work-disabled', evidence, on)];
   }
-  return CONTROLLERS.filter(({ name }) => !isEnabled(candidate, name)).map(({ name }) =>
+  const words = candidate.process.flags.flatMap(({ name, value = '' }) =>
+    name === 'controllers' ? value.split(',') : [],
+  );
+  return listDisabledControllers(words.length ? words : ['*']).map((name) =>
     finding('error', 'work-disabled', { what: `the ${name} controller`, setting: 'its flag --controllers' }, on),
   );
 }

@@ -2,13 +2,14 @@ import { type ApiClient, type ApiRequest, bodyOf, isSuccess } from '../../../cli
 import { fullName } from '../../../kubernetes/api/manifest.ts';
 import type { ApiObject, ApiPath, List, Pod } from '../../../kubernetes/api/objects.ts';
 import { conditionOf, isTerminating, PATHS, uidOf } from '../../../kubernetes/api/objects.ts';
+import { CONTROLLERS } from '../../../kubernetes/rules/disabled-work.ts';
 import { pause } from '../../../util/concurrency.ts';
 import type { JsonMap } from '../../../util/json.ts';
 import { oneLine } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { isObserved, type WorkloadObject } from '../../pods/workload-rollout.ts';
-import { type Candidate, CONTROLLERS } from './candidates.ts';
+import type { Candidate } from './candidates.ts';
 
 interface ProgressInput {
   readonly api: Pick<ApiClient, 'request'>;

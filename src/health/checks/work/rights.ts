@@ -3,12 +3,13 @@ import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { PATHS } from '../../../kubernetes/api/objects.ts';
+import { CONTROLLERS } from '../../../kubernetes/rules/disabled-work.ts';
 import { ADMIN } from '../../../pki/inventory.ts';
 import { getOrCreate } from '../../../util/cache.ts';
 import { below, textAt } from '../../../util/json.ts';
 import { oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
-import { type Candidate, CONTROLLERS, flagOf, isTrue, userOf } from './candidates.ts';
+import { type Candidate, flagOf, isTrue, userOf } from './candidates.ts';
 
 /** What a user must be allowed to do. */
 export interface Right {

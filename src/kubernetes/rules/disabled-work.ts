@@ -1,0 +1,35 @@
+import { type Json, listAt, textAt } from '../../util/json.ts';
+
+/** Settings with which a leader runs, but leaves ordinary pods without its work. For the cluster file, and for running processes. */
+
+/** A single profile without a name is the default one (pkg/scheduler/apis/config/v1/defaults.go). */
+export function lacksDefaultProfile(config: Json | undefined): boolean {
+  const names = listAt(config, 'profiles').map((each) => textAt(each, 'schedulerName'));
+  return names.length > 0 && !names.some((name) => name === '' || name === 'default-scheduler');
+}
+
+/** The controllers without which a Deployment gets no pods, or its Service no endpoints. */
+export const CONTROLLERS = [
+  { name: 'deployment', account: 'deployment-controller', queue: 'deployment', creates: 'apps/replicasets' },
+  { name: 'replicaset', account: 'replicaset-controller', queue: 'replicaset', creates: '/pods' },
+  { name: 'daemonset', account: 'daemon-set-controller', queue: 'daemonset', creates: '/pods' },
+  {
+    name: 'endpointslice',
+    account: 'endpointslice-controller',
+    queue: 'endpoint_slice',
+    creates: 'discovery.k8s.io/endpointslices',
+  },
+] as const;
+
+/**
+ * The first word that names the controller decides, otherwise `*` (staging/src/k8s.io/controller-manager/app/helper.go, IsControllerEnabled).
+ * @param words those of --controllers
+ */
+export function isControllerEnabled(words: readonly string[], names: readonly string[]): boolean {
+  const own = words.find((word) => names.includes(word.replace(/^-/, '')));
+  return own === undefined ? words.includes('*') : !own.startsWith('-');
+}
+
+/** The names of those of `CONTROLLERS` that do not run. */
+export const listDisabledControllers = (words: readonly string[]): readonly string[] =>
+  CONTROLLERS.map(({ name }) => name).filter((name) => !isControllerEnabled(words, [name, `${name}-controller`]));

@@ -1,0 +1,19 @@
+import { quote } from '../../util/text.ts';
+import { isGoUrl } from '../values/go-values.ts';
+import { type Violation, violation } from './rule.ts';
+
+/** `${NAME}`, `$NAME` or `{{ name }}`. In flags, the kubelet fills `$(NAME)` from the environment of the container. */
+const VARIABLE = /\$\{[^}]*\}|\$[A-Z_]\w*|\{\{[^}]*\}\}/;
+
+/** A warning for a URL that JavaScript accepts, but that cannot work. The URL is not quoted, because it can contain a password. */
+export function findUrlMistake(url: unknown): Violation | undefined {
+  if (typeof url !== 'string') return undefined;
+
+  const warning = (problem: string) => ({ ...violation([], problem), isHarmless: true });
+  const [variable] = VARIABLE.exec(url.replace(/\/\/[^/]*@|\?.*/g, '')) ?? [];
+  const isRejected = URL.canParse(url) && !isGoUrl(url);
+  const effect = isRejected ? ', so the component does not start' : '';
+  if (variable)
+    return warning(`contains the variable ${quote(variable)}, which nothing fills${effect}; write its value`);
+  return isRejected ? warning(`is not a valid URL${effect}; check its host name and its % escapes`) : undefined;
+}
