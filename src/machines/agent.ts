@@ -68,8 +68,15 @@ export interface NodeAgent extends Guarded<Disruptions> {
   pull(images: readonly string[], endpoint: string): Promise<PullResult>;
   /** Which CAs the volumes of pods contain; see `do_pod_cas`. @returns the lines by their first word */
   podCas(old: string, fresh: string): Promise<(word: string) => readonly (readonly string[])[]>;
-  /** Checks that containerd can pull images and start a pod with its installed settings. @returns the lines by their first word */
-  checkRuntime(endpoint: string): Promise<(word: string) => readonly (readonly string[])[]>;
+  /**
+   * Checks that containerd can pull images and start a pod with its installed settings.
+   * @param scope `sandbox` only starts the pod, with any container runtime
+   * @returns the lines by their first word
+   */
+  checkRuntime(
+    endpoint: string,
+    scope?: 'runtime' | 'sandbox',
+  ): Promise<(word: string) => readonly (readonly string[])[]>;
   /** Where containerd keeps its containers; see `do_runtime_places`. @returns the lines by their first word */
   runtimePlaces(): Promise<(word: string) => readonly (readonly string[])[]>;
   /** Signs that the etcd data is damaged; see `do_damage`. @returns the lines by their first word */

@@ -55,6 +55,7 @@ const TIMEOUT_SECONDS = {
   // for a new node, this pulls about 400 MB
   pull: 900,
   'check-runtime': 900,
+  'check-sandbox': 600,
   'runtime-places': 60,
   damage: 60,
   processes: 30,
@@ -255,7 +256,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
     },
     pull: async (images, endpoint) => parsePull(await call('pull', [endpoint], pathLines(node, images))),
     podCas: async (old, fresh) => recordsIn(await call('pod-cas', [], pathLines(node, [old, fresh]))),
-    checkRuntime: async (endpoint) => recordsIn(await call('check-runtime', [endpoint])),
+    checkRuntime: async (endpoint, scope = 'runtime') => recordsIn(await call(`check-${scope}`, [endpoint])),
     runtimePlaces: async () => recordsIn(await call('runtime-places', [])),
     damage: async (dataDir) => recordsIn(await call('damage', [dataDir, `etcd-${node.toLowerCase()}`])),
     processes: async () => recordsIn(await call('processes', [node.toLowerCase()])),

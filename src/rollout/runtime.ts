@@ -1,3 +1,4 @@
+import type { ManagedNode } from '../health/connect/managed-node.ts';
 import { imagesIn, readManifest, registryOf } from '../kubernetes/api/manifest.ts';
 import type { NodeAgent } from '../machines/agent.ts';
 import { runtimeWords } from '../machines/runtime-pods.ts';
@@ -35,6 +36,36 @@ export async function checkRuntime(onEvent: OnEvent, changing: NodeWithPlan): Pr
   const { missing = [] } = problem ? {} : await agent.pull(startingImages(changing), node.kubelet.criSocket);
   for (const [image, why] of missing) if (!IS_DENIED.test(why)) problem ??= `cannot pull ${image}: ${why}`;
   return problem ? { kind: 'failed', pending: blame('containerd', problem) } : { kind: 'good' };
+}
+
+/** An error of the container runtime, rather than one of crictl or of our script. */
+const IS_FROM_RUNTIME = /rpc error|sandbox/i;
+
+interface StartProblem {
+  readonly text: string;
+  /** Set if the cause is that this image cannot be pulled. */
+  readonly image?: string | undefined;
+  /** The check itself has failed. */
+  readonly isUnknown?: boolean;
+}
+
+/** Why a node cannot start a pod with these images, which it pulls. */
+export async function findStartProblem(
+  { agent, node: { kubelet } }: ManagedNode,
+  images: readonly string[],
+): Promise<StartProblem | undefined> {
+  const { missing = [] } = images.length ? await agent.pull(images, kubelet.criSocket) : {};
+  for (const [image, why] of missing)
+    if (!IS_DENIED.test(why)) return { image, text: `${image} is missing and cannot be pulled: ${why}` };
+
+  const lines = await agent.checkRuntime(kubelet.criSocket, 'sandbox');
+  const line = lines('pod')[0]?.[0];
+  if (line === undefined) return undefined;
+  if (!IS_FROM_RUNTIME.test(line)) return { text: runtimeWords(line), isUnknown: true };
+
+  const image = /\bimage \\?"([^"\\]+)/.exec(line)?.[1];
+  const cause = image ? `its image ${image} is missing and cannot be pulled: ` : '';
+  return { image, text: `the container runtime cannot create a sandbox: ${cause}${runtimeWords(line)}` };
 }
 
 /** @param lines the output of `do_check_runtime` (templates/node/parts/runtime.sh) */

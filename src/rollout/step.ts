@@ -124,6 +124,8 @@ export interface StepContext {
   readonly gate?: string | undefined;
   /** Called when the files of a revision are installed, before the node is checked; again if that is repeated. */
   readonly afterActivation?: (node: string, permit: Permit) => Promise<void>;
+  /** Called before the gates of a node. @throws BootstrapError `refused` if its pods could not start again */
+  readonly checkPodStarts?: ((node: string) => Promise<void>) | undefined;
   readonly tests?: NodeTests | undefined;
   /** Left out without an API. */
   readonly drains?: NodeDrainer | undefined;

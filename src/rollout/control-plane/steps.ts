@@ -110,6 +110,7 @@ export function rollingSteps(
     };
     const take = async () => {
       await context.tests?.checkEarlierNodes(node.name);
+      await context.checkPodStarts?.(node.name);
       return disruptNode(context, disruption);
     };
     return { node: node.name, take };

@@ -84,6 +84,7 @@ async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<Step
   const due = await settled(context, planned);
   if (!due) return { kind: 'done' };
   await rejectLossOfAccess(due);
+  await context.checkPodStarts?.(due.node.name);
   return disruptNode(context, {
     node: due.node.name,
     drain: buildDrainAction(context, due),

@@ -1,5 +1,6 @@
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { withConnections } from '../../operation/connections.ts';
 import type { OpenedChange } from '../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
@@ -52,7 +53,29 @@ export async function runTasks(
   phases: readonly Phase[],
 ): Promise<ApplyResult> {
   const { generations, objectLock } = opened;
-  const planned = await planTasks(run, { ...request, ...desired, generations, objectLock }, phases);
+  const input = { ...request, ...desired, generations, objectLock };
+  const planned = await planTasks(run, input, phases);
+  const machines = new Set(planned.tasks.flatMap(({ affectedWorkers = [] }) => affectedWorkers));
+  if (!machines.size) return carryOutPlan(run, request, opened, planned);
+
+  const { space, loaded, rendered } = input;
+  return withConnections(run, { space, cluster: loaded.cluster, rendered, machines }, async ({ workers }) => {
+    const connections = { ...desired.connections, workers: [...desired.connections.workers, ...workers] };
+    return carryOutPlan(
+      run,
+      request,
+      opened,
+      await planTasks(run, { ...input, connections, state: undefined }, phases),
+    );
+  });
+}
+
+async function carryOutPlan(
+  run: Run,
+  request: ApplyRequest,
+  opened: OpenedChange,
+  planned: PlanWithTasks,
+): Promise<ApplyResult> {
   const { plan, input, tasks } = planned;
   await confirmPlan(request, planned);
 
@@ -68,7 +91,7 @@ export async function runTasks(
     });
   const details = {
     changes: () => summarizeChanges(context),
-    onFailure: desired.connections.onFailure,
+    onFailure: input.connections.onFailure,
     ...(request.command && { command: request.command }),
   };
   const record = (work: () => Promise<void>) => (planChanges(plan) ? opened.record(work, details) : work());
@@ -76,7 +99,7 @@ export async function runTasks(
   else await prepare().then(() => record(change));
 
   const { results } = context;
-  await desired.rendered.markDelivered?.(listDeliveredNodes(desired, plan, results.revisions));
+  await input.rendered.markDelivered?.(listDeliveredNodes(input, plan, results.revisions));
   return { ...results, revisions: mapInOrderOf(plan.fileOrder, results.revisions), plan, unreached: input.unreached };
 }
 

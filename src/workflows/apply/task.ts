@@ -16,7 +16,9 @@ export interface PlannedTask<Context = TaskContext> extends PlanContribution {
   readonly when?: (plan: Plan) => boolean;
   readonly run?: (context: Context) => Promise<unknown>;
   /** What it adds to the update of each node. */
-  readonly onNodes?: (context: TaskContext) => Pick<TaskContext, 'tests' | 'drains' | 'afterActivation'>;
+  readonly onNodes?: (
+    context: TaskContext,
+  ) => Pick<TaskContext, 'tests' | 'drains' | 'checkPodStarts' | 'afterActivation'>;
   /** Runs after the last task, or after the one that has failed. */
   readonly cleanUp?: (context: Context, outcome: 'done' | 'failed') => Promise<unknown>;
 }
@@ -35,6 +37,8 @@ export interface PlanContribution {
   readonly notes?: readonly string[];
   /** What fails in the cluster, and is not repaired by the plan. */
   readonly problems?: readonly Problem[];
+  /** Workers that are not selected, but that the change reaches. The run connects to them for its tests, and plans again. */
+  readonly affectedWorkers?: readonly string[];
   /** It restarts something in a phase that only prepares, so the history entry must begin earlier. */
   readonly restartsEarly?: boolean;
 }

@@ -9,6 +9,7 @@ import {
   installPackagesOnlyIfMissing,
   upgradeInstalledPackages,
 } from '../apply/prepare/packages.ts';
+import { checkThatDaemonsCanStart, checkThatPodsCanStart, warnIfPodsCannotStart } from '../apply/prepare/pod-starts.ts';
 import { planBucketTest, testBucket } from '../apply/record/bucket.ts';
 import type { ApplyResult } from '../apply/run-tasks.ts';
 import { requireHealthyClusterAtEnd } from '../apply/verify/result.ts';
@@ -30,7 +31,12 @@ const WITHOUT_OPTIONAL_TASKS = [
  */
 export async function finishRecovery(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
   // the data has changed, so it is too late to refuse
-  const tasks = editTasks(requireHealthyClusterAtEnd(request.tasks), replaceTask(rejectLossOfPods, announceLossOfPods));
+  const tasks = editTasks(
+    requireHealthyClusterAtEnd(request.tasks),
+    replaceTask(rejectLossOfPods, announceLossOfPods),
+    replaceTask(checkThatPodsCanStart, warnIfPodsCannotStart),
+    removeTask(checkThatDaemonsCanStart),
+  );
   const complete = await applyUnlessBlocked(run, { ...request, tasks });
   if (!(complete instanceof BootstrapError)) return complete;
 

@@ -18,6 +18,7 @@ import { withSlowHint } from '../../util/timeouts.ts';
 import { rejectLossOfPods } from '../apply/check/pod-capacity.ts';
 import { lockObjects } from '../apply/objects/api-objects.ts';
 import { planTasks } from '../apply/plan.ts';
+import { checkThatPodsCanStart } from '../apply/prepare/pod-starts.ts';
 import { earlierNode, type RollbackTarget, rollbackTasks } from '../apply/rollback/earlier-revisions.ts';
 import { type ApplyRequest, type ApplyResult, runTasks } from '../apply/run-tasks.ts';
 import type { Task } from '../apply/task.ts';
@@ -52,7 +53,12 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
     });
     const tasks = [
       // a replacement without SSH sees only the lock of the objects
-      definePhase('check', [lockObjects, rejectLossOfPods, ...(request.to === undefined ? [warnOfOlderChanges] : [])]),
+      definePhase('check', [
+        lockObjects,
+        rejectLossOfPods,
+        checkThatPodsCanStart,
+        ...(request.to === undefined ? [warnOfOlderChanges] : []),
+      ]),
       ...rollbackTasks((node) => targets.get(node)?.revision ?? 0, [rememberTargets]),
       definePhase('verify', [testAfterChange, verifyClusterHealthy]),
     ];

@@ -131,9 +131,20 @@ try_login() (
   esac
 )
 
-# Starts and removes a pod without containers in the host's network. A running kubelet may remove it first.
+# ENDPOINT of the container runtime. Prints the error if it cannot create a sandbox. Does nothing without crictl.
+do_check_sandbox() {
+  [ $# = 1 ] || usage
+  find_crictl || return 0
+  endpoint=$1
+  start_test_pod && return 0
+  # the kubelet may have removed it. A pull is not repeated: that is slow, and can lock an account
+  case $said in *image*) ;; *) start_test_pod -again && return 0 ;; esac
+  printf 'pod\t%s\n' "$(one_line "${said##*"$nl"}")"
+}
+
+# [SUFFIX] of its name. Starts and removes a pod without containers in the host's network. A running kubelet may remove it first.
 start_test_pod() {
-  name=bootstrap-check-$$
+  name=bootstrap-check-$$${1:-}
   write "$state/.pod.json" "{\"metadata\": {\"name\": \"$name\", \"namespace\": \"kube-system\", \"uid\": \"$name\"},
     \"linux\": {\"cgroup_parent\": \"/system.slice\", \"security_context\": {\"namespace_options\": {\"network\": 2}}}}" || return 1
   try "$tool" --runtime-endpoint="$endpoint" --timeout=120s runp "$state/.pod.json"

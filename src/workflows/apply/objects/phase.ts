@@ -1,4 +1,5 @@
 import { installCilium } from '../finish/addons.ts';
+import { checkThatDaemonsCanStart } from '../prepare/pod-starts.ts';
 import { definePhase } from '../task.ts';
 import { applyApiObjects, labelAndTaintControlPlane } from './api-objects.ts';
 import { createCoreDns } from './coredns.ts';
@@ -11,6 +12,7 @@ export const OBJECTS_PHASE = definePhase('objects', [
   applyKubeVipObjects,
   restartPodsWithOldCa,
   checkNewEndpoint,
+  checkThatDaemonsCanStart,
   saveWorkloadsForRollback,
   applyApiObjects,
   testNetworkCanaryPods,

@@ -10,6 +10,8 @@ import type { Run } from '../../../operation/run.ts';
 import { workloads } from '../../../render/cluster/cluster-objects.ts';
 import { imagesByNode, usedImages } from '../../../render/images.ts';
 import { hasApi } from '../../../render/view/common.ts';
+import { mayCure, onlyRenews, onlyRestores } from '../../../rollout/plan/pod-restarts.ts';
+import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { changesRuntime, IS_DENIED, startingImages } from '../../../rollout/runtime.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -72,12 +74,13 @@ export const pullNetworkImages: Task = async (input) => {
 /** For changes that keep the manifests of the nodes, whose images may differ from those of the cluster file. */
 export const prePullStaticPodImages: Task = (input) => {
   const byNode = new Map(input.changing.map((each) => [each.node.name, startingImages(each).map(fullImageName)]));
-  return planImagePulls(input, (node) => byNode.get(node) ?? [], new Set(), undefined);
+  // the --force of these commands, and of an automatic rollback, accepts other risks
+  return planImagePulls({ ...input, force: false }, (node) => byNode.get(node) ?? [], new Set(), undefined);
 };
 
 /** @param isNew machines that run no pods yet. @param pinned images that the kubelet must not delete */
 async function planImagePulls(
-  { changing, machines, loaded }: TaskInput,
+  { changing, machines, loaded, force }: TaskInput,
   needed: (node: string) => readonly string[],
   isNew: ReadonlySet<string>,
   bundle: OfflineBundle | undefined,
@@ -116,7 +119,7 @@ async function planImagePulls(
       // containerd may need its new settings for that
       const ready = changing.filter((each) => !changesRuntime(each));
       const lacking = ready.filter(({ node: { name } }) => isNew.has(name) || incomplete.has(name));
-      await pullImages(lacking, run.warn);
+      await pullImages(lacking, run.warn, (plan) => force || onlyRenews(plan) || onlyRestores(plan));
     },
   };
 }
@@ -155,11 +158,13 @@ async function copyImages(
  * Pulls the images of all pods that will start while the old pods still run. The kubelet would pull them only after the old pods
  * have stopped.
  * @param warn called for images that may need the kubelet's credentials
+ * @param proceeds whether a missing image is only a warning for the node with this plan
  * @throws BootstrapError `refused` with each image that cannot be pulled, and each container runtime that does not respond
  */
 export async function pullImages(
   machines: readonly Pick<NodeToUpdate, 'node' | 'plan'>[],
   warn: (text: string) => void,
+  proceeds: (plan: NodePlan) => boolean = () => false,
 ): Promise<void> {
   const problems = machines.map(async (machine): Promise<readonly { text: string; image?: string }[]> => {
     const { name, agent, node } = machine.node;
@@ -169,8 +174,9 @@ export async function pullImages(
     if (problem !== undefined) return [{ text: describeUnresponsiveRuntime(machine.node, problem) }];
     return [...missing].flatMap(([image, why]) => {
       const text = `${name}: ${image} is missing and cannot be pulled: ${why}`;
-      if (!IS_DENIED.test(why)) return [{ text, image }];
-      warn(`${text}; the kubelet may have credentials for it`);
+      const isDenied = IS_DENIED.test(why);
+      if (!isDenied && !proceeds(machine.plan) && !mayCure(machine.plan, image)) return [{ text, image }];
+      warn(isDenied ? `${text}; the kubelet may have credentials for it` : text);
       return [];
     });
   });

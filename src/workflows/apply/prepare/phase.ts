@@ -3,10 +3,12 @@ import { repairContainerRuntimes } from '../repair/tasks.ts';
 import { definePhase } from '../task.ts';
 import { prePullImages } from './images.ts';
 import { downloadAndInstallPackages } from './packages.ts';
+import { checkThatPodsCanStart } from './pod-starts.ts';
 /** Gets everything onto the machines that could be unavailable later. */
 export const PREPARE_PHASE = definePhase('prepare', [
   repairContainerRuntimes,
   testBucket,
   downloadAndInstallPackages,
   prePullImages,
+  checkThatPodsCanStart,
 ]);

@@ -95,10 +95,11 @@ export const rememberRolledBackChange: Task = (input) => {
 /** After a successful run, the change has been corrected or withdrawn, or it works. */
 export const forgetRolledBackChange: Task = async (input) => {
   const { machines, surveyed, loaded, read } = input;
-  const names =
-    machines.length === allNodes(loaded.cluster).length
-      ? [REVERTED_ANNOTATION, CHANGE_ANNOTATION]
-      : [REVERTED_ANNOTATION];
+  const isEverywhere = machines.length === allNodes(loaded.cluster).length;
+  const names = isEverywhere ? [CHANGE_ANNOTATION] : [];
+  // a run on some nodes shows nothing about a change of a workload, unless it has repeated that change
+  if (isEverywhere || (await read.workloads()).some(({ wasRolledBack }) => wasRolledBack))
+    names.push(REVERTED_ANNOTATION);
   const values = await Promise.all(names.map(read.annotation));
   return {
     when: alwaysRun,

@@ -114,13 +114,17 @@ export function planPackageTests(changes: readonly PackageChange[]): readonly Pl
 }
 
 /** A new kube-proxy is tried on a control-plane node, whose kubelet needs no endpoint. Workers may have a different kernel or firewall. */
-export function planWorkloadTests({ controlPlane, workers, newMachines }: TaskInput, planned: readonly WorkloadPlan[]) {
+export function planWorkloadTests(input: TaskInput, planned: readonly WorkloadPlan[]) {
+  const { controlPlane, workers, newMachines, connections, chosen } = input;
   if (!planned.length) return [];
   const machines = (controlPlane?.nodes ?? [])
     .map(({ node }) => node)
     .filter(({ name }) => !controlPlane?.plan.unhealthy.has(name));
-  if (planned.some(({ own }) => own.kind === 'DaemonSet'))
-    machines.push(...workers.map(({ node }) => node).filter(({ name }) => !newMachines.has(name)));
+  if (planned.some(({ own }) => own.kind === 'DaemonSet')) {
+    // Kubernetes also replaces the pods on nodes that are not selected
+    const others = [...connections.controlPlane, ...connections.workers].filter(({ name }) => !chosen.has(name));
+    machines.push(...workers.map(({ node }) => node).filter(({ name }) => !newMachines.has(name)), ...others);
+  }
   return machines.map((machine) => ({ machine, kind: 'workloads' }));
 }
 

@@ -1,5 +1,8 @@
 import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
 import { readTestRecord } from '../../../health/checks/smoke-test-record.ts';
+import { listNodes } from '../../../health/state/node-objects.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { isReady } from '../../../kubernetes/api/objects.ts';
 import { anyApi } from '../../../operation/connections.ts';
 import type { NodeTests } from '../../../rollout/step.ts';
 import { hasActivationStarted } from '../../../rollout/step.ts';
@@ -25,6 +28,7 @@ import {
   testEarlierNodes,
   testNode,
 } from '../../smoke-test/change-test.ts';
+import { findMachine } from '../../smoke-test/smoke-test.ts';
 import type { ChangeProgress } from '../change.ts';
 import type { TaskContext } from '../context.ts';
 import { isRestored } from '../finish/restored-network.ts';
@@ -121,6 +125,18 @@ async function hasRecordedFailure(input: TaskInput): Promise<boolean> {
   return record.failures.some(({ change }) => change === digest);
 }
 
+/** The running workers that get a new kube-proxy or flannel, although `--node` leaves them out. */
+async function listAffectedWorkers({ loaded, chosen, connections, api, read, signal }: TaskInput) {
+  // this machine is only used with the consent of the user
+  const others = loaded.cluster.workers.filter(
+    ({ name, transport }) => transport !== 'local' && !chosen.has(name) && !findMachine(connections, name),
+  );
+  if (!api || !others.length || !(await read.workloads()).some(({ own }) => own.kind === 'DaemonSet')) return [];
+
+  const ready = (await listNodes(api, { signal }).catch(unlessRejected))?.filter(isReady).map(nameOf);
+  return others.map(({ name }) => name).filter((name) => ready?.includes(name.toLowerCase()));
+}
+
 /** Just before the first change: finds out what works. */
 export const testBeforeChange: Task = async (input) => {
   if (input.skipWorkChecks || !hasRunningApi(input)) return undefined;
@@ -158,6 +174,7 @@ export const testBeforeChange: Task = async (input) => {
   return {
     step: 'smoke test before the change',
     notes: [`a smoke test starts a pod on ${listed(nodes, 5)} before and after the change`],
+    affectedWorkers: await listAffectedWorkers(input),
     run,
     onNodes: ({ change }) => ({ tests: createNodeTests(change, revisions) }),
   };

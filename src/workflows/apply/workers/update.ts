@@ -37,8 +37,8 @@ export function createWorkerUpdateTask({
         unreached: mapInOrderOf(connections.names, [...away, ...unreachable]),
         step: 'workers',
         obstacles,
-        run: ({ run: { who }, signal, onEvent, times, tests, drains }) =>
-          rollOutWorkers({ ...own, ...times, who, signal, onEvent, tests, drains }, plans),
+        run: ({ run: { who }, signal, onEvent, times, tests, drains, checkPodStarts }) =>
+          rollOutWorkers({ ...own, ...times, who, signal, onEvent, tests, drains, checkPodStarts }, plans),
       };
     },
   };

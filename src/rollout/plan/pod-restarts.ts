@@ -1,0 +1,41 @@
+import { fullImageName, registryOf } from '../../kubernetes/api/manifest.ts';
+import { MODULES_FILE, REGISTRY_HOSTS, SYSCTLS_FILE } from '../../render/layout.ts';
+import { isRenewal } from '../renewed-files.ts';
+import type { NodePlan } from './types.ts';
+
+/** Which plans must wait if their node cannot start pods. Everything here is pure. */
+
+/** Certificates can always be renewed. */
+export const onlyRenews = ({ changes }: NodePlan): boolean => changes.length > 0 && changes.every(isRenewal);
+
+/** Whether the node only gets files of its current revision back, and no pod stops for that. */
+export const onlyRestores = ({ recorded, pods }: NodePlan): boolean =>
+  recorded && pods.every(({ kind }) => kind === 'start');
+
+/** Container runtimes read these for each pull: the mirrors, CAs and addresses of the registry. */
+const listPullSettings = (image: string): readonly string[] => [
+  `${REGISTRY_HOSTS}/${registryOf(fullImageName(image))}/`,
+  `${REGISTRY_HOSTS}/_default/`,
+  '/etc/containers/',
+  '/etc/hosts',
+  '/etc/resolv.conf',
+];
+
+/**
+ * Whether new files of a running node may let its pods start, without a restart of the container runtime.
+ * @param image the image that cannot be pulled; undefined for any other cause
+ */
+export function mayCure({ changes, currentRevision }: NodePlan, image: string | undefined): boolean {
+  if (currentRevision === undefined) return false;
+
+  const places = image ? listPullSettings(image) : [SYSCTLS_FILE, MODULES_FILE];
+  return changes.some(({ path, rewritten }) => rewritten && places.some((place) => path.startsWith(place)));
+}
+
+/** The static pods that get a new manifest. An API server that only leaves service for its etcd member shares the state of that member. */
+export function listReplacedPods({ pods, changes }: NodePlan): readonly string[] {
+  const rewritten = changes.flatMap(({ effect, rewritten }) =>
+    rewritten && effect.kind === 'manifest' ? effect.pod : [],
+  );
+  return pods.filter(({ pod, kind }) => kind === 'restart' && rewritten.includes(pod)).map(({ pod }) => pod);
+}

@@ -1,0 +1,153 @@
+import { failingComponents } from '../../../health/components/failing-processes.ts';
+import type { ManagedNode } from '../../../health/connect/managed-node.ts';
+import { nameOnNode } from '../../../health/pods/manifest.ts';
+import { runtimeOf } from '../../../health/state/node-state.ts';
+import { imagesIn } from '../../../kubernetes/api/manifest.ts';
+import type { Run } from '../../../operation/run.ts';
+import { POD_COMPONENTS } from '../../../render/layout.ts';
+import { podNameOf } from '../../../render/static-pods/static-pod.ts';
+import { otherRuntime } from '../../../rollout/changes/node.ts';
+import { runningWith } from '../../../rollout/changes/running.ts';
+import { restartsRuntime } from '../../../rollout/plan/has-changes.ts';
+import { listReplacedPods, mayCure, onlyRenews } from '../../../rollout/plan/pod-restarts.ts';
+import { findStartProblem } from '../../../rollout/runtime.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
+import { listed } from '../../../util/text.ts';
+import type { NodeToUpdate, TaskInput } from '../input.ts';
+import type { WorkloadPlan } from '../objects/workloads/plan.ts';
+import type { Task } from '../task.ts';
+
+/**
+ * Stops no pod on a node that could not start it again: a rollback would not bring it back either. The container runtime is asked directly,
+ * so a full node, a quota, a policy or the pod network have no influence.
+ */
+
+/** The running pods that a change stops on a node. */
+interface Restart {
+  readonly node: ManagedNode;
+  readonly pods: readonly string[];
+  /** Those of static pods are left to `prePullImages`. */
+  readonly images: readonly string[];
+}
+
+/** Empty if the runtime does not respond, which other checks report. */
+async function listRunningPods(node: ManagedNode): Promise<readonly string[]> {
+  const { pods, problem } = await runtimeOf(node);
+  if (problem !== undefined) return [];
+
+  return pods
+    .filter(({ containers }) => containers.some(({ state }) => state === 'running'))
+    .map(({ namespace, name }) => podNameOf(namespace, name));
+}
+
+async function readNodeRestart({ connections }: TaskInput, { node, plan }: NodeToUpdate): Promise<Restart> {
+  if (plan.staleState?.drains) return { node, pods: ['the pods of the node'], images: [] };
+
+  const running = await listRunningPods(node);
+  const pods = listReplacedPods(plan).filter((pod) => running.includes(nameOnNode(pod, node.name)));
+
+  const client = connections.nodeClients.get(node.name);
+  const components = POD_COMPONENTS.filter((component) => pods.includes(component));
+  const failures = client && (await failingComponents(client, components).catch(unlessRejected));
+  // slow does not mean broken
+  const isDown = (pod: string) => failures?.some(({ component, timedOut }) => component === pod && !timedOut);
+  return { node, pods: pods.filter((pod) => !isDown(pod)), images: [] };
+}
+
+async function readDaemonRestart(node: ManagedNode, daemonSets: readonly WorkloadPlan[]): Promise<Restart> {
+  const running = await listRunningPods(node);
+  const replaced = daemonSets.filter(({ own }) =>
+    running.some((pod) => pod.startsWith(podNameOf(own.namespace, `${own.name}-`))),
+  );
+  return {
+    node,
+    pods: replaced.map(({ own }) => own.workload),
+    images: replaced.flatMap(({ objects }) => objects.flatMap(({ data }) => imagesIn(data))),
+  };
+}
+
+/** Problems that do not prevent the restart are only reported. */
+async function findObstacles(run: Run, { force, changing }: TaskInput, { node, pods, images }: Restart) {
+  if (!pods.length) return [];
+
+  run.waiting(`${node.name}: checking that pods can start`);
+  const problem = await findStartProblem(node, images);
+  if (problem?.isUnknown) run.note(`unknown whether pods can start: ${problem.text}`, node.name);
+  if (!problem || problem.isUnknown) return [];
+
+  const mayBeCured = changing.some(({ plan }) => plan.node === node.name && mayCure(plan, problem.image));
+  if (!force && !mayBeCured) return [`${node.name}: ${listed(pods)} would stay down: ${problem.text}`];
+
+  run.warn(`${node.name}: ${listed(pods)} may stay down: ${problem.text}`);
+  return [];
+}
+
+/**
+ * @param outcome what the refusal leaves unchanged
+ * @throws BootstrapError `refused` with the cause for each node, unless `force` is set
+ */
+async function rejectIfUnableToStart(run: Run, input: TaskInput, restarts: readonly Restart[], outcome: string) {
+  const lines = (await mapConcurrent(restarts, (each) => findObstacles(run, input, each), MACHINES_AT_ONCE)).flat();
+  if (!lines.length) return;
+
+  throw new BootstrapError('refused', [`running pods could not start again, so ${outcome}:`, ...lines].join('\n  '), {
+    hint: 'fix this on the node or in its registry, and run the command again. --force stops the pods anyway',
+  });
+}
+
+/** The current runtime shows nothing about the next one. With new settings, `checkRuntime` tests it before any pod stops. */
+const getsNewRuntime = ({ node, plan, running }: NodeToUpdate): boolean =>
+  restartsRuntime(plan) || otherRuntime(running, runningWith(node.fileSet)) !== undefined;
+
+const stopsPods = ({ plan }: NodeToUpdate): boolean =>
+  !onlyRenews(plan) && (plan.staleState?.drains === true || listReplacedPods(plan).length > 0);
+
+/** Then one node must not keep the others from their repair or renewal. */
+const hasUrgentWork = ({ changing, controlPlane }: TaskInput): boolean =>
+  changing.some(({ node, plan }) => plan.recorded || onlyRenews(plan) || controlPlane?.plan.unhealthy.has(node.name));
+
+/** Checks all nodes before the first one changes, and each again just before its own change. */
+export const checkThatPodsCanStart: Task = (input) => {
+  const due = input.changing.filter((each) => stopsPods(each) && !getsNewRuntime(each));
+  if (!due.length) return undefined;
+
+  const check = async (run: Run, nodes: readonly NodeToUpdate[], outcome: string) => {
+    const restarts = await mapConcurrent(nodes, (each) => readNodeRestart(input, each), MACHINES_AT_ONCE);
+    await rejectIfUnableToStart(run, input, restarts, outcome);
+  };
+  const isRolling = (input.controlPlane?.plan.mode ?? 'rolling') === 'rolling';
+  return {
+    run: async ({ run, change }) => {
+      if (input.force || !isRolling || change.repairs.planned.length || hasUrgentWork(input)) return;
+      await check(run, due, 'nothing was changed');
+    },
+    onNodes: ({ run }) => ({
+      checkPodStarts: (name) =>
+        check(
+          run,
+          due.filter(({ node }) => node.name === name),
+          `${name} was not changed`,
+        ),
+    }),
+  };
+};
+
+/** For a recovery, which must not stop half way. */
+export const warnIfPodsCannotStart: Task = (input) => checkThatPodsCanStart({ ...input, force: true });
+
+/** Before kube-proxy or flannel change. Kubernetes replaces their pods on all nodes, also on those that are not selected. */
+export const checkThatDaemonsCanStart: Task = async (input) => {
+  const { connections, changing, read } = input;
+  const daemonSets = (await read.workloads()).filter(({ own }) => own.kind === 'DaemonSet');
+  if (!daemonSets.length) return undefined;
+
+  const cured = changing.filter(getsNewRuntime).map(({ node }) => node.name);
+  const nodes = [...connections.controlPlane, ...connections.workers].filter(({ name }) => !cured.includes(name));
+  return {
+    run: async ({ run }) => {
+      const restarts = await mapConcurrent(nodes, (node) => readDaemonRestart(node, daemonSets), MACHINES_AT_ONCE);
+      await rejectIfUnableToStart(run, input, restarts, 'their DaemonSet was not changed');
+    },
+  };
+};
