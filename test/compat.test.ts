@@ -139,6 +139,25 @@ describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeo
     },
   );
 
+  test('need no other options for a rotation if a static pod mounts a certificate', async () => {
+    const { earlier, world, run } = await started(1);
+    const spec = {
+      hostNetwork: true,
+      containers: [{ name: 'tunnel', image: 'nginx', volumeMounts: [{ name: 'crt', mountPath: '/tls.crt' }] }],
+      volumes: [{ name: 'crt', hostPath: { path: '/etc/kubernetes/pki/apiserver.crt' } }],
+    };
+    const manifest = { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'tunnel', namespace: 'kube-system' }, spec };
+    world.clusterFile({ staticPods: [{ nodes: ['cp1'], manifest }] });
+    run(earlier, 'apply', '--yes');
+    run(BOOTSTRAP, 'apply', '--yes');
+    const before = world.node('cp1').pods()['tunnel'];
+
+    run(BOOTSTRAP, 'certs', 'rotate-ca', 'kubernetes', ...NO_WAIT);
+    expect(existsSync(join(world.dir, 'pki/rotation.json'))).toBe(false);
+    expect(world.node('cp1').pods()['tunnel']).toBeDefined();
+    expect(world.node('cp1').pods()['tunnel']).not.toEqual(before);
+  });
+
   test('can share a rotation of the service-account key', async () => {
     const { earlier, world, run } = await started(1);
     const key = ['certs', 'rotate-sa-key', ...APPLY, '--tokens-last', '0s'];

@@ -108,6 +108,8 @@ describe.runIf(needTool('openssl'))('importing a PKI', () => {
   test('reports missing files, which are generated later', async () => {
     rmSync(join(source, 'etcd'), { recursive: true });
     for (const file of ['front-proxy-ca.crt', 'front-proxy-ca.key', 'sa.key', 'sa.pub']) rmSync(join(source, file));
+    // only the PKI of an existing cluster has this certificate
+    writeFileSync(join(source, 'apiserver.crt'), '');
     const { notes } = await run();
     expect(notes).toEqual([
       `${join(source, 'etcd/ca.crt')}: not found: a new CA will be generated`,

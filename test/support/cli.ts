@@ -32,6 +32,15 @@ const onAnyDate = (ran: Ran): Ran => ({
   stderr: ran.stderr.replace(/^Kubernetes \S+ \w+ its end of life .*\n/gm, ''),
 });
 
+const MANUAL = fileURLToPath(new URL('../../docs/', import.meta.url));
+
+/** Shortens the paths of the manual, so that no line width depends on the place of the repository. */
+const inAnyPlace = (ran: Ran): Ran => ({
+  ...ran,
+  stdout: ran.stdout.replaceAll(MANUAL, 'docs/'),
+  stderr: ran.stderr.replaceAll(MANUAL, 'docs/'),
+});
+
 /** Runs `bootstrap` in a separate process without a terminal, for tests of the process or the package. */
 export function bootstrapProcess(cwd: string, ...args: readonly string[]): Ran {
   const { status, stdout, stderr } = spawnSync(process.execPath, [BOOTSTRAP, ...args], {
@@ -53,7 +62,7 @@ export function bootstrapWith(env: NodeJS.ProcessEnv, cwd: string, ...args: read
   process.chdir(cwd);
   try {
     Object.assign(process.env, env);
-    return onAnyDate(runInThread(args));
+    return inAnyPlace(onAnyDate(runInThread(args)));
   } finally {
     process.chdir(FOUND);
     for (const [name, value] of found) {

@@ -9,6 +9,7 @@ import type { PhaseListBuilder } from '../../workflows/apply/task.ts';
 import type { TextOptions } from '../io.ts';
 import { reportDiagnostics, reportError, wrap } from '../output/format.ts';
 import { objectLines, objectSummaries } from '../output/plan-text.ts';
+import { warnOfUndelivered } from '../output/undelivered-text.ts';
 import { waitingLine, withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
 import { type ApplyOptions, bootSeconds, confirm, rejectIfCannotAsk } from './rollout-request.ts';
@@ -30,8 +31,9 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
       dryRun,
       gate: options.gate,
       seconds,
-      showRendered: ({ pki, warnings }) => {
+      showRendered: ({ pki, warnings, undelivered }) => {
         reportDiagnostics([...loaded.warnings, ...warnings], io);
+        warnOfUndelivered(io, undelivered);
         if (!pki.length) return;
         const what = count(pki.length, 'certificate or key has', 'certificates or keys have');
         io.note(`${what} to be renewed first: run \`bootstrap render\``);

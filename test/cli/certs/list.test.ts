@@ -137,7 +137,7 @@ describe('certs list', () => {
     const { status, stderr } = bootstrap(dir, 'certs', 'list');
     expect(status).toBe(64);
     expect(stderr).toMatch(
-      /^error: pki contains no CAs and keys of this cluster yet\n {2}`bootstrap init` creates them/,
+      /^error: pki contains no CAs and keys of this cluster yet\n {2}if the cluster already exists, copy pki/,
     );
   });
 
@@ -187,7 +187,7 @@ describe('certs check', () => {
     const { status, stdout, stderr } = check();
     expect([status, stderr]).toEqual([0, '']);
     expect(stdout.replace(/\s+/g, ' ')).toBe(
-      '38 certificates, none expires within 30d: the first one expires in 364 days (admin) ',
+      '38 certificates, none expires within 30d: the first one expires in 364 days (admin) not seen: the certificates on the nodes; --live checks them ',
     );
   });
 

@@ -39,7 +39,7 @@ describe('certs renew', () => {
     expect(stdout).toContain('bootstrap apply');
     expect(stdout.split('\n').filter((line) => line.length > 80)).toEqual([]);
     const files = changed(dir, before);
-    expect(files.filter((path) => path.startsWith('pki/'))).toHaveLength(70);
+    expect(files.filter((path) => /^pki\/.*\.(crt|key)$/.test(path))).toHaveLength(70);
     expect(files.filter((path) => path.includes('/manifests/') || /(^|\/)(ca|sa|.*-ca)\./.test(path))).toEqual([]);
     expect(files).toEqual(
       expect.arrayContaining(['admin.conf', 'super-admin.conf', 'nodes/cp1/etc/kubernetes/admin.conf']),
@@ -57,6 +57,7 @@ describe('certs renew', () => {
       'nodes/cp2/etc/kubernetes/pki/etcd/server.crt',
       'pki/nodes/cp2/apiserver.crt',
       'pki/nodes/cp2/etcd/server.crt',
+      'pki/undelivered.json',
     ]);
   });
 

@@ -26,15 +26,10 @@ describe('a cluster with serverTLSBootstrap and a second scheduler', { timeout: 
     must(await bootstrap('apply', '--yes'));
   }, 20 * 60_000);
 
-  test('lists the scheduler before a rotation over SSH changes a node, and stops until it has restarted', async () => {
-    const named = expect.stringContaining('static pod second-scheduler on cp3');
-    expect(await rotate()).toMatchObject({ status: 76, stderr: named });
-    expect(await rotate('--pause-before', 'issue')).toMatchObject({ status: 0, stderr: named });
-    expect(await rotate()).toMatchObject({ status: 76, stderr: named });
-  });
-
-  test('has verified kubelet logs and a working scheduler after the rotation with --restart-workloads', async () => {
-    must(await rotate('--restart-workloads'));
+  test('has verified kubelet logs and a working scheduler after the rotation', async () => {
+    expect(must(await rotate('--restart-workloads')).stderr).toContain(
+      'restarting the static pod second-scheduler on cp3',
+    );
     await expectCertificateUsersWork([...NAMES, 'w1']);
     await waitUntilHealthy();
   });

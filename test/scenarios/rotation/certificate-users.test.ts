@@ -114,30 +114,26 @@ test.runIf(existsSync('/proc/self'))('the wait for a stopped API server ends onl
 });
 
 test.runIf(HAS_TOOLS)(
-  'a rotation over SSH stops for static pods, and restarts them once with --restart-workloads',
+  'a rotation over SSH lists the static pods that mount its files, and restarts them once',
   { tags: ['slow'], timeout: 600_000 },
   async () => {
     const world = await startWorld({ nodes: 1 });
-    world.clusterFile({ staticPods: [...PODS, mounting('exporter', '/')] });
+    world.clusterFile({ staticPods: PODS });
     run(world.dir, ['init', '--apply', '--yes'], { status: 0 });
-    const rejected = () =>
-      run(world.dir, ['certs', 'rotate-ca', 'kubernetes', '--apply', '--yes'], { status: 76 }).stderr.match(
-        /(?<=^ +static pod )\w+/gm,
-      );
-    const deliverTrust = (...options: string[]) =>
-      done(rotate(world, ['rotate-ca', 'kubernetes'], '--pause-before', 'issue', ...options));
+    const undelivered = () =>
+      JSON.parse(run(world.dir, ['certs', 'check', '-o', 'json'], { status: 0 }).stdout).undelivered;
+    run(world.dir, ['certs', 'renew', 'apiserver'], { status: 0 });
+    expect(undelivered()).toMatchObject([{ node: 'cp1' }]);
+    run(world.dir, ['apply', '--yes'], { status: 0 });
+    expect(undelivered()).toEqual([]);
+
+    const deliverTrust = () => done(rotate(world, ['rotate-ca', 'kubernetes'], '--pause-before', 'issue'));
     const pods = () => world.node('cp1').pods();
     const before = pods();
-    expect(rejected()).toEqual(['tunnel', 'leaf']);
-    expect(await deliverTrust()).toContain('warning: static pod exporter');
-    expect(rejected()).toEqual(['tunnel']);
-    expect(pods()['tunnel']).toEqual(before['tunnel']);
-
-    world.clusterFile({ staticPods: PODS });
-    await deliverTrust('--restart-workloads');
+    expect((await deliverTrust()).match(/(?<=^ +static pod )\w+/gm)).toEqual(['tunnel', 'leaf']);
     const restarted = pods()['tunnel'];
     expect(restarted).not.toEqual(before['tunnel']);
-    await deliverTrust('--restart-workloads');
+    await deliverTrust();
     expect(pods()).toMatchObject({ tunnel: restarted, backup: before['backup'], logs: before['logs'] });
   },
 );
