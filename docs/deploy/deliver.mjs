@@ -9,9 +9,7 @@ const options = minimist(process.argv.slice(3), { string: ['_', 'via', 'dir', 't
 const { via, dir = '.', from = 1, timeout = '10m', _: [mode, ...operands] } = options;
 
 const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
-const isManifest = (file) => file.startsWith('/etc/kubernetes/manifests/');
-const KUBELET_PAIR = '/etc/kubernetes/pki/kubelet/client';
-const READ_BY_KUBELET = /^\/(etc\/systemd|var\/lib\/kubelet)\/|^\/etc\/kubernetes\/(kubelet\.conf|pki\/ca-bundle\.crt)$/;
+const readLines = (file) => fs.readFileSync(file, 'utf8').split('\n').filter(Boolean);
 
 async function run(command, input = '') {
   const { ok, stdout, signal, exitCode } = await $({ input, timeout, nothrow: true })`sh -ec ${command}`;
@@ -22,66 +20,53 @@ async function run(command, input = '') {
 // Standard input keeps keys out of command lines. With the braces, a script that arrives incompletely does nothing.
 const runOn = (node, script) => run(`${via.replaceAll('{}', quoted(node))} sh -es`, `{\n${script}\n} </dev/null\n`);
 
-// PATH MODE BASE64. The kubelet ignores dot files, and a rename never shows a process half a file.
+/** The script that `bootstrap render` writes for a node. It knows the modes, and when to restart the kubelet. */
+function scriptOf(root, node) {
+  const file = `${root}/.delivery/${node}.script`;
+  if (!fs.existsSync(file)) throw new Error(`${root}/${node} lacks its keys or its script: run \`bootstrap render\`, with decrypted keys`);
+  const script = fs.readFileSync(file, 'utf8');
+  return (verb) => runOn(node, `set -- ${verb}\n${script}`);
+}
+
+// PATH BASE64. The kubelet ignores dot files, and a rename never shows a process half a file.
 const PUT = `umask 022
 put() {
   new=$(dirname "$1")/.$(basename "$1").new
-  if [ -f "$1" ] && [ "$(base64 -w0 "$1")" = "$3" ]; then
-    [ "$(stat -c %a "$1")" = "$2" ] || chmod "$2" "$1"
-    return
-  fi
+  [ ! -f "$1" ] || [ "$(base64 -w0 "$1")" != "$2" ] || return 0
   mkdir -p "$(dirname "$1")"
   rm -f "$new"
-  (umask 077 && printf %s "$3" | base64 -d >"$new")
-  [ ! -e "$1" ] || chown --reference="$1" "$new"
-  chmod "$2" "$new"
+  (umask 077 && printf %s "$2" | base64 -d >"$new")
+  [ ! -e "$1" ] || { chown --reference="$1" "$new" && chmod --reference="$1" "$new"; }
   sync "$new"
   mv -fT "$new" "$1"
   echo "$1"
 }`;
 
-const modeOf = (file) => (fs.statSync(file).mode & 0o777).toString(8);
-
-/** Writes those files that differ on the node, and returns their paths. */
-async function copy(node, root, files) {
-  // Directories with the default mode, such as /etc, keep the mode that they have on the node.
-  const directories = await glob('**', { cwd: root, dot: true, onlyDirectories: true });
-  const special = directories.filter((each) => modeOf(`${root}/${each}`) !== '755').sort();
-  const script = [
-    PUT,
-    ...special.map((each) => `install -d -m ${modeOf(`${root}/${each}`)} ${quoted(`/${each}`)}`),
-    ...files.map((file) => `put ${quoted(file)} ${modeOf(root + file)} '${fs.readFileSync(root + file, 'base64')}'`),
-  ];
-  const changed = (await runOn(node, script.join('\n'))).split('\n').filter(Boolean);
-  for (const file of changed) echo(`${node}: wrote ${file}`);
-  return changed;
+/** Writes those files that differ on the node. */
+async function copy(root, node, files) {
+  const puts = files.map((file) => `put ${quoted(file)} '${fs.readFileSync(path.join(root, node, file), 'base64')}'`);
+  const changed = await runOn(node, [PUT, ...puts].join('\n'));
+  for (const file of changed.split('\n').filter(Boolean)) echo(`${node}: wrote ${file}`);
 }
 
-async function deliverFiles(node) {
-  const root = path.join(dir, 'nodes', node);
-  const files = (await glob('**', { cwd: root, dot: true })).map((file) => `/${file}`).sort();
-  if (!files.length) throw new Error(`${root} has no files: check the node's name and --dir`);
-  if (files.includes(`${KUBELET_PAIR}.crt`) && !files.includes(`${KUBELET_PAIR}.key`))
-    throw new Error(`${root} lacks its keys: run \`bootstrap pki decrypt\` and \`bootstrap render\``);
-  const manifests = files.filter(isManifest);
-  const isNew = (await runOn(node, '[ -e /etc/kubernetes/kubelet.conf ] || echo new')).trim() === 'new';
+async function deliverFiles(nodes) {
+  const root = path.join(dir, 'nodes');
+  const scripts = new Map(nodes.map((node) => [node, scriptOf(root, node)]));
+  let reports = '';
+  for (const node of new Set([...readLines(`${root}/.delivery/control-plane`), ...nodes]))
+    reports += await scriptOf(root, node)('report').then((report) => `${report}end ${node} 0\n`, () => `end ${node} 1\n`);
+  // `bootstrap plan --kubeconfig` rejects what copying cannot change, and lists the pods to wait for.
+  const awaited = await run(`cd ${quoted(dir)} && sh nodes/.delivery/check.sh ${nodes.map(quoted).join(' ')}`, reports);
 
-  const changed = await copy(node, root, files.filter((file) => !isManifest(file)));
-  // A kubelet that has just started gives replaced pods no time to shut down.
-  if (changed.some((file) => READ_BY_KUBELET.test(file)))
-    await runOn(node, 'systemctl daemon-reload; systemctl enable kubelet; systemctl restart kubelet; sleep 15');
-  await runOn(node, 'systemctl is-active -q kubelet || { echo "the kubelet does not run" >&2; exit 1; }');
-  await copy(node, root, manifests);
-
-  // The first node of a new cluster cannot become ready without the others.
-  if (isNew || !manifests.includes('/etc/kubernetes/manifests/kube-apiserver.yaml')) return;
-  echo(`${node}: waiting until its pods are ready`);
-  const pods = `kubectl --kubeconfig ${quoted(path.join(dir, 'super-admin.conf'))} get pods -A --field-selector spec.nodeName=${node.toLowerCase()}`;
-  const states = '{range .items[*]}{..bootstrap/manifest-digest}={..conditions[?(@.type=="Ready")].status} {end}';
-  // Your own pods, in NAMESPACE_NAME.yaml, may never be ready.
-  for (const file of manifests.filter((each) => !each.includes('_'))) {
-    const digest = YAML.parse(fs.readFileSync(root + file, 'utf8')).metadata.annotations['bootstrap/manifest-digest'];
-    await run(`until ${pods} -o jsonpath='${states}' | grep -q ${digest}=True; do sleep 2; done`);
+  for (const [node, script] of scripts) {
+    await script('prepare');
+    await copy(root, node, readLines(`${root}/.delivery/${node}.files`));
+    await script('activate');
+    await copy(root, node, readLines(`${root}/.delivery/${node}.manifests`));
+    const pods = `kubectl --kubeconfig ${quoted(path.join(dir, 'super-admin.conf'))} get pods -A --field-selector spec.nodeName=${node.toLowerCase()}`;
+    const states = '{range .items[*]}{..bootstrap/manifest-digest}={..conditions[?(@.type=="Ready")].status} {end}';
+    for (const [name, digest] of awaited.split('\n').map((line) => line.split(' ')))
+      if (name === node) await run(`until ${pods} -o jsonpath='${states}' | grep -q ${digest}=True; do sleep 2; done`);
   }
 }
 
@@ -97,7 +82,11 @@ async function followSteps({ directory, steps = [], outcome, why, error }) {
       return;
     }
     for (const node of nodes) {
-      if (action === 'copy') await copy(node, path.join(directory, node), files);
+      if (action === 'copy') {
+        const script = scriptOf(directory, node);
+        await copy(directory, node, files);
+        await script('modes');
+      }
       if (action === 'remove') await runOn(node, `rm -f ${files.map(quoted).join(' ')}`);
       for (const command of commands) await runOn(node, command);
     }
@@ -109,7 +98,7 @@ async function followSteps({ directory, steps = [], outcome, why, error }) {
 try {
   if (!via?.includes('{}') || !['files', 'steps'].includes(mode) || !operands.length) throw new Error(USAGE);
   if (mode === 'steps') await followSteps(fs.readJsonSync(operands[0]));
-  else for (const node of operands) await deliverFiles(node);
+  else await deliverFiles(operands);
 } catch (error) {
   console.error(error.message);
   process.exitCode = 1;

@@ -26,6 +26,9 @@ import { sha256 } from '../util/sha256.ts';
 /** Lists the rendered files and their hashes: only these files are ever replaced or deleted. */
 const INDEX = '.rendered.json';
 
+/** The folder with the scripts and lists for copying the files to the nodes. */
+export const DELIVERY = '.delivery';
+
 /** `cp1/etc/kubernetes/…` → SHA-256 of the rendered content; {@link OBJECT} and the name of an API object → its text. */
 type Index = Readonly<Record<string, string>>;
 
@@ -64,6 +67,10 @@ export interface DirectoryPlan {
 export function wasRendered(root: string): boolean {
   return existsSync(join(root, INDEX));
 }
+
+/** The content of a node's file in the directory. @throws BootstrapError if it exists, but cannot be read */
+export const renderedFile = (root: string, node: string, path: string): Buffer | undefined =>
+  contentOf(join(root, node, path));
 
 function readIndex(root: string): Index {
   const text = contentOf(join(root, INDEX))?.toString() ?? '{}';
@@ -146,7 +153,8 @@ export function planDirectory(
   for (const path of present) {
     const node = path.split('/')[0] ?? '';
     const isSkipped = members.has(node) && !chosen.has(node);
-    if (path === INDEX || wanted.has(path) || isSkipped || isTemporaryName(basename(path))) continue;
+    if (path === INDEX || node === DELIVERY || wanted.has(path) || isSkipped || isTemporaryName(basename(path)))
+      continue;
     const isBanned = banned.has(path.slice(node.length));
     const before = index[path] === undefined && !isBanned ? undefined : contentOf(join(root, path));
     const isOurs = before !== undefined && index[path] === sha256(before);

@@ -1,68 +1,97 @@
 import { spawnSync } from 'node:child_process';
-import { chmodSync, existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { emptyDir } from '../support/cli.ts';
+import { BOOTSTRAP, snapshot } from '../support/cli.ts';
 import { blocksOf, ROOT } from '../support/manual.ts';
+import { offlineCluster } from '../support/offline-cluster.ts';
+import { needTool } from '../support/tools.ts';
 
-const KEY = '/etc/kubernetes/pki/ca.key';
-const MANIFEST = '/etc/kubernetes/manifests/web.yaml';
+// @module-tag slow: 25 s
+const KEY = '/etc/kubernetes/pki/kubelet/client.key';
+const CERTIFICATE = '/etc/kubernetes/pki/kubelet/client.crt';
+const MANIFEST = '/etc/kubernetes/manifests/etcd.yaml';
+const ZX = `${join(ROOT, 'node_modules/.bin/zx')} ${join(ROOT, 'docs/deploy/deliver.mjs')} --via 'ssh root@{}'`;
 
-/** A cluster directory, and a command that runs a script with the paths of a node below `machines/NAME`. */
-function site() {
-  const dir = emptyDir();
+/** Runs scripts and rsync with the paths of a node below `machines/NAME`, and skips other commands. */
+const SSH = `[ "$1" != -l ] || shift 2
+root=$PWD/machines/\${1#root@}
+shift
+[ -d "$root" ] || exit 255
+case $1 in
+rsync) all=$*; exec \${all% /} "$root/" ;;
+sh) sed -E "s#([' ])/(etc|var)/#\\\\1$root/\\\\2/#g" | "$@" >out && sed "s#$root##" out ;;
+esac`;
+
+/** A cluster directory whose API never responds, with empty machines. */
+async function site() {
+  const { dir, run } = await offlineCluster({ files: [{ path: '/etc/example/run', content: 'true', mode: '0750' }] });
+  run(0, 'init');
   const write = (path: string, text: string, mode = 0o600) => {
     mkdirSync(dirname(join(dir, path)), { recursive: true });
     writeFileSync(join(dir, path), text, { mode });
   };
+  const record = 'echo "$@" >>calls';
+  const programs = { ssh: SSH, systemctl: record, sleep: record, sync: '', bootstrap: `exec node ${BOOTSTRAP} "$@"` };
+  for (const [name, text] of Object.entries(programs)) write(`bin/${name}`, `#!/bin/sh\n${text}`, 0o755);
+  // as on macOS
   write(
-    'bin/on',
-    `#!/bin/sh\nsed -E "/^(put|install|rm) /s#'/#'$PWD/machines/$1/#" | sh -es >out && sed "s#$PWD/machines/$1##" out`,
-    0o755,
+    'deliver.sh',
+    `rsync() { command rsync --protocol=29 "$@"; }\n${blocksOf('docs/guides/deliver-files.md', 'sh')[0]}`,
   );
-  for (const name of ['systemctl', 'sleep']) write(`bin/${name}`, '#!/bin/sh\necho "$@" >>calls', 0o755);
-  for (const path of [KEY, MANIFEST, '/etc/systemd/system/kubelet.service.d/20-bootstrap.conf', "/etc/it's $odd"])
-    write(`nodes/w1${path}`, 'first');
-  const deliver = (...args: string[]) =>
-    spawnSync(join(ROOT, 'node_modules/.bin/zx'), [join(ROOT, 'docs/deploy/deliver.mjs'), '--via', 'on {}', ...args], {
-      cwd: dir,
-      env: { ...process.env, PATH: `${dir}/bin:${process.env['PATH']}` },
-      encoding: 'utf8',
-    });
-  return { dir, write, deliver };
+  const env = { ...process.env, PATH: `${dir}/bin:${process.env['PATH']}` };
+  const sh = (command: string) => spawnSync('sh', ['-ec', command], { cwd: dir, env, encoding: 'utf8' });
+  sh('for node in cp1 cp2 cp3 w1; do mkdir -p -m 751 machines/$node/etc machines/$node/var; done');
+  return { dir, run, write, sh, deliver: (...args: string[]) => sh(`${ZX} ${args.join(' ')}`) };
 }
 
-describe.runIf(process.platform === 'linux')('deliver.mjs', () => {
-  test('keeps modes, writes manifests last, and touches only changed files', () => {
-    const { dir, write, deliver } = site();
-    const stat = (path: string) => statSync(join(dir, 'machines/w1', path));
-    chmodSync(join(dir, 'nodes/w1', dirname(MANIFEST)), 0o700);
-    expect(deliver('files', 'w1')).toMatchObject({
-      status: 0,
-      stdout: expect.stringMatching(/it's \$odd.*web.yaml\n$/s),
-    });
+describe.runIf(process.platform === 'linux' && needTool('rsync') && needTool('age')).each([
+  ['rsync', 'sh deliver.sh'],
+  ['zx', `${ZX} files`],
+])('the recipe for %s', { timeout: 180_000 }, (_, recipe) => {
+  test('installs and renews without an API, and takes no mode from the local disk', async () => {
+    const { dir, run, sh } = await site();
+    const stat = (path: string) => statSync(join(dir, 'machines/cp1', path));
+    const rendered = snapshot(join(dir, 'nodes/cp1'));
+    sh('chmod -R 777 nodes');
+    expect(sh(`${recipe} cp1 w1`)).toMatchObject({ status: 0 });
+    expect(snapshot(join(dir, 'machines/cp1'))).toEqual(rendered);
+    const modes = ['/etc', '/var', '/var/lib', '/var/lib/etcd', KEY].map((path) => stat(path).mode & 0o777);
+    expect(modes).toEqual([0o751, 0o751, 0o755, 0o700, 0o600]);
+
     const { ino, ctimeMs } = stat(MANIFEST);
-    write(`nodes/w1${KEY}`, 'second');
-    expect(deliver('files', 'w1')).toMatchObject({ status: 0, stdout: `w1: wrote ${KEY}\n` });
+    run(0, 'certs', 'renew');
+    expect(sh(`chmod 644 machines/cp1${KEY}; ${recipe} cp1`)).toMatchObject({ status: 0 });
+    expect(snapshot(join(dir, 'machines/cp1'))).toEqual(snapshot(join(dir, 'nodes/cp1')));
     expect(stat(MANIFEST)).toMatchObject({ ino, ctimeMs });
-    expect([KEY, dirname(MANIFEST)].map((path) => stat(path).mode & 0o777)).toEqual([0o600, 0o700]);
-    expect(readFileSync(join(dir, 'calls'), 'utf8').match(/restart kubelet/g)).toHaveLength(1);
+    expect(readFileSync(join(dir, 'calls'), 'utf8').match(/restart kubelet/g)).toHaveLength(2);
   });
 
-  test('and the recipe for rsync deliver no certificates without their keys', () => {
-    const { dir, write, deliver } = site();
-    write('nodes/w1/etc/kubernetes/pki/kubelet/client.crt', 'renewed');
-    expect(deliver('files', 'w1')).toMatchObject({ status: 1, stderr: expect.stringContaining('lacks its keys') });
-    const recipe = `ssh() { exit 9; }; ${blocksOf('docs/guides/deliver-files.md', 'sh')[0]}`;
-    expect(spawnSync('sh', ['-c', recipe, 'deliver.sh', 'w1'], { cwd: dir, encoding: 'utf8' })).toMatchObject({
-      status: 1,
-      stdout: 'nodes/w1 lacks its keys\n',
-    });
-    expect(existsSync(join(dir, 'machines'))).toBe(false);
+  test('starts no second etcd cluster, even if only the new machines are selected', async () => {
+    const { dir, run, sh } = await site();
+    sh('cp -R nodes/cp1 machines/');
+    const nodes = [1, 2, 3].map((i) => ({ name: `cp${i}`, addresses: [`192.0.2.1${i}`] }));
+    run(0, 'render', '--set', `spec.nodes=${JSON.stringify(nodes)}`);
+    const expectRefusal = (before: string, reason: string) => {
+      const { status, stdout, stderr } = sh(`${before}; ${recipe} cp2 cp3`);
+      expect(stdout + stderr).toContain(reason);
+      expect(status).not.toBe(0);
+      expect(snapshot(join(dir, 'machines/cp2'))).toEqual({});
+    };
+    expectRefusal('true', 'a second, empty cluster');
+    // the machines were members, and have lost their disks
+    expectRefusal(
+      'cp -R nodes/cp1 machines/; mkdir -p machines/cp1/var/lib/kubelet/pods/0-1',
+      'a second, empty cluster',
+    );
+    expectRefusal('rm -r machines/cp1', 'cannot read the files on cp1');
+    expectRefusal('age-keygen -o id; BOOTSTRAP_AGE_IDENTITY=id bootstrap pki encrypt', 'lacks its keys');
   });
+});
 
-  test('fails if bootstrap has rejected the phase', () => {
-    const { write, deliver } = site();
+describe.runIf(process.platform === 'linux')('deliver.mjs, in a rotation,', { timeout: 180_000 }, () => {
+  test('fails if bootstrap has rejected the phase', async () => {
+    const { write, deliver } = await site();
     write('phase.json', JSON.stringify({ error: { message: 'the phase trust is not complete' } }));
     expect(deliver('steps', 'phase.json')).toMatchObject({
       status: 1,
@@ -70,11 +99,11 @@ describe.runIf(process.platform === 'linux')('deliver.mjs', () => {
     });
   });
 
-  test('stops at a manual step and at the first failure', () => {
-    const { dir, write, deliver } = site();
+  test('stops at a manual step and at the first failure', async () => {
+    const { dir, write, deliver } = await site();
     const steps = [
       { action: 'manual' },
-      { action: 'copy', files: [KEY] },
+      { action: 'copy', files: [KEY, CERTIFICATE] },
       { action: 'run', commands: ['false; true'] },
       { action: 'remove', files: [KEY] },
     ].map((step) => ({ text: '', nodes: ['w1'], files: [], commands: [], ...step }));
@@ -85,6 +114,9 @@ describe.runIf(process.platform === 'linux')('deliver.mjs', () => {
     ];
     expect(follow()).toEqual([2, false]);
     expect(follow('--from', '2')).toEqual([1, true]);
+    expect([KEY, CERTIFICATE].map((path) => statSync(join(dir, 'machines/w1', path)).mode & 0o777)).toEqual([
+      0o600, 0o644,
+    ]);
     expect(follow('--from', '4')).toEqual([0, false]);
   });
 });

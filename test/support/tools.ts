@@ -46,6 +46,7 @@ export const TOOLS = {
   dpkg: { install: 'dpkg', tests: 'the packages of a release' },
   openssl: { install: 'openssl', tests: 'keys and certificates with OpenSSL' },
   promtool: { install: 'prometheus', tests: 'the alerts in docs/monitoring' },
+  rsync: { install: 'rsync', tests: 'the recipe for rsync' },
   script: { install: 'bsdutils', tests: 'prompts in a terminal' },
   setpriv: { install: 'util-linux', tests: 'actions without root permissions' },
   shellcheck: { install: 'shellcheck', tests: 'the shell scripts' },

@@ -23,7 +23,7 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
     if (!dryRun) noteRendered(io, rendered);
     throw result.rejection;
   }
-  reportDiagnostics(result.warnings, io);
+  reportDiagnostics([...result.warnings, ...result.needsApply], io);
   if (dryRun && !rendered.objects && rendered.nodes.unchanged)
     io.note(`API objects were not compared; \`bootstrap plan${io.clusterFlags}\` shows their changes`);
   const text = io.isData ? [] : await renderText(result, dryRun, io);
@@ -31,9 +31,9 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   return 0;
 }
 
-function renderData({ rendered, published }: Rendered): Data {
+function renderData({ rendered, published, needsApply }: Rendered): Data {
   const objects = (rendered.objects ?? []).map(({ kind, name }) => ({ kind, name }));
-  const data = { ...renderedData(rendered), objects };
+  const data = { ...renderedData(rendered), objects, needsApply: needsApply.map(({ message }) => message) };
   return published ? { ...data, served: servedData(published.changes) } : data;
 }
 
@@ -46,6 +46,12 @@ async function renderText(result: Rendered, dryRun: boolean, io: Io): Promise<re
   if (dryRun) {
     const diff = await renderedDiff(rendered, io.color);
     if (diff) lines.unshift(diff);
+  } else if (result.needsApply.length) {
+    lines.push(
+      '',
+      'Next, if the cluster is running, follow the warnings. They compare with the previous files in nodes/.',
+    );
+    lines.push(`  To compare with the cluster: bootstrap plan${io.clusterFlags}`);
   } else if (!published && (rendered.nodes.changes.length || rendered.objects?.length)) {
     lines.push(...deliverySteps(result, io));
   }

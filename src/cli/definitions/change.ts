@@ -8,6 +8,10 @@ export const PLAN_OPTIONS = {
   '--prune': 'also show the API objects and charts that `apply --prune` would remove; removes nothing',
   '--out <file>': { text: 'save the plan for `bootstrap apply <file>`', conflicts: ['kubeconfig'] },
   ...THROUGH_API,
+  '--before-copy': {
+    text: 'with --kubeconfig: check that nodes/ can be copied to the nodes; reads their reports from stdin (docs/guides/deliver-files.md)',
+    conflicts: ['prune'],
+  },
 } as const satisfies OptionTable;
 
 export function planCommand(root: CliCommand): void {

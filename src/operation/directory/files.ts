@@ -23,6 +23,7 @@ import type { ClusterDirectory, RenderedDirectory } from '../cluster-directory.t
 import type { Workspace } from '../load-cluster.ts';
 import { type ObjectChange, objectChanges, objectTexts } from '../rendered-objects.ts';
 import type { Certificates } from './certificates.ts';
+import { writeDeliveryFiles } from './delivery-files.ts';
 import { markApplied, recordUnapplied } from './endpoints.ts';
 import { warnAboutMountedCertificates } from './mounted-certificates.ts';
 
@@ -83,6 +84,10 @@ export async function renderFiles(
   // only input that was checked and rendered completely
   const input = objects && !context.keepsSettings ? loaded.input : undefined;
   if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes, objects, input);
+  await writeDeliveryFiles(
+    directory,
+    placed.filter(({ node }) => options.nodes?.has(node) ?? true),
+  );
   await writeFilesAtomic(kubeconfigs, { durable: false });
   if (endpointMove === 'new') await recordUnapplied(space, apiPlace(cluster));
   if (endpointMove === 'back') markApplied(space);

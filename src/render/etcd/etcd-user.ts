@@ -31,7 +31,7 @@ export function isRootless({ leastPrivilege }: Cluster, node: ClusterNode): bool
  * The owner that etcd's data and keys need for its pod, whatever sets the user of the pod: `232:232`. templates/node/node.sh reads
  * the same value from the manifest.
  */
-export function etcdOwner(pods: readonly PlannedPod[]): string {
+export function etcdOwner(pods: readonly Pick<PlannedPod, 'component' | 'data'>[]): string {
   const pod = pods.find(({ component }) => component === 'etcd');
   const [user, group] = ['runAsUser', 'runAsGroup'].map(
     (field) =>

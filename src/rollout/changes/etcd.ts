@@ -102,6 +102,15 @@ export const etcdMembership: Rule = ({ etcd, workers }) =>
       what: `${name} is a control-plane node with an etcd member (ID ${BigInt(id).toString(16)})`,
     }));
 
+/** Detects the same from the manifests alone, if the etcd members cannot be listed. */
+export const demotedNodes: Rule<ProcessChange> = ({ controlPlane }) =>
+  controlPlane
+    .filter(({ now, wanted }) => now.processes.has('etcd') && !wanted.processes.size)
+    .map(({ node }) => ({
+      field: 'spec.nodes[].role',
+      what: `${node} would keep its control plane and its etcd member`,
+    }));
+
 /** Revisions contain the addresses of the control-plane nodes, for etcd and for load balancers. */
 export const earlierMembers: Rule = ({ rollback }) => {
   if (!rollback?.hasNewMembers) return [];
@@ -239,12 +248,14 @@ function logDir(process: Process): string {
   return dir ? onHost(process.mounts, dir) : '';
 }
 
+type EncryptionChange = Pick<ClusterChange, 'encryption' | 'running' | 'retired' | 'isStored'>;
+
 /**
  * During a rollout some kube-apiservers have the new files and some the old ones. Each must be able to decrypt what the others
  * write and everything stored in etcd. The phases of a key rotation ensure this (src/pki/secrets/encryption.ts: writingsIn). The stored
  * data is checked in etcd itself, because an etcd restore or a node rollback may have brought back old encryption keys.
  */
-export const encryption: AskingRule = async ({ encryption: wanted, running, retired, isStored }) => {
+export const encryption: AskingRule<EncryptionChange> = async ({ encryption: wanted, running, retired, isStored }) => {
   const living = [...running].filter(([, each]) => runsApiServer(each));
   const found: string[] = [];
   for (const [node, lists] of wanted) {

@@ -13,7 +13,7 @@ import { keptEndpoints, sameEndpoint } from '../../pki/records/endpoints.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
 import { unlessRejected } from '../../util/errors.ts';
-import { below, type Json, type JsonMap, parseJson } from '../../util/json.ts';
+import { below, type Json, type JsonMap, listAt, parseJson, sameJson } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import {
   type AskingRule,
@@ -54,8 +54,7 @@ async function rejectEarlierSubnets({ controlPlane, api }: NetworkChange): Promi
   const found = controlPlane.map(async ({ now, wanted, hasServed }) => {
     const [from, to] = [readSubnets(now), readSubnets(wanted)];
     const services = to.serviceSubnets.length ? serviceRejections(apiAddress(from.serviceSubnets), to) : [];
-    const shrinks = from.podSubnets.some((range, i) => !isWithin(range, to.podSubnets[i] ?? ''));
-    if (!shrinks || !to.podSubnets.length) return services;
+    if (!losesPodRanges(from, to)) return services;
     // the rollback may be what repairs the API
     const nodes =
       (await api()
@@ -73,6 +72,48 @@ async function rejectEarlierSubnets({ controlPlane, api }: NetworkChange): Promi
   });
   return (await Promise.all(found)).find((rejections) => rejections.length) ?? [];
 }
+
+/**
+ * The check of `networks` from the flags of the components.
+ * @param nodes those of the API; without them, any range of the old pod subnet may be in use
+ */
+export function subnetRejections(
+  { controlPlane, running }: ProcessChange,
+  nodes?: readonly Node[],
+): readonly Rejection[] {
+  const found = controlPlane.map(({ now, wanted }): readonly Rejection[] => {
+    const from = readSubnets(now);
+    const to = readSubnets(wanted);
+    const hasSubnets = (other: Running) => sameJson(readSubnets(other), to);
+    if (!to.serviceSubnets.length || isTaken({ running }, hasSubnets)) return [];
+
+    const services = serviceRejections(apiAddress(from.serviceSubnets), to);
+    if (!losesPodRanges(from, to)) return services;
+    if (nodes) return [...services, ...podRejections(nodes, to)];
+    const what = `nodes have pod ranges in ${from.podSubnets.join()}, and kube-controller-manager exits if one is outside of ${to.podSubnets.join()}`;
+    return [...services, { field: 'spec.networking.podSubnet', what }];
+  });
+  return found.find((rejections) => rejections.length) ?? [];
+}
+
+/** The rest of `networkRejections`, without an API. @param previous the last rendered text of an API object that has changed since */
+export function renderedObjectRejections(
+  previous: (object: string) => string | undefined,
+  networking: Networking,
+): readonly Rejection[] {
+  const dataOf = (name: string) => below(readManifest(previous(`ConfigMap ${name}`) ?? ''), 'data');
+  const domain = below(dataOf('kube-system/kubeadm-config'), 'ClusterConfiguration', 'networking', 'dnsDomain');
+  const plugin = PLUGINS.find(([, namespace, name]) => previous(`DaemonSet ${namespace}/${name}`));
+  const flannel = listAt(dataOf('kube-flannel/kube-flannel-cfg'), 'net-conf.json').join('\n');
+  return [
+    ...domainRejections(domain, networking),
+    ...(plugin ? otherPlugin(plugin, networking.plugin) : []),
+    ...(usesDefaultPort(networking) ? keptPort(flannel) : []),
+  ];
+}
+
+const losesPodRanges = (from: Subnets, to: Subnets): boolean =>
+  to.podSubnets.length > 0 && from.podSubnets.some((range, i) => !isWithin(range, to.podSubnets[i] ?? ''));
 
 type Subnets = Pick<Networking, 'serviceSubnets' | 'podSubnets'>;
 
@@ -117,31 +158,40 @@ async function pluginRejections(api: ObjectApi, { plugin }: Networking): Promise
   const exists = async ([, namespace, name]: (typeof PLUGINS)[number]) =>
     isSuccess(await requestWithRetry(api, 'GET', PATHS.daemonSets.named(namespace, name), {}, retryFor(10)));
   for (const each of PLUGINS.toSorted((a, b) => Number(b[0] === plugin) - Number(a[0] === plugin))) {
-    if (!(await exists(each))) continue;
-    const [running, namespace, name] = each;
-    const what = `the cluster runs ${running} (DaemonSet ${namespace}/${name}), whose pods could not connect to those of ${plugin}`;
-    const way = `keep ${running}, or set \`plugin: none\` and migrate by hand, as the documentation of ${plugin} describes`;
-    return running === plugin ? [] : [{ field: 'spec.networking.plugin', what, way }];
+    if (await exists(each)) return otherPlugin(each, plugin);
   }
   return [];
+}
+
+function otherPlugin([running, namespace, name]: (typeof PLUGINS)[number], plugin: string): readonly Rejection[] {
+  if (plugin === running || plugin === 'none') return [];
+  const what = `the cluster runs ${running} (DaemonSet ${namespace}/${name}), whose pods could not connect to those of ${plugin}`;
+  const way = `keep ${running}, or set \`plugin: none\` and migrate by hand, as the documentation of ${plugin} describes`;
+  return [{ field: 'spec.networking.plugin', what, way }];
 }
 
 /** The default of Linux, which flannel uses if its configuration has no port. */
 const VXLAN_PORT = 8472;
 
 /** Without a port in its configuration, flannel keeps an existing network interface with any port (device.go, vxlanLinksIncompat). */
-async function vxlanRejections(api: ObjectApi, { plugin, vxlanPort }: Networking): Promise<readonly Rejection[]> {
-  if (plugin !== 'flannel' || vxlanPort !== undefined) return [];
+async function vxlanRejections(api: ObjectApi, networking: Networking): Promise<readonly Rejection[]> {
+  if (!usesDefaultPort(networking)) return [];
   const path = PATHS.configMaps.named('kube-flannel', 'kube-flannel-cfg');
   const answer = await requestWithRetry(api, 'GET', path, {}, retryFor(10));
   const config = isSuccess(answer) ? bodyOf<ConfigMap>(answer) : undefined;
-  const port = below(parseJson(config?.data?.['net-conf.json'] ?? ''), 'Backend', 'Port');
   // `apply` does not overwrite a port that the user has edited into the ConfigMap
   const managers = config?.metadata?.managedFields ?? [];
   const isEdited = managers.some(
     (each) => each.manager !== 'bootstrap' && below(each.fieldsV1, 'f:data', 'f:net-conf.json'),
   );
-  if (typeof port !== 'number' || port === VXLAN_PORT || isEdited) return [];
+  return isEdited ? [] : keptPort(config?.data?.['net-conf.json'] ?? '');
+}
+
+const usesDefaultPort = ({ plugin, vxlanPort }: Networking): boolean => plugin === 'flannel' && vxlanPort === undefined;
+
+function keptPort(netConf: string): readonly Rejection[] {
+  const port = below(parseJson(netConf), 'Backend', 'Port');
+  if (typeof port !== 'number' || port === VXLAN_PORT) return [];
   const what = `nodes would keep the port ${port} until they reboot, and then use ${VXLAN_PORT}`;
   return [{ field: 'spec.networking.vxlanPort', what }];
 }

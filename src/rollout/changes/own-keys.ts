@@ -33,7 +33,7 @@ export function findKeyFile(running: Running): string | undefined {
 }
 
 /** Undefined if the file configures no resource. An API server does not start with such a file. */
-function parseOwnKeys(content: Buffer): OwnKeys | undefined {
+export function parseOwnKeys(content: Buffer): OwnKeys | undefined {
   const entries = listAt(readManifest(content), 'resources').flatMap((section) => {
     const keys = listAt(section, 'providers').flatMap(parseProvider);
     return listAt(section, 'resources').flatMap((resource) => keys.map((key) => [String(resource), key] as const));
@@ -119,8 +119,10 @@ export function findLostKeys(now: Running, wanted: Running): readonly LostKey[] 
   );
 }
 
+type KeyChange = Pick<ClusterChange, 'controlPlane' | 'running' | 'readyApis' | 'isStored' | 'rollback'>;
+
 /** No API server may lose a key of the user's own file that data may have been written with. */
-export const ownKeys: AskingRule = async (change) => {
+export const ownKeys: AskingRule<KeyChange> = async (change) => {
   const rejections: Rejection[] = [];
   for (const node of change.controlPlane) {
     const needed: (readonly [Provider, string])[] = [];
@@ -137,7 +139,7 @@ export const ownKeys: AskingRule = async (change) => {
 };
 
 async function isKeyNeeded(
-  { running, readyApis, isStored, rollback }: ClusterChange,
+  { running, readyApis, isStored, rollback }: KeyChange,
   { node, wanted, isRollback }: ControlPlaneNodeChange,
   { resource, provider, isWriter, isReplaced }: LostKey,
 ): Promise<boolean> {

@@ -6,7 +6,7 @@ import type { Rejection, Rule } from './rejection.ts';
 import type { Running } from './running.ts';
 
 /** In bytes. A negative value disables it (etcd, server/storage/quota.go). */
-function quotaOf({ processes }: Running): number {
+export function quotaOf({ processes }: Running): number {
   const etcd = processes.get('etcd');
   const quota = Number(etcd && etcdSetting(etcd, 'quota-backend-bytes')) || DEFAULT_QUOTA;
   return quota < 0 ? Number.POSITIVE_INFINITY : quota;

@@ -78,11 +78,23 @@ export class RejectedChange extends BootstrapError {
   }
 }
 
+const insteadOf = ({ field, way }: Rejection): readonly string[] =>
+  way === undefined ? FIELD_CHANGES[field].refused.instead : [way];
+
+/** One text for each kind of rejection, for warnings: the field, the consequence on the first node, and what to do instead. */
+export function summarizeRejections(rejections: readonly Rejection[]): readonly string[] {
+  const texts = new Map<string, string>();
+  for (const rejection of rejections) {
+    const { field, what } = rejection;
+    const instead = insteadLines(insteadOf(rejection)).join('; ');
+    if (!texts.has(field + instead)) texts.set(field + instead, `${field}: ${what}. Instead: ${instead}`);
+  }
+  return [...texts.values()];
+}
+
 /** @throws BootstrapError `refused` with each change, its consequence and what to do instead */
 export function rejectAll(rejections: readonly Rejection[]): void {
   if (!rejections.length) return;
-  const insteadOf = ({ field, way }: Rejection): readonly string[] =>
-    way === undefined ? FIELD_CHANGES[field].refused.instead : [way];
   const fields = [...new Set(rejections.map(({ field }) => field))].flatMap((field) => {
     const ofField = rejections.filter((rejection) => rejection.field === field);
     const ways = new Set(ofField.map((rejection) => insteadLines(insteadOf(rejection)).join('\n    ')));

@@ -46,6 +46,7 @@ export function planData(plan: Plan) {
     unknown: plan.unknown,
     notSeen: plan.unchecked ?? [],
     warnings: plan.warnings,
+    ...(plan.needsApply && { needsApply: plan.needsApply }),
     ...(plan.notes?.length && { notes: plan.notes }),
     problems: problemsData(plan.problems),
     leaves: plan.emulationEnd?.from ?? null,

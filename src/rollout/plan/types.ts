@@ -71,6 +71,8 @@ export interface Plan {
    * the machines were checked.
    */
   readonly unchecked?: readonly string[];
+  /** In such a plan: the changes that copying files cannot make, as sentences. */
+  readonly needsApply?: readonly string[];
   /** What could not be checked although it decides whether the change is safe, as sentences. */
   readonly unknown: readonly string[];
 }

@@ -16,16 +16,17 @@ import type { Run } from '../../operation/run.ts';
 import { listPki } from '../../pki/list.ts';
 import { keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
 import { INPUTS_DIGEST } from '../../render/manifests/stamp.ts';
-import { encryptionFlag } from '../../rollout/changes/etcd.ts';
-import { processRejections, rejectAll } from '../../rollout/changes/reject-changes.ts';
+import { demotedNodes, encryptionFlag } from '../../rollout/changes/etcd.ts';
+import { processRejections, rejectAll, summarizeRejections } from '../../rollout/changes/reject-changes.ts';
 import type { ProcessChange } from '../../rollout/changes/rejection.ts';
 import { runningBy, runningWith } from '../../rollout/changes/running.ts';
-import { type EmulationEnd, findEmulationEnd } from '../../rollout/changes/versions.ts';
+import { type EmulationEnd, findEmulationEnd, versions } from '../../rollout/changes/versions.ts';
 import { stateOf } from '../../rollout/plan/file-changes.ts';
 import { planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { listed } from '../../util/text.ts';
 import { describeNodeRemovals, listRemovedNodes } from './finish/removed-nodes.ts';
+import { compareKubeletConfig, kubeletVersionsIn, listApplyOnlyChanges } from './needs-apply.ts';
 import { APPLY, buildApiOnlyPhases, selectTasksForOutdatedDirectory } from './phases.ts';
 import { planApiTasks } from './plan.ts';
 import { addApiReaders } from './readers.ts';
@@ -57,12 +58,17 @@ export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen:
         addApiReaders({ space, loaded, chosen, signal, warn, rendered: context, ...access }),
         tasks,
       );
+      const applyOnly = [
+        ...listApplyOnlyChanges(nodesSeen, chosen, context.view),
+        ...(await compareKubeletConfig(loaded, context, plan)),
+      ];
       const isControlPlaneNode = ({ node }: NodePlan) => cluster.controlPlaneNodes.some(({ name }) => name === node);
       return {
         ...plan,
         nodes: plans.filter(isControlPlaneNode),
         workers: plans.filter((plan) => !isControlPlaneNode(plan)),
         outdated,
+        needsApply: outdated ? [] : summarizeRejections(applyOnly),
         parts: [...plan.parts, ...(removed.length ? [describeNodeRemovals(removed)] : [])],
         unchecked: [
           ...context.unseen,
@@ -129,12 +135,14 @@ export async function rejectHarmfulChanges(
     unseen: [],
     // the API responds, so etcd has a quorum
     etcd: { answering: names, healthy: names },
-    kubelets: new Map([...view.nodes].map(([name, node]) => [name, node.status?.nodeInfo?.kubeletVersion ?? ''])),
+    kubelets: kubeletVersionsIn(view),
     readyApis: new Set(there.filter(({ isReady }) => isReady).map(({ node }) => node)),
   };
   const leaves = findEmulationEnd(change);
-  // `apply` would keep the emulation, which is a different change
-  if (!leaves) rejectAll([...(await processRejections(change)), ...encryptionFlag(change)]);
+  const rejections = [...(await processRejections(change)), ...encryptionFlag(change), ...demotedNodes(change)];
+  // `apply` would keep the emulation, and with it other versions
+  const ignored = leaves ? versions(change).map(({ what }) => what) : [];
+  rejectAll(rejections.filter(({ what }) => !ignored.includes(what)));
   return leaves;
 }
 

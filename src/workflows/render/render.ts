@@ -11,6 +11,7 @@ import { chosenNodes } from '../../operation/nodes.ts';
 import { planServeFolder, type ServePlan, warnIfUnpublished } from '../../operation/served-pods.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { forRenewal, loadForCertificates } from '../certs/load.ts';
+import { warnOfCopying } from '../delivery/warnings.ts';
 import { isRenewalDue, rejectionOfEdit } from './edited-input.ts';
 
 interface RenderRequest extends ClusterOptions, Pick<CertificateOptions, 'renewBefore' | 'onKey'> {
@@ -25,6 +26,8 @@ export interface Rendered extends RenderedCluster {
   readonly kind: 'rendered';
   readonly published: ServePlan | undefined;
   readonly warnings: readonly Diagnostic[];
+  /** Changes that copying the files cannot make on a running cluster. */
+  readonly needsApply: readonly Diagnostic[];
 }
 
 /** An edit has errors, but the certificates that were due are renewed. */
@@ -66,7 +69,8 @@ export async function renderDirectory(
       await published?.publish(nodes);
       await storeCharts(loaded.charts(), loaded.cluster, false);
     }
-    return { ...result, kind: 'rendered', published, warnings: warningsOf(result, nodes, published) };
+    const needsApply = await warnOfCopying(result, dryRun);
+    return { ...result, kind: 'rendered', published, needsApply, warnings: warningsOf(result, nodes, published) };
   });
 }
 

@@ -15,6 +15,7 @@ import { secretPaths, withToken } from '../../publish/user-data/worker-group.ts'
 import { PKI } from '../../render/layout.ts';
 import { type CreatedToken, extendToken } from '../../rollout/token.ts';
 import type { Diagnostic } from '../../util/errors.ts';
+import { warnOfBooting } from '../delivery/warnings.ts';
 import { replacedFiles } from './earlier-files.ts';
 import type { UserDataRequest } from './request.ts';
 import { checkRequired } from './required.ts';
@@ -66,10 +67,12 @@ export async function generateUserData(
   const rendered = await renderClusterDirectory(space, loaded, {
     onKey: hooks.onKey,
     byUserData: true,
+    comparesObjects: true,
     // the node of a group exists only in this run
     dryRun: group !== undefined,
   });
-  hooks.onRendered(rendered);
+  // user-data contains no API objects
+  hooks.onRendered({ ...rendered, objects: undefined });
   const source = { space, loaded, rendered };
   const token = group === undefined ? undefined : await hooks.tokenFor(group, source);
   const made = await documentsOf(source, request, token);
@@ -85,7 +88,7 @@ export async function generateUserData(
     contents: contentsOf(source, nodes, token),
     renewed: rendered.pki.filter(({ kind }) => isSaved && kind !== 'created').map(({ path }) => path),
     undelivered: rendered.undelivered,
-    warnings: [...userDataWarnings(source, request, made), ...replaced],
+    warnings: [...userDataWarnings(source, request, made), ...replaced, ...(await warnOfBooting(source))],
   };
 }
 

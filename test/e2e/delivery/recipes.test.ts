@@ -1,4 +1,4 @@
-import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { blocksOf } from '../../support/manual.ts';
@@ -28,12 +28,28 @@ function saveRecipes(): void {
   writeFileSync(join(BIN, 'ssh'), `#!/bin/sh\nexec ${HOME}/bin/ssh -F ${BIN}/config "$@"\n`, { mode: 0o755 });
 }
 
-describe.each([
+async function expectModes() {
+  const secrets = "/var/lib/etcd $(find /etc/kubernetes -name '*.key' -o -name '*.conf')";
+  for (const node of NAMES) {
+    expect(await inHost(node, `stat -c '%U %a' ${secrets} | sort -u`)).toBe('root 600\nroot 700\n');
+    expect(await inHost(node, 'stat -c %a /etc /etc/systemd /etc/systemd/system /var /var/lib | sort -u')).toBe(
+      '755\n',
+    );
+  }
+}
+
+const SPLIT = 'a second, empty cluster';
+
+const run = (command: string) => asUser(CLUSTER, `PATH=${BIN}:$PATH; ${command}`);
+
+const RECIPES = [
   ['rsync', 'sh deliver.sh cp1 cp2 cp3'],
   ['Ansible', 'LC_ALL=C.UTF-8 ANSIBLE_PIPELINING=1 ansible-playbook -i cp1,cp2,cp3 deliver.yaml'],
   ['zx', `${ROOT}node_modules/.bin/zx ${ROOT}docs/deploy/deliver.mjs --via 'ssh root@{}' files cp1 cp2 cp3`],
-])('the recipe for %s', { timeout: 20 * 60_000 }, (_, command) => {
-  const deliver = () => asUser(CLUSTER, `PATH=${BIN}:$PATH; ${command}`);
+] as const;
+
+describe.each(RECIPES)('the recipe for %s', { timeout: 20 * 60_000 }, (_, command) => {
+  const deliver = () => run(command);
 
   test('installs a cluster', async () => {
     await newHosts();
@@ -43,7 +59,10 @@ describe.each([
     const manifest = { apiVersion: 'v1', kind: 'Pod', metadata: { name: 'idle' }, spec };
     edit({ 'spec.staticPods': [{ manifest, nodes: ['cp1'] }] });
     must(await bootstrap('render'));
+    // like a copy from git or an archive
+    await asUser(CLUSTER, 'find nodes -type d -exec chmod 750 {} + -o -exec chmod 644 {} +');
     await deliver();
+    await expectModes();
     must(await bootstrap('apply', '--objects', '--yes'));
     await until(
       'all pods are ready',
@@ -75,9 +94,32 @@ describe.each([
     expect(restarted(before, await runningInstances())).toEqual([]);
   });
 
-  test('lets no other user read a key or the etcd data', async () => {
-    const secrets = "/var/lib/etcd $(find /etc/kubernetes -name '*.key' -o -name '*.conf')";
-    for (const node of NAMES)
-      expect(await inHost(node, `stat -c '%U %a' ${secrets} | sort -u`)).toBe('root 600\nroot 700\n');
+  test('lets no other user read a key or the etcd data', expectModes);
+});
+
+describe('a running cluster with one node', { timeout: 20 * 60_000 }, () => {
+  test('grows to three nodes in its cluster file, and render warns', async () => {
+    await newHosts();
+    saveRecipes();
+    const nodes = NAMES.map((name) => ({ name, addresses: [NODE_ADDRESSES[name]] }));
+    for (const name of ['pki', 'nodes', 'admin.conf', 'super-admin.conf'])
+      rmSync(join(CLUSTER, name), { recursive: true });
+    edit({ 'spec.profiles': ['single'], 'spec.nodes': nodes.slice(0, 1) });
+    must(await bootstrap('init'));
+    await run('sh deliver.sh cp1');
+    must(await bootstrap('apply', '--objects', '--yes'));
+    await until('etcd has its mirror pod', () => kubectl('get', 'pod', '-nkube-system', 'etcd-cp1'));
+
+    edit({ 'spec.profiles': ['ha'], 'spec.nodes': nodes });
+    expect(must(await bootstrap('render')).stderr).toContain(SPLIT);
+    const planned = await bootstrap('plan', '--kubeconfig', 'admin.conf');
+    expect(planned).toMatchObject({ status: 2, stderr: expect.stringContaining(SPLIT) });
+  });
+
+  test.each(RECIPES)('is not split by the recipe for %s', async (_, command) => {
+    const installed = () => Promise.all(NAMES.map((node) => inHost(node, 'cat /etc/kubernetes/manifests/* | cksum')));
+    const before = await installed();
+    for (const each of [command, command.replace(/cp1[ ,]/, '')]) expect(await run(`! ${each} 2>&1`)).toContain(SPLIT);
+    expect(await installed()).toEqual(before);
   });
 });

@@ -1,0 +1,85 @@
+import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { allNodes } from '../../config/cluster.ts';
+import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
+import { effectWord, inPlacingOrder } from '../../node-files/revision-index.ts';
+import { isEncrypted } from '../../pki/age/keys.ts';
+import { DELIVERY } from '../../publish/directory.ts';
+import { MANIFESTS } from '../../render/layout.ts';
+import { comparedPaths, readerOf } from '../../rollout/changes/settings.ts';
+import { readAsset } from '../../util/assets.ts';
+import { makeDirectory, removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import type { ClusterDirectory } from '../cluster-directory.ts';
+
+/** Lists the names of the control-plane nodes. */
+export const CONTROL_PLANE_LIST = 'control-plane';
+
+/**
+ * Writes `nodes/.delivery/` for the recipes of docs/guides/deliver-files.md. It has the modes, because git, archives and a umask
+ * change those in `nodes/`.
+ * @param fileSets of the nodes that were just written
+ */
+export async function writeDeliveryFiles(
+  { space, loaded }: ClusterDirectory,
+  fileSets: readonly NodeFiles[],
+): Promise<void> {
+  const root = join(space.dir, 'nodes');
+  const folder = join(root, DELIVERY);
+  // certificates without their keys would break the nodes
+  if (isEncrypted(join(space.dir, 'pki'))) return rmSync(folder, { recursive: true, force: true });
+  const { onlyCertificates } = loaded.context;
+  if (onlyCertificates && (existsSync(folder) || !existsSync(root))) return;
+
+  const template = (name: string) => String(readAsset(join(space.packageDir, 'templates/node', name)));
+  const script = template('delivery.sh');
+  const texts = new Map([
+    ['check.sh', template('delivery-check.sh')],
+    [CONTROL_PLANE_LIST, asLines(loaded.cluster.controlPlaneNodes.map(({ name }) => name))],
+  ]);
+  for (const fileSet of fileSets) {
+    const { node } = fileSet;
+    const isWritten = ({ path }: NodeFile) => !onlyCertificates || existsSync(join(root, node, path));
+    const files = inPlacingOrder(fileSet.files.filter(isWritten));
+    const paths = files.map(({ path }) => path);
+    texts.set(`${node}.files`, asLines(paths.filter((path) => !isManifest(path))));
+    texts.set(`${node}.manifests`, asLines(paths.filter(isManifest)));
+    texts.set(
+      `${node}.script`,
+      script.replace('# @paths\n', () => pathFunctions({ ...fileSet, files })),
+    );
+  }
+
+  await makeDirectory(folder, 0o700);
+  const changed = [...texts]
+    .map(([name, content]) => ({ path: join(folder, name), content, mode: 0o600 }))
+    .filter(({ path, content }) => !existsSync(path) || readFileSync(path, 'utf8') !== content);
+  await writeFilesAtomic(changed, { durable: false });
+
+  const names = new Set(allNodes(loaded.cluster).map(({ name }) => name));
+  const leftovers = readdirSync(folder).filter((name) => !texts.has(name) && !names.has(name.replace(/\.\w+$/, '')));
+  await removeFiles(leftovers.map((name) => join(folder, name)));
+}
+
+const asLines = (lines: readonly string[]): string => lines.map((line) => `${line}\n`).join('');
+
+const isManifest = (path: string): boolean => path.startsWith(`${MANIFESTS}/`);
+
+const isReadByKubelet = ({ path, effect }: NodeFile): boolean =>
+  effectWord(effect).includes('kubelet') || /^\/(?:etc\/systemd|var\/lib\/kubelet)\//.test(path);
+
+function pathFunctions(fileSet: NodeFiles): string {
+  const { directories, files } = fileSet;
+  const withMode = ({ path, mode }: Pick<NodeFile, 'path' | 'mode'>) => `${shellQuoted(path)} ${mode.toString(8)}`;
+  const privateFiles = files.filter(({ path, mode }) => !(mode & 0o004) && !isManifest(path));
+  const calls = {
+    each_directory: directories.map(withMode),
+    each_file: files.map(withMode),
+    each_private_file: privateFiles.map(withMode),
+    each_kubelet_file: files.filter(isReadByKubelet).map(withMode),
+    each_compared_file: comparedPaths(readerOf(fileSet)).map(shellQuoted),
+  };
+  return asLines(
+    Object.entries(calls).flatMap(([name, all]) => [`${name}() { :`, ...all.map((words) => `  "$1" ${words}`), '}']),
+  );
+}

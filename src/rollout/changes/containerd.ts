@@ -1,0 +1,25 @@
+import { parse } from 'smol-toml';
+import { type Json, textAt } from '../../util/json.ts';
+import { type FileReader, OWN_CONTAINERD_FILES } from './settings.ts';
+
+/** The settings that tell containerd where its containers are, with their defaults. */
+const DIRECTORIES = [
+  { key: 'root', path: ['root'], standard: '/var/lib/containerd' },
+  { key: 'state', path: ['state'], standard: '/run/containerd' },
+  { key: 'root_path', path: ['plugins', 'io.containerd.snapshotter.v1.overlayfs', 'root_path'], standard: '' },
+] as const;
+
+/** containerd's directories according to the files of a node. `own` is undefined if the cluster file does not set it. */
+export function containerdDirectories(read: FileReader) {
+  const settings = OWN_CONTAINERD_FILES.map((path) => parse(String(read(path) ?? ''), { integersAsBigInt: true }));
+  return DIRECTORIES.map(({ key, path, standard }) => {
+    const own = settings.map((each) => textAt(each as Json, ...path)).findLast(Boolean);
+    return { key, standard, own };
+  });
+}
+
+/** Empty if both paths are the same directory. */
+export function describeMove(key: string, before = '', after = ''): readonly string[] {
+  const [from, to] = [before, after].map((path) => path.replace(/^\/var\/run\//, '/run/').replace(/\/+$/, ''));
+  return from === to ? [] : [`${key} would change from ${from || 'its default'} to ${to || 'its default'}`];
+}

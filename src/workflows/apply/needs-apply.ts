@@ -1,0 +1,59 @@
+import type { ApiView } from '../../health/state/through-api.ts';
+import { readManifest } from '../../kubernetes/api/manifest.ts';
+import { nodeNameOf, PATHS } from '../../kubernetes/api/objects.ts';
+import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
+import type { CheckedCluster } from '../../operation/load-cluster.ts';
+import type { ReaderContext } from '../../operation/reader.ts';
+import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
+import { objectName } from '../../render/cluster/object.ts';
+import type { Rejection } from '../../rollout/changes/rejection.ts';
+import { readerOf, readSettings } from '../../rollout/changes/settings.ts';
+import { findEtcdSteps, findMachineSteps, kubeletState } from '../../rollout/changes/without-apply.ts';
+import type { Plan } from '../../rollout/plan/types.ts';
+import { type Json, textAt } from '../../util/json.ts';
+
+interface NodeInApi {
+  readonly wanted: NodeFiles;
+  /** The current ones, as far as they are known. */
+  readonly files: readonly NodeFile[];
+}
+
+/** The nodes that have a mirror pod of etcd. */
+export const etcdNodesIn = ({ pods }: ApiView): readonly string[] =>
+  [...new Set([...pods.values()].map(nodeNameOf))].filter((node) => pods.has(`etcd-${node}`));
+
+export const kubeletVersionsIn = ({ nodes }: ApiView): ReadonlyMap<string, string> =>
+  new Map([...nodes].map(([name, node]) => [name, node.status?.nodeInfo?.kubeletVersion ?? '']));
+
+const KUBELET_CONFIG = 'ConfigMap kube-system/kubelet-config';
+
+/** `nodes/` may already have the new kubelet settings. The API has the cluster-wide ones that were last applied. */
+export async function compareKubeletConfig(
+  loaded: CheckedCluster,
+  { api, identities }: ReaderContext,
+  { objects }: Plan,
+): Promise<readonly Rejection[]> {
+  if (!objects?.some(({ kind, object }) => kind === 'change' && object === KUBELET_CONFIG)) return [];
+  const applied = await api.get(PATHS.configMaps.named('kube-system', 'kubelet-config'));
+  const desired = clusterObjects(loaded.cluster, identities, loaded.context).objects.find(
+    (each) => objectName(each) === KUBELET_CONFIG,
+  );
+  const setupIn = (configMap: Json | undefined) => ({ kubelet: readManifest(textAt(configMap, 'data', 'kubelet')) });
+  return kubeletState({ node: 'on each node', now: setupIn(applied), wanted: setupIn(desired?.data) });
+}
+
+/** The changes that copying files cannot make. */
+export function listApplyOnlyChanges(
+  seen: readonly NodeInApi[],
+  chosen: ReadonlySet<string>,
+  view: ApiView,
+): readonly Rejection[] {
+  const nodes = seen.map(({ wanted, files }) => ({
+    node: wanted.node,
+    now: readSettings(readerOf({ files })),
+    wanted: readSettings(readerOf(wanted)),
+    isChosen: chosen.has(wanted.node),
+  }));
+  const comparison = { nodes, members: etcdNodesIn(view), isInstalled: true };
+  return [...findEtcdSteps(comparison), ...findMachineSteps(comparison)];
+}
