@@ -11,7 +11,9 @@ function saidBy(dir: string, scripts: Readonly<Record<string, string>>, ...args:
 
 function oneNode(): string {
   const dir = emptyDir();
-  expect(bootstrap(dir, 'init', '--profile', 'single', '--node', 'cp1=10.0.0.11').status).toBe(0);
+  // commands that fall back to the API stay on this machine
+  const onLoopback = ['--set', 'spec.apiServer.extraArgs.bind-address=127.0.0.1'];
+  expect(bootstrap(dir, 'init', '--profile', 'single', '--node', 'cp1=10.0.0.11', ...onLoopback).status).toBe(0);
   return dir;
 }
 

@@ -6,7 +6,11 @@ import { freePorts } from '../world/ports.ts';
 describe.runIf(needTool('ssh'))('commands that read a cluster', { timeout: 120_000 }, () => {
   test('exit with status 69, and report no empty or good result, if its only node is unreachable', async () => {
     const [dir, [port]] = [emptyDir(), await freePorts(1)];
-    const settings = [`spec.nodes[0].ssh={host: 127.0.0.1, port: ${port}}`, 'spec.etcd.backup={}'];
+    const settings = [
+      `spec.nodes[0].ssh={host: 127.0.0.1, port: ${port}}`,
+      'spec.etcd.backup={}',
+      `spec.apiServer.extraArgs={bind-address: 127.0.0.1, secure-port: ${port}}`,
+    ];
     const init = [
       'init',
       '--profile',
@@ -25,6 +29,7 @@ describe.runIf(needTool('ssh'))('commands that read a cluster', { timeout: 120_0
       ['etcd members', /^$/],
       ['etcd alarms', /^$/],
       ['token list', /^$/],
+      ['nodes drain cp1', /^$/],
     ] as const)
       expect(bootstrap(dir, ...command.split(' ')), command).toMatchObject({
         status: 69,

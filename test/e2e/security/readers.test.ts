@@ -62,7 +62,7 @@ describe('a user with a read-only kubeconfig and a clone without keys', { timeou
     });
     figure(SCENARIO, '`status` with only the API', status.seconds, 's');
     for (const node of NAMES) expect(status.stdout).toMatch(new RegExp(`^${node} +ok +ok +ok +ok +ok +-$`, 'm'));
-    expect(status.stdout).toContain('3 of 3 members healthy, 2 needed: one may fail');
+    expect(status.stdout).toContain('3 of 3 members healthy, 2 needed: according to their pods');
     const plan = await asAnn('plan');
     figure(SCENARIO, '`plan` with only the API', plan.seconds, 's');
     expect(plan.status, plan.said).toBe(0);

@@ -76,7 +76,11 @@ function listNotSeen({ rows, live }: Overview): readonly string[] {
   if (!live) return ['the certificates on the nodes; --live checks them'];
   const read = live.nodes.filter(({ why }) => why === undefined).map(({ name }) => name);
   const unread = [...new Set(rows.flatMap(({ node }) => node ?? []))].filter((node) => !read.includes(node));
-  return unread.length ? [`the certificate files on ${listed(unread, 5)}`] : [];
+  const silent = live.silent.map(({ node, server }) => onNode(node, server));
+  return [
+    ...(unread.length ? [`the certificate files on ${listed(unread, 5)}`] : []),
+    ...(silent.length ? [`the certificates served by ${listed(silent, 9)}`] : []),
+  ];
 }
 
 /** A line for each certificate, and below each group the command that fixes it. */
@@ -226,6 +230,8 @@ function fixFor(row: CertificateRow, { rows, clusterFlags: more, expiresWithin }
   return { command: `bootstrap certs renew --expires-within ${expiresWithin} --apply${more}` };
 }
 
+const WITHOUT_SSH = 'without SSH, see docs/guides/certs.md#renew-without-ssh';
+
 /** Certificates that are on the nodes or in use there, but no longer in the cluster directory. */
 function findingsOnNodes({ live, clusterFlags }: Overview): readonly CertificateFinding[] {
   if (!live) return [];
@@ -234,7 +240,9 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
     // clients do not verify self-signed certificates of a process, and the process regenerates them
     if (state === 'ok' || facts.issuedBy === 'itself' || row?.facts?.fingerprint === facts.fingerprint) return [];
     const reload = { advice: `${server} reloads the new file within minutes; if it does not, restart it` };
-    const how = row && live.agreements.get(row)?.node === 'same' ? reload : apply;
+    const file = row && live.agreements.get(row)?.node;
+    const install = file === 'unseen' ? { ...apply, advice: WITHOUT_SSH } : apply;
+    const how = file === 'same' ? reload : install;
     return [{ node, name: row?.name ?? server, state, facts, where: `shown on port ${port}`, ...how }];
   });
   const own = live.foreign.flatMap(({ node, kind, facts, state }): readonly CertificateFinding[] => {
