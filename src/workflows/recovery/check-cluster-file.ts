@@ -31,6 +31,13 @@ import { rejectBlockedPlan } from '../apply/obstacles.ts';
 import { revertsKubeletEdit } from '../apply/verify/test-plan.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 import { stillStored } from '../encryption-status.ts';
+import { findRolledBackEdit } from './rolled-back.ts';
+
+export interface CheckRequest extends ClusterDirectory {
+  readonly force?: boolean | undefined;
+  /** The user has passed `--retry`. */
+  readonly repeatsRolledBack?: boolean | undefined;
+}
 
 interface Recovery {
   readonly found: Survey;
@@ -46,7 +53,7 @@ interface Recovery {
  */
 export async function checkClusterFile(
   run: Run,
-  { space, loaded, force = false }: ClusterDirectory & { readonly force?: boolean | undefined },
+  { space, loaded, force = false, repeatsRolledBack = false }: CheckRequest,
   recovery: Recovery,
 ): Promise<void> {
   // they are otherwise read when they are first needed
@@ -58,7 +65,11 @@ export async function checkClusterFile(
       try {
         const change = await readClusterChange(desired, recovery);
         rejectAll(await findHarmfulChanges(change, recovery));
-        await checkMachines(run, desired, recovery, { force, isUpgrade: newUpgrades(change).length > 0 });
+        await checkMachines(run, desired, recovery, {
+          force,
+          repeatsRolledBack,
+          isUpgrade: newUpgrades(change).length > 0,
+        });
       } catch (error) {
         if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
         throw replaceHint(error, 'correct the cluster file, and run `bootstrap recover` again');
@@ -124,7 +135,7 @@ async function checkMachines(
   { signal }: Run,
   { loaded, connections }: ConnectedCluster,
   { objects = [] }: Recovery,
-  { force, isUpgrade }: { readonly force: boolean; readonly isUpgrade: boolean },
+  { force, repeatsRolledBack, isUpgrade }: Readonly<Record<'force' | 'repeatsRolledBack' | 'isUpgrade', boolean>>,
 ): Promise<void> {
   const options = { diff: await loadUnifiedDiff(), now: Date.now };
   const planNode = async (node: ManagedNode) => {
@@ -150,6 +161,7 @@ async function checkMachines(
         ? findProviderIdChange(node.name, stored?.spec?.providerID, node.node.providerID)
         : [];
       if (!force) rejections.push(...findCapacityChange(planned));
+      if (!repeatsRolledBack) rejections.push(...(await findRolledBackEdit(planned)));
       if (restartsRuntime(planned.plan)) rejections.push(...(await findMovedContainerdDirs(node)));
       return [{ ...planned, rejections, obstacles: obstacles.map((what) => `${node.name}: ${what}`) }];
     } catch (error) {

@@ -20,8 +20,9 @@ import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
 import { preflightTask, runPreflightChecks } from '../apply/check/preflight.ts';
 import { startCreatingObjects } from '../apply/control-plane/early-objects.ts';
 import { createControlPlaneTask, updateControlPlane } from '../apply/control-plane/update.ts';
-import { editTasks, insertBefore, removeTask, replaceTask } from '../apply/edit-tasks.ts';
+import { editTasks, insertAfter, insertBefore, removeTask, replaceTask } from '../apply/edit-tasks.ts';
 import { failIfChartsSkipped } from '../apply/finish/addons.ts';
+import { lockObjects } from '../apply/objects/api-objects.ts';
 import { createCoreDns, updateCoreDns } from '../apply/objects/coredns.ts';
 import { APPLY } from '../apply/phases.ts';
 import {
@@ -50,7 +51,7 @@ import { recordsOn } from '../backup/upload-directory.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 import { providersOn, unreadable } from '../encryption-status.ts';
 import { readMembers } from './candidates.ts';
-import { checkClusterFile } from './check-cluster-file.ts';
+import { type CheckRequest, checkClusterFile } from './check-cluster-file.ts';
 import { rejectMissingAddresses, rejectOldQuorum } from './check-move.ts';
 import { type EtcdDataState, holdersIn, isAlive, rejectIfImproved, stateOf } from './data-state.ts';
 import { finishRecovery } from './finish-recovery.ts';
@@ -60,9 +61,13 @@ import { judgeData, observeMembers, startLateMembers } from './observe-data.ts';
 import { discardDamaged, discardMembers, type RebuildRequest } from './rebuild-members.ts';
 import { type RestorePoint, restore, restorePointOf, statusesOf } from './restore.ts';
 import { isMarkedRestored, markRestored, unmarkRestored } from './restored-mark.ts';
+import { rejectRolledBackEdit } from './rolled-back.ts';
 import { fetchChecked, type Selected, type Selecting, selectNamed, selectNewest } from './select-data.ts';
 
-export interface RecoverRequest extends ApplyClusterRequest, Pick<RebuildRequest, 'confirmDiscard'> {
+export interface RecoverRequest
+  extends ApplyClusterRequest,
+    Pick<CheckRequest, 'repeatsRolledBack'>,
+    Pick<RebuildRequest, 'confirmDiscard'> {
   /** The snapshot to restore, as in `etcd snapshots`, or the database of a member; undefined for the newest data. */
   readonly from: string | undefined;
   /** Called with the state of the data, and with the members that have new addresses. */
@@ -96,8 +101,9 @@ type Kept = ReadonlyMap<string, string>;
  *   `failed` if the control plane is not healthy in the end
  */
 export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyResult> {
+  const tasks = asked.retry ? asked.tasks : editTasks(asked.tasks, insertAfter(lockObjects, rejectRolledBackEdit));
   // a restart that has not helped without a quorum may help now
-  const request = { ...asked, retry: true };
+  const request = { ...asked, tasks, retry: true, repeatsRolledBack: asked.retry };
   const { space, loaded, from } = request;
   const finish = () => applyCluster(run, { ...request, tasks: requireHealthyClusterAtEnd(request.tasks) });
   if (loaded.cluster.etcd.kind === 'external') {

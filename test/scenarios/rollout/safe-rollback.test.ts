@@ -41,9 +41,10 @@ describe.runIf(HAS_TOOLS)('on a single node', { timeout: TIMEOUT_MS }, () => {
     expect(run(given().dir, ['status'], { status: 2 }).stdout).not.toContain('changed since revision');
   });
 
-  test('after a renewal, `apply` and `upgrade` still do not repeat the change', () => {
+  test('after a renewal, `apply`, `recover` and `upgrade` still do not repeat the change', () => {
     change(0, 'certs', 'renew', '--apply');
     expect(change(76, 'apply')).toContain('cp1 has rolled back the same change');
+    expect(change(76, 'recover')).toContain('cp1 has rolled back the same change');
     expect(change(76, 'upgrade', '--to', 'v1.36.3')).toContain('cp1 has rolled back the same change');
   });
 

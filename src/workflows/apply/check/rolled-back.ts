@@ -1,4 +1,4 @@
-import type { Reverted, RollbackCode } from '../../../machines/node-facts.ts';
+import type { NodeFacts, Reverted, RollbackCode } from '../../../machines/node-facts.ts';
 import { revisionFiles } from '../../../machines/revisions.ts';
 import { hasSameSettings } from '../../../rollout/renewals.ts';
 import { isRenewal, userPaths } from '../../../rollout/renewed-files.ts';
@@ -6,7 +6,7 @@ import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import { editTasks, insertAfter } from '../edit-tasks.ts';
-import type { NodeToUpdate, PlanRequest, TaskInput } from '../input.ts';
+import type { NodeToUpdate, PlanRequest } from '../input.ts';
 import { lockObjects } from '../objects/api-objects.ts';
 import { listNodesThatRevertedContainerd } from '../prepare/package-changes.ts';
 import { forgetRolledBackChange, isChangeCorrected, rememberRolledBackChange } from '../rollback/memory.ts';
@@ -29,11 +29,13 @@ const isLegacyInterruptionText = (why: string): boolean =>
 export const wasInterrupted = ({ code, why }: Pick<Reverted, 'code' | 'why'>): boolean =>
   code ? INTERRUPTION_REASONS.has(code) : isLegacyInterruptionText(why);
 
+export const ROLLED_BACK_HINT = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
+
 /** A pipeline that retries would otherwise break the same node again each time. */
-const rejectRolledBackChange: Task = async (input) => {
+export const rejectRolledBackChange: Task = async (input) => {
   const repeated = await mapConcurrent(
     input.changing,
-    (each) => describeRollbackOfSameChange(input, each),
+    (each) => describeRollbackOfSameChange(input.surveyed.get(each.node.name)?.facts, each),
     MACHINES_AT_ONCE,
   );
   const workloads = (await input.read.workloads())
@@ -45,7 +47,7 @@ const rejectRolledBackChange: Task = async (input) => {
     .flatMap(({ node }) => input.surveyed.get(node.name)?.facts.reverted?.at ?? []);
   if (![...repeated, ...workloads, ...runtimes].some(Boolean) || (await isChangeCorrected(input, times)))
     return undefined;
-  const hint = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
+  const hint = ROLLED_BACK_HINT;
   const check = () => {
     if (workloads.length)
       throw new BootstrapError('refused', `the same change of ${listed(workloads)} was rolled back before`, { hint });
@@ -60,8 +62,8 @@ const rejectRolledBackChange: Task = async (input) => {
 };
 
 /** Undefined unless the node would get the settings that it has rolled back last, even with renewed certificates. */
-async function describeRollbackOfSameChange({ surveyed }: TaskInput, { node, plan }: NodeToUpdate) {
-  const { reverted, revisions = [] } = surveyed.get(node.name)?.facts ?? {};
+export async function describeRollbackOfSameChange(facts: NodeFacts | undefined, { node, plan }: NodeToUpdate) {
+  const { reverted, revisions = [] } = facts ?? {};
   if (!reverted || wasInterrupted(reverted)) return undefined;
   const message = `${node.name} has rolled back the same change at ${reverted.at}: ${reverted.why}`;
   if (revisions.some(({ number, digest }) => number === reverted.revision && digest === node.digest)) return message;

@@ -1,0 +1,33 @@
+import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
+import { keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
+import type { Rejection } from '../../rollout/changes/rejection.ts';
+import { hasSameSettings } from '../../rollout/renewals.ts';
+import { userPaths } from '../../rollout/renewed-files.ts';
+import { currentRevisionFiles, type PlannedNode } from '../../rollout/survey.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
+import { describeRollbackOfSameChange, ROLLED_BACK_HINT, rejectRolledBackChange } from '../apply/check/rolled-back.ts';
+import type { NodeToUpdate } from '../apply/input.ts';
+import type { Task } from '../apply/task.ts';
+
+/** The check of `apply`, only for edits: a repair or a new member that has failed without a quorum may work now. */
+export const rejectRolledBackEdit: Task = async (input) => {
+  const isRolledBackEdit = async (each: NodeToUpdate) => {
+    const seen = input.surveyed.get(each.node.name);
+    return seen !== undefined && (await findRolledBackEdit({ ...seen, ...each })).length > 0;
+  };
+  const areEdits = await mapConcurrent(input.changing, isRolledBackEdit, MACHINES_AT_ONCE);
+  return rejectRolledBackChange({ ...input, changing: input.changing.filter((_, i) => areEdits[i]) });
+};
+
+/** Whether the cluster file still has settings that this node has rolled back. It needs no API. */
+export async function findRolledBackEdit(planned: PlannedNode): Promise<readonly Rejection[]> {
+  const { node, facts } = planned;
+  const current = facts.reverted && (await currentRevisionFiles(planned));
+  if (!current) return [];
+
+  const fileSet = keepingFirstFlags(node.fileSet, current.files.find(({ path }) => path === ETCD_MANIFEST)?.content);
+  if (hasSameSettings(current, fileSet, userPaths(node))) return [];
+
+  const what = await describeRollbackOfSameChange(facts, { ...planned, node: { ...node, fileSet } });
+  return what ? [{ field: 'spec', what, way: ROLLED_BACK_HINT }] : [];
+}
