@@ -1,13 +1,16 @@
 import type { ApiClient } from '../clients/api-client.ts';
 import { retryFor } from '../clients/api-retry.ts';
+import { ignoreProbeError } from '../clients/probe-error.ts';
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import { findApi, type SeenApi } from '../health/connect/find-api.ts';
 import type { ManagedNode } from '../health/connect/managed-node.ts';
 import {
+  findOutdatedByApi,
   findOutdatedDirectory,
   type GenerationRecords,
   type OutdatedDirectory,
   readApiRecord,
+  readCachedApiRecords,
   readGenerationRecords,
   rejectOutdatedDirectory,
 } from '../health/state/generations.ts';
@@ -142,7 +145,7 @@ export function withStoredCertificates<T>(
 
 /**
  * Opens a cluster to change it: also locks the nodes, and rejects an outdated cluster directory.
- * @throws BootstrapError like `withCluster`; `locked`; `refused` if a connected node has newer records than the directory
+ * @throws BootstrapError like `withCluster`; `locked`; `refused` if a connected node or the API has newer records than the directory
  */
 export function withChange<T>(
   run: Run,
@@ -210,8 +213,7 @@ export function beginChange<T>(
   work: (change: OpenedChange) => Promise<T>,
 ): Promise<T> {
   return withNodeLocks(locks(connections), run.who, async () => {
-    const nodes = [...connections.controlPlane, ...connections.workers].filter(({ name }) => !ignored?.has(name));
-    const generations = await compareWithNodeRecords(nodes, rendered);
+    const generations = await compareWithRecords(connections, rendered, ignored);
     const { outdated } = generations;
     if (outdated && !tolerates?.(outdated)) rejectOutdatedDirectory(outdated);
     if (connections.directApi) await beginApiChange(connections.directApi, { space, rendered });
@@ -222,6 +224,45 @@ export function beginChange<T>(
     };
     return withObjectLock(run, apis, (objectLock) => work({ generations, record, objectLock }));
   });
+}
+
+/** Compares the cluster directory with all records that can be reached: those on the nodes, and the one in the API. */
+export async function compareWithRecords(
+  connections: Connections,
+  rendered: Pick<RenderedDirectory, 'trust'>,
+  ignored: ReadonlySet<string> = new Set(),
+): Promise<Generations> {
+  const controlPlane = connections.controlPlane.filter(({ name }) => !ignored.has(name));
+  const workers = connections.workers.filter(({ name }) => !ignored.has(name));
+  const nodeClients = new Map([...connections.nodeClients].filter(([name]) => !ignored.has(name)));
+  const compared = { ...connections, controlPlane, workers, nodeClients };
+
+  // in parallel, so that both share the same request to each machine
+  const [ofNodes] = await Promise.all([
+    compareWithNodeRecords([...controlPlane, ...workers], rendered),
+    refreshAll(compared),
+  ]);
+  if (ofNodes.outdated) return ofNodes;
+
+  const ofApi = await readCachedApiRecords(apisOf(compared));
+  return { ...ofNodes, outdated: findOutdatedByApi(rendered.trust, ofApi, ofNodes.records.values()) };
+}
+
+/**
+ * Compares the directory with the API again, during a change.
+ * @param outcome for the message, if the run has changed something
+ * @throws BootstrapError `refused` if the API responds, and has newer records
+ */
+export async function rejectIfApiIsNewer(
+  api: Pick<ApiClient, 'get'>,
+  change: { readonly rendered: Pick<RenderedDirectory, 'trust'>; readonly generations?: Generations },
+  outcome?: string,
+): Promise<void> {
+  const record = await readApiRecord(api).catch(ignoreProbeError);
+  if (!record) return;
+
+  const ofNodes = change.generations?.records.values() ?? [];
+  rejectOutdatedDirectory(findOutdatedByApi(change.rendered.trust, [record], ofNodes), outcome);
 }
 
 /** Compares the cluster directory with the records on these nodes. */

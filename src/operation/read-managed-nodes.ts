@@ -7,7 +7,13 @@ import type { PkiSource } from '../pki/import.ts';
 import { AUTHORITY_PATHS, type PkiInventory, pkiInventory } from '../pki/inventory.ts';
 import type { AuthorityName, NodeLeaf } from '../pki/pki.ts';
 import { type Endpoints, parseEndpoints } from '../pki/records/endpoints.ts';
-import { GENERATIONS, readGenerations } from '../pki/records/generation.ts';
+import {
+  compareGenerations,
+  GENERATIONS,
+  type Generation,
+  generationsText,
+  readGenerations,
+} from '../pki/records/generation.ts';
 import { BUCKET_LOGIN } from '../pki/secrets/bucket-keys.ts';
 import { encryptionFiles, readProviders } from '../pki/secrets/encryption.ts';
 import { loginFile } from '../pki/secrets/logins.ts';
@@ -52,12 +58,14 @@ const SHARED = [
 
 /**
  * Reads the certificates and keys of a cluster from its nodes.
+ * @param inApi the generations in the API, which also has those of changes without SSH
  * @returns undefined if no control-plane node is managed by bootstrap
  * @throws BootstrapError if a node cannot be read, or belongs to a different cluster
  */
 export async function readPkiOnNodes(
   cluster: Cluster,
   agents: readonly Pick<NodeAgent, 'node' | 'read'>[],
+  inApi: readonly Generation[] = [],
 ): Promise<PkiOnNodes | undefined> {
   const inventory = pkiInventory(cluster);
   const read = async (agent: (typeof agents)[number]) => {
@@ -77,11 +85,14 @@ export async function readPkiOnNodes(
   const [newest] = records.toSorted((a, b) => b.generations.length - a.generations.length);
   const source = newest?.name ?? '';
   if (newest?.generations.length) rejectOutdatedDirectory(findOutdatedDirectory(newest, records));
+  const onNodes = newest?.generations ?? [];
+  const isApiNewer = !onNodes.length || compareGenerations(inApi, onNodes).kind === 'ahead';
+  const generations = isApiNewer ? inApi : onNodes;
   const shared: Files = nodes.get(source) ?? new Map();
   const bucketLogin = /"(.+)"/.exec(shared.get(BUCKET_LOGIN_FILE) ?? '')?.[1];
   const others: readonly PkiFile[] = [
     ...(bucketLogin ? [{ path: BUCKET_LOGIN, content: new SecretText(`${bucketLogin}\n`) }] : []),
-    ...(newest?.generations.length ? [{ path: GENERATIONS, content: shared.get(RECORDS) ?? '' }] : []),
+    ...(generations.length ? [{ path: GENERATIONS, content: generationsText(generations) }] : []),
     ...encryptionFiles(readProviders(shared.get(ENCRYPTION_PROVIDERS) ?? ''), encryptionKeys(shared)),
     ...loginsIn(shared.get(CONTAINERD_LOGINS) ?? '', cluster.registries).map(([name, login]) => ({
       path: loginFile(name),

@@ -149,7 +149,7 @@ function moveLines(state: EtcdDataState, move: Move): readonly string[] {
 function stateLines(state: EtcdDataState): readonly string[] {
   switch (state.kind) {
     case 'quorum': {
-      const { holders, disputed, lost, elsewhere, damaged } = state;
+      const { holders, nonVoters, disputed, lost, elsewhere, damaged } = state;
       const gone = lost.length ? `${listed(lost)} ${lost.length === 1 ? 'has' : 'have'} no data, ` : '';
       const others = `etcd also has the members ${listed(elsewhere)}, whose machines are not in the cluster file and were not checked. If they may still be running, shut them down first.`;
       return [
@@ -157,6 +157,9 @@ function stateLines(state: EtcdDataState): readonly string[] {
         disputed.length
           ? `The etcd members disagree, and no majority shows whether the data of ${listed(disputed, 5)} is right.`
           : `etcd has lost its quorum: ${gone}${listed(holders)} still ${holders.length === 1 ? 'has' : 'have'} data.`,
+        ...(nonVoters
+          ? [`The data of ${listed(nonVoters)} does not count for a quorum: it is not from a voting member.`]
+          : []),
         ...(elsewhere.length ? [others] : []),
         'A new etcd cluster starts with the newest intact data, and the other nodes join it. Removed members must never return: keep their old machines off, or reset them.',
       ];

@@ -65,19 +65,23 @@ export const ETCD_CAUSES = {
     breaks: ['etcd'],
     follows: ['agreement'],
   }),
-  'etcd-data-missing': cause<{ readonly others: readonly string[]; readonly hasRevision: boolean }>({
+  'etcd-data-missing': cause<{
+    readonly others: readonly string[];
+    readonly hasRevision: boolean;
+    readonly needsRecovery?: boolean;
+  }>({
     code: ({ hasRevision }) => (hasRevision ? 'component' : 'never-applied'),
     what: ({ others, hasRevision }) => {
       const but = others.length ? `, but ${listed(others)} ${others.length > 1 ? 'do' : 'does'}` : '';
       return `${hasRevision ? '' : 'it has no revision, and '}it has no etcd data${but}`;
     },
-    repair: ({ others }, { node }) => {
-      const lost = others.length
-        ? '`bootstrap apply` to add it to etcd as a new member'
-        : '`bootstrap recover` to restore a snapshot';
+    repair: ({ others, needsRecovery }, { node }) => {
+      let lost = '`bootstrap apply` to add it to etcd as a new member';
+      if (!others.length) lost = '`bootstrap recover` to restore a snapshot';
+      else if (needsRecovery) lost = '`bootstrap recover`: too few voting members are left for a quorum';
       return `check whether its disk is mounted: \`findmnt\` on ${node}. If the data is lost, run ${lost}`;
     },
-    action: ({ others }) => (others.length ? 'plan' : undefined),
+    action: ({ others, needsRecovery }) => (others.length && !needsRecovery ? 'plan' : undefined),
     breaks: ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kube-vip', 'node'],
   }),
   'etcd-data-left': cause<{ readonly path: string }>({

@@ -20,7 +20,7 @@ import { type ProviderLists, readProviders } from '../../pki/secrets/encryption.
 import { PemError } from '../../pki/x509/pem-blocks.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
 import { ENCRYPTION_PROVIDERS, ETCD_PKI, PKI } from '../../render/layout.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { readReachable } from '../connect/managed-node.ts';
 
 /** The file with the generations on a node (templates/node/node.sh). */
@@ -107,7 +107,29 @@ export async function recordAnnotation(api: ObjectApi, name: string, retry = ret
 
 /** @throws ProbeError if the API does not respond */
 export async function readApiRecord(api: Pick<ApiClient, 'get'>): Promise<GenerationRecord> {
-  const object = await api.get(GENERATIONS_PATH);
+  return recordIn(await api.get(GENERATIONS_PATH));
+}
+
+/** Seconds for an API server to respond from its cache. */
+const CACHE_SECONDS = 2;
+
+/** The records of the API servers that respond. They are read from their caches, which need no quorum. */
+export async function readCachedApiRecords(
+  servers: readonly { api(): Promise<Pick<ApiClient, 'request'>> }[],
+): Promise<readonly GenerationRecord[]> {
+  const request = { query: { resourceVersion: '0' }, seconds: CACHE_SECONDS };
+  const answers = await Promise.all(
+    servers.map((server) =>
+      server
+        .api()
+        .then((api) => api.request('GET', GENERATIONS_PATH, request))
+        .catch(unlessRejected),
+    ),
+  );
+  return answers.flatMap((answer) => (answer && isSuccess(answer) ? recordIn(bodyOf<ConfigMap>(answer)) : []));
+}
+
+function recordIn(object: ConfigMap | undefined): GenerationRecord {
   const generations = readGenerations(object?.data?.['generations'] ?? '');
   return { name: 'the API', generations, trust: new Set() };
 }
@@ -126,7 +148,19 @@ export function findOutdatedDirectory(
   return most && { kind: 'behind', who: namesOf(behind), by: most.by };
 }
 
-const namesOf = (records: readonly { readonly name: string }[]) => records.map(({ name }) => name);
+/** Like `findOutdatedDirectory`, for commands that use SSH. Only the API has the generations of changes without SSH. */
+export function findOutdatedByApi(
+  own: DirectoryTrust,
+  ofApi: readonly GenerationRecord[],
+  ofNodes: Iterable<GenerationRecord>,
+): OutdatedDirectory | undefined {
+  const histories = [...ofNodes].filter(({ generations }) => generations.length);
+  // a record that contradicts the nodes is from a restored snapshot, and no directory could match both
+  const current = ofApi.filter((record) => findOutdatedDirectory(record, histories)?.kind !== 'unrelated');
+  return findOutdatedDirectory(own, current);
+}
+
+const namesOf = (records: readonly { readonly name: string }[]) => [...new Set(records.map(({ name }) => name))];
 
 function compareRecord({ generations, trust }: DirectoryTrust, record: GenerationRecord) {
   if (record.generations.length) return compareGenerations(generations, record.generations);
@@ -172,10 +206,13 @@ export function outdatedDirectoryHint({ kind }: OutdatedDirectory): string {
 }
 
 /** @throws BootstrapError `refused` if the directory is out of date */
-export function rejectOutdatedDirectory(outdated: OutdatedDirectory | undefined): void {
+export function rejectOutdatedDirectory(
+  outdated: OutdatedDirectory | undefined,
+  outcome = 'nothing was changed',
+): void {
   if (!outdated) return;
   const [first = '', ...more] = outdatedDirectoryLines(outdated);
-  throw new BootstrapError('refused', [first, ...more.map((line) => `  ${line}`), 'nothing was changed'].join('\n'), {
+  throw new BootstrapError('refused', [first, ...more.map((line) => `  ${line}`), outcome].join('\n'), {
     hint: outdatedDirectoryHint(outdated),
   });
 }

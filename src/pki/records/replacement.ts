@@ -1,6 +1,7 @@
 import { BootstrapError } from '../../util/errors.ts';
 import { listAt, parseJson, textAt } from '../../util/json.ts';
 import type { PkiStore } from '../store.ts';
+import type { Generation } from './generation.ts';
 
 /** Relative to `pki/`, so that every current copy of the cluster directory renders the same files. */
 export const REPLACEMENT = 'replacement.json';
@@ -13,6 +14,13 @@ export interface Replacement {
   /** The `--initial-cluster` of the new machine: `cp1=https://10.0.0.11:2380` for each member. */
   readonly initialCluster: readonly string[];
 }
+
+/** Begins the description of the generation that a replacement adds. It is stored in clusters, and must not change. */
+export const REPLACEMENT_OF = 'replacement of ';
+
+/** A replacement is identified by its generation. */
+export const lastReplacementId = (generations: readonly Generation[]): string | undefined =>
+  generations.findLast(({ what }) => what.startsWith(REPLACEMENT_OF))?.id;
 
 /** @throws BootstrapError if the file is damaged */
 export function readReplacement(store: Pick<PkiStore, 'read' | 'shown'>): Replacement | undefined {

@@ -1,7 +1,6 @@
 import { type Move, moveText, needsRestore, observeMove } from '../../health/etcd/data/addresses.ts';
-import { reportOf } from '../../health/etcd/data/members.ts';
-import { isDisagreement } from '../../health/etcd/data/verdict.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { surveyQuorumData } from '../control-plane/quorum-data.ts';
 import type { Survey, Surveyed } from '../survey.ts';
 
 type Nodes = Pick<Surveyed, 'controlPlane' | 'nodes'>;
@@ -10,12 +9,8 @@ export const surveyMove = ({ controlPlane, nodes }: Nodes, found: Survey): Promi
   observeMove(controlPlane, (name) => found.nodes.get(name)?.facts, found.view.etcd.members, nodes.length);
 
 /** Whether too few members have both their old address and undamaged data. @throws BootstrapError if a node cannot be read */
-export async function lacksQuorumAfter(move: Move, { controlPlane, nodes }: Nodes, found: Survey): Promise<boolean> {
-  const reports = (await Promise.all(controlPlane.map((node) => reportOf(node, found.view.etcd.members)))).flat();
-  // a disagreement does not show which member is wrong
-  const damaged = reports.filter(([, report]) => !isDisagreement(report)).map(([name]) => name);
-  const usable = nodes.filter((name) => found.nodes.get(name)?.facts.etcdData.length !== 0 && !damaged.includes(name));
-  return needsRestore(move, usable);
+export async function lacksQuorumAfter(move: Move, request: Nodes, found: Survey): Promise<boolean> {
+  return needsRestore(move, (await surveyQuorumData(request, found)).counted);
 }
 
 /** @throws BootstrapError `refused` if so many etcd members have new addresses that they cannot form a quorum */

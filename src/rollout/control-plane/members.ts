@@ -59,9 +59,11 @@ export function memberChanges(
   if (removed.length) throw takenOut(removed);
   const joins = wanted.flatMap(({ member, hasData, ...own }): readonly PendingMember[] => {
     if (!chosen.has(own.node)) return [];
-    const isUnderWay = member && (member.name === '' || member.learner);
+    const isPresent = hasData || etcd.answering.has(own.node);
+    // the leader remembers how far the log of a learner was, so an empty disk cannot take its place
+    const isUnderWay = member && (member.name === '' || (member.learner && isPresent));
     if (isUnderWay) return [{ ...own, member, replaces: undefined }];
-    if (hasData || etcd.answering.has(own.node)) return [];
+    if (isPresent) return [];
     return [{ ...own, member: undefined, replaces: member }];
   });
   // an unreachable node may be any of the members

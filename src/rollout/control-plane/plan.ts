@@ -16,6 +16,7 @@ import type { Plan } from '../plan/types.ts';
 import { findBlockers, type PlannedNode, planNodeChanges, type Survey, type Surveyed, survey } from '../survey.ts';
 import { type MemberChanges, memberChanges, memberSteps, NO_MEMBER_CHANGES, withFirstFlags } from './members.ts';
 import type { Observer } from './observer.ts';
+import { lacksDataForQuorum } from './quorum-data.ts';
 
 /** The input of a plan, except for what is read from the nodes. */
 export interface RolloutRequest
@@ -68,7 +69,7 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
   const { chosen, cluster, diff, now, isOutdated = false, keepsMembers = false } = request;
   const found = await survey(request, observer, state);
   if (!isOutdated) await rejectMovedCluster(request, found);
-  const { situation } = found;
+  const situation = { ...found.situation, needsRecovery: await lacksDataForQuorum(request, found) };
   const areFixed = isOutdated || keepsMembers || !request.hasOwnEtcd || hasOnlyBegun(situation.nodes);
   const members = areFixed ? NO_MEMBER_CHANGES : memberChanges(request, found);
   const controlPlane = keepsMembers ? request.controlPlane : withFirstFlags(request.controlPlane, members, found);

@@ -28,6 +28,8 @@ export interface Situation {
   readonly etcd: EtcdSeen | undefined;
   /** Nodes with a ready kube-apiserver. */
   readonly readyApis: ReadonlySet<string>;
+  /** Too few voting members have their data to form a quorum. */
+  readonly needsRecovery?: boolean;
 }
 
 /** Whether a first boot was started but not finished: no revision was ever confirmed, and etcd and kube-apiserver do not respond. */
@@ -47,7 +49,7 @@ export const hasOnlyBegun = (nodes: Situation['nodes']): boolean =>
  *   expired and the plan contains other changes
  */
 export function modeOf(
-  { nodes, etcd, readyApis }: Situation,
+  { nodes, etcd, readyApis, needsRecovery = false }: Situation,
   plans: readonly NodePlan[],
   { joining, createsNewEtcd }: Pick<PlanInput, 'joining' | 'createsNewEtcd'> = {},
 ): Mode {
@@ -74,7 +76,7 @@ export function modeOf(
   if (!committed && !etcd.healthy.size && (begun || allDead)) return 'first-boot';
   const emptied = nodes.filter((each) => !hasData(each) && !joining?.has(each.node)).map(({ node }) => node);
   // an initial member that an unfinished first boot has not started yet: the others wait for it
-  if (emptied.length && !begun) throw memberMissing(emptied, nodes, etcd);
+  if (emptied.length && !begun) throw memberMissing(emptied, nodes, etcd, needsRecovery);
   const expired = nodes.filter((each) => each.expired.etcd);
   // if the members with valid certificates have a quorum, the others are repaired one at a time like any unhealthy node
   const sound = nodes.filter((each) => etcd.healthy.has(each.node) && !each.expired.etcd);
@@ -126,14 +128,20 @@ function dataGone(nodes: readonly NodeSituation[]): BootstrapError {
   return new BootstrapError('refused', message, { hint });
 }
 
-function memberMissing(emptied: readonly string[], nodes: readonly NodeSituation[], { answering }: EtcdSeen) {
+function memberMissing(
+  emptied: readonly string[],
+  nodes: readonly NodeSituation[],
+  { answering }: EtcdSeen,
+  needsRecovery: boolean,
+) {
   const others = nodes.filter(({ facts }) => facts.etcdData.length).map(({ node }) => node);
   const has = emptied.length === 1 ? 'has' : 'have';
   const up = answering.size ? `members that respond: ${[...answering].join(', ')}` : 'no member responds';
   const message = `${emptied.join(', ')} ${has} no etcd data, unlike ${others.join(', ')} (${up}): an empty member would not start, or etcd would lose its quorum`;
-  const hint =
-    'check that the etcd disk is mounted. A member can join or be replaced once the others have a quorum: `bootstrap status` shows what prevents that';
-  return new BootstrapError('refused', message, { hint });
+  const next = needsRecovery
+    ? 'If the data is lost, run `bootstrap recover`: too few voting members are left for a quorum'
+    : 'A member can join or be replaced once the others have a quorum: `bootstrap status` shows what prevents that';
+  return new BootstrapError('refused', message, { hint: `check that the etcd disk is mounted. ${next}` });
 }
 
 /** Why a node is unhealthy; undefined if it is healthy. */

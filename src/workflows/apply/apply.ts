@@ -8,7 +8,7 @@ import { newClusterState } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import type { NodeSelection } from '../../operation/nodes.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
-import { compareWithNodeRecords, withChange, withCluster } from '../../operation/open-cluster.ts';
+import { compareWithRecords, withChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { changesSincePlan, type PlanDocument, repairsNoLongerDue } from '../../rollout/plan/plan-document.ts';
@@ -86,7 +86,7 @@ export function planCluster(run: Run, request: PlanClusterRequest): Promise<Plan
   const rendering = { dryRun: true, renewal: request.renewal };
   return withCluster(run, { ...request, rendering, onRendered: request.showRendered }, async (opened) => {
     const { cluster, rendered, connections } = opened;
-    const generations = await compareWithNodeRecords([...connections.controlPlane, ...connections.workers], rendered);
+    const generations = await compareWithRecords(connections, rendered);
     const { outdated } = generations;
     const state = newClusterState(connections);
     const desired: DesiredState = outdated

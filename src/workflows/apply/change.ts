@@ -1,5 +1,6 @@
 import type { OwnWorkload } from '../../health/checks/network/pods.ts';
 import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
+import type { BootstrapError } from '../../util/errors.ts';
 import { below, isMap, withEntries } from '../../util/json.ts';
 import type { CheckWithVerdict } from '../smoke-test/await-verdict.ts';
 import type { TestSession } from '../smoke-test/change-test.ts';
@@ -41,6 +42,8 @@ export interface ChangeProgress {
   readonly revertedDigests: string[];
   /** Why the change of a workload has not arrived. That fails the run at its end, so that it blocks nothing else. */
   readonly undelivered: string[];
+  /** Why the new machine of a node has not joined. That also fails the run only at its end. */
+  failedReplacement?: { readonly node: string; readonly error: BootstrapError };
   /** The ConfigMaps with the settings of the nodes, with their previous data. */
   previousSettings?: readonly ClusterObject[];
 }

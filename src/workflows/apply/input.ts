@@ -63,7 +63,12 @@ export type ApiTaskInputWithoutReaders = Pick<
   Partial<Pick<NodePlans, 'controlPlane' | 'workers'>> & {
     readonly rendered: Pick<RenderedDirectory, 'identities' | 'trust'>;
   } & (
-    | { readonly access: 'ssh'; readonly api: ApiClient | undefined; readonly connections: Connections }
+    | {
+        readonly access: 'ssh';
+        readonly api: ApiClient | undefined;
+        readonly connections: Connections;
+        readonly generations: Generations;
+      }
     | { readonly access: 'api'; readonly api: ApiClient }
     | { readonly access: 'read-only'; readonly api: ReadingApi; readonly onHidden: OnHidden }
   );

@@ -1,9 +1,14 @@
+import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
 import type { SeenApi } from '../../health/connect/find-api.ts';
+import { type DirectoryTrust, readApiRecord } from '../../health/state/generations.ts';
 import { type RenderedDirectory, renderInMemory } from '../../operation/cluster-directory.ts';
 import type { FailureReport } from '../../operation/connections.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
 import { withDirectApiChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { GENERATIONS, readGenerations } from '../../pki/records/generation.ts';
+import { openPlainStore } from '../../pki/store.ts';
 import { keptWarning } from '../../rollout/objects/apply-objects.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
 import type { ObjectChange } from '../../rollout/plan/types.ts';
@@ -53,7 +58,8 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   return withDirectApiChange(run, { ...request, rendered }, async (direct, record, objectLock) => {
     const api = rendered.identities.replacement ? withNewConnections(direct, signal) : direct;
     const registerRetry = retryFor(Math.max(0, (end - performance.now()) / 1000), signal);
-    const common = { space, loaded, rendered, signal, warn, ...(!dryRun && { objectLock }) };
+    const trust = await withoutUnsavedGeneration(api, space, rendered.trust);
+    const common = { space, loaded, rendered: { ...rendered, trust }, signal, warn, ...(!dryRun && { objectLock }) };
     const input = addApiReaders({ ...common, access: 'api', api, chosen: new Set() });
     const { plan, tasks } = await run.step('comparing the API objects', () =>
       planApiTasks(input, buildApiOnlyPhases(request.tasks, loaded.cluster)),
@@ -98,6 +104,19 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     if (unregistered.length) await reportFailure?.(notRegistered(unregistered, seconds));
     return { planned, objects, unregistered };
   });
+}
+
+/** A generation that only the API has would outdate every copy of the directory, once the edit that has caused it is undone. */
+async function withoutUnsavedGeneration(
+  api: ApiClient,
+  { dir }: Workspace,
+  trust: DirectoryTrust,
+): Promise<DirectoryTrust> {
+  const saved = readGenerations(openPlainStore(dir).read(GENERATIONS)?.text ?? '');
+  if (!saved.length || saved.length === trust.generations.length) return trust;
+
+  const { generations } = await readApiRecord(api);
+  return generations.length > saved.length ? trust : { ...trust, generations: saved };
 }
 
 export const hasObjectChanges = ({ changes, unregistered }: ObjectsPlan): boolean =>

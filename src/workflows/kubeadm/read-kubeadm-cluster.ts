@@ -9,6 +9,7 @@ import type { KubeadmOptions } from '../../config/from-kubeadm/documents.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { readTextFile } from '../../config/read/read-file.ts';
 import { TEMPORARY_TAINT } from '../../health/checks/schedulable.ts';
+import { readApiRecord } from '../../health/state/generations.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
 import { nameOf, parseManifest } from '../../kubernetes/api/manifest.ts';
 import { type Node, nodeAddresses, nodeNameOf, PATHS, type Pod } from '../../kubernetes/api/objects.ts';
@@ -54,13 +55,20 @@ export async function readManagedCluster(
   const ask = async () => {
     const proxy = unusedProxy(readKubeconfig(kubeconfig, space.show(kubeconfig)).reach.host);
     if (proxy) run.warn(proxy);
-    return queryCluster(run, space, kubeconfig, (api) => restoreFilesFromSecret(api, space, { dryRun }));
+    return queryCluster(run, space, kubeconfig, async (api) => ({
+      ...(await restoreFilesFromSecret(api, space, { dryRun })),
+      generations: (await readApiRecord(api)).generations,
+    }));
   };
-  const { text: applied, written } = await ask().catch((error: unknown) => {
+  const {
+    text: applied,
+    written,
+    generations,
+  } = await ask().catch((error: unknown) => {
     // the keys are on the nodes
     if (own === undefined || !(error instanceof BootstrapError || error instanceof ProbeError)) throw error;
     run.warn(`${shown} was not compared with the last applied one: ${error.message}`, withSlowHint(error.timedOut));
-    return { text: undefined, written: [] };
+    return { text: undefined, written: [], generations: [] };
   });
   const text = own ?? applied;
   if (text === undefined) return undefined;
@@ -72,7 +80,7 @@ export async function readManagedCluster(
   const found = await withTransports(run, { cluster, machines, needed }, (transports, unreachable) => {
     const reached = [...transports.values()].filter(({ node }) => !unreachable.has(node));
     const agents = reached.map((each) => openAgent(each, { packageDir: space.packageDir, signal: run.signal }));
-    return run.step('reading certificates and keys from the nodes', () => readPkiOnNodes(cluster, agents));
+    return run.step('reading certificates and keys from the nodes', () => readPkiOnNodes(cluster, agents, generations));
   });
   if (found) return { ...found, text };
   // kubeadm manages the cluster again, so what the API has is out of date
@@ -91,7 +99,7 @@ export async function readKubeadmCluster(run: Run, space: Workspace, kubeconfig:
   if (diagnostics.length) throw clusterFileError(first.file, diagnostics);
   // errors are checked only after the settings of the nodes were added
   const loaded = await loadUnchecked(space, { set: [], profile: [] }, { text });
-  const nodes = await readControlPlane(run, space, loaded, found.kubelet);
+  const nodes = await readControlPlane(run, space, loaded, found.kubelet, found.generations);
   const conversion = convertKubeadm({ ...input, running: nodes.running });
   return { ...nodes, source: first.file, conversion, workers: found.workers };
 }
@@ -137,6 +145,7 @@ async function readKubeadmObjects(api: ApiClient) {
       ...[kubelet, ...(proxies ? [proxy] : [])].filter(({ text }) => text),
     ],
     kubelet: kubelet.text,
+    generations: (await readApiRecord(api)).generations,
     /** Workers, which the cluster file does not contain. */
     workers: nodes.filter((node) => !isControlPlane(node)).map(nameOf),
   };

@@ -15,6 +15,7 @@ import { readPkiOnNodes } from '../../operation/read-managed-nodes.ts';
 import type { Run } from '../../operation/run.ts';
 import type { PkiSource } from '../../pki/import.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
+import type { Generation } from '../../pki/records/generation.ts';
 import { IDENTITY, keyNameOf, readProviders } from '../../pki/secrets/encryption.ts';
 import type { PkiFile } from '../../pki/store.ts';
 import { mountFor, mountsOf, onHost } from '../../render/check/mounts.ts';
@@ -42,13 +43,14 @@ export function readControlPlane(
   space: Workspace,
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
   kubelet: string,
+  generationsInApi: readonly Generation[],
 ) {
   const machines = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   return withTransports(run, { cluster, machines, needed: machines }, (transports) =>
     run.step('reading the control-plane nodes', async () => {
       const scripts = { packageDir: space.packageDir, signal: run.signal };
       const agents = new Map([...transports].map(([name, transport]) => [name, openAgent(transport, scripts)]));
-      const managed = await readPkiOnNodes(cluster, [...agents.values()]);
+      const managed = await readPkiOnNodes(cluster, [...agents.values()], generationsInApi);
       const nodes = await Promise.all(
         draftCluster(cluster, context, true).flatMap((draft) => {
           const agent = agents.get(draft.input.node.name);

@@ -1,6 +1,7 @@
 import { type Move, needsRestore } from '../../health/etcd/data/addresses.ts';
 import type { DamagedMembers } from '../../health/etcd/data/damage.ts';
 import { canRebuild, type DataVerdict, haveQuorumWithout } from '../../health/etcd/data/verdict.ts';
+import { dataForQuorum, type Membership } from '../../health/etcd/data/voters.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/etcd/quorum.ts';
 import { hasRestored, type NodeFacts, type RestoreFacts } from '../../machines/node-facts.ts';
 import { isAt } from '../../rollout/control-plane/members.ts';
@@ -8,15 +9,11 @@ import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 
 /** What was read from the machines, without the API. */
-export interface ObservedEtcd {
-  /** All control-plane nodes in the cluster file. */
-  readonly nodes: readonly string[];
-  /** Of the reachable ones. */
+export interface ObservedEtcd extends Membership {
+  /** Of the reachable nodes. */
   readonly facts: ReadonlyMap<string, Pick<NodeFacts, 'etcdData' | 'restore'>>;
   /** The desired peer URLs of each of their members. */
   readonly peerUrls: readonly (readonly string[])[];
-  /** Empty if no member returns the list. */
-  readonly members: readonly EtcdMemberView[];
   readonly leader: string | undefined;
   readonly move?: Move | undefined;
   /** Milliseconds since 1970. */
@@ -32,6 +29,8 @@ export type EtcdDataState =
       readonly damaged: DamagedMembers;
       /** Nodes with data that is not known to be damaged. */
       readonly holders: readonly string[];
+      /** Those of them with the data of a learner or of a removed member, if there are any. */
+      readonly nonVoters?: readonly string[] | undefined;
       readonly disputed: readonly string[];
       readonly lost: readonly string[];
       /** etcd members at addresses that are not in the cluster file: `cp2 (https://10.0.0.12:2380)`. */
@@ -146,10 +145,11 @@ export function etcdDataState(observed: ObservedEtcd, verdict: DataVerdict): Etc
   const { damaged, disputed } = verdict;
   const holders = holdersIn(observed);
   const sound = holders.filter((name) => !damaged.has(name));
-  const voters = members.length ? members.filter(({ voter }) => voter).length : nodes.length;
+  const { counted, isEnough } = dataForQuorum(observed, sound);
+  const possible = dataForQuorum(observed, [...sound, ...unreachableIn(observed)]);
   const hasQuorum = damaged.size ? haveQuorumWithout(damaged, members) : leader !== undefined;
-  const isMoved = move !== undefined && needsRestore(move, [...sound, ...unreachableIn(observed)]);
-  if (!disputed.length && !isMoved && (hasQuorum || sound.length >= quorumOf(voters)))
+  const isMoved = move !== undefined && needsRestore(move, possible.counted);
+  if (!disputed.length && !isMoved && (hasQuorum || isEnough))
     return { kind: 'none', damaged, canRebuild: hasQuorum || canRebuild(verdict, members, nodes.length) };
   rejectIfUnreachable(observed);
   const elsewhere = members.filter(
@@ -161,9 +161,10 @@ export function etcdDataState(observed: ObservedEtcd, verdict: DataVerdict): Etc
   const isHeldByWrong = !elsewhere.length && readers.some((name) => damaged.has(name) || disputed.includes(name));
   if (isAlive(observed) && !isHeldByWrong) throw livesOn(readers, shown);
   if (!sound.length) return { kind: 'all', damaged };
-  const names = members.filter((member) => !elsewhere.includes(member)).map(memberName);
+  const names = members.filter((member) => member.voter && !elsewhere.includes(member)).map(memberName);
   const lost = (members.length ? names : nodes).filter((name) => !holders.includes(name));
-  return { kind: 'quorum', damaged, holders: sound, disputed, lost, elsewhere: shown };
+  const nonVoters = counted.length < sound.length ? sound.filter((name) => !counted.includes(name)) : undefined;
+  return { kind: 'quorum', damaged, holders: sound, nonVoters, disputed, lost, elsewhere: shown };
 }
 
 /**
@@ -248,6 +249,14 @@ function rejectIfUnreachable(observed: ObservedEtcd): void {
       `${listed(nodes)} cannot be reached, but a move to new addresses needs all control-plane nodes`,
       {
         hint: `check that their machines run, and have the addresses in the cluster file. ${lostInMoveHint(observed.facts.size)}`,
+      },
+    );
+  if (!dataForQuorum(observed, nodes).counted.length)
+    throw new BootstrapError(
+      'refused',
+      `${listed(nodes)} cannot be reached, but a recovery needs all control-plane nodes`,
+      {
+        hint: 'start or create each missing machine, with SSH access and without user-data; then run this command again',
       },
     );
   const [it, is, machine] =

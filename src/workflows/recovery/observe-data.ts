@@ -3,6 +3,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { findDamage, reportOf } from '../../health/etcd/data/members.ts';
 import type { DataVerdict } from '../../health/etcd/data/verdict.ts';
+import { readMembership } from '../../health/etcd/data/voters.ts';
 import { begunRestore, type NodeFacts } from '../../machines/node-facts.ts';
 import { type Connections, refreshAll } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
@@ -27,7 +28,8 @@ export async function observeMembers(
   const facts = new Map([...found.nodes].map(([name, node]) => [name, node.facts]));
   const peerUrls = controlPlane.flatMap((node) => desiredMembers(node).map((member) => member.peerUrls));
   const move = await surveyMove({ controlPlane, nodes }, found);
-  return { nodes, facts, peerUrls, members, leader, move, now: Date.now(), found };
+  const membership = await readMembership(controlPlane, nodes, members);
+  return { ...membership, facts, peerUrls, leader, move, now: Date.now(), found };
 }
 
 /** Milliseconds in which a member that has just been started fails because of its data. */

@@ -7,6 +7,7 @@ import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/conn
 import { type EtcdMemberView, quorumOf } from '../../health/etcd/quorum.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
 import { nameOnNode } from '../../health/pods/manifest.ts';
+import { findOutdatedDirectory, type GenerationRecords } from '../../health/state/generations.ts';
 import type { NodeAgent, RestoreOptions, SnapshotFile } from '../../machines/agent.ts';
 import { begunRestore } from '../../machines/node-facts.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
@@ -14,6 +15,7 @@ import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, refreshAll, withDesiredFiles } from '../../operation/connections.ts';
 import { type ConnectedCluster, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { GENERATIONS, generationsText } from '../../pki/records/generation.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { COMPONENT_MANIFESTS, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
@@ -139,7 +141,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
   const needed = request.nodes ?? new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const snapshot =
     request.snapshot ?? (await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file))));
-  return withChange(run, { space, loaded, needed, machines: needed }, async (opened, { record }) => {
+  return withChange(run, { space, loaded, needed, machines: needed }, async (opened, { record, generations }) => {
     const connections = withDesiredFiles(opened.connections, movedFiles ?? []);
     const nodes = connections.controlPlane;
     if (!request.nodes) await rejectMovedMembers(connections);
@@ -154,7 +156,12 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
     else {
       const canCancel = begun.every((restore) => !begunRestore({ restore }));
       if (movedFiles) await allEnded(nodes.map((node) => settleRevision(node, withoutGates('restore'))));
-      lostNodes = await prepare(run, request, { ...opened, connections }, { snapshot, living, canCancel });
+      lostNodes = await prepare(
+        run,
+        request,
+        { ...opened, connections },
+        { snapshot, living, canCancel, records: generations.records },
+      );
     }
     // a resumed restore may have started its members already
     const replaced = new Set(from ? [] : before.map(({ clusterId }) => clusterId));
@@ -265,6 +272,7 @@ interface Preparing extends Pick<RestorePoint, 'living'> {
   readonly snapshot: SnapshotFile;
   /** False if an earlier restore has begun, which a failure must not make the nodes forget. */
   readonly canCancel: boolean;
+  readonly records: GenerationRecords;
 }
 
 /** Does everything that is possible while the cluster still runs: verifies the snapshot and copies it to each node. @returns the Nodes that it lacks */
@@ -272,7 +280,7 @@ async function prepare(
   run: Run,
   { space, loaded, file, nodes, movedFiles, acceptsUnknown, confirm }: RestoreRequest,
   opened: ConnectedCluster,
-  { snapshot, living, canCancel }: Preparing,
+  { snapshot, living, canCancel, records }: Preparing,
 ): Promise<readonly string[]> {
   const { rendered } = opened;
   const { controlPlane, observer } = opened.connections;
@@ -290,7 +298,13 @@ async function prepare(
   const { sha256, size } = snapshot;
   const note = noteOf(space.dir, file, sha256);
   const contents = await run.step('reading its objects', () => objectsIn(snapshot, space.show(file)));
-  rejectOtherCluster({ rendered, loaded }, contents, note, acceptsUnknown, originOf(file, note)?.clusterId);
+  const newer = rejectOtherCluster(
+    { rendered, loaded },
+    contents,
+    note,
+    acceptsUnknown,
+    originOf(file, note)?.clusterId,
+  );
   const tried = await run.step(`verifying it on ${first.name}`, () => trySnapshot(run, first.agent, snapshot));
   const present = await providersOn(controlPlane);
   const next = rendered.identities.encryption?.providers ?? new Map();
@@ -301,6 +315,9 @@ async function prepare(
   await rejectUnread(store, 'the snapshot', undecryptableWith(unread, present), present);
   const lostNodes = nodes ? [] : await readLostNodes(run, opened, contents, originOf(file, note)?.instance);
   await confirm({ ...restorePointOf(space.dir, { file, snapshot, contents }), ...tried, living, lostNodes });
+  // the restored API will have these generations, and would reject this directory
+  if (newer && !findOutdatedDirectory({ ...rendered.trust, generations: newer }, [...records.values()]))
+    await store.write([{ path: GENERATIONS, content: generationsText(newer) }]);
   // kube-apiservers have its key now, but would lose it with the next `apply`
   const leaving = await keepReading(store, unread, present);
   if (leaving.length)

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import type { ObjectApi } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { type Cluster, s3Of } from '../../config/cluster.ts';
 import { type Finding, finding } from '../../health/causes/table.ts';
@@ -12,20 +13,20 @@ import { checkWorkloads } from '../../health/checks/work/workloads.ts';
 import { readyz } from '../../health/components/component-health.ts';
 import { type DirectoryTrust, revisionsWithRemovedTrust } from '../../health/state/generations.ts';
 import { isReached, type NodeState } from '../../health/state/node-state.ts';
+import { readOpenReplacement } from '../../health/state/replacement.ts';
 import { type ApiView, hasStoppedReporting, nodeThroughApi, servedThroughApi } from '../../health/state/through-api.ts';
 import { formerRevisions } from '../../machines/node-facts.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { newClusterState, refreshAll } from '../../operation/connections.ts';
+import { newClusterState } from '../../operation/connections.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { NodeSelection } from '../../operation/nodes.ts';
 import type { OpenRequest } from '../../operation/open-cluster.ts';
-import { compareWithNodeRecords, withCluster } from '../../operation/open-cluster.ts';
+import { compareWithRecords, withCluster } from '../../operation/open-cluster.ts';
 import type { ReaderContext, ReaderInput } from '../../operation/reader.ts';
 import { withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import { sameEndpoint } from '../../pki/records/endpoints.ts';
-import { readReplacement } from '../../pki/records/replacement.ts';
 import { currentRecord } from '../../pki/rotation/journal.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
 import { openPlainStore } from '../../pki/store.ts';
@@ -54,10 +55,9 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     const reached = [...controlPlane, ...workers];
     // in parallel, so that both share the same request to each machine
     const [{ outdated }, reachable] = await Promise.all([
-      compareWithNodeRecords(reached, rendered),
+      compareWithRecords(connections, rendered),
       // unreadable nodes are reported separately
       reachableAt(connections).catch(() => undefined),
-      refreshAll(connections),
     ]);
     // without a ready kube-apiserver, only the machines are checked
     const state = newClusterState(connections);
@@ -76,6 +76,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     });
     // a stale directory does not know which objects exist, and what was removed later
     const current = (health.findings ?? []).filter(({ cause }) => !outdated || cause !== 'objects-missing');
+    const replaced = api && (await findReplacedNode(space, api));
     const hasNoLogin =
       !reached.length &&
       cluster.controlPlaneNodes.some(({ name, transport }) => transport === 'ssh' && connections.unreachable.has(name));
@@ -92,7 +93,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
           ({ message, hint }) => ({ topic: 'policies', text: oneLine(`${message}; ${hint}`, 600) }) as const,
         ),
       ],
-      findings: [...current, ...addons, ...ofKubelets],
+      findings: [...findUnfinishedReplacement(replaced, health), ...current, ...addons, ...ofKubelets],
       fileSets: (held?.rendered ?? rendered).fileSets,
     };
   });
@@ -108,9 +109,19 @@ function commandsWithoutSsh({ dir, show }: Workspace): readonly string[] {
   ];
 }
 
+const findReplacedNode = async ({ dir }: Workspace, api: ObjectApi): Promise<string | undefined> =>
+  (await readOpenReplacement(api, openPlainStore(dir)).catch(ignoreProbeError))?.node;
+
+/** Until its member votes, nothing works on the old or the new machine. */
+function findUnfinishedReplacement(node: string | undefined, { etcd, nodes }: ClusterObservation): readonly Finding[] {
+  if (etcd.kind !== 'seen' || !nodes.some((each) => each.node === node)) return [];
+  if (etcd.view.members.some(({ voter, endpointNode }) => voter && endpointNode === node)) return [];
+
+  return [finding('error', 'node-down', { hasEtcdMember: true, isReplaced: true }, { node })];
+}
+
 /** The kubelet of a control-plane node uses the local API server, so it also stops reporting if that or its etcd member fails. */
-function findDownNodes({ dir }: Workspace, cluster: Cluster, view: ApiView): readonly Finding[] {
-  const replaced = readReplacement(openPlainStore(dir))?.node;
+function findDownNodes(replaced: string | undefined, cluster: Cluster, view: ApiView): readonly Finding[] {
   return cluster.controlPlaneNodes.flatMap(({ name }) => {
     const object = view.nodes.get(name.toLowerCase());
     if (object && !hasStoppedReporting(object)) return [];
@@ -169,7 +180,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
       ...(looks.length && { looks: [{ from: undefined, tries: looks.length, failed: looks.filter(({ ok }) => !ok) }] }),
       podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(handleNetworkProbeError),
       findings: [
-        ...findDownNodes(space, cluster, view).filter(({ node = '' }) => chosen.has(node)),
+        ...findDownNodes(await findReplacedNode(space, api), cluster, view).filter(({ node = '' }) => chosen.has(node)),
         ...(await addonFindings(api, cluster)),
         ...(await checkAggregatedApis(api, run.signal)),
         ...((await findRecordedTestFailures(api).catch(ignoreProbeError)) ?? []),

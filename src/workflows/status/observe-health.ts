@@ -13,10 +13,10 @@ import { FLANNEL_PODS } from '../../health/checks/network/pods.ts';
 import { holderOf, isEndpointDown } from '../../health/checks/status/endpoint.ts';
 import {
   type ClusterObservation,
-  moveFindings,
   observeDamage,
   observeEtcd,
   observeNode,
+  observeQuorumData,
 } from '../../health/checks/status/observe.ts';
 import { statusOf } from '../../health/checks/status/status-of.ts';
 import { checkClusterWork } from '../../health/checks/work/work.ts';
@@ -103,7 +103,8 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     api && hasSymptoms && !isQuick ? findDriftedObjects(objects, api, signal) : undefined,
     isEndpointFailing && !isQuick ? readLoadBalancerError(cluster, connections) : undefined,
   ]);
-  const moved = data ? await moveFindings(controlPlane, members, etcd, { nodes, data }) : [];
+  const quorumData = data && (await observeQuorumData(controlPlane, members, etcd, { nodes, data }));
+  const { needsRecovery = false, moved = [] } = quorumData ?? {};
   const unread = nodes
     .filter((each) => isReached(each) && each.contact.facts.current !== undefined && !each.machine.size)
     .map(({ node }) => node);
@@ -115,6 +116,7 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     kubeconfig: space.show(join(space.dir, 'admin.conf')),
     ...{ cluster, nodes, etcd, ...(data && { data }), podNetwork, flannel, balancerError },
     ...(looks && { looks }),
+    needsRecovery,
     findings: [...moved, ...(writes?.findings ?? []), ...work, ...ofApi.flat(), ...changed],
     notes: writes?.denials.map((text) => ({ topic: 'admission', text })) ?? [],
     unchecked: [

@@ -1,5 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import {
+  findOutdatedByApi,
   findOutdatedDirectory,
   type GenerationRecord,
   outdatedDirectoryLines,
@@ -32,6 +33,16 @@ const OWN = {
 describe('a cluster directory', () => {
   test('is accepted if no node has newer records', () => {
     expect(findOutdatedDirectory(OWN, [witness('cp1', one, two), witness('cp2', one), witness('w1')])).toBeUndefined();
+  });
+
+  test.each([
+    ['is outdated if only the API has a newer record', [one, two, three], [one, two], 'behind'],
+    ['is outdated if the API has one, and the nodes have none', [one, two, three], [], 'behind'],
+    ['is rejected if it has diverged from the API', [one, three], [one], 'unrelated'],
+    ['is accepted if the API has an older record', [one], [one, two], undefined],
+    ['is accepted if a restored API contradicts the nodes', [one, three], [one, two], undefined],
+  ])('%s', (_, inApi, onNode, kind) => {
+    expect(findOutdatedByApi(OWN, [witness('the API', ...inApi)], [witness('cp1', ...onNode)])?.kind).toBe(kind);
   });
 
   test('lists everything that it lacks, and who changed it', () => {

@@ -210,6 +210,12 @@ describe('with three members and a fourth machine', () => {
       running(THREE, ['cp1', 'cp2']),
       ['leaves cp3 2/2: its data is lost', 'joins cp3 3/3: it is not a member yet'],
     ],
+    [
+      'so is a learner that has lost its data',
+      wanted(FOUR),
+      changed(running(FOUR, THREE), 'cp4', { learner: true, voter: false }),
+      ['leaves cp4 3/3: its data is lost', 'joins cp4 4/4: it is not a member yet'],
+    ],
     ['one that is only down is not', wanted(THREE), running(THREE, ['cp1', 'cp2'], THREE), []],
     [
       'nor one that responds',

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { cpSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { parse } from 'yaml';
@@ -173,6 +173,14 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       expect(said('user-data --node cp2')).toContain('finish the replacement: bootstrap apply --objects');
       expect(said('apply --objects --yes --timeout 1s', 1)).toContain('waiting for etcd to start on the new machine');
       expect([memberList(), members()]).toEqual([prepared, ['cp1', 'cp3', 'learner']]);
+    });
+
+    test('an abandoned replacement fails `apply --objects` only after the addons', async () => {
+      const addons = join(given().dir, 'addons');
+      mkdirSync(addons);
+      writeFileSync(join(addons, 'shop.yaml'), 'apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n');
+      expect(said('apply --objects --yes --timeout 1s', 1)).toContain('error: the new machine of cp2 is not ready');
+      expect(await given().api('cp1').request('/api/v1/namespaces/shop')).toMatchObject({ status: 200 });
     });
 
     test('a new machine that is lost before it votes is not promoted, and gets a new learner', async () => {

@@ -109,6 +109,18 @@ describe('the members', () => {
     ],
     ['need only a quorum of the voters', observed('responds', 'learner empty'), NO_DAMAGE, like({ kind: 'none' })],
     [
+      'are restored if only a voter and a learner have data',
+      observed('responds', 'empty', 'learner'),
+      NO_DAMAGE,
+      like({ kind: 'quorum', holders: ['cp1', 'cp3'], nonVoters: ['cp3'], lost: ['cp2'] }),
+    ],
+    [
+      'are not said to recover when a learner returns',
+      observed('responds', 'empty', 'learner away'),
+      NO_DAMAGE,
+      refusal(/^cp3 cannot be reached, but a recovery needs all .* without user-data/),
+    ],
+    [
       'are restored if too few have undamaged data',
       observed('', 'empty', ''),
       verdict(['cp3']),

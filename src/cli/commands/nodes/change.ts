@@ -3,8 +3,6 @@ import type { DamagedMembers } from '../../../health/etcd/data/damage.ts';
 import type { ClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { nodeNamed } from '../../../operation/nodes.ts';
 import type { Run } from '../../../operation/run.ts';
-import { readReplacement } from '../../../pki/records/replacement.ts';
-import { openPlainStore } from '../../../pki/store.ts';
 import { BootstrapError, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
 import { count, listed } from '../../../util/text.ts';
 import { editTasks, replaceTask } from '../../../workflows/apply/edit-tasks.ts';
@@ -66,10 +64,9 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
 /** `nodes replace NAME`: sets a node up again. */
 export async function replace(options: ReplaceOptions, name = ''): Promise<number> {
   const addresses = options.address?.split(',').filter(Boolean);
-  const decide = (input: ChangeInput) => {
+  const decide = (input: ChangeInput, isResumed = false) => {
     if (!options.userData) return replaceNode(input, name, addresses, options.providerId);
     // the run that has begun the replacement has set the ID of the new machine
-    const isResumed = readReplacement(openPlainStore(input.space.dir))?.node === name;
     const knownId = isResumed ? nodeNamed(input.cluster, name).providerID : undefined;
     // a cloud assigns the ID only when it creates the machine from its user-data
     return replaceNode(input, name, addresses, options.providerId ?? knownId ?? '');

@@ -1,10 +1,13 @@
 import type { Cluster } from '../../../config/cluster.ts';
 import { quorumOf } from '../../../health/etcd/quorum.ts';
 import { load } from '../../../operation/load-cluster.ts';
+import { readReplacement } from '../../../pki/records/replacement.ts';
+import { openPlainStore } from '../../../pki/store.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { type Change, type ChangeInput, checkChange } from '../../../workflows/change-cluster-file.ts';
 import {
   changesMembers,
+  type PlanWithChange,
   prepareReplacement,
   type ReplacementPlan,
 } from '../../../workflows/nodes/replacement/prepare.ts';
@@ -20,32 +23,42 @@ import { workspace } from '../../workspace.ts';
 export async function replaceWithUserData(
   options: ChangeOptions,
   node: string,
-  decide: (input: ChangeInput) => Change,
+  decide: (input: ChangeInput, isResumed: boolean) => Change,
 ): Promise<number> {
   const io = processIo(options);
   const { dryRun = false, force = false, yes } = options;
   const times = rolloutTimes(options);
   if (!dryRun) rejectIfCannotAsk(io, { yes });
   const space = workspace(options);
-  const change = await checkChange(space, options, decide);
+  const isRecorded = readReplacement(openPlainStore(space.dir))?.node === node;
+  const change = await checkChange(space, options, (input) => decide(input, false));
+  const resumedChange = isRecorded ? await checkChange(space, options, (input) => decide(input, true)) : undefined;
   const { cluster, warnings } = change.loaded;
   await unlock(io, space, cluster);
   reportDiagnostics(warnings, io);
-  const edit = await changedLines(io, space, change);
-  const describe = (plan: ReplacementPlan) => [...edit, ...planLines(plan, cluster, io)];
+  const describe = async (plan: PlanWithChange) => [
+    ...(await changedLines(io, space, plan.change)),
+    ...planLines(plan, cluster, io),
+  ];
   const plan = await withRun(io, { command: 'bootstrap nodes replace', locked: dryRun ? undefined : space }, (run) =>
     prepareReplacement(run, {
-      ...{ space, change, node, dryRun, force, times },
+      ...{ space, change, resumedChange, node, dryRun, force, times },
       before: load(space, options).cluster,
-      confirm: (planned) => {
-        io.note(describe(planned).join('\n'));
+      confirm: async (planned) => {
+        io.note((await describe(planned)).join('\n'));
         return confirm(io, 'Continue?', { yes });
       },
     }),
   );
   const isPending = dryRun && changesMembers(plan);
-  const data = { ...change.data, changed: change.isEdit, prepared: !isPending, needsMachine: needsMachine(plan) };
-  io.result(data, () => (isPending ? describe(plan) : nextLines(plan, io)));
+  const data = {
+    ...plan.change.data,
+    changed: plan.change.isEdit,
+    prepared: !isPending,
+    needsMachine: needsMachine(plan),
+  };
+  const lines = isPending ? await describe(plan) : nextLines(plan, io);
+  io.result(data, () => lines);
   return isPending ? EXIT_STATUS.difference : 0;
 }
 

@@ -81,7 +81,7 @@ function neverApplied({ components, revision: { reverted } }: NodeStatus): Findi
 function dataFindings(
   { components, revision }: NodeStatus,
   { contact }: ReachedNode,
-  { nodes, members }: ClusterObservation,
+  { nodes, members, needsRecovery = false }: ClusterObservation,
 ): readonly Finding[] {
   const etcd = components.find(({ component }) => component === 'etcd');
   if (!etcd || etcd.state === 'ok' || etcd.state === 'starting' || contact.facts.etcdData.length) return [];
@@ -94,7 +94,14 @@ function dataFindings(
   // an etcd that cannot start at its first boot has no data either
   const isHeldBack = etcd.state === 'absent' && hasRevision && reached.length === members.length;
   if (!others.length && !isHeldBack) return [];
-  return [finding('error', 'etcd-data-missing', { others, hasRevision }, hasRevision ? { component: 'etcd' } : {})];
+  return [
+    finding(
+      'error',
+      'etcd-data-missing',
+      { others, hasRevision, needsRecovery },
+      hasRevision ? { component: 'etcd' } : {},
+    ),
+  ];
 }
 
 function revisionFindings(

@@ -6,9 +6,10 @@ import { factsRequest, type ManagedNode } from '../../connect/managed-node.ts';
 import type { NodeClient } from '../../connect/node-client.ts';
 import type { EndpointProbe } from '../../endpoints/reach.ts';
 import type { EndpointReport } from '../../endpoints/report.ts';
-import { needsRestore, observeMove } from '../../etcd/data/addresses.ts';
+import { type Move, needsRestore, observeMove } from '../../etcd/data/addresses.ts';
 import { findDamage, type MemberAccess, reportOf } from '../../etcd/data/members.ts';
 import { type DataVerdict, NO_DAMAGE } from '../../etcd/data/verdict.ts';
+import { dataForQuorum, readMembership } from '../../etcd/data/voters.ts';
 import { etcdReports } from '../../etcd/etcd-report.ts';
 import { type EtcdView, etcdView } from '../../etcd/quorum.ts';
 import { BALANCER_PODS } from '../../pods/containers.ts';
@@ -27,6 +28,8 @@ export interface ClusterObservation extends ClusterSummary {
   readonly members: readonly string[];
   readonly etcd: EtcdObservation;
   readonly data?: DataVerdict;
+  /** Too few voting members have their data to form a quorum. */
+  readonly needsRecovery?: boolean;
   /** The ID of the last generation of the cluster directory; only if the cluster has a bucket. */
   readonly generationForBucket?: string | undefined;
   /** The cluster directory belongs to a different cluster, or is out of date. */
@@ -120,25 +123,36 @@ export async function observeDamage(
   );
 }
 
-/** Members whose addresses have changed. Nodes that cannot be read are reported separately. @param names all control-plane nodes */
-export async function moveFindings(
+/**
+ * Whether enough members have their data and their address for a quorum. Nodes that cannot be read are reported separately.
+ * @param names all control-plane nodes
+ * @returns undefined if all members work, or etcd was not checked
+ */
+export async function observeQuorumData(
   controlPlane: readonly ManagedNode[],
   names: readonly string[],
   etcd: EtcdObservation,
   { nodes, data }: Pick<ClusterObservation, 'nodes' | 'data'>,
-): Promise<readonly Finding[]> {
-  if (etcd.kind !== 'seen' && etcd.kind !== 'silent') return [];
+): Promise<{ readonly needsRecovery: boolean; readonly moved: readonly Finding[] } | undefined> {
+  if (etcd.kind !== 'seen' && etcd.kind !== 'silent') return undefined;
   const members = etcd.kind === 'seen' ? etcd.view.members : [];
-  if (members.length && members.every(({ healthy }) => healthy)) return [];
+  if (members.length && members.every(({ healthy }) => healthy)) return undefined;
+
   // also of nodes that are not selected, because they count for the quorum
   const factsOf = (node: ManagedNode) =>
     nodes.filter(isReached).find((each) => each.node === node.name)?.contact.facts ??
     node.agent.facts(factsRequest(node)).catch(() => undefined);
   const facts = new Map(await Promise.all(controlPlane.map(async (node) => [node.name, await factsOf(node)] as const)));
   const move = await observeMove(controlPlane, (name) => facts.get(name), members, names.length).catch(() => undefined);
-  if (!move) return [];
+
   const usable = names.filter((name) => facts.get(name)?.etcdData.length !== 0 && !data?.damaged.has(name));
-  if (needsRestore(move, usable))
+  const { counted, isEnough } = dataForQuorum(await readMembership(controlPlane, names, members), usable);
+  const isServed = members.some(({ voter, healthy }) => voter && healthy);
+  return { needsRecovery: !isEnough && !isServed, moved: move ? moveFindings(move, usable, counted) : [] };
+}
+
+function moveFindings(move: Move, usable: readonly string[], counted: readonly string[]): readonly Finding[] {
+  if (needsRestore(move, counted))
     return [finding('error', 'cluster-moved', { members: move.members }, { component: 'etcd' })];
   // a damaged member is replaced, at its new address
   return move.members

@@ -55,7 +55,7 @@ export function findMove(seen: readonly MemberAddresses[], nodes: number): Move 
   };
 }
 
-/** Only a quorum can change the peer URL of a member. @param usable the nodes that may have undamaged data */
+/** Only a quorum can change the peer URL of a member. @param usable the nodes whose data counts for a quorum */
 export const needsRestore = ({ members, voters }: Move, usable: readonly string[]): boolean =>
   usable.filter((name) => !members.some(({ node }) => node === name)).length < quorumOf(voters);
 
@@ -123,7 +123,7 @@ function memberIn(manifest: Buffer | undefined): Member | undefined {
 }
 
 /** The bucket `members` has JSON (etcd, server/storage/schema/membership.go). Other checks report a database that cannot be read. */
-async function readVoters(readPart: ReadPart): Promise<readonly Member[]> {
+export async function readVoters(readPart: ReadPart): Promise<readonly Member[]> {
   const entries = await allEntries(readPart, 'members', (_, value) => parseJson(value.toString())).catch(
     (error: unknown) => {
       if (error instanceof DamagedDatabase || (error instanceof BootstrapError && error.code === 'failed')) return [];

@@ -9,9 +9,9 @@ import type { EtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
 import { etcdView } from '../../../health/etcd/quorum.ts';
 import { desiredPods } from '../../../health/pods/desired.ts';
 import { digestIn } from '../../../health/pods/manifest.ts';
+import { readOpenReplacement } from '../../../health/state/replacement.ts';
 import { type ApiView, hasReadyApiServer, lookThroughApi, nodeThroughApi } from '../../../health/state/through-api.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
-import { readReplacement } from '../../../pki/records/replacement.ts';
 import type { PkiStore } from '../../../pki/store.ts';
 import { desiredMembers } from '../../../rollout/control-plane/members.ts';
 import type { ReplacementFacts } from '../../../rollout/control-plane/replacement.ts';
@@ -59,6 +59,7 @@ export async function observeReplacement(access: ReplacementAccess): Promise<Obs
   const fileSet = fileSets.find((each) => each.node === node);
   if (!own || !fileSet) throw new Error(`${node} has no etcd member`);
   const objects = await lookThroughApi(api, { signal });
+  const recorded = await readOpenReplacement(api, store);
   // last, so that the decision follows without a delay
   const reports = await etcd.reports();
   // an old machine that is cut off from the others disagrees with them, which must not prevent its replacement
@@ -68,7 +69,7 @@ export async function observeReplacement(access: ReplacementAccess): Promise<Obs
   return {
     own,
     others: desired.filter((each) => each !== own),
-    recorded: readReplacement(store),
+    recorded,
     view,
     disconnected: view.members.filter(({ id, leader }) => peers && !leader && !peers.has(id)).map(({ id }) => id),
     readyApis: new Set(fileSets.filter((each) => hasReadyApiServer(objects, each)).map((fileSet) => fileSet.node)),

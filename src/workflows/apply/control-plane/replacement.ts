@@ -1,13 +1,15 @@
-import { pendingIfSilent } from '../../../clients/api-retry.ts';
+import { pendingIfSilent, retryFor } from '../../../clients/api-retry.ts';
 import { promoteMember } from '../../../clients/etcd-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { downNodeHint, finishReplacementHint } from '../../../health/causes/machines.ts';
 import { withEtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
 import { readApiRecord } from '../../../health/state/generations.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
+import { endReplacement, FINISHED_ANNOTATION, readOpenReplacement } from '../../../health/state/replacement.ts';
 import { hasStoppedReporting, lookThroughApi } from '../../../health/state/through-api.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
-import { REPLACEMENT } from '../../../pki/records/replacement.ts';
+import { readyApi } from '../../../operation/connections.ts';
+import { lastReplacementId, REPLACEMENT } from '../../../pki/records/replacement.ts';
 import { openPkiStore } from '../../../pki/store.ts';
 import { factsIn } from '../../../pki/x509/facts.ts';
 import { renderCluster } from '../../../render/render.ts';
@@ -15,6 +17,7 @@ import { nextPromotionStep } from '../../../rollout/control-plane/replacement.ts
 import { BootstrapError } from '../../../util/errors.ts';
 import { type Pending, pendingLine } from '../../../util/failed-check.ts';
 import { listed, secondsText } from '../../../util/text.ts';
+import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { ApiTaskContext } from '../context.ts';
 import type { ApiTaskInput } from '../input.ts';
@@ -30,9 +33,10 @@ export const warnOfDownNodes = defineApiTask(async (input) => {
   if (!objects) return undefined;
   // a cloud controller deletes the Node of a lost machine, and those of a new cluster may not exist yet
   const isNewCluster = !(await readApiRecord(input.api)).generations.length;
+  const replacement = await readOpenReplacement(input.api, openPkiStore(input.space.dir));
   for (const { name } of controlPlaneNodes) {
     const object = objects.find((each) => nameOf(each) === name.toLowerCase());
-    const isExpected = isNewCluster || name === input.rendered.identities.replacement?.node;
+    const isExpected = isNewCluster || name === replacement?.node;
     if (object ? hasStoppedReporting(object) : !isExpected)
       input.warn(
         `the control-plane node ${name} is down: its kubelet does not report to the API`,
@@ -43,18 +47,21 @@ export const warnOfDownNodes = defineApiTask(async (input) => {
 });
 
 /** What `apply --objects` needs to finish a replacement; undefined if there is none. */
-function findReplacement(input: ApiTaskInput) {
+async function findReplacement(input: ApiTaskInput) {
   const { cluster, context } = input.loaded;
   const { identities } = input.rendered;
   const node = cluster.controlPlaneNodes.find(({ name }) => name === identities.replacement?.node)?.name;
   if (input.access !== 'api' || node === undefined || cluster.etcd.kind !== 'local') return undefined;
+  const store = openPkiStore(input.space.dir);
+  if (!(await readOpenReplacement(input.api, store))) return undefined;
+
   const { fileSets } = renderCluster(cluster, identities, context);
-  return { node, fileSets, identities, api: input.api, store: openPkiStore(input.space.dir), signal: input.signal };
+  return { node, fileSets, identities, api: input.api, store, signal: input.signal };
 }
 
 /** Waits for the learner on the new machine, and makes it a voting member. Its API server and its kubelet only work afterwards. */
-export const promoteNewMember = defineApiTask((input) => {
-  const replacement = findReplacement(input);
+export const promoteNewMember = defineApiTask(async (input) => {
+  const replacement = await findReplacement(input);
   if (!replacement) return undefined;
   const { node, api, signal } = replacement;
   const run = (context: ApiTaskContext) =>
@@ -73,12 +80,16 @@ export const promoteNewMember = defineApiTask((input) => {
         return [];
       }),
     );
-  return { notes: [`${node} is being replaced: its new machine becomes a voting etcd member`], when: alwaysRun, run };
+  return {
+    notes: [`${node} is being replaced: its new machine becomes a voting etcd member`],
+    when: alwaysRun,
+    run: deferFailure(node, run),
+  };
 });
 
 /** Waits until all components of the new machine are healthy. */
-export const finishReplacement = defineApiTask((input) => {
-  const replacement = findReplacement(input);
+export const finishReplacement = defineApiTask(async (input) => {
+  const replacement = await findReplacement(input);
   const fileSet = replacement?.fileSets.find(({ node }) => node === replacement.node);
   if (!replacement || !fileSet) return undefined;
   const { node, api, store, signal } = replacement;
@@ -100,23 +111,57 @@ export const finishReplacement = defineApiTask((input) => {
         `not checked: whether ${node} serves its current certificates, because the port-forward to its etcd fails`,
       );
     else if (served !== issued?.fingerprint) outdated.push('the certificate of etcd');
-    await store.remove([REPLACEMENT]);
+    await endReplacement(api, store, retryFor(scaled(60), signal));
     if (outdated.length)
       throw new BootstrapError('failed', `${node} has joined, but its user-data was outdated: ${listed(outdated, 5)}`, {
         hint: `to install the current files, run \`bootstrap nodes replace ${node} --user-data\` again, and generate new user-data`,
       });
     context.run.note('the new machine is healthy, and the replacement is finished', node);
   };
-  return { when: alwaysRun, run };
+  return { when: alwaysRun, run: deferFailure(node, run) };
 });
 
-/** With SSH, the rollout adds the member. The record is obsolete once etcd has all its members, whichever machines they run on. */
-export const forgetReplacement: Task = ({ space, loaded, rendered, connections }) => {
-  if (!rendered.identities.replacement) return undefined;
+/** A machine that never joins must not keep addons and serving certificates from the other nodes. */
+function deferFailure(node: string, work: (context: ApiTaskContext) => Promise<void>) {
+  return async (context: ApiTaskContext): Promise<void> => {
+    if (context.change.failedReplacement) return;
+    try {
+      await work(context);
+    } catch (error) {
+      if (context.signal.aborted || !(error instanceof BootstrapError) || error.code === 'locked') throw error;
+      context.change.failedReplacement = { node, error };
+      context.run.note('its replacement has a problem; the other changes are applied first', node);
+    }
+  };
+}
+
+export const failIfNotReplaced = defineApiTask(({ rendered }) => {
+  const run = async ({ change }: ApiTaskContext) => {
+    if (change.failedReplacement) throw change.failedReplacement.error;
+  };
+  return rendered.identities.replacement && { when: alwaysRun, run };
+});
+
+/** Deletes the record of a replacement that another copy of the directory has finished. */
+export const forgetFinishedReplacement = defineApiTask(async (input) => {
+  if (input.access !== 'api' || !input.rendered.identities.replacement) return undefined;
+  const store = openPkiStore(input.space.dir);
+  if (await readOpenReplacement(input.api, store)) return undefined;
+
+  return { when: alwaysRun, run: () => store.remove([REPLACEMENT]) };
+});
+
+/** With SSH, the rollout adds the member. The replacement is over once etcd has all its members, whichever machines they run on. */
+export const finishReplacementOverSsh: Task = async ({ space, loaded, rendered, connections, read, signal }) => {
+  // a restored directory has only the generation
+  const id = lastReplacementId(rendered.trust.generations);
+  const isOpen = id !== undefined && id !== (await read.annotation(FINISHED_ANNOTATION));
+  if (!isOpen && !rendered.identities.replacement) return undefined;
+
   const run = async () => {
-    const { healthy } = (await connections.observer.cluster()).etcd;
-    if (loaded.cluster.controlPlaneNodes.every(({ name }) => healthy.has(name)))
-      await openPkiStore(space.dir).remove([REPLACEMENT]);
+    const { etcd, readyApis } = await connections.observer.cluster();
+    if (!readyApis.size || !loaded.cluster.controlPlaneNodes.every(({ name }) => etcd.healthy.has(name))) return;
+    await endReplacement(await readyApi(connections), openPkiStore(space.dir), retryFor(scaled(60), signal));
   };
   return { when: alwaysRun, run };
 };

@@ -1,4 +1,8 @@
-import { finishReplacement, forgetReplacement } from '../control-plane/replacement.ts';
+import {
+  finishReplacement,
+  finishReplacementOverSsh,
+  forgetFinishedReplacement,
+} from '../control-plane/replacement.ts';
 import { updateCoreDns } from '../objects/coredns.ts';
 import { restartPodsAfterCaExpiry } from '../objects/restored-trust.ts';
 import { testCoreDnsCanaryPod, testNetworkPodsOnWorkers } from '../objects/workloads/tasks.ts';
@@ -26,7 +30,8 @@ export const FINISH_PHASE = definePhase('finish', [
   upgradeInstalledPackages,
   deleteRemovedNodes,
   finishReplacement,
-  forgetReplacement,
+  finishReplacementOverSsh,
+  forgetFinishedReplacement,
   deleteRevisionsWithOldKeys,
   publishStaticPods,
   storeDirectoryInSecret,

@@ -6,6 +6,7 @@ import { PATHS } from '../../../kubernetes/api/objects.ts';
 import { isTurnedOff } from '../../../machines/node-facts.ts';
 import { readyApi } from '../../../operation/connections.ts';
 import { type LockedApi, lockedApi } from '../../../operation/object-lock.ts';
+import { rejectIfApiIsNewer } from '../../../operation/open-cluster.ts';
 import type { Run } from '../../../operation/run.ts';
 import { type ClusterObject, type ClusterObjects, isCoreDns, objectPath } from '../../../render/cluster/object.ts';
 import {
@@ -48,6 +49,8 @@ export async function compareObjects(input: ApiTaskInput) {
 export const lockObjects = defineApiTask(async (input) => {
   if (input.access === 'read-only' || !input.api || !input.read.desiredObjects()) return undefined;
   await input.objectLock?.hold(input.api, 0).catch(ignoreProbeError);
+  // the previous holder of the lock may have added a generation
+  if (input.objectLock) await rejectIfApiIsNewer(input.api, input);
   return undefined;
 });
 
@@ -81,7 +84,11 @@ export const labelAndTaintControlPlane = defineApiTask(async (input) => {
   return {
     step: 'labels of the control-plane nodes',
     when: awaitsNodes && diff?.unregistered.length ? alwaysRun : shouldApplyObjects,
-    run: (context) => applyObjectsWithLock(context, input, { objects: [], nodes: desired.nodes.filter(willRegister) }),
+    run: (context) => {
+      const absent = context.change.failedReplacement?.node.toLowerCase();
+      const nodes = desired.nodes.filter(willRegister).filter(({ node }) => node.toLowerCase() !== absent);
+      return applyObjectsWithLock(context, input, { objects: [], nodes });
+    },
   };
 });
 
@@ -101,6 +108,9 @@ function planObjects(
   const objects = desired.objects.filter((each) => !isCoreDns(each));
   const run = async (context: ApiTaskContext) => {
     const isNew = await isNewCluster(input);
+    // the API was down during the plan, and its record must not be overwritten by an older one
+    if (!isNew && !input.api)
+      await rejectIfApiIsNewer(await openApiWithObjectLock(input), input, 'the API objects were not applied');
     // the mark is stored in this object. It is set before the others exist, so that it outlasts a failure of any later step
     const first = objects.filter((each) => isNew && objectPath(each) === GENERATIONS_PATH);
     if (isNew) {

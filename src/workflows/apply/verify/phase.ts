@@ -1,3 +1,4 @@
+import { failIfNotReplaced } from '../control-plane/replacement.ts';
 import { verifyRestoredNetwork } from '../finish/restored-network.ts';
 import { finishRollouts } from '../objects/workloads/tasks.ts';
 import type { Phase } from '../task.ts';
@@ -15,6 +16,7 @@ export const VERIFY_PHASE: Phase = {
     finishRepairsIfTestIsPending,
     testAfterChange,
     checkRemainingProblems,
+    failIfNotReplaced,
   ],
   onPlanError: deferRejectedWriteError,
 };

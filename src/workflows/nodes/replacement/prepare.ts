@@ -4,6 +4,7 @@ import { addLearner, moveLeader, removeMember } from '../../../clients/etcd-clie
 import type { Cluster } from '../../../config/cluster.ts';
 import { withEtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
 import { generationsObject } from '../../../health/state/generations.ts';
+import { readOpenReplacement } from '../../../health/state/replacement.ts';
 import { hasStoppedReporting } from '../../../health/state/through-api.ts';
 import { nodeNameOf, PATHS } from '../../../kubernetes/api/objects.ts';
 import type { Permit } from '../../../machines/permit.ts';
@@ -14,7 +15,7 @@ import { type LockedApi, lockedApi } from '../../../operation/object-lock.ts';
 import { beginApiChange, withDirectApiChange } from '../../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../../operation/run.ts';
 import { addGeneration } from '../../../pki/records/generation.ts';
-import { type Replacement, writeReplacement } from '../../../pki/records/replacement.ts';
+import { REPLACEMENT, REPLACEMENT_OF, type Replacement, writeReplacement } from '../../../pki/records/replacement.ts';
 import { openPkiStore } from '../../../pki/store.ts';
 import { GATE_SECONDS } from '../../../rollout/control-plane/gates.ts';
 import { type Blocked, nextPreparationStep, type PreparationStep } from '../../../rollout/control-plane/replacement.ts';
@@ -36,6 +37,7 @@ import {
 import { drainAndReport } from '../../apply/finish/removed-nodes.ts';
 import { saveAutomaticSnapshot } from '../../backup/snapshot.ts';
 import type { CheckedChange } from '../../change-cluster-file.ts';
+import { checkWorkerBalancers } from './balancers.ts';
 import { blockedError, LOST_QUORUM_HINT, rejectUnsuitableNode } from './checks.ts';
 import { withoutApiOf } from './endpoint.ts';
 import { rejectHarmfulSettings } from './settings.ts';
@@ -44,6 +46,8 @@ export interface PrepareRequest {
   readonly space: Workspace;
   /** The edit of the cluster file, which is written after the confirmation. */
   readonly change: CheckedChange;
+  /** Used instead if the replacement of this node is still open. */
+  readonly resumedChange: CheckedChange | undefined;
   /** The cluster without that edit. */
   readonly before: Cluster;
   readonly node: string;
@@ -51,7 +55,7 @@ export interface PrepareRequest {
   readonly force: boolean;
   readonly times: Pick<RolloutTimes, 'gate' | 'readySeconds'>;
   /** Shows the plan and asks the user. @throws if the answer is no */
-  readonly confirm: (plan: ReplacementPlan) => Promise<void>;
+  readonly confirm: (plan: PlanWithChange) => Promise<void>;
 }
 
 export interface ReplacementPlan {
@@ -61,6 +65,8 @@ export interface ReplacementPlan {
   /** The kubelet of the old machine still reports, so its pods are evicted first. */
   readonly drains: boolean;
 }
+
+export type PlanWithChange = ReplacementPlan & Pick<PrepareRequest, 'change'>;
 
 interface Preparation extends ReplacementAccess, RenderedCluster, PrepareRequest {
   readonly api: LockedApi;
@@ -76,35 +82,42 @@ const PATIENCE_SECONDS = 15;
  * stopped. The caller must hold the lock of the cluster directory, except for a dry run.
  * @throws BootstrapError `refused` if that would endanger the cluster; `unreachable` without an API
  */
-export async function prepareReplacement(run: Run, request: PrepareRequest): Promise<ReplacementPlan> {
-  const { space, change, node, dryRun } = request;
-  const { loaded } = change;
+export async function prepareReplacement(run: Run, request: PrepareRequest): Promise<PlanWithChange> {
+  const { space, node, dryRun } = request;
+  const { loaded } = request.change;
   const { signal } = run;
   rejectUnsuitableNode(loaded.cluster, node);
-  const directory = await run.step('rendering', () => renderInMemory({ space, loaded }));
-  const { fileSets } = directory.rendered;
+  const initial = await run.step('rendering', () => renderInMemory({ space, loaded }));
   const reachable = await withoutApiOf(request.before, node);
   let needed = 'the API endpoint';
   if (loaded.cluster.endpoint && !reachable.endpoint) {
     needed = 'the API server of another node, or point the endpoint to one';
     run.warn(`the API endpoint leads only to ${node}, so its clients cannot connect until the new machine has joined`);
   }
-  const connection = { ...directory, loaded: { ...loaded, cluster: reachable }, seconds: scaled(PATIENCE_SECONDS) };
+  const connection = { ...initial, loaded: { ...loaded, cluster: reachable }, seconds: scaled(PATIENCE_SECONDS) };
   let isConnected = false;
   try {
     return await withDirectApiChange(run, connection, (direct, record, lock) =>
-      withEtcdThroughApi(direct, directory.rendered, signal, async (etcd) => {
+      withEtcdThroughApi(direct, initial.rendered, signal, async (etcd) => {
         isConnected = true;
         const api = withNewConnections(direct, signal);
         const locked = dryRun ? undefined : await lockedApi(lock, api);
         // the previous holder of the lock may have added a generation
-        await beginApiChange(api, directory);
-        const access = { node, api, etcd, store: openPkiStore(space.dir), fileSets, signal };
-        const plan = await run.step('checking etcd', () => planReplacement(run, access));
+        await beginApiChange(api, initial);
+
+        const store = openPkiStore(space.dir);
+        const resumed = (await readOpenReplacement(api, store)) && request.resumedChange;
+        const change = resumed ?? request.change;
+        const directory = resumed ? await renderInMemory({ space, loaded: resumed.loaded }) : initial;
+
+        const access = { node, api, etcd, store, fileSets: directory.rendered.fileSets, signal };
+        const plan = { ...(await run.step('checking etcd', () => planReplacement(run, access))), change };
         await rejectHarmfulSettings({ ...access, ...directory }, plan.observed);
+        checkWorkerBalancers(run, plan, request.force);
         if (plan.drains && !request.force) await rejectLossesOn(api, [node], signal);
         if (!locked) return plan;
-        const preparation = { ...request, ...directory, ...access, api: locked };
+
+        const preparation = { ...request, ...directory, ...access, change, api: locked };
         if (changesMembers(plan)) {
           await request.confirm(plan);
           await record(() => replaceMember(run, preparation, plan));
@@ -185,11 +198,13 @@ async function recordReplacement(
   await change.write();
   if (change.isEdit) run.note(`${change.current.shown}: ${change.said}`);
   if (!isDeepStrictEqual(replacement, recorded)) {
+    // the new generation would reopen a replacement that another copy has finished
+    if (!recorded && store.read(REPLACEMENT)) await store.remove([REPLACEMENT]);
     const state = new Set([...rendered.trust.trust, ...rosterOf(loaded.cluster)]);
     await addGeneration(store, state, {
       since: new Date().toISOString(),
       by: thisUser(),
-      what: `replacement of ${node}`,
+      what: REPLACEMENT_OF + node,
     });
     await writeReplacement(store, replacement);
   }

@@ -1,0 +1,64 @@
+import { unlessRejected } from '../../../util/errors.ts';
+import type { ManagedNode } from '../../connect/managed-node.ts';
+import { type EtcdMemberView, quorumOf } from '../quorum.ts';
+import { desiredMember, readVoters } from './addresses.ts';
+import type { ReadPart } from './bbolt.ts';
+import { lastRevision } from './contents.ts';
+import { databaseOf } from './members.ts';
+
+/** What is known about the members of etcd. */
+export interface Membership {
+  /** All control-plane nodes in the cluster file. */
+  readonly nodes: readonly string[];
+  /** Empty if no member returns the list. */
+  readonly members: readonly EtcdMemberView[];
+  /** If no member returns the list: the nodes that vote according to the newest database. */
+  readonly storedVoters?: readonly string[] | undefined;
+}
+
+interface QuorumData {
+  /** The nodes whose data counts. */
+  readonly counted: readonly string[];
+  /** They can form a quorum. Otherwise, only a restore helps. */
+  readonly isEnough: boolean;
+}
+
+/**
+ * Decides whose data counts for a quorum. A learner and a removed member have data too, but no vote. Pure.
+ * @param usable the nodes that have undamaged data, or may have it
+ */
+export function dataForQuorum({ nodes, members, storedVoters }: Membership, usable: readonly string[]): QuorumData {
+  const listed = members.filter(({ voter }) => voter).map(({ endpointNode, name }) => endpointNode ?? name);
+  const voters = members.length ? listed : (storedVoters ?? nodes);
+  const counted = usable.filter((node) => voters.includes(node));
+
+  // a database can lack the last promotions, so it never lowers the quorum
+  const isPlausible = members.length > 0 || usable.length >= quorumOf(nodes.length);
+  return { counted, isEnough: isPlausible && counted.length >= quorumOf(voters.length) };
+}
+
+/** Reads the databases if no member returns the list: a learner never does, and a member that has restarted without a quorum may not. */
+export async function readMembership(
+  controlPlane: readonly ManagedNode[],
+  nodes: readonly string[],
+  members: readonly EtcdMemberView[],
+): Promise<Membership> {
+  if (members.length) return { nodes, members };
+
+  const databases = await Promise.all(controlPlane.map((node) => readStoredList(node).catch(unlessRejected)));
+  // the removal of a member does not raise the revision
+  const [newest] = databases
+    .flatMap((each) => each ?? [])
+    .sort((a, b) => b.revision - a.revision || a.names.length - b.names.length);
+
+  const nodeOf = (member: string) => controlPlane.find((node) => desiredMember(node)?.name === member)?.name ?? member;
+  return { nodes, members, storedVoters: newest?.names.map(nodeOf) };
+}
+
+async function readStoredList(node: ManagedNode) {
+  const readPart: ReadPart = (offset, bytes) => node.agent.readPart(databaseOf(node), offset, bytes);
+  // a restore with etcd 3.4 keeps the previous members in the database
+  const names = [...new Set((await readVoters(readPart)).map(({ name }) => name))];
+  const revision = names.length ? await lastRevision(readPart) : undefined;
+  return revision === undefined ? undefined : { names, revision };
+}

@@ -1,0 +1,30 @@
+import { reportOf } from '../../health/etcd/data/members.ts';
+import { isDisagreement } from '../../health/etcd/data/verdict.ts';
+import { dataForQuorum, readMembership } from '../../health/etcd/data/voters.ts';
+import type { Survey, Surveyed } from '../survey.ts';
+
+/**
+ * Whose data counts for a quorum. An unreachable node may have data.
+ * @throws BootstrapError if a node cannot be read
+ */
+export async function surveyQuorumData(
+  { controlPlane, nodes }: Pick<Surveyed, 'controlPlane' | 'nodes'>,
+  found: Survey,
+) {
+  const { members } = found.view.etcd;
+  const reports = (await Promise.all(controlPlane.map((node) => reportOf(node, members)))).flat();
+  // a disagreement does not show which member is wrong
+  const damaged = reports.filter(([, report]) => !isDisagreement(report)).map(([name]) => name);
+
+  const usable = nodes.filter((name) => found.nodes.get(name)?.facts.etcdData.length !== 0 && !damaged.includes(name));
+  return dataForQuorum(await readMembership(controlPlane, nodes, members), usable);
+}
+
+/** Whether some nodes have no etcd data, and the others cannot form a quorum. */
+export async function lacksDataForQuorum(request: Surveyed, found: Survey): Promise<boolean> {
+  const { nodes, etcd } = found.situation;
+  const holders = nodes.filter(({ facts }) => facts.etcdData.length);
+  if (!etcd || etcd.healthy.size || !holders.length || holders.length === nodes.length) return false;
+
+  return !(await surveyQuorumData(request, found)).isEnough;
+}

@@ -1,0 +1,58 @@
+import { nameOnNode } from '../../../health/pods/manifest.ts';
+import { type ApiView, hasStoppedReporting } from '../../../health/state/through-api.ts';
+import { readManifest } from '../../../kubernetes/api/manifest.ts';
+import type { NodeFiles } from '../../../node-files/node-files.ts';
+import type { Run } from '../../../operation/run.ts';
+import { manifestPath } from '../../../render/draft-node.ts';
+import { INPUTS_DIGEST } from '../../../render/manifests/stamp.ts';
+import { isAt } from '../../../rollout/control-plane/members.ts';
+import type { PreparationStep } from '../../../rollout/control-plane/replacement.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { type Json, textAt } from '../../../util/json.ts';
+import { listed } from '../../../util/text.ts';
+import type { ObservedReplacement } from '../../apply/control-plane/observe-replacement.ts';
+
+type Observed = Pick<ObservedReplacement, 'own' | 'others' | 'objects' | 'fileSet'>;
+
+/**
+ * With `loadBalancer.type: local`, a worker knows only the API servers from the time when it got its files.
+ * @throws BootstrapError `refused` if working nodes may permanently lose the last of these
+ */
+export function checkWorkerBalancers(
+  { warn }: Pick<Run, 'warn'>,
+  { step, observed }: { readonly step: PreparationStep; readonly observed: Observed },
+  force: boolean,
+): void {
+  if (step.kind !== 'remove') return;
+  const workers = findDependentWorkers(observed);
+  if (!workers.length) return;
+
+  const { node, peerUrls } = observed.own;
+  const message = `the load balancer on ${listed(workers, 5)} has outdated settings, and may know no other API server than that of ${node}`;
+  const update = 'replace these workers with new user-data, or update them with `bootstrap apply` over SSH';
+  const cutsOff = step.member.healthy && !isAt(step.member, peerUrls);
+  if (cutsOff && !force)
+    throw new BootstrapError('refused', message, { hint: `first ${update}. To continue anyway, add --force` });
+  warn(message, update);
+}
+
+/** The API shows only a digest of the settings. Those of a control-plane node have at least its own address. */
+function findDependentWorkers({ own, others, objects, fileSet }: Observed): readonly string[] {
+  const working = [desiredDigest(fileSet), ...others.map(({ node }) => runningDigest(objects, node))];
+  const controlPlane = [own, ...others].map(({ node }) => node.toLowerCase());
+
+  return [...objects.nodes]
+    .filter(([name, object]) => !controlPlane.includes(name) && !hasStoppedReporting(object))
+    .map(([name]) => ({ name, digest: runningDigest(objects, name) }))
+    .filter(({ digest }) => digest !== '' && !working.includes(digest))
+    .map(({ name }) => name);
+}
+
+const digestOf = (pod: Json | undefined): string => textAt(pod, 'metadata', 'annotations', INPUTS_DIGEST);
+
+const runningDigest = ({ pods }: ApiView, node: string): string => digestOf(pods.get(nameOnNode('haproxy', node)));
+
+function desiredDigest({ files }: NodeFiles): string {
+  const manifest = files.find(({ path }) => path === manifestPath('haproxy'));
+  return digestOf(manifest && readManifest(manifest.content));
+}
