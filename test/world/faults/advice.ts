@@ -7,7 +7,7 @@ const MOST_COMMANDS = 3;
 const SETTLE_MS = 90_000;
 
 /** The first command in a text that changes something. */
-const commandIn = (text: string) =>
+export const commandIn = (text: string) =>
   /`bootstrap ((?!status|plan|explain|etcd snapshots)[^`]+)`/.exec(text)?.[1]?.split(/\s+/);
 
 /** The command for the first error of `status`; undefined if it finds none. No fault of these tests needs a person. */
