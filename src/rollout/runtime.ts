@@ -49,10 +49,17 @@ interface StartProblem {
   readonly isUnknown?: boolean;
 }
 
-/** Why a node cannot start a pod with these images, which it pulls. */
+/** The errors of containerd that also hit pods in the network of the host. */
+const HITS_ALL_SANDBOXES = /failed to get sandbox image|sandbox.*failed to (?:pull image|start shim)/;
+
+/**
+ * Why a node cannot start a pod with these images, which it pulls.
+ * @param testPodError why the pod of the smoke test did not start there. It is the only evidence if crictl is missing or fails
+ */
 export async function findStartProblem(
   { agent, node: { kubelet } }: ManagedNode,
   images: readonly string[],
+  testPodError = '',
 ): Promise<StartProblem | undefined> {
   const { missing = [] } = images.length ? await agent.pull(images, kubelet.criSocket) : {};
   for (const [image, why] of missing)
@@ -60,9 +67,14 @@ export async function findStartProblem(
 
   const lines = await agent.checkRuntime(kubelet.criSocket, 'sandbox');
   const line = lines('pod')[0]?.[0];
-  if (line === undefined) return undefined;
-  if (!IS_FROM_RUNTIME.test(line)) return { text: runtimeWords(line), isUnknown: true };
+  if (line && IS_FROM_RUNTIME.test(line)) return describeSandboxError(line);
+  if (!line && !lines('unchecked').length) return undefined;
 
+  if (HITS_ALL_SANDBOXES.test(testPodError)) return describeSandboxError(testPodError);
+  return line ? { text: runtimeWords(line), isUnknown: true } : undefined;
+}
+
+function describeSandboxError(line: string): StartProblem {
   const image = /\bimage \\?"([^"\\]+)/.exec(line)?.[1];
   const cause = image ? `its image ${image} is missing and cannot be pulled: ` : '';
   return { image, text: `the container runtime cannot create a sandbox: ${cause}${runtimeWords(line)}` };

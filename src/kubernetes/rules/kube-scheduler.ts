@@ -1,9 +1,17 @@
-import { type FlagRules, REQUIRED, required } from './rule.ts';
+import { lacksDefaultProfile } from './disabled-work.ts';
+import { type FlagRules, REQUIRED, required, warns } from './rule.ts';
 import { clientBurst } from './shared.ts';
 
 export const SCHEDULER_RULES: FlagRules = {
   [REQUIRED]: {
     kubeconfig: required('kube-scheduler does not start without it', (settings) => !settings.text('config')),
+  },
+  'pkg/scheduler/eventhandlers.go, responsibleForPod': {
+    config: warns(
+      (path, settings) =>
+        lacksDefaultProfile(settings.file(path)?.data) &&
+        `${path} has no profile named default-scheduler, so ordinary pods stay Pending; add {schedulerName: default-scheduler} to its profiles`,
+    ),
   },
   'cmd/kube-scheduler/app/options/options.go, ApplyDeprecated': {
     // with a configuration file, the flags have no effect

@@ -2,10 +2,9 @@ import { below, isList, isMap, type Json, listAt, numberAt, sameJson, textAt } f
 import { didYouMean, quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
 import { isLabelValue, isQualifiedName } from '../values/names.ts';
-import { lacksDefaultProfile } from './disabled-work.ts';
 import { checkData, form, gated, isSet, type Reading, unique } from './documents.ts';
 import { checkKubeconfig, missing } from './kubeconfig.ts';
-import { type FieldCheck, type FieldChecks, nested, valuesAt, violation, warns } from './rule.ts';
+import { type FieldCheck, type FieldChecks, nested, valuesAt, violation } from './rule.ts';
 
 const FILTER = 'preFilter filter';
 const SCORE = 'preScore score';
@@ -188,14 +187,7 @@ export const SCHEDULER: Reading = {
       if (path) return nested(['kubeconfig'], checkKubeconfig(path, settings));
       return !settings.text('master') && 'has no kubeconfig; write kubeconfig: /etc/kubernetes/scheduler.conf';
     },
-    profiles: [
-      unique('schedulerName'),
-      warns(
-        (_, __, root) =>
-          lacksDefaultProfile(root) &&
-          'has no profile named default-scheduler, so pods without a schedulerName stay Pending; add {schedulerName: default-scheduler}',
-      ),
-    ],
+    profiles: unique('schedulerName'),
     'profiles[].schedulerName': (name, _, root) =>
       (name === '' || ((name ?? null) === null && listAt(root, 'profiles').length > 1)) && 'is missing',
     // the same plugin sorts the queue for all profiles (validation.go, validateCommonQueueSort)

@@ -1,6 +1,6 @@
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { withConnections } from '../../operation/connections.ts';
+import { withMoreWorkers } from '../../operation/more-workers.ts';
 import type { OpenedChange } from '../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
@@ -58,15 +58,9 @@ export async function runTasks(
   const machines = new Set(planned.tasks.flatMap(({ affectedWorkers = [] }) => affectedWorkers));
   if (!machines.size) return carryOutPlan(run, request, opened, planned);
 
-  const { space, loaded, rendered } = input;
-  return withConnections(run, { space, cluster: loaded.cluster, rendered, machines }, async ({ workers }) => {
-    const connections = { ...desired.connections, workers: [...desired.connections.workers, ...workers] };
-    return carryOutPlan(
-      run,
-      request,
-      opened,
-      await planTasks(run, { ...input, connections, state: undefined }, phases),
-    );
+  return withMoreWorkers(run, input, machines, async (connections) => {
+    const withWorkers = await planTasks(run, { ...input, connections, state: undefined }, phases);
+    return carryOutPlan(run, request, opened, withWorkers);
   });
 }
 

@@ -190,6 +190,7 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
     run,
     seconds,
     baseline,
+    startErrors: new Map(checks.filter(isPodStartFailure).map(({ node = '', text }) => [node, text])),
     baselineJudge,
     candidates,
     changing,

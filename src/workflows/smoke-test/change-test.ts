@@ -49,6 +49,8 @@ export interface TestSession extends SmokeTestContext {
   readonly seconds: number;
   /** Grows if a node takes the place of a canary. */
   baseline: TestRecord;
+  /** By node: why the test pod did not start before the change. */
+  readonly startErrors: ReadonlyMap<string, string>;
   /** Judges a test before the change. */
   readonly baselineJudge: VerdictOptions;
   /** See `listCanaryCandidates`. */

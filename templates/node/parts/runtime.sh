@@ -131,10 +131,10 @@ try_login() (
   esac
 )
 
-# ENDPOINT of the container runtime. Prints the error if it cannot create a sandbox. Does nothing without crictl.
+# ENDPOINT of the container runtime. Prints the error if it cannot create a sandbox, or `unchecked`.
 do_check_sandbox() {
   [ $# = 1 ] || usage
-  find_crictl || return 0
+  find_crictl || { echo unchecked; return 0; }
   endpoint=$1
   start_test_pod && return 0
   # the kubelet may have removed it. A pull is not repeated: that is slow, and can lock an account

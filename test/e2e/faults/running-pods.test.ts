@@ -136,17 +136,9 @@ describe('an application that fills its nodes', () => {
     await revertChange();
   });
 
-  test('loses one pod if a restarted kubelet recreates it', async () => {
-    // the kubelet needs it in all hierarchies of cgroup v1
-    await inHost(
-      'w1',
-      'cd /sys/fs/cgroup && for each in cpuset cpuacct; do [ ! -d $each ] || mkdir -p $each/system.slice; done',
-    );
+  test('gets a drain in the plan if pods move to a different cgroup', async () => {
     edit({ 'spec.nodeGroups.workers.kubelet.config.cgroupRoot': '/system' });
-    const { output, ...result } = await apply('pods move to a different cgroup');
-    expect(result, output).toEqual({ status: 1, reached: ['w1'] });
-    expect(output).toContain('has stopped running pods');
-    expect(await listDisturbedNodes()).not.toContain('w2');
+    expect((await bootstrap('plan')).stdout).toMatch(/its cgroupRoot changes, so\s+the\s+node\s+is\s+drained/);
     await revertChange();
   });
 

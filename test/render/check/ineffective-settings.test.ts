@@ -166,3 +166,56 @@ describe('settings of different components', () => {
     expect(await problemsOf({ access: { oidc: [{ issuer: 'https://a.example.com', clientID: 'a' }] } })).toEqual([]);
   });
 });
+
+describe('a setting that only health checks would notice', () => {
+  const OWN = '/etc/kubernetes/own';
+  const withFile = (block: string, flag: string, data: object, extraArgs = {}) => ({
+    [block]: {
+      extraArgs: { [flag]: `${OWN}/a.yaml`, ...extraArgs },
+      extraVolumes: [{ name: 'own', hostPath: OWN, mountPath: OWN, readOnly: true }],
+    },
+    files: [{ path: `${OWN}/a.yaml`, content: JSON.stringify(data) }],
+  });
+  const SCHEDULER = {
+    apiVersion: 'kubescheduler.config.k8s.io/v1',
+    kind: 'KubeSchedulerConfiguration',
+    clientConnection: { kubeconfig: '/etc/kubernetes/scheduler.conf' },
+  };
+  const scheduler = (more: object, flags = {}) => withFile('scheduler', 'config', { ...SCHEDULER, ...more }, flags);
+  const issuer = (url: string) => args('apiServer', { 'oidc-issuer-url': url, 'oidc-client-id': 'a' });
+  const UNFILLED = `https://sso.\${DOMAIN}`;
+  const WEBHOOK = {
+    clusters: [{ name: 'a', cluster: { server: UNFILLED } }],
+    contexts: [{ name: 'a', context: { cluster: 'a' } }],
+    'current-context': 'a',
+  };
+  const NO_ELECTION = { leaderElection: { leaderElect: false } };
+  const MERGED = { mergeDefaultEvictionSettings: true };
+
+  it.each([
+    ['thresholds for nodefs.available', kubelet({ evictionHard: { 'memory.available': '1Gi' } })],
+    [
+      'thresholds for memory.available',
+      { kubelet: { config: MERGED, extraArgs: { 'eviction-hard': 'nodefs.available<5%' } } },
+    ],
+    ['controllerManager.*leader election is off', args('controllerManager', { 'leader-elect': '0' })],
+    ['scheduler.*leader election is off', scheduler(NO_ELECTION, { 'leader-elect': null })],
+    ['no profile named default-scheduler', scheduler({ profiles: [{ schedulerName: 'a' }] })],
+    ['turns off replicaset', args('controllerManager', { controllers: '*,-replicaset-controller' })],
+    ['DOMAIN.*does not start', issuer(UNFILLED)],
+    ['REALM", which nothing fills;', issuer('https://sso.example/$REALM')],
+    ['is not a valid URL', issuer('https://sso.example/100%')],
+    ['issuer.*DOMAIN', { access: { oidc: [{ issuer: UNFILLED, clientID: 'a' }] } }],
+    ['server.*DOMAIN', withFile('apiServer', 'authentication-token-webhook-config-file', WEBHOOK)],
+  ])('gets the warning "%s"', async (text, more) => {
+    expect(await problemsOf(more)).toContainEqual(expect.stringMatching(`^warning .*${text}`));
+  });
+
+  it.each([
+    ['the default thresholds are merged', kubelet({ evictionHard: { 'memory.available': '1Gi' }, ...MERGED })],
+    ['a single node has no election', { nodes: [CP1], ...args('scheduler', { 'leader-elect': false }) }],
+    ['the flag turns the election on', scheduler(NO_ELECTION)],
+    ['the only profile has no name', scheduler({ profiles: [{}] })],
+    ['a URL has a valid escape', issuer('https://sso.example:8443/a%20b')],
+  ])('is accepted if %s', async (_, more) => expect(await problemsOf(more)).toEqual([]));
+});

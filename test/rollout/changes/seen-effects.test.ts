@@ -39,6 +39,7 @@ const TESTS: readonly (readonly [file: string, title: string, ...fields: readonl
   ['e2e/delivery/offline', 'is upgraded from a second file', 'spec.bundle'],
   ['e2e/etcd/backup', 'stops the timer', 'spec.etcd.backup'],
   ['e2e/faults/bad-changes', 'a different CPU manager policy', 'spec.kubelet.config.cpuManagerPolicy'],
+  ['e2e/faults/pod-starts', 'after a new --root-dir', 'spec.kubelet.extraArgs.root-dir'],
   ['e2e/network/charts', 'gives a Service an address', 'spec.loadBalancer.services'],
   ['e2e/network/company', 'roll back a wrong password', 'spec.registries'],
   ['e2e/network/company', 'get a second runtime', 'spec.containerd', 'spec.nodeGroups', 'spec.nodes[].group'],
@@ -68,7 +69,6 @@ const UNSEEN: Readonly<Record<string, readonly Field[]>> = {
   ],
   'it takes the same steps as the CPU manager policy': [
     'spec.kubelet.config.memoryManagerPolicy',
-    'spec.kubelet.extraArgs.root-dir',
     'spec.kubelet.config.cgroupRoot',
     'spec.kubelet.config.cgroupDriver',
     'spec.kubelet.config.cgroupsPerQOS',

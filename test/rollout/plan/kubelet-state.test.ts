@@ -1,20 +1,32 @@
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { expect, onTestFinished, test } from 'vitest';
 import { nodeFilesDigest } from '../../../src/node-files/node-files.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN } from '../../../src/render/layout.ts';
 import { withStaleState } from '../../../src/rollout/plan/kubelet-state.ts';
 import type { NodePlan } from '../../../src/rollout/plan/types.ts';
-import { apply, file, makeBox, nodeFiles, sample } from '../../support/node-box.ts';
+import { apply, file, makeBox, nodeFiles, program, sample } from '../../support/node-box.ts';
 
 const [CPU, MEMORY] = ['/var/lib/kubelet/cpu_manager_state', '/var/lib/kubelet/memory_manager_state'];
+const DRAIN = { files: [], drains: true };
+const POD_DIRS = ['/var/lib/kubelet/pods', '/my data/pods'];
 const STATIC = { cpuManagerPolicy: 'static' };
 
-function staleState({ now = {}, wanted = {}, flags = '', recorded = '', active = 'active', kubelet = 'restart' }) {
+function staleState({
+  now = {},
+  wanted = {},
+  flags = '',
+  oldFlags = '',
+  recorded = '',
+  active = 'active',
+  kubelet = 'restart',
+}) {
   const files = nodeFiles([
     file(KUBELET_CONFIG, JSON.stringify(wanted)),
     file(KUBELET_DROP_IN, `ExecStart=kubelet ${flags}`),
   ]);
   const contents = new Map(recorded ? [[CPU, Buffer.from(JSON.stringify({ policyName: recorded }))]] : []);
-  const facts = { kubelet: { active, enabled: 'enabled' } };
+  const facts = { kubelet: { active, enabled: 'enabled' }, kubeletCommand: oldFlags ? oldFlags.split(' ') : [] };
   const plan = { kubelet, kubeletWhy: [] } as unknown as NodePlan;
   return withStaleState(plan, files, { facts, config: now, contents }).staleState;
 }
@@ -30,6 +42,16 @@ test.each([
     { wanted: STATIC, flags: '--root-dir=/k/' },
     { files: ['/k/cpu_manager_state'], drains: true },
   ],
+  ['its directory moves', { oldFlags: '--v=2', flags: '"--root-dir=/my data"' }, { ...DRAIN, podDirs: POD_DIRS }],
+  ['its default directory is written out', { oldFlags: '--v=2', flags: '--root-dir=/var/lib/kubelet/' }, undefined],
+  ['it keeps the directory from kubeadm', { oldFlags: '--root_dir /k', flags: '--root-dir=/k' }, undefined],
+  ['a flag for cgroups is removed', { oldFlags: '--cgroup-root=/a' }, DRAIN],
+  ['that flag moves to the file', { oldFlags: '--cgroup-root=/a', wanted: { cgroupRoot: '/a' } }, undefined],
+  ['the cgroup driver changes', { now: { cgroupDriver: 'systemd' } }, DRAIN],
+  ['pods lose their cgroups', { wanted: { cgroupsPerQOS: false } }, DRAIN],
+  ['logs move', { wanted: { podLogsDir: '/logs' } }, DRAIN],
+  ['user namespaces grow', { wanted: { userNamespaces: { idsPerPod: 131072 } } }, DRAIN],
+  ['the kubelet attaches volumes', { wanted: { enableControllerAttachDetach: false } }, DRAIN],
   ['the kubelet does not run', { wanted: STATIC, active: 'activating' }, { files: [CPU], drains: false }],
   ['the default is written out', { wanted: { cpuManagerPolicy: 'none', memoryManagerPolicy: 'None' } }, undefined],
   ['the kubelet already had it, from a flag', { wanted: STATIC, recorded: 'static' }, undefined],
@@ -54,4 +76,28 @@ test('a node removes the state file while its kubelet is stopped, and again in a
     ]);
     expect([box.has(CPU), box.has(MEMORY)]).toEqual([false, true]);
   }
+});
+
+test('a node stops the pods with volumes in the directory that its kubelet leaves, also in a rollback', async () => {
+  const box = makeBox();
+  onTestFinished(() => box.remove());
+  const log = join(box.root, 'stopped');
+  program(
+    join(box.dir, 'bin/crictl'),
+    `case $2 in pods) echo "$5" | cut -d = -f 2 ;; stopp) echo "$3" >>'${log}' ;; esac`,
+  );
+  box.write(`${POD_DIRS[0]}/proxy/volumes/projected/token`, '');
+  box.write(`${POD_DIRS[0]}/etcd/etc-hosts`, '');
+  box.write(`${POD_DIRS[1]}/later/volumes/projected/token`, '');
+
+  const agent = box.agent();
+  await apply(agent, nodeFiles([file(KUBELET_DROP_IN, '')]));
+  await agent.lock('a test');
+  const moved = nodeFiles([file(KUBELET_DROP_IN, '    "--root-dir=/my data"\n')]);
+  const revision = await agent.stage(moved, nodeFilesDigest(moved), 'ann@desk');
+  await agent.activate(revision, { kubelet: 'reload', confirmSeconds: 0, staleFiles: POD_DIRS });
+  expect(readFileSync(log, 'utf8')).toBe('proxy\n');
+
+  await agent.rollBack('it fails');
+  expect(readFileSync(log, 'utf8')).toBe('proxy\nlater\n');
 });

@@ -1,3 +1,5 @@
+import { rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
 import { alive, begin, run, sharedWorld } from '../../world/commands.ts';
@@ -86,6 +88,23 @@ describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
     expect(only('apply') + only('rollback')).not.toContain('drained');
     expect(only('rollback')).toContain('cp1  is drained');
     expect(nodesWith('/var/lib/kubelet/config.yaml', 'cpuManagerPolicy')).toEqual([]);
+  });
+
+  test('changes no node if one cannot create a sandbox', ({ onTestFinished }) => {
+    const fault = join(given().node('cp3').state, 'sandbox-error');
+    writeFileSync(fault, 'no space left on device');
+    onTestFinished(() => rmSync(fault));
+
+    given().clusterFile({ scheduler: { extraArgs: { v: 5 } } });
+    expect(apply(76)).toMatch(/cp3: kube-scheduler would stay down: .*no space left on device/);
+    expect(nodesWith('/etc/kubernetes/manifests/kube-scheduler.yaml', '--v=5')).toEqual([]);
+  });
+
+  test('plans a drain for a new root directory of the kubelet', () => {
+    given().clusterFile({ kubelet: { extraArgs: { 'root-dir': '/data/kubelet' } } });
+    const plan = run(given().dir, ['plan'], { status: 2 }).stdout.replace(/\s+/g, ' ');
+    expect(plan).toContain('its --root-dir changes, so the node is drained');
+    expect(plan).not.toContain('nothing else stops');
   });
 
   test('rejects a quota below the size of the database', () => {

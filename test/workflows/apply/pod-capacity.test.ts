@@ -36,6 +36,18 @@ test.each(['applied', 'edited'] as const)(
   },
 );
 
+test('a pod that waits for a resize counts with its allocated resources', async () => {
+  const status = { ...POD.status, containerStatuses: [{ allocatedResources: { memory: '1Gi' } }] };
+  const list = async () => [{ ...POD, status }];
+  expect(await rejectLossOfPods(await reserving('2Gi', 'applied', list))).toEqual({ warnings: [] });
+  expect((await rejectLossOfPods(await reserving('3Gi', 'applied', list)))?.check).toThrow('1024Mi requested');
+});
+
+test('a pod that did not fit before does not count', async () => {
+  const list = async () => [POD, { ...POD }];
+  expect(await rejectLossOfPods(await reserving('500Mi', 'applied', list))).toEqual({ warnings: [] });
+});
+
 test('a recovery names the pods that no longer fit, and continues', async () => {
   const task = await announceLossOfPods(await reserving('2Gi', 'applied'));
   expect(task?.part?.rows[0]).toContain('shop/web');

@@ -1,7 +1,11 @@
 import { expect, test } from 'vitest';
 import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
 import { wasInterrupted } from '../../../src/workflows/apply/check/rolled-back.ts';
-import { isChangeCorrected, rememberRolledBackChange } from '../../../src/workflows/apply/rollback/memory.ts';
+import {
+  forgetRolledBackChange,
+  isChangeCorrected,
+  rememberRolledBackChange,
+} from '../../../src/workflows/apply/rollback/memory.ts';
 import { render, specOf } from '../../support/render-fixtures.ts';
 
 test.each([
@@ -57,4 +61,26 @@ test.each([
   await (await rememberRolledBackChange(await inputFor(specOf(3))))?.run?.({ change } as never);
   await change.rememberRollback?.();
   expect(await isChangeCorrected(await inputFor(spec), [rolledBackAt])).toBe(expected);
+});
+
+test.each([
+  ['all nodes', true, 3, false],
+  ['one node', false, 1, false],
+  ['one node that has repeated it', true, 1, true],
+])('a run on %s forgets a rolled-back change of kube-proxy: %s', async (_, expected, nodes, wasRolledBack) => {
+  const loaded = await render(specOf(3));
+  const requests: unknown[] = [];
+  const request = async (...args: readonly unknown[]) => {
+    requests.push(args);
+    return { status: 200, body: {} };
+  };
+  const task = await forgetRolledBackChange({
+    loaded,
+    machines: loaded.cluster.controlPlaneNodes.slice(0, nodes),
+    surveyed: new Map(),
+    read: { annotation: async () => 'digest', workloads: async () => [{ wasRolledBack }] },
+    connections: { nodeClients: new Map(), workers: [{}], apiThroughWorker: async () => ({ request }) },
+  } as never);
+  await task?.run?.({ results: {} } as never);
+  expect(JSON.stringify(requests).includes('bootstrap-reverted')).toBe(expected);
 });

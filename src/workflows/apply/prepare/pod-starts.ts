@@ -3,7 +3,6 @@ import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { nameOnNode } from '../../../health/pods/manifest.ts';
 import { runtimeOf } from '../../../health/state/node-state.ts';
 import { imagesIn } from '../../../kubernetes/api/manifest.ts';
-import type { Run } from '../../../operation/run.ts';
 import { POD_COMPONENTS } from '../../../render/layout.ts';
 import { podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { otherRuntime } from '../../../rollout/changes/node.ts';
@@ -14,6 +13,7 @@ import { findStartProblem } from '../../../rollout/runtime.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
+import type { TaskContext } from '../context.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import type { WorkloadPlan } from '../objects/workloads/plan.ts';
 import type { Task } from '../task.ts';
@@ -68,11 +68,15 @@ async function readDaemonRestart(node: ManagedNode, daemonSets: readonly Workloa
 }
 
 /** Problems that do not prevent the restart are only reported. */
-async function findObstacles(run: Run, { force, changing }: TaskInput, { node, pods, images }: Restart) {
+async function findObstacles(
+  { run, change }: TaskContext,
+  { force, changing }: TaskInput,
+  { node, pods, images }: Restart,
+) {
   if (!pods.length) return [];
 
   run.waiting(`${node.name}: checking that pods can start`);
-  const problem = await findStartProblem(node, images);
+  const problem = await findStartProblem(node, images, change.test?.startErrors.get(node.name));
   if (problem?.isUnknown) run.note(`unknown whether pods can start: ${problem.text}`, node.name);
   if (!problem || problem.isUnknown) return [];
 
@@ -87,8 +91,13 @@ async function findObstacles(run: Run, { force, changing }: TaskInput, { node, p
  * @param outcome what the refusal leaves unchanged
  * @throws BootstrapError `refused` with the cause for each node, unless `force` is set
  */
-async function rejectIfUnableToStart(run: Run, input: TaskInput, restarts: readonly Restart[], outcome: string) {
-  const lines = (await mapConcurrent(restarts, (each) => findObstacles(run, input, each), MACHINES_AT_ONCE)).flat();
+async function rejectIfUnableToStart(
+  context: TaskContext,
+  input: TaskInput,
+  restarts: readonly Restart[],
+  outcome: string,
+) {
+  const lines = (await mapConcurrent(restarts, (each) => findObstacles(context, input, each), MACHINES_AT_ONCE)).flat();
   if (!lines.length) return;
 
   throw new BootstrapError('refused', [`running pods could not start again, so ${outcome}:`, ...lines].join('\n  '), {
@@ -112,20 +121,20 @@ export const checkThatPodsCanStart: Task = (input) => {
   const due = input.changing.filter((each) => stopsPods(each) && !getsNewRuntime(each));
   if (!due.length) return undefined;
 
-  const check = async (run: Run, nodes: readonly NodeToUpdate[], outcome: string) => {
+  const check = async (context: TaskContext, nodes: readonly NodeToUpdate[], outcome: string) => {
     const restarts = await mapConcurrent(nodes, (each) => readNodeRestart(input, each), MACHINES_AT_ONCE);
-    await rejectIfUnableToStart(run, input, restarts, outcome);
+    await rejectIfUnableToStart(context, input, restarts, outcome);
   };
   const isRolling = (input.controlPlane?.plan.mode ?? 'rolling') === 'rolling';
   return {
-    run: async ({ run, change }) => {
-      if (input.force || !isRolling || change.repairs.planned.length || hasUrgentWork(input)) return;
-      await check(run, due, 'nothing was changed');
+    run: async (context) => {
+      if (input.force || !isRolling || context.change.repairs.planned.length || hasUrgentWork(input)) return;
+      await check(context, due, 'nothing was changed');
     },
-    onNodes: ({ run }) => ({
+    onNodes: (context) => ({
       checkPodStarts: (name) =>
         check(
-          run,
+          context,
           due.filter(({ node }) => node.name === name),
           `${name} was not changed`,
         ),
@@ -145,9 +154,9 @@ export const checkThatDaemonsCanStart: Task = async (input) => {
   const cured = changing.filter(getsNewRuntime).map(({ node }) => node.name);
   const nodes = [...connections.controlPlane, ...connections.workers].filter(({ name }) => !cured.includes(name));
   return {
-    run: async ({ run }) => {
+    run: async (context) => {
       const restarts = await mapConcurrent(nodes, (node) => readDaemonRestart(node, daemonSets), MACHINES_AT_ONCE);
-      await rejectIfUnableToStart(run, input, restarts, 'their DaemonSet was not changed');
+      await rejectIfUnableToStart(context, input, restarts, 'their DaemonSet was not changed');
     },
   };
 };
