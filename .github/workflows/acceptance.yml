@@ -14,8 +14,8 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: ${{ inputs.suite == 'conformance' && 300 || 90 }}
     steps:
-      - uses: actions/checkout@v6
-      - uses: actions/setup-node@v6
+      - uses: actions/checkout@d23441a48e516b6c34aea4fa41551a30e30af803 # v6.1.0
+      - uses: actions/setup-node@249970729cb0ef3589644e2896645e5dc5ba9c38 # v6.5.0
         with:
           node-version: 24
       - if: inputs.suite == 'conformance'
@@ -29,7 +29,7 @@ jobs:
           FROM: ${{ inputs.from }}
           TO: ${{ inputs.to }}
       - if: always()
-        uses: actions/upload-artifact@v6
+        uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
         with:
           name: logs-${{ inputs.suite }}-${{ inputs.image }}-${{ inputs.to || 'default' }}
           path: ${{ runner.temp }}/acceptance/logs
