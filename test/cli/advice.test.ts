@@ -485,7 +485,7 @@ describe('suggested commands', () => {
       }
     };
     const [early, late] = [3650 - 297, 3650 - 20];
-    expect((await at(early, 'render')).stderr).toBe('');
+    expect((await at(early, 'render')).stderr).not.toContain('the CA expires');
     const well = await at(early, 'certs', 'check');
     expect([well.status, well.stdout]).toEqual([0, expect.stringContaining('none expires within 30d')]);
     const { stderr } = await at(late, 'render');

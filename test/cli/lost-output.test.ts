@@ -1,5 +1,5 @@
 import { spawnSync } from 'node:child_process';
-import { existsSync, statSync } from 'node:fs';
+import { existsSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { BOOTSTRAP } from '../support/cli.ts';
@@ -53,8 +53,9 @@ describe('output that cannot be written', { timeout: 300_000 }, () => {
     const { expectFailure } = await cluster();
     const file = join(smallDisk('4k'), 'out');
     for (const command of ['user-data --node cp1 --out -', 'kubeconfig ann --admin', `${NEXT} -o json`]) {
-      expectFailure(`${command} >${file}`, NO_SPACE);
-      expect(statSync(file).size).toBeGreaterThan(0);
+      writeFileSync(file, Buffer.alloc(4000));
+      expectFailure(`${command} >>${file}`, NO_SPACE);
+      expect(statSync(file).size).toBeGreaterThan(4000);
     }
   });
 

@@ -44,6 +44,8 @@ function runOffline(clone: string, script: string): string {
 
 function expectOneScreen(output: string): void {
   const rows = output
+    // its length depends on the place of the repository
+    .replaceAll(/\/\S+\/docs\//g, 'docs/')
     .trimEnd()
     .split('\n')
     .map((line) => Math.ceil(line.length / 80) || 1);

@@ -14,6 +14,25 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`user-data --wor
     expect(await generate()).not.toContain('other secrets');
   });
 
+  test('calls a token new after the previous one was deleted, also with --quiet', async () => {
+    const quietly = () => api.run(0, 'user-data', '--workers', 'pool', '-q', '-o', 'json');
+    const extended = await quietly();
+    expect(extended).toContain('"isNew": false');
+    expect(extended).not.toContain('new token');
+
+    const id = /"id": "(\w+)"/.exec(extended)?.[1];
+    await api.send('DELETE', `/api/v1/namespaces/kube-system/secrets/bootstrap-token-${id}`);
+    const created = await quietly();
+    expect(created).toContain('"isNew": true');
+    expect(created).toMatch(/new token .* launch template/);
+  });
+
+  test('fails on a full disk', () => {
+    const line = '"$0" "$1" user-data --workers pool --out - >/dev/full';
+    const ran = spawnSync('sh', ['-c', line, process.execPath, BOOTSTRAP], { cwd: api.dir, encoding: 'utf8' });
+    expect(ran).toMatchObject({ status: 1, stderr: expect.stringContaining('no space left on device') });
+  });
+
   test('is named as outdated only after a change that affects the group', async () => {
     api.setSpec({ scheduler: { extraArgs: { v: 4 } } });
     expect(await api.run(0, 'render')).not.toContain('outdated');

@@ -36,6 +36,8 @@ export function warnOfUndelivered(io: Io, undelivered: readonly Undelivered[]): 
 
 /** Like {@link warnOfUndelivered}, but also reports certificates that have time left. */
 export function reportRenewal(io: Io, undelivered: readonly Undelivered[]): void {
+  // without --quiet, the result has the next steps
+  const steps = io.quiet || io.isData ? HOW_TO_DELIVER : [];
   if (undelivered.some(isUrgent)) warnOfUndelivered(io, undelivered);
-  else if (undelivered.length) io.err([undeliveredText(undelivered), ...HOW_TO_DELIVER].join('\n  '));
+  else if (undelivered.length) io.err([undeliveredText(undelivered), ...steps].join('\n  '));
 }

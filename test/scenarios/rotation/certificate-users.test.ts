@@ -2,14 +2,13 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { existsSync } from 'node:fs';
 import { setTimeout } from 'node:timers/promises';
-import { expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
-import { bootstrap } from '../../support/cli.ts';
+import { BOOTSTRAP, bootstrap } from '../../support/cli.ts';
 import { offlineCluster } from '../../support/offline-cluster.ts';
 import { done, HAS_TOOLS } from '../../support/rollout-faults.ts';
 import { rotate } from '../../support/rotation.ts';
-import { run } from '../../world/commands.ts';
-import { startWorld } from '../../world/world.ts';
+import { run, sharedWorld } from '../../world/commands.ts';
 
 const NEXT = ['certs', 'rotate-ca', 'kubernetes', '--next-phase', '--yes'];
 
@@ -113,11 +112,11 @@ test.runIf(existsSync('/proc/self'))('the wait for a stopped API server ends onl
   expect(await waited).toEqual([0, null]);
 });
 
-test.runIf(HAS_TOOLS)(
-  'a rotation over SSH lists the static pods that mount its files, and restarts them once',
-  { tags: ['slow'], timeout: 600_000 },
-  async () => {
-    const world = await startWorld({ nodes: 1 });
+describe.runIf(HAS_TOOLS)('a running cluster', { tags: ['slow'], timeout: 600_000 }, () => {
+  const given = sharedWorld({ nodes: 1 });
+
+  test('has undelivered certificates between a renewal and `apply`', () => {
+    const world = given();
     world.clusterFile({ staticPods: PODS });
     run(world.dir, ['init', '--apply', '--yes'], { status: 0 });
     const undelivered = () =>
@@ -126,7 +125,19 @@ test.runIf(HAS_TOOLS)(
     expect(undelivered()).toMatchObject([{ node: 'cp1' }]);
     run(world.dir, ['apply', '--yes'], { status: 0 });
     expect(undelivered()).toEqual([]);
+  });
 
+  test('reports a token or a snapshot that cannot be written', () => {
+    const world = given();
+    for (const command of ['token create', 'etcd snapshot --out -']) {
+      const args = ['-c', `"$0" "$1" ${command} >/dev/full`, process.execPath, BOOTSTRAP];
+      const ran = spawnSync('sh', args, { cwd: world.dir, encoding: 'utf8' });
+      expect(ran, command).toMatchObject({ status: 1, stderr: expect.stringContaining('no space left on device') });
+    }
+  });
+
+  test('lists the static pods that mount the files of a rotation, and restarts them once', async () => {
+    const world = given();
     const deliverTrust = () => done(rotate(world, ['rotate-ca', 'kubernetes'], '--pause-before', 'issue'));
     const pods = () => world.node('cp1').pods();
     const before = pods();
@@ -135,5 +146,5 @@ test.runIf(HAS_TOOLS)(
     expect(restarted).not.toEqual(before['tunnel']);
     await deliverTrust();
     expect(pods()).toMatchObject({ tunnel: restarted, backup: before['backup'], logs: before['logs'] });
-  },
-);
+  });
+});
