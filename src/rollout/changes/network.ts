@@ -13,7 +13,7 @@ import { keptEndpoints, sameEndpoint } from '../../pki/records/endpoints.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
 import { unlessRejected } from '../../util/errors.ts';
-import { below, type Json, type JsonMap, listAt, parseJson, sameJson } from '../../util/json.ts';
+import { below, type Json, type JsonMap, listAt, parseJson, sameJson, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import {
   type AskingRule,
@@ -88,13 +88,22 @@ export function subnetRejections(
     if (!to.serviceSubnets.length || isTaken({ running }, hasSubnets)) return [];
 
     const services = serviceRejections(apiAddress(from.serviceSubnets), to);
+    if (nodes && to.podSubnets.length) return [...services, ...podRejections(nodes, to)];
     if (!losesPodRanges(from, to)) return services;
-    if (nodes) return [...services, ...podRejections(nodes, to)];
     const what = `nodes have pod ranges in ${from.podSubnets.join()}, and kube-controller-manager exits if one is outside of ${to.podSubnets.join()}`;
     return [...services, { field: 'spec.networking.podSubnet', what }];
   });
   return found.find((rejections) => rejections.length) ?? [];
 }
+
+/** A new `dnsDomain` also changes the certificate of the API server. A new `clusterDomain` of only the kubelets is allowed. */
+export const otherDomain: Rule<ProcessChange> = ({ controlPlane }) =>
+  controlPlane.slice(0, 1).flatMap(({ now, wanted }) => {
+    const domain = textAt(now.kubelet, 'clusterDomain');
+    const isServed = ({ reachable }: Running) => reachable.names.includes(`kubernetes.default.svc.${domain}`);
+    if (!isServed(now) || isServed(wanted)) return [];
+    return domainRejections(domain, { dnsDomain: textAt(wanted.kubelet, 'clusterDomain') });
+  });
 
 /** The rest of `networkRejections`, without an API. @param previous the last rendered text of an API object that has changed since */
 export function renderedObjectRejections(
@@ -255,7 +264,10 @@ function isWithin(range: string, subnet: string): boolean {
   );
 }
 
-function domainRejections(before: Json | undefined, { dnsDomain }: Networking): readonly Rejection[] {
+function domainRejections(
+  before: Json | undefined,
+  { dnsDomain }: Pick<Networking, 'dnsDomain'>,
+): readonly Rejection[] {
   if (typeof before !== 'string' || before === dnsDomain) return [];
   return [{ field: 'spec.networking.dnsDomain', what: `pods use names in ${before}, which CoreDNS would not resolve` }];
 }

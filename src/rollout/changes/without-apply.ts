@@ -7,6 +7,7 @@ import { ROOT } from '../../render/node-files.ts';
 import { bytesInWords, listed } from '../../util/text.ts';
 import { containerdDirectories, describeMove } from './containerd.ts';
 import { demotedNodes, encryption } from './etcd.ts';
+import { otherDomain } from './network.ts';
 import { otherNode, otherRuntime } from './node.ts';
 import { ownKeys } from './own-keys.ts';
 import { quotaOf } from './quota.ts';
@@ -58,7 +59,7 @@ export function asProcessChange(comparison: FileComparison): ProcessChange {
   };
 }
 
-/** The changes of the control plane that `apply` rejects too, except for those of the networks. */
+/** The changes of the control plane that `apply` rejects too, except for those of the subnets. */
 export async function findHarmfulChanges(comparison: FileComparison): Promise<readonly Rejection[]> {
   const writers = comparison.nodes.filter(({ isChosen, wanted }) => isChosen && wanted.processes.size);
   const change = {
@@ -67,7 +68,7 @@ export async function findHarmfulChanges(comparison: FileComparison): Promise<re
     retired: comparison.retired ?? new Set<string>(),
     isStored: async () => undefined,
   };
-  const rules = [processRejections, demotedNodes, encryption, ownKeys];
+  const rules = [processRejections, demotedNodes, otherDomain, encryption, ownKeys];
   return (await Promise.all(rules.map((rule) => rule(change)))).flat();
 }
 

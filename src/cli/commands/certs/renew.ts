@@ -11,6 +11,7 @@ import { readCertificate } from '../../../pki/x509/certificate.ts';
 import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { renewCertificates, renewOnNodes } from '../../../workflows/certs/renew.ts';
+import { warnOfCopying } from '../../../workflows/delivery/warnings.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_RENEW_OPTIONS } from '../../definitions/certs.ts';
 import type { Data, Io, TextOptions } from '../../io.ts';
@@ -51,11 +52,19 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
   if (!installs) {
     const work = async () => {
       const rendered = await renewCertificates({ ...request, dryRun });
-      return { renewed: rendered, served: dryRun ? undefined : await renewServedCertificate({ ...opened, rendered }) };
+      // a renewal also renders edits of the cluster file
+      const needsApply = await warnOfCopying({ ...opened, rendered }, dryRun);
+      return {
+        renewed: rendered,
+        needsApply,
+        served: dryRun ? undefined : await renewServedCertificate({ ...opened, rendered }),
+      };
     };
-    const { renewed, served } = await (dryRun ? work() : withLock(space.dir, 'bootstrap certs renew', io, work));
+    const { renewed, needsApply, served } = await (dryRun
+      ? work()
+      : withLock(space.dir, 'bootstrap certs renew', io, work));
     report(renewed);
-    reportDiagnostics(served?.warnings ?? [], io);
+    reportDiagnostics([...needsApply, ...(served?.warnings ?? [])], io);
     if (served?.isRenewed) io.note('serve/ has the new server certificate; update any copies of this folder');
     const result = resultOf(renewed);
     io.result({ ...renewedData(result), undelivered: undeliveredData(renewed.undelivered) }, () =>
