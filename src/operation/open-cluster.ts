@@ -216,6 +216,7 @@ export function beginChange<T>(
     const generations = await compareWithRecords(connections, rendered, ignored);
     const { outdated } = generations;
     if (outdated && !tolerates?.(outdated)) rejectOutdatedDirectory(outdated);
+    // without SSH, the API has the only record, so it must be read
     if (connections.directApi) await beginApiChange(connections.directApi, { space, rendered });
     const apis = apisOf(connections);
     const record: RecordChange = (change, details) => {
