@@ -25,7 +25,8 @@ export function hasClusterFile({ clusterFile, show }: Workspace): boolean {
 }
 
 /** Reads the existing cluster file. @throws BootstrapError `usage` if the options describe a different cluster */
-export function draftFromFile({ clusterFile, show }: Workspace, description: ClusterDescription): Draft {
+export function draftFromFile(space: Workspace, description: ClusterDescription): Draft {
+  const { clusterFile, show } = space;
   const shown = show(clusterFile);
   const text = readTextFile(clusterFile, shown);
   const origin = { kind: 'created' } as const;
@@ -35,7 +36,7 @@ export function draftFromFile({ clusterFile, show }: Workspace, description: Clu
 
   const difference = describesOther(tree, description);
   if (difference) throw conflict(shown, difference);
-  const settings = settingsOf(description, nodesOf(tree, description, shown), clusterFile);
+  const settings = settingsOf(description, nodesOf(tree, description, shown), space);
   const differing = differingSettings(tree, settings, description);
   // inventories change, for example the public addresses of machines
   const option = differing.find(({ source }) => !source.startsWith('--nodes '));

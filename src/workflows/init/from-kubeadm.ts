@@ -22,7 +22,7 @@ export function draftFromKubeadm(space: Workspace, { file, description }: FromKu
 
 /** @throws BootstrapError `usage` for a setting of one node, because the order of the nodes is not known yet */
 export function clusterWideSettings(space: Workspace, description: ClusterDescription): readonly Setting[] {
-  const settings = settingsOf(description, description.machines ?? [], space.clusterFile);
+  const settings = settingsOf(description, description.machines ?? [], space);
   const ofNode = settings.find(({ path }) => path.startsWith('spec.nodes['));
   if (!ofNode) return settings;
   throw new BootstrapError('usage', `${ofNode.source}: nodes of an existing cluster cannot have different users here`, {

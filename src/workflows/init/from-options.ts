@@ -1,6 +1,5 @@
 import { basename, dirname } from 'node:path';
 import { Document, isCollection, isScalar } from 'yaml';
-import { PUBLIC_PACKAGES } from '../../config/merge/defaults.ts';
 import { resolveProfiles } from '../../config/merge/profiles.ts';
 import { applySet, parsePath, withSets } from '../../config/merge/set-option.ts';
 import { checkNewClusterFile } from '../../config/read/read-file.ts';
@@ -15,6 +14,7 @@ import { BootstrapError, type Diagnostic, type Origin } from '../../util/errors.
 import type { Json } from '../../util/json.ts';
 import type { Draft, GeneratedFile } from './draft.ts';
 import type { NewNode } from './new-node.ts';
+import { notInProfiles, PUBLIC_REPOSITORIES } from './packages.ts';
 import { setsOf, settingsOf } from './settings.ts';
 import type { ClusterDescription } from './source.ts';
 
@@ -27,7 +27,7 @@ export function draftFromOptions(space: Workspace, description: ClusterDescripti
   const origin: Origin = { kind: 'option', text: 'bootstrap init' };
   const [tree] = readYaml({ file: shown, text, origin: () => origin }).documents;
   if (!tree) throw new BootstrapError('cluster-file', `${shown} would be too large`, { hint: 'list fewer workers' });
-  const settings = settingsOf(description, description.machines ?? [], space.clusterFile);
+  const settings = settingsOf(description, description.machines ?? [], space);
   const sets = setsOf(settings, description);
   const file: GeneratedFile = {
     kind: 'generated',
@@ -72,6 +72,10 @@ function clusterFileText(space: Workspace, description: ClusterDescription): str
     metadata: name && { name },
     spec,
   });
+  const repositories = 'packages' in spec ? notInProfiles(PUBLIC_REPOSITORIES, space, description.profile) : [];
+  for (const { field, value } of repositories)
+    document.setIn(parsePath(`spec.packages.${field}`), document.createNode(value));
+
   document.commentBefore = FILE_HEAD.map((line) => ` ${line}`).join('\n');
   for (const path of [['spec', 'profiles'], ...spec.nodes.map((_, i) => ['spec', 'nodes', i, 'addresses'])]) {
     const list: unknown = document.getIn(path, true);
@@ -109,8 +113,7 @@ function specOf(space: Workspace, description: ClusterDescription) {
   if (hasControlPlane && !inProfiles('networking', 'plugin')) spec['networking'] = { plugin: 'flannel' };
   // not part of the profile: on a running cluster, `encryption rotate` must introduce it
   if (names.includes('hardened')) spec['encryption'] = { provider: 'secretbox' };
-  if (description.installPackages || machines.some(({ lacksKubelet }) => lacksKubelet))
-    spec['packages'] = PUBLIC_PACKAGES;
+  if (description.installPackages || machines.some(({ lacksKubelet }) => lacksKubelet)) spec['packages'] = {};
   return { ...spec, nodes: machines.map((machine) => nodeEntry(machine, names)) };
 }
 

@@ -1,12 +1,14 @@
 import { homedir } from 'node:os';
 import { dirname, resolve } from 'node:path';
 import { stringify } from 'yaml';
-import { CONTROL_PLANE_TAINT, PUBLIC_PACKAGES } from '../../config/merge/defaults.ts';
+import { CONTROL_PLANE_TAINT } from '../../config/merge/defaults.ts';
 import { pathBelow } from '../../config/read/contents.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
 import { type NewNode, SSH_FIELDS } from './new-node.ts';
+import { INSTALL_PACKAGES, notInProfiles } from './packages.ts';
 import type { ClusterDescription } from './source.ts';
 
 /** A field of the cluster file that an option of `init` sets. */
@@ -37,29 +39,21 @@ const FIELDS = {
 export function settingsOf(
   options: ClusterDescription,
   nodes: readonly NewNode[],
-  clusterFile: string,
+  space: Workspace,
 ): readonly Setting[] {
   const ofOptions = Object.entries(FIELDS).flatMap(([key, path]): Setting[] => {
     const value = options[key as keyof typeof FIELDS];
     const flag = `--${key.replace(/[A-Z]/g, '-$&').toLowerCase()}`;
     return value === undefined ? [] : [{ source: `${flag} ${value}`, path, value }];
   });
-  const packages = [
-    { path: 'spec.packages.repository', value: PUBLIC_PACKAGES.repository },
-    ...Object.entries(PUBLIC_PACKAGES.containerd).map(([key, value]) => ({
-      path: `spec.packages.containerd.${key}`,
-      value,
-    })),
-    { path: 'spec.packages.openFirewalld', value: true },
-    { path: 'spec.packages.permissiveSelinux', value: true },
-  ].map((each) => ({ ...each, source: '--install-packages' }));
+  const packages = options.installPackages ? notInProfiles(INSTALL_PACKAGES, space, options.profile) : [];
   return [
     ...sshSettings(nodes, options),
     ...ofOptions,
-    ...(options.installPackages ? packages : []),
+    ...packages.map(({ field, value }) => ({ source: '--install-packages', path: `spec.packages.${field}`, value })),
     ...nodes.flatMap((node, i) => nodeSettings(node, `spec.nodes[${i}]`, options.schedulable)),
   ].map((each) =>
-    each.path.endsWith('.identityFile') ? { ...each, value: keyPath(String(each.value), clusterFile) } : each,
+    each.path.endsWith('.identityFile') ? { ...each, value: keyPath(String(each.value), space.clusterFile) } : each,
   );
 }
 
