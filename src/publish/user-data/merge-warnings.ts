@@ -8,11 +8,37 @@ export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
   return [
     ...missingModules(config),
     ...asList(at(config, ['write_files'])).flatMap((file) => [...fileWarnings(file)]),
-    ...commands.flatMap((command) =>
-      scriptWarnings(asText(command) ?? asList(command).map(asText).join(' '), () => command),
+    ...commands.flatMap((command) => scriptWarnings(commandText(command), () => command)),
+    ...commands.flatMap(changedWords),
+    ...startedScripts(config, commands).flatMap((script) =>
+      scriptWarnings(asText(script)?.replaceAll('\r', '') ?? '', () => script),
     ),
     ...placeholders(config),
   ];
+}
+
+const commandText = (command: Tree): string => asText(command) ?? asList(command).map(asText).join(' ');
+
+/** The contents of the files that these commands run. */
+function startedScripts(config: MapTree, commands: readonly Tree[]): readonly Tree[] {
+  const lines = commands.flatMap((command) => commandText(command).split(/[\n;&|]/));
+  const programs = new Set(
+    lines.map((line) => line.split(' ').find((word) => !/^(?:|sudo|-\w+|(?:\S*\/)?(?:ba)?sh)$/.test(word))),
+  );
+  const files = asList(at(config, ['write_files'])).filter((file) => programs.has(asText(at(file, ['path']))));
+  return files.flatMap((file) => at(file, ['content']) ?? []);
+}
+
+/** cloud-init converts the values of YAML back to words, so `[chmod, 0644, FILE]` runs `chmod 420 FILE`. */
+function changedWords(command: Tree): readonly Diagnostic[] {
+  return asList(command)
+    .filter(
+      (word) =>
+        word.kind === 'scalar' &&
+        typeof word.value !== 'string' &&
+        !/^(?:0|-?[1-9]\d*)(?:\.\d*[1-9])?$|^\d+-\d+-\d+$/.test(word.source),
+    )
+    .map((word) => warningAt(word, 'is not a text for cloud-init, which changes its spelling', 'write it in quotes'));
 }
 
 /** The modules that install the node, and retry that. A list in the user-data replaces the list of the image. */
@@ -69,7 +95,7 @@ const CRLF = {
   hint: 'convert them to LF',
 };
 
-/** The user's commands run before the installation. */
+/** The user's commands run before the installation. The gaps in the patterns are limited, because lines can be very long. */
 const SCRIPT_RULES = [
   CRLF,
   {
@@ -79,15 +105,21 @@ const SCRIPT_RULES = [
     hint: 'use `power_state` in a cloud-config, which runs afterwards',
   },
   {
-    pattern: /\bcloud-init status\b.* (?:--wait|-w)\b|\b(?:while|until) .*\/boot-finished\b/,
+    pattern: /\bcloud-init status\b.{0,200} (?:--wait|-w)\b|\b(?:while|until) .{0,200}\/boot-finished\b/,
     message: 'waits for cloud-init, which waits for this command, so the node is never installed',
     hint: 'remove it',
   },
   {
     pattern:
-      /\bcloud-init clean\b|\/cloud-init\.disabled\b|\b(?:stop|mask|purge|remove) .*\bcloud-(?:init|final)\b|\brm .*\/var\/lib\/cloud\b/,
+      /\bcloud-init clean\b|\/cloud-init\.disabled\b|\b(?:stop|mask|purge|remove) .{0,200}\bcloud-(?:init|final)\b|\brm .{0,200}\/var\/lib\/cloud\b/,
     message: 'can stop cloud-init before it installs the node',
     hint: 'run it after the first boot',
+  },
+  {
+    pattern:
+      /\bkubeadm (?:-[^;&|]{0,200} )?(?:init|join)(?![\w.-])|\bget\.(?:k3s|rke2)\.io\b|\bk0s install\b|\bsnap install microk8s\b/,
+    message: 'sets up Kubernetes in another way, which prevents or breaks the installation of the node',
+    hint: 'remove it: the user-data sets up the node',
   },
 ] as const;
 
@@ -108,7 +140,7 @@ function* placeholders(config: MapTree): Generator<Diagnostic> {
   const values = entriesOf(config).flatMap(([key, value]) => (LITERAL_SETTINGS.test(key) ? scalarsOf(value) : []));
   for (const value of values) {
     // the message omits the value, which may be a password
-    if (/\$\{.+\}|\{\{.+\}\}/.test(asText(value) ?? ''))
+    if (/\$\{.{1,200}\}|\{\{.{1,200}\}\}/.test(asText(value) ?? ''))
       yield warningAt(
         value,
         'contains a template variable, which is not replaced',

@@ -1,6 +1,5 @@
 import { posix } from 'node:path';
 import { show } from '../../config/edit/masked.ts';
-import { readYaml } from '../../config/read/read-yaml.ts';
 import { asList, asText, at, locate, type MapTree, type Tree } from '../../config/tree.ts';
 import { NODE_STATE } from '../../render/layout.ts';
 import { isWithin } from '../../render/view/common.ts';
@@ -11,6 +10,7 @@ import { CLOUD_CONFIG, cloudConfigText } from './cloud-config.ts';
 import { FIRST_BOOT_DIR, INSTALL } from './first-boot.ts';
 import { checkKubeletVariables } from './ignored-args.ts';
 import { cloudConfigWarnings, scriptWarnings } from './merge-warnings.ts';
+import { readLikePyYaml } from './pyyaml.ts';
 
 /** A file of the user that becomes a part of the user-data, unchanged. */
 export interface Own {
@@ -32,6 +32,9 @@ const TYPES: ReadonlyMap<string, string> = new Map([
   ['#!', 'text/x-shellscript'],
 ]);
 
+/** YAML that begins with a marker, or with comments before the header. */
+const LATE_HEADER = /^[ \r\n]*(?:---\s|%YAML|#(?!# *template:).*\n#cloud-config\s)/s;
+
 /**
  * Reads a file of the user that will be included in the user-data.
  * @param file its name in messages
@@ -42,6 +45,14 @@ export function readOwn(file: string, content: Buffer): Own {
   const text = content.toString();
   const [beginning = ''] = /^(?:#!|#[a-z-]+)/i.exec(text.trimStart()) ?? [];
   const type = text.startsWith('\ufeff') ? undefined : TYPES.get(beginning.toLowerCase());
+  if (type === undefined && LATE_HEADER.test(text))
+    throw new BootstrapError(
+      'usage',
+      `${file}:1: cloud-init ignores a cloud-config unless its first line is ${CLOUD_CONFIG}`,
+      {
+        hint: `write ${CLOUD_CONFIG} at the top, before \`---\` and other comments`,
+      },
+    );
   if (type === undefined || text.includes('\0') || !Buffer.from(text).equals(content)) {
     const supported = `a text in UTF-8 that begins with ${oneOf([...TYPES.keys()])}`;
     throw new BootstrapError('usage', `${file}:1: is not ${supported}, without a byte-order mark`);
@@ -64,7 +75,7 @@ function partWarnings(file: string, type: string, text: string): readonly Diagno
 
 /** cloud-init ignores an invalid cloud-config, and merges lists only with lists (cloudinit/mergers). */
 function readCloudConfig(file: string, text: string): MapTree {
-  const { documents, diagnostics: syntax } = readYaml({ file, text });
+  const { documents, diagnostics: syntax } = readLikePyYaml(file, text);
   const [config, second] = documents;
   const diagnostics = [...syntax, ...(config ? typeProblems(config) : [])];
   if (second) diagnostics.push(errorAt(second, 'contains another document; cloud-init reads one'));

@@ -141,6 +141,19 @@ describe('a user-supplied cloud-config', () => {
     ['bootcmd: [[/sbin/reboot]]', 'power_state', 'power_state: {mode: reboot}'],
     ['runcmd: [date && systemctl poweroff]', 'power_state', 'runcmd: [rm /run/reboot-required, echo no reboot]'],
     ['runcmd: [[cloud-init, status, --wait]]', 'waits for cloud-init', 'runcmd: [cloud-init status]'],
+    ['runcmd: [kubeadm init]', 'in another way', 'runcmd: [kubeadm config print init-defaults]'],
+    ['runcmd: [[/usr/bin/kubeadm, --v=5, join]]', 'in another way', 'runcmd: [apt install kubeadm && git init]'],
+    [
+      'write_files: [{path: /a, content: kubeadm init}]\nruncmd: [bash -e /a]',
+      'in another way',
+      'write_files: [{path: /a, content: kubeadm init}]\nruncmd: [chmod +x /a]',
+    ],
+    ['runcmd: [[chmod, 0644, /a]]', 'changes its spelling', 'runcmd: [[chmod, 644, /a], [chmod, "0644", /a]]'],
+    [
+      'write_files: [{path: /a, owner: b, defer: no}]',
+      'defer: true',
+      'write_files: [{path: /a, owner: b, defer: yes}]',
+    ],
     ['runcmd: [cloud-init clean]', 'can stop cloud-init', 'runcmd: ["# cloud-init clean"]'],
   ])('causes a warning if it contains %s', (harmful, message, harmless) => {
     expect(cloudConfig(harmful).warnings.map(describeDiagnostic)).toEqual([expect.stringContaining(message)]);
@@ -178,6 +191,18 @@ describe('a user-supplied file', () => {
     ]);
   });
 
+  it.each(['rm a; ', 'while a ', 'stop ', 'kubeadm -a '])(
+    'is checked to the end of a line of 900 kB of %j',
+    (words) => {
+      const { warnings } = read(`#!/bin/sh\n${words.repeat(900_000 / words.length)}; reboot\n`);
+      expect(warnings.map(describeDiagnostic)).toEqual([expect.stringContaining('stops the machine')]);
+    },
+  );
+
+  it.each(['---', '# mine'])('is rejected with the reason if %j comes before #cloud-config', (line) => {
+    expect(told(() => read(`${line}\n#cloud-config\na: 1\n`))[0]).toContain('unless its first line is #cloud-config');
+  });
+
   it('is reported as not checked if it refers to other URLs', () => {
     expect(read('#include\nhttps://a.example/\n').warnings.map(describeDiagnostic)).toEqual([
       'own.yaml:1:1: the content of this URL is not checked',
@@ -208,6 +233,7 @@ describe('a user-supplied file', () => {
     ['- a\n', /^own\.yaml:2:1: a cloud-config is a map/],
     ['', /^own\.yaml: cannot be used as a cloud-config/],
     ['a: 1\n---\nb: 2\n', /^own\.yaml:4:1: contains another document/],
+    ['runcmd: [yes]\n', /^own\.yaml:2:10: .*must be a command/],
     ['a: *b\n', /^own\.yaml:2:4: a: no anchor/],
     [`a: ${'['.repeat(20_000)}`, /nested too deeply|not valid YAML/],
     [

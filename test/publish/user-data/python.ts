@@ -29,6 +29,27 @@ give([one(text) for text in read()])
   ) as readonly (string | { readonly error: string })[];
 }
 
+/** The data of each document, or its error. Dates are milliseconds, and keys keep their spelling, as in our trees. */
+export function readWithPyYaml(documents: readonly string[]) {
+  return python(
+    `
+import calendar, yaml
+class Spelled(yaml.SafeLoader):
+  def construct_mapping(self, node, deep=False):
+    self.flatten_mapping(node)
+    return {'null' if key.tag.endswith(':null') else key.value: self.construct_object(value) for key, value in node.value}
+def one(text):
+  try:
+    yaml.safe_load(text)
+    data = json.dumps(yaml.load(text, Spelled), default=lambda date: 1000 * calendar.timegm(date.timetuple()))
+    return {'value': json.loads(data, parse_constant=lambda _: None)}
+  except Exception as error: return {'error': ' '.join(str(error).split())[:80]}
+give([one(text) for text in read()])
+`,
+    documents,
+  ) as readonly { readonly value?: unknown; readonly error?: string }[];
+}
+
 /** The result of cloud-init's own readers and handlers for user-data: its parts, and the files it writes. */
 interface Handled {
   readonly parts: readonly (readonly [type: string, filename: string, content: string])[];

@@ -1,0 +1,180 @@
+import { CST, type Document, isNode, isScalar, Lexer, type Pair, parseDocument, type Scalar, visit } from 'yaml';
+import { readKubernetesYaml, readYaml, type YamlResult } from '../../config/read/read-yaml.ts';
+import { mapValues, type Tree } from '../../config/tree.ts';
+import { lineCounterOf } from '../../kubernetes/yaml/data.ts';
+import { Scanner } from '../../kubernetes/yaml/scanner.ts';
+import { errorAt } from '../../util/errors.ts';
+import { resolvePlain } from './pyyaml-values.ts';
+
+/** Valid YAML 1.2 that PyYAML rejects, or reads differently. */
+interface Difference {
+  readonly offset: number;
+  readonly what: string;
+  readonly fix: string;
+}
+
+const QUOTE = 'write it in quotes';
+const MAX_ERRORS = 20;
+
+/**
+ * Reads a file like cloud-init, whose PyYAML has the syntax and the values of YAML 1.1: `yes` is true, and `0644` is 420. cloud-init
+ * ignores all of a file that PyYAML rejects.
+ */
+export function readLikePyYaml(file: string, text: string): YamlResult {
+  const read = readYaml({ file, text });
+  const [tree, second] = read.documents;
+  if (!tree || second) return read;
+
+  const { values, differences } = readNodes(parseDocument(text, { uniqueKeys: false }), text);
+  const all = [...characterDifferences(text), ...tokenDifferences(text), ...differences];
+  if (!all.length) {
+    // Go's parser descends from PyYAML, and has the same rules for indentation
+    const likeGo = readKubernetesYaml({ file, text });
+    return likeGo.diagnostics.length ? likeGo : { documents: [withValues(tree, values)], diagnostics: [] };
+  }
+
+  const lines = lineCounterOf(text);
+  const diagnostics = all.slice(0, MAX_ERRORS).map(({ offset, what, fix }) => {
+    const { line, col: column } = lines.linePos(offset);
+    const origin = { kind: 'file', place: { file, line, column } } as const;
+    return errorAt({ path: '', origin }, `cloud-init cannot read ${what}`, fix);
+  });
+  return { documents: [], diagnostics };
+}
+
+/** Control characters, a byte-order mark, and the line breaks of YAML 1.1. */
+const SPECIAL = /[^\t\n\r\x20-\x7e\xa0-\ufffd]|[\u2028\u2029\ufeff]|\r(?!\n)/g;
+
+function* characterDifferences(text: string): Generator<Difference> {
+  for (const { index: offset } of text.matchAll(SPECIAL)) {
+    const code = text.charCodeAt(offset).toString(16).toUpperCase().padStart(4, '0');
+    yield { offset, what: `the character U+${code}`, fix: `remove it, or write \\u${code} in double quotes` };
+  }
+}
+
+interface Token {
+  readonly type: CST.TokenType | 'plain' | 'block' | null;
+  readonly source: string;
+  readonly offset: number;
+  readonly isInBrackets: boolean;
+}
+
+function* tokensOf(text: string): Generator<Token> {
+  let offset = 0;
+  let depth = 0;
+  let isScalarNext = false;
+  let scalarType: Token['type'] = 'plain';
+  for (const source of new Lexer().lex(text)) {
+    const type: Token['type'] = isScalarNext ? scalarType : CST.tokenType(source);
+    isScalarNext = type === 'scalar';
+    // markers of the lexer, which are not in the text
+    if (type === 'scalar' || type === 'doc-mode') continue;
+
+    if (type === 'block-scalar-header') scalarType = 'block';
+    if (type === 'block') scalarType = 'plain';
+    if (type === 'flow-seq-start' || type === 'flow-map-start') depth++;
+    if (type === 'flow-seq-end' || type === 'flow-map-end') depth--;
+    yield { type, source, offset, isInBrackets: depth > 0 };
+    offset += source.length;
+  }
+}
+
+const MAY_CONTAIN_TABS: readonly Token['type'][] = ['comment', 'block', 'single-quoted-scalar', 'double-quoted-scalar'];
+
+function* tokenDifferences(text: string): Generator<Difference> {
+  const anchors = new Set<string>();
+  let isStarted = false;
+  for (const { type, source, offset, isInBrackets } of tokensOf(text)) {
+    if (source.includes('\t') && !MAY_CONTAIN_TABS.includes(type))
+      yield { offset: offset + source.indexOf('\t'), what: 'a tab here', fix: 'use spaces' };
+    if (type === 'plain' && isInBrackets && /^:|\?/.test(source))
+      yield { offset, what: 'a value in brackets with "?", or with ":" at its start', fix: QUOTE };
+    if (type === 'anchor' && (anchors.has(source) || !/^&[\w-]+$/.test(source)))
+      yield { offset, what: 'this anchor', fix: 'use a unique name of letters, digits, - and _' };
+    if (type === 'tag' && !/\s/.test(text[offset + source.length] ?? ' '))
+      yield { offset, what: 'this tag', fix: 'add a space after it' };
+    if (type === 'directive-line' && (isStarted || !/^%YAML +1\.[12]$/.test(source)))
+      yield { offset, what: 'this directive', fix: 'remove it' };
+
+    if (type === 'anchor') anchors.add(source);
+    if (type !== 'comment' && source.trim()) isStarted = true;
+  }
+}
+
+type Value = ReturnType<typeof resolvePlain>['value'];
+
+const STANDARD_TAG = 'tag:yaml.org,2002:';
+
+/** @returns `values`: those of the scalars, by their offsets */
+function readNodes(document: Document, text: string) {
+  const values = new Map<number, Value>();
+  const differences: Difference[] = [];
+  const add = (node: unknown, what: string, fix: string) => differences.push({ offset: offsetOf(node), what, fix });
+
+  visit(document, {
+    Scalar(role, node) {
+      const value = role === 'key' ? keyOf(node, text) : scalarValue(node, text);
+      if (value === undefined) add(node, 'this value', node.tag ? 'remove its tag' : QUOTE);
+      if (role !== 'key' || node.anchor) values.set(offsetOf(node), value);
+    },
+    Seq(_, node) {
+      if (node.tag && node.tag !== `${STANDARD_TAG}seq`) add(node, 'this list', 'remove its tag');
+    },
+    Map(_, node) {
+      if (node.tag && node.tag !== `${STANDARD_TAG}map`) add(node, 'this map', 'remove its tag');
+      if (node.items.filter(isMerge).length > 1) add(node, 'a map with several merge keys', 'write `<<: [*a, *b]`');
+    },
+    Pair(_, pair) {
+      if (!hasSimpleKey(pair, text)) add(pair.key, 'this key', 'write a short name and its colon on one line');
+    },
+  });
+  return { values, differences };
+}
+
+const offsetOf = (node: unknown): number => (isNode(node) && node.range?.[0]) || 0;
+
+const isMerge = ({ key }: Pair): boolean => isScalar(key) && key.type === 'PLAIN' && key.source === '<<';
+
+const MAX_KEY_LENGTH = 1000;
+
+function hasSimpleKey({ key, value }: Pair, text: string): boolean {
+  if (!isNode(key) || !key.range) return false;
+  const [start, end] = key.range;
+  if (start === end) return false;
+  const isExplicit = /\? +$/.test(text.slice(Math.max(0, start - 10), start));
+  if (isExplicit || !value) return true;
+
+  const upToColon = text.slice(start, text.indexOf(':', end));
+  return upToColon.length <= MAX_KEY_LENGTH && !upToColon.includes('\n') && /^ *$/.test(upToColon.slice(end - start));
+}
+
+/** `<<` and `=` are valid only as keys. */
+function keyOf(node: Scalar, text: string): Value {
+  const isSpecial = !node.tag && !node.anchor && resolvePlain(node.source ?? '').type === 'key';
+  return isSpecial ? node.source : scalarValue(node, text);
+}
+
+/** Undefined if PyYAML rejects it. */
+function scalarValue(node: Scalar, text: string): Value {
+  const { type, tag } = node;
+  const source = textOf(node, text);
+  if (tag === `${STANDARD_TAG}str` || (!tag && type !== 'PLAIN')) return source;
+  const resolved = resolvePlain(source);
+  const isFloat = tag === `${STANDARD_TAG}float` && /^[1-9]\d*$/.test(source);
+  return !tag || isFloat || tag === STANDARD_TAG + resolved.type ? resolved.value : undefined;
+}
+
+function textOf({ type, source = '', range }: Scalar, text: string): string {
+  const written = text.slice(range?.[0], range?.[1]).replaceAll('\r', '');
+  // the library loses empty lines after an escaped line break
+  if (type === 'QUOTE_DOUBLE' && written.includes('\\\n')) return new Scanner(written).quoted();
+  // and it adds a line break at the end of the file
+  const isUnterminated = type?.startsWith('BLOCK') && !/\n *$/.test(written);
+  return isUnterminated ? source.replace(/\n$/, '') : source;
+}
+
+function withValues(tree: Tree, values: ReadonlyMap<number, Value>): Tree {
+  if (tree.kind !== 'scalar') return mapValues(tree, (value) => withValues(value, values));
+  const value = tree.range && values.get(tree.range[0]);
+  return value === undefined ? tree : { ...tree, value };
+}
