@@ -20,6 +20,7 @@ const APART: Readonly<Record<string, { readonly imported: RegExp; readonly sourc
   main: { imported: /^\.\.\/main\.ts$/, source: './src/cli/main.ts' },
   forge: { imported: /\/forge-library\.ts$/, source: './src/pki/x509/forge-library.ts' },
   age: { imported: /\/age-library\.ts$/, source: './src/pki/age/age-library.ts' },
+  curves: { imported: /\/curves-library\.ts$/, source: './src/pki/x509/curves-library.ts' },
   flags: { imported: /^\.\/data\.ts$/, source: './src/kubernetes/data.ts' },
   'plan-schema': { imported: /\/generated\/validate-plan\.ts$/, source: './src/generated/validate-plan.ts' },
   handlebars: { imported: /^handlebars$/, source: 'handlebars' },

@@ -1,7 +1,7 @@
 import type { KeyAlgorithm } from '../config/cluster.ts';
 import { type Diagnostic, error, warning } from '../util/errors.ts';
 import { type SecretPem, SecretText } from '../util/secret.ts';
-import { assessLeaf, type LeafVerdict, obstacles, type Renewal } from './checks/assess.ts';
+import { assessLeaf, keyHasAlgorithm, type LeafVerdict, obstacles, type Renewal } from './checks/assess.ts';
 import { day, days, lifeState, RENEWED_CA_ADVICE } from './checks/life.ts';
 import type { PkiInventory } from './inventory.ts';
 import { type AuthorityName, type CertifiedAuthority, makePki, type Pki, type PkiParts } from './pki.ts';
@@ -11,6 +11,7 @@ import { failWith, type ParsedPki, readStoredPki, SERVICE_ACCOUNT } from './stor
 import { isSelfIssued, joinPem, readCertificate, shareAuthority } from './x509/certificate.ts';
 import { keyAlgorithm, privateKey, publicPem } from './x509/keys.ts';
 import { findExcludedName } from './x509/name-constraints.ts';
+import { issueReproducibly } from './x509/reproducible.ts';
 import { type Issuing, issueAuthority, issueLeaf } from './x509/x509.ts';
 
 export interface EnsureOptions extends Sources {
@@ -100,6 +101,8 @@ export interface Sources {
   readonly randomBytes: (size: number) => Buffer;
   /** Called for all keys in parallel. */
   readonly generateKey: (algorithm: KeyAlgorithm) => Promise<SecretPem>;
+  /** Issues leaf certificates as of this time, and without randomness. */
+  readonly reproducibleAt?: Date | undefined;
 }
 
 type Authorities = ReadonlyMap<AuthorityName, CertifiedAuthority>;
@@ -148,6 +151,14 @@ async function makeLeaves(
       return { verdict, entry, pair: { certificate: certificate.pem, key: verdict.key } };
     const signer = signers.get(entry.authority);
     if (!signer) throw new Error(`the key of the authority ${entry.authority} is not here`);
+    if (sources.reproducibleAt) {
+      const { algorithm, certValidity: validity } = inventory;
+      const stored = verdict.leaf.key;
+      const key = stored && keyHasAlgorithm(stored, algorithm) ? stored : undefined;
+      const pair = await issueReproducibly(entry, signer, { now: sources.reproducibleAt, validity, algorithm, key });
+      return { verdict, entry, pair };
+    }
+
     const key = verdict.key ?? (await sources.generateKey(inventory.algorithm));
     const issued = await issueLeaf(entry, key, signer, issuing(inventory.certValidity, sources));
     return { verdict, entry, pair: { certificate: issued, key } };

@@ -47,22 +47,24 @@ export async function userData(given: UserDataOptions): Promise<number> {
 }
 
 function requestOf(
-  { node, workers, out, iso }: UserDataOptions,
+  { node, workers, out, iso, set, profile }: UserDataOptions,
   settings: UserDataSettings,
   { cluster, space, io }: OpenedCluster,
 ): UserDataRequest {
-  const common = { nodes: chosenNodes(cluster, node), group: workers, settings, isData: io.isData };
+  const hasOverrides = Boolean(set?.length || profile?.length);
+  const common = { nodes: chosenNodes(cluster, node), group: workers, hasOverrides, settings, isData: io.isData };
   const folder = join(space.dir, USER_DATA);
   if (out === TO_STDOUT) return { ...common, output: 'stdout', folder };
   return { ...common, output: iso ? 'iso' : 'files', folder: resolve(out ?? folder) };
 }
 
-function hooksOf({ workers, ttl = '7d' }: UserDataOptions, io: Io): UserDataHooks {
+function hooksOf({ ttl = '7d' }: UserDataOptions, io: Io): UserDataHooks {
   return {
     onKey: keyProgress(io),
-    onRendered(rendered) {
+    onRendered({ rendered, saved }) {
       io.progress('');
-      if (workers === undefined) noteRendered(io, rendered);
+      // user-data contains no API objects
+      if (saved) noteRendered(io, { ...saved, objects: undefined });
       warnOfUndelivered(io, rendered.undelivered);
     },
     async tokenFor(group, source) {

@@ -51,6 +51,8 @@ export interface CertificateOptions {
   readonly endpoints?: Endpoints | undefined;
   /** For a dry run: certificates and keys to use instead of those in `pki/`. */
   readonly certificates?: readonly PkiFile[];
+  /** For a dry run: new certificates are issued as of this time, and are the same in each run. */
+  readonly reproducibleAt?: Date;
   /** Called with the number of generated keys: RSA keys take a while. */
   readonly onKey?: ((made: number) => void) | undefined;
 }
@@ -116,7 +118,7 @@ export async function ensureCertificates(
   plan: CertificatePlan,
 ): Promise<Certificates> {
   const { options, inventory, known, onDisk } = plan;
-  const { importFrom, renewBefore, renewal } = options;
+  const { importFrom, renewBefore, renewal, reproducibleAt } = options;
   const isNewCluster = !onDisk.read('ca.crt') && !importFrom && hasApi(loaded.cluster);
   const unsaved = new Map<string, PkiFile>();
   const given = new Map(options.certificates?.map((file) => [file.path, file]));
@@ -128,7 +130,8 @@ export async function ensureCertificates(
   await saveEndpoints(store, plan);
   const generateKey = countedKeys(space, options.onKey);
   const renewals = trackRenewals(store, loaded, { ...options, now, isRequested: Boolean(renewal || renewBefore) });
-  const ensured = await ensurePki(inventory, renewals.store, { now, randomBytes, generateKey, renewBefore, renewal });
+  const sources = { now, randomBytes, generateKey, reproducibleAt };
+  const ensured = await ensurePki(inventory, renewals.store, { ...sources, renewBefore, renewal });
   const identities = await withOtherSecrets(ensured.pki, loaded, store, plan);
   const trust = trustOf(identities);
   const change = { since: new Date().toISOString(), by: thisUser(), what: whatHasChanged(onDisk) };

@@ -65,6 +65,23 @@ export function knownEndpoints(
   return { endpoints: former.length ? { ...moved, former } : undefined, move, forgotten: known.current };
 }
 
+/**
+ * The endpoints for a run that overrides the cluster file. They do not depend on files that git ignores.
+ * @returns undefined if the endpoint is the same
+ */
+export function overriddenEndpoints(
+  plain: Cluster,
+  overridden: Cluster,
+  store: PkiStore,
+  now: Date,
+): Endpoints | undefined {
+  if (!hasApi(plain) || !hasApi(overridden)) return undefined;
+  const known = readEndpoints(store) ?? { current: apiPlace(plain), former: [] };
+  const next = apiPlace(overridden);
+  if (sameEndpoint(known.current, next) || !isServed(known.current, plain, store)) return undefined;
+  return movedTo(known, next, now);
+}
+
 /** Whether the latest certificates are valid for this host. A copy of the directory may lack them. */
 function isServed({ host }: HostPort, { controlPlaneNodes: [node] }: Cluster, store: PkiStore): boolean {
   const text = store.read(`nodes/${node?.name}/apiserver.crt`)?.text;

@@ -23,6 +23,8 @@ export interface Issuing {
   readonly now: Date;
   /** Lifetime in milliseconds, starting at `now`. */
   readonly validity: number;
+  /** Signs with the key of the CA, instead of node:crypto. */
+  readonly sign?: ((content: Buffer) => Buffer) | undefined;
 }
 
 /** The identity and usages in a certificate. */
@@ -178,7 +180,7 @@ function signed(forge: Forge, contents: Contents): Pem {
     sameBytes(forge, contents.publicKey),
     wrappedExtensions(forge, contents.extensions),
   ]);
-  return signedPem(forge, 'CERTIFICATE', tbs, contents.signer);
+  return signedPem(forge, 'CERTIFICATE', tbs, contents.signer, contents.issuing.sign);
 }
 
 /** `[3] EXPLICIT Extensions`, as in certificates. */
@@ -189,9 +191,10 @@ function wrappedExtensions({ pki }: Forge, extensions: readonly object[]): Asn1 
 }
 
 /** Signs the content of a certificate or request and formats it as PEM. */
-function signedPem(forge: Forge, label: string, content: Asn1, signer: KeyObject): Pem {
+function signedPem(forge: Forge, label: string, content: Asn1, signer: KeyObject, ownSign?: Issuing['sign']): Pem {
   const { asn1 } = forge;
-  const signature = sign(signingDigest(signer), Buffer.from(asn1.toDer(content).getBytes(), 'latin1'), signer);
+  const der = Buffer.from(asn1.toDer(content).getBytes(), 'latin1');
+  const signature = ownSign?.(der) ?? sign(signingDigest(signer), der, signer);
   const whole = sequence(forge, [
     content,
     signatureAlgorithm(forge, signer),

@@ -1,11 +1,6 @@
 import { randomBytes } from 'node:crypto';
 import { allNodes } from '../../config/cluster.ts';
-import {
-  type ClusterDirectory,
-  type RenderedCluster,
-  type RenderedDirectory,
-  renderClusterDirectory,
-} from '../../operation/cluster-directory.ts';
+import type { ClusterDirectory, RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { withDirectApiChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { userDataOf } from '../../publish/user-data/fit.ts';
@@ -17,6 +12,7 @@ import { type CreatedToken, extendToken } from '../../rollout/token.ts';
 import type { Diagnostic } from '../../util/errors.ts';
 import { warnOfBooting } from '../delivery/warnings.ts';
 import { replacedFiles } from './earlier-files.ts';
+import { renderForUserData, type UserDataRendering } from './render.ts';
 import type { UserDataRequest } from './request.ts';
 import { checkRequired } from './required.ts';
 import { userDataWarnings } from './warnings.ts';
@@ -49,7 +45,7 @@ export interface Contents {
 
 export interface UserDataHooks {
   onKey(generated: number): void;
-  onRendered(rendered: RenderedDirectory): void;
+  onRendered(rendering: UserDataRendering): void;
   /** Calls {@link extendGroupToken}, the only step that connects to the cluster. */
   tokenFor(group: string, cluster: RenderedCluster): Promise<CreatedToken>;
 }
@@ -64,21 +60,14 @@ export async function generateUserData(
   hooks: UserDataHooks,
 ): Promise<UserDataResult> {
   const { nodes, group } = request;
-  const rendered = await renderClusterDirectory(space, loaded, {
-    onKey: hooks.onKey,
-    byUserData: true,
-    comparesObjects: true,
-    // the node of a group exists only in this run
-    dryRun: group !== undefined,
-  });
-  // user-data contains no API objects
-  hooks.onRendered({ ...rendered, objects: undefined });
+  const { rendered, saved } = await renderForUserData({ space, loaded }, request, hooks.onKey);
+  hooks.onRendered({ rendered, saved });
+
   const source = { space, loaded, rendered };
   const token = group === undefined ? undefined : await hooks.tokenFor(group, source);
   const made = await documentsOf(source, request, token);
   checkRequired(loaded.cluster, request.settings, made);
 
-  const isSaved = rendered.markApplied !== undefined;
   rendered.markApplied?.();
   const replaced = replacedFiles(space, request, made);
   const written = await writeUserData(source, request, made);
@@ -86,7 +75,7 @@ export async function generateUserData(
     made,
     written,
     contents: contentsOf(source, nodes, token),
-    renewed: rendered.pki.filter(({ kind }) => isSaved && kind !== 'created').map(({ path }) => path),
+    renewed: (saved?.pki ?? []).filter(({ kind }) => kind !== 'created').map(({ path }) => path),
     undelivered: rendered.undelivered,
     warnings: [...userDataWarnings(source, request, made), ...replaced, ...(await warnOfBooting(source))],
   };

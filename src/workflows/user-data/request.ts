@@ -9,6 +9,8 @@ export interface UserDataRequest {
   /** Names of nodes. A group of workers is rendered as one node with the name of the group. */
   readonly nodes: ReadonlySet<string>;
   readonly group: string | undefined;
+  /** `--set` or `--profile` changes the cluster file for this run. */
+  readonly hasOverrides: boolean;
   readonly settings: UserDataSettings;
   /** `iso`: files, and a NoCloud image of them. `stdout`: the caller prints the document. */
   readonly output: 'files' | 'iso' | 'stdout';

@@ -1,0 +1,109 @@
+import type { Cluster } from '../../config/cluster.ts';
+import {
+  type ClusterDirectory,
+  type RenderDirectoryOptions,
+  type RenderedDirectory,
+  renderClusterDirectory,
+  renderIfPossible,
+} from '../../operation/cluster-directory.ts';
+import { markApplied, overriddenEndpoints } from '../../operation/directory/endpoints.ts';
+import { type CheckedCluster, loadChecked } from '../../operation/load-cluster.ts';
+import { lifeState } from '../../pki/checks/life.ts';
+import { pkiInventory } from '../../pki/inventory.ts';
+import { sameEndpoint } from '../../pki/records/endpoints.ts';
+import { openPkiStore, type PkiStore } from '../../pki/store.ts';
+import { certificatesIn } from '../../pki/x509/certificate.ts';
+import { BACKDATED_MS } from '../../pki/x509/x509.ts';
+import { apiPlace, hasApi } from '../../render/view/common.ts';
+import { BootstrapError, warning } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import type { UserDataRequest } from './request.ts';
+
+export interface UserDataRendering {
+  /** The files for the user-data. */
+  readonly rendered: RenderedDirectory;
+  /** What was written to the cluster directory, if anything. */
+  readonly saved: RenderedDirectory | undefined;
+}
+
+/** Renders the files like `apply`. What exists only in this run is not saved: the node of a group, and the effects of `--set`. */
+export async function renderForUserData(
+  directory: ClusterDirectory,
+  { group, hasOverrides }: UserDataRequest,
+  onKey: RenderDirectoryOptions['onKey'],
+): Promise<UserDataRendering> {
+  const options = { onKey, byUserData: true, comparesObjects: true };
+  const dryRun = group !== undefined;
+  if (hasOverrides && !dryRun) return renderOverridden(directory, options);
+
+  const rendered = await renderClusterDirectory(directory.space, directory.loaded, { ...options, dryRun });
+  return { rendered, saved: dryRun ? undefined : rendered };
+}
+
+/** Secrets that cannot be issued again: without its encryption key, the data of a cluster is lost. */
+const IRREPLACEABLE = /(?:\/encryption\/[^/]+\.key|\.token|\bca\.key)(?:\.age)?$/;
+
+async function renderOverridden(
+  directory: ClusterDirectory,
+  options: RenderDirectoryOptions,
+): Promise<UserDataRendering> {
+  const { space, loaded } = directory;
+  const plain = await loadWithoutOverrides(directory);
+  let rendered = await renderReproducibly(directory, plain?.cluster, options);
+
+  // renewals, and what the cluster file itself needs, are saved as in any run
+  const needsKeys = rendered.pki.length > 0 || rendered.unsaved.length > 0;
+  const saved = plain && needsKeys ? await renderIfPossible({ space, loaded: plain }, options) : undefined;
+  if (saved) rendered = await renderReproducibly(directory, plain?.cluster, options);
+
+  const secrets = rendered.unsaved.filter((path) => IRREPLACEABLE.test(path));
+  if (secrets.length) {
+    const all = await renderClusterDirectory(space, loaded, options);
+    const message = `the effects of --set and --profile were saved, because ${listed(secrets)} must not be lost`;
+    const warnings = [...all.warnings, warning(message, 'add these settings to the cluster file')];
+    return { rendered: { ...all, warnings }, saved: all };
+  }
+
+  const { undelivered } = saved ?? rendered;
+  const keepsEndpoint =
+    !plain ||
+    !hasApi(plain.cluster) ||
+    !hasApi(loaded.cluster) ||
+    sameEndpoint(apiPlace(plain.cluster), apiPlace(loaded.cluster));
+  return {
+    rendered: { ...rendered, undelivered, ...(keepsEndpoint && { markApplied: () => markApplied(space) }) },
+    saved,
+  };
+}
+
+/** Undefined if the cluster file is not valid without them. */
+async function loadWithoutOverrides({ space, loaded }: ClusterDirectory): Promise<CheckedCluster | undefined> {
+  try {
+    return await loadChecked(space, { onlyWorkers: loaded.context.onlyWorkers });
+  } catch (error) {
+    if (error instanceof BootstrapError) return undefined;
+    throw error;
+  }
+}
+
+function renderReproducibly(
+  { space, loaded }: ClusterDirectory,
+  plain: Cluster | undefined,
+  options: RenderDirectoryOptions,
+) {
+  const store = openPkiStore(space.dir);
+  const reproducibleAt = timeOfIssue(loaded.cluster, store);
+  const endpoints = plain && overriddenEndpoints(plain, loaded.cluster, store, reproducibleAt);
+  return renderClusterDirectory(space, loaded, { ...options, dryRun: true, reproducibleAt, endpoints });
+}
+
+/** When the stored certificates were issued, so that unsaved ones expire with them. Now, if they would be due for renewal. */
+function timeOfIssue(cluster: Cluster, store: PkiStore): Date {
+  const [stored] = certificatesIn((store.read('admin.crt') ?? store.read('ca.crt'))?.text ?? '');
+  if (!stored) return new Date();
+
+  const { notBefore } = stored;
+  const { certValidity } = pkiInventory(cluster);
+  const isFresh = lifeState({ notBefore, notAfter: notBefore + BACKDATED_MS + certValidity }, Date.now()) === 'ok';
+  return isFresh ? new Date(notBefore + BACKDATED_MS) : new Date();
+}
