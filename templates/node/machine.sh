@@ -4,13 +4,14 @@
 # comments and indentation, so no string may depend on them. `# if FEATURE`: see user-data/install.sh.
 
 # Set by tests, instead of /.
-root=${BOOTSTRAP_NODE_ROOT:-}
-root=${root%/}
+root=${BOOTSTRAP_NODE_ROOT:-} # if tests
+root=${root%/} # if tests
 
-# NAME: sets $tool. The root of a test has its own programs or none.
+# NAME: sets $tool.
 find_program() {
   tool=$(command -v "$1")
-  [ -z "$root" ] || case $tool in '' | /usr/* | /bin/* | /sbin/*) tool=$root/usr/bin/$1 ;; esac
+  # the root of a test has its own programs or none
+  [ -z "$root" ] || case $tool in '' | /usr/* | /bin/* | /sbin/*) tool=$root/usr/bin/$1 ;; esac # if tests
   [ -x "$tool" ]
 }
 

@@ -1,4 +1,4 @@
-# The part of install.sh for machines without internet access: installs the packages and images of an offline bundle (docs/guides/offline.md), so that
+# The part of install.sh for machines without internet access: installs the packages and images of an offline bundle, so that
 # only the kubelet's own files are missing.
 # shellcheck shell=sh
 

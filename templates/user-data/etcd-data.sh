@@ -1,10 +1,12 @@
-# Protects a node whose current revision is from user-data, as `hold_back_etcd` in node/parts/boot.sh protects all others: a member that
-# has lost its log could make the others lose acknowledged writes. bootstrap-etcd-data.service runs it at each boot:
+# Keeps etcd from starting without its data: a member that has lost its log could make the others lose acknowledged writes.
+# bootstrap-etcd-data.service runs it at each boot:
 #   check DIRECTORY   before the kubelet starts, removes etcd's manifest if the directory is missing, and restores it otherwise
 #   watch DIRECTORY   records that etcd has created the directory. Before that, a node without data is new
+
+# For nodes whose current revision is from user-data. `hold_back_etcd` in node/parts/boot.sh protects all others.
 # shellcheck shell=sh
 
-root=${BOOTSTRAP_NODE_ROOT:-}
+root=${BOOTSTRAP_NODE_ROOT:-} # if tests
 file=/etc/kubernetes/manifests/etcd.yaml
 cd "$root/var/lib/bootstrap" || exit 0
 if [ "$1" = watch ]; then

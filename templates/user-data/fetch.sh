@@ -3,6 +3,7 @@
 #   fetch        configuration for `curl -K` with the URL, which may be presigned and must not appear in the arguments
 #   key          the key for openssl
 # Nothing is written to other directories.
+
 # BOOTSTRAP_FETCH_FOR, _STALL, _PAUSE: seconds, for tests.
 # shellcheck shell=sh
 

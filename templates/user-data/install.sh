@@ -1,7 +1,9 @@
 #!/bin/sh
 # Installs the files from the user-data at first boot, and again at the next boot if it was interrupted or has failed. Requires a
-# POSIX shell, coreutils, gzip and systemd. User-data omits the lines that end with `# if FEATURE` in the source if the machine
-# does not use that feature, and functions that no remaining line calls (src/publish/user-data/scripts.ts).
+# POSIX shell, coreutils, gzip and systemd. Deletes /etc/bootstrap at the end.
+
+# User-data omits the lines that end with `# if FEATURE` if the machine does not use that feature, functions that no remaining line
+# calls, and paragraphs of comments like this one. Only the packed form has `$root` (src/publish/user-data/scripts.ts).
 #
 # /etc/bootstrap (mode 0700) is created by the user-data and deleted at the end:
 #   install.sh   this script
@@ -14,6 +16,7 @@
 #   packages.sh  installs spec.packages
 #   root/<path>  files that are not part of the revision
 # shellcheck source-path=SCRIPTDIR source-path=SCRIPTDIR/../node
+
 set -eu
 umask 077
 export LC_ALL=C PATH="${PATH:+$PATH:}/usr/sbin:/usr/bin:/sbin:/bin"
@@ -51,19 +54,16 @@ on_exit() {
 trap on_exit EXIT
 trap 'what=interrupted; exit 143' HUP INT TERM
 
-# In tests, only uses the systemctl in the root directory of the test, never that of the machine.
 systemd() {
-  if [ ! "$root" ]; then
-    systemctl "$@"
-  elif [ -x "$root/usr/bin/systemctl" ]; then
-    "$root/usr/bin/systemctl" "$@"
-  fi
+  # never the systemctl of the machine that runs the test
+  [ ! "$root" ] || { [ ! -x "$root/usr/bin/systemctl" ] || "$root/usr/bin/systemctl" "$@"; return; } # if tests
+  systemctl "$@"
 }
 
 # Time since boot, because the clock may change.
 uptime() { cut -d. -f1 /proc/uptime; }
 
-# The lock file is the same as in node.sh.
+# The lock file is the same as that of `bootstrap apply`.
 has_lock() { grep -q ^user-data "$state/lock" 2>/dev/null; }
 unlock() { ! has_lock || rm -f "$state/lock"; }
 
@@ -141,7 +141,7 @@ unpack() {
   rm all
 }
 
-# If the UID of etcd belongs to a different user, that user could read all data of the cluster; as in node.sh.
+# If the UID of etcd belongs to a different user, that user could read all data of the cluster.
 check_user() {
   [ -f files/etc/sysusers.d/etcd.conf ] && [ ! "$root" ] || return 0
   read -r op name uid who <files/etc/sysusers.d/etcd.conf

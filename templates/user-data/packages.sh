@@ -1,7 +1,8 @@
-# The part of install.sh for spec.packages: installs containerd and the kubelet from repositories, with the same files as
-# templates/node/packages.sh, which is too large for user-data. cloud-init's own modules cannot download a key or hold a package.
-# /etc/bootstrap/packages.asc is the key of the repository, if the cluster file has one. In the source, lines for `stock` images replace
-# those for `custom` ones if space is short.
+# The part of install.sh for spec.packages: installs containerd and the kubelet from repositories.
+# cloud-init's own modules cannot download a key or hold a package.
+
+# It writes the same files as templates/node/packages.sh, which is too large for user-data. /etc/bootstrap/packages.asc is the key of
+# the repository, if the cluster file has one. Lines for `stock` images replace those for `custom` ones if space is short.
 # shellcheck shell=sh
 
 # shellcheck source=../node/package-common.sh source-path=SCRIPTDIR
@@ -10,24 +11,31 @@
 # FILE: downloads $url.
 get() { if command -v curl; then curl -fsL --connect-timeout 20 --retry 5 -o "$1" "$url"; else /usr/lib/apt/apt-helper download-file "$url" "$1"; fi >/dev/null 2>&1; }
 
-# FILE PATH: downloads the key of the newest minor version, because older ones keep an expired copy (kubernetes/release#3818).
-get_newest_key() {
+# PATH: downloads the key from the newest minor version as `pgp`, and from that of the cluster as `own`. Either can be an expired copy
+# (kubernetes/release#3818).
+get_keys() {
+  url=$repository/v1.$minor/$1
+  get "$here/own" || : >"$here/own"
   for each in $(seq $((minor + 12)) -1 "$minor"); do
-    url=$repository/v1.$each/$2
-    get "$1" && grep -q PGP "$1" && return
+    url=$repository/v1.$each/$1
+    get "$here/pgp" && grep -q PGP "$here/pgp" && return
   done
   false
 }
 
-# PATH: saves the key of the repository as $key.
+# NAME…: writes these downloads to $keys, each with a final line break.
+use_keys() { (cd "$here" && grep -ah '' "$@") >"$keys"; }
+
+# PATH: saves the key of the repository as $keys.
 save_key() {
-  mkdir -p "${key%/*}" "${list%/*}"
-  get_newest_key "$here/pgp" "$1" || fail "cannot download $url; the next boot retries" # if no-key
+  mkdir -p "${keys%/*}" "${list%/*}"
+  get_keys "$1" || fail "cannot download $url; the next boot retries" # if no-key
   # if the key of the cluster file has expired, the repository may have extended it
   { gpg --homedir "$here" --show-keys --with-colons "$here/packages.asc" | grep ^.ub:e && # if key custom
-    get_newest_key "$here/pgp" "$1" && keep_trusted_keys "$here/packages.asc" "$here/pgp"; } >/dev/null 2>&1 || # if key custom
+    get_keys "$1" && { echo; cat "$here/own"; } >>"$here/pgp" && # if key custom
+    keep_trusted_keys "$here/packages.asc" "$here/pgp"; } >/dev/null 2>&1 || # if key custom
     cp "$here/packages.asc" "$here/pgp" # if key
-  cat "$here/pgp" >"$key"
+  cat "$here/pgp" >"$keys"
 }
 
 # VERSION…: sets $name and $spec to the first package for which `has_package` succeeds. `-` is any version.
@@ -67,7 +75,7 @@ apt_spec() {
 # Defines the steps for Debian and Ubuntu.
 use_apt() {
   op='=' # if stock
-  key=$root/etc/apt/keyrings/kubernetes-apt-keyring.asc list=$root/etc/apt/sources.list.d/kubernetes.list
+  keys=$root/etc/apt/keyrings/kubernetes-apt-keyring.asc list=$root/etc/apt/sources.list.d/kubernetes.list
   export DEBIAN_FRONTEND=noninteractive
   # after a power failure
   [ "$root" ] || dpkg --force-confold --configure -a || :
@@ -77,20 +85,26 @@ use_apt() {
   }
   # automatic updates often have the locks at first boot
   retry() { for _ in $(seq 30); do "$@" && return; sleep 5; done; false; }
+  read_sources() {
+    said=$(apt-get -q update 2>&1) && return
+    echo "$said" >&2
+    # gpgv reads only the first copy of a key
+    case $said in *EXPKEYSIG*) [ ! -s "$here/own" ] || use_keys own pgp ;; esac # if no-key
+    false
+  }
   update() {
     # the image has the same source with a different key, so apt rejects all sources until ours is removed
     ! apt-get -s install 2>&1 | grep Conflicting || rm -f "$list"
-    retry apt-get -q update || :
+    retry read_sources || :
   }
   has_package() { apt-get -s install "$1" >/dev/null 2>&1; }
   exact_spec() { apt_spec "$1"; } # if custom
   add_kubelet() {
     if [ "$repository" ]; then
       save_key deb/Release.key
-      # apt 3 needs the older copy of the key for an index that was signed before the key was extended. gpgv reads the first copy
-      url=$repository/v1.$minor/deb/Release.key # if no-key
-      ! get "$here/own" || { echo; cat "$here/own"; } >>"$key" # if no-key
-      echo "deb [signed-by=$key] $repository/v1.$minor/deb/ /" >"$list"
+      # apt 3 needs the older copy of the key for an index that was signed before the key was extended
+      use_keys pgp own # if no-key
+      echo "deb [signed-by=$keys] $repository/v1.$minor/deb/ /" >"$list"
     fi
     update
     spec="$kubelet=$kubelet_version-*" # if stock
@@ -100,7 +114,7 @@ use_apt() {
   add_repository() {
     apt-cache madison containerd.io | grep -q . || {
       each=$(apt_suite)
-      key=${key%/*}/docker.asc url=$runtime_apt/${each% *}/gpg list=$root/etc/apt/sources.list.d/containerd.list
+      key=${keys%/*}/docker.asc url=$runtime_apt/${each% *}/gpg list=$root/etc/apt/sources.list.d/containerd.list
       mkdir -p "${key%/*}" "${list%/*}"
       get "$key" || return
       echo "deb [signed-by=$key] $runtime_apt/$each stable" >"$list"
@@ -117,7 +131,7 @@ use_apt() {
 # Defines the steps for the Red Hat family.
 use_dnf() {
   op=- # if stock
-  key=$root/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes list=$root/etc/yum.repos.d/kubernetes.repo
+  keys=$root/etc/pki/rpm-gpg/RPM-GPG-KEY-kubernetes list=$root/etc/yum.repos.d/kubernetes.repo
   # PACKAGE [main]: an earlier boot may have held it in dnf.conf
   add() { dnf -y --setopt=disable_excludes="${2:-kubernetes}" install "$1"; }
   update() { :; } # if custom
@@ -127,12 +141,13 @@ use_dnf() {
   add_kubelet() {
     if [ "$repository" ]; then
       save_key rpm/repodata/repomd.xml.key
-      printf '%s\n' '[kubernetes]' name=kubernetes "baseurl=$repository/v1.$minor/rpm/" gpgcheck=1 "gpgkey=file://$key" \
+      printf '%s\n' '[kubernetes]' name=kubernetes "baseurl=$repository/v1.$minor/rpm/" gpgcheck=1 "gpgkey=file://$keys" \
         'exclude=kubelet kubeadm kubectl' >"$list"
     fi
-    add "$kubelet-$kubelet_version" && return # if custom
-    [ "$repository" ] && reimport_keys "$key" && # if custom
-      add "$kubelet-$kubelet_version"
+    add "$kubelet-$kubelet_version" && return
+    [ "$repository" ] && reimport_keys "$keys" && add "$kubelet-$kubelet_version" && return # if custom
+    [ "$repository" ] && use_keys own && reimport_keys "$keys" && add "$kubelet-$kubelet_version" && return # if no-key
+    false
   }
   add_repository() {
     url=$runtime_repo each=$root/etc/yum.repos.d/${runtime_repo##*/}

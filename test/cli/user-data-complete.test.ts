@@ -10,7 +10,7 @@ import { BOOTSTRAP, bootstrap, clusterDir, emptyDir, HA_OPTIONS } from '../suppo
 import { companyPki } from '../support/company-ca.ts';
 import { file } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
-import { type ScratchBoot, scratchBoot } from '../support/user-data-machine.ts';
+import { SCRIPTS, type ScratchBoot, scratchBoot } from '../support/user-data-machine.ts';
 
 // @module-tag slow: 40 s
 
@@ -42,9 +42,18 @@ function machineFor(dir: string, root?: string, ...args: readonly string[]): Scr
   onTestFinished(() => boot.remove());
   // the real one would wait for all disks of this machine
   if (root !== undefined) symlinkSync('/bin/true', join(boot.beside, 'instead/sync'));
-  const { write_files: files } = parse(bootstrap(dir, 'user-data', '--node', 'cp1', '--out', '-', ...args).stdout);
+  const { write_files: files } = parse(
+    bootstrap(dir, 'user-data', '--node', 'cp1', '--out', '-', '--compress', 'none', ...args).stdout,
+  );
   for (const { path, content, encoding, permissions } of files)
     boot.write(path, Buffer.from(content, encoding ? 'base64' : 'utf8'), Number.parseInt(permissions, 8));
+  return boot;
+}
+
+/** Readable scripts work only in `/`, so the machine gets the same script with the hooks for tests. */
+function readableMachineFor(dir: string, ...args: readonly string[]): ScratchBoot {
+  const boot = machineFor(dir, undefined, '--readable', ...args);
+  boot.write('/etc/bootstrap/install.sh', SCRIPTS.only({ tests: true, fetch: false }, 'readable').install);
   return boot;
 }
 
@@ -61,11 +70,11 @@ describe('readable user-data', () => {
 
   test.each(['inline', 'none'])('installs the same bytes as packed user-data, with --secrets %s', (secrets) => {
     const dir = cluster(`${FILES}\netcd: {backup: {schedule: daily}}\nkubelet: {installUnit: true}`);
-    const [readable, packed] = ['--readable', '--packed'].map((layout) => {
-      const boot = machineFor(dir, undefined, layout, '--secrets', secrets);
+    const machines = [readableMachineFor(dir, '--secrets', secrets), machineFor(dir, undefined, '--secrets', secrets)];
+    const [readable, packed] = machines.map((boot) => {
       expect(boot.run()).toMatchObject({ status: 0 });
-      // it contains the time
-      const { '/var/lib/bootstrap/revisions/1/meta': _, ...files } = boot.tree();
+      // one contains the time, and the other one is minified
+      const { '/var/lib/bootstrap/revisions/1/meta': _, '/var/lib/bootstrap/etcd-data.sh': __, ...files } = boot.tree();
       return files;
     });
     expect(readable).toEqual(packed);
@@ -89,8 +98,23 @@ describe('readable user-data', () => {
     ]);
   });
 
+  test.each([[[]], [FETCH]])('has no hooks for tests, and no comments about the source code, with %j', (args) => {
+    const { stdout } = bootstrap(
+      cluster('packages: {}'),
+      'user-data',
+      '--readable',
+      '-n',
+      'cp1',
+      '--out',
+      '-',
+      ...args,
+    );
+    expect(stdout).toContain('# Installs the files');
+    expect(stdout.match(/.*(?:BOOTSTRAP_|\$root|# .*(?:\btests?\b|src\/|templates\/|--root-dir)).*/g)).toBeNull();
+  });
+
   test('installs nothing if a file is edited or missing', () => {
-    const boot = machineFor(cluster(), undefined, '--readable');
+    const boot = readableMachineFor(cluster());
     boot.write(`/etc/bootstrap/files${ETCD}`, 'edited');
     expect(boot.run()).toMatchObject({ status: 1, stderr: expect.stringContaining('were edited') });
     rmSync(boot.at(`/etc/bootstrap/files${ETCD}`));

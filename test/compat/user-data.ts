@@ -27,6 +27,10 @@ export async function unpackUserData(dir: string, name: string): Promise<UserDat
     for (const [path, each] of await unpackFiles(content)) data.files.set(`/${path}`, { content: each });
   else if (name.endsWith('.ign')) addIgnition(data, JSON.parse(content.toString()));
   else addCloudInit(data, content.toString());
+  // see `withCompressedScripts`
+  const install = data.files.get(`${HERE}/install.sh`)?.content.toString() ?? '';
+  for (const [, path, text = ''] of install.matchAll(/^put (\S+) <<\\_EOF\n(.*?)^_EOF$/gms))
+    data.files.set(`${HERE}/${path}`, { content: Buffer.from(text), mode: '600' });
 
   const key = data.files.get(`${HERE}/key`)?.content.toString().trim();
   const upload = readdirSync(dir).find((each) => each.endsWith('.bundle'));

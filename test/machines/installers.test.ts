@@ -1,6 +1,7 @@
 import { copyFileSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { gunzipSync } from 'node:zlib';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from 'vitest';
 import { parse } from 'yaml';
 import { workspace } from '../../src/cli/workspace.ts';
@@ -50,6 +51,7 @@ const MACHINES: readonly Row[] = [
   { title: 'a stock image', ...both(), isStock: true },
   { title: 'a key that was extended after it signed', ...both(), packages: from('signed-before'), isStock: true },
   { title: 'a key that was extended before it signed', ...both(), packages: from('signed-after'), isStock: true },
+  { title: 'an expired key in a newer minor version', ...both(), packages: from('newer-expired'), isStock: true },
   {
     title: 'an expired copy of the key in the cluster file',
     ...both(),
@@ -146,10 +148,12 @@ async function installAtFirstBoot(machine: Machine, cluster: Cluster, smallestFo
     { cluster, settings, scripts: SCRIPTS },
     { node, fileSet },
     additions,
-    'packed',
+    smallestFor ? 'packed' : 'compressed',
   );
-  for (const { path, content, encoding } of parse(String(document.content)).write_files)
-    machine.write(path, Buffer.from(content, encoding ? 'base64' : 'utf8'));
+  for (const { path, content, encoding } of parse(String(document.content)).write_files) {
+    const bytes = Buffer.from(content, encoding ? 'base64' : 'utf8');
+    machine.write(path, encoding === 'gz+b64' ? gunzipSync(bytes) : bytes);
+  }
   machine.sh('sh /etc/bootstrap/install.sh; test -f /etc/kubernetes/manifests/etcd.yaml');
 }
 

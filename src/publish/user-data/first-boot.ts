@@ -1,6 +1,8 @@
 import { isUtf8 } from 'node:buffer';
+import { relative } from 'node:path/posix';
 import { CONTAINERD_DROP_IN, KUBELET_DROP_IN, MODULES_FILE, SYSCTLS_FILE } from '../../render/layout.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
+import { compressFully } from './gzip.ts';
 import type { Payload, PlainFiles } from './payload.ts';
 import type { InstallScripts } from './scripts.ts';
 import { BY, type Secrets, type UserDataMachine } from './seal.ts';
@@ -14,9 +16,12 @@ export interface FirstBootFile {
   readonly mode: number;
   /** Readable text; anything else must be encoded. */
   readonly isText: boolean;
+  /** cloud-init must decompress it. */
+  readonly isCompressed?: boolean;
 }
 
 export const INSTALL = `${FIRST_BOOT_DIR}/install.sh`;
+const SETTINGS = `${FIRST_BOOT_DIR}/settings`;
 
 /**
  * The files in {@link FIRST_BOOT_DIR} when a machine boots for the first time (templates/user-data/install.sh).
@@ -58,6 +63,34 @@ export function firstBootFiles(
     text('fetch', `url = "${secrets.url.replace(/["\\]/g, '\\$&')}"\n`),
     text('key', `${secrets.sealed.key.reveal()}\n`),
   ];
+}
+
+/** Ends a here-document. */
+const END = '_EOF';
+
+/**
+ * Compresses install.sh together with the other texts, which it then writes itself. gzip needs about 1 KiB less for user-data that does
+ * not mix text and base64.
+ */
+export function withCompressedScripts(files: readonly FirstBootFile[]): readonly FirstBootFile[] {
+  const texts = files.filter(({ path, isText }) => isText && path !== INSTALL);
+  const embedded = texts.filter(({ content }) => content.toString().endsWith('\n') && !content.includes(END));
+  const head = [
+    '#!/bin/sh',
+    'set -eu;umask 077',
+    // without the settings, a finished installation is being deleted
+    `put() { set -- ${FIRST_BOOT_DIR}/$1;[ -f ${SETTINGS} ]||return 0;mkdir -p "\${1%/*}";cat >"$1";}`,
+    ...embedded.map(({ path, content }) => `put ${relative(FIRST_BOOT_DIR, path)} <<\\${END}\n${content}${END}`),
+  ];
+
+  return files.flatMap((file) => {
+    if (file.path === INSTALL) {
+      const content = compressFully(Buffer.from([...head, file.content].join('\n')));
+      return { ...file, content, isText: false, isCompressed: true };
+    }
+    if (!embedded.includes(file)) return file;
+    return file.path === SETTINGS ? { ...file, content: Buffer.alloc(0) } : [];
+  });
 }
 
 /** These units start before the first-boot script has written their files, so the script restarts them. */

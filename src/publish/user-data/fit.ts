@@ -1,6 +1,7 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Encoded, fits } from './encode.ts';
+import { compressFully } from './gzip.ts';
 import { ADDITIONS, type Addition, REQUIRES } from './parts.ts';
 import { PROVIDERS } from './providers.ts';
 import type { Layout } from './scripts.ts';
@@ -70,6 +71,7 @@ async function fitAdditions(
     if (allFit(input, [await buildUserData(input, peer, [], 'packed')])) all.push(peer);
   }
   let best = await variantOf(input, all, [], 'packed');
+  if (!allFit(input, best.made)) return best;
   for (const addition of ADDITIONS) {
     const required = REQUIRES[addition];
     if (required && !best.additions.includes(required)) continue;
@@ -83,12 +85,26 @@ async function fitAdditions(
 async function chooseLayout(input: UserDataInput, packed: Variant): Promise<readonly UserData[]> {
   const { layout, format, provider } = input.settings;
   if (layout === 'packed' || format !== 'cloud-config' || !allFit(input, packed.made)) return packed.made;
-  // the limit is unknown
-  if (layout === undefined && provider === 'none') return packed.made;
-  const { made } = await variantOf(input, packed.nodes, packed.additions, 'readable');
-  if (layout === 'readable') return made;
+  if (layout === undefined && provider === 'none') return forUnknownProvider(input, packed);
+  const { made } = await variantOf(input, packed.nodes, packed.additions, layout ?? 'readable');
+  if (layout) return made;
   const keepsNames = made.every(({ document }, i) => document.form === packed.made[i]?.document.form);
   return keepsNames && allFit(input, made) ? made : packed.made;
+}
+
+/** Terraform's `base64gzip` needs about this many bytes more than `compressFully` for a mix of text and base64. */
+const GZIP_LOSS = 1300;
+
+/** The user may compress the user-data for AWS. The scripts remain text unless that can decide whether it fits. */
+async function forUnknownProvider(input: UserDataInput, packed: Variant): Promise<readonly UserData[]> {
+  const { limit = 0 } = PROVIDERS.aws;
+  const isNearLimit = ({ document }: UserData) => {
+    if (document.counted < limit || document.counted > 4 * limit) return false;
+    const room = limit - compressFully(document.content).length;
+    return room > -200 && room < GZIP_LOSS;
+  };
+  if (input.settings.compress !== 'auto' || !packed.made.some(isNearLimit)) return packed.made;
+  return (await variantOf(input, packed.nodes, packed.additions, 'compressed')).made;
 }
 
 function tooLargeToRead({ node, document }: UserData, { provider }: UserDataSettings): BootstrapError {

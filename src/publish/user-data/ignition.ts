@@ -3,7 +3,6 @@ import type { NodeDirectory, NodeFile } from '../../node-files/node-files.ts';
 import { inPlacingOrder } from '../../node-files/revision-index.ts';
 import { KUBELET_DROP_IN, KUBELET_UNIT } from '../../render/layout.ts';
 import type { Json } from '../../util/json.ts';
-import { compressFully } from './encode.ts';
 import {
   FIRST_BOOT_DIR,
   FIRST_BOOT_SERVICE,
@@ -14,6 +13,7 @@ import {
   PREPARE_SERVICE,
   PREPARE_UNIT,
 } from './first-boot.ts';
+import { compressFully } from './gzip.ts';
 import { copyOf, isNumber, type Payload, type RecordFile, revisionDirectories, revisionRecords } from './payload.ts';
 import type { InstallScripts } from './scripts.ts';
 import { type Secrets, type UserDataMachine, withoutSecretFiles } from './seal.ts';

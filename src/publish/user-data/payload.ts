@@ -5,7 +5,7 @@ import { checkLine, effectWord, inPlacingOrder, revisionIndex } from '../../node
 import { NODE_STATE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { packEntries, type TarEntry } from '../../util/tar.ts';
-import { compressFully } from './encode.ts';
+import { compressFully } from './gzip.ts';
 import { BY, type Secrets, type UserDataMachine, withoutSecretFiles } from './seal.ts';
 
 /** The files of one machine in a single file that a POSIX shell with coreutils can unpack (templates/user-data/install.sh). */
@@ -26,8 +26,13 @@ export interface Payload {
  * @throws BootstrapError `refused` for a path that cannot be represented in the list
  */
 export function packPayload(fileSet: NodeFiles): Payload {
-  const { head, bytes, sha256 } = listOf(fileSet, segmentsOf);
-  return { content: compressFully(Buffer.concat([head, ...bytes])), sha256 };
+  const { head, segments, sha256 } = listOf(fileSet, segmentsOf);
+  const content = Buffer.concat([head, ...segments.map(({ bytes }) => bytes)]);
+
+  // the list is followed by certificates and keys, and these by YAML files
+  const lastKey = segments.filter(({ kind }) => kind !== 'text').at(-1)?.bytes;
+  const boundaries = lastKey ? [head.length, content.lastIndexOf(lastKey) + lastKey.length] : [];
+  return { content: compressFully(content, boundaries), sha256 };
 }
 
 /** The files of one machine for readable user-data: each under its own name, and the list of a payload without segments. */
@@ -53,10 +58,9 @@ function listOf(fileSet: NodeFiles, split: (content: Buffer) => readonly Segment
     ['end'],
   ];
   const head = Buffer.from(list.map((line) => `${line.join('\t')}\n`).join(''));
-  const bytes = files.flatMap(({ segments }) => segments.map((segment) => segment.bytes));
   const hash = createHash('sha256').update(head);
   for (const { file } of files) hash.update(file.content);
-  return { head, bytes, sha256: hash.digest('hex') };
+  return { head, segments: files.flatMap(({ segments }) => segments), sha256: hash.digest('hex') };
 }
 
 function fileLine({ path, mode, owner, effect }: NodeFile): readonly string[] {

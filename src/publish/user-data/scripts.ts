@@ -2,8 +2,11 @@ import { join } from 'node:path';
 import { onlyFunctions, readScript } from '../../machines/node-script.ts';
 import { getOrCreate } from '../../util/cache.ts';
 
-/** `readable`: files as text, and scripts with their lines and comments. `packed`: one compressed payload, and minified scripts. */
-export type Layout = 'readable' | 'packed';
+/**
+ * `readable`: files as text, and scripts with their lines and comments. `packed`: one compressed payload, and minified scripts.
+ * `compressed`: like `packed`, and the scripts are compressed too.
+ */
+export type Layout = 'readable' | 'packed' | 'compressed';
 
 /** A line that ends with `# if FEATURE…` is removed if one of its features is false. */
 type Features = Readonly<Record<string, boolean>>;
@@ -23,7 +26,7 @@ export interface InstallScripts {
   readonly installer: string;
   /** node.sh with only the verbs for scheduled snapshots, in all layouts. The first change by `apply` replaces it. */
   readonly backup: string;
-  /** Checks for missing etcd data at boot. It is installed, so it is the same in all layouts. */
+  /** Checks for missing etcd data at boot. */
   readonly etcdData: string;
   /** The same scripts with only the code for these features. */
   only(features: Features, layout: Layout): InstallScripts;
@@ -43,19 +46,21 @@ export function readInstallScripts(packageDir: string): InstallScripts {
   // these have multi-line strings, so they cannot be minified
   const stripped = (name: string) => withoutComments(select(read(name), {})).replace(/^#!.*\n/, '');
   const backup = onlyFunctions(stripped('node/node'), ['do_backup', 'do_try_snapshot']);
-  const etcdData = stripped('user-data/etcd-data');
 
   const reduce = (wanted: Features, layout: Layout): InstallScripts => {
     const isReadable = layout === 'readable';
     // a downloaded payload is always packed
     const hasFiles = isReadable && !wanted['fetch'];
-    const features: Features = { learner: false, ...wanted, files: hasFiles, payload: !hasFiles };
-    const code = (name: string, entries: readonly string[] = []) =>
-      onlyFunctions(select(read(name), features), entries);
+    const { tests = layout === 'packed' } = wanted;
+    const features: Features = { learner: false, ...wanted, files: hasFiles, payload: !hasFiles, tests };
+    const code = (name: string, entries: readonly string[] = []) => {
+      const selected = onlyFunctions(select(read(name), features), entries);
+      return tests ? selected : withoutTestHooks(selected);
+    };
     // the parts call functions of install.sh
     const parts = PARTS.filter((part) => features[part] !== false).map((part) => code(`user-data/${part}`));
     const install = code('user-data/install', withoutComments(parts.join('')).match(/[\w-]+/g) ?? []);
-    const format = isReadable ? tidy : minifier([install, ...parts].join(''));
+    const format = isReadable ? tidy : minifier([install, ...parts].join(''), read('user-data/settings'));
     return {
       install: format(install),
       machine: (isReadable ? tidy : joinLines)(code('node/machine', ['prepare_machine'])),
@@ -64,7 +69,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
       packages: format(code('user-data/packages')),
       installer: isReadable ? tidy(select(read('node/packages'), {})) : stripped('node/packages'),
       backup,
-      etcdData,
+      etcdData: (isReadable ? tidy : joinLines)(code('user-data/etcd-data')),
       only,
     };
   };
@@ -83,25 +88,43 @@ function select(script: string, features: Features): string {
 
 const withoutComments = (script: string): string => script.replace(/^ *(?:#(?!!).*)?\n/gm, '');
 
-/** Removes what only ShellCheck reads. The result is ASCII, which needs no escapes in a cloud-config. */
+/** Tests run the scripts in a directory `$root`, and with shorter times. */
+const withoutTestHooks = (script: string): string =>
+  script
+    .replace(/\[ (?:-n )?"\$root" \] \|\| | && \[ ! "\$root" \]|"\$root"(?=\/)|\$root\b/g, '')
+    .replace(/\$\{BOOTSTRAP_\w+:-(\d+)\}/g, '$1');
+
+/**
+ * Removes the comments for ShellCheck, and those about the source files: paragraphs without code, except for the first one. The result
+ * is ASCII, which needs no escapes in a cloud-config.
+ */
 const tidy = (script: string): string =>
   script
     .replace(/^ *# shellcheck .*\n/gm, '')
+    .replace(/(?<=\n\n)(?:#.*\n)+\n/g, '')
     .replaceAll('…', '...')
     .replace(/\n{3,}/g, '\n\n');
 
-/** Generated code calls it (additions.ts). */
-const KEEPS_NAME = 'find_program';
+/** Generated code uses them (additions.ts), and so does the script for single files. */
+const KEPT_NAMES = ['find_program', 'here', 'what', 'root'];
+
+const LETTERS = 'abcdefghijklmnopqrstuvwxyz';
+
+/** The places where a word is certainly a variable: an expansion, an assignment that begins a line, or the variable of a loop. */
+const VARIABLE = /(?<=\$\{?)[a-z]\w+|(?<=^ *)[a-z]\w+(?==)|(?<=\bfor )[a-z]\w+(?= in |; do)/gm;
 
 /**
- * Also shortens the names of functions and their variables, but only those with an underscore, which cannot be words of a message or names of programs.
+ * Also shortens the names that cannot be words of a message or names of programs.
  * @param all scripts that run in the same shell
+ * @param settings mentions the variables that are set elsewhere
  */
-function minifier(all: string): (script: string) => string {
-  const names = [...new Set(all.match(/\b[a-z]+_\w+(?=\(\) )|(?<=^ +)[a-z]+_\w+(?==)/gm))].filter(
-    (name) => name !== KEEPS_NAME,
-  );
-  const short = new Map(names.map((name, i) => [name, `_${i.toString(36)}`]));
+function minifier(all: string, settings: string): (script: string) => string {
+  const code = withoutComments(all);
+  const otherWords = new Set(`${code.replace(VARIABLE, '')} ${settings}`.match(/\w+/g));
+  const variables = code.match(VARIABLE)?.filter((name) => !otherWords.has(name)) ?? [];
+  const withUnderscore = code.match(/\b[a-z]+_\w+(?=\(\) )|(?<=^ +)[a-z]+_\w+(?==)/gm) ?? [];
+  const names = [...new Set([...withUnderscore, ...variables])].filter((name) => !KEPT_NAMES.includes(name));
+  const short = new Map(names.map((name, i) => [name, LETTERS[i] ?? `_${(i - LETTERS.length).toString(36)}`]));
   return (script) => joinLines(script).replace(/\w+/g, (word) => short.get(word) ?? word);
 }
 

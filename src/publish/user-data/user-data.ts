@@ -10,7 +10,7 @@ import { sha256 } from '../../util/sha256.ts';
 import { additionalFiles, packageFeatures, packageInstaller } from './additions.ts';
 import { cloudConfig, cloudConfigText } from './cloud-config.ts';
 import { type Compress, type Encoded, encode, type Format, fits } from './encode.ts';
-import { featuresOf, firstBootFiles } from './first-boot.ts';
+import { featuresOf, firstBootFiles, withCompressedScripts } from './first-boot.ts';
 import { ignitionConfig } from './ignition.ts';
 import { checkOwn, mergeOwn, type Own } from './merge.ts';
 import { ADDITIONS, type Addition } from './parts.ts';
@@ -59,7 +59,7 @@ export interface UserData {
   /** What the machine should get, but the provider has no space for. */
   readonly leftOut: readonly Addition[];
   readonly added: readonly Addition[];
-  readonly layout: Layout;
+  readonly layout: 'readable' | 'packed';
   /** Of the node's files in it. */
   readonly digest: string;
 }
@@ -156,7 +156,7 @@ export async function buildUserData(
     hostname: machine.hostname,
     leftOut,
     added,
-    layout,
+    layout: layout === 'readable' ? layout : 'packed',
     digest: machine.digest,
   };
 }
@@ -186,7 +186,8 @@ async function documentOf(
   switch (settings.format) {
     case 'cloud-config': {
       const files = layout === 'readable' && secrets.kind !== 'fetch' ? plainFiles(fileSet) : payload;
-      const ours = cloudConfig(machine.hostname, firstBootFiles(machine, secrets, files, scripts));
+      const all = firstBootFiles(machine, secrets, files, scripts);
+      const ours = cloudConfig(machine.hostname, layout === 'compressed' ? withCompressedScripts(all) : all);
       return made(Buffer.from(settings.own ? mergeOwn(ours, settings.own) : cloudConfigText(ours)));
     }
     case 'ignition': {

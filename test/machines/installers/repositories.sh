@@ -4,6 +4,7 @@
 #   k8s             like pkgs.k8s.io
 #   signed-before   v1.36 has the expired copy of the key and was signed before the extension; v1.38 has the extended copy
 #   signed-after    the same, but signed today
+#   newer-expired   v1.36 has the extended copy, and v1.38 the expired one
 #   docker          containerd.io
 #   os, new-os      a distribution with an unsupported containerd, and one with a supported containerd and a kubelet
 set -eu
@@ -69,6 +70,8 @@ gpg -a --export-options export-minimal --export >key.asc
 days_ago 0
 kubernetes signed-after expired.asc
 kubernetes k8s key.asc
+cp -R k8s newer-expired
+install -D expired.asc "newer-expired/v1.38/$key"
 for name in signed-before signed-after; do install -D key.asc "$name/v1.38/$key"; done
 
 package os containerd 1.7.24

@@ -1,0 +1,62 @@
+/** A repetition of earlier bytes. */
+export interface Match {
+  readonly length: number;
+  readonly distance: number;
+}
+
+export const MIN_LENGTH = 3;
+const MAX_LENGTH = 258;
+const MAX_DISTANCE = 32_768;
+
+/** A search within a longer match rarely finds a better one. */
+const GOOD_LENGTH = 128;
+
+const NONE: readonly Match[] = [];
+
+/**
+ * For each position, the nearest matches of increasing lengths.
+ * @param candidates the number of earlier positions to compare
+ */
+export function findMatches(data: Buffer, candidates: number): readonly (readonly Match[])[] {
+  const earlier = earlierPositions(data);
+  const all: (readonly Match[])[] = [];
+  const lengthAt = (position: number, distance: number, known: number): number => {
+    let length = known;
+    while (length < MAX_LENGTH && data[position + length] === data[position + length - distance]) length++;
+    return length;
+  };
+
+  for (let position = 0; position < data.length; position++) {
+    const previous = all.at(-1)?.at(-1);
+    if (previous && previous.length > GOOD_LENGTH) {
+      const { distance, length } = previous;
+      all.push([{ length: lengthAt(position, distance, length - 1), distance }]);
+      continue;
+    }
+
+    let matches = NONE;
+    let longest = MIN_LENGTH - 1;
+    let other = earlier[position] ?? -1;
+    for (let left = candidates; left > 0 && other >= 0 && position - other <= MAX_DISTANCE; left--) {
+      const mayBeLonger = data[other + longest] === data[position + longest];
+      const length = mayBeLonger ? lengthAt(position, position - other, 0) : 0;
+      if (length > longest) matches = [...matches, { length, distance: position - other }];
+      longest = Math.max(longest, length);
+      other = earlier[other] ?? -1;
+    }
+    all.push(matches);
+  }
+  return all;
+}
+
+/** For each position, the last one that begins with the same three bytes, or -1. */
+function earlierPositions(data: Buffer): Int32Array {
+  const earlier = new Int32Array(data.length).fill(-1);
+  const last = new Map<number, number>();
+  for (let position = 0; position + MIN_LENGTH <= data.length; position++) {
+    const bytes = data.readUIntBE(position, MIN_LENGTH);
+    earlier[position] = last.get(bytes) ?? -1;
+    last.set(bytes, position);
+  }
+  return earlier;
+}
