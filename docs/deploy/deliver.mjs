@@ -12,7 +12,9 @@ const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
 const readLines = (file) => fs.readFileSync(file, 'utf8').split('\n').filter(Boolean);
 
 async function run(command, input = '') {
-  const { ok, stdout, signal, exitCode } = await $({ input, timeout, nothrow: true })`sh -ec ${command}`;
+  // zx crashes if a command exits before it has got its input
+  const script = `trap 'cat >/dev/null' EXIT\n${command}`;
+  const { ok, stdout, signal, exitCode } = await $({ input, timeout, nothrow: true })`sh -ec ${input ? script : command}`;
   if (!ok) throw new Error(`${command}: ${signal ? `not finished after ${timeout}` : `exit status ${exitCode}`}`);
   return stdout;
 }

@@ -1,6 +1,6 @@
 import { parse } from 'smol-toml';
+import { CONTAINERD_DIR } from '../../render/layout.ts';
 import { type Json, textAt } from '../../util/json.ts';
-import { type FileReader, OWN_CONTAINERD_FILES } from './settings.ts';
 
 /** The settings that tell containerd where its containers are, with their defaults. */
 const DIRECTORIES = [
@@ -10,8 +10,10 @@ const DIRECTORIES = [
 ] as const;
 
 /** containerd's directories according to the files of a node. `own` is undefined if the cluster file does not set it. */
-export function containerdDirectories(read: FileReader) {
-  const settings = OWN_CONTAINERD_FILES.map((path) => parse(String(read(path) ?? ''), { integersAsBigInt: true }));
+export function containerdDirectories(contents: Iterable<readonly [path: string, content: Buffer]>) {
+  const settings = [...contents]
+    .filter(([path]) => path.startsWith(`${CONTAINERD_DIR}/`) && path.endsWith('-user.toml'))
+    .map(([, content]) => parse(content.toString(), { integersAsBigInt: true }));
   return DIRECTORIES.map(({ key, path, standard }) => {
     const own = settings.map((each) => textAt(each as Json, ...path)).findLast(Boolean);
     return { key, standard, own };

@@ -5,7 +5,7 @@ import { findKeyFile, parseOwnKeys } from './own-keys.ts';
 import { RUNNING_PATHS, type Running, runningBy } from './running.ts';
 
 /** Returns the content of a node's file; undefined if it has no such file. */
-export type FileReader = (path: string) => Buffer | undefined;
+type FileReader = (path: string) => Buffer | undefined;
 
 /** What the rules compare if they have only files: rendered ones, or those that a node has reported. */
 export interface NodeSettings extends Running {
@@ -13,7 +13,7 @@ export interface NodeSettings extends Running {
 }
 
 /** From `containerd.config` of the cluster and of the node group. */
-export const OWN_CONTAINERD_FILES = [0, 1].map((i) => `${CONTAINERD_DIR}/3${i}-user.toml`);
+const OWN_CONTAINERD_FILES = [0, 1].map((i) => `${CONTAINERD_DIR}/3${i}-user.toml`);
 
 export const CA_BUNDLE = `${PKI}/ca-bundle.crt`;
 

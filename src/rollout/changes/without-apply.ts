@@ -170,8 +170,8 @@ function otherWorker({ node, now, wanted }: ExistingNode): readonly Rejection[] 
 }
 
 function movedContainers({ node, now, wanted }: ExistingNode): readonly Rejection[] {
-  const before = containerdDirectories((path) => now.contents.get(path));
-  return containerdDirectories((path) => wanted.contents.get(path))
+  const before = containerdDirectories(now.contents);
+  return containerdDirectories(wanted.contents)
     .flatMap(({ key, own, standard }, i) => describeMove(key, before[i]?.own ?? standard, own ?? standard))
     .map((move) => ({ field: 'spec.containerd', what: `${node}: ${move}, so containerd would lose its containers` }));
 }

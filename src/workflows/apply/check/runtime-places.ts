@@ -3,7 +3,6 @@ import { hasRunningContainer } from '../../../health/pods/verdict.ts';
 import { containerdDirectories, describeMove } from '../../../rollout/changes/containerd.ts';
 import { rejectAll } from '../../../rollout/changes/reject-changes.ts';
 import type { Rejection } from '../../../rollout/changes/rejection.ts';
-import { readerOf } from '../../../rollout/changes/settings.ts';
 import { restartsRuntime } from '../../../rollout/plan/has-changes.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import type { Task } from '../task.ts';
@@ -22,7 +21,8 @@ export async function findMovedContainerdDirs({
 }: Pick<ManagedNode, 'name' | 'agent' | 'fileSet'>): Promise<readonly Rejection[]> {
   const records = await agent.runtimePlaces();
   const found = (word: string, key: string) => records(word).findLast(([each]) => each === key)?.[1];
-  const moves = containerdDirectories(readerOf(fileSet)).flatMap(({ key, own }) => {
+  const desired = containerdDirectories(fileSet.files.map(({ path, content }) => [path, content]));
+  const moves = desired.flatMap(({ key, own }) => {
     // a removed setting returns to that of the machine
     if (own === undefined && found('changed', key) === undefined) return [];
     return describeMove(key, found('running', key), own ?? found('machine', key));
