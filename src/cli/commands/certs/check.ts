@@ -90,8 +90,8 @@ function checkText(
   { columns, color }: Io,
   undelivered: readonly Undelivered[],
 ): string {
-  const place = undelivered.some(isUrgent) ? 'renewed certificates must be delivered; in pki/: ' : '';
-  if (!findings.length) return wrap(place + allValidText(found), columns).join('\n');
+  const heading = undelivered.some(isUrgent) ? ['renewed certificates must be delivered; pki/ contains'] : [];
+  if (!findings.length) return [...heading, ...wrap(allValidText(found), columns)].join('\n');
   const now = found.now.getTime();
   const label = ({ node, name }: CertificateFinding) => onNode(node, name);
   const width = Math.max(...findings.map((finding) => label(finding).length)) + 4;
