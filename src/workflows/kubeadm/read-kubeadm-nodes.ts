@@ -15,7 +15,7 @@ import { readPkiOnNodes } from '../../operation/read-managed-nodes.ts';
 import type { Run } from '../../operation/run.ts';
 import type { PkiSource } from '../../pki/import.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
-import type { Generation } from '../../pki/records/generation.ts';
+import { GENERATIONS, type Generation, generationsText } from '../../pki/records/generation.ts';
 import { IDENTITY, keyNameOf, readProviders } from '../../pki/secrets/encryption.ts';
 import type { PkiFile } from '../../pki/store.ts';
 import { mountFor, mountsOf, onHost } from '../../render/check/mounts.ts';
@@ -63,7 +63,7 @@ export function readControlPlane(
         /** Settings of the nodes that differ from the cluster's configuration. */
         running: [...versionOf(nodes, cluster.version.text), ...placeSettings(nodes.map(({ settings }) => settings))],
         notCarried: nodes.flatMap(({ left }) => left),
-        pki: pkiOf(found),
+        pki: withGenerations(pkiOf(found), generationsInApi),
         ...managed,
       };
     }),
@@ -193,6 +193,14 @@ function pkiOf(nodes: ReadonlyMap<string, ReadonlyMap<string, string>>): PkiSour
       }),
     ),
   };
+}
+
+/** After `export kubeadm`, the API still has the generations, and rejects a directory without them. */
+function withGenerations(source: PkiSource, generations: readonly Generation[]): PkiSource {
+  if (!generations.length) return source;
+
+  const file = { path: GENERATIONS, content: generationsText(generations) };
+  return { ...source, leaves: [...(source.leaves ?? []), file] };
 }
 
 /** A cluster file setting that reproduces what a node runs. */
