@@ -22,6 +22,7 @@ test.each([
   { what: 'two silent nodes', data: '13', counted: '13', isEnough: true },
   { what: 'two silent nodes, of which one votes', stored: '12', data: '13', counted: '1', isEnough: false },
   { what: 'two silent voters', stored: '12', data: '12', counted: '12', isEnough: true },
+  { what: 'silent nodes with unchecked peers', stored: '12345', data: '12', counted: '12', isEnough: true },
   { what: 'a silent node that lists only itself', stored: '1', data: '1', counted: '1', isEnough: false },
 ])('the data of $what is enough for a quorum: $isEnough', (row) => {
   const { voters = '', learners = '', stored, data, counted, isEnough } = row;

@@ -31,10 +31,14 @@ export function dataForQuorum({ nodes, members, storedVoters }: Membership, usab
   const listed = members.filter(({ voter }) => voter).map(({ endpointNode, name }) => endpointNode ?? name);
   const voters = members.length ? listed : (storedVoters ?? nodes);
   const counted = usable.filter((node) => voters.includes(node));
+  const needed = quorumOf(voters.length);
+  if (members.length) return { counted, isEnough: counted.length >= needed };
 
+  // machines that are not in the cluster file may still run, and a restore would then create a second cluster
+  const unchecked = voters.filter((node) => !nodes.includes(node));
   // a database can lack the last promotions, so it never lowers the quorum
-  const isPlausible = members.length > 0 || usable.length >= quorumOf(nodes.length);
-  return { counted, isEnough: isPlausible && counted.length >= quorumOf(voters.length) };
+  const isMajority = usable.length >= quorumOf(nodes.length);
+  return { counted, isEnough: isMajority && counted.length + unchecked.length >= needed };
 }
 
 /** Reads the databases if no member returns the list: a learner never does, and a member that has restarted without a quorum may not. */
