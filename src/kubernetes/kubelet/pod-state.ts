@@ -31,7 +31,8 @@ const LOSES_CGROUPS = 'the kubelet would not find the cgroups of running pods, a
 
 export const CGROUP_SETTINGS: readonly StateSetting[] = [
   { field: 'cgroupRoot', flag: 'cgroup-root', fallback: '/', harm: LOSES_CGROUPS },
-  { field: 'cgroupDriver', flag: 'cgroup-driver', fallback: 'cgroupfs', harm: LOSES_CGROUPS },
+  // the default of our template, so that the repair of a truncated file drains nothing
+  { field: 'cgroupDriver', flag: 'cgroup-driver', fallback: 'systemd', harm: LOSES_CGROUPS },
   { field: 'cgroupsPerQOS', flag: 'cgroups-per-qos', fallback: true, harm: LOSES_CGROUPS },
 ];
 

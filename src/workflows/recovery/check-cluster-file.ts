@@ -5,6 +5,7 @@ import { apiOfStored, type StoredObject } from '../../health/etcd/data/stored-ob
 import { findNode } from '../../health/state/node-objects.ts';
 import { imagesIn, readManifest } from '../../kubernetes/api/manifest.ts';
 import { computeAllocatable, type Resource } from '../../kubernetes/kubelet/allocatable.ts';
+import { listStateChanges } from '../../kubernetes/kubelet/pod-state.ts';
 import { REVISIONS } from '../../machines/revisions.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { anyApi, refreshAll } from '../../operation/connections.ts';
@@ -22,7 +23,7 @@ import { type PlannedNode, planNodeChanges, type Survey, surveyNode } from '../.
 import { planWorker } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
-import { type JsonMap, sameJson } from '../../util/json.ts';
+import type { JsonMap } from '../../util/json.ts';
 import { checkOidcIssuers } from '../apply/check/issuers.ts';
 import { findMovedContainerdDirs } from '../apply/check/runtime-places.ts';
 import { checkMachinesForUpgrade } from '../apply/check/upgrade-checks.ts';
@@ -206,16 +207,19 @@ export function mayStopPods(now: JsonMap, desired: JsonMap | undefined, flagDiff
   const shrinks = (resource: Resource) =>
     SAMPLE_NODES.some((node) => computeAllocatable(node, after, resource) < computeAllocatable(node, before, resource));
   if ((['cpu', 'memory', 'ephemeral-storage', 'pods'] as const).some(shrinks)) return true;
-  return ['cpuManagerPolicy', 'memoryManagerPolicy'].some((field) => !sameJson(now[field], desired?.[field]));
+  return listStateChanges({ kubelet: now }, { kubelet: desired }).length > 0;
 }
 
 /** Only a working API shows whether the pods of a node survive these settings. */
 export function findCapacityChange(planned: PlannedNode): readonly Rejection[] {
   const { node, running, plan } = planned;
   if (!running.kubelet || (plan.recorded && !revertsKubeletEdit(planned))) return [];
-  if (!mayStopPods(running.kubelet, runningWith(node.fileSet).kubelet, changedLines(planned, KUBELET_DROP_IN)))
+  if (
+    !plan.staleState &&
+    !mayStopPods(running.kubelet, runningWith(node.fileSet).kubelet, changedLines(planned, KUBELET_DROP_IN))
+  )
     return [];
-  const what = `the new resource settings of ${node.name} may stop running pods, which cannot be checked during a recovery`;
+  const what = `the new kubelet settings of ${node.name} may stop running pods, which cannot be checked during a recovery`;
   const way = plan.recorded
     ? `the kubelet's settings were edited on ${node.name}: copy them from ${KUBELET_CONFIG} and its drop-in to the cluster file`
     : 'keep the previous values until the recovery has finished';

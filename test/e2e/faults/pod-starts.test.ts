@@ -43,7 +43,8 @@ function workloadWithVolumes(kind: string): object {
     { name: 'settings', configMap: { name: 'settings' } },
     { name: 'scratch', emptyDir: {} },
   ];
-  const spec = { containers: [container], volumes, terminationGracePeriodSeconds: 1 };
+  const tolerations = [{ key: 'node-role.kubernetes.io/control-plane' }];
+  const spec = { containers: [container], volumes, tolerations, terminationGracePeriodSeconds: 1 };
   return {
     apiVersion: 'apps/v1',
     kind,
