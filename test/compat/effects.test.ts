@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { buildCommit } from '../support/build-commit.ts';
-import { BOOTSTRAP } from '../support/cli.ts';
+import { BOOTSTRAP, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { ROOT, read } from '../support/manual.ts';
 import { needTool } from '../support/tools.ts';
 import { CLUSTERS } from './clusters.ts';
@@ -62,6 +62,15 @@ describe.runIf(hasTools)(`the effects of commit ${COMMIT} and this one`, { timeo
   test.runIf(READABLE.every(canRun))('have all differences that are listed', async () => {
     const differences = (await Promise.all(READABLE.map(differencesIn))).flat();
     expect(unused(differences, patternsFor(RELEASE))).toEqual([]);
+  });
+
+  test.runIf(contains('4ed19357'))('keep the default user-data within the limit of AWS after gzip', () => {
+    const options = { cwd: emptyDir(), stdio: 'pipe' } as const;
+    execFileSync(process.execPath, [buildCommit(COMMIT), 'init', ...HA_OPTIONS, '--install-packages'], options);
+    const printed = execFileSync(process.execPath, [BOOTSTRAP, 'user-data', '-o', 'json'], options);
+    const [{ file, leftOut }] = JSON.parse(String(printed)).nodes;
+    expect(leftOut).toEqual([]);
+    expect(execFileSync('gzip', ['-nc', file], options).length).toBeLessThanOrEqual(16_384);
   });
 
   test('are listed with words of the changelog', () => {
