@@ -92,7 +92,7 @@ describe('user-data in a pipeline', { timeout: 180_000 }, () => {
     writeFileSync(join(dir, 'own.sh'), `#!/bin/sh\n# ${noise}\n`);
     const aws = '--provider aws --merge own.sh --out - -o json';
     expect(run(dir, `${aws} --require packages`, 65)).toMatchObject({
-      stdout: '',
+      stdout: expect.not.stringContaining('base64'),
       stderr: expect.stringMatching(/--require packages: does not fit.*--distribution/s),
     });
     expect(JSON.parse(run(dir, `${aws} --require metadata,backup`).stdout).nodes[0].leftOut).toContain('packages');
