@@ -61,11 +61,13 @@ function requestOf(
 function hooksOf({ ttl = '7d' }: UserDataOptions, io: Io): UserDataHooks {
   return {
     onKey: keyProgress(io),
-    onRendered({ rendered, saved }) {
+    onRendered({ rendered, saved, needsApply }) {
       io.progress('');
       // user-data contains no API objects
       if (saved) noteRendered(io, { ...saved, objects: undefined });
       warnOfUndelivered(io, rendered.undelivered);
+      // now, because this run may still fail, and the next one finds no change
+      reportDiagnostics(needsApply, io);
     },
     async tokenFor(group, source) {
       const seconds = parseTime('--ttl', ttl) / 1000;

@@ -23,7 +23,7 @@ export function userDataText(written: readonly Written[], settings: UserDataSett
 
 /** The result for `-o json`, without URLs. It contains the user-data, and so keys, only with `--out -`. */
 export function userDataData(
-  { written, contents: { token }, renewed, undelivered, warnings }: UserDataResult,
+  { written, contents: { token }, renewed, undelivered, warnings, needsApply }: UserDataResult,
   { format, provider, secrets }: UserDataSettings,
 ): Data {
   const { limit } = PROVIDERS[provider];
@@ -34,7 +34,7 @@ export function userDataData(
     ...(token && { token: { id: token.id, expires: token.expires, isNew: token.isNew } }),
     renewed,
     undelivered: undeliveredData(undelivered),
-    warnings: warnings.map(({ message }) => message),
+    warnings: [...warnings, ...needsApply].map(({ message }) => message),
     nodes: written.map(({ made: { node, document, upload, layout, leftOut }, file, metaData, iso, ...files }) => ({
       node,
       file,

@@ -10,7 +10,6 @@ import { secretPaths, withToken } from '../../publish/user-data/worker-group.ts'
 import { PKI } from '../../render/layout.ts';
 import { type CreatedToken, extendToken } from '../../rollout/token.ts';
 import type { Diagnostic } from '../../util/errors.ts';
-import { warnOfBooting } from '../delivery/warnings.ts';
 import { replacedFiles } from './earlier-files.ts';
 import { renderForUserData, type UserDataRendering } from './render.ts';
 import type { UserDataRequest } from './request.ts';
@@ -26,6 +25,7 @@ export interface UserDataResult {
   /** The certificates in `pki/` that this run has replaced. */
   readonly renewed: readonly string[];
   readonly undelivered: RenderedDirectory['undelivered'];
+  readonly needsApply: UserDataRendering['needsApply'];
 }
 
 /** What a reader of the user-data gets. */
@@ -60,8 +60,8 @@ export async function generateUserData(
   hooks: UserDataHooks,
 ): Promise<UserDataResult> {
   const { nodes, group } = request;
-  const { rendered, saved } = await renderForUserData({ space, loaded }, request, hooks.onKey);
-  hooks.onRendered({ rendered, saved });
+  const { rendered, saved, needsApply } = await renderForUserData({ space, loaded }, request, hooks.onKey);
+  hooks.onRendered({ rendered, saved, needsApply });
 
   const source = { space, loaded, rendered };
   const token = group === undefined ? undefined : await hooks.tokenFor(group, source);
@@ -77,7 +77,8 @@ export async function generateUserData(
     contents: contentsOf(source, nodes, token),
     renewed: (saved?.pki ?? []).filter(({ kind }) => kind !== 'created').map(({ path }) => path),
     undelivered: rendered.undelivered,
-    warnings: [...userDataWarnings(source, request, made), ...replaced, ...(await warnOfBooting(source))],
+    needsApply,
+    warnings: [...userDataWarnings(source, request, made), ...replaced],
   };
 }
 

@@ -15,8 +15,9 @@ import { openPkiStore, type PkiStore } from '../../pki/store.ts';
 import { certificatesIn } from '../../pki/x509/certificate.ts';
 import { BACKDATED_MS } from '../../pki/x509/x509.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
-import { BootstrapError, warning } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
+import { warnOfBooting } from '../delivery/warnings.ts';
 import type { UserDataRequest } from './request.ts';
 
 export interface UserDataRendering {
@@ -24,6 +25,8 @@ export interface UserDataRendering {
   readonly rendered: RenderedDirectory;
   /** What was written to the cluster directory, if anything. */
   readonly saved: RenderedDirectory | undefined;
+  /** Changes that new machines cannot make on a running cluster. */
+  readonly needsApply: readonly Diagnostic[];
 }
 
 /** Renders the files like `apply`. What exists only in this run is not saved: the node of a group, and the effects of `--set`. */
@@ -37,7 +40,8 @@ export async function renderForUserData(
   if (hasOverrides && !dryRun) return renderOverridden(directory, options);
 
   const rendered = await renderClusterDirectory(directory.space, directory.loaded, { ...options, dryRun });
-  return { rendered, saved: dryRun ? undefined : rendered };
+  const needsApply = await warnOfBooting({ ...directory, rendered });
+  return { rendered, saved: dryRun ? undefined : rendered, needsApply };
 }
 
 /** Secrets that cannot be issued again: without its encryption key, the data of a cluster is lost. */
@@ -50,6 +54,8 @@ async function renderOverridden(
   const { space, loaded } = directory;
   const plain = await loadWithoutOverrides(directory);
   let rendered = await renderReproducibly(directory, plain?.cluster, options);
+  // before the previous files are replaced
+  const needsApply = await warnOfBooting({ ...directory, rendered });
 
   // renewals, and what the cluster file itself needs, are saved as in any run
   const needsKeys = rendered.pki.length > 0 || rendered.unsaved.length > 0;
@@ -61,7 +67,7 @@ async function renderOverridden(
     const all = await renderClusterDirectory(space, loaded, options);
     const message = `the effects of --set and --profile were saved, because ${listed(secrets)} must not be lost`;
     const warnings = [...all.warnings, warning(message, 'add these settings to the cluster file')];
-    return { rendered: { ...all, warnings }, saved: all };
+    return { rendered: { ...all, warnings }, saved: all, needsApply };
   }
 
   const { undelivered } = saved ?? rendered;
@@ -73,6 +79,7 @@ async function renderOverridden(
   return {
     rendered: { ...rendered, undelivered, ...(keepsEndpoint && { markApplied: () => markApplied(space) }) },
     saved,
+    needsApply,
   };
 }
 
