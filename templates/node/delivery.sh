@@ -29,9 +29,10 @@ make_private() { [ -e "$1" ] || (umask 077 && : >"$1"); }
 # Prints the installed settings for check.sh. They can contain secrets.
 do_report() {
   each_compared_file print_file
-  # only pods from the API have dashes in their UIDs
-  set -- /var/lib/kubelet/pods/*-*
-  [ ! -d "$1" ] || echo has-workloads
+  root_dir=$(cat /etc/systemd/system/kubelet.service.d/*.conf 2>/dev/null | sed -n 's/.*--root-dir=\([^" ]*\).*/\1/p' | tail -n 1)
+  for pod in /var/lib/kubelet/pods/* ${root_dir:+"$root_dir"/pods/*}; do
+    [ ! -d "$pod" ] || echo "pod ${pod##*/}"
+  done
 }
 
 do_modes() {

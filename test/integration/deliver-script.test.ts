@@ -89,6 +89,32 @@ describe.runIf(process.platform === 'linux' && needTool('rsync') && needTool('ag
   });
 });
 
+describe.runIf(process.platform === 'linux')('the check of the recipes', { timeout: 180_000 }, () => {
+  test('lets you correct a kubelet setting until the node has pods, wherever it stores them', async () => {
+    const { dir, run, sh, deliver } = await site();
+    run(0, 'render', '--set', `spec.kubelet.extraArgs.root-dir=${dir}/kubelet`);
+    sh('cp -R nodes/w1 machines/; mkdir -p kubelet/pods/0');
+    run(0, 'render');
+    expect(deliver('files', 'w1')).toMatchObject({ status: 1, stderr: expect.stringContaining('emptyDir') });
+
+    sh('rm -r kubelet');
+    expect(deliver('files', 'w1')).toMatchObject({ status: 0 });
+  });
+
+  test('rejects an outdated directory without an API, even if only a worker is selected', async () => {
+    const { dir, write, sh, deliver } = await site();
+    sh('cp -R nodes/cp1 machines/');
+    const known = readFileSync(join(dir, 'pki/generations'), 'utf8');
+    write('machines/cp1/var/lib/bootstrap/generations', `${known}${'1'.repeat(32)}\n`);
+    expect(deliver('files', 'w1')).toMatchObject({ status: 1, stderr: expect.stringContaining('newer records') });
+
+    // after a manual rotation
+    write('machines/cp1/var/lib/bootstrap/generations', known);
+    sh('cd machines/cp1/etc/kubernetes/pki; cp ca.crt ca-bundle.crt etcd/');
+    expect(deliver('files', 'w1')).toMatchObject({ status: 1, stderr: expect.stringContaining('none of the CAs') });
+  });
+});
+
 describe.runIf(process.platform === 'linux')('deliver.mjs, in a rotation,', { timeout: 180_000 }, () => {
   test('fails if bootstrap has rejected the phase', async () => {
     const { write, deliver } = await site();

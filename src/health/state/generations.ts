@@ -51,13 +51,17 @@ export interface GenerationRecord {
 
 export type GenerationRecords = ReadonlyMap<NodeAgent, GenerationRecord>;
 
+/** The record of a node. @param files must contain all {@link RECORD_PATHS} that exist on it */
+export function recordInFiles(name: string, files: ReadonlyMap<string, Buffer>): GenerationRecord {
+  const generations = readGenerations(files.get(PATH)?.toString() ?? '');
+  return { name, generations, trust: trustIn((path) => files.get(path)) };
+}
+
 /** Reads the records of all nodes, and lists unreachable ones. @throws BootstrapError if a node cannot be read */
 export async function readGenerationRecords(nodes: readonly { readonly agent: NodeAgent }[]) {
   const { found, unreachable } = await readReachable(nodes, async ({ agent }) => {
-    const files = await agent.read([PATH, ...TRUST_PATHS]);
-    const generations = readGenerations(files.get(PATH)?.toString() ?? '');
-    const record: GenerationRecord = { name: agent.node, generations, trust: trustIn((path) => files.get(path)) };
-    return [agent, record] as const;
+    const files = await agent.read(RECORD_PATHS);
+    return [agent, recordInFiles(agent.node, files)] as const;
   });
   return { records: new Map(found), unreachable };
 }
@@ -230,6 +234,8 @@ const TOKEN_KEYS = `${PKI}/sa.pub`;
 const SIGNING = { certificate: `${PKI}/ca.crt`, key: `${PKI}/ca.key` } as const;
 
 const TRUST_PATHS: readonly string[] = [...BUNDLES.map(([, path]) => path), TOKEN_KEYS, ENCRYPTION_PROVIDERS];
+
+export const RECORD_PATHS: readonly string[] = [PATH, ...TRUST_PATHS];
 
 /** The trusted CAs and keys in these files. Damaged files are ignored. */
 function trustIn(contentOf: (path: string) => Buffer | undefined): Trust {

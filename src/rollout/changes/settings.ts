@@ -1,6 +1,7 @@
+import { RECORD_PATHS } from '../../health/state/generations.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { manifestPath } from '../../render/draft-node.ts';
-import { CONTAINERD_DIR, PKI } from '../../render/layout.ts';
+import { CONTAINERD_DIR } from '../../render/layout.ts';
 import { findKeyFile, parseOwnKeys } from './own-keys.ts';
 import { RUNNING_PATHS, type Running, runningBy } from './running.ts';
 
@@ -15,8 +16,6 @@ export interface NodeSettings extends Running {
 /** From `containerd.config` of the cluster and of the node group. */
 const OWN_CONTAINERD_FILES = [0, 1].map((i) => `${CONTAINERD_DIR}/3${i}-user.toml`);
 
-export const CA_BUNDLE = `${PKI}/ca-bundle.crt`;
-
 export const readerOf =
   ({ files }: Pick<NodeFiles, 'files'>): FileReader =>
   (path) =>
@@ -24,7 +23,7 @@ export const readerOf =
 
 /** The files that {@link readSettings} reads. */
 export function comparedPaths(read: FileReader): readonly string[] {
-  const paths = [...RUNNING_PATHS, CA_BUNDLE, ...OWN_CONTAINERD_FILES];
+  const paths = [...new Set([...RUNNING_PATHS, ...RECORD_PATHS, ...OWN_CONTAINERD_FILES])];
   const apiServer = manifestPath('kube-apiserver');
   const manifest = read(apiServer);
   // most manifests need not be parsed

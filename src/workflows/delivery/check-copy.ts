@@ -9,24 +9,24 @@ import {
   outdatedDirectoryHint,
   outdatedDirectoryLines,
   readApiRecord,
+  recordInFiles,
 } from '../../health/state/generations.ts';
 import { type ApiView, lookThroughApi } from '../../health/state/through-api.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { CONTROL_PLANE_LIST } from '../../operation/directory/delivery-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { authoritiesIn, GENERATIONS, readGenerations } from '../../pki/records/generation.ts';
+import { GENERATIONS, readGenerations } from '../../pki/records/generation.ts';
 import { retiredIn } from '../../pki/secrets/encryption.ts';
 import { openPkiStore, type PkiStore } from '../../pki/store.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
-import { PemError } from '../../pki/x509/pem-blocks.ts';
 import { DELIVERY, renderedFile } from '../../publish/directory.ts';
 import { MANIFESTS, PKI } from '../../render/layout.ts';
 import { MANIFEST_DIGEST } from '../../render/manifests/stamp.ts';
 import { subnetRejections } from '../../rollout/changes/network.ts';
 import { rejectAll } from '../../rollout/changes/reject-changes.ts';
 import type { Rejection } from '../../rollout/changes/rejection.ts';
-import { CA_BUNDLE, type NodeSettings, readSettings } from '../../rollout/changes/settings.ts';
+import { readSettings } from '../../rollout/changes/settings.ts';
 import {
   asProcessChange,
   type ComparedNode,
@@ -75,12 +75,14 @@ export async function checkCopy(run: Run, request: CopyRequest) {
     endpointAnswers: async () => api !== undefined,
     retired: new Set(retiredIn(store).map(({ provider }) => provider)),
   };
+  // a setting with which the kubelet has never started must be correctable
+  const inUse = nodes.filter(({ node }) => reports.get(node)?.hasPods || api?.view.nodes.has(node.toLowerCase()));
   rejectAll([
     ...outdatedDirectory(store, nodes, api),
     ...(await findHarmfulChanges(comparison)),
     ...subnetRejections(asProcessChange(comparison), api && [...api.view.nodes.values()]),
     ...findEtcdSteps(comparison),
-    ...findMachineSteps(comparison),
+    ...findMachineSteps({ ...comparison, nodes: inUse }),
   ]);
 
   if (!api && nodes.some(({ now }) => now?.processes.size))
@@ -149,26 +151,16 @@ function outdatedDirectory(
   api: ApiFacts | undefined,
 ): readonly Rejection[] {
   const generations = readGenerations(store.read(GENERATIONS)?.text ?? '');
-  const trust = new Set(nodes.flatMap(({ wanted }) => trustOf(wanted)));
-  // a directory from before a CA rotation cannot connect to the API, but the nodes show that it is outdated
-  const records = nodes
-    .filter(({ isChosen, now }) => isChosen && now?.processes.size)
-    .map(({ node, now }): GenerationRecord => ({ name: node, generations: [], trust: new Set(trustOf(now)) }));
-  if (api && generations.length) records.push(api.record);
+  const trust = new Set(nodes.flatMap(({ node, wanted }) => [...recordInFiles(node, wanted.contents).trust]));
+  const ofNodes = nodes.flatMap(({ node, now }) => (now?.processes.size ? recordInFiles(node, now.contents) : []));
+
+  // copying updates no generations on a node, so only its CAs and keys show a manual rotation
+  const records: GenerationRecord[] = ofNodes.map((record) => ({ ...record, generations: [] }));
+  if (generations.length) records.push(...ofNodes, ...(api ? [api.record] : []));
 
   const outdated = findOutdatedDirectory({ generations, trust }, records);
   if (!outdated) return [];
   return [{ field: 'pki/', what: outdatedDirectoryLines(outdated).join('; '), way: outdatedDirectoryHint(outdated) }];
-}
-
-function trustOf(settings: NodeSettings | undefined): readonly string[] {
-  try {
-    return authoritiesIn(String(settings?.contents.get(CA_BUNDLE) ?? ''), 'kubernetes');
-  } catch (error) {
-    // copying repairs a damaged file
-    if (error instanceof PemError) return [];
-    throw error;
-  }
 }
 
 function podsToAwait({ node, now, wanted, isChosen }: ComparedNode, api: ApiFacts | undefined) {

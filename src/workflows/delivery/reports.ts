@@ -3,6 +3,8 @@ import { type NodeSettings, readSettings } from '../../rollout/changes/settings.
 /** What a node has installed, according to `report` of templates/node/delivery.sh. */
 export interface NodeReport {
   readonly settings: NodeSettings;
+  /** Its kubelet has run pods, including static ones. */
+  readonly hasPods: boolean;
   /** Its kubelet has run pods from the API. */
   readonly hasWorkloads: boolean;
 }
@@ -11,16 +13,21 @@ export interface NodeReport {
 export function parseReports(text: string): ReadonlyMap<string, NodeReport> {
   const reports = new Map<string, NodeReport>();
   const files = new Map<string, Buffer>();
-  let hasWorkloads = false;
+  let pods: string[] = [];
   for (const line of text.split(/\r?\n/)) {
     const [kind, first = '', ...rest] = line.split(' ');
     if (kind === 'file') files.set(rest.join(' '), Buffer.from(first, 'base64'));
-    if (kind === 'has-workloads') hasWorkloads = true;
+    if (kind === 'pod') pods.push(first);
     if (kind !== 'end') continue;
 
-    if (rest[0] === '0') reports.set(first, { settings: readSettings((path) => files.get(path)), hasWorkloads });
+    if (rest[0] === '0') {
+      const settings = readSettings((path) => files.get(path));
+      // only pods from the API have dashes in their UIDs
+      const hasWorkloads = pods.some((uid) => uid.includes('-'));
+      reports.set(first, { settings, hasPods: pods.length > 0, hasWorkloads });
+    }
     files.clear();
-    hasWorkloads = false;
+    pods = [];
   }
   return reports;
 }

@@ -198,6 +198,7 @@ const PATHS: Readonly<Record<Path, (before: State, after: State) => Promise<unkn
     writeFileSync(kubeconfig, readFileSync(kubeconfig, 'utf8').replace(/server: .*/, server));
     const lines = fileSets.flatMap(({ node }, i) => [
       ...(before.fileSets[i]?.files ?? []).map(({ path, content }) => `file ${content.toString('base64')} ${path}`),
+      'pod 0',
       `end ${node} 0`,
     ]);
     const chosen = fileSets.map(({ node }) => node);
@@ -254,4 +255,16 @@ test('render and the next user-data both warn, also with --quiet, and exit with 
   expect(warns('certs', 'renew', '--dry-run')).toBe(true);
   expect([warns('render', '--dry-run', '-q'), warns('render'), warns('user-data', '-q')]).toEqual([true, true, true]);
   expect([warns('render'), warns('user-data')]).toEqual([false, false]);
+});
+
+test.for([
+  ['--set', 'spec.apiServer.extraArgs.v=3'],
+  ['--out', 'cluster.yaml/not-a-directory'],
+])('user-data %s %s does not lose the warning', { timeout: 120_000 }, async (options) => {
+  const dir = emptyDir();
+  cpSync((installed.get('one') ?? (await install('one'))).space.dir, dir, { recursive: true });
+  const grown = changed(documentOf('one'), ['spec', 'nodes'], [1, 2, 3].map(node));
+  writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(grown));
+
+  expect(bootstrap(dir, 'user-data', ...options).stderr).toContain('a second, empty cluster');
 });
