@@ -15,8 +15,16 @@ export const changesRuntime = ({ node: { fileSet }, plan }: NodeWithPlan): boole
   restartsRuntime(plan) ||
   (plan.unfinished !== undefined && fileSet.files.some(({ effect }) => effect.kind === 'runtime'));
 
-/** The kubelet may have its own credentials for a registry; crictl has none. */
 export const IS_DENIED = /unauthorized|denied|forbidden|authenticat|authoriz|no basic auth/i;
+/** Also if a proxy denies it, or if only the token server is unreachable. */
+const NO_CONNECTION = /failed to do request|dial tcp|x509: |": (?:Forbidden|Proxy Authentication Required)/;
+
+/** Whether the registry itself has denied a pull. The kubelet may have its own credentials for it; crictl has none. */
+export function needsCredentials(error: string): boolean {
+  // they can contain the same words, like aws-iam-authenticator
+  const withoutNames = error.replace(/\S*\/\S*/g, '');
+  return IS_DENIED.test(withoutNames) && !NO_CONNECTION.test(error);
+}
 
 /** The images of pods that will start. */
 export function startingImages({ node: { fileSet }, plan }: NodeWithPlan): readonly string[] {
@@ -34,7 +42,7 @@ export async function checkRuntime(onEvent: OnEvent, changing: NodeWithPlan): Pr
   let [problem] = problems;
   if (unchecked.length && !problem) onEvent({ kind: 'unchecked', node: name, what: unchecked });
   const { missing = [] } = problem ? {} : await agent.pull(startingImages(changing), node.kubelet.criSocket);
-  for (const [image, why] of missing) if (!IS_DENIED.test(why)) problem ??= `cannot pull ${image}: ${why}`;
+  for (const [image, why] of missing) if (!needsCredentials(why)) problem ??= `cannot pull ${image}: ${why}`;
   return problem ? { kind: 'failed', pending: blame('containerd', problem) } : { kind: 'good' };
 }
 
@@ -63,7 +71,7 @@ export async function findStartProblem(
 ): Promise<StartProblem | undefined> {
   const { missing = [] } = images.length ? await agent.pull(images, kubelet.criSocket) : {};
   for (const [image, why] of missing)
-    if (!IS_DENIED.test(why)) return { image, text: `${image} is missing and cannot be pulled: ${why}` };
+    if (!needsCredentials(why)) return { image, text: `${image} is missing and cannot be pulled: ${why}` };
 
   const lines = await agent.checkRuntime(kubelet.criSocket, 'sandbox');
   const line = lines('pod')[0]?.[0];
@@ -109,8 +117,6 @@ export function runtimeFindings(lines: Awaited<ReturnType<NodeAgent['checkRuntim
 
 /** Responses to a pull of a tag that does not exist. Registries that issue tokens deny access to unknown repositories. */
 const HAS_RESPONDED = /not found|insufficient_scope|unexpected status.*: 40[034]/i;
-/** Also if a proxy denies it, or if only the token server is unreachable. */
-const NO_CONNECTION = /failed to do request|dial tcp|x509: /;
 /** A token server that rejects a login. */
 const REJECTS_LOGIN = /failed to fetch \w+ token.*\b40[013]\b/;
 /** The repository of a check if neither the cluster file nor an image on the node names one. An account may have no access to it. */
@@ -121,7 +127,7 @@ export function pullProblem(check = '', image = '', line = ''): string | undefin
   const registry = `the registry ${registryOf(image)}`;
   const isRejected = REJECTS_LOGIN.test(line) || (line.includes('401 Unauthorized') && !GUESSED.test(image));
   if (check === 'login' && isRejected) return `${registry} rejects the login (checked with ${image})`;
-  const isExpected = IS_DENIED.test(line) || (check !== 'pull' && HAS_RESPONDED.test(line));
+  const isExpected = needsCredentials(line) || (check !== 'pull' && HAS_RESPONDED.test(line));
   if (isExpected && !NO_CONNECTION.test(line)) return undefined;
   return `cannot ${check === 'pull' ? `pull ${image}` : `connect to ${registry}`}: ${runtimeWords(line)}`;
 }

@@ -18,6 +18,7 @@ import { storeDirectoryInSecret } from '../apply/finish/stored-directory.ts';
 import { publishTrustedCasAndKeys } from '../apply/objects/api-objects.ts';
 import { planTasks } from '../apply/plan.ts';
 import { prePullStaticPodImages } from '../apply/prepare/images.ts';
+import { checkPodStartsForRotation } from '../apply/prepare/pod-starts.ts';
 import { uploadDirectoryAfterChange } from '../apply/record/bucket.ts';
 import { recordGeneration } from '../apply/record/generation.ts';
 import { runTasks } from '../apply/run-tasks.ts';
@@ -54,7 +55,7 @@ const rejectDownControlPlane: Task = () => ({
 /** What each phase of a rotation does, in this order. */
 const PHASE: ReturnType<PhaseListBuilder> = [
   { name: 'check', tasks: [rejectDownControlPlane] },
-  { name: 'prepare', tasks: [prePullStaticPodImages] },
+  { name: 'prepare', tasks: [prePullStaticPodImages, checkPodStartsForRotation] },
   // before the nodes take snapshots that need the new keys
   { name: 'record', tasks: [uploadDirectoryAfterChange, recordGeneration] },
   { name: 'control-plane', tasks: [takeEtcdSnapshot, updateControlPlaneFiles] },
@@ -74,8 +75,9 @@ export async function applyPhase(
   const { run, rendered, connections } = context;
   const chosen = new Set(nodes.map(({ name }) => name));
   const { space, loaded, settings, show } = run;
+  const { times, force } = settings;
   // the user has confirmed all phases at the beginning
-  const request = { space, loaded, chosen, times: settings.times, show, confirm: async () => undefined };
+  const request = { space, loaded, chosen, times, force, show, confirm: async () => undefined };
   // they may be unreachable
   const ignored = new Set(connections.workers.map(({ name }) => name).filter((name) => !chosen.has(name)));
   const { unreached } = await beginChange(run, { space, rendered, connections }, { ignored }, async (change) => {

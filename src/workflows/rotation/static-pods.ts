@@ -8,10 +8,12 @@ import {
   restartCommandOf,
   runtimeNameOf,
 } from '../../health/pods/mounting-pods.ts';
-import { fullName } from '../../kubernetes/api/manifest.ts';
+import { fullName, imagesIn, readManifest } from '../../kubernetes/api/manifest.ts';
 import { isServing, type List, PATHS, type Pod } from '../../kubernetes/api/objects.ts';
 import { renderIfPossible } from '../../operation/cluster-directory.ts';
 import { currentRecord, isNotDeployed, type Journal, nextPhase } from '../../pki/rotation/journal.ts';
+import { fileAt } from '../../rollout/renewed-files.ts';
+import { findStartProblem } from '../../rollout/runtime.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import {
   apiOf,
@@ -71,10 +73,9 @@ export async function updateStaticPods(context: RotationContext, isPausing: bool
     const finding = outdated(context, pod, isPausing);
     // if a pod does not survive its restart, each repeated run would otherwise stop it on one more node
     const failing = unready.find(({ name }) => name === pod.name);
-    if (!node) findings.push(finding);
-    else if (failing) findings.push(failsElsewhere(finding, failing));
-    else if (await canRestart(node, pod)) await restartPod(context, node, pod, running);
-    else findings.push({ ...finding, severity: 'warning', hint: `install crictl, and run this ${finding.hint}` });
+    const obstacle = node && (failing ? failsElsewhere(finding, failing) : await findObstacle(node, pod, finding));
+    if (node && !obstacle) await restartPod(context, node, pod, running);
+    else findings.push(obstacle ?? finding);
   }
   reportFindings(context, findings);
 }
@@ -85,9 +86,26 @@ const failsElsewhere = (finding: RotationFinding, other: MountingPod): RotationF
   hint: '`bootstrap pods list` shows its problem',
 });
 
-/** A pod by URL has no manifest to move, so its restart needs crictl. */
-async function canRestart({ agent }: ManagedNode, { manifest }: MountingPod): Promise<boolean> {
-  return manifest !== undefined || (await agent.runtimePods()).source === 'crictl';
+/** The finding with the reason why the node cannot restart the pod; undefined if it can. */
+async function findObstacle(
+  node: ManagedNode,
+  { manifest }: MountingPod,
+  finding: RotationFinding,
+): Promise<RotationFinding | undefined> {
+  // a pod by URL has no manifest to move: crictl stops its containers, and its sandbox stays
+  if (manifest === undefined) {
+    if ((await node.agent.runtimePods()).source === 'crictl') return undefined;
+    return { ...finding, severity: 'warning', hint: `install crictl, and run this ${finding.hint}` };
+  }
+
+  const file = fileAt(node.fileSet, manifest);
+  const problem = await findStartProblem(node, file ? imagesIn(readManifest(file.content)) : []);
+  if (!problem || problem.isUnknown) return undefined;
+  return {
+    ...finding,
+    message: `was not restarted, because it would stay down: ${problem.text}`,
+    hint: `after you have fixed that, ${finding.hint}`,
+  };
 }
 
 /** Lists the static pods that a rotation over SSH will restart, before the user confirms it. */

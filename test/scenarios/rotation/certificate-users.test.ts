@@ -1,6 +1,7 @@
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { existsSync } from 'node:fs';
+import { existsSync, rmSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
@@ -113,7 +114,7 @@ test.runIf(existsSync('/proc/self'))('the wait for a stopped API server ends onl
 });
 
 describe.runIf(HAS_TOOLS)('a running cluster', { tags: ['slow'], timeout: 600_000 }, () => {
-  const given = sharedWorld({ nodes: 1 });
+  const given = sharedWorld(1);
 
   test('has undelivered certificates between a renewal and `apply`', () => {
     const world = given();
@@ -134,6 +135,18 @@ describe.runIf(HAS_TOOLS)('a running cluster', { tags: ['slow'], timeout: 600_00
       const ran = spawnSync('sh', args, { cwd: world.dir, encoding: 'utf8' });
       expect(ran, command).toMatchObject({ status: 1, stderr: expect.stringContaining('no space left on device') });
     }
+  });
+
+  test('keeps its pods in a rotation if the node cannot create a sandbox', () => {
+    const world = given();
+    const fault = join(world.node('cp1').state, 'sandbox-error');
+    writeFileSync(fault, 'no space left on device');
+    onTestFinished(() => rmSync(fault));
+    const before = world.node('cp1').pods();
+
+    const { stderr } = run(world.dir, ['certs', 'rotate-ca', 'kubernetes', '--apply', '--yes'], { status: 76 });
+    expect(stderr.replace(/\s+/g, ' ')).toMatch(/would stay down: .*no space left on device/);
+    expect(world.node('cp1').pods()).toEqual(before);
   });
 
   test('lists the static pods that mount the files of a rotation, and restarts them once', async () => {

@@ -1,7 +1,9 @@
 import { expect, test } from 'vitest';
 import { recordsIn } from '../../../src/machines/node-script.ts';
+import { runtimeWords } from '../../../src/machines/runtime-pods.ts';
 import { runningBy } from '../../../src/rollout/changes/running.ts';
-import { checkThatPodsCanStart } from '../../../src/workflows/apply/prepare/pod-starts.ts';
+import { needsCredentials } from '../../../src/rollout/runtime.ts';
+import { checkPodStartsForRotation, checkThatPodsCanStart } from '../../../src/workflows/apply/prepare/pod-starts.ts';
 import { nodeWith, planned } from '../../support/plan-fixtures.ts';
 import { render, specOf } from '../../support/render-fixtures.ts';
 
@@ -20,6 +22,7 @@ async function check({
   force = false,
   isRenewal = false,
   hasCrictl = true,
+  planTask = checkThatPodsCanStart,
 }) {
   const [before] = (await render(specOf(1))).fileSets;
   const {
@@ -40,7 +43,7 @@ async function check({
   const node = { name: 'cp1', node: cluster.controlPlaneNodes[0], fileSet, agent };
   const changing = [{ node, plan: { ...plan, changes }, running: runningBy(machine.disk) }];
 
-  const task = await checkThatPodsCanStart({ changing, force, connections: { nodeClients: new Map() } } as never);
+  const task = await planTask({ changing, force, connections: { nodeClients: new Map() } } as never);
   const context = {
     run: { waiting() {}, note() {}, warn() {} },
     change: { test: { startErrors: new Map([['cp1', line]]) } },
@@ -51,6 +54,7 @@ async function check({
 test.each([
   ['the pause image is missing', {}, 'registry.k8s.io/pause:3.10 is missing and cannot be pulled: refused'],
   ['only the smoke test can see that', { hasCrictl: false }, 'pause'],
+  ['a rotation changes its certificates', { isRenewal: true, planTask: checkPodStartsForRotation }, 'pause'],
   ['runc is missing', { line: NO_RUNC }, 'cannot create a sandbox: runc: not found'],
   ['a different registry gets a mirror', { change: withMirror('docker.io') }, 'pause'],
   ['a mirror cannot help', { change: withMirror('registry.k8s.io'), line: NO_RUNC }, 'runc'],
@@ -70,3 +74,17 @@ test.each([
   ['the registry gets a mirror', { change: withMirror('registry.k8s.io') }],
   ['containerd gets new settings', { change: { ...FLAG, httpProxy: { url: 'http://proxy.example:3128' } } }],
 ])('a change proceeds if %s', async (_, given) => expect(await check(given)).toBeUndefined());
+
+const REQUEST = 'failed to do request: Head "https://registry.example/v2/authenticator/manifests/v1"';
+
+test.each([
+  ['pull access denied, repository does not exist or may require authorization', true],
+  ['unexpected status from HEAD request to https://registry.example/v2/app/manifests/v1: 403 Forbidden', true],
+  ['failed to authorize: failed to fetch anonymous token: unexpected status: 401 Unauthorized', true],
+  [`${REQUEST}: Forbidden`, false],
+  [`${REQUEST}: Proxy Authentication Required`, false],
+  [`${REQUEST}: dial tcp 192.0.2.1:443: connect: permission denied`, false],
+  [`${REQUEST}: net/http: TLS handshake timeout`, false],
+])('the credentials of the kubelet may help after "%s": %s', (line, mayHelp) => {
+  expect(needsCredentials(runtimeWords(line))).toBe(mayHelp);
+});

@@ -12,7 +12,7 @@ import { imagesByNode, usedImages } from '../../../render/images.ts';
 import { hasApi } from '../../../render/view/common.ts';
 import { mayCure, onlyRenews, onlyRestores } from '../../../rollout/plan/pod-restarts.ts';
 import type { NodePlan } from '../../../rollout/plan/types.ts';
-import { changesRuntime, IS_DENIED, startingImages } from '../../../rollout/runtime.ts';
+import { changesRuntime, needsCredentials, startingImages } from '../../../rollout/runtime.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { bytesInWords, count, textsByName } from '../../../util/text.ts';
@@ -174,7 +174,7 @@ export async function pullImages(
     if (problem !== undefined) return [{ text: describeUnresponsiveRuntime(machine.node, problem) }];
     return [...missing].flatMap(([image, why]) => {
       const text = `${name}: ${image} is missing and cannot be pulled: ${why}`;
-      const isDenied = IS_DENIED.test(why);
+      const isDenied = needsCredentials(why);
       if (!isDenied && !proceeds(machine.plan) && !mayCure(machine.plan, image)) return [{ text, image }];
       warn(isDenied ? `${text}; the kubelet may have credentials for it` : text);
       return [];

@@ -9,6 +9,7 @@ import { otherRuntime } from '../../../rollout/changes/node.ts';
 import { runningWith } from '../../../rollout/changes/running.ts';
 import { restartsRuntime } from '../../../rollout/plan/has-changes.ts';
 import { listReplacedPods, mayCure, onlyRenews } from '../../../rollout/plan/pod-restarts.ts';
+import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { findStartProblem } from '../../../rollout/runtime.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
@@ -16,7 +17,7 @@ import { listed } from '../../../util/text.ts';
 import type { TaskContext } from '../context.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import type { WorkloadPlan } from '../objects/workloads/plan.ts';
-import type { Task } from '../task.ts';
+import type { PlannedTask, Task } from '../task.ts';
 
 /**
  * Stops no pod on a node that could not start it again: a rollback would not bring it back either. The container runtime is asked directly,
@@ -110,25 +111,26 @@ const getsNewRuntime = ({ node, plan, running }: NodeToUpdate): boolean =>
   restartsRuntime(plan) || otherRuntime(running, runningWith(node.fileSet)) !== undefined;
 
 const stopsPods = ({ plan }: NodeToUpdate): boolean =>
-  !onlyRenews(plan) && (plan.staleState?.drains === true || listReplacedPods(plan).length > 0);
-
-/** Then one node must not keep the others from their repair or renewal. */
-const hasUrgentWork = ({ changing, controlPlane }: TaskInput): boolean =>
-  changing.some(({ node, plan }) => plan.recorded || onlyRenews(plan) || controlPlane?.plan.unhealthy.has(node.name));
+  plan.staleState?.drains === true || listReplacedPods(plan).length > 0;
 
 /** Checks all nodes before the first one changes, and each again just before its own change. */
-export const checkThatPodsCanStart: Task = (input) => {
-  const due = input.changing.filter((each) => stopsPods(each) && !getsNewRuntime(each));
+function planChecks(input: TaskInput, isRenewal: (plan: NodePlan) => boolean): PlannedTask | undefined {
+  const { changing, controlPlane, force } = input;
+  const due = changing.filter((each) => stopsPods(each) && !isRenewal(each.plan) && !getsNewRuntime(each));
   if (!due.length) return undefined;
 
   const check = async (context: TaskContext, nodes: readonly NodeToUpdate[], outcome: string) => {
     const restarts = await mapConcurrent(nodes, (each) => readNodeRestart(input, each), MACHINES_AT_ONCE);
     await rejectIfUnableToStart(context, input, restarts, outcome);
   };
-  const isRolling = (input.controlPlane?.plan.mode ?? 'rolling') === 'rolling';
+  const isRolling = (controlPlane?.plan.mode ?? 'rolling') === 'rolling';
+  // one node must not keep the others from their repair or renewal
+  const hasUrgentWork = changing.some(
+    ({ node, plan }) => plan.recorded || isRenewal(plan) || controlPlane?.plan.unhealthy.has(node.name),
+  );
   return {
     run: async (context) => {
-      if (input.force || !isRolling || context.change.repairs.planned.length || hasUrgentWork(input)) return;
+      if (force || !isRolling || context.change.repairs.planned.length || hasUrgentWork) return;
       await check(context, due, 'nothing was changed');
     },
     onNodes: (context) => ({
@@ -140,7 +142,12 @@ export const checkThatPodsCanStart: Task = (input) => {
         ),
     }),
   };
-};
+}
+
+export const checkThatPodsCanStart: Task = (input) => planChecks(input, onlyRenews);
+
+/** A phase changes the same files as a renewal, but it can wait, and cannot succeed on such a node. */
+export const checkPodStartsForRotation: Task = (input) => planChecks(input, () => false);
 
 /** For a recovery, which must not stop half way. */
 export const warnIfPodsCannotStart: Task = (input) => checkThatPodsCanStart({ ...input, force: true });
