@@ -1,5 +1,6 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
+import { usesStoredKey } from '../clients/kubeconfig.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { keepOutOfGit } from '../operation/gitignore.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
@@ -27,6 +28,10 @@ export async function unlock(io: Io, space: Pick<Workspace, 'dir' | 'show'>, clu
   await hideIdentity(space);
   await warnOfPlainSnapshots(io, space);
 }
+
+/** Whether a command needs the keys with this `--kubeconfig`. */
+export const needsKeys = ({ show }: Pick<Workspace, 'show'>, kubeconfig: string | undefined): boolean =>
+  kubeconfig === undefined || usesStoredKey(kubeconfig, show(kubeconfig));
 
 /** Decrypts the encrypted addons and values files. If one cannot be decrypted, only commands that need it fail. */
 export async function unlockAddons(io: Io, space: Pick<Workspace, 'dir' | 'show'>): Promise<void> {

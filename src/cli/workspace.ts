@@ -12,7 +12,7 @@ import { forRenewal, loadForCertificates } from '../workflows/certs/load.ts';
 import type { CommonOptions, ReaderOptions } from './command-parts.ts';
 import { type Io, onSignal, processIo } from './io.ts';
 import { shownPath } from './output/format.ts';
-import { unlock, unlockCopies } from './unlock.ts';
+import { needsKeys, unlock, unlockCopies } from './unlock.ts';
 
 /** Files of the package that the program needs. */
 const OWN_FILES = ['package.json', 'profiles', 'templates/node/node.sh'];
@@ -84,7 +84,7 @@ export async function openCluster(
   const io = processIo(options);
   const space = workspace(options);
   const loaded = await loadChecked(space, options, undefined, use);
-  if (options.kubeconfig === undefined) await unlock(io, space, loaded.cluster);
+  if (needsKeys(space, options.kubeconfig)) await unlock(io, space, loaded.cluster);
   return { io, space, loaded, cluster: loaded.cluster };
 }
 

@@ -1,3 +1,4 @@
+import { existsSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { readTextFile } from '../config/read/read-file.ts';
 import { readKubernetesYaml } from '../config/read/read-yaml.ts';
@@ -10,29 +11,50 @@ import type { ApiOptions } from './api-client.ts';
 
 const HINT = 'use the admin.conf of a control-plane node (/etc/kubernetes/admin.conf)';
 
+const entryOf = (config: Json | undefined, list: string, name: string): Json | undefined =>
+  listAt(config, list).find((entry) => textAt(entry, 'name') === name);
+
+function currentUser(config: Json | undefined): Json | undefined {
+  const context = entryOf(config, 'contexts', textAt(config, 'current-context'));
+  return entryOf(config, 'users', textAt(context, 'context', 'user'));
+}
+
+/** With encrypted keys, the user of admin.conf runs `bootstrap pki credential NAME`. This returns the name, and runs nothing. */
+const credentialNameOf = (user: Json | undefined): string | undefined =>
+  /^pki credential (admin|super-admin) /.exec(listAt(user, 'user', 'exec', 'args').join(' '))?.[1];
+
+/** Whether the key of a kubeconfig is in pki/. */
+export function usesStoredKey(file: string, shown: string): boolean {
+  // a pipe can be read only once
+  if (!existsSync(file) || !statSync(file).isFile()) return false;
+
+  const [document] = readKubernetesYaml({ file: shown, text: readTextFile(file, shown) }).documents;
+  return credentialNameOf(currentUser(document && toJson(document))) !== undefined;
+}
+
 /**
  * Reads the server and client certificate of the current context of a kubeconfig. Other credentials are not supported.
  * @param shown file name for messages
  * @param hint where to find a suitable kubeconfig
+ * @param readStored reads a file of pki/; see `usesStoredKey`
  * @throws BootstrapError `usage` with the missing part
  */
 export function readKubeconfig(
   file: string,
   shown: string,
   hint = HINT,
+  readStored?: (path: string) => string | undefined,
 ): Omit<ApiOptions, 'what' | 'reach'> & { readonly server: string; readonly reach: HostPort } {
   const fail = (what: string) => new BootstrapError('usage', `${shown}: ${what}`, { hint });
   const read = readKubernetesYaml({ file: shown, text: readTextFile(file, shown) });
   const [diagnostic] = read.diagnostics;
   if (diagnostic) throw new BootstrapError('usage', describeDiagnostic(diagnostic), { hint });
   const config = read.documents[0] && toJson(read.documents[0]);
-  const named = (list: string, name: string): Json | undefined =>
-    listAt(config, list).find((entry) => textAt(entry, 'name') === name);
   const name = textAt(config, 'current-context');
-  const context = named('contexts', name);
+  const context = entryOf(config, 'contexts', name);
   if (!context) throw fail(name ? `has no context ${JSON.stringify(name)}` : 'has no current-context');
-  const cluster = named('clusters', textAt(context, 'context', 'cluster'));
-  const user = named('users', textAt(context, 'context', 'user'));
+  const cluster = entryOf(config, 'clusters', textAt(context, 'context', 'cluster'));
+  const user = currentUser(config);
   const server = textAt(cluster, 'cluster', 'server');
   if (textAt(cluster, 'cluster', 'proxy-url')) {
     const hint = 'remove proxy-url if this machine can connect directly, or run bootstrap on a machine that can';
@@ -49,7 +71,9 @@ export function readKubeconfig(
   };
   const ca = pem(cluster, 'cluster', 'certificate-authority');
   if (!ca) throw fail(`has no certificate-authority for ${server}`);
-  const [cert, key] = [pem(user, 'user', 'client-certificate'), pem(user, 'user', 'client-key')];
+  const stored = credentialNameOf(user);
+  const cert = stored ? readStored?.(`${stored}.crt`) : pem(user, 'user', 'client-certificate');
+  const key = stored ? readStored?.(`${stored}.key`) : pem(user, 'user', 'client-key');
   if (!cert || !key) throw fail(`has no client certificate for ${server}`);
   const host = url.hostname.replace(/^\[|\]$/g, '');
   return {

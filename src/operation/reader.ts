@@ -77,7 +77,7 @@ export interface ReaderInput {
 }
 
 /**
- * Works only with the API: does not use SSH, and sends only GET requests. Only `queryEtcd` reads private keys.
+ * Works only with the API: does not use SSH, and sends only GET requests. It reads no private key but that of its user, except in `queryEtcd`.
  * @throws BootstrapError if the kubeconfig or the cluster does not allow that
  */
 export async function withReader<T>(
@@ -85,8 +85,14 @@ export async function withReader<T>(
   { space, loaded, kubeconfig, unlockKeys }: ReaderInput,
   work: (context: ReaderContext) => Promise<T>,
 ): Promise<T> {
+  const stored = openPkiStore(space.dir);
+  const read: PkiStore['read'] = (path) => {
+    rejectOutsidePaths(space, stored.shown(path));
+    return stored.read(path);
+  };
+
   const shown = space.show(kubeconfig);
-  const { server, ...access } = readKubeconfig(kubeconfig, shown, ANOTHER);
+  const { server, ...access } = readKubeconfig(kubeconfig, shown, ANOTHER, (path) => read(path)?.text);
   const proxy = unusedProxy(access.reach.host);
   if (proxy) run.warn(proxy);
   const [certificate] = certificatesIn(access.cert);
@@ -99,11 +105,6 @@ export async function withReader<T>(
   try {
     const isReader = certificate.x509.subject.split('\n').includes(`O=${READERS}`);
     const api = readingOnly(client, isReader);
-    const stored = openPkiStore(space.dir);
-    const read: PkiStore['read'] = (path) => {
-      rejectOutsidePaths(space, stored.shown(path));
-      return stored.read(path);
-    };
     const store = withoutKeys({ ...stored, read });
     const [view, trust, outdated] = await run.step(`asking ${api.what}`, async () => {
       await rejectDenied(api, shown, run.signal);

@@ -25,7 +25,6 @@ import { compareWithRecords, withCluster } from '../../operation/open-cluster.ts
 import type { ReaderContext, ReaderInput } from '../../operation/reader.ts';
 import { withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
-import { isEncrypted } from '../../pki/age/keys.ts';
 import { sameEndpoint } from '../../pki/records/endpoints.ts';
 import { currentRecord } from '../../pki/rotation/journal.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
@@ -100,13 +99,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
 }
 
 function commandsWithoutSsh({ dir, show }: Workspace): readonly string[] {
-  const file = (name: string) => shellQuoted(show(join(dir, name)));
-  if (!isEncrypted(join(dir, 'pki'))) return [`bootstrap status --kubeconfig ${file('admin.conf')}`];
-  // then admin.conf contains no key
-  return [
-    `bootstrap kubeconfig reader --out ${file('reader.conf')}`,
-    `bootstrap status --kubeconfig ${file('reader.conf')}`,
-  ];
+  return [`bootstrap status --kubeconfig ${shellQuoted(show(join(dir, 'admin.conf')))}`];
 }
 
 const findReplacedNode = async ({ dir }: Workspace, api: ObjectApi): Promise<string | undefined> =>

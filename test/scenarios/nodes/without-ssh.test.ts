@@ -119,6 +119,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl') && needTool('sshd') && ne
       run(copy, ['pki', 'encrypt'], { status: 0, env });
       const status = `status --kubeconfig ${join(given().dir, 'admin.conf')}`;
       expect(run(copy, status.split(' '), { status: 0, env }).stdout).toContain('one may fail');
+      expect(run(copy, STATUS.split(' '), { status: 0, env }).stdout).toContain('one may fail');
       // a new process, which has not decrypted the keys before
       const withoutIdentity = await begin(copy, `${status} -o json --trust-cluster-file`.split(' ')).ended;
       expect(parsed(withoutIdentity)).toMatchObject({

@@ -22,7 +22,7 @@ import type { CERTS_CHECK_OPTIONS, CERTS_LIST_OPTIONS } from '../../definitions/
 import type { Io } from '../../io.ts';
 import { parseTime, reportDiagnostics, wrap } from '../../output/format.ts';
 import { withRun } from '../../run.ts';
-import { unlock } from '../../unlock.ts';
+import { needsKeys, unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
 
 export type OverviewOptions = OptionsOf<typeof CERTS_LIST_OPTIONS> & OptionsOf<typeof CERTS_CHECK_OPTIONS>;
@@ -63,7 +63,7 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
   const soon = expiresWithin ?? timeOption(renewalWindow(inventory.certValidity));
   const common = { ...found, cluster, now, expiresWithin: soon, clusterFlags: io.clusterFlags };
   if (!options.live && !isReader) return { ...common, live: undefined };
-  if (!isReader) await unlock(io, space);
+  if (needsKeys(space, kubeconfig)) await unlock(io, space);
 
   const nodes = allNodes(cluster).flatMap(({ name }) => (chosen.has(name) ? [name] : []));
   const { inspectThroughApi, inspectCertificates } = await import('../../../workflows/certs/inspect.ts');
