@@ -15,7 +15,7 @@ export const changesRuntime = ({ node: { fileSet }, plan }: NodeWithPlan): boole
   restartsRuntime(plan) ||
   (plan.unfinished !== undefined && fileSet.files.some(({ effect }) => effect.kind === 'runtime'));
 
-export const IS_DENIED = /unauthorized|denied|forbidden|authenticat|authoriz|no basic auth/i;
+const IS_DENIED = /unauthorized|denied|forbidden|authenticat|authoriz|no basic auth/i;
 /** Also if a proxy denies it, or if only the token server is unreachable. */
 const NO_CONNECTION = /failed to do request|dial tcp|x509: |": (?:Forbidden|Proxy Authentication Required)/;
 

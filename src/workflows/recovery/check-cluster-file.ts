@@ -18,7 +18,7 @@ import type { ClusterChange, Rejection } from '../../rollout/changes/rejection.t
 import { minorSteps } from '../../rollout/changes/releases.ts';
 import { clusterChange, runningWith } from '../../rollout/changes/running.ts';
 import { restartsRuntime } from '../../rollout/plan/has-changes.ts';
-import { changesRuntime, IS_DENIED, startingImages } from '../../rollout/runtime.ts';
+import { changesRuntime, needsCredentials, startingImages } from '../../rollout/runtime.ts';
 import { type PlannedNode, planNodeChanges, type Survey, surveyNode } from '../../rollout/survey.ts';
 import { planWorker } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
@@ -239,6 +239,6 @@ async function findMissingImages(planned: PlannedNode): Promise<string[]> {
   if (!added.length) return [];
   const { missing } = await node.agent.pull(added, node.node.kubelet.criSocket);
   return [...missing]
-    .filter(([, why]) => !IS_DENIED.test(why))
+    .filter(([, why]) => !needsCredentials(why))
     .map(([image, why]) => `${image} is missing and cannot be pulled: ${why}`);
 }
