@@ -17,7 +17,7 @@ import { rejectAll, rejectionsOf } from '../../../src/rollout/changes/reject-cha
 import { readerOf } from '../../../src/rollout/changes/settings.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { type Json, textAt } from '../../../src/util/json.ts';
-import { listApplyOnlyChanges } from '../../../src/workflows/apply/needs-apply.ts';
+import { compareKubeletConfig, listApplyOnlyChanges } from '../../../src/workflows/apply/needs-apply.ts';
 import { buildNodeApiView, rejectHarmfulChanges } from '../../../src/workflows/apply/plan-through-api.ts';
 import { checkCopy } from '../../../src/workflows/delivery/check-copy.ts';
 import { warnOfBooting, warnOfCopying } from '../../../src/workflows/delivery/warnings.ts';
@@ -236,6 +236,15 @@ test('the table has every field that can be rejected or needs an empty node', ()
     ([, { refused, note }]) => refused || note?.includes('drains'),
   );
   expect(special.map(([field]) => field).filter((field) => !tried.includes(field))).toEqual([]);
+});
+
+test('plan finds a kubelet setting in the API after it was rendered', { timeout: 120_000 }, async () => {
+  const { space, objects, rendered } = installed.get('one') ?? (await install('one'));
+  const loaded = await loadChecked(space, { set: ['spec.kubelet.config.podLogsDir=/data/logs'] });
+  const api = { get: async () => objects.find(({ name }) => name === 'kubelet-config')?.data };
+  const plan = { objects: [{ kind: 'change', object: 'ConfigMap kube-system/kubelet-config' }] };
+  const found = await compareKubeletConfig(loaded, { ...rendered, api } as never, plan as never);
+  expect(found).toMatchObject([{ field: 'spec.kubelet.config.podLogsDir' }]);
 });
 
 test('render and the next user-data both warn, also with --quiet, and exit with 0', { timeout: 120_000 }, async () => {
