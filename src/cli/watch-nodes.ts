@@ -8,8 +8,10 @@ import type { CommonOptions } from './command-parts.ts';
 import { processIo } from './io.ts';
 import { reportRenewal, warnOfUndelivered } from './output/undelivered-text.ts';
 
+type WatchOptions = CommonOptions & { readonly apply?: boolean; readonly renewBefore?: string };
+
 /** A command may write `nodes/` several times, undo that, or fail half way. So outdated user-data and undelivered certificates are named once, when it has ended. */
-export function watchNodes(command: string, options: CommonOptions & { readonly apply?: boolean }) {
+export function watchNodes(command: string, options: WatchOptions) {
   let rendered: Workspace | undefined;
   let written: Workspace | undefined;
   const changed = new Set<string>();
@@ -25,7 +27,7 @@ export function watchNodes(command: string, options: CommonOptions & { readonly 
       if (!rendered || command === 'user-data') return;
       const undelivered = undeliveredByNode(readReplaced(openPlainStore(rendered.dir)), new Date());
       const installs = command === 'apply' || options.apply;
-      const hasRenewed = [...changed].some((path) => /(?<!ca|ca-bundle)\.crt$|\/admin\.conf$/.test(path));
+      const hasRenewed = changed.size > 0 && (command === 'renew' || options.renewBefore !== undefined);
       const report = hasRenewed && !installs ? reportRenewal : warnOfUndelivered;
       report(processIo(options), undelivered);
     },

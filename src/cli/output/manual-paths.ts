@@ -1,5 +1,5 @@
 import { existsSync, realpathSync } from 'node:fs';
-import { join } from 'node:path';
+import { join, resolve } from 'node:path';
 import { isSea } from 'node:sea';
 
 /** Not in comments of printed files, such as profiles. */
@@ -14,6 +14,6 @@ export function withManualPaths(text: string, script = ''): string {
     // the single executable contains no manual
     if (isSea()) return `the source package's ${page}`;
     const installed = existsSync(script) ? join(realpathSync(script), '../..', page) : page;
-    return existsSync(installed) ? installed : page;
+    return existsSync(installed) && installed !== resolve(page) ? installed : page;
   });
 }
