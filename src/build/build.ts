@@ -98,6 +98,9 @@ for (const [name, { source }] of Object.entries(APART)) {
       sourcefile: `${name}.entry.ts`,
     },
     outfile: join(outdir, `${name}.cjs`),
+    // read only after an internal error
+    sourcemap: name === 'main' && 'external',
+    sourcesContent: false,
     banner: { js: name === 'main' ? "const importMetaUrl=require('node:url').pathToFileURL(__filename).href;" : '' },
   });
   if (metafile) metafiles.push(metafile);

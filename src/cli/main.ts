@@ -40,14 +40,14 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     await root.parseAsync(argv, { from: 'user' });
   } catch (error) {
     io.progress('');
-    status = reportFailure(correctClaims(convertFileError(error)), argv, io);
+    status = await reportFailure(correctClaims(convertFileError(error)), argv, io);
   }
   const isResult = status === 0 || status === EXIT_STATUS.difference;
   process.exitCode = isResult && hasLostOutput() ? EXIT_STATUS.failed : status;
 }
 
 /** Prints the error and returns the exit status. */
-function reportFailure(error: unknown, argv: readonly string[], io: Io): number {
+async function reportFailure(error: unknown, argv: readonly string[], io: Io): Promise<number> {
   if (error instanceof Interrupted) {
     io.err(withoutFalseClaim(error.message));
     if (error.hint) io.err(`  ${error.hint}`);
@@ -61,13 +61,43 @@ function reportFailure(error: unknown, argv: readonly string[], io: Io): number 
     reportErrorData(new BootstrapError('usage', message), io);
     return EXIT_STATUS.usage;
   }
-  reportError(error, io, argv.includes('--verbose') || argv.includes('-v'));
+  if (!(error instanceof BootstrapError)) return reportBug(error, argv, io);
+
+  reportError(error, io);
   // the log of actions on the nodes may help to find the cause
-  const isLocal = error instanceof BootstrapError && ['usage', 'cluster-file', 'locked'].includes(error.code);
+  const isLocal = ['usage', 'cluster-file', 'locked'].includes(error.code);
   const log = isLocal ? undefined : logFile();
   if (log !== undefined) io.err(`  Log of all actions on the nodes: ${relative(process.cwd(), log)}`);
   reportErrorData(error, io);
-  return error instanceof BootstrapError ? EXIT_STATUS[error.code] : EXIT_STATUS.internal;
+  return EXIT_STATUS[error.code];
+}
+
+async function reportBug(thrown: unknown, argv: readonly string[], io: Io): Promise<number> {
+  const { recordInternalError } = await import('./internal-error.ts');
+  const error = recordInternalError(thrown);
+  const log = logFile();
+
+  io.err(`${io.color.red('internal error:')} ${error.name}: ${error.message}`);
+  if (log === undefined || argv.includes('--verbose') || argv.includes('-v')) io.err(error.stack ?? '');
+  const evidence = log === undefined ? 'this output' : `the stack trace in ${relative(process.cwd(), log)}`;
+  io.err(`  This is a bug in bootstrap. Please report it with ${evidence}`);
+  reportErrorData(error, io);
+  return EXIT_STATUS.internal;
+}
+
+let isCrashing = false;
+
+/** Exits after an error that no command can catch, such as one in a timer. Node.js would print a line of the minified program. */
+export async function crash(thrown: unknown): Promise<void> {
+  // many promises can be rejected for one reason
+  if (isCrashing) return;
+  isCrashing = true;
+
+  try {
+    await reportBug(thrown, process.argv, processIo({ color: false }));
+  } finally {
+    process.exit(EXIT_STATUS.internal);
+  }
 }
 
 /** The values of an option that error messages need. Read directly from the arguments, because parsing them may have failed. */

@@ -1,9 +1,10 @@
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { cpSync, readdirSync, renameSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { emptyDir, HA_OPTIONS } from '../support/cli.ts';
+import { firstSourceLine, withFault } from '../support/injected-fault.ts';
 import { read } from '../support/manual.ts';
 
 // @module-tag slow: 60 s
@@ -25,6 +26,10 @@ function expectWorking(folder: string): void {
   const said = execFileSync('bootstrap-kubernetes', ['init', ...HA_OPTIONS], options);
   expect(said).toContain('  bootstrap-kubernetes render');
   expect(execFileSync('bootstrap', ['config', 'validate'], options)).toMatch(/^cluster.yaml is valid: 3 nodes/);
+
+  const env = { ...withFault('throw new Error("injected")'), PATH };
+  const { stderr } = spawnSync('bootstrap', ['render', '--verbose'], { ...options, env });
+  expect(firstSourceLine(stderr)).toContain('createHash');
 }
 
 describe('npm install --global', { timeout: 900_000 }, () => {

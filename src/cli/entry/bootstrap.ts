@@ -12,6 +12,7 @@ if (help === undefined) {
   if (hasAsset(main)) {
     const program = loadScript(main, join(__dirname, cacheName())).exports() as typeof import('../main.ts');
     if (!argv.includes('serve')) tuneV8();
+    process.on('uncaughtException', program.crash);
     void program.main(argv);
   } else {
     process.stderr.write(

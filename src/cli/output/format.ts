@@ -200,29 +200,19 @@ export function reportDiagnostics(diagnostics: readonly Diagnostic[], io: Io): v
   }
 }
 
-/** Prints an error for the user. Internal errors ask the user to report them. */
-export function reportError(error: unknown, io: Io, verbose: boolean): void {
-  if (error instanceof BootstrapError) {
-    // without a prefix, like compilers, so that editors can find the place
-    for (const diagnostic of uniqueDiagnostics(error.diagnostics)) {
-      io.err(
-        diagnostic.severity === 'warning'
-          ? `${describeDiagnostic(diagnostic)} (warning)`
-          : describeDiagnostic(diagnostic),
-      );
-    }
-    io.err(`${io.color.red('error:')} ${error.message}`);
-    const hint = withSlowHint(error.timedOut, error.hint);
-    if (hint) io.err(`  ${hint}`);
-    return;
+/** Prints an error for the user, with its places and its hint. */
+export function reportError(error: BootstrapError, io: Io): void {
+  // without a prefix, like compilers, so that editors can find the place
+  for (const diagnostic of uniqueDiagnostics(error.diagnostics)) {
+    io.err(
+      diagnostic.severity === 'warning'
+        ? `${describeDiagnostic(diagnostic)} (warning)`
+        : describeDiagnostic(diagnostic),
+    );
   }
-  const { name, message, stack } = error instanceof Error ? error : new Error(String(error));
-  io.err(`${io.color.red('internal error:')} ${name}: ${message}`);
-  io.err(
-    verbose
-      ? (stack ?? '')
-      : '  This is a bug in bootstrap. Run the command again with --verbose, and report the output.',
-  );
+  io.err(`${io.color.red('error:')} ${error.message}`);
+  const hint = withSlowHint(error.timedOut, error.hint);
+  if (hint) io.err(`  ${hint}`);
 }
 
 /** Prints the error as data for `-o json` and `-o yaml`, so that scripts always find data on stdout. */

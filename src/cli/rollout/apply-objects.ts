@@ -60,7 +60,7 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
   io.result({ cluster: name, ...applied }, () => done);
   if (!applied.unregistered.length) return 0;
   // the result lists the applied objects; this reports the missing nodes
-  reportError(notRegistered(applied.unregistered, seconds), io, false);
+  reportError(notRegistered(applied.unregistered, seconds), io);
   return EXIT_STATUS.failed;
 }
 

@@ -206,6 +206,6 @@ export function exitStatusWithSkipped(io: Io, unreached: ReadonlyMap<string, Boo
     : `${first[0]} was skipped because it is unreachable: ${errorTextOn(...first)}`;
   const hint = 'once this is fixed, run the same command again';
   const timedOut = [...unreached.values()].some(isTimeout);
-  reportError(new BootstrapError('unreachable', message, { hint, timedOut }), io, false);
+  reportError(new BootstrapError('unreachable', message, { hint, timedOut }), io);
   return EXIT_STATUS.unreachable;
 }

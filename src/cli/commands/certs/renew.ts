@@ -107,7 +107,7 @@ function reportFailedWorkers(io: Io, failed: ReadonlyMap<string, BootstrapError>
   const reasons = [...failed].map(([node, error]) => `${node}: ${errorTextOn(node, error)}`);
   const message = [`the renewal failed on ${count(failed.size, 'worker')}:`, ...reasons].join('\n  ');
   const hint = 'once this is fixed, run the same command again';
-  reportError(new BootstrapError(code, message, { hint, timedOut: [...failed.values()].some(isTimeout) }), io, false);
+  reportError(new BootstrapError(code, message, { hint, timedOut: [...failed.values()].some(isTimeout) }), io);
   return EXIT_STATUS[code];
 }
 
