@@ -1,13 +1,4 @@
-import {
-  appendFileSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  renameSync,
-  rmSync,
-  watch,
-  writeFileSync,
-} from 'node:fs';
+import { appendFileSync, mkdirSync, readdirSync, readFileSync, rmSync, watch, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { crictl } from './cri.ts';
 import { createRuntime } from './runtime.ts';
@@ -36,12 +27,13 @@ function systemctl(words: readonly string[]) {
 
 async function answer(name: string): Promise<void> {
   const path = join(requests, name);
-  const [program, ...words] = readFileSync(`${path}.asked`, 'utf8').split('\n').slice(0, -1);
+  const [program, ...words] = readFileSync(`${path}.arguments`, 'utf8').split('\n').slice(0, -1);
   rmSync(`${path}.asked`);
   const { status, out = '', error = '' } = await (program === 'crictl' ? crictl(runtime, words) : systemctl(words));
-  if (error) writeFileSync(`${path}.error`, `${error}\n`);
-  writeFileSync(`${path}.done`, `${status}\n${out}`);
-  renameSync(`${path}.done`, `${path}.answered`);
+  writeFileSync(`${path}.error`, error && `${error}\n`);
+  writeFileSync(`${path}.out`, out);
+  // opened for reading too, so that it does not block if the caller was killed
+  writeFileSync(`${path}.status`, `${status}\n`, { flag: 'w+' });
 }
 
 function look(): void {
