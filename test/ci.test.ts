@@ -1,10 +1,12 @@
 import { spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { readdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { changedSinceBuild } from './fresh-build.ts';
+import { filesOfPart, testFiles, unitFiles } from './selection.ts';
 import { emptyDir } from './support/cli.ts';
-import { below, ROOT } from './support/manual.ts';
+import { below, ROOT, read } from './support/manual.ts';
 import { needTool } from './support/tools.ts';
 
 test.runIf(needTool('actionlint'))('the workflows pass actionlint', () => {
@@ -13,6 +15,41 @@ test.runIf(needTool('actionlint'))('the workflows pass actionlint', () => {
     encoding: 'utf8',
   });
   expect([stdout, status]).toEqual(['', 0]);
+});
+
+test('the workflows pin each action by its commit', () => {
+  const uses = below('.github/workflows', '.yml').flatMap((file) => read(file).match(/(?<=uses: )[^.]\S+/g) ?? []);
+  expect(uses.length).toBeGreaterThan(0);
+  expect(uses.filter((action) => !/@[0-9a-f]{40}$/.test(action))).toEqual([]);
+});
+
+test.each([1, 4, 7])('%i parts of .ci/run have each test file once', (count) => {
+  const parts = Array.from({ length: count }, (_, index) => filesOfPart(`${index + 1}/${count}`));
+  expect(parts.flat().sort()).toEqual(testFiles());
+  expect(parts[0]).toContain('test/ci.test.ts');
+  expect(() => filesOfPart(`${count + 1}/${count}`)).toThrow('is not a part');
+});
+
+test('the unit tests include no file that runs the built program through a helper', () => {
+  const files = unitFiles();
+  expect(files).toContain('test/kubernetes/versions/facts.test.ts');
+  expect(files).not.toContain('test/cli/render.test.ts');
+});
+
+test('a missing build and an edited source are noticed before the tests', () => {
+  const root = emptyDir();
+  const write = (path: string, time: number) => {
+    writeFileSync(join(root, path), '');
+    utimesSync(join(root, path), time, time);
+  };
+  for (const folder of ['src', 'templates', 'profiles', 'dist']) mkdirSync(join(root, folder));
+
+  write('src/main.ts', 1);
+  expect(changedSinceBuild(root)).toBe('src/main.ts');
+  write('dist/LICENCES.txt', 2);
+  expect(changedSinceBuild(root)).toBeUndefined();
+  write('templates/etcd.hbs', 3);
+  expect(changedSinceBuild(root)).toBe('templates/etcd.hbs');
 });
 
 describe.runIf(process.platform === 'linux' && needTool('bash'))('.ci/vms', () => {

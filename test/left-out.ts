@@ -2,14 +2,11 @@ import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Reporter, TestModule } from 'vitest/node';
+import { secondsOf } from './selection.ts';
 import { LEFT_OUT } from './support/tools.ts';
 
 /** For `onConsoleLog`: whether to print this immediately. The reasons for skipped tests are printed once, at the end. */
 export const isSeenAtOnce = (text: string): boolean => !text.startsWith(LEFT_OUT);
-
-/** The duration in the tag of a slow file; 0 for other files. */
-export const secondsOf = (path: string): number =>
-  Number(/@module-tag slow: (\d+) s/.exec(readFileSync(path, 'utf8'))?.[1] ?? 0);
 
 const TESTS = fileURLToPath(new URL('.', import.meta.url));
 

@@ -2,8 +2,12 @@ import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { configDefaults, defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
-import { isSeenAtOnce, leftOutReporter, provenBefore, secondsOf, slowFiles } from './left-out.ts';
+import { isSeenAtOnce, leftOutReporter, provenBefore, slowFiles } from './left-out.ts';
 import { scratchDir } from './scratch.ts';
+import { filesOfPart, secondsOf } from './selection.ts';
+
+/** Set by .ci/run. */
+const PART = process.env['TEST_PART'];
 
 /** Starts the slowest files first, so that all cores are busy until the end. */
 class LongestFirst extends BaseSequencer {
@@ -17,7 +21,8 @@ class LongestFirst extends BaseSequencer {
 export default defineConfig({
   test: {
     root: fileURLToPath(new URL('..', import.meta.url)),
-    include: ['test/**/*.test.ts'],
+    include: PART ? [...filesOfPart(PART)] : ['test/**/*.test.ts'],
+    globalSetup: ['test/fresh-build.ts'],
     // needs the rig: npm run e2e
     exclude: [
       ...configDefaults.exclude,
