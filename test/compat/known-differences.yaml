@@ -12,6 +12,13 @@
 #   values/RELEASE                 the values of a chart in a new cluster
 #   update, update/values/RELEASE  the exit status and the values after `apply` in the cluster of the earlier release
 
+- changelog: user-data has new scripts, and is compressed differently
+  releases: [a7540a9a]
+  differences:
+    - "*: user-data/*/{install,fetch,packages,machine,etcd-data}.sh bytes: * → *"
+
+# 0.5.0
+
 - changelog: user-data has new scripts
   releases: [2285306, cb1ff91, bd70f61, c781eeff, 564c1ee7, 9c30d526, 4ed19357]
   differences:
