@@ -110,8 +110,11 @@ const KEPT_NAMES = ['find_program', 'here', 'what', 'root'];
 
 const LETTERS = 'abcdefghijklmnopqrstuvwxyz';
 
-/** The places where a word is certainly a variable: an expansion, an assignment that begins a line, or the variable of a loop. */
-const VARIABLE = /(?<=\$\{?)[a-z]\w+|(?<=^ *)[a-z]\w+(?==)|(?<=\bfor )[a-z]\w+(?= in |; do)/gm;
+/**
+ * The places where a word is certainly a variable: an expansion, an assignment that begins a line, or the variable of a loop.
+ * `source=*)` is a pattern of `case`.
+ */
+const VARIABLE = /(?<=\$\{?)[a-z]\w+|(?<=^ *)[a-z]\w+(?==(?![^\s(]*\)))|(?<=\bfor )[a-z]\w+(?= in |; do)/gm;
 
 /**
  * Also shortens the names that cannot be words of a message or names of programs.

@@ -1,0 +1,11 @@
+import { expect, test } from 'vitest';
+import type { Layout } from '../../../src/publish/user-data/scripts.ts';
+import { SCRIPTS } from '../../support/user-data-machine.ts';
+
+/** The `case` patterns for arguments such as `source=10.244.0.0/16`. */
+const argumentPatterns = (layout: Layout) => SCRIPTS.only({}, layout).install.match(/\w+=\*\)/g);
+
+test.each(['packed', 'compressed'] as const)('the %s script recognizes all arguments for firewalld', (layout) => {
+  expect(argumentPatterns(layout)).toEqual(argumentPatterns('readable'));
+  expect(argumentPatterns(layout)).toContain('source=*)');
+});
