@@ -12,7 +12,7 @@ import { isSelfIssued, joinPem, readCertificate, shareAuthority } from './x509/c
 import { keyAlgorithm, privateKey, publicPem } from './x509/keys.ts';
 import { findExcludedName } from './x509/name-constraints.ts';
 import { issueReproducibly } from './x509/reproducible.ts';
-import { type Issuing, issueAuthority, issueLeaf } from './x509/x509.ts';
+import { BACKDATED_MS, type Issuing, issueAuthority, issueLeaf } from './x509/x509.ts';
 
 export interface EnsureOptions extends Sources {
   /** Certificates with less time left than this are renewed, in milliseconds. Default: `renewalWindow`. */
@@ -155,7 +155,10 @@ async function makeLeaves(
       const { algorithm, certValidity: validity } = inventory;
       const stored = verdict.leaf.key;
       const key = stored && keyHasAlgorithm(stored, algorithm) ? stored : undefined;
-      const pair = await issueReproducibly(entry, signer, { now: sources.reproducibleAt, validity, algorithm, key });
+      // `certs check` sees only the stored certificate, so this one must not expire earlier
+      const storedAt = (certificate?.notBefore ?? 0) + BACKDATED_MS;
+      const now = new Date(Math.max(sources.reproducibleAt.getTime(), Math.min(storedAt, sources.now.getTime())));
+      const pair = await issueReproducibly(entry, signer, { now, validity, algorithm, key });
       return { verdict, entry, pair };
     }
 

@@ -23,7 +23,7 @@ import type { USER_DATA_OPTIONS } from '../definitions/create.ts';
 import type { Io } from '../io.ts';
 import { parseTime, reportDiagnostics, wrap } from '../output/format.ts';
 import { noteRendered } from '../output/render-text.ts';
-import { warnOfUndelivered } from '../output/undelivered-text.ts';
+import { reportRenewal, warnOfUndelivered } from '../output/undelivered-text.ts';
 import { adviceText, newTokenText, userDataData, userDataText, withoutPackages } from '../output/user-data-text.ts';
 import { withRun } from '../run.ts';
 import { requireCompleteOutput } from '../streams.ts';
@@ -65,7 +65,9 @@ function hooksOf({ ttl = '7d' }: UserDataOptions, io: Io): UserDataHooks {
       io.progress('');
       // user-data contains no API objects
       if (saved) noteRendered(io, { ...saved, objects: undefined });
-      warnOfUndelivered(io, rendered.undelivered);
+      const hasRenewed = saved?.pki.some(({ kind }) => kind !== 'created');
+      const report = hasRenewed ? reportRenewal : warnOfUndelivered;
+      report(io, rendered.undelivered);
       // now, because this run may still fail, and the next one finds no change
       reportDiagnostics(needsApply, io);
     },

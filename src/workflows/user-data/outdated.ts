@@ -18,6 +18,7 @@ import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isMap, parseJson } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
+import { previewOverridden } from './render.ts';
 
 /** Has a {@link Source} for each file, by its path from the cluster directory. It also lists the files of `--out`. */
 const RECORD = join(USER_DATA, '.sources.json');
@@ -121,7 +122,11 @@ function sourceDigest(
 
 async function tryRendering(space: Workspace, options: () => ClusterOptions): Promise<RenderedCluster | undefined> {
   try {
-    const loaded = await loadChecked(space, options());
+    const given = options();
+    const loaded = await loadChecked(space, given);
+    // a group is an override too, but has no certificates
+    const hasOverrides = !given.onlyWorkers && (given.set?.length || given.profile?.length);
+    if (hasOverrides) return { space, loaded, rendered: await previewOverridden({ space, loaded }) };
     return { space, loaded, rendered: await renderClusterDirectory(space, loaded, { dryRun: true, renewBefore: 0 }) };
   } catch (error) {
     if (error instanceof BootstrapError) return undefined;

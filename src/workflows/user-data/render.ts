@@ -83,6 +83,12 @@ async function renderOverridden(
   };
 }
 
+/** The files that user-data with `--set` or `--profile` gets now, without a renewal. Writes nothing. */
+export async function previewOverridden(directory: ClusterDirectory): Promise<RenderedDirectory> {
+  const plain = await loadWithoutOverrides(directory);
+  return renderReproducibly(directory, plain?.cluster, { renewBefore: 0 });
+}
+
 /** Undefined if the cluster file is not valid without them. */
 async function loadWithoutOverrides({ space, loaded }: ClusterDirectory): Promise<CheckedCluster | undefined> {
   try {

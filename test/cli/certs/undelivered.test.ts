@@ -2,6 +2,7 @@ import { cpSync, existsSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:https';
 import { join } from 'node:path';
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest';
+import { parse } from 'yaml';
 import { day } from '../../../src/pki/checks/life.ts';
 import { readCertificate } from '../../../src/pki/x509/certificate.ts';
 import { bootstrapHere, emptyDir } from '../../support/cli.ts';
@@ -68,6 +69,25 @@ describe('renewed certificates that no command has installed', { timeout: 300_00
   test('are reported by `user-data --set`', async () => {
     const { onDay, expiry } = await cluster();
     expect((await onDay(340, 'user-data --set spec.apiServer.extraArgs.v=2')).stderr).toContain(expiry);
+  });
+
+  test('are reported by `user-data` if it has replaced them early', async () => {
+    const { dir, onDay, expiry } = await cluster();
+    rmSync(join(dir, `${SERVED}.key`));
+    expect((await onDay(100, 'user-data')).stderr).toContain(expiry);
+  });
+
+  test('do not outlive those that `user-data --set` issues instead, whose file is not called outdated', async () => {
+    const { dir, read, onDay } = await cluster();
+    await onDay(100, 'certs renew apiserver');
+    rmSync(join(dir, 'nodes'), { recursive: true });
+    const { stderr } = await onDay(101, 'user-data --readable --set spec.apiServer.certSANs=[other.example.com]');
+    expect(stderr).not.toContain('outdated');
+
+    const files: { path: string; content: string }[] = parse(read('user-data/cp1.yaml')).write_files;
+    const issued = files.find(({ path }) => path.endsWith('/pki/apiserver.crt'))?.content ?? '';
+    expect(issued).not.toBe(read(`${SERVED}.crt`));
+    expect(readCertificate(issued).notAfter).toBe(readCertificate(read(`${SERVED}.crt`)).notAfter);
   });
 
   test('are still known after a merge conflict in the record', async () => {
