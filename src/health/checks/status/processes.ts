@@ -31,7 +31,7 @@ export function processFindings(status: NodeStatus, seen: NodeState, observed: C
 function componentFinding(
   { component, state, cause, detail }: ComponentStatus,
   seen: NodeState,
-  { etcd, members: nodes, data = NO_DAMAGE }: ClusterObservation,
+  { etcd, members: nodes, data = NO_DAMAGE, needsRecovery }: ClusterObservation,
 ): Finding | undefined {
   const on = { component };
   const members = etcd.kind === 'seen' ? etcd.view.members : [];
@@ -46,7 +46,9 @@ function componentFinding(
       return finding('error', cause, undefined, on);
     case 'etcd-damaged': {
       const fromMembers = data.damaged.size > 1 ? 'members-for-several' : 'members';
-      const source = canRebuild(data, members, nodes.length) ? fromMembers : 'best-copy';
+      // slow members still have their data, and may have a quorum
+      const isOnlySlow = !needsRecovery && !data.disputed.length && hasSlowMember(etcd);
+      const source = isOnlySlow || canRebuild(data, members, nodes.length) ? fromMembers : 'best-copy';
       const isEmpty = isReached(seen) && !seen.contact.facts.etcdData.length;
       return finding('error', cause, { detail, source, isEmpty }, on);
     }
@@ -63,6 +65,11 @@ function componentFinding(
         on,
       );
   }
+}
+
+function hasSlowMember(etcd: ClusterObservation['etcd']): boolean {
+  if (etcd.kind === 'seen') return etcd.view.slowNodes.length > 0;
+  return etcd.kind === 'silent' && Boolean(etcd.slow?.size);
 }
 
 /** Errors of Go's standard library, of etcd, client-go and kube-vip whose cause is outside of the process, and has a check of its own. */

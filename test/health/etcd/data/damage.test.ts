@@ -90,6 +90,16 @@ test('the record of a failed attempt to move the data aside counts only until et
   expect(await report()).toBeUndefined();
 });
 
+test.each([
+  [false, 'bootstrap nodes replace cp2'],
+  [true, 'bootstrap recover'],
+])('with a damaged member and slow ones, and too little data: %s, `status` advises `%s`', (needsRecovery, command) => {
+  const data = judgeMembers(new Map([['cp2', { kind: 'log', evidence: '' }]]), [], false);
+  const etcd = { kind: 'silent', why: 'timeout', slow: new Map([['cp1', 'timeout']]) } as const;
+  const problems = problemsOf(wellCluster({ data, etcd, needsRecovery }));
+  expect(problems.find(({ cause }) => cause === 'etcd-damaged')?.hint).toContain(command);
+});
+
 test('`status` blames the minority, and advises no replacement without a majority', () => {
   const [RIGHT, WRONG, OTHER] = [dataAt(20), dataAt(20, { corrupt: [5, 1] }), dataAt(20, { corrupt: [5, 2] })];
   const exited = new Map([['cp1', { kind: 'disagreement', evidence: '' } as const]]);
