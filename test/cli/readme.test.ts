@@ -121,7 +121,7 @@ test('no command has a comment, which an interactive zsh would pass as arguments
 });
 
 test('the command for the tests is what CI runs with only Node.js and git', () => {
-  const inCi = read('.ci/run').match(/(?<=^PATH=\$bare )npm \w+/gm);
+  const inCi = read('.ci/run').match(/(?<=\bPATH=\$bare )npm \w+/gm);
   expect(TESTS).toEqual([inCi?.join(' && ')]);
 });
 

@@ -35,6 +35,7 @@ vi.mock(import('../../../src/health/state/generations.ts'), async (original) => 
 }));
 vi.mock(import('../../../src/operation/connections.ts'), () => ({
   apisOf: () => [],
+  refreshAll: async () => {},
   withConnections: async (_run, { machines = new Set() }, work) => {
     const workers = [...machines].filter((name) => name.startsWith('w'));
     const unreachable = new Map(
