@@ -54,7 +54,7 @@ async function requestsCheck(existing: readonly string[]): Promise<boolean> {
   await bootstrapHere(dir, 'init');
   const input = {
     ...(await renderInMemory(await openCluster({ dir }, 'keep'))),
-    connections: connectionsTo({ what: 'the apiserver', request }, [true]),
+    connections: connectionsTo({ what: 'the apiserver', request, get: async () => undefined }, [true]),
     access: 'ssh',
     objectLock: { hold: async () => {} },
     workers: [],
