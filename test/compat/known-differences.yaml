@@ -16,6 +16,11 @@
   releases: [a7540a9a]
   differences:
     - "*: user-data/*/{install,fetch,packages,machine,etcd-data}.sh bytes: * → *"
+- changelog: the check for missing etcd data fits more often
+  releases: [a7540a9a]
+  differences:
+    - "aws-*: user-data/aws/*/{etcd-data.sh,bootstrap-etcd-data.service}: added"
+    - "aws-*: user-data/aws/*/30-user-data.conf line[{[Unit],Wants=bootstrap-etcd-data.service}]: added"
 
 # 0.5.0
 
