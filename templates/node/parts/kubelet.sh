@@ -61,7 +61,7 @@ stop_sandbox() {
   pod_cgroups "$1"
   [ -n "$groups" ] || pod_cgroups "$(printf '%s' "$1" | tr - _)"
   for group in $groups; do
-    cat -- "$group"/*/cgroup.procs | while read -r process; do [ "$process" = 0 ] || kill -KILL "$process"; done
+    cat -- "$group"/*/cgroup.procs | while read -r pod_process; do [ "$pod_process" = 0 ] || kill -KILL "$pod_process"; done
   done
 }
 
