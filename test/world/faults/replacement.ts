@@ -176,6 +176,9 @@ export async function playInterruption(world: World, interruption: Interruption,
     expect(names, name).toEqual(expect.arrayContaining(written));
   }
 
+  // the cluster is healthy without the rest of the killed command, so `status` does not ask for it
+  if (stop === 'promoted' && !lost) await done(start(dir, 'apply --objects --yes'));
+
   // the first directory may still have the record, but its next replacement must prepare etcd again
   const again = await start(world.dir, `nodes replace ${node} --user-data --dry-run`).ended;
   expect(again.stdout, again.stderr).toContain('permanently remove its etcd member');
