@@ -42,7 +42,7 @@ export function tryDirectApi(cluster: Cluster, pki: Pki, signal: AbortSignal): P
 function noAccessError(ssh: BootstrapError, api: BootstrapError): BootstrapError {
   const forSsh = ssh.hint ? `. For SSH, ${ssh.hint}` : '';
   return new BootstrapError('unreachable', `${api.message}\nSSH fails too: ${ssh.message}`, {
-    hint: `this command needs the API or SSH. For the API, check DNS, load balancer and firewall${forSsh}`,
+    hint: `\`bootstrap status\` shows more. This command needs the API or SSH. For the API, check DNS, load balancer and firewall${forSsh}`,
     timedOut: ssh.timedOut || api.timedOut,
   });
 }

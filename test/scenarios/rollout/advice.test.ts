@@ -82,7 +82,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     test('point to `status` if no API server responds, and `status` reports the unreachable node', async () => {
       await given().node('cp1').kill();
       const { stderr } = run(given().dir, ['token', 'create'], { status: 69 });
-      expect(stderr).toMatch(/error: no apiserver is ready \(cp1: .+\)\n {2}`bootstrap status` shows more/);
+      expect(stderr).toMatch(/no apiserver .*\nSSH fails too: cp1: .+\n {2}`bootstrap status` shows more/s);
       const { stdout } = run(given().dir, ['status'], { status: 2 });
       expect(stdout.replaceAll(/\s+/g, ' ')).toMatch(/cp1.* cannot be reached/);
     });
