@@ -48,7 +48,7 @@ export function trackRenewals(store: PkiStore, loaded: CheckedCluster, options: 
   const record = (overwritten: Overwritten) => {
     const { node, name, before } = overwritten;
     const key = keyOf(overwritten);
-    // a rotation checks the delivery of its own certificates
+    // a rotation verifies that its certificates were delivered
     if (hasNewIssuer(overwritten) && store.read(JOURNAL)) return void replaced.delete(key);
     // after two renewals without a delivery, the node still has the oldest certificate
     if (replaced.has(key) || !isRenewal(overwritten, options)) return;

@@ -29,7 +29,7 @@ async function sharedCluster() {
 }
 
 describe('a cluster directory in git', { timeout: 300_000 }, () => {
-  test('keeps its recipients while it is decrypted, whoever encrypts it, and during a rotation', async () => {
+  test('keeps its recipients while it is decrypted, if any user encrypts it, and during a rotation', async () => {
     const { dir, read, run, pki } = await sharedCluster();
     appendFileSync(join(dir, 'pki/recipients.txt'), '# the last one is Bob\n');
     const before = read('pki/recipients.txt');

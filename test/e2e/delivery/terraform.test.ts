@@ -134,7 +134,7 @@ describe('the Terraform example, with encrypted keys and without an SSH key', { 
     expect(await poolToken()).not.toBe(old);
   });
 
-  test('revokes the token, and nobody has ever logged in', async () => {
+  test('revokes the token, and no machine has had an SSH login', async () => {
     const token = (await poolToken()) ?? '';
     expect(await isAccepted(token)).toBe(true);
 

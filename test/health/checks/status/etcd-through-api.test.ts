@@ -30,7 +30,7 @@ test('an alarm is a problem, although the pod is ready', () => {
   expect(problems).toMatchObject([{ node: 'cp3', severity: 'error' }]);
 });
 
-test('a large database is no problem if its quota is unknown', () => {
+test('a large database is not reported if its quota is unknown', () => {
   const large = { dbSize: 3e9, dbSizeInUse: 3e9, dbSizeQuota: undefined };
   expect(statusWith(NAMES.map((name) => queried(name, large))).problems).toEqual([]);
 });
