@@ -45,9 +45,12 @@ def alpine():
     return [flat(*distroless(), busybox(f"{RIG}/bin/busybox"))]
 
 
+def iptables(folder, *kinds):
+    return [f"{folder}{family}tables{kind}{end}" for family in ("ip", "ip6") for kind in kinds for end in ("", "-save", "-restore")]
+
+
 def netfilter():
-    tables = [f"/usr/sbin/{family}tables{kind}{end}" for family in ("ip", "ip6") for kind in ("", "-nft") for end in ("", "-save", "-restore")]
-    return from_hosts(*tables, "/usr/lib/x86_64-linux-gnu/xtables", "/usr/sbin/nft", "/etc/protocols")
+    return from_hosts(*iptables("/usr/sbin/", "", "-nft"), "/usr/lib/x86_64-linux-gnu/xtables", "/usr/sbin/nft", "/etc/protocols")
 
 
 def distroless_iptables():
@@ -57,6 +60,17 @@ def distroless_iptables():
 
 def flannel():
     return [*alpine(), step("apk-upgrade"), netfilter(), step("wireguard-tools")]
+
+
+def kube_router():
+    tools = [f"/usr/sbin/{name}" for name in ("ipset", "ip", "ipvsadm", "conntrack")]
+    packages = netfilter() | from_hosts(*iptables("/usr/sbin/", "-legacy"), *tools, "/bin/bash")
+    return [*alpine(), packages, *map(step, ["bashrc", "profile", "vimrc", "motd", "cni-install"])]
+
+
+def wrapper_links():
+    """`/iptables-wrapper install` creates its links next to itself, outside of PATH. So `iptables` is always Alpine's default, nft."""
+    return {name: link("/iptables-wrapper") for name in iptables("", "")}
 
 
 def haproxy():
@@ -80,10 +94,11 @@ def has_etcdutl(tag):
     return patch > {5: 21, 6: 4}.get(minor, -1)
 
 
-def image(repository, source, base, programs, entrypoint=None, *, cmd=None, user=None, setcap=None, above=(), tags=(), when=lambda tag: True):
+def image(repository, source, base, programs, entrypoint=None, *, cmd=None, user=None, workdir=None, setcap=None, above=(), tags=(),
+          when=lambda tag: True):
     """base: returns its layers. programs: their paths in the image, or PATH=NAME if the name in DIR differs; each is a layer, unless a comma
     joins them. setcap: the one with cap_net_bind_service=+ep. above: the layers after the programs."""
-    config = {"Entrypoint": entrypoint and [entrypoint], "Cmd": cmd and [cmd], "User": user}
+    config = {"Entrypoint": entrypoint and [entrypoint], "Cmd": cmd and [cmd], "User": user, "WorkingDir": workdir}
     copies = [{path.split("=")[0]: re.split("[/=]", path)[-1] for path in layer.split(",")} for layer in programs.split()]
     return repository, source, base, copies, {key: value for key, value in config.items() if value}, setcap, above, tags, when
 
@@ -128,6 +143,9 @@ IMAGES = [
           above=[step("mk-docker-opts"), step("iptables-wrapper"), step("iptables-check"), step("iptables-links")]),
     image("ghcr.io/flannel-io/flannel-cni-plugin", "flannel-io/flannel: Documentation/kube-flannel.yml, which copies /flannel with `cp`",
           alpine, "/flannel", tags=TAGS["flannel-cni-plugin"]),
+    image("docker.io/cloudnativelabs/kube-router", "cloudnativelabs/kube-router: Dockerfile, without gobgp, curl and the CNI plugins",
+          kube_router, f"{BIN}/kube-router /iptables-wrapper", f"{BIN}/kube-router", workdir="/root", tags=("v2.11.1",),
+          above=[step("cni-plugins"), step("arch-check"), wrapper_links(), step("workdir")]),
     image("docker.io/library/haproxy", "docker-library/haproxy: Dockerfile.template",
           haproxy, "", "docker-entrypoint.sh", user="haproxy", tags=TAGS["haproxy"]),
     image("docker.io/osixia/keepalived", "osixia/container-keepalived: Dockerfile, without the service manager of its base",
