@@ -141,6 +141,12 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   };
 }
 
+/** The `spec` of a cluster file with its profiles and the defaults. Nothing is validated. */
+export function effectiveSpec(document: Tree, folders: readonly ProfileFolder[]): MapTree {
+  const { profiles } = resolveProfiles(chosenProfiles(document, undefined), folders);
+  return withDefaults(mergedSpec(profiles, document));
+}
+
 const isNode = (node: Tree) => asText(at(node, ['name'])) !== undefined && asList(at(node, ['addresses'])).length > 0;
 
 /** Removes the values that have an error, and nodes that are then incomplete. */

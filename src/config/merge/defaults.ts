@@ -1,3 +1,4 @@
+import { familyOf, isAddress } from '../../kubernetes/values/addresses.ts';
 import { etcdImageTag, minorFacts } from '../../kubernetes/versions/facts.ts';
 import { DEFAULT_VERSION, parseVersion } from '../../kubernetes/versions/version.ts';
 import type { Json } from '../../util/json.ts';
@@ -12,6 +13,10 @@ export const PUBLIC_PACKAGES = {
     dnfRepository: 'https://download.docker.com/linux/rhel/docker-ce.repo',
   },
 } as const;
+
+/** The default ranges, by IP family. */
+export const SERVICE_SUBNETS = { 4: '10.96.0.0/12', 6: 'fd00:96::/112' } as const;
+export const POD_SUBNETS = { 4: '10.244.0.0/16', 6: 'fd00:10:244::/56' } as const;
 
 interface Default {
   readonly path: readonly Segment[];
@@ -33,6 +38,11 @@ function minorAt(spec: Tree, ...path: readonly Segment[]): number | undefined {
   return 'error' in version ? undefined : version.minor;
 }
 
+function isIpv6First(spec: Tree): boolean {
+  const address = text(spec, 'nodes', 0, 'addresses', 0) ?? '';
+  return isAddress(address) && familyOf(address) === 6;
+}
+
 /** In order: later rules can use the results of earlier ones. kubeadm's defaults for the fields that kubeadm has. */
 const DEFAULTS: readonly Default[] = [
   byDefault(
@@ -45,12 +55,17 @@ const DEFAULTS: readonly Default[] = [
     DEFAULT_VERSION,
     'the newest patch of the most widely used minor version that this version of bootstrap supports',
   ),
-  byDefault('networking.serviceSubnet', '10.96.0.0/12', "kubeadm's default"),
+  byDefault(
+    'networking.serviceSubnet',
+    (spec) => (isIpv6First(spec) ? SERVICE_SUBNETS[6] : undefined),
+    'the first addresses of the nodes are IPv6',
+  ),
+  byDefault('networking.serviceSubnet', SERVICE_SUBNETS[4], "kubeadm's default"),
   byDefault(
     'networking.podSubnet',
     (spec) => {
       const services = text(spec, 'networking', 'serviceSubnet')?.split(',') ?? [];
-      const ranges = services.map((range) => (range.includes(':') ? 'fd00:10:244::/56' : '10.244.0.0/16'));
+      const ranges = services.map((range) => POD_SUBNETS[familyOf(range)]);
       return /^(?:flannel|cilium)$/.test(text(spec, 'networking', 'plugin') ?? '') ? ranges.join(',') : undefined;
     },
     'the usual range of flannel, for each IP family of the services; kube-controller-manager assigns each node a part of it',

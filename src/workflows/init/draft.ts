@@ -12,6 +12,7 @@ import type { AuthorityName } from '../../pki/pki.ts';
 import type { Endpoints } from '../../pki/records/endpoints.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, uniqueDiagnostics } from '../../util/errors.ts';
+import type { Ranges } from './ranges.ts';
 import { type Setting, withDiagnosticsAsWritten } from './settings.ts';
 
 /** The cluster file of `init` before it is validated, and what was found together with it. */
@@ -20,6 +21,8 @@ export interface Draft {
   readonly origin: ClusterOrigin;
   /** Fields that options set, other than `--set`. */
   readonly settings: readonly Setting[];
+  /** The ranges that were chosen for the addresses of the nodes. */
+  readonly ranges?: Ranges;
   readonly notes: readonly string[];
   /** The report of a conversion from kubeadm. */
   readonly conversion?: Conversion;

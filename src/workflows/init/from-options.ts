@@ -1,5 +1,6 @@
 import { basename, dirname } from 'node:path';
 import { Document, isCollection, isScalar } from 'yaml';
+import { effectiveSpec } from '../../config/load.ts';
 import { resolveProfiles } from '../../config/merge/profiles.ts';
 import { applySet, parsePath, withSets } from '../../config/merge/set-option.ts';
 import { checkNewClusterFile } from '../../config/read/read-file.ts';
@@ -15,11 +16,16 @@ import type { Json } from '../../util/json.ts';
 import type { Draft, GeneratedFile } from './draft.ts';
 import type { NewNode } from './new-node.ts';
 import { notInProfiles, PUBLIC_REPOSITORIES } from './packages.ts';
-import { setsOf, settingsOf } from './settings.ts';
+import { chooseRanges } from './ranges.ts';
+import { type Setting, setsOf, settingsOf } from './settings.ts';
 import type { ClusterDescription } from './source.ts';
 
-/** Generates the cluster file of a new cluster. @throws BootstrapError if it would be too large */
-export function draftFromOptions(space: Workspace, description: ClusterDescription): Draft {
+/**
+ * Generates the cluster file of a new cluster.
+ * @param mayBeRunning keeps the default ranges, because a running cluster cannot change them
+ * @throws BootstrapError if it would be too large
+ */
+export function draftFromOptions(space: Workspace, description: ClusterDescription, mayBeRunning = false): Draft {
   const shown = space.show(space.clusterFile);
   const text = clusterFileText(space, description);
   // the next steps take long for a text of this size
@@ -27,8 +33,16 @@ export function draftFromOptions(space: Workspace, description: ClusterDescripti
   const origin: Origin = { kind: 'option', text: 'bootstrap init' };
   const [tree] = readYaml({ file: shown, text, origin: () => origin }).documents;
   if (!tree) throw new BootstrapError('cluster-file', `${shown} would be too large`, { hint: 'list fewer workers' });
+
   const settings = settingsOf(description, description.machines ?? [], space);
-  const sets = setsOf(settings, description);
+  const givenSets = setsOf(settings, description);
+  const spec = effectiveSpec(givenSets.reduce(applySet, tree), space.profileFolders);
+  const ranges = mayBeRunning ? {} : chooseRanges(spec);
+  const rangeSettings = Object.entries(ranges).map(
+    ([field, value]): Setting => ({ source: 'bootstrap init', path: `spec.networking.${field}`, value }),
+  );
+
+  const sets = [...givenSets, ...setsOf(rangeSettings, {})];
   const file: GeneratedFile = {
     kind: 'generated',
     text: withSets(text, sets),
@@ -36,7 +50,7 @@ export function draftFromOptions(space: Workspace, description: ClusterDescripti
     tree: sets.reduce(applySet, tree),
     sourceErrors: [],
   };
-  return { file, origin: { kind: 'created' }, settings, notes: [] };
+  return { file, origin: { kind: 'created' }, settings: [...settings, ...rangeSettings], ranges, notes: [] };
 }
 
 /** The errors in the cluster file that this description would create. */

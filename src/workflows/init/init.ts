@@ -67,10 +67,10 @@ export async function initCluster(
   });
 }
 
-async function draftClusterFile(space: Workspace, { source, dryRun }: InitRequest): Promise<Draft> {
+async function draftClusterFile(space: Workspace, { source, dryRun, pkiDir }: InitRequest): Promise<Draft> {
   switch (source.kind) {
     case 'options':
-      return draftFromOptions(space, source.description);
+      return draftFromOptions(space, source.description, hasKeysOfCluster(space, pkiDir));
     case 'file':
       return draftFromFile(space, source.description);
     case 'kubeadm':
@@ -78,6 +78,11 @@ async function draftClusterFile(space: Workspace, { source, dryRun }: InitReques
     case 'running cluster':
       return keepExistingFile(space, await draftFromRunningCluster(space, source, dryRun), source);
   }
+}
+
+/** CAs may be prepared for a new cluster, but a service-account key usually comes from an existing one. */
+function hasKeysOfCluster({ dir }: Workspace, pkiDir = resolve(dir, 'pki')): boolean {
+  return ['sa.key', 'sa.pub'].some((file) => existsSync(resolve(pkiDir, file)));
 }
 
 function keysToImport({ origin }: Draft, { pkiDir }: InitRequest): CertificateOptions {

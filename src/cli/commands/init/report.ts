@@ -93,7 +93,7 @@ function whatWasDone({ draft: { origin }, loaded, dryRun }: InitResult): string 
   return `${dryRun ? 'Would create' : 'Created'} ${files}`;
 }
 
-function fileTable({ space, loaded: { cluster }, rendered }: InitResult): string {
+function fileTable({ space, draft, loaded: { cluster }, rendered }: InitResult): string {
   const { authorities, nodes } = rendered.identities;
   // admin and super-admin
   let certificates = authorities.size + 2;
@@ -101,6 +101,10 @@ function fileTable({ space, loaded: { cluster }, rendered }: InitResult): string
   const isInside = dirname(space.clusterFile) === space.dir;
   const rows = [
     [isInside ? basename(space.clusterFile) : space.show(space.clusterFile), 'your cluster file'],
+    ...Object.entries(draft.ranges ?? {}).map(([field, range]) => [
+      `  ${field}`,
+      `${range}, chosen for the addresses of the nodes`,
+    ]),
     ['pki/', `${count(certificates, 'certificate')} and keys (${cluster.pki.algorithm}): back this up`],
     ['nodes/', `${nodeNames(cluster)}: ${filesPerNode(rendered)}, with the same paths as on the node`],
   ];
