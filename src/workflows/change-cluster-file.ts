@@ -11,13 +11,14 @@ import {
   type ClusterOptions,
   load,
   loadChecked,
+  loadUnchecked,
   type Workspace,
   withHint,
 } from '../operation/load-cluster.ts';
 import { chosenNodes } from '../operation/nodes.ts';
 import type { Run } from '../operation/run.ts';
 import { type AtomicFile, makeDirectory, removeFiles, writeFilesAtomic } from '../util/atomic-file.ts';
-import { BootstrapError, errorText } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorText } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
 import { type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
 import type { ApplyResult } from './apply/run-tasks.ts';
@@ -73,17 +74,23 @@ export interface CheckedChange extends Change {
   readonly write: () => Promise<void>;
 }
 
+export interface CheckOptions extends ClusterOptions {
+  readonly node?: readonly string[] | undefined;
+  /** Whether the change may resolve this error in the current file, such as too few nodes for a profile. */
+  readonly mayResolve?: (error: Diagnostic) => boolean;
+}
+
 /**
  * Decides on a change of the cluster file and checks the resulting cluster.
  * @throws BootstrapError with the errors in the cluster file before or after the change
  */
 export async function checkChange(
   space: Workspace,
-  options: ClusterOptions & { readonly node?: readonly string[] | undefined },
+  options: CheckOptions,
   decide: (input: ChangeInput) => Change | Promise<Change>,
 ): Promise<CheckedChange> {
   const current = readCurrent(space);
-  const { cluster } = await loadChecked(space, options, { text: asRead(current.text) });
+  const { cluster, errors } = await loadBeforeChange(space, options, current);
   chosenNodes(cluster, options.node);
   const change = await decide({ space, cluster, current });
   const { text, files = [], sources, explained } = change;
@@ -95,8 +102,36 @@ export async function checkChange(
     const loaded = await loadChecked(space, options, { text: asRead(text), sources });
     return { ...change, current, loaded, options, isEdit, write };
   } catch (error) {
-    throw explained && error instanceof BootstrapError ? explained(error) : error;
+    if (!(error instanceof BootstrapError)) throw error;
+    throw explained ? explained(error) : atCurrentLines(error, errors);
   }
+}
+
+/** @throws BootstrapError if the file has errors that the change cannot resolve */
+async function loadBeforeChange(space: Workspace, options: CheckOptions, current: CurrentFile) {
+  const file = { text: asRead(current.text) };
+  try {
+    const { cluster } = await loadChecked(space, options, file);
+    return { cluster, errors: [] };
+  } catch (error) {
+    if (!options.mayResolve || !(error instanceof BootstrapError) || error.code !== 'cluster-file') throw error;
+    const errors = error.diagnostics.filter(({ severity }) => severity === 'error');
+    if (!errors.every(options.mayResolve)) throw error;
+
+    const { cluster, omitted } = await loadUnchecked(space, options, file);
+    // without its invalid entries, the cluster no longer matches the text that is edited
+    if (omitted.length) throw error;
+    return { cluster, errors };
+  }
+}
+
+/** The changed file is not written, so errors that the current file has too are reported at their lines there. */
+function atCurrentLines(error: BootstrapError, current: readonly Diagnostic[]): BootstrapError {
+  if (!current.length) return error;
+  const diagnostics = error.diagnostics.map(
+    (found) => current.find(({ at, message }) => at?.path === found.at?.path && message === found.message) ?? found,
+  );
+  return new BootstrapError(error.code, error.message, { diagnostics, ...(error.hint && { hint: error.hint }) });
 }
 
 /** Normalizes the text of the cluster file: no byte-order mark, LF line endings. */

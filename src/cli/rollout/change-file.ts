@@ -6,6 +6,7 @@ import {
   type Change,
   type ChangeInput,
   type CheckedChange,
+  type CheckOptions,
   checkChange,
 } from '../../workflows/change-cluster-file.ts';
 import { applyOpened } from '../commands/apply.ts';
@@ -29,7 +30,7 @@ export type ChangeOptions = ApplyOptions & Parsed<typeof FILE_CHANGE>;
  * @param carryOut applies the changed file, and may do more
  */
 export async function changeFile(
-  options: ChangeOptions,
+  options: ChangeOptions & Pick<CheckOptions, 'mayResolve'>,
   name: string,
   decide: (input: ChangeInput) => Change | Promise<Change>,
   carryOut: typeof applyChange = applyChange,

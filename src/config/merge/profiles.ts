@@ -124,6 +124,9 @@ export function resolveProfiles(
   return { profiles: [...done.values()], diagnostics };
 }
 
+const GROWTH_HINT =
+  'for several control-plane nodes, replace "single" with "ha" in spec.profiles, and set spec.controlPlaneEndpoint';
+
 /** Checks the cluster against the requirements of its profiles. */
 export function* checkRequires(spec: MapTree, profiles: readonly Profile[]): Generator<Diagnostic> {
   const nodes = controlPlaneTrees(spec).length;
@@ -138,7 +141,7 @@ export function* checkRequires(spec: MapTree, profiles: readonly Profile[]): Gen
       yield errorAt(
         locate(spec, ['nodes']),
         message,
-        'change the number of control-plane nodes, or use another profile',
+        name === 'single' ? GROWTH_HINT : 'change the number of control-plane nodes, or use another profile',
       );
     }
     const missing = `is missing; profile "${name}" requires it`;

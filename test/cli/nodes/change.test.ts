@@ -123,3 +123,26 @@ test('`nodes add` says that new nodes join the control plane, and can put them i
   expect(readFileSync(join(dir, 'cluster.yaml'), 'utf8')).toContain('role: worker\n      group: gpu\n');
   expect((await add('w1=10.0.0.21', '--role', 'worker', '--group', 'gpu')).stderr).toContain('not in the group gpu');
 });
+
+test.each([
+  ['a profile that needs three nodes', 'profiles: [ha]', 1, 'add cp2=10.0.0.12 cp3=10.0.0.13', 0, 'are added'],
+  ['an even number of members', 'profiles: []', 2, 'add cp3=10.0.0.13', 0, 'is added'],
+  ['a profile that allows one node', 'profiles: [single]', 3, 'remove cp2 cp3', 0, 'are removed'],
+  ['still too few nodes', 'profiles: [ha]', 1, 'add cp2=10.0.0.12', 65, 'has 2 nodes, not at least 3'],
+  ['too many nodes', 'profiles: [single]', 1, 'add cp2=10.0.0.12 cp3=10.0.0.13', 65, 'replace "single" with "ha"'],
+  ['an unrelated error', 'networking: {vxlanPort: 8473}', 1, 'add w1=10.0.0.21 --role worker', 65, 'cluster.yaml:7:'],
+  ['a repeated address', '  - {name: w1, role: worker, addresses: [10.0.0.11]}', 1, 'remove w1', 65, 'is already the'],
+])('the file is validated as it will be: %s', async (_, lastLine, size, command, status, output) => {
+  const dir = emptyDir();
+  const file = join(dir, 'cluster.yaml');
+  const nodes = [1, 2, 3].slice(0, size).map((n) => `    - {name: cp${n}, addresses: [10.0.0.1${n}]}\n`);
+  const head = 'apiVersion: bootstrap/v1alpha1\nkind: Cluster\nspec:\n  controlPlaneEndpoint: api.example.com\n';
+  const before = `${head}  nodes:\n${nodes.join('')}  ${lastLine}\n`;
+  writeFileSync(file, before);
+
+  const ran = await bootstrapHere(dir, 'nodes', ...command.split(' '), '--no-apply');
+
+  expect(ran.stdout + ran.stderr).toContain(output);
+  expect(ran.status).toBe(status);
+  expect(readFileSync(file, 'utf8') !== before).toBe(status === 0);
+});

@@ -3,7 +3,7 @@ import type { DamagedMembers } from '../../../health/etcd/data/damage.ts';
 import type { ClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { nodeNamed } from '../../../operation/nodes.ts';
 import type { Run } from '../../../operation/run.ts';
-import { BootstrapError, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
+import { BootstrapError, type Diagnostic, EXIT_STATUS, replaceHint } from '../../../util/errors.ts';
 import { count, listed } from '../../../util/text.ts';
 import { editTasks, replaceTask } from '../../../workflows/apply/edit-tasks.ts';
 import { createNodeRemovalTask, deleteRemovedNodes } from '../../../workflows/apply/finish/removed-nodes.ts';
@@ -58,7 +58,7 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
       );
     return change;
   };
-  return changeFile(options, 'nodes add', decide, showing(options));
+  return changeFile({ ...options, mayResolve: () => true }, 'nodes add', decide, showing(options));
 }
 
 /** `nodes replace NAME`: sets a node up again. */
@@ -167,7 +167,9 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
       targets = change.removed;
       return change;
     };
-    return changeFile(options, 'nodes remove', decide, carryOut);
+    // only the number of nodes: with a repeated name or address, the wrong machine could be removed
+    const mayResolve = ({ at }: Diagnostic) => at?.path === 'spec.nodes';
+    return changeFile({ ...options, mayResolve }, 'nodes remove', decide, carryOut);
   }
   // a node that is no longer in the cluster file
   const [name = '', second] = names;
