@@ -131,6 +131,7 @@ export function buildCluster(
       podSubnets: cidrsIn(text('networking', 'podSubnet')).map((cidr) => cidr.text),
       dnsDomain: text('networking', 'dnsDomain'),
       plugin: (text('networking', 'plugin') || 'none') as Cluster['networking']['plugin'],
+      networkPolicy: asBoolean(at(spec, ['networking', 'networkPolicy'])),
       vxlanPort: asNumber(at(spec, ['networking', 'vxlanPort'])),
     },
     imageRepository: text('imageRepository'),

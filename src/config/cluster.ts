@@ -44,6 +44,8 @@ export interface Cluster {
     readonly dnsDomain: string;
     /** The pod network that `apply` installs. */
     readonly plugin: 'flannel' | 'cilium' | 'none';
+    /** Whether kube-router enforces NetworkPolicies next to flannel. */
+    readonly networkPolicy: boolean;
     /** Undefined = flannel's default, 8472. */
     readonly vxlanPort: number | undefined;
   };

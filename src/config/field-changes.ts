@@ -207,6 +207,10 @@ export const FIELD_CHANGES = {
     note: 'a Node that already has a provider ID keeps it. To change that ID, run `bootstrap nodes replace`',
   },
   'spec.loadBalancer.services': { restarts: ['load balancer'] },
+  'spec.networking.networkPolicy': {
+    restarts: [],
+    note: 'the existing NetworkPolicies begin or cease to apply, and the plan lists them. Turning it off removes the rules of kube-router from the nodes',
+  },
   'spec.networking.vxlanPort': {
     restarts: [],
     note: 'a change restarts flannel on one node at a time. Until all nodes use the new port, pods on different nodes cannot connect to each other',

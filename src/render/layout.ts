@@ -72,6 +72,7 @@ export const PORTS = {
   haproxyHealth: 7446,
   etcdMetricsProxy: 2382,
   nodeMetricsProxy: 10349,
+  kubeRouterHealth: 20244,
   /** UDP; the default of the kernel and of flannel. */
   vxlan: 8472,
 } as const;

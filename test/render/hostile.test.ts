@@ -92,6 +92,7 @@ function withStrings(next: () => string): Cluster {
       podSubnets: [next()],
       dnsDomain: next(),
       plugin: 'none' as const,
+      networkPolicy: false,
       vxlanPort: undefined,
     },
     imageRepository: next(),

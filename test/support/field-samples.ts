@@ -322,7 +322,12 @@ export const SAMPLES: Readonly<Record<Site, Block>> = {
     'spec.encryption.kms.name': 'other',
     'spec.encryption.kms.endpoint': 'unix:///run/kms/other.sock',
   },
-  single: { 'spec.transport': 'local', 'spec.nodes[0].addresses': ['10.0.0.19'], 'spec.networking.vxlanPort': 8472 },
+  single: {
+    'spec.transport': 'local',
+    'spec.nodes[0].addresses': ['10.0.0.19'],
+    'spec.networking.vxlanPort': 8472,
+    'spec.networking.networkPolicy': true,
+  },
   held: {
     'spec.loadBalancer.interface': 'eth1',
     'spec.loadBalancer.services': true,

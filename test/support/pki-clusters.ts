@@ -53,6 +53,7 @@ export function testCluster(options: ClusterOptions = {}): Cluster {
       podSubnets: [],
       dnsDomain: options.dnsDomain ?? 'cluster.local',
       plugin: 'none' as const,
+      networkPolicy: false,
       vxlanPort: undefined,
     },
     etcd: options.externalEtcd

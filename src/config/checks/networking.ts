@@ -9,7 +9,7 @@ import {
   unusableAddress,
 } from '../../kubernetes/values/addresses.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
-import { asList, asStrings, asText, at, type MapTree, type Tree } from '../tree.ts';
+import { asBoolean, asList, asStrings, asText, at, type MapTree, type Tree } from '../tree.ts';
 
 /** Service and pod networks: large enough, not overlapping each other or the nodes, with matching IP families. */
 export function* checkNetworking(spec: MapTree): Generator<Diagnostic> {
@@ -21,6 +21,28 @@ export function* checkNetworking(spec: MapTree): Generator<Diagnostic> {
   if (serviceTree) yield* checkServices(spec, serviceTree, services);
   if (podTree && pods.length) yield* checkPods(podTree, pods, services);
   for (const node of asList(at(spec, ['nodes']))) yield* checkNode(node, services, pods);
+  yield* checkNetworkPolicy(spec, pods);
+}
+
+function* checkNetworkPolicy(spec: MapTree, pods: readonly Cidr[]): Generator<Diagnostic> {
+  const setting = at(spec, ['networking', 'networkPolicy']);
+  if (!setting || !asBoolean(setting)) return;
+  if (asText(at(spec, ['networking', 'plugin'])) !== 'flannel') {
+    const hint = 'add `plugin: flannel`, or remove the field: Cilium and Calico enforce policies themselves';
+    yield errorAt(setting, 'has no effect without flannel', hint);
+    return;
+  }
+
+  // NewKRNode (kube-router: pkg/utils/node.go)
+  for (const node of asList(at(spec, ['nodes']))) {
+    const list = at(node, ['addresses']);
+    const families = asStrings(list).filter(isAddress).map(familyOf);
+    const missing = pods.find(({ family }) => !families.includes(family));
+    if (!list || !families.length || !missing) continue;
+
+    const message = `has no IPv${missing.family} address, which spec.networking.networkPolicy needs for the pods in ${missing.text}`;
+    yield errorAt(list, message, `add the node's IPv${missing.family} address`);
+  }
 }
 
 function* checkServices(spec: MapTree, tree: Tree, services: readonly Cidr[]): Generator<Diagnostic> {

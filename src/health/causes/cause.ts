@@ -86,6 +86,7 @@ export type Part =
   | 'files'
   | 'node'
   | 'pod-network'
+  | 'policies'
   | 'services';
 
 /** The kubelet and everything that it starts. */

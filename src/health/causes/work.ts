@@ -2,19 +2,25 @@ import { count, listed, timeInWords } from '../../util/text.ts';
 import { cause, type Part, type ProblemPlace } from './cause.ts';
 import { type PodError, podHint } from './network.ts';
 
-/** kube-proxy, flannel or CoreDNS. */
+/** kube-proxy, flannel, kube-router or CoreDNS. */
 interface OfWorkload {
-  readonly workload: 'kube-proxy' | 'flannel' | 'CoreDNS';
+  readonly workload: 'kube-proxy' | 'flannel' | 'kube-router' | 'CoreDNS';
   /** `daemonset kube-proxy`. */
   readonly object: string;
   readonly namespace: string;
 }
 
-const WORKLOAD_CODES = { 'kube-proxy': 'service-network', flannel: 'pod-network', CoreDNS: 'cluster-dns' } as const;
+const WORKLOAD_CODES = {
+  'kube-proxy': 'service-network',
+  flannel: 'pod-network',
+  'kube-router': 'pod-network',
+  CoreDNS: 'cluster-dns',
+} as const;
 
 const BROKEN_BY: Readonly<Record<OfWorkload['workload'], readonly Part[]>> = {
   'kube-proxy': ['services', 'dns'],
   flannel: ['pod-network', 'services', 'dns', 'workloads'],
+  'kube-router': ['policies'],
   CoreDNS: ['dns'],
 };
 

@@ -25,6 +25,7 @@ import {
   flannelView,
   kubeadmConfigView,
   kubeProxyView,
+  kubeRouterView,
   workerKubeletView,
 } from './views.ts';
 
@@ -89,7 +90,7 @@ export function fillObjectTemplates(cluster: Cluster, context: RenderContext): v
   workloads(cluster, context);
 }
 
-/** CoreDNS, flannel, kube-proxy and the objects for monitoring, unless they are disabled. */
+/** CoreDNS, flannel, kube-router, kube-proxy and the objects for monitoring, unless they are disabled. */
 export function workloads(cluster: Cluster, context: RenderContext): readonly ClusterObject[] {
   const make = objectsOf(cluster, context);
   const coreDns = () => {
@@ -103,6 +104,7 @@ export function workloads(cluster: Cluster, context: RenderContext): readonly Cl
     ...(cluster.networking.plugin === 'flannel'
       ? restartedWithConfig(make('cluster/flannel.yaml', flannelView(cluster)))
       : []),
+    ...(cluster.networking.networkPolicy ? make('cluster/kube-router.yaml', kubeRouterView(cluster)) : []),
     ...(cluster.proxy.disabled
       ? []
       : restartedWithConfig(

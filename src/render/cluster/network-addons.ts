@@ -89,7 +89,7 @@ export function policiesWithoutEffect(
   objects: readonly Named[],
 ): readonly Diagnostic[] {
   const policies = objects.filter(({ kind }) => kind === 'NetworkPolicy');
-  if (!policies.length) return [];
+  if (!policies.length || networking.networkPolicy) return [];
   const daemonSets = objects.filter(({ kind }) => kind === 'DaemonSet');
   const names = [...daemonSets.map(({ name }) => name), ...charts.map(chartName)];
   const images = daemonSets
@@ -98,6 +98,9 @@ export function policiesWithoutEffect(
   const hasFlannel = networking.plugin === 'flannel' || names.some((name) => networkPluginOf(name) === 'flannel');
   if (!hasFlannel || [...names, ...images].some((name) => ENFORCERS.test(name))) return [];
   const message = `flannel does not enforce NetworkPolicies, so they block no traffic: ${listed(policies.map(objectName))}`;
-  const hint = 'add kube-network-policies to addons/, or use Cilium or Calico as the network plugin';
+  const hint =
+    networking.plugin === 'flannel'
+      ? 'set spec.networking.networkPolicy to true'
+      : 'add kube-network-policies to addons/, or use Cilium or Calico as the network plugin';
   return [warningAt(undefined, message, hint)];
 }

@@ -5,6 +5,7 @@ import { etcdImageTag, minorFacts } from '../../kubernetes/versions/facts.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { below, type Json, type JsonMap, withEntries } from '../../util/json.ts';
 import { authorityOf } from '../credentials/kubeconfig.ts';
+import { PORTS } from '../layout.ts';
 import { apiServerUrl, defaultImage, machinesPlace } from '../view/common.ts';
 import { clusterDNS } from '../view/kubelet.ts';
 
@@ -70,6 +71,24 @@ export function flannelView(cluster: Cluster) {
     isIPv6First: cluster.controlPlaneNodes[0]?.addresses[0].includes(':') === true,
     networkConfig: `${JSON.stringify(network, null, 2)}\n`,
     pluginImage: defaultImage(cluster, 'flannel-cni-plugin'),
+  };
+}
+
+export function kubeRouterView(cluster: Cluster) {
+  const { podSubnets, serviceSubnets } = cluster.networking;
+  const { host, port } = machinesPlace(cluster);
+  const hasIPv4 = podSubnets.some((range) => !range.includes(':'));
+  const hasIPv6 = podSubnets.some((range) => range.includes(':'));
+
+  return {
+    apiHost: host,
+    apiPort: String(port),
+    hasIPv4,
+    hasIPv6,
+    healthPort: PORTS.kubeRouterHealth,
+    image: defaultImage(cluster, 'kube-router'),
+    // it does not start with a range of a disabled family (pkg/svcip/validator.go)
+    serviceSubnet: serviceSubnets.filter((range) => (range.includes(':') ? hasIPv6 : hasIPv4)).join(','),
   };
 }
 

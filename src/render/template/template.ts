@@ -11,6 +11,7 @@ export const TEMPLATE_NAMES = [
   'cluster/coredns.yaml',
   'cluster/flannel.yaml',
   'cluster/kube-proxy.yaml',
+  'cluster/kube-router.yaml',
   'cluster/kube-vip.yaml',
   'cluster/kubeadm-config.yaml',
   'cluster/kubelet-config.yaml',

@@ -210,6 +210,7 @@ const DEPENDENTS_BY_OBJECT_NAME: readonly (readonly [RegExp, readonly Part[]])[]
   [/coredns|kube-dns/, ['dns']],
   [/kube-proxy|node-proxier/, ['services', 'dns', 'workloads']],
   [/flannel/, ['pod-network', 'services', 'dns', 'workloads']],
+  [/kube-router/, ['policies']],
   [/kube-vip/, ['kube-vip', 'endpoint']],
   [/cluster-admins/, ['admins']],
 ];

@@ -15,7 +15,7 @@ import { listNodes } from '../../state/node-objects.ts';
 import { UNINITIALIZED } from '../schedulable.ts';
 import { type NetworkInput, withoutPodNetwork } from './probe.ts';
 
-/** The state of the pods of CoreDNS, kube-proxy and flannel, according to the API. */
+/** The state of the pods of CoreDNS, kube-proxy, flannel and kube-router, according to the API. */
 
 const KUBE_SYSTEM = PATHS.pods.in('kube-system');
 
@@ -28,6 +28,15 @@ export const FLANNEL_PODS = { path: PATHS.pods.in('kube-flannel'), labelSelector
 
 const APPS = { apiVersion: 'apps/v1', kind: 'DaemonSet', namespace: 'kube-system' } as const;
 
+/** Enforces NetworkPolicies next to flannel. Only a custom template has the ConfigMap. */
+export const KUBE_ROUTER = {
+  ...APPS,
+  workload: 'kube-router',
+  name: 'kube-router-firewall',
+  config: 'kube-router-firewall',
+  pods: { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-router-firewall' },
+} as const;
+
 const OWN_WORKLOADS = [
   { ...APPS, workload: 'kube-proxy', name: 'kube-proxy', config: 'kube-proxy', pods: PROXY_PODS },
   {
@@ -38,6 +47,7 @@ const OWN_WORKLOADS = [
     config: 'kube-flannel-cfg',
     pods: FLANNEL_PODS,
   },
+  KUBE_ROUTER,
   { ...APPS, workload: 'CoreDNS', kind: 'Deployment', name: 'coredns', config: 'coredns', pods: DNS_PODS },
 ] as const;
 
@@ -45,7 +55,12 @@ const OWN_WORKLOADS = [
 export type OwnWorkload = (typeof OWN_WORKLOADS)[number];
 
 export function ownWorkloads({ proxy, networking, dns }: Cluster): readonly OwnWorkload[] {
-  const isUsed = { 'kube-proxy': !proxy.disabled, flannel: networking.plugin === 'flannel', CoreDNS: !dns.disabled };
+  const isUsed = {
+    'kube-proxy': !proxy.disabled,
+    flannel: networking.plugin === 'flannel',
+    'kube-router': networking.networkPolicy,
+    CoreDNS: !dns.disabled,
+  };
   return OWN_WORKLOADS.filter(({ workload }) => isUsed[workload]);
 }
 
@@ -83,7 +98,7 @@ const desiredPodsOf = ({ status }: DaemonSet): number =>
 const PROXY_START_MS = 10_000;
 
 /**
- * The pods of kube-proxy and flannel that are still starting on nodes that could run other pods: `kube-proxy on cp1`. Those that have
+ * The pods of our DaemonSets that are still starting on nodes that could run other pods: `kube-proxy on cp1`. Those that have
  * failed are left out, because waiting does not help.
  * @throws ProbeError if the API does not respond
  */

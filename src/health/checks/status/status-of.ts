@@ -107,7 +107,7 @@ function loginFindings({ nodes, commandsWithoutSsh: commands }: ClusterObservati
 
 /** The checks of the network quote the error of a pod that explains their result. */
 function isReportedBy(network: readonly Finding[], found: Finding): boolean {
-  if (found.cause !== 'pod-fails') return false;
+  if (found.cause !== 'pod-fails' || found.evidence.workload === 'kube-router') return false;
   const same = found.evidence.workload === 'flannel' ? 'no-pod-network' : 'kube-proxy';
   return network.some(({ cause, node }) => cause === same && node?.toLowerCase() === found.node);
 }

@@ -3,13 +3,7 @@ import { pendingIfSilent, retryFor } from '../../../clients/api-retry.ts';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { diagnose, type Problem, withSubject } from '../../../health/causes/diagnose.ts';
 import { observePodNetwork } from '../../../health/checks/network/findings.ts';
-import {
-  DNS_PODS,
-  deletePods,
-  FLANNEL_PODS,
-  PROXY_PODS,
-  startingNetworkPods,
-} from '../../../health/checks/network/pods.ts';
+import { DNS_PODS, deletePods, ownWorkloads, startingNetworkPods } from '../../../health/checks/network/pods.ts';
 import { withoutPodNetwork } from '../../../health/checks/network/probe.ts';
 import { outdatedRange } from '../../../health/checks/status/flannel.ts';
 import { registersNode } from '../../../health/checks/status/nodes.ts';
@@ -69,7 +63,9 @@ export async function resetNetwork(
   const objects = await registerNodes(run, api, connections, isFlannel, permit);
   if (isFlannel) await resetRanges(run, cluster, connections, objects, permit);
   // all at once: routes and rules stay while they restart, and a rolling update would stop at a node that is down
-  const sets = [...(cluster.proxy.disabled ? [] : [PROXY_PODS]), ...(isFlannel ? [FLANNEL_PODS] : [])];
+  const sets = ownWorkloads(cluster)
+    .filter(({ kind }) => kind === 'DaemonSet')
+    .map(({ pods }) => pods);
   const deleted = (await Promise.all(sets.map((pods) => deletePods(permit, api, pods, () => true)))).flat().map(uidOf);
   const look = async () => {
     const ready = (await listNodes(api, { signal })).filter(isReady).map(nameOf);
