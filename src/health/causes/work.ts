@@ -187,7 +187,8 @@ export const WORK_CAUSES = {
   }),
   'pod-fails': cause<OfWorkload & PodError & { readonly pod: string }>({
     code: workloadCode,
-    what: ({ workload, why }) => `${workload}: ${why}`,
+    what: ({ workload, why }) =>
+      workload === 'kube-router' ? `NetworkPolicies may not apply. kube-router: ${why}` : `${workload}: ${why}`,
     repair: (all, place) => podHint(all, place, all.namespace, all.pod),
     breaks: ({ workload }) => BROKEN_BY[workload],
     follows: ({ workload }) => [

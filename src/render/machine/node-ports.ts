@@ -25,6 +25,7 @@ export function portsOf(cluster: Cluster, node: ClusterNode) {
     : [];
   const own = [
     kubelet.port,
+    ...(cluster.networking.networkPolicy ? [PORTS.kubeRouterHealth] : []),
     ...(runsHaproxy(cluster, node) ? haproxyPlaces({ cluster, node }).map(({ port }) => port) : []),
     ...(isControlPlane ? [securePort(node), ...controllers] : []),
     ...(hasMember

@@ -1,4 +1,4 @@
-# Uses: etcd-data facts pods transaction kubelet kubelet-dir apiserver manifests runtime rollback etcd-programs
+# Uses: etcd-data facts pods transaction kubelet kubelet-dir apiserver manifests runtime rollback etcd-programs policy-rules
 
 # [ETCD_DATA_DIR]: prints what `reset` would remove.
 do_remains() {
@@ -196,6 +196,7 @@ stop_containers() {
 
 # In the next cluster, this node may get a different subnet. Pods would not start while the bridge has an address of the old one.
 remove_flannel() {
+  try remove_policy_rules || fail "the rules of NetworkPolicies cannot be removed ($said): restart this machine, then run the same command again"
   [ -f "$root/etc/cni/net.d/10-flannel.conflist" ] || return 0
   if find_program ip; then
     for link in cni0 flannel.1 flannel-v6.1; do "$tool" link delete "$link" 2>/dev/null; done

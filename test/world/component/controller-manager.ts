@@ -94,7 +94,7 @@ async function makeAccounts(api: ApiClient, namespaces: readonly string[]): Prom
 async function observeNetworkPods(api: ApiClient): Promise<void> {
   for (const daemonSet of await itemsOf(api, '/apis/apps/v1/daemonsets')) {
     const [namespace, name] = [textAt(daemonSet, 'metadata', 'namespace'), textAt(daemonSet, 'metadata', 'name')];
-    if (at(daemonSet, 'status') || !['kube-proxy', 'kube-flannel-ds'].includes(name)) continue;
+    if (at(daemonSet, 'status') || !['kube-proxy', 'kube-flannel-ds', 'kube-router-firewall'].includes(name)) continue;
     await api.request(`/apis/apps/v1/namespaces/${namespace}/daemonsets/${name}/status`, {
       method: 'PATCH',
       type: 'application/merge-patch+json',

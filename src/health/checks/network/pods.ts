@@ -153,6 +153,11 @@ const blockedContainer = (pod: Pod) =>
     .flatMap(({ state }) => state?.waiting ?? [])
     .find(({ reason }) => reason && !STARTING_REASONS.has(reason) && reason !== 'CrashLoopBackOff');
 
+const IMAGE_ERRORS = ['ErrImagePull', 'ImagePullBackOff', 'InvalidImageName'];
+
+/** Whether its node cannot pull one of its images. */
+export const lacksImage = (pod: Pod): boolean => IMAGE_ERRORS.includes(blockedContainer(pod)?.reason ?? '');
+
 /** Milliseconds since its container has started; NaN if it has not. */
 const ageOf = (pod: Pod): number => Date.now() - Date.parse(mirrorPodOf(pod).startedAt ?? '');
 

@@ -4,6 +4,7 @@ import {
   forgetFinishedReplacement,
 } from '../control-plane/replacement.ts';
 import { updateCoreDns } from '../objects/coredns.ts';
+import { removePolicyEnforcement } from '../objects/network-policy/tasks.ts';
 import { restartPodsAfterCaExpiry } from '../objects/restored-trust.ts';
 import { testCoreDnsCanaryPod, testNetworkPodsOnWorkers } from '../objects/workloads/tasks.ts';
 import { upgradeInstalledPackages } from '../prepare/packages.ts';
@@ -23,6 +24,7 @@ export const FINISH_PHASE = definePhase('finish', [
   testNetworkPodsOnWorkers,
   setLabelsAndTaints,
   addNoExecuteTaints,
+  removePolicyEnforcement,
   updateCoreDns,
   testCoreDnsCanaryPod,
   resetRestoredNetwork,

@@ -1,5 +1,6 @@
 import { failIfNotReplaced } from '../control-plane/replacement.ts';
 import { verifyRestoredNetwork } from '../finish/restored-network.ts';
+import { awaitPolicyEnforcement } from '../objects/network-policy/tasks.ts';
 import { finishRollouts } from '../objects/workloads/tasks.ts';
 import type { Phase } from '../task.ts';
 import { awaitClusterReadyForPods } from './pod-network.ts';
@@ -12,6 +13,7 @@ export const VERIFY_PHASE: Phase = {
   tasks: [
     finishRollouts,
     awaitClusterReadyForPods,
+    awaitPolicyEnforcement,
     verifyRestoredNetwork,
     finishRepairsIfTestIsPending,
     testAfterChange,

@@ -148,6 +148,8 @@ async function testPodConnections(input: WorkloadTestInput, pod: Pod): Promise<r
   if (!policy) return results;
   return results.map((each) => {
     if (each.state !== 'failed') return each;
+    // an earlier success proves nothing: kube-router isolates a new pod only after a moment, and this run may have installed it
+    if (input.cluster.networking.networkPolicy) return { ...each, ...blockedOutcome(policy) };
     // only a NetworkPolicy that was added after the first test can explain a new failure
     if (!first.hasNetworkPolicy) return { ...each, ...delayedOutcome(policy) };
     return { ...each, text: `${each.text}; ${policy}`, hasOldPolicy: true };

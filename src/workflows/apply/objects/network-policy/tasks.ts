@@ -1,0 +1,101 @@
+import type { ApiClient } from '../../../../clients/api-client.ts';
+import { deleteObject, retryFor } from '../../../../clients/api-retry.ts';
+import { KUBE_ROUTER, lacksImage } from '../../../../health/checks/network/pods.ts';
+import { targetOf } from '../../../../health/checks/work/rollout.ts';
+import { isServing, type Pod } from '../../../../kubernetes/api/objects.ts';
+import { objectName, objectPath } from '../../../../render/cluster/object.ts';
+import { deletionOf } from '../../../../rollout/objects/diff-objects.ts';
+import { applyOne } from '../../../../rollout/objects/server-side-apply.ts';
+import { BootstrapError } from '../../../../util/errors.ts';
+import { listed } from '../../../../util/text.ts';
+import { scaled } from '../../../../util/timeouts.ts';
+import type { ApiTaskContext } from '../../context.ts';
+import { defineApiTask } from '../../task.ts';
+import { openApiWithObjectLock } from '../api-objects.ts';
+import { writeRolloutAnnotation } from '../workloads/plan.ts';
+import { buildCleanupDaemonSet, isCleanupDaemonSet } from './cleanup.ts';
+import { describePolicies, readKubeRouter } from './plan.ts';
+import { awaitKubeRouterPods } from './pods.ts';
+
+/** When `spec.networking.networkPolicy` is turned on, waits until the nodes have their rules. `applyApiObjects` creates kube-router. */
+export const awaitPolicyEnforcement = defineApiTask(async (input) => {
+  if (!input.loaded.cluster.networking.networkPolicy || !input.read.desiredObjects()) return undefined;
+
+  const step = 'waiting until NetworkPolicies are enforced';
+  const run = async (context: ApiTaskContext) => {
+    const { failures } = await awaitKubeRouterPods(await openApiWithObjectLock(input), context, isServing);
+    if (!failures.length) return;
+
+    const message = ['kube-router does not enforce NetworkPolicies on these nodes:', ...failures].join('\n  ');
+    const hint = 'fix this and check `bootstrap status`, or set spec.networking.networkPolicy to false';
+    throw new BootstrapError('failed', message, { hint });
+  };
+
+  const live = await readKubeRouter(input);
+  if (live === 'unknown') return { step, run, when: ({ mode }) => mode === 'first-boot' };
+  if (live !== 'absent' && !isCleanupDaemonSet(live)) return undefined;
+  return { step, run, part: await describePolicies(input) };
+});
+
+const RBAC = { apiVersion: 'rbac.authorization.k8s.io/v1', namespace: undefined, name: KUBE_ROUTER.name };
+
+/** The DaemonSet is deleted last: while it exists, the next run resumes the removal. */
+const OBJECTS = [
+  { ...RBAC, kind: 'ClusterRoleBinding' },
+  { ...RBAC, kind: 'ClusterRole' },
+  { ...KUBE_ROUTER, apiVersion: 'v1', kind: 'ServiceAccount' },
+  KUBE_ROUTER,
+];
+
+/** When the setting is turned off, removes kube-router and its rules, which would otherwise keep blocking traffic. */
+export const removePolicyEnforcement = defineApiTask(async (input) => {
+  if (input.loaded.cluster.networking.networkPolicy || !input.read.desiredObjects()) return undefined;
+  const live = await readKubeRouter(input);
+  if (live === 'absent' || live === 'unknown') return undefined;
+
+  const run = async (context: ApiTaskContext) => {
+    const api = await openApiWithObjectLock(input);
+    const retry = () => retryFor(scaled(60), context.signal);
+    await writeRolloutAnnotation(api, KUBE_ROUTER, undefined);
+    await applyOne(api, buildCleanupDaemonSet(live, input.space.packageDir), retry(), { overrides: 'all' });
+    if (!(await awaitCleanup(api, context))) return;
+
+    for (const object of OBJECTS) {
+      await deleteObject(api, objectPath(object), objectName(object), retry());
+      context.results.objects.push(objectName(object));
+    }
+  };
+
+  const part = await describePolicies(input);
+  return { step: 'removing the rules of NetworkPolicies', part, objects: OBJECTS.map(deletionOf), run };
+});
+
+/**
+ * @returns false if nodes that are not ready still need the DaemonSet
+ * @throws BootstrapError `failed` if a ready node keeps its rules
+ */
+async function awaitCleanup(api: ApiClient, context: ApiTaskContext): Promise<boolean> {
+  // a missing image may be the reason for turning it off
+  const isDone = (pod: Pod) => isServing(pod) || lacksImage(pod);
+  const { rollout, failures } = await awaitKubeRouterPods(api, context, isDone);
+  if (failures.length) {
+    const message = ['the rules of NetworkPolicies were not removed from these nodes:', ...failures].join('\n  ');
+    throw new BootstrapError('failed', message, { hint: 'fix this or reboot them, then run the same command again' });
+  }
+
+  const { current = [], outdated = [] } = rollout ?? {};
+  const withoutImage = current.filter(lacksImage).map(targetOf);
+  if (withoutImage.length)
+    context.run.warn(
+      `${listed(withoutImage)} cannot pull the image of kube-router, so no rules were removed there`,
+      'if kube-router has run there, a reboot removes them',
+    );
+
+  const down = [...outdated, ...current.filter((pod) => !isDone(pod))].map(targetOf);
+  if (down.length)
+    context.run.warn(
+      `nodes that are not ready may still have the rules of NetworkPolicies: ${listed(down)}`,
+      `${objectName(KUBE_ROUTER)} removes them when the nodes return; then run the same command again`,
+    );
+  return !down.length;
+}
