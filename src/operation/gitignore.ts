@@ -2,7 +2,7 @@ import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { pathBelow } from '../config/read/contents.ts';
 import { isEncrypted } from '../pki/age/keys.ts';
-import { writeFileAtomic } from '../util/atomic-file.ts';
+import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { holdsKey } from '../util/secret.ts';
 
 /** Secret and generated files. The cluster file and the user's profiles, templates and other files are not ignored. */
@@ -22,11 +22,14 @@ const IN_PLAIN = `# made by bootstrap init: keys and what is rendered from them
 const ENCRYPTED = IN_PLAIN.replace('/pki/\n/nodes/\n', '');
 
 /**
- * Updates the .gitignore of the cluster directory and keeps the user's own lines.
+ * Updates the .gitignore of the cluster directory and keeps the user's own lines. Also creates `pki/`, except in a clone.
  * @param sealed the keys are encrypted
  * @returns files that still contain an unencrypted key: as long as there are any, `pki/` and `nodes/` stay ignored
  */
 export async function writeGitignore(dir: string, sealed = isEncrypted(join(dir, 'pki'))): Promise<readonly string[]> {
+  // first: after an interruption, our .gitignore without pki/ would look like a clone
+  if (!isCloneWithoutPki(dir)) await makeDirectory(join(dir, 'pki'), 0o700);
+
   const plain = sealed ? ['pki', 'nodes'].flatMap((name) => plainKeysIn(join(dir, name))) : [];
   const path = join(dir, '.gitignore');
   const before = existsSync(path) ? readFileSync(path, 'utf8') : '';

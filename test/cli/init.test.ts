@@ -15,6 +15,7 @@ import {
   snapshot,
   startBootstrap,
 } from '../support/cli.ts';
+import { withKillAfter } from '../support/injected-fault.ts';
 import { file, THREE } from '../support/spec.ts';
 
 const NODE_FILES = [
@@ -395,35 +396,39 @@ describe('protection of the directory', () => {
     expect(bootstrap(dir, 'init').stdout).toContain('is complete and up to date');
   });
 
-  test('after SIGKILL at any moment, the same command resumes', {
-    tags: ['slow'],
-    timeout: 240_000,
-  }, async () => {
-    for (let delay = 20; delay <= 620; delay += 60) {
-      const dir = emptyDir();
-      const child = startBootstrap(dir, 'init', ...HA_OPTIONS);
-      const timer = setTimeout(() => child.kill('SIGKILL'), delay);
-      await once(child, 'exit');
-      clearTimeout(timer);
-      const ca = join(dir, 'pki/ca.crt');
-      const caBefore = existsSync(ca) ? readFileSync(ca) : undefined;
-      const keys = filesOf(dir).filter((path) => path.endsWith('.key') || /tmp-/.test(path));
-      expect(
-        keys.filter(
-          (path) => mode(join(dir, path)) !== '600' && !/\.(crt|yaml|json|pub|conf|gitignore)\.tmp/.test(path),
-        ),
-        `after ${delay} ms`,
-      ).toEqual([]);
-      const again = bootstrap(dir, 'init', ...HA_OPTIONS);
-      expect([again.status, again.stderr], `after ${delay} ms`).toEqual([0, '']);
-      if (caBefore) expect(readFileSync(ca)).toEqual(caBefore);
-      expect(
-        filesOf(dir).filter((path) => /tmp-|\.lock/.test(path)),
-        `after ${delay} ms`,
-      ).toEqual([]);
-      for (const node of ['cp1', 'cp2', 'cp3']) expect(filesOf(join(dir, 'nodes', node))).toEqual(NODE_FILES);
-      expect(bootstrap(dir, 'init').stdout).toContain('is complete and up to date');
-    }
+  test.each([
+    /\.bootstrap\.lock$/,
+    /cluster\.yaml\.tmp-/,
+    /cluster\.yaml$/,
+    /pki$/,
+    /\.gitignore$/,
+    /ca\.key\.tmp-/,
+    /pki\/ca\.key$/,
+    /pki\/ca\.crt$/,
+    /generations$/,
+    /\.rendered\.json$/,
+    /cp2\/etc\/.*apiserver\.key/,
+    /manifests\/etcd\.yaml$/,
+    /super-admin\.conf\.tmp-/,
+  ])('after SIGKILL when %s is created, the same command resumes', { tags: ['slow'] }, (created) => {
+    const dir = emptyDir();
+    const env = withKillAfter(created);
+    const killed = spawnSync(process.execPath, [BOOTSTRAP, 'init', ...HA_OPTIONS], { cwd: dir, env });
+    expect(killed.signal).toBe('SIGKILL');
+
+    const ca = join(dir, 'pki/ca.crt');
+    const caBefore = existsSync(ca) ? readFileSync(ca) : undefined;
+    const keys = filesOf(dir).filter((path) => path.endsWith('.key') || /tmp-/.test(path));
+    expect(
+      keys.filter((path) => mode(join(dir, path)) !== '600' && !/\.(crt|yaml|json|pub|conf|gitignore)\.tmp/.test(path)),
+    ).toEqual([]);
+
+    const again = bootstrap(dir, 'init', ...HA_OPTIONS);
+    expect([again.status, again.stderr]).toEqual([0, '']);
+    if (caBefore) expect(readFileSync(ca)).toEqual(caBefore);
+    expect(filesOf(dir).filter((path) => /tmp-|\.lock/.test(path))).toEqual([]);
+    for (const node of ['cp1', 'cp2', 'cp3']) expect(filesOf(join(dir, 'nodes', node))).toEqual(NODE_FILES);
+    expect(bootstrap(dir, 'init').stdout).toContain('is complete and up to date');
   });
 
   test('an unmanaged file in nodes/ is kept and reported', () => {
