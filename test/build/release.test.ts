@@ -1,10 +1,11 @@
-import { execFileSync } from 'node:child_process';
+import { execFileSync, spawnSync } from 'node:child_process';
 import { hash } from 'node:crypto';
 import { copyFileSync, existsSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { expect, test } from 'vitest';
 import { emptyDir, HA_OPTIONS } from '../support/cli.ts';
+import { firstSourceLine, withFault } from '../support/injected-fault.ts';
 import { needTool } from '../support/tools.ts';
 import { programs } from '../support/transport-fixtures.ts';
 
@@ -58,7 +59,12 @@ test.runIf(needTool('dpkg') && needTool('unshare'))(
     for (const architecture of ['arm64', 'x64'])
       expect(changedPages(readFileSync(join(release, `bootstrap-darwin-${architecture}`)))).toEqual([]);
 
-    const machine = emptyMachine(join(release, `bootstrap-linux-${process.arch}`));
+    const executable = join(release, `bootstrap-linux-${process.arch}`);
+    const faulty = { cwd: emptyDir(), env: withFault('throw new Error("injected")'), encoding: 'utf8' } as const;
+    const { stderr } = spawnSync(executable, ['init', '--verbose', ...HA_OPTIONS], faulty);
+    expect(firstSourceLine(stderr), stderr).toContain('createHash');
+
+    const machine = emptyMachine(executable);
     const architecture = process.arch === 'x64' ? 'amd64' : process.arch;
     const deb = readdirSync(release).find((name) => name.endsWith(`_${architecture}.deb`)) ?? '';
     const dpkg = (...args: readonly string[]) =>
