@@ -11,3 +11,6 @@ export function seededRandom(seed = SEED): () => number {
     return ((mixed ^ (mixed >>> 14)) >>> 0) / 2 ** 32;
   };
 }
+
+/** An integer from 0 to `limit - 1`. It depends only on the seed, not on the tests that ran before. */
+export const seededOffset = (limit: number): number => Math.floor(seededRandom()() * limit);

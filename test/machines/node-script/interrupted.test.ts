@@ -1,10 +1,10 @@
-import { randomInt } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, readlinkSync, rmSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { CompleteAgent } from '../../../src/machines/agent.ts';
 import type { Holder } from '../../../src/machines/open-agent.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../../src/node-files/node-files.ts';
+import { countedCalls } from '../../support/call-counter.ts';
 import {
   apply,
   type Box,
@@ -19,6 +19,7 @@ import {
   tree,
   wholly,
 } from '../../support/node-box.ts';
+import { seededOffset } from '../../support/random.ts';
 import { shim } from './shims.ts';
 import { stateOf } from './state-of.ts';
 
@@ -68,7 +69,7 @@ interface Step {
   /** Prepares the node for the step. */
   readonly before: (agent: CompleteAgent, box: Box) => Promise<unknown>;
   readonly step: (agent: CompleteAgent, box: Box) => Promise<unknown>;
-  /** Number of calls between two interruptions, starting with a random one. */
+  /** Number of calls between two interruptions. */
   readonly stride?: number;
 }
 
@@ -87,7 +88,7 @@ const STEPS: Readonly<Record<string, Step>> = {
 const STRIDE = 3;
 
 /**
- * Runs a step on copies of a node, interrupted at about every third call until it completes. The exact calls vary between test runs.
+ * Runs a step on copies of a node, interrupted at about every third call until it completes. The seed selects the first call.
  * @param check verifies an interrupted node; called once for each distinct state, because most calls only read
  * @returns the number of calls and of distinct states
  */
@@ -103,7 +104,7 @@ async function atEveryCall(
     await apply(agent, OLD);
     await agent.lock(WHO);
     await before(agent, origin);
-    let at = 1 + randomInt(stride) - stride;
+    let at = 1 + seededOffset(stride) - stride;
     let isOver = false;
     const worker = async () => {
       while (!isOver) {
@@ -142,7 +143,7 @@ async function atEveryCall(
 
 function wasReached(box: Box, at: number): boolean {
   const dir = readdirSync(box.dir).find((name) => name.startsWith('shim-')) ?? '';
-  return readFileSync(join(box.dir, dir, 'count'), 'utf8').length >= at;
+  return countedCalls(join(box.dir, dir, 'count')).length >= at;
 }
 
 async function expectEitherIs(box: Box): Promise<void> {

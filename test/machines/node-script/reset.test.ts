@@ -1,4 +1,3 @@
-import { randomInt } from 'node:crypto';
 import { existsSync, rmSync } from 'node:fs';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
 import type { Holder } from '../../../src/machines/open-agent.ts';
@@ -15,6 +14,7 @@ import {
   sample,
   tree,
 } from '../../support/node-box.ts';
+import { seededOffset } from '../../support/random.ts';
 import { shim } from './shims.ts';
 
 const WHO = 'bootstrap reset by ann@desk (process 1)';
@@ -134,8 +134,8 @@ test('pods of a stopped kubelet are terminated; if this fails, their files are n
 });
 
 test('a reset that was killed at any call is completed by running it again', { timeout: 60_000 }, async () => {
-  // random calls; after the last ones, little information about the installation is left
-  for (const at of [randomInt(1, 30), randomInt(30, 60)]) {
+  // after the last calls, little information about the installation is left
+  for (const at of [1 + seededOffset(29), 30 + seededOffset(30)]) {
     const box = await copied();
     await reset(box, shim(box, at, 'kill')).catch(() => undefined);
     await reset(box);

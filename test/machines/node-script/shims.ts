@@ -1,5 +1,6 @@
 import { existsSync, mkdirSync, mkdtempSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { countCall } from '../../support/call-counter.ts';
 import { type Box, type Environment, program } from '../../support/node-box.ts';
 
 /** All programs that the script uses. */
@@ -33,7 +34,6 @@ export function shim(box: Box, at: number, action: 'kill' | 'fail'): Environment
   const bin = join(dir, 'bin');
   const count = join(dir, 'count');
   mkdirSync(bin);
-  writeFileSync(count, '');
   const PATH = `${join(box.dir, 'bin')}:${process.env['PATH']}`;
   const cases = PROGRAMS.flatMap((name) => {
     const path = PATH.split(':')
@@ -43,9 +43,8 @@ export function shim(box: Box, at: number, action: 'kill' | 'fail'): Environment
   });
   program(
     join(dir, 'shim'),
-    `printf . >>'${count}'
-read -r dots <'${count}'
-if [ "\${#dots}" = ${at} ]; then
+    `${countCall(count)}
+if [ "$call" = ${at} ]; then
   ${action === 'kill' ? 'kill -KILL 0' : `echo "\${0##*/}: cannot do that: No space left on device" >&2; exit 1`}
 fi
 case $0 in ${cases.join(' ')} esac`,

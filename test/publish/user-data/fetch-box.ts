@@ -5,6 +5,7 @@ import { type FileEffect, makeNodeFiles, type NodeFile, type NodeFiles } from '.
 import { INSTALL } from '../../../src/publish/user-data/first-boot.ts';
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
 import { type SealedPayload, sealPayload } from '../../../src/publish/user-data/seal.ts';
+import { countCall, countedCalls } from '../../support/call-counter.ts';
 import { bootFiles, type Ended, machineOf, scratchBoot } from '../../support/user-data-machine.ts';
 
 /** The programs that install.sh and fetch.sh call. */
@@ -84,15 +85,12 @@ export function fetchBox(fileSet: NodeFiles, url: string, sealed: SealedPayload 
       writeFileSync(
         recorder,
         `#!/bin/sh
-n=0
-[ ! -f '${calls}.n' ] || read -r n <'${calls}.n'
-n=$((n + 1))
-echo $n >'${calls}.n'
+${countCall(`${calls}.n`)}
 PATH='${process.env['PATH']}'
-{ echo "call $n \${0##*/} $*"; env; } >>'${calls}'
+{ echo "call $call \${0##*/} $*"; env; } >>'${calls}'
 # before the program of that number does anything, or just when it has done it
-[ "\${KILL_AT:-}" != "$n" ] || kill -9 0
-[ "\${KILL_AFTER:-}" != "$n" ] || { "\${0##*/}" "$@"; kill -9 0; }
+[ "\${KILL_AT:-}" != "$call" ] || kill -9 0
+[ "\${KILL_AFTER:-}" != "$call" ] || { "\${0##*/}" "$@"; kill -9 0; }
 exec "\${0##*/}" "$@"
 `,
       );
@@ -102,9 +100,10 @@ exec "\${0##*/}" "$@"
     /** The records since the last call, with the list of programs. */
     recorded(): { readonly text: string; readonly programs: readonly string[] } {
       const text = existsSync(calls) ? readFileSync(calls, 'utf8') : '';
+      const programs = countedCalls(`${calls}.n`);
       rmSync(calls, { force: true });
       rmSync(`${calls}.n`, { force: true });
-      return { text, programs: [...text.matchAll(/^call \d+ (\S+)/gm)].map(([, program = '']) => program) };
+      return { text, programs };
     },
     /** All files except for those that may exist after a failed download: the user-data, and the link to it. */
     untouchable(): Readonly<Record<string, string>> {

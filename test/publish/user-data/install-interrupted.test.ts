@@ -1,15 +1,12 @@
 import { execFileSync } from 'node:child_process';
-import { randomInt } from 'node:crypto';
-import { mkdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { mkdirSync, symlinkSync } from 'node:fs';
 import { join } from 'node:path';
-import { setTimeout as delay } from 'node:timers/promises';
 import { afterEach, describe, expect, test } from 'vitest';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';
+import { countCall, countedCalls } from '../../support/call-counter.ts';
 import { file, MANIFESTS, manifest, nodeFiles, program } from '../../support/node-box.ts';
-import { seededRandom } from '../../support/random.ts';
+import { seededOffset } from '../../support/random.ts';
 import { bootFiles, filesOf, machineOf, type ScratchBoot, scratchBoot } from '../../support/user-data-machine.ts';
-
-const random = seededRandom();
 
 // @module-tag slow: 55 s
 const PROGRAMS = [
@@ -59,21 +56,20 @@ function shims(boot: ScratchBoot, at: number, what: string) {
   const bin = join(boot.beside, `shims-${at}`);
   const count = join(bin, 'count');
   mkdirSync(bin);
-  writeFileSync(count, '');
   const paths = execFileSync('sh', ['-c', 'for p; do command -v "$p"; done', 'sh', ...PROGRAMS], { encoding: 'utf8' });
   const cases = paths
     .trim()
     .split('\n')
-    .map((path) => `*/${path.replace(/.*\//, '')}) exec ${path} "$@" ;;`);
+    .map((path) => `*/${path.replace(/.*\//, '')}) real=${path} ;;`);
   program(
     join(bin, 'shim'),
-    `printf . >>'${count}'
-read -r dots <'${count}'
-[ "\${#dots}" != ${at} ] || { ${what}; }
-case $0 in ${cases.join(' ')} esac`,
+    `${countCall(count)}
+case $0 in ${cases.join(' ')} esac
+[ "$call" != ${at} ] || { ${what}; }
+exec "$real" "$@"`,
   );
   for (const name of PROGRAMS) symlinkSync(join(bin, 'shim'), join(bin, name));
-  return { env: { PATH: `${bin}:${process.env['PATH']}` }, calls: () => readFileSync(count, 'utf8').length };
+  return { env: { PATH: `${bin}:${process.env['PATH']}` }, calls: () => countedCalls(count).length };
 }
 
 /** At any time, manifests must be complete with all files they need, and recorded files must exist. */
@@ -129,18 +125,25 @@ const callsOf = (boot: ScratchBoot): number => {
 };
 
 describe('an interrupted first boot', () => {
-  test('completes at the next boot after a power failure at any command', { timeout: 240_000 }, async () => {
-    const total = callsOf(machine());
-    expect(total).toBeGreaterThan(60);
-    for (let at = 1 + randomInt(10); at <= total; at += 10) {
-      const boot = machine();
-      const { status } = await boot.start(shims(boot, at, 'kill -KILL 0').env).ended;
-      expect(status, `at call ${at}`).toBe(137);
-      expectSound(boot, SMALL);
-      nextBoot(boot);
-      expectWhole(boot, SMALL);
-    }
-  });
+  test.each([
+    { when: 'before', first: 1, failure: 'kill -KILL 0' },
+    { when: 'after', first: 5, failure: '"$real" "$@"; kill -KILL 0' },
+  ])(
+    'completes at the next boot if the power fails $when any command',
+    { timeout: 240_000 },
+    async ({ first, failure }) => {
+      const total = callsOf(machine());
+      expect(total).toBeGreaterThan(60);
+      for (let at = first + seededOffset(10); at <= total; at += 10) {
+        const boot = machine();
+        const { status } = await boot.start(shims(boot, at, failure).env).ended;
+        expect(status, `at call ${at}`).toBe(137);
+        expectSound(boot, SMALL);
+        nextBoot(boot);
+        expectWhole(boot, SMALL);
+      }
+    },
+  );
 
   test('eventually succeeds after repeated power failures', { timeout: 120_000 }, async () => {
     const boot = machine();
@@ -154,7 +157,7 @@ describe('an interrupted first boot', () => {
 
   test('reports a timeout, and continues at the next boot', { timeout: 120_000 }, async () => {
     const total = callsOf(machine());
-    for (let at = 4 + randomInt(14); at < total - 1; at += 14) {
+    for (let at = 4 + seededOffset(14); at < total - 1; at += 14) {
       const boot = machine();
       // like systemd, which stops all of its processes
       const { status, stderr } = await boot.start(shims(boot, at, 'kill -TERM 0; sleep 1').env).ended;
@@ -169,35 +172,12 @@ describe('an interrupted first boot', () => {
     }
   });
 
-  test('completes at the next boot after an interruption at a random time', {
-    timeout: 120_000,
-  }, async () => {
-    const first = machine();
-    const begun = Date.now();
-    await first.start().ended;
-    const takes = Date.now() - begun;
-    for (let i = 1; i <= 10; i += 1) {
-      const boot = machine();
-      const { child, ended } = boot.start();
-      await delay((takes * (i - random())) / 10);
-      try {
-        process.kill(-(child.pid ?? 0), 'SIGKILL');
-      } catch {
-        // it has already exited
-      }
-      await ended;
-      expectSound(boot, SMALL);
-      nextBoot(boot);
-      expectWhole(boot, SMALL);
-    }
-  });
-
   test('stops if a program fails, reports the failure, and continues at the next boot', {
     timeout: 240_000,
   }, async () => {
     const total = callsOf(machine());
     const ignored = new Set<string>();
-    for (let at = 1 + randomInt(8); at <= total; at += 8) {
+    for (let at = 1 + seededOffset(8); at <= total; at += 8) {
       const boot = machine();
       const { env, calls } = shims(boot, at, 'echo "${0##*/}: cannot do that" >&2; exit 1');
       const { status, stderr } = boot.run(env);
