@@ -127,9 +127,16 @@ export async function readLive(
 /** Fields that the kube-apiserver sets. */
 const SERVER_FIELDS = ['managedFields', 'resourceVersion', 'generation', 'uid', 'creationTimestamp', 'selfLink'];
 
+/** Counters in annotations: the kube-apiserver sets the first on DaemonSets, and the controller manager the second on Deployments. */
+const COUNTER_PATHS = ['deprecated.daemonset.template.generation', 'deployment.kubernetes.io/revision'].map((name) =>
+  childPath('metadata.annotations', name),
+);
+
 /** Sorted paths of all fields that differ between two versions of an object, without the fields that the kube-apiserver sets. */
 export const differingFields = (before: JsonMap, after: JsonMap): readonly string[] =>
-  [...fields(withoutServerFields(before), withoutServerFields(after), '')].sort();
+  [...fields(withoutServerFields(before), withoutServerFields(after), '')]
+    .filter((path) => !COUNTER_PATHS.includes(path))
+    .sort();
 
 function withoutServerFields(object: JsonMap): JsonMap {
   const metadata = object['metadata'];

@@ -67,6 +67,7 @@ describe('the difference between two versions of an object', () => {
       resourceVersion: `${n}`,
       generation: n,
       managedFields: [n],
+      annotations: { 'deprecated.daemonset.template.generation': `${n}`, 'deployment.kubernetes.io/revision': `${n}` },
       name: 'x',
     });
     expect(differingFields({ metadata: meta(1), status: { a: 1 } }, { metadata: meta(2), status: { a: 2 } })).toEqual(
