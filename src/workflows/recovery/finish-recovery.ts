@@ -24,6 +24,12 @@ const WITHOUT_OPTIONAL_TASKS = [
   removeTask(failIfChartsSkipped),
 ];
 
+/** Half way through a recovery, much is still down or starting. Its last task reports the problems that remain. */
+export const withoutInterimProblems = (request: ApplyClusterRequest): ApplyClusterRequest => ({
+  ...request,
+  show: (plan, unreached) => request.show({ ...plan, problems: [] }, unreached),
+});
+
 /**
  * The `apply` that follows a change of the etcd data: it adds the missing members, and updates workers and API objects. If it cannot
  * start, it is repeated without the optional tasks, so that a wrong chart or package does not keep the cluster down.
@@ -56,7 +62,7 @@ async function applyUnlessBlocked(run: Run, request: ApplyClusterRequest): Promi
     await request.onConfirmed?.();
   };
   try {
-    return await applyCluster(run, { ...request, onConfirmed });
+    return await applyCluster(run, { ...withoutInterimProblems(request), onConfirmed });
   } catch (error) {
     if (hasStarted || run.signal.aborted || !(error instanceof BootstrapError)) throw error;
     if (!['refused', 'failed', 'cluster-file'].includes(error.code)) throw error;

@@ -54,7 +54,7 @@ import { readMembers } from './candidates.ts';
 import { type CheckRequest, checkClusterFile } from './check-cluster-file.ts';
 import { rejectMissingAddresses, rejectOldQuorum } from './check-move.ts';
 import { type EtcdDataState, holdersIn, isAlive, rejectIfImproved, stateOf } from './data-state.ts';
-import { finishRecovery } from './finish-recovery.ts';
+import { finishRecovery, withoutInterimProblems } from './finish-recovery.ts';
 import { warnOfLostNodes } from './lost-nodes.ts';
 import { readBegunMove } from './move-files.ts';
 import { judgeData, observeMembers, startLateMembers } from './observe-data.ts';
@@ -136,7 +136,8 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyRes
     if (replacesData) await checkClusterFile(run, request, { found: found.observed.found, isMove: false });
     await cancelRestores(run, request, found);
     // the undamaged members may only need to be started; the damaged ones fail
-    if (state.damaged.size && !state.canRebuild) await applyCluster(run, request).catch(ignoreFailure(run));
+    if (state.damaged.size && !state.canRebuild)
+      await applyCluster(run, withoutInterimProblems(request)).catch(ignoreFailure(run));
     const kept = state.canRebuild || state.damaged.size ? await discardDamaged(run, request) : new Map();
     return { ...(await finishOnce()), kept };
   }
@@ -146,7 +147,8 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyRes
   if (from !== undefined) await markRestored(space, from, await runningClusterId(run, request));
   // the objects in the snapshot can name other addresses and CAs
   const applied = await finishOnce();
-  return { ...(first ?? applied), unreached: applied.unreached, restored: checked.file, kept };
+  const { unreached, problems = [] } = applied;
+  return { ...(first ?? applied), unreached, problems, restored: checked.file, kept };
 }
 
 function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Promise<Found> {

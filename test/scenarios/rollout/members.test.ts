@@ -122,6 +122,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       await loseDisks('cp1', 'cp4');
       const { stderr } = run(given().dir, ['recover', '--yes'], { status: 0 });
       expect(stderr).toContain('cp1 and cp4 have no data, cp2 still has data');
+      expect(stderr).not.toMatch(/^\d+ problems?$/m);
       expect((await written()).status).toBe(200);
       expect(run(given().dir, ['status'], { status: 0 }).stdout).toContain('No problems found');
     });
@@ -140,6 +141,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       await killed.ended;
       const { stderr } = run(given().dir, ['recover', '--yes'], { status: 0 });
       expect(stderr).toContain('An earlier run was interrupted while it restored etcd on cp1, cp2 and cp4');
+      expect(stderr).not.toMatch(/^\d+ problems?$/m);
       expect((await written()).status).toBe(200);
       expect(run(given().dir, ['status'], { status: 0 }).stdout).toContain('No problems found');
     });
