@@ -24,7 +24,7 @@ import {
 } from '../kubernetes/api/objects.ts';
 import type { Permit } from '../machines/permit.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { BootstrapError, replaceHint } from '../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../util/failed-check.ts';
 import type { JsonMap } from '../util/json.ts';
 import { didYouMean, listed, secondsText } from '../util/text.ts';
@@ -34,6 +34,9 @@ import { type CheckResult, waitFor } from '../util/wait.ts';
 const TEMPORARY_CORDON = 'bootstrap/cordoned-for-a-while';
 
 const isMarked = (node: Node | undefined): boolean => node?.metadata?.annotations?.[TEMPORARY_CORDON] !== undefined;
+
+/** A drain has cordoned its node, but could not evict all pods. */
+class NotDrained extends BootstrapError {}
 
 export interface DrainOptions {
   readonly permit: Permit;
@@ -105,7 +108,7 @@ export async function drainNode(
   const pending = await waitFor<Pending>(() => look().catch(pendingIfSilent), options);
   if (pending.length) {
     const text = `${node} is not drained after ${secondsText((performance.now() - began) / 1000)}: ${pendingLine(pending)}`;
-    throw new BootstrapError(isBlocked ? 'refused' : 'failed', text, {
+    throw new NotDrained(isBlocked ? 'refused' : 'failed', text, {
       timedOut: anyTimedOut(pending),
       hint: `it stays cordoned until \`bootstrap nodes uncordon ${node}\` or \`kubectl uncordon\`; run the same command again to resume`,
     });
@@ -188,6 +191,24 @@ export async function uncordonNode(
   const body = { metadata: { annotations: { [TEMPORARY_CORDON]: null } }, spec: { unschedulable: null } };
   await patchNode(api, node, 'uncordon', body, signal);
   return true;
+}
+
+/**
+ * Uncordons a node whose change has failed.
+ * @returns the error to report, which only calls the node cordoned if it still is
+ */
+export async function uncordonAfterFailure(
+  api: ApiClient,
+  node: string,
+  error: BootstrapError,
+): Promise<BootstrapError> {
+  const isSchedulable = await uncordonNode(api, node, new AbortController().signal);
+  if (!isSchedulable || !(error instanceof NotDrained)) return error;
+
+  return replaceHint(
+    error,
+    `${node} was uncordoned again. Once its pods can be evicted, run the same command again to resume`,
+  );
 }
 
 /** @throws BootstrapError `usage` if the cluster has no node with this name */

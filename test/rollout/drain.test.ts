@@ -1,7 +1,13 @@
 import { expect, onTestFinished, test } from 'vitest';
 import { type ApiClient, openApi } from '../../src/clients/api-client.ts';
 import { withoutGates } from '../../src/rollout/disrupt-node.ts';
-import { type DrainOptions, drainNode, rejectLossesOn, removeNodeObject } from '../../src/rollout/drain.ts';
+import {
+  type DrainOptions,
+  drainNode,
+  rejectLossesOn,
+  removeNodeObject,
+  uncordonAfterFailure,
+} from '../../src/rollout/drain.ts';
 import type { JsonMap } from '../../src/util/json.ts';
 import { testAuthority } from '../support/probe-pki.ts';
 import { httpsServer } from '../support/probe-servers.ts';
@@ -205,4 +211,18 @@ test('a pod that also tolerates cordoned nodes is evicted once, although its rep
   };
   expect(await drainNode(api, 'w1', within(10))).toEqual([]);
   expect(evicted).toBe(1);
+});
+
+test.each([
+  ['the upgrade', {}, /^w1 was uncordoned again/],
+  ['a user', { spec: { unschedulable: true } }, /^it stays cordoned/],
+])('after a blocked drain, the error has the state of a node that %s has cordoned', async (_, node, hint) => {
+  const { api, evictions } = await drainServer([pod('web', 'ReplicaSet')], { ...ready('True'), ...node });
+  evictions.set('default/web', blocked);
+
+  const error = await drainNode(api, 'w1', within(0, { forAWhile: true })).catch((cause) =>
+    uncordonAfterFailure(api, 'w1', cause),
+  );
+
+  expect(error).toMatchObject({ code: 'refused', hint: expect.stringMatching(hint) });
 });

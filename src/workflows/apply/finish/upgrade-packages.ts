@@ -12,7 +12,7 @@ import { COMPONENT_MANIFESTS } from '../../../render/layout.ts';
 import { behaviourOf } from '../../../rollout/changes/releases.ts';
 import { controlPlaneChecks } from '../../../rollout/control-plane/steps.ts';
 import { type Action, disruptNode, NotReady, runAction, type StepActions } from '../../../rollout/disrupt-node.ts';
-import { uncordonNode } from '../../../rollout/drain.ts';
+import { uncordonAfterFailure, uncordonNode } from '../../../rollout/drain.ts';
 import { lastLogLines } from '../../../rollout/failure-logs.ts';
 import { buildTestAction, MIN_READY_MS, type NodeChecks, type NodeTests } from '../../../rollout/step.ts';
 import { takeSteps } from '../../../rollout/take-steps.ts';
@@ -183,9 +183,12 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
       const error = cause instanceof NotReady ? await notHealthy(cause).catch((other: unknown) => other) : cause;
       // the next run completes the checks
       if (run.signal.aborted) return { kind: 'interrupted', isPlaced: true, confirmSeconds: 0 };
+      if (!(error instanceof BootstrapError) || error.code === 'unreachable') throw error;
+
       // the installed version is one that worked before
-      if (error instanceof BootstrapError && error.code !== 'unreachable') await uncordon().catch(() => undefined);
-      throw error;
+      throw await readyApi(connections)
+        .then((api) => uncordonAfterFailure(api, name, error))
+        .catch(() => error);
     },
   };
 }
