@@ -34,3 +34,16 @@ test('API addresses with the same error are listed together', () => {
     'waiting for the API (14 min left): api.example.com:6443, 10.0.0.12:6443 (cp2): connection refused; 10.0.0.11:6443 (cp1): not ready: etcd',
   );
 });
+
+test('the objects of a new cluster are one line, except in a dry run and with --verbose', () => {
+  const changes = ['kube-public/cluster-info', 'kube-system/kubeadm-config'].map(
+    (name) => ({ kind: 'create', object: `ConfigMap ${name}`, fields: [] }) as const,
+  );
+  const planned = { changes, unregistered: [] };
+  const applying = { ...io, isApplying: true };
+
+  expect(plannedText(planned, applying)).toBe('2 API objects to apply');
+  expect(plannedText(planned, io)).toContain('cluster-info');
+  expect(plannedText(planned, { ...applying, verbose: true })).toContain('cluster-info');
+  expect(plannedText({ ...planned, changes: CHANGES }, applying)).toContain('kubeadm:cluster-admins');
+});

@@ -14,6 +14,7 @@ import { count } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import type { Io, TextOptions } from '../io.ts';
+import { isNews } from './repeats.ts';
 
 /** A table with aligned columns; the last column is not padded or limited. @param paint colours a cell that has its width */
 export function table(
@@ -196,7 +197,8 @@ export function paintedDiff(lines: readonly string[], color: TextOptions['color'
 export function reportDiagnostics(diagnostics: readonly Diagnostic[], io: Io): void {
   for (const diagnostic of uniqueDiagnostics(diagnostics)) {
     const label = diagnostic.severity === 'warning' ? io.color.yellow('warning:') : io.color.red('error:');
-    io.err(`${label} ${describeDiagnostic(diagnostic)}`);
+    const text = `${label} ${describeDiagnostic(diagnostic)}`;
+    if (isNews(io, text)) io.err(text);
   }
 }
 

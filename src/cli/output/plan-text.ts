@@ -9,9 +9,14 @@ import { wrap } from './format.ts';
 import { nodeSections, PODS_DO } from './plan-nodes-text.ts';
 import { problemLines, remainingProblems } from './problem-text.ts';
 
+export interface PlanTextOptions extends TextOptions {
+  /** The command goes on to apply the plan, and only counts the API objects of a new cluster. */
+  readonly isApplying?: boolean;
+}
+
 /** A plan as text: changes and restarts on each node, their order, and the effect on the etcd quorum. */
-export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yaml'): string {
-  const { columns, color, quiet } = io;
+export function planText(plan: Plan, io: PlanTextOptions, clusterFile = 'cluster.yaml'): string {
+  const { columns, quiet } = io;
   const last = wrap(lastLine(plan, clusterFile), columns).join('\n');
   if (quiet) return last;
   // without changes, list only the nodes with unmanaged or manually changed files
@@ -32,7 +37,7 @@ export function planText(plan: Plan, io: TextOptions, clusterFile = 'cluster.yam
         ...plan.parts.flatMap((part) => label(part.label, part.rows)),
         ...label('unknown', plan.unknown),
         ...label('warning', [...plan.warnings, ...noDowngradeWarnings(plan)]),
-        ...(plan.objects ? objectLines(plan.objects, color) : waiting),
+        ...(plan.objects ? objectLines(plan.objects, io) : waiting),
         ...endpoints,
       ]
     : endpoints;
@@ -201,8 +206,23 @@ function restartSummaries(nodes: readonly NodePlan[], hasMore: boolean): readonl
   return [...texts, texts.length ? 'nothing stops' : 'nothing restarts'];
 }
 
+/** Every cluster has both, including those of kubeadm. */
+const FIRST_OBJECTS = ['ConfigMap kube-public/cluster-info', 'ConfigMap kube-system/kubeadm-config'];
+
+/** Leaves out the objects that a new cluster gets, and the first labels and taints of its nodes. */
+function withoutInitialObjects(changes: readonly ObjectChange[]): readonly ObjectChange[] {
+  const created = changes.filter(({ kind }) => kind === 'create').map(({ object }) => object);
+  if (!FIRST_OBJECTS.every((object) => created.includes(object))) return changes;
+
+  return changes.filter(({ kind, ref }) => kind === 'delete' || (kind === 'change' && ref?.kind !== 'Node'));
+}
+
 /** API objects to create, change or delete, with the changed fields, and the subjects, labels and taints below them. */
-export function objectLines(objects: readonly ObjectChange[], color: TextOptions['color']): readonly string[] {
+export function objectLines(
+  changes: readonly ObjectChange[],
+  { color, isApplying, verbose }: PlanTextOptions,
+): readonly string[] {
+  const objects = isApplying && !verbose ? withoutInitialObjects(changes) : changes;
   if (!objects.length) return [];
   return [
     'objects',

@@ -6,9 +6,8 @@ import type { JsonMap } from '../../util/json.ts';
 import { count, secondsText, textsByName } from '../../util/text.ts';
 import { applyOnlyObjects, hasObjectChanges, type ObjectsPlan } from '../../workflows/apply/objects-only.ts';
 import type { PhaseListBuilder } from '../../workflows/apply/task.ts';
-import type { TextOptions } from '../io.ts';
 import { reportDiagnostics, reportError, wrap } from '../output/format.ts';
-import { objectLines, objectSummaries } from '../output/plan-text.ts';
+import { objectLines, objectSummaries, type PlanTextOptions } from '../output/plan-text.ts';
 import { warnOfUndelivered } from '../output/undelivered-text.ts';
 import { waitingLine, withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
@@ -44,7 +43,7 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
         sayOfApi(waitingForApi(seen, left));
       },
       waitingForNodes: (nodes) => sayOfNodes(`waiting for ${nodes.join(', ')} to register`),
-      show: (found) => io.note(plannedText(found, io)),
+      show: (found) => io.note(plannedText(found, { ...io, isApplying: true })),
       confirm: () => confirm(io, 'Continue?', { yes }),
     }),
   );
@@ -74,12 +73,9 @@ function rejectCombination({ node, confirmTimeout, dropEndpoint }: ApplyOptions,
   if (confirmTimeout !== undefined) throw clash('--confirm-timeout', 'no node is changed');
 }
 
-export function plannedText({ changes, unregistered }: ObjectsPlan, io: TextOptions): string {
+export function plannedText({ changes, unregistered }: ObjectsPlan, io: PlanTextOptions): string {
   const missing = `${unregistered.join(', ')}: not registered yet; labels and taints are set afterwards`;
-  const rows = [
-    ...objectLines(changes, io.color),
-    ...(unregistered.length ? wrap(missing, io.columns, 'nodes    ') : []),
-  ];
+  const rows = [...objectLines(changes, io), ...(unregistered.length ? wrap(missing, io.columns, 'nodes    ') : [])];
   const parts = [
     ...objectSummaries(changes),
     ...(unregistered.length ? [`${count(unregistered.length, 'control-plane node')} to wait for`] : []),

@@ -16,6 +16,7 @@ import type { Io } from '../io.ts';
 import type { Parsed } from '../option-table.ts';
 import { Interrupted, parseTime, printable, reportError } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
+import { isNews } from '../output/repeats.ts';
 import { withRun } from '../run.ts';
 import type { DRY_RUN, NODES, ROLLOUT } from '../shared-options.ts';
 import type { OpenedCluster } from '../workspace.ts';
@@ -39,7 +40,7 @@ export function rolloutRequest(
     ...selection,
     times: rolloutTimes(options),
     show: (plan, unreached) => {
-      if (!options.quiet) io.note(planText(plan, io));
+      if (!options.quiet) io.note(planText(plan, { ...io, isApplying: true }));
       warnAboutSkipped(io, unreached);
     },
     confirm: () => confirm(io, 'Continue?', consent),
@@ -194,7 +195,7 @@ const reasons = (unreached: ReadonlyMap<string, BootstrapError>): readonly strin
   [...unreached].map(([node, error]) => `${node}: ${errorTextOn(node, error)}`);
 
 export function warnAboutSkipped(io: Io, unreached: ReadonlyMap<string, BootstrapError>): void {
-  for (const reason of reasons(unreached)) io.warn(reason);
+  for (const reason of reasons(unreached)) if (isNews(io, reason)) io.warn(reason);
 }
 
 /** The exit status of a command: 69 if workers were skipped because they are unreachable, otherwise `status`. */

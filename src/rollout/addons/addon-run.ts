@@ -63,7 +63,11 @@ export interface AddonsRun extends AddonsContext {
   readonly retry: RetryOptions;
   /** For changes that do not use `api.request`. @throws unless this run still has the lock of the objects */
   readonly holdLock: () => Promise<void>;
-  readonly onObject: (object: string, what: 'created' | 'changed' | 'deleted') => void;
+  readonly onObject: (
+    object: string,
+    what: 'created' | 'changed' | 'deleted',
+    options?: { readonly isDetail?: boolean },
+  ) => void;
   readonly onPending: (addon: string, pending: readonly string[]) => void;
   readonly onKept: (kept: readonly KeptField[]) => void;
   /** Called with each release that is skipped, because Helm is not installed. */

@@ -132,7 +132,7 @@ async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonOb
     const { object: after, kept } = await applyOne(api, target, retry, { overrides });
     run.onKept(kept);
     if (before && !differingFields(before, after).length) return [];
-    run.onObject(objectName(target), before ? 'changed' : 'created');
+    run.onObject(objectName(target), before ? 'changed' : 'created', { isDetail: !before });
     return [target];
   });
   await addToInventory(run, fresh);

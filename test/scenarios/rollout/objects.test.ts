@@ -85,8 +85,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const { status, stdout, stderr } = await waiting.ended;
       expect(status, stderr).toBe(130);
       expect(stdout).toBe('');
-      expect(stderr).toMatch(/^objects\n {2}\+ .*\n/m);
-      expect(stderr).toMatch(/^ClusterRoleBinding kubeadm:cluster-admins created$/m);
+      expect(stderr).toMatch(/^\d+ API objects to apply/m);
+      expect(stderr).not.toMatch(/^objects$|ClusterRoleBinding|Node cp/m);
       expect(stderr).toMatch(/^waiting for (cp[12], )*cp3 to register$/m);
       expect(stderr).toContain('stopping\ninterrupted\n  applied objects are kept');
       const secrets = await world.api(undefined, 'admin.conf').request('/api/v1/namespaces/kube-system/secrets');

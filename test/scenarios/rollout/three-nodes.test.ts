@@ -105,6 +105,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       ]);
       expect(secretsIn([ended.stdout, ended.stderr, ...logs].join('\n'), lines)).toEqual([]);
       expect(ended.stdout).toMatch(/^The control plane of kubernetes is running: .*36 API objects applied\n/);
+      expect(ended.stderr).not.toMatch(/^(ConfigMap|Node) \S+ (created|changed)$/m);
       expect(ended.stdout).toContain('bootstrap nodes add w1=ADDRESS --role worker');
       for (const node of NODES) expect(ended.stderr).toMatch(new RegExp(`^${node} +✓ revision 1 is healthy`, 'm'));
     });

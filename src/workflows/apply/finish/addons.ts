@@ -147,9 +147,9 @@ async function lockAndPrepareAddonInstall(
     // webhooks among the addons respond only when their pods run
     retry: retryFor(seconds, signal),
     holdLock: api.holdLock,
-    onObject: (object, what) => {
+    onObject: (object, what, { isDetail = false } = {}) => {
       results.objects.push(object);
-      onEvent({ kind: 'object', object, what });
+      onEvent({ kind: 'object', object, what, isDetail });
     },
     onPending: (addon, pending) => waiting(`${addon}: ${pending.join('; ')}`),
     onKept: (kept) => onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) }),

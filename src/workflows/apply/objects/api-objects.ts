@@ -169,12 +169,14 @@ export async function applyAndReportObjects(
   desired: ClusterObjects,
   options: Omit<ApplyObjectsOptions, 'signal' | 'onProgress'> = {},
 ): Promise<{ readonly changed: readonly string[]; readonly unregistered: readonly string[] }> {
+  const nodes = desired.nodes.map(({ node }) => `Node ${node}`);
   const { outcomes, kept, unregistered } = await applyObjects(api, desired, {
     retry: retryFor(scaled(60), signal),
     ...options,
     signal,
     onProgress: ({ object, outcome }) => {
-      if (outcome !== 'unchanged') onEvent({ kind: 'object', object, what: outcome });
+      const isDetail = outcome === 'created' || nodes.includes(object);
+      if (outcome !== 'unchanged') onEvent({ kind: 'object', object, what: outcome, isDetail });
     },
   });
   onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });

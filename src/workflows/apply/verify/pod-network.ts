@@ -104,7 +104,6 @@ async function awaitPodNetwork(
     const isOver = [...since.values()].some((time) => performance.now() - time > ERROR_GRACE_SECONDS * 1000);
     return { kind: isOver ? 'failed' : 'pending', pending: problems.map(withSubject) };
   };
-  let said = '';
   await run.step('waiting until pods can use the cluster', async () => {
     const pending = await waitFor(look, {
       seconds: times.bootSeconds,
@@ -115,8 +114,7 @@ async function awaitPodNetwork(
         // log lines of pods that are starting would only be confusing
         const what = first.replace(/: ".*"/, '');
         const text = `pods cannot use the cluster yet: ${what}${more.length ? ` (+${more.length})` : ''}`;
-        if (text !== said) run.onEvent({ kind: 'progress', text });
-        said = text;
+        run.onEvent({ kind: 'progress', text });
       },
     });
     if (pending.length) {

@@ -1,0 +1,16 @@
+import type { Io } from '../io.ts';
+
+const printed = new WeakMap<Io, Set<string>>();
+
+/**
+ * Whether a message is due, which it is only once without `--verbose`. Commands such as `recover` and the rotations render and plan
+ * several times, and find the same warnings each time.
+ * @param key the message, with anything else that makes it new
+ */
+export function isNews(io: Io, key: string): boolean {
+  const keys = printed.get(io) ?? new Set<string>();
+  if (keys.has(key) && !io.verbose) return false;
+
+  printed.set(io, keys.add(key));
+  return true;
+}
