@@ -3,7 +3,8 @@ import { dirname, resolve } from 'node:path';
 import { readTextFile } from '../config/read/read-file.ts';
 import { readKubernetesYaml } from '../config/read/read-yaml.ts';
 import { toJson } from '../config/tree.ts';
-import { contains, type HostPort, isAddress, parseCidr } from '../kubernetes/values/addresses.ts';
+import type { HostPort } from '../kubernetes/values/addresses.ts';
+import { bypassesProxy } from '../kubernetes/values/no-proxy.ts';
 import { BootstrapError, describeDiagnostic } from '../util/errors.ts';
 import { type Json, listAt, textAt } from '../util/json.ts';
 import { SecretPem } from '../util/secret.ts';
@@ -87,18 +88,11 @@ export function readKubeconfig(
 }
 
 /**
- * The warning for a proxy that kubectl would use for this host, but bootstrap does not (golang.org/x/net/http/httpproxy).
+ * The warning for a proxy that kubectl would use for this host, but bootstrap does not.
  * @param host DNS name or IP address
  */
 export function unusedProxy(host: string, env: NodeJS.ProcessEnv = process.env): string | undefined {
   const variable = ['HTTPS_PROXY', 'https_proxy'].find((name) => env[name]);
-  const exceptions = (env['NO_PROXY'] || env['no_proxy'] || '').split(',').map((each) => each.trim().toLowerCase());
-  const isDirect = (each: string): boolean => {
-    const range = each.includes('/') && isAddress(host) ? parseCidr(each) : undefined;
-    if (range) return !('error' in range) && contains(range, host);
-    const name = each.replace(/^\*?\.|:\d+$/g, '');
-    return each === '*' || (name !== '' && (host === name || host.toLowerCase().endsWith(`.${name}`)));
-  };
-  if (!variable || /^(?:localhost$|127\.|::1$)/.test(host) || exceptions.some(isDirect)) return undefined;
+  if (!variable || bypassesProxy(host, env['NO_PROXY'] || env['no_proxy'] || '')) return undefined;
   return `${variable} is not supported: bootstrap connects to ${host} directly`;
 }

@@ -312,10 +312,27 @@ service_route() {
   if "$tool" route get "$1" >/dev/null; then say service-route yes; else say service-route no; fi
 }
 
+# Reports the NO_PROXY of a kubelet that runs with a proxy. The proxy's URL stays on the machine, because it may contain a password.
+kubelet_http_proxy() {
+  [ -d "$root/proc/1" ] && find_program systemctl && process=$("$tool" show -p MainPID kubelet.service) || return 0
+  tr '\0\t\n' '\n  ' <"$root/proc/${process#*=}/environ" | {
+    has_proxy='' upper='' lower=''
+    while read -r setting; do
+      case $setting in
+        HTTPS_PROXY=?* | https_proxy=?*) has_proxy=yes ;;
+        NO_PROXY=*) upper=${setting#*=} ;;
+        no_proxy=*) lower=${setting#*=} ;;
+      esac
+    done
+    [ -z "$has_proxy" ] || say kubelet-http-proxy "${upper:-$lower}"
+  }
+}
+
 recheck() { # SOCKET NAME PEERS DATA IP
   socket=$1 patience=$((2 * ${BOOTSTRAP_TIMEOUT_FACTOR:-1}))
   [ -z "$3" ] || all_connect "$3" || peers "$3" &
   [ -z "$2" ] || resolves "$2" &
+  kubelet_http_proxy &
   case $socket in *containerd*) service=containerd ;; *crio*) service=crio ;; *) service= ;; esac
   [ -z "$service" ] || { unit "$service" && say runtime-unit "$service" "$load" "$active" "$([ "$active" != inactive ] || "$tool" is-enabled "$service.service" 2>/dev/null)"; }
   of_kubelet=$(kubelet_dir)

@@ -495,3 +495,20 @@ test('preflight connects each machine to the peers that it will need', () => {
     undefined,
   ]);
 });
+
+test.each([
+  [['HTTPS_PROXY=http://ann:secret@proxy'], ['']],
+  [['https_proxy=http://proxy', 'NO_PROXY=a, b', 'no_proxy=c'], ['a, b']],
+  [['HTTPS_PROXY=', 'HTTP_PROXY=http://proxy'], undefined],
+])('of a kubelet with %j, only the exceptions from the proxy are reported', (variables, expected) => {
+  const root = temporaryDirectory();
+  for (const dir of ['proc/1', 'proc/77', 'usr/bin']) mkdirSync(join(root, dir), { recursive: true });
+  writeFileSync(join(root, 'proc/77/environ'), `${variables.join('\0')}\0`);
+  writeFileSync(join(root, 'usr/bin/systemctl'), says('MainPID=77'), { mode: 0o755 });
+
+  const env = { PATH: '/usr/bin:/bin', BOOTSTRAP_NODE_ROOT: root };
+  const report = String(execFileSync('sh', [SCRIPT, 'recheck', '/none', '', '', '', ''], { env }));
+
+  expect(/^kubelet-http-proxy\t(.*)$/m.exec(report)?.slice(1)).toEqual(expected);
+  expect(report).not.toContain('secret');
+});

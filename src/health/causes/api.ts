@@ -39,17 +39,30 @@ const OF_KUBELET: readonly Part[] = ['runtime', 'kubelet', 'node', 'etcd', 'kube
 
 const NAME_HINT = '`bootstrap apply` adds that name to the certificates of all control-plane nodes';
 
+const noProxyHint = (host: string, node: string): string =>
+  `add ${host} to the kubelet's NO_PROXY, or remove its HTTPS_PROXY: \`systemctl cat kubelet; systemctl show-environment\` on ${node} shows where they are set. Then run \`systemctl daemon-reload && systemctl restart kubelet\` there`;
+
+const READYZ_HINT = 'the load balancer must only use API servers that respond to `/readyz` with 200';
+
+const NOT_READY_HINT = `the network works, but an API server is not ready: its log shows why. Meanwhile, ${READYZ_HINT}`;
+
 interface EndpointFailure {
   readonly endpoint: string;
   readonly why: string;
   /** The certificate is for other names. */
   readonly lacksName: boolean;
   readonly hasVirtualIp: boolean;
+  /** The connection works, but the API server is not ready. */
+  readonly hasResponded?: boolean;
 }
 
-/** A virtual IP needs some seconds to leave a node that has failed. */
-const ofEndpoint = ({ hasVirtualIp }: EndpointFailure): readonly Part[] =>
-  hasVirtualIp ? ['endpoint', 'kube-apiserver', 'haproxy'] : ['endpoint'];
+function ofEndpoint({ hasVirtualIp, hasResponded }: EndpointFailure): readonly Part[] {
+  const parts: Part[] = ['endpoint'];
+  // a virtual IP needs some seconds to leave a node that has failed
+  if (hasVirtualIp) parts.push('kube-apiserver', 'haproxy');
+  if (hasResponded) parts.push('kube-apiserver', 'etcd', 'quorum');
+  return parts;
+}
 
 /** Causes in the API, its objects and its endpoint. */
 export const API_CAUSES = {
@@ -124,10 +137,24 @@ export const API_CAUSES = {
     identity: () => 'admin.conf',
     mayBeCausedBySettings: true,
   }),
-  'node-missing': cause({
+  'kubelet-http-proxy': cause<{ readonly host: string }>({
+    code: 'node',
+    what: ({ host }) =>
+      `its kubelet connects to the API through an HTTP proxy: it has HTTPS_PROXY, and ${host} is not in NO_PROXY`,
+    repair: ({ host }, { node }) => noProxyHint(host, node),
+    breaks: ['kubelet-connection', 'node', 'pod-network', 'services', 'workloads'],
+    follows: [...OF_KUBELET, 'rights'],
+    isOnlyCause: true,
+    mayBeCausedBySettings: true,
+  }),
+  'node-missing': cause<{ readonly proxiedHost: string | undefined } | undefined>({
     code: 'node',
     what: () => 'its Node object does not exist, and a kubelet registers only when it starts',
-    repair: (_, { apply }) => `${apply} makes it register again`,
+    repair: (evidence, { apply, node }) => {
+      const register = `${apply} makes it register again`;
+      if (evidence?.proxiedHost === undefined) return register;
+      return `${register}. But it uses an HTTP proxy. If that cannot reach the API, ${noProxyHint(evidence.proxiedHost, node)}`;
+    },
     action: 'restart-kubelet',
     needs: { state: 'working', effect: ' and registers, and its pods get a network again', otherwise: readLog },
     breaks: ['node', 'pod-network', 'services', 'workloads'],
@@ -159,10 +186,11 @@ export const API_CAUSES = {
   }),
   'endpoint-down': cause<EndpointFailure & { readonly ready: readonly string[]; readonly holder: string | undefined }>({
     code: 'endpoint',
-    what: ({ endpoint, ready, why }) =>
-      `no machine can connect to the API at ${endpoint}, but the API server of ${listed(ready)} is ready: ${why}`,
-    repair: ({ lacksName, holder }) => {
+    what: ({ endpoint, ready, why, hasResponded }) =>
+      `no machine ${hasResponded ? 'reaches a ready API server' : 'can connect to the API'} at ${endpoint}, but the API server of ${listed(ready)} is ready: ${why}`,
+    repair: ({ lacksName, hasResponded, holder }) => {
       if (lacksName) return NAME_HINT;
+      if (hasResponded) return NOT_READY_HINT;
       return holder
         ? `${holder} has the virtual IP: check its firewall, and that no other machine uses this address`
         : 'check that the name resolves to the load balancer, that it is running, and that it has the addresses and port of the control-plane nodes';
@@ -175,17 +203,21 @@ export const API_CAUSES = {
     code: 'endpoint',
     what: ({ failed, tries, endpoint, why }) =>
       `${failed} of ${tries} connections to the API at ${endpoint} do not lead to a ready API server: ${why}`,
-    repair: ({ lacksName }) =>
-      lacksName ? NAME_HINT : 'the load balancer must only use API servers that respond to `/readyz` with 200',
+    repair: ({ lacksName, hasResponded }) => {
+      if (lacksName) return NAME_HINT;
+      return hasResponded ? NOT_READY_HINT : READYZ_HINT;
+    },
     action: ({ lacksName }) => (lacksName ? 'plan' : undefined),
     follows: ofEndpoint,
   }),
   'endpoint-partly': cause<EndpointFailure & { readonly nodes: readonly string[] }>({
     code: 'endpoint',
-    what: ({ nodes, endpoint, why }) =>
-      `${listed(nodes, 5)} cannot connect to the API at ${endpoint}, but others can: ${why}`,
-    repair: () =>
-      'pods there may need it: check DNS, routes and firewalls, and whether the load balancer accepts connections from its own backends',
+    what: ({ nodes, endpoint, why, hasResponded }) =>
+      `${listed(nodes, 5)} cannot ${hasResponded ? 'reach a ready API server' : 'connect to the API'} at ${endpoint}, but others can: ${why}`,
+    repair: ({ hasResponded }) =>
+      hasResponded
+        ? NOT_READY_HINT
+        : 'pods there may need it: check DNS, routes and firewalls, and whether the load balancer accepts connections from its own backends',
     follows: ofEndpoint,
   }),
   'endpoint-name-missing': cause<{
@@ -207,7 +239,7 @@ export const API_CAUSES = {
       `${workers.length > 1 ? 'the kubelets' : 'the kubelet'} of ${listed(workers, 5)} cannot connect to the API`,
     repair: ({ endpoint }) =>
       `\`grep server: /etc/kubernetes/kubelet.conf\` there shows the endpoint. Repair the connection; or add that name to spec.apiServer.certSANs and run \`bootstrap apply\`; or set https://${endpoint} there and restart the kubelet`,
-    follows: ['endpoint', 'writes', 'kubelet'],
+    follows: ['endpoint', 'writes', 'kubelet', 'kubelet-connection'],
   }),
   'node-silent': cause<{ readonly error: string; readonly isRenewing?: boolean }>({
     code: 'node',

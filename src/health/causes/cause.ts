@@ -81,6 +81,7 @@ export type Part =
   | (typeof CLUSTER_PARTS)[number]
   | 'runtime'
   | 'kubelet'
+  | 'kubelet-connection'
   | 'login'
   | 'space'
   | 'files'

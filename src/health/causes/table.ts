@@ -21,6 +21,8 @@ export const CAUSES = {
   ...{ 'cluster-moved': ETCD_CAUSES['cluster-moved'], 'node-moved': ETCD_CAUSES['node-moved'] },
   ...CERTIFICATE_CAUSES,
   ...MACHINE_CAUSES,
+  // it explains the outdated states that the API has for the node's pods
+  ...{ 'kubelet-http-proxy': API_CAUSES['kubelet-http-proxy'] },
   // `apply` cannot repair their nodes before them
   ...{
     'members-moved': ETCD_CAUSES['members-moved'],

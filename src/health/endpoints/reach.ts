@@ -67,7 +67,29 @@ export interface EndpointProbe {
 }
 
 /** `problem` is undefined if a server responded, or if the machine itself is unreachable. */
-type ConnectionFailure = Pick<Health, 'problem' | 'seen'>;
+interface ConnectionFailure extends Pick<Health, 'problem' | 'seen'> {
+  /** An API server has responded, but it is not ready, or cannot read from etcd. */
+  readonly hasResponded?: boolean;
+}
+
+/**
+ * Why a connection does not lead to a ready API server; undefined if it does.
+ * @param isNew see `readyz`
+ */
+export async function probeConnection(
+  api: Pick<ApiClient, 'request'>,
+  signal: AbortSignal,
+  isNew = false,
+): Promise<ConnectionFailure | undefined> {
+  let hasResponded = false;
+  const request: ApiClient['request'] = async (...args) => {
+    const response = await api.request(...args);
+    hasResponded = true;
+    return response;
+  };
+  const health = await readyz({ request }, { seconds: 5, signal }, isNew);
+  return health.ok ? undefined : { ...health, hasResponded };
+}
 
 /**
  * Connects to the endpoint from several machines, several times each, because a load balancer may choose a different API
@@ -82,10 +104,7 @@ export function probeEndpoint(
   pki: ApiIdentity,
   signal: AbortSignal,
 ): Promise<readonly EndpointProbe[]> {
-  const look = async (api: ApiClient) => {
-    const health = await readyz(api, { seconds: 5, signal }, true);
-    return health.ok ? undefined : health;
-  };
+  const look = (api: ApiClient) => probeConnection(api, signal, true);
   return Promise.all(
     machines.map(async ({ name, forward }) => {
       const all = Array.from({ length: tries }, () => checkThroughEndpoint(place, forward, pki, signal, look));

@@ -10,7 +10,7 @@ import { unenforcedPolicies } from '../../health/checks/network/policies.ts';
 import { findRecordedTestFailures } from '../../health/checks/smoke-test-record.ts';
 import type { ClusterObservation, EtcdObservation } from '../../health/checks/status/observe.ts';
 import { checkWorkloads } from '../../health/checks/work/workloads.ts';
-import { readyz } from '../../health/components/component-health.ts';
+import { probeConnection } from '../../health/endpoints/reach.ts';
 import { type DirectoryTrust, revisionsWithRemovedTrust } from '../../health/state/generations.ts';
 import { isReached, type NodeState } from '../../health/state/node-state.ts';
 import { readOpenReplacement } from '../../health/state/replacement.ts';
@@ -153,7 +153,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
       Promise.all([
         servedThroughApi(place, members, run.signal),
         cluster.endpoint && sameEndpoint(place, cluster.endpoint)
-          ? Promise.all(members.map(() => readyz(api, { seconds: 5, signal: run.signal })))
+          ? Promise.all(members.map(() => probeConnection(api, run.signal)))
           : [],
       ]),
     );
@@ -170,7 +170,9 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
       ...(outdated && { outdated }),
       nodes: states.filter(({ node }) => chosen.has(node)),
       etcd,
-      ...(looks.length && { looks: [{ from: undefined, tries: looks.length, failed: looks.filter(({ ok }) => !ok) }] }),
+      ...(looks.length && {
+        looks: [{ from: undefined, tries: looks.length, failed: looks.flatMap((why) => why ?? []) }],
+      }),
       podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(handleNetworkProbeError),
       findings: [
         ...findDownNodes(await findReplacedNode(space, api), cluster, view).filter(({ node = '' }) => chosen.has(node)),

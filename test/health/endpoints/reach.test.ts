@@ -1,9 +1,10 @@
 import { connect } from 'node:net';
 import { describe, expect, test } from 'vitest';
+import { openApi } from '../../../src/clients/api-client.ts';
 import { diagnose } from '../../../src/health/causes/diagnose.ts';
 import { endpointFindings } from '../../../src/health/checks/status/endpoint.ts';
 import type { EndpointProbe } from '../../../src/health/endpoints/reach.ts';
-import { type ApiIdentity, type Forward, probeEndpoint } from '../../../src/health/endpoints/reach.ts';
+import { type ApiIdentity, type Forward, probeConnection, probeEndpoint } from '../../../src/health/endpoints/reach.ts';
 import type { NodeState } from '../../../src/health/state/node-state.ts';
 import { testAuthority } from '../../support/probe-pki.ts';
 import { httpsServer, tcpServer } from '../../support/probe-servers.ts';
@@ -79,6 +80,30 @@ describe('the check of the endpoint', () => {
         expect.stringMatching(/^cp1 cannot connect to the API at api:6443, but others can: /),
         expect.anything(),
       ],
+    ]);
+  });
+
+  test('does not blame the network if an API server responds that it is not ready', async () => {
+    const { ca, issue } = await testAuthority();
+    const leaf = await issue();
+    const reach = await httpsServer(
+      { leaf, clientCa: ca },
+      (_, response) => void response.writeHead(500).end('[-]etcd failed'),
+    );
+    const api = openApi({ reach, identity: '10.0.0.11', ca, cert: leaf.certificate, key: leaf.key });
+    const failure = await probeConnection(api, new AbortController().signal).finally(() => api.close());
+
+    const notReady = { from: 'cp1', tries: 1, failed: failure ? [failure] : [] };
+    const working = { from: 'cp2', tries: 1, failed: [] };
+    const cutOff = { from: 'cp3', tries: 1, failed: [REFUSED] };
+    const ofServer = {
+      what: expect.stringMatching(/a ready API server.*not ready: etcd$/),
+      hint: expect.stringMatching(/^the network works/),
+    };
+    expect(endpointProblems('api:6443', [notReady], [nodeOf('cp2')])).toMatchObject([ofServer]);
+    expect(endpointProblems('api:6443', [notReady, working, cutOff], [nodeOf('cp2')])).toMatchObject([
+      ofServer,
+      { what: expect.stringMatching(/^cp3 cannot connect/), hint: expect.stringContaining('firewalls') },
     ]);
   });
 

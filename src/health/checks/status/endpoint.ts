@@ -58,12 +58,17 @@ export function endpointFindings(observed: ClusterObservation): readonly Finding
   const { looks = [], nodes } = observed;
   const ready = readyNodes(observed);
   if (!ready.length || !looks.length) return [];
-  const failureOf = ([why]: EndpointProbe['failed']) => ({
-    endpoint: oneLine(observed.endpoint ?? ''),
-    why: oneLine(why?.seen ?? ''),
-    lacksName: why?.problem === 'wrong-name',
-    hasVirtualIp: Boolean(observed.cluster && holderOf(observed.cluster)),
-  });
+  const failureOf = (failed: EndpointProbe['failed']) => {
+    // a single response shows that the network works
+    const why = failed.find(({ hasResponded }) => hasResponded) ?? failed[0];
+    return {
+      endpoint: oneLine(observed.endpoint ?? ''),
+      why: oneLine(why?.seen ?? ''),
+      lacksName: why?.problem === 'wrong-name',
+      hasResponded: why?.hasResponded === true,
+      hasVirtualIp: Boolean(observed.cluster && holderOf(observed.cluster)),
+    };
+  };
   const { holders, findings } = virtualIp(observed);
   if (isEndpointDown(looks))
     return [
@@ -80,15 +85,18 @@ export function endpointFindings(observed: ClusterObservation): readonly Finding
   const failing = through.flatMap(({ failed }) => failed).filter(({ problem }) => !isSound || problem !== 'timeout');
   const tries = through.reduce((sum, look) => sum + look.tries, 0);
   const away = looks.filter((look) => isCutOff(look) && look.from !== undefined);
-  const from = away.flatMap((each) => each.from ?? []);
+  const byResponse = groupByKey(away.map((look) => [failureOf(look.failed).hasResponded, look]));
   return [
     ...findings,
     ...(failing.length
       ? [finding('error', 'endpoint-unreliable', { ...failureOf(failing), failed: failing.length, tries })]
       : []),
-    ...(away.length
-      ? [finding('warning', 'endpoint-partly', { ...failureOf(away[0]?.failed ?? []), nodes: from })]
-      : []),
+    ...[...byResponse.values()].map((same) =>
+      finding('warning', 'endpoint-partly', {
+        ...failureOf(same.flatMap(({ failed }) => failed)),
+        nodes: same.flatMap(({ from }) => from ?? []),
+      }),
+    ),
   ];
 }
 

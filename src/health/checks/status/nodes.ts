@@ -4,7 +4,7 @@ import { begunRestore } from '../../../machines/node-facts.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import { ETCD_PART, ETCD_PKI, KUBERNETES, MANIFESTS, PKI, POD_COMPONENTS } from '../../../render/layout.ts';
 import { below } from '../../../util/json.ts';
-import { oneLine } from '../../../util/text.ts';
+import { groupByKey, listed, oneLine } from '../../../util/text.ts';
 import { OWN_PODS, type Part } from '../../causes/cause.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { ETCD_MANIFEST } from '../../connect/managed-node.ts';
@@ -14,10 +14,11 @@ import { isReached, type NodeState, type ReachedNode } from '../../state/node-st
 import { type Drift, isOnNode } from '../drift.ts';
 import { reportFindings } from '../work/kubelet.ts';
 import { backupFindings } from './backups.ts';
+import { httpProxyFindings, proxiedApiHost } from './http-proxy.ts';
 import { machineFindings } from './machines.ts';
 import type { ClusterObservation } from './observe.ts';
 import { processFindings } from './processes.ts';
-import type { NodeStatus } from './status.ts';
+import type { NodeStatus, Note } from './status.ts';
 
 /** The findings of one node, except clock and certificates. @param wanted its desired files */
 export function nodeFindings(
@@ -159,14 +160,17 @@ function readersOf({ path, what }: Drift, wanted: NodeFiles | undefined): readon
 export const registersNode = (files: NodeFiles): boolean => below(kubeletConfigIn(files), 'registerNode') !== false;
 
 /** The state of its Node in the API. */
-function objectFindings(
-  { object, contact, heartbeat, logs }: ReachedNode,
-  wanted: NodeFiles | undefined,
-): readonly Finding[] {
+function objectFindings(seen: ReachedNode, wanted: NodeFiles | undefined): readonly Finding[] {
+  const { object, contact, heartbeat, logs } = seen;
   if (!object || contact.facts.transaction) return [];
   if (object === 'missing')
-    return wanted && !registersNode(wanted) ? [] : [finding('error', 'node-missing', undefined)];
-  return reportFindings({ object, heartbeat, error: lastError(logs.get('kubelet') ?? '') });
+    return wanted && !registersNode(wanted)
+      ? []
+      : [finding('error', 'node-missing', { proxiedHost: proxiedApiHost(seen, wanted) })];
+  return [
+    ...httpProxyFindings(seen, wanted),
+    ...reportFindings({ object, heartbeat, error: lastError(logs.get('kubelet') ?? '') }),
+  ];
 }
 
 function restoreFindings({ lock }: NodeStatus, { contact }: ReachedNode): readonly Finding[] {
@@ -184,4 +188,26 @@ function versionFindings({ kubeletVersion: kubelet = '' }: NodeStatus, cluster: 
   if (!skew) return [];
   const evidence = { kubelet: oneLine(kubelet, 40), cluster: oneLine(cluster, 40), isTooNew: skew === 'too new' };
   return [finding('warning', 'kubelet-version', evidence, { component: 'kubelet' })];
+}
+
+/** Kubelets of an older minor version that is still supported. Until `upgrade --finish`, they must keep it. */
+export function olderKubeletNotes({
+  nodes,
+  cluster,
+  kubernetesVersion,
+  upgradedFrom,
+}: ClusterObservation): readonly Note[] {
+  const desired = releaseOf(kubernetesVersion);
+  if (!desired || upgradedFrom !== undefined) return [];
+
+  const older = nodes.flatMap(({ node, kubeletVersion = '' }) => {
+    const running = releaseOf(kubeletVersion);
+    const isOlder = running && running.minor < desired.minor && !skewOf('kubelet', running, desired);
+    return isOlder ? [[oneLine(kubeletVersion, 40), node] as const] : [];
+  });
+  if (!older.length) return [];
+
+  const versions = [...groupByKey(older)].map(([version, names]) => `${version} on ${listed(names, 5)}`).join('; ');
+  const advice = cluster?.packages ? '`bootstrap apply` upgrades it' : 'Upgrade it there';
+  return [{ topic: 'version', text: `the kubelet is older than the control plane: ${versions}. ${advice}` }];
 }

@@ -17,7 +17,7 @@ import { clockFindings, clockSkew } from './clocks.ts';
 import { componentsOf } from './components.ts';
 import { clientFindings, directServer, endpointFindings } from './endpoint.ts';
 import { etcdFindings, etcdStatus } from './etcd.ts';
-import { nodeFindings } from './nodes.ts';
+import { nodeFindings, olderKubeletNotes } from './nodes.ts';
 import type { ClusterObservation } from './observe.ts';
 import { portFindings } from './ports.ts';
 import type { NodeStatus, Note, RevisionStatus, Status } from './status.ts';
@@ -91,6 +91,7 @@ export function statusOf(
     notes: [
       ...(directServer(observed) ? [meanwhile] : []),
       ...(observed.notes ?? []),
+      ...olderKubeletNotes(observed),
       ...(ending ? [{ topic: 'version', text: ending } as const] : []),
     ],
     problems: diagnose(findings, advice, { controlPlane: observed.members, workers, failedRepairs }),

@@ -1,0 +1,22 @@
+import { contains, isAddress, parseCidr } from './addresses.ts';
+
+/**
+ * Whether a Go program connects to a host directly, although it has a proxy (golang.org/x/net/http/httpproxy).
+ * @param host DNS name or IP address
+ * @param noProxy the value of NO_PROXY
+ */
+export function bypassesProxy(host: string, noProxy: string): boolean {
+  if (/^(?:localhost$|127\.|::1$)/.test(host)) return true;
+
+  return noProxy.split(',').some((entry) => matches(host.toLowerCase(), entry.trim().toLowerCase()));
+}
+
+function matches(host: string, entry: string): boolean {
+  if (entry === '*' || entry === host) return true;
+
+  const range = entry.includes('/') && isAddress(host) ? parseCidr(entry) : undefined;
+  if (range) return !('error' in range) && contains(range, host);
+
+  const name = entry.replace(/^\*?\.|:\d+$|[[\]]/g, '');
+  return name !== '' && (host === name || host.endsWith(`.${name}`));
+}
