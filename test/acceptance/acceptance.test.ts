@@ -53,6 +53,7 @@ test.each([
   expect(parse(readFileSync(join(dir, 'prod/cluster.yaml'), 'utf8')).spec).toMatchObject({
     kubernetesVersion: options.from,
     loadBalancer: { type },
+    networking: { plugin: 'flannel', networkPolicy: true },
     apiServer: { extraArgs: { v: 3 } },
     nodes: [{ ssh: { user: 'ubuntu' } }, { ssh: { user: 'root', host: 'two.example.com' } }, { name: 'cp3' }],
   });

@@ -11,7 +11,7 @@ Creates a cluster on three machines with the installed bootstrap, tests it, and 
   --endpoint ADDRESS  an unused address in their subnet, for kube-vip (default: a load balancer on each node)
   --to VERSION        Kubernetes version after the upgrade (default: ${DEFAULT_VERSION})
   --from VERSION      version of the new cluster (default: the minor version before; that of --to: no upgrade)
-  --network-policy    also test that a NetworkPolicy is enforced
+  --network-policy    test a NetworkPolicy even if the arguments of init choose a plugin or profile
   --ssh-config FILE   instead of ~/.ssh/config
   --dir DIR           a new directory for the cluster directory and the logs (default: a temporary one)
   --keep              do not remove the cluster
@@ -63,11 +63,15 @@ export function parseOptions(argv: readonly string[], cwd: string): Options {
   if (sshConfig !== undefined && !existsSync(sshConfig)) throw new Error(`--ssh-config: ${sshConfig} not found`);
   if (dir !== undefined && existsSync(dir) && (!statSync(dir).isDirectory() || readdirSync(dir).length))
     throw new Error(`--dir: ${dir} is not an empty directory`);
+
+  const given = argv.slice(end + 1);
+  // the setting is an error with another plugin than flannel
+  const choosesNetwork = given.some((argument) => /--profile|networking(=|\.plugin|\.networkPolicy)/.test(argument));
   return {
     ...{ logins, endpoint, sshConfig, dir, keep, yes },
     ...versions(values.from, values.to),
-    networkPolicy: values['network-policy'],
-    initArguments: argv.slice(end + 1),
+    networkPolicy: values['network-policy'] || !choosesNetwork,
+    initArguments: choosesNetwork ? given : ['--set', 'spec.networking.networkPolicy=true', ...given],
   };
 }
 

@@ -42,6 +42,23 @@ test.each([
   expect([status, stderr.includes(WARNING)], stderr).toEqual([0, warns]);
 });
 
+test.each([
+  [{ plugin: 'flannel' }, 0, ''],
+  [{ plugin: 'none', networkPolicy: false }, 0, ''],
+  [{ plugin: 'none' }, 65, 'has no effect without flannel'],
+  [{ plugin: 'flannel', podSubnet: '10.244.0.0/16,fd00:244::/56' }, 65, 'has no IPv6 address'],
+])('`config validate` checks the setting networkPolicy with %j', (settings, status, error) => {
+  const spec = {
+    nodes: [{ name: 'cp1', addresses: ['192.0.2.11'] }],
+    networking: { networkPolicy: true, ...settings },
+  };
+  const dir = clusterDir(JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec }));
+  writeAddon(dir, [POLICY]);
+  const result = bootstrap(dir, 'config', 'validate');
+  expect(result).toMatchObject({ status, stderr: expect.stringContaining(error) });
+  expect(result.stderr).not.toContain(WARNING);
+});
+
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))('a cluster with flannel', () => {
   const given = sharedWorld(1);
 

@@ -10,6 +10,7 @@ const WORKLOADS = {
 };
 const PROXY_CONFIG = '/api/v1/namespaces/kube-system/configmaps/kube-proxy';
 const FLANNEL_CONFIG = '/api/v1/namespaces/kube-flannel/configmaps/kube-flannel-cfg';
+const KUBE_ROUTER = '/apis/apps/v1/namespaces/kube-system/daemonsets/kube-router-firewall';
 const SERVICE_CIDRS = '/apis/networking.k8s.io/v1/servicecidrs';
 
 /** Each change stays in effect for the next ones. `restarts`: the workloads that get new pods; the object at `path` then contains `text`. */
@@ -17,6 +18,7 @@ const EFFECTS: readonly (readonly [field: string, value: unknown, restarts: stri
   ['spec.networking.plugin', 'flannel', 'flannel', FLANNEL_CONFIG, '10.244.0.0/16'],
   ['spec.networking.podSubnet', '10.244.0.0/15', 'proxy flannel', PROXY_CONFIG, '10.244.0.0/15'],
   ['spec.networking.vxlanPort', 8473, 'flannel', FLANNEL_CONFIG, '8473'],
+  ['spec.networking.networkPolicy', true, '', KUBE_ROUTER, '--run-firewall=true'],
   ['spec.dns', { imageTag: 'v1.14.3' }, 'coreDns', WORKLOADS.coreDns, 'coredns:v1.14.3'],
   ['spec.proxy.config', { conntrack: { min: 4711 } }, 'proxy', PROXY_CONFIG, 'min: 4711'],
   ['spec.dns.disabled', true, '', WORKLOADS.coreDns, 'coredns:v1.14.3'],
@@ -45,6 +47,30 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('in a real API', 
         .join(' '),
     ).toBe(restarts);
     expect(JSON.stringify(await api.get(path))).toContain(text);
+  });
+
+  test('the plan names the policies that cease or begin to apply, and a node that is down delays the removal', async () => {
+    const deny = { metadata: { name: 'deny' }, spec: { podSelector: {} } };
+    await api.send('POST', '/apis/networking.k8s.io/v1/namespaces/default/networkpolicies', deny);
+    const pods = '/api/v1/namespaces/kube-system/pods';
+    const { metadata, spec } = (await api.get(KUBE_ROUTER)).spec.template;
+    await api.send('POST', pods, { metadata: { ...metadata, name: 'old' }, spec: { ...spec, nodeName: 'cp1' } });
+    // a field of another manager must not keep the container
+    const containers = [{ ...spec.containers[0], image: 'edited' }];
+    await api.send('PATCH', KUBE_ROUTER, { spec: { template: { spec: { containers } } } });
+    const on = settings;
+    settings = set('spec.networking.networkPolicy', false);
+
+    const said = await api.apply(0, ...settings);
+    expect(said).toContain('NetworkPolicies cease to apply: default/deny');
+    expect(said).toContain('may still have the rules of NetworkPolicies: cp1');
+    expect((await api.get(KUBE_ROUTER)).spec.template.spec.containers).toMatchObject([{ name: 'done' }]);
+    expect(await api.plan(2, ...on)).toContain('NetworkPolicies begin to apply: default/deny');
+
+    await api.send('DELETE', `${pods}/old?gracePeriodSeconds=0`);
+    await api.apply(0, ...settings);
+    expect(await api.get(KUBE_ROUTER)).toBeUndefined();
+    expect(await api.get('/apis/rbac.authorization.k8s.io/v1/clusterroles/kube-router-firewall')).toBeUndefined();
   });
 
   test("flannel's port can only be removed after it was set to the default", async () => {

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { bareHosts } from '../support/bare-hosts.ts';
 import { NAMES } from '../support/cluster.ts';
-import { imageLayout } from '../support/network-images.ts';
+import { imageLayout, needNetworkImages } from '../support/network-images.ts';
 import { HOME, KUBE_BIN, LOGS, OLDER, OLDER_BIN, PROGRAM, RIG, ROOT, VERSION } from '../support/places.ts';
 import { RIG_SETTINGS } from '../support/quick-start.ts';
 import { ended, inHost, rig, startRig } from '../support/rig.ts';
@@ -19,6 +19,7 @@ const [BALANCER, ENDPOINT] = imageLayout('kube-vip') ? ['kube-vip', ['--endpoint
 
 /** New hosts, whose copies of pkgs.k8s.io also have the older kubelet. */
 async function newMachines(): Promise<void> {
+  needNetworkImages(['kube-router']);
   await bareHosts();
   for (const node of NAMES) {
     const shelf = join(RIG, 'hosts', node, 'upper/srv/pkgs/core:/stable:');
@@ -55,7 +56,8 @@ describe('`npm run acceptance`', { timeout: 90 * 60_000 }, () => {
     const { status, stdout } = await acceptance('passes', ['--from', OLDER, '--to', VERSION, ...ENDPOINT]);
     console.log(stdout);
     expect(status, stdout).toBe(0);
-    expect(stdout.match(/ {2}passed {2}/g)).toHaveLength(10);
+    expect(stdout.match(/ {2}passed {2}/g)).toHaveLength(11);
+    expect(stdout).toMatch(/^NetworkPolicy +passed/m);
   });
 });
 

@@ -246,6 +246,22 @@ describe('flannel', () => {
     expect((await flanneld(ipv6First)).flags).toEqual([...byAddress, '--public-ipv6=$(NODE_IP)']);
   });
 
+  it.each([
+    [['10.0.0.11'], '10.96.0.0/16', true, false],
+    [['fd00::11'], 'fd00:96::/112', false, true],
+    [['fd00::11', '10.0.0.11'], 'fd00:96::/112,10.96.0.0/16', true, true],
+  ])('enforces NetworkPolicies in the families of %j', async (addresses, serviceSubnet, hasIPv4, hasIPv6) => {
+    const networking = { plugin: 'flannel', networkPolicy: true, serviceSubnet };
+    const objects = await objectsOf(specOf(1, { nodes: [{ name: 'cp1', addresses }], networking }));
+    const daemon = objects.get('DaemonSet kube-system/kube-router-firewall')?.data;
+    const flags = [
+      `--enable-ipv4=${hasIPv4}`,
+      `--enable-ipv6=${hasIPv6}`,
+      `--service-cluster-ip-range=${serviceSubnet}`,
+    ];
+    expect(below(daemon, 'spec', 'template', 'spec', 'containers', 0, 'args')).toEqual(expect.arrayContaining(flags));
+  });
+
   it('uses the UDP port from vxlanPort if it is set', async () => {
     expect((await flanneld(flannel)).config['Backend']).toEqual({ Type: 'vxlan' });
     const { config } = await flanneld({ networking: { plugin: 'flannel', vxlanPort: 4789 } });
