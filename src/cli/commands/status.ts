@@ -62,6 +62,7 @@ export function statusData(status: Status): Data {
     },
     endpoints: endpointData(endpoints),
     reach: looks.map(({ from, tries, failed }) => ({ from, tries, failed: failed.length, why: failed[0]?.seen })),
+    ...(status.externalEtcd && { externalEtcd: status.externalEtcd }),
     certificates: certificates.map((each) =>
       pick(each, 'name', 'path', 'nodes', 'notAfter', 'daysLeft', 'state', 'servedBy'),
     ),

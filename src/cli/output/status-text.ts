@@ -28,6 +28,7 @@ export function statusText(status: Status, io: TextOptions): string {
     ...(status.applied ? statusTable(status, color) : []),
     ...(verbose ? detailLines(status.nodes).flatMap((line) => wrap(line, columns, '  ', 4)) : []),
     ...(status.etcd ? lines(etcdLine(status.etcd), 'etcd') : []),
+    ...(status.externalEtcd ? lines(status.externalEtcd.endpoints.join(', '), 'etcd') : []),
     ...(verbose && status.etcd ? memberTable(status.etcd, columns) : []),
     ...backupLines(status).flatMap((line) => lines(line, 'snapshots')),
     ...certificateLines(status.certificates, status.nodes.length, verbose).flatMap((line, i) =>

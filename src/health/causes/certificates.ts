@@ -1,5 +1,6 @@
 import { lifeInWords } from '../../pki/checks/life.ts';
 import { listed } from '../../util/text.ts';
+import { type ExternalRenewal, externalRenewalAdvice } from '../certificates/external-etcd.ts';
 import { cause, type Part } from './cause.ts';
 
 interface Certificates {
@@ -10,6 +11,8 @@ interface Certificates {
   readonly expireWithCa: boolean;
   /** The kubelet has requested them, and should have renewed them. */
   readonly areOfKubelet: boolean;
+  /** Set for a certificate of an external etcd, which bootstrap cannot issue. */
+  readonly external?: { readonly renewal: ExternalRenewal; readonly path: string } | undefined;
 }
 
 const subject = ({ names }: Certificates): string =>
@@ -19,6 +22,11 @@ const renewal = ({ expireWithCa }: Certificates): string =>
   expireWithCa
     ? 'their CA expires, and renewing them does not replace it: plan a CA rotation with `bootstrap certs rotate-ca`'
     : '`bootstrap apply` renews certificates that expire soon, and installs them';
+
+const externalAdvice = ({ external }: Certificates): string | undefined =>
+  external && externalRenewalAdvice(external.renewal, external.path);
+
+const needsExternalCa = ({ external }: Certificates): boolean => external !== undefined && external.renewal !== 'apply';
 
 const USERS: readonly Part[] = [
   'kubelet',
@@ -48,9 +56,9 @@ export const CERTIFICATE_CAUSES = {
     code: 'certificate-expired',
     what: (all) => `${subject(all)} expired ${lifeInWords(all.leftMs)} ago`,
     // with an expired CA in the cluster directory, `status` fails before its checks
-    repair: () => '`bootstrap apply` renews expired certificates, and installs them',
-    action: 'plan',
-    breaks: USERS,
+    repair: (all) => externalAdvice(all) ?? '`bootstrap apply` renews expired certificates, and installs them',
+    action: (all) => (needsExternalCa(all) ? undefined : 'plan'),
+    breaks: ({ external }) => (external ? ['etcd'] : USERS),
   }),
   'certificate-not-yet-valid': cause<Certificates>({
     code: 'certificate-not-yet-valid',
@@ -64,8 +72,8 @@ export const CERTIFICATE_CAUSES = {
     repair: (all, { node }) =>
       all.areOfKubelet && !all.expireWithCa
         ? `the kubelet should have renewed it: \`journalctl -u kubelet -g certificate\` on ${node} shows why it has not`
-        : renewal(all),
-    action: ({ expireWithCa, areOfKubelet }) => (expireWithCa || areOfKubelet ? undefined : 'plan'),
+        : (externalAdvice(all) ?? renewal(all)),
+    action: (all) => (all.expireWithCa || all.areOfKubelet || needsExternalCa(all) ? undefined : 'plan'),
   }),
   'certificate-in-memory': cause<{ readonly port: number; readonly path: string; readonly leftMs: number }>({
     code: 'certificate-in-memory',

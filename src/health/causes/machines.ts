@@ -2,6 +2,14 @@ import { bytesInWords, listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import { cause, type Part, type ProblemPlace, WHOLE_NODE } from './cause.ts';
 
+interface ExternalEtcdFailure {
+  readonly endpoints: readonly string[];
+  /** The endpoints that accept connections, but do not respond. */
+  readonly silent: readonly string[];
+  /** False if the other members keep the API working. */
+  readonly isUnusable: boolean;
+}
+
 interface DownNode {
   readonly hasEtcdMember: boolean;
 }
@@ -215,6 +223,20 @@ export const MACHINE_CAUSES = {
     what: ({ endpoints }) => `it cannot connect to the external etcd at ${listed(endpoints)}`,
     repair: (_, { node }) => `start those etcd members, and allow the connections from ${node} in their firewall`,
     breaks: ({ isAll }) => (isAll ? ['etcd'] : []),
+    leavesBackOff: true,
+  }),
+  'external-etcd-fails': cause<ExternalEtcdFailure>({
+    code: ({ isUnusable }) => (isUnusable ? 'etcd-quorum' : 'etcd-member'),
+    what: ({ endpoints, silent, isUnusable }) => {
+      if (!isUnusable) return `the external etcd does not respond at ${listed(silent, 9)}`;
+      const detail = silent.length ? `: no response from ${listed(silent, 9)}` : '';
+      return `kube-apiserver cannot use the external etcd at ${listed(endpoints, 9)}${detail}`;
+    },
+    repair: ({ endpoints, silent }) => {
+      const check = `repair etcd on its own machines: \`etcdctl --endpoints=${endpoints.join(',')} endpoint health\`, with your client certificate, checks its members`;
+      return silent.length ? check : `${check}. If they are healthy, check the certificates in spec.etcd.external`;
+    },
+    breaks: ({ isUnusable }) => (isUnusable ? ['etcd'] : []),
     leavesBackOff: true,
   }),
   'forwarding-off': cause<{ readonly setting: 'ip_forward' | 'br_netfilter'; readonly isSetByKubelet: boolean }>({

@@ -2,7 +2,7 @@ import { dirname } from 'node:path/posix';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';
 import type { PkiInventory } from '../../pki/inventory.ts';
-import type { ListedCertificate, ListedPki } from '../../pki/list.ts';
+import type { ListedCertificate, ListedPki, PkiListOptions } from '../../pki/list.ts';
 import { type Authority, type KeyPair, makePki, type Pki } from '../../pki/pki.ts';
 import type { RenderContext } from '../../render/context.ts';
 import { draftCluster, type NodeDraft } from '../../render/draft-node.ts';
@@ -10,6 +10,9 @@ import { ETCD_PART, PKI, PKI_PARTS } from '../../render/layout.ts';
 import { renderCluster } from '../../render/render.ts';
 import { below } from '../../util/json.ts';
 import { type Pem, SecretPem, SecretText } from '../../util/secret.ts';
+import { desiredExternalCertificates } from './external-etcd.ts';
+import { lifeState } from '../../pki/checks/life.ts';
+import { factsOf } from '../../pki/x509/facts.ts';
 import { type FileUse, fileUses, type OnChange, onChange } from './uses.ts';
 
 /** A user of a certificate: a process (by a flag, a kubeconfig or a field), or a person (by a kubeconfig). */
@@ -25,6 +28,8 @@ export interface CertificateRow extends ListedCertificate {
   readonly places: readonly PlacedFile[];
   /** The effect of renewing it, or of changing the bundle of a CA; undefined if it is on no node. */
   readonly change: OnChange | undefined;
+  /** It is in `spec.files`, and `path` is its path on the nodes. */
+  readonly isOfExternalEtcd?: true;
 }
 
 /** Every certificate of a cluster: its state in the cluster directory, and its paths and users on the nodes. */
@@ -70,6 +75,35 @@ export function certificateInventory(
     return { ...certificate, uses: usesOf(certificate, places, all), places, change };
   });
   return { rows, keys, plans, placement, uses, issuerOf: listed.issuerOf };
+}
+
+/** The certificates that `spec.files` installs on these nodes for an external etcd, each one once. */
+export function externalEtcdRows(cluster: Cluster, nodes: ReadonlySet<string>, { now, within }: PkiListOptions): readonly CertificateRow[] {
+  const desired = desiredExternalCertificates(cluster).filter(({ node }) => nodes.has(node));
+  const unique = new Map(desired.map((each) => [each.certificate.fingerprint, each]));
+  return [...unique.values()].map(({ role, name, path, certificate }) => {
+    const time = lifeState(certificate, now.getTime(), within);
+    const isCa = role === 'ca';
+    return {
+      name,
+      kind: isCa ? 'authority' : 'leaf',
+      node: undefined,
+      authority: 'etcd',
+      age: undefined,
+      roles: isCa ? ['trusted'] : [],
+      path,
+      hasKey: false,
+      state: time,
+      time,
+      problems: [],
+      rejections: [],
+      facts: factsOf(certificate),
+      uses: [{ component: 'kube-apiserver', by: isCa ? '--etcd-cafile' : '--etcd-certfile' }],
+      places: [],
+      change: undefined,
+      isOfExternalEtcd: true,
+    };
+  });
 }
 
 /** The nodes whose kubelet renews its client certificate itself. */

@@ -3,6 +3,7 @@ import { type Certificate, certificatesIn, hasCertificate, uniqueCertificates } 
 import { type CertificateFacts, factsOf } from '../../pki/x509/facts.ts';
 import { isReached, type NodeState } from '../state/node-state.ts';
 import { type CertificateInventory, type CertificateRow, KUBELET_OWN, type PlacedFile, placesOf } from './inventory.ts';
+import type { ExternalEtcdCertificate } from './external-etcd.ts';
 import { SERVING, type ServedCertificate, type Server } from './served.ts';
 import type { FileUse } from './uses.ts';
 
@@ -17,6 +18,8 @@ export interface LiveView {
   readonly differing: readonly (FoundCertificate & { readonly row: CertificateRow })[];
   /** Trusted CAs that are not in the cluster directory, and the client certificate that the kubelet requested itself (`own`). */
   readonly foreign: readonly (FoundCertificate & { readonly kind: 'trusted' | 'own'; readonly path: string })[];
+  /** Certificates of an external etcd that are not in the cluster directory. */
+  readonly externalEtcd: readonly (FoundCertificate & Omit<ExternalEtcdCertificate, 'certificate'>)[];
   /** Servers that presented no certificate, with the reason. */
   readonly silent: readonly (Port & { readonly node: string; readonly why: string })[];
 }
@@ -36,6 +39,7 @@ export interface LiveInput extends Pick<CertificateInventory, 'rows' | 'uses' | 
   readonly nodes: readonly NodeState[];
   /** Expected SHA-256 (hex) of files with keys, by node and path. */
   readonly digests: ReadonlyMap<string, ReadonlyMap<string, string>>;
+  readonly externalEtcd?: readonly ExternalEtcdCertificate[];
   readonly now: number;
   /** Certificates that expire within this time count as expiring, in milliseconds; undefined for the default. */
   readonly within: number | undefined;
@@ -44,7 +48,7 @@ export interface LiveInput extends Pick<CertificateInventory, 'rows' | 'uses' | 
 }
 
 export function liveView(input: LiveInput): LiveView {
-  const { nodes, rows, uses } = input;
+  const { nodes, rows, uses, externalEtcd = [] } = input;
   const rowOf = (node: string, server: Server) => {
     const { component, flag, field } = SERVING[server];
     const isIt = (use: FileUse) => use.component === component && (use.by === `--${flag}` || use.by === field);
@@ -70,6 +74,9 @@ export function liveView(input: LiveInput): LiveView {
     ),
     differing: rows.flatMap((row) => differing(row, input)),
     foreign: nodes.filter(isReached).flatMap((state) => foreignOn(state, input)),
+    externalEtcd: externalEtcd
+      .filter(({ certificate }) => !rows.some(({ facts }) => facts?.fingerprint === certificate.fingerprint))
+      .map(({ certificate, ...each }) => ({ ...each, ...foundCertificate(each.node, certificate, input) })),
     silent: servers.flatMap(({ node, server, port, certificate }) =>
       typeof certificate === 'string' ? [{ node, server, port, why: certificate }] : [],
     ),

@@ -1,6 +1,8 @@
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import type { CertificateInventory } from '../../health/certificates/inventory.ts';
 import type { LiveInput } from '../../health/certificates/live.ts';
+import { externalEtcdPaths, seenExternalCertificates } from '../../health/certificates/external-etcd.ts';
+import { observeExternalEtcd } from '../../health/etcd/external.ts';
 import { allServed } from '../../health/certificates/served.ts';
 import { servedWithoutSsh } from '../../health/certificates/served-without-ssh.ts';
 import { fileTexts } from '../../health/components/process.ts';
@@ -22,7 +24,7 @@ interface CertificatesRequest extends StoredCertificates, Pick<CertificateInvent
   readonly nodes: readonly string[];
 }
 
-type SeenOnNodes = Pick<LiveInput, 'nodes' | 'digests'>;
+type SeenOnNodes = Pick<LiveInput, 'nodes' | 'digests' | 'externalEtcd'>;
 
 /** Reads the certificates on nodes. Nodes that cannot be checked are part of the result. */
 export function inspectCertificates(run: Run, request: CertificatesRequest): Promise<SeenOnNodes> {
@@ -36,7 +38,8 @@ export function inspectCertificates(run: Run, request: CertificatesRequest): Pro
         readCertificatesOn(node, nodeClients.get(node.name), request),
       );
       const nodes = controlPlane.length ? states : await addServedWithoutSsh(run, request, states, fileSets);
-      return { nodes, digests: new Map(fileSets.map((fileSet) => [fileSet.node, kubeconfigDigests(fileSet)])) };
+      const etcd = await observeExternalEtcd(request.cluster, [...nodeClients.values()].slice(0, 1));
+      return { nodes, externalEtcd: seenExternalCertificates(etcd, nodes), digests: new Map(fileSets.map((fileSet) => [fileSet.node, kubeconfigDigests(fileSet)])) };
     },
   );
 }
@@ -102,14 +105,15 @@ export function inspectThroughApi(run: Run, input: ReaderInput, names: readonly 
 async function readCertificatesOn(
   node: ManagedNode,
   nodeClient: NodeClient | undefined,
-  { plans, placement }: CertificatesRequest,
+  { cluster, plans, placement }: CertificatesRequest,
 ): Promise<NodeState> {
   const places = [...(placement.get(node.name)?.values() ?? [])].flat();
   const open = places.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
   // kubeconfigs also contain keys: only their digest is read
   const paths = places.map(({ path }) => path).filter((path) => path.endsWith('.conf'));
   const manifests = nodeClient ? COMPONENT_MANIFESTS : [];
-  const state = await readNodeState(node, { paths, contents: () => [...open, ...manifests], identity: true });
+  const ofEtcd = nodeClient ? externalEtcdPaths(cluster) : [];
+  const state = await readNodeState(node, { paths, contents: () => [...open, ...ofEtcd, ...manifests], identity: true });
   if (!nodeClient) return state;
   nodeClient.learn(fileTexts(manifests, state.contents));
   return { ...state, served: await allServed(nodeClient, kubeletPortOf(plans, node.name)) };

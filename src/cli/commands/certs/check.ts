@@ -1,3 +1,4 @@
+import { externalEtcdFiles, externalRenewalAdvice } from '../../../health/certificates/external-etcd.ts';
 import type { CertificateRow } from '../../../health/certificates/inventory.ts';
 import {
   day,
@@ -36,7 +37,7 @@ export async function certsCheck(options: OverviewOptions): Promise<number> {
   const undelivered = await findUndelivered(found, options, io);
   // after `certs renew` or `render`, a script may have delivered the files, and expects status 0
   const hasProblems = findings.length > 0 || undelivered.some((each) => isUrgent(each) && each.byUserData);
-  const notSeen = listNotSeen(found);
+  const notSeen = [...listNotSeen(found), ...notSeenOfExternalEtcd(found)];
 
   const data = { ...checkData(found, findings, hasProblems), undelivered: undeliveredData(undelivered), notSeen };
   io.result(data, () => [
@@ -81,6 +82,15 @@ function listNotSeen({ rows, live }: Overview): readonly string[] {
     ...(unread.length ? [`the certificate files on ${listed(unread, 5)}`] : []),
     ...(silent.length ? [`the certificates served by ${listed(silent, 9)}`] : []),
   ];
+}
+
+function notSeenOfExternalEtcd({ cluster, rows, live }: Overview): readonly string[] {
+  if (cluster.etcd.kind !== 'external') return [];
+  const seen = [...rows, ...(live?.externalEtcd ?? [])].map(({ path }) => path);
+  const files = externalEtcdFiles(cluster).map(({ path }) => path);
+  const servers = cluster.etcd.endpoints.filter((url) => url.startsWith('https:'));
+  const unseen = [...files, ...servers].filter((place) => !seen.includes(place));
+  return unseen.length ? [`the certificates of the external etcd at ${listed(unseen, 9)}`] : [];
 }
 
 /** A line for each certificate, and below each group the command that fixes it. */
@@ -189,7 +199,7 @@ function findingsInDirectory(row: CertificateRow, found: Overview): readonly Cer
   if (row.time === 'ok' && !row.rejections.length) return [];
   const { node, facts } = row;
   const state = row.rejections.length ? row.state : (row.time ?? row.state);
-  const name = row.kind === 'authority' ? authorityLabel(row) : row.name;
+  const name = row.kind === 'authority' && !row.isOfExternalEtcd ? authorityLabel(row) : row.name;
   return [{ node, name, row, state, facts, ...fixFor(row, found) }];
 }
 
@@ -197,6 +207,7 @@ function fixFor(row: CertificateRow, { rows, clusterFlags: more, expiresWithin }
   if (row.time === 'not-yet-valid') {
     return { advice: 'check the clocks of this machine and of the machine that issued it' };
   }
+  if (row.isOfExternalEtcd) return { advice: externalRenewalAdvice('source', row.path, `\`bootstrap apply${more}\``) };
   const issuer = rows.find(
     ({ kind, name, roles }) => kind === 'authority' && name === row.authority && roles.includes('issues'),
   );
@@ -256,7 +267,14 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
   const files = live.differing.flatMap(({ node, row, facts, state }): readonly CertificateFinding[] =>
     state === 'ok' ? [] : [{ node, name: row.name, state, facts, where: 'on the node', ...apply }],
   );
+  const ofEtcd = live.externalEtcd
+    .filter(({ state }) => state !== 'ok')
+    .map(({ node, name, state, facts, path, renewal }): CertificateFinding => {
+      const advice = externalRenewalAdvice(renewal, path, `\`${apply.command}\``);
+      if (renewal === 'member') return { node: undefined, name, state, facts, where: `shown at ${path}`, advice };
+      return { node, name, state, facts, where: 'on the node', advice };
+    });
   const isReported = ({ node, facts }: CertificateFinding) =>
     files.some((file) => file.node === node && file.facts?.fingerprint === facts?.fingerprint);
-  return [...files, ...shown.filter((finding) => !isReported(finding)), ...own];
+  return [...files, ...shown.filter((finding) => !isReported(finding)), ...own, ...ofEtcd];
 }

@@ -102,7 +102,7 @@ function changeData({ kind, restarts, seconds, text }: NonNullable<CertificateRo
   return { kind, restarts, withinSeconds: seconds, text };
 }
 
-function liveData({ nodes, served, differing, foreign, silent }: LiveView, now: Date): Data {
+function liveData({ nodes, served, differing, foreign, silent, externalEtcd }: LiveView, now: Date): Data {
   return {
     nodes: nodes.map(nodeData),
     served: served.map((each) => ({
@@ -114,6 +114,7 @@ function liveData({ nodes, served, differing, foreign, silent }: LiveView, now: 
     differing: differing.map(({ node, row: { name }, state, facts }) => {
       return { node, name, state, ...factsData(facts, now) };
     }),
+    ...(externalEtcd.length > 0 && { externalEtcd: externalEtcd.map((each) => ({ ...pick(each, 'node', 'name', 'path', 'state'), ...factsData(each.facts, now) })) }),
     silent: silent.map((each) => pick(each, 'node', 'server', 'port', 'why')),
     foreign: foreign.map((each) => ({ ...pick(each, 'node', 'kind', 'path', 'state'), ...factsData(each.facts, now) })),
   };
@@ -139,6 +140,7 @@ function certificateTable({ rows, keys, now, live, cluster }: Overview, color: T
     const renewal = RENEWALS[kind] ?? kind;
     const common = [`  ${labelOf(row)}`, ...time, STATES[state]];
     if (live) return { cells: [...common, live.agreements.get(row)?.text ?? '-'], state };
+    if (row.isOfExternalEtcd) return { cells: [...common, '-', 'external'], state };
     return { cells: [...common, ...(row.kind === 'authority' ? ['-', 'rotate'] : [issuerCell(row), renewal])], state };
   };
   const isKeyOk = !keys.problems.length;
@@ -222,6 +224,7 @@ function liveOnly({ live, now }: Overview): readonly string[] {
         ? `${each.node} kubelet: has its own client certificate, issued by the ${each.facts.issuer}, ${left(each)}`
         : `${each.node} ${each.path}: also trusts ${each.facts.subject} (${left(each)}), which is not in the cluster directory`,
     ),
+    ...live.externalEtcd.map((each) => `${each.node} ${each.name}: ${each.path}, ${left(each)}`),
     ...live.served
       .filter(({ row }) => !row)
       .map((each) => {

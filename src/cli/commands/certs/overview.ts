@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
-import { type CertificateInventory, certificateInventory } from '../../../health/certificates/inventory.ts';
+import { type CertificateInventory, certificateInventory, externalEtcdRows } from '../../../health/certificates/inventory.ts';
 import { type LiveView, liveView } from '../../../health/certificates/live.ts';
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
 import { missingPkiHint } from '../../../operation/directory/guard-pki.ts';
@@ -59,7 +59,8 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
     .filter(({ node }) => node === undefined || chosen.has(node))
     .map((row) => (isReader ? row : withCopy(row, cluster, space.dir)));
   const signs = store.read('ca.key') !== undefined;
-  const found = certificateInventory(cluster, context, inventory, { ...listed, certificates }, signs);
+  const own = certificateInventory(cluster, context, inventory, { ...listed, certificates }, signs);
+  const found = { ...own, rows: [...own.rows, ...externalEtcdRows(cluster, chosen, { now, within })] };
   const soon = expiresWithin ?? timeOption(renewalWindow(inventory.certValidity));
   const common = { ...found, cluster, now, expiresWithin: soon, clusterFlags: io.clusterFlags };
   if (!options.live && !isReader) return { ...common, live: undefined };

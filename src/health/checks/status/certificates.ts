@@ -5,6 +5,7 @@ import { PKI } from '../../../render/layout.ts';
 import { groupByKey, isoTime, oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { certificateName, KUBELET_OWN } from '../../certificates/inventory.ts';
+import { seenExternalCertificates } from '../../certificates/external-etcd.ts';
 import { SERVING } from '../../certificates/served.ts';
 import type { CertificateSeen, NodeState } from '../../state/node-state.ts';
 import type { ClusterObservation } from './observe.ts';
@@ -12,16 +13,16 @@ import type { CertificateStatus } from './status.ts';
 
 /** All certificates of all nodes without duplicates, the first to expire on top. */
 export function certificateStatuses(
-  { nodes, certValidity }: Pick<ClusterObservation, 'nodes' | 'certValidity'>,
+  { nodes, etcd, certValidity }: Pick<ClusterObservation, 'nodes' | 'etcd' | 'certValidity'>,
   now: number,
 ): readonly CertificateStatus[] {
   const found = new Map<string, CertificateStatus>();
-  const add = (node: string, seen: CertificateSeen, servedBy: CertificateStatus['servedBy'], name: string) => {
+  const add = (node: string, seen: CertificateSeen, servedBy: CertificateStatus['servedBy'], name: string, externalRenewal?: CertificateStatus['externalRenewal']) => {
     // the same certificate may also be in a bundle
     const key = `${seen.fingerprint} ${servedBy ?? ''}`;
     const before = found.get(key);
     // whether `render` issues it decides when it counts as expiring
-    const isIssuedHere = seen.path.startsWith(`${PKI}/`) && !AUTHORITY_NAME.test(certificateName(seen.path));
+    const isIssuedHere = !externalRenewal && seen.path.startsWith(`${PKI}/`) && !AUTHORITY_NAME.test(certificateName(seen.path));
     found.set(key, {
       name: before?.name ?? name,
       path: before?.path ?? oneLine(seen.path),
@@ -30,10 +31,14 @@ export function certificateStatuses(
       daysLeft: daysLeft(seen.notAfter, now),
       state: lifeState(seen, now, isIssuedHere && certValidity ? renewalWindow(certValidity) : undefined),
       servedBy,
+      ...(externalRenewal && { externalRenewal }),
     });
   };
+  const external = etcd.kind === 'external' ? seenExternalCertificates(etcd, nodes) : [];
+  for (const { node, name, path, certificate, renewal } of external) add(node, { ...certificate, path }, undefined, name, renewal);
   for (const { node, certificates, served } of nodes) {
     for (const seen of [...certificates].sort((a, b) => a.path.length - b.path.length)) {
+      if (external.some(({ path }) => path === seen.path)) continue;
       // no component needs the issuers of the CA; `certs check` reports when they expire
       if (!seen.path.endsWith(`/${CHAIN}`)) add(node, seen, undefined, oneLine(certificateName(seen.path)));
     }
@@ -47,19 +52,24 @@ export function certificateStatuses(
 
 /** The certificate problems of one node, or of several with a shared certificate. */
 export function certificateFindings(
-  statuses: readonly CertificateStatus[],
+  all: readonly CertificateStatus[],
   nodes: readonly NodeState[],
   now: number,
 ): readonly Finding[] {
+  const statuses = all.filter(({ externalRenewal }) => !externalRenewal);
+  // each has its own advice
+  const ofExternalEtcd = all.filter(({ externalRenewal }) => externalRenewal).flatMap((each) => ofGroup(ownerOf(each), [each], new Set(), now));
   const several = expiredOnSeveral(statuses, nodes, now);
   const ends = new Set(statuses.filter(isAuthority).map(({ notAfter }) => notAfter));
-  // shared certificates belong to no node
-  const groups = groupByKey(statuses.map((each) => [each.nodes.length > 1 ? undefined : each.nodes[0], each]));
+  const groups = groupByKey(statuses.map((each) => [ownerOf(each), each]));
   const ofGroups = [undefined, ...nodes.map(({ node }) => node)]
     .flatMap((node) => ofGroup(node, groups.get(node) ?? [], ends, now))
     .filter(({ cause }) => cause !== 'certificate-expired' || !several.length);
-  return [...several, ...ofGroups, ...nodes.flatMap((node) => inMemory(node, now))];
+  return [...several, ...ofGroups, ...ofExternalEtcd, ...nodes.flatMap((node) => inMemory(node, now))];
 }
+
+/** Shared certificates belong to no node. */
+const ownerOf = ({ nodes }: CertificateStatus): string | undefined => (nodes.length > 1 ? undefined : nodes[0]);
 
 /** A certificate that only a process still uses, although it has a file, is reported by `inMemory`. */
 const isCurrent = ({ servedBy, path }: CertificateStatus): boolean => servedBy === undefined || path === '';
@@ -93,6 +103,7 @@ function ofGroup(node: string | undefined, all: readonly CertificateStatus[], en
       leftMs: Date.parse(first.notAfter) - now,
       expireWithCa: some.some(({ notAfter }) => ends.has(notAfter)),
       areOfKubelet: some.every(({ path }) => path === KUBELET_OWN),
+      external: first.externalRenewal && { renewal: first.externalRenewal, path: first.path },
     };
     return [finding(state === 'ending' ? 'warning' : 'error', `certificate-${state}`, evidence, { node })];
   });

@@ -11,6 +11,8 @@ import { findDamage, type MemberAccess, reportOf } from '../../etcd/data/members
 import { type DataVerdict, NO_DAMAGE } from '../../etcd/data/verdict.ts';
 import { dataForQuorum, readMembership } from '../../etcd/data/voters.ts';
 import { etcdReports } from '../../etcd/etcd-report.ts';
+import { type ExternalEtcd, observeExternalEtcd } from '../../etcd/external.ts';
+import { externalEtcdPaths } from '../../certificates/external-etcd.ts';
 import { type EtcdView, etcdView } from '../../etcd/quorum.ts';
 import { BALANCER_PODS } from '../../pods/containers.ts';
 import { type OutdatedDirectory, revisionTrustPaths } from '../../state/generations.ts';
@@ -60,7 +62,7 @@ export interface ClusterObservation extends ClusterSummary {
 }
 
 export type EtcdObservation =
-  | { readonly kind: 'external' }
+  | ({ readonly kind: 'external' } & ExternalEtcd)
   /** No control-plane node was checked, or none exists. */
   | { readonly kind: 'none' }
   /** The members could not be queried through the API. `ready` has the names of the control-plane nodes whose etcd pod is ready. */
@@ -70,13 +72,14 @@ export type EtcdObservation =
   | { readonly kind: 'seen'; readonly view: EtcdView; readonly isThroughApi?: true };
 
 /** Reads the state of a node: its machine, manifests, certificates and processes. */
-export function observeNode(node: ManagedNode, parts: Pick<NodeParts, 'state' | 'processes'>): Promise<NodeState> {
+export function observeNode(node: ManagedNode, cluster: Cluster, parts: Pick<NodeParts, 'state' | 'processes'>): Promise<NodeState> {
   const manifests = [...POD_COMPONENTS, ...BALANCER_PODS].map((pod) => `${pod}.yaml`);
   return readNodeState(node, {
     // must not contain secrets
     contents: (facts) => [
       ...manifests.filter((name) => facts.manifests.includes(name)).map((name) => `${MANIFESTS}/${name}`),
       ...facts.index.map(({ path }) => path).filter((path) => path.endsWith('.crt')),
+      ...externalEtcdPaths(cluster),
       ...revisionTrustPaths(formerRevisions(facts)),
     ],
     identity: true,
@@ -87,13 +90,13 @@ export function observeNode(node: ManagedNode, parts: Pick<NodeParts, 'state' | 
 
 /** @param machines the nodes that are checked */
 export async function observeEtcd(
-  { controlPlaneNodes, etcd }: Cluster,
+  cluster: Cluster,
   machines: ReadonlySet<string>,
   nodeClients: ReadonlyMap<string, NodeClient>,
 ): Promise<EtcdObservation> {
-  const nodes = controlPlaneNodes.map(({ name }) => name);
+  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   if (!nodes.some((name) => machines.has(name))) return { kind: 'none' };
-  if (etcd.kind === 'external') return { kind: 'external' };
+  if (cluster.etcd.kind === 'external') return { kind: 'external', ...(await observeExternalEtcd(cluster, [...nodeClients.values()])) };
   const reports = await etcdReports(nodes, nodeClients, 'certain');
   const view = etcdView(reports);
   if (view.members.length) return { kind: 'seen', view };

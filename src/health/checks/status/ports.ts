@@ -1,6 +1,6 @@
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
-import { formatHostPort, type HostPort } from '../../../kubernetes/values/addresses.ts';
-import { placesIn, portsOf } from '../../../render/machine/node-ports.ts';
+import type { HostPort } from '../../../kubernetes/values/addresses.ts';
+import { portsOf } from '../../../render/machine/node-ports.ts';
 import { groupByKey } from '../../../util/text.ts';
 import type { PortUser } from '../../causes/machines.ts';
 import { type Finding, finding } from '../../causes/table.ts';
@@ -15,7 +15,7 @@ interface Blocked {
   readonly port: number;
 }
 
-const failsWith = ({ machine }: NodeState, word: 'silent' | 'refused', { host, port }: HostPort): boolean =>
+export const failsWith = ({ machine }: NodeState, word: 'silent' | 'refused', { host, port }: HostPort): boolean =>
   machine.get(word)?.some((fields) => fields[0] === host && fields[1] === String(port)) === true;
 
 /** The connections that `preflight` has checked, and that no longer work. */
@@ -30,7 +30,7 @@ export function portFindings(observed: ClusterObservation): readonly Finding[] {
       .map(({ node }): Blocked => ({ ...target, from: node, port: place.port })),
   );
   const byUser = groupByKey(blocked.map((each) => [each.user, each]));
-  return [...[...byUser.values()].flatMap(byCulprit), ...suspects.flatMap((node) => externalEtcd(cluster, node))];
+  return [...byUser.values()].flatMap(byCulprit);
 }
 
 /** The ports of the nodes that were checked, and whether their process has responded on the node itself. */
@@ -68,12 +68,4 @@ function byCulprit(blocked: readonly Blocked[]): readonly Finding[] {
     finding('warning', 'port-blocked', evidence, { node }),
     ...byCulprit(blocked.filter((each) => !own.includes(each))),
   ];
-}
-
-function externalEtcd({ etcd }: Cluster, node: NodeState): readonly Finding[] {
-  const places = etcd.kind === 'external' ? placesIn(etcd.endpoints) : [];
-  const failed = places.filter((place) => failsWith(node, 'silent', place) || failsWith(node, 'refused', place));
-  if (!failed.length) return [];
-  const evidence = { endpoints: failed.map(formatHostPort), isAll: failed.length === places.length };
-  return [finding('warning', 'external-etcd', evidence, { node: node.node })];
 }

@@ -7,6 +7,7 @@ import type { EndpointReport } from '../../endpoints/report.ts';
 import type { EtcdMemberView } from '../../etcd/quorum.ts';
 import type { NodeComponent } from '../../state/node-state.ts';
 import type { NodeNetwork } from '../network/probe.ts';
+import type { ExternalRenewal } from '../../certificates/external-etcd.ts';
 import type { ComponentVerdict } from './components.ts';
 
 /** The cluster according to its directory. A type, not an interface, so that it can be printed as data. */
@@ -31,6 +32,8 @@ export interface Status {
   readonly nodes: readonly NodeStatus[];
   /** Undefined with an external etcd. */
   readonly etcd: EtcdStatus | undefined;
+  /** Undefined with a local etcd. */
+  readonly externalEtcd: { readonly endpoints: readonly string[] } | undefined;
   /** Old endpoints that clients may still use; undefined if no API server responds. */
   readonly endpoints: EndpointReport | undefined;
   /** The results of connecting to the API endpoint; empty if there is none. */
@@ -151,4 +154,6 @@ export interface CertificateStatus {
   readonly state: LifeState;
   /** The server that still uses this certificate, if it differs from the one in the file. */
   readonly servedBy: Server | undefined;
+  /** Set for a certificate of an external etcd. */
+  readonly externalRenewal?: ExternalRenewal;
 }

@@ -578,7 +578,7 @@ test('an unreachable node still has the information of the API and etcd', () => 
 });
 
 test('with an external etcd there is no etcd component and no table of members', () => {
-  const status = statusOf(wellCluster({ etcd: { kind: 'external' } }), BUNDLES, NOW);
+  const status = statusOf(wellCluster({ etcd: { kind: 'external', files: [], endpoints: [] } }), BUNDLES, NOW);
   expect(status.etcd).toBeUndefined();
   expect(status.nodes[0]?.components.map(({ component }) => component)).not.toContain('etcd');
   expect(status.problems).toEqual([]);

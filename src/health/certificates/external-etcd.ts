@@ -1,0 +1,128 @@
+import type { Cluster } from '../../config/cluster.ts';
+import { type Certificate, certificatesIn, isIssuedBy } from '../../pki/x509/certificate.ts';
+import { pemBlocks, unlessDamaged } from '../../pki/x509/pem-blocks.ts';
+import { PKI } from '../../render/layout.ts';
+import { normalPath } from '../../render/view/common.ts';
+import type { ExternalEtcd } from '../etcd/external.ts';
+import type { NodeState } from '../state/node-state.ts';
+
+/** `caFile` or `certFile` of `spec.etcd.external`. */
+export interface ExternalEtcdFile {
+  readonly role: 'ca' | 'client';
+  readonly path: string;
+  /** It is also the `keyFile`, so it is not read from the nodes. */
+  readonly hasKey: boolean;
+  /** Its certificates according to `spec.files`, by node. Empty if the user installs the file. */
+  readonly desired: ReadonlyMap<string, readonly Certificate[]>;
+}
+
+/** A certificate that the connection of one node to the external etcd depends on. */
+export interface ExternalEtcdCertificate {
+  readonly node: string;
+  readonly role: ExternalEtcdFile['role'] | 'server';
+  readonly name: string;
+  /** The path on the node, or the URL of a server. */
+  readonly path: string;
+  readonly certificate: Certificate;
+  readonly renewal: ExternalRenewal;
+}
+
+/** Where a new certificate must go. `apply`: it is in `spec.files` already. */
+export type ExternalRenewal = 'apply' | 'source' | 'node' | 'member';
+
+export function externalRenewalAdvice(renewal: ExternalRenewal, path: string, apply = '`bootstrap apply`'): string {
+  const request = 'get a new certificate from the CA of the external etcd';
+  switch (renewal) {
+    case 'apply':
+      return `spec.files has a newer certificate: ${apply} installs it`;
+    case 'source':
+      return `${request}, replace the source of ${path} in spec.files, and run ${apply}`;
+    case 'node':
+      return `${request}, and replace ${path} on the control-plane nodes`;
+    case 'member':
+      return `${request}, and install it on the member at ${path}`;
+  }
+}
+
+/** An external etcd may use the cluster CA, which is checked as such. */
+const CLUSTER_CA_FILES = [`${PKI}/ca.crt`, `${PKI}/ca-bundle.crt`];
+
+export function externalEtcdFiles({ etcd, controlPlaneNodes }: Cluster): readonly ExternalEtcdFile[] {
+  if (etcd.kind !== 'external') return [];
+  const paths = { ca: etcd.caFile, client: etcd.certFile };
+  return (['ca', 'client'] as const).flatMap((role) => {
+    const path = normalPath(paths[role]);
+    if (!paths[role] || CLUSTER_CA_FILES.includes(path)) return [];
+
+    const desired = new Map<string, readonly Certificate[]>();
+    for (const { name, files } of controlPlaneNodes) {
+      const file = files.find((each) => each.path === path);
+      if (file) desired.set(name, parseCertificates(file.content));
+    }
+    return { role, path, hasKey: path === normalPath(etcd.keyFile), desired };
+  });
+}
+
+/** The files that can be read from a node without reading a key. */
+export function externalEtcdPaths(cluster: Cluster): readonly string[] {
+  return externalEtcdFiles(cluster).flatMap(({ path, hasKey }) => (hasKey ? [] : path));
+}
+
+/** The certificates in `spec.files`. */
+export function desiredExternalCertificates(cluster: Cluster): readonly ExternalEtcdCertificate[] {
+  const files = externalEtcdFiles(cluster);
+  return cluster.controlPlaneNodes.flatMap(({ name }) => certificatesOf(name, files, new Map()));
+}
+
+/** The certificates of the members and on the nodes. For a file that was not read, `spec.files` is used. */
+export function seenExternalCertificates(
+  { files, endpoints }: ExternalEtcd,
+  nodes: readonly NodeState[],
+): readonly ExternalEtcdCertificate[] {
+  const found = nodes.flatMap(({ node, contents, isWorker }) => (isWorker ? [] : certificatesOf(node, files, contents)));
+  for (const { url, served } of endpoints) {
+    for (const [node, certificate] of served)
+      found.push({ node, role: 'server', name: 'external-etcd/server', path: url, certificate, renewal: 'member' });
+  }
+  return found;
+}
+
+/** One certificate for each file. A CA bundle may contain unused CAs that have expired, so the issuer of the client certificate counts. */
+function certificatesOf(
+  node: string,
+  files: readonly ExternalEtcdFile[],
+  installed: NodeState['contents'],
+): readonly ExternalEtcdCertificate[] {
+  const read = ({ path, desired }: ExternalEtcdFile) => {
+    const content = installed.get(path);
+    return content ? parseCertificates(content) : (desired.get(node) ?? []);
+  };
+  const chain = files.filter(({ role }) => role === 'client').flatMap(read);
+
+  return files.flatMap((file) => {
+    const { role, path } = file;
+    const select = (all: readonly Certificate[]) => (role === 'ca' ? authorityOf(chain, all) : byExpiry(all)[0]);
+    const certificate = select(read(file));
+    if (!certificate) return [];
+    const renewal = renewalOf(certificate, select(file.desired.get(node) ?? []));
+    return { node, role, name: `external-etcd/${role}`, path, certificate, renewal };
+  });
+}
+
+function authorityOf(chain: readonly Certificate[], bundle: readonly Certificate[]): Certificate | undefined {
+  const issuers = bundle.filter((ca) => chain.some((each) => isIssuedBy(each, ca)));
+  return byExpiry(issuers.length ? issuers : bundle).at(-1);
+}
+
+function renewalOf(installed: Certificate, desired: Certificate | undefined): ExternalRenewal {
+  if (!desired) return 'node';
+  return desired.notAfter > installed.notAfter ? 'apply' : 'source';
+}
+
+const byExpiry = (all: readonly Certificate[]) => all.toSorted((a, b) => a.notAfter - b.notAfter);
+
+/** Skips a key in the same file. */
+function parseCertificates(content: Buffer): readonly Certificate[] {
+  const blocks = unlessDamaged(() => pemBlocks(content.toString())) ?? [];
+  return blocks.filter(({ label }) => label === 'CERTIFICATE').flatMap(({ pem }) => certificatesIn(pem));
+}
