@@ -143,7 +143,15 @@ const CASES: Readonly<Record<string, readonly [ClusterObservation, Partial<TextO
   'all-well': [wellCluster()],
   'all-well-60-columns': [wellCluster(), { columns: 60 }],
   'all-well-verbose': [wellCluster(), { verbose: true }],
-  'external-etcd': [wellCluster({ etcd: { kind: 'external', files: [], endpoints: [{ url: 'https://10.1.0.1:2379', served: new Map(), isSilent: false }] } })],
+  'external-etcd': [
+    wellCluster({
+      etcd: {
+        kind: 'external',
+        files: [],
+        endpoints: [{ url: 'https://10.1.0.1:2379', served: new Map(), isSilent: false }],
+      },
+    }),
+  ],
   'etcd-crashes': [crashed],
   'etcd-crashes-60-columns': [crashed, { columns: 60 }],
   'etcd-crashes-verbose': [crashed, { verbose: true, clusterFlags: ' --dir prod' }],

@@ -79,7 +79,9 @@ export function seenExternalCertificates(
   { files, endpoints }: ExternalEtcd,
   nodes: readonly NodeState[],
 ): readonly ExternalEtcdCertificate[] {
-  const found = nodes.flatMap(({ node, contents, isWorker }) => (isWorker ? [] : certificatesOf(node, files, contents)));
+  const found = nodes.flatMap(({ node, contents, isWorker }) =>
+    isWorker ? [] : certificatesOf(node, files, contents),
+  );
   for (const { url, served } of endpoints) {
     for (const [node, certificate] of served)
       found.push({ node, role: 'server', name: 'external-etcd/server', path: url, certificate, renewal: 'member' });

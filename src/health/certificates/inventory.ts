@@ -1,9 +1,11 @@
 import { dirname } from 'node:path/posix';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';
+import { lifeState } from '../../pki/checks/life.ts';
 import type { PkiInventory } from '../../pki/inventory.ts';
 import type { ListedCertificate, ListedPki, PkiListOptions } from '../../pki/list.ts';
 import { type Authority, type KeyPair, makePki, type Pki } from '../../pki/pki.ts';
+import { factsOf } from '../../pki/x509/facts.ts';
 import type { RenderContext } from '../../render/context.ts';
 import { draftCluster, type NodeDraft } from '../../render/draft-node.ts';
 import { ETCD_PART, PKI, PKI_PARTS } from '../../render/layout.ts';
@@ -11,8 +13,6 @@ import { renderCluster } from '../../render/render.ts';
 import { below } from '../../util/json.ts';
 import { type Pem, SecretPem, SecretText } from '../../util/secret.ts';
 import { desiredExternalCertificates } from './external-etcd.ts';
-import { lifeState } from '../../pki/checks/life.ts';
-import { factsOf } from '../../pki/x509/facts.ts';
 import { type FileUse, fileUses, type OnChange, onChange } from './uses.ts';
 
 /** A user of a certificate: a process (by a flag, a kubeconfig or a field), or a person (by a kubeconfig). */
@@ -78,7 +78,11 @@ export function certificateInventory(
 }
 
 /** The certificates that `spec.files` installs on these nodes for an external etcd, each one once. */
-export function externalEtcdRows(cluster: Cluster, nodes: ReadonlySet<string>, { now, within }: PkiListOptions): readonly CertificateRow[] {
+export function externalEtcdRows(
+  cluster: Cluster,
+  nodes: ReadonlySet<string>,
+  { now, within }: PkiListOptions,
+): readonly CertificateRow[] {
   const desired = desiredExternalCertificates(cluster).filter(({ node }) => nodes.has(node));
   const unique = new Map(desired.map((each) => [each.certificate.fingerprint, each]));
   return [...unique.values()].map(({ role, name, path, certificate }) => {

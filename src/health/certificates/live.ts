@@ -2,8 +2,8 @@ import { type LifeState, lifeState, renewalWindow } from '../../pki/checks/life.
 import { type Certificate, certificatesIn, hasCertificate, uniqueCertificates } from '../../pki/x509/certificate.ts';
 import { type CertificateFacts, factsOf } from '../../pki/x509/facts.ts';
 import { isReached, type NodeState } from '../state/node-state.ts';
-import { type CertificateInventory, type CertificateRow, KUBELET_OWN, type PlacedFile, placesOf } from './inventory.ts';
 import type { ExternalEtcdCertificate } from './external-etcd.ts';
+import { type CertificateInventory, type CertificateRow, KUBELET_OWN, type PlacedFile, placesOf } from './inventory.ts';
 import { SERVING, type ServedCertificate, type Server } from './served.ts';
 import type { FileUse } from './uses.ts';
 

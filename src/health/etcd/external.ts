@@ -31,7 +31,9 @@ export async function observeExternalEtcd(cluster: Cluster, clients: readonly Cl
 }
 
 async function observeEndpoint(url: string, clients: readonly Client[]): Promise<ExternalEndpoint> {
-  const results = await Promise.all(clients.map(async (client) => ({ node: client.node, result: await handshake(url, client) })));
+  const results = await Promise.all(
+    clients.map(async (client) => ({ node: client.node, result: await handshake(url, client) })),
+  );
   const served = new Map<string, Certificate>();
   for (const { node, result } of results) if (typeof result === 'object') served.set(node, result);
   return { url, served, isSilent: results.length > 0 && results.every(({ result }) => result === 'timeout') };

@@ -1,13 +1,13 @@
 import { ignoreProbeError } from '../../clients/probe-error.ts';
+import { externalEtcdPaths, seenExternalCertificates } from '../../health/certificates/external-etcd.ts';
 import type { CertificateInventory } from '../../health/certificates/inventory.ts';
 import type { LiveInput } from '../../health/certificates/live.ts';
-import { externalEtcdPaths, seenExternalCertificates } from '../../health/certificates/external-etcd.ts';
-import { observeExternalEtcd } from '../../health/etcd/external.ts';
 import { allServed } from '../../health/certificates/served.ts';
 import { servedWithoutSsh } from '../../health/certificates/served-without-ssh.ts';
 import { fileTexts } from '../../health/components/process.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import type { NodeClient } from '../../health/connect/node-client.ts';
+import { observeExternalEtcd } from '../../health/etcd/external.ts';
 import { type NodeState, readNodeState, readNodeStates } from '../../health/state/node-state.ts';
 import { nodeThroughApi, servedThroughApi } from '../../health/state/through-api.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
@@ -39,7 +39,11 @@ export function inspectCertificates(run: Run, request: CertificatesRequest): Pro
       );
       const nodes = controlPlane.length ? states : await addServedWithoutSsh(run, request, states, fileSets);
       const etcd = await observeExternalEtcd(request.cluster, [...nodeClients.values()].slice(0, 1));
-      return { nodes, externalEtcd: seenExternalCertificates(etcd, nodes), digests: new Map(fileSets.map((fileSet) => [fileSet.node, kubeconfigDigests(fileSet)])) };
+      return {
+        nodes,
+        externalEtcd: seenExternalCertificates(etcd, nodes),
+        digests: new Map(fileSets.map((fileSet) => [fileSet.node, kubeconfigDigests(fileSet)])),
+      };
     },
   );
 }
@@ -113,7 +117,11 @@ async function readCertificatesOn(
   const paths = places.map(({ path }) => path).filter((path) => path.endsWith('.conf'));
   const manifests = nodeClient ? COMPONENT_MANIFESTS : [];
   const ofEtcd = nodeClient ? externalEtcdPaths(cluster) : [];
-  const state = await readNodeState(node, { paths, contents: () => [...open, ...ofEtcd, ...manifests], identity: true });
+  const state = await readNodeState(node, {
+    paths,
+    contents: () => [...open, ...ofEtcd, ...manifests],
+    identity: true,
+  });
   if (!nodeClient) return state;
   nodeClient.learn(fileTexts(manifests, state.contents));
   return { ...state, served: await allServed(nodeClient, kubeletPortOf(plans, node.name)) };

@@ -89,7 +89,7 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
           reached.map((each) => each.node),
         );
         const processes = { nodeClient: nodeClients.get(node.name), api, questions };
-        return isQuick ? readNodeState(node, { state, processes }) : observeNode(node, { state, processes });
+        return isQuick ? readNodeState(node, { state, processes }) : observeNode(node, cluster, { state, processes });
       },
     ),
   ]);

@@ -88,7 +88,7 @@ test('status reports missing pods', () => {
   const wanted = makeNodeFiles('cp1', [], [...fileSet.files, ...more]);
   const node = nodeThroughApi(view(manifest('--v=2')), wanted);
   const about = { name: 'x', kubernetesVersion: 'v1.36.2', endpoint: undefined, members: ['cp1'] };
-  const seen = { ...about, nodes: [node], etcd: { kind: 'external' } } as const;
+  const seen = { ...about, nodes: [node], etcd: { kind: 'external', files: [], endpoints: [] } } as const;
   const problems = (fileSets: readonly NodeFiles[]) => statusOf(seen, fileSets, 0).problems.map(({ code }) => code);
   expect(problems([fileSet])).not.toContain('not-applied');
   expect(problems([wanted])).toContain('not-applied');

@@ -114,7 +114,12 @@ function liveData({ nodes, served, differing, foreign, silent, externalEtcd }: L
     differing: differing.map(({ node, row: { name }, state, facts }) => {
       return { node, name, state, ...factsData(facts, now) };
     }),
-    ...(externalEtcd.length > 0 && { externalEtcd: externalEtcd.map((each) => ({ ...pick(each, 'node', 'name', 'path', 'state'), ...factsData(each.facts, now) })) }),
+    ...(externalEtcd.length > 0 && {
+      externalEtcd: externalEtcd.map((each) => ({
+        ...pick(each, 'node', 'name', 'path', 'state'),
+        ...factsData(each.facts, now),
+      })),
+    }),
     silent: silent.map((each) => pick(each, 'node', 'server', 'port', 'why')),
     foreign: foreign.map((each) => ({ ...pick(each, 'node', 'kind', 'path', 'state'), ...factsData(each.facts, now) })),
   };

@@ -1,6 +1,10 @@
 import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
-import { type CertificateInventory, certificateInventory, externalEtcdRows } from '../../../health/certificates/inventory.ts';
+import {
+  type CertificateInventory,
+  certificateInventory,
+  externalEtcdRows,
+} from '../../../health/certificates/inventory.ts';
 import { type LiveView, liveView } from '../../../health/certificates/live.ts';
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
 import { missingPkiHint } from '../../../operation/directory/guard-pki.ts';

@@ -4,8 +4,8 @@ import { hasCertificate } from '../../../pki/x509/certificate.ts';
 import { PKI } from '../../../render/layout.ts';
 import { groupByKey, isoTime, oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
-import { certificateName, KUBELET_OWN } from '../../certificates/inventory.ts';
 import { seenExternalCertificates } from '../../certificates/external-etcd.ts';
+import { certificateName, KUBELET_OWN } from '../../certificates/inventory.ts';
 import { SERVING } from '../../certificates/served.ts';
 import type { CertificateSeen, NodeState } from '../../state/node-state.ts';
 import type { ClusterObservation } from './observe.ts';
@@ -17,12 +17,19 @@ export function certificateStatuses(
   now: number,
 ): readonly CertificateStatus[] {
   const found = new Map<string, CertificateStatus>();
-  const add = (node: string, seen: CertificateSeen, servedBy: CertificateStatus['servedBy'], name: string, externalRenewal?: CertificateStatus['externalRenewal']) => {
+  const add = (
+    node: string,
+    seen: CertificateSeen,
+    servedBy: CertificateStatus['servedBy'],
+    name: string,
+    externalRenewal?: CertificateStatus['externalRenewal'],
+  ) => {
     // the same certificate may also be in a bundle
     const key = `${seen.fingerprint} ${servedBy ?? ''}`;
     const before = found.get(key);
     // whether `render` issues it decides when it counts as expiring
-    const isIssuedHere = !externalRenewal && seen.path.startsWith(`${PKI}/`) && !AUTHORITY_NAME.test(certificateName(seen.path));
+    const isIssuedHere =
+      !externalRenewal && seen.path.startsWith(`${PKI}/`) && !AUTHORITY_NAME.test(certificateName(seen.path));
     found.set(key, {
       name: before?.name ?? name,
       path: before?.path ?? oneLine(seen.path),
@@ -35,7 +42,8 @@ export function certificateStatuses(
     });
   };
   const external = etcd.kind === 'external' ? seenExternalCertificates(etcd, nodes) : [];
-  for (const { node, name, path, certificate, renewal } of external) add(node, { ...certificate, path }, undefined, name, renewal);
+  for (const { node, name, path, certificate, renewal } of external)
+    add(node, { ...certificate, path }, undefined, name, renewal);
   for (const { node, certificates, served } of nodes) {
     for (const seen of [...certificates].sort((a, b) => a.path.length - b.path.length)) {
       if (external.some(({ path }) => path === seen.path)) continue;
@@ -58,7 +66,9 @@ export function certificateFindings(
 ): readonly Finding[] {
   const statuses = all.filter(({ externalRenewal }) => !externalRenewal);
   // each has its own advice
-  const ofExternalEtcd = all.filter(({ externalRenewal }) => externalRenewal).flatMap((each) => ofGroup(ownerOf(each), [each], new Set(), now));
+  const ofExternalEtcd = all
+    .filter(({ externalRenewal }) => externalRenewal)
+    .flatMap((each) => ofGroup(ownerOf(each), [each], new Set(), now));
   const several = expiredOnSeveral(statuses, nodes, now);
   const ends = new Set(statuses.filter(isAuthority).map(({ notAfter }) => notAfter));
   const groups = groupByKey(statuses.map((each) => [ownerOf(each), each]));

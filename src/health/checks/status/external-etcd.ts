@@ -27,8 +27,10 @@ export function externalEtcdFindings(
   const lacksQuorum = 2 * (closed.length + silent.length) >= urls.length;
 
   const outage = { endpoints: urls, silent, isUnusable: true };
-  if (!isApiReady && (failing.length || lacksQuorum)) return [...blocked, finding('error', 'external-etcd-fails', outage)];
-  if (failing.length) return [...blocked, ...failing.map(({ node }) => finding('error', 'external-etcd-fails', outage, { node }))];
+  if (!isApiReady && (failing.length || lacksQuorum))
+    return [...blocked, finding('error', 'external-etcd-fails', outage)];
+  if (failing.length)
+    return [...blocked, ...failing.map(({ node }) => finding('error', 'external-etcd-fails', outage, { node }))];
   if (silent.length) return [...blocked, finding('warning', 'external-etcd-fails', { ...outage, isUnusable: false })];
   return blocked;
 }

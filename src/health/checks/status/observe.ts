@@ -2,6 +2,7 @@ import type { Cluster } from '../../../config/cluster.ts';
 import { formerRevisions } from '../../../machines/node-facts.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../../../render/layout.ts';
 import { type Finding, finding } from '../../causes/table.ts';
+import { externalEtcdPaths } from '../../certificates/external-etcd.ts';
 import { factsRequest, type ManagedNode } from '../../connect/managed-node.ts';
 import type { NodeClient } from '../../connect/node-client.ts';
 import type { EndpointProbe } from '../../endpoints/reach.ts';
@@ -12,7 +13,6 @@ import { type DataVerdict, NO_DAMAGE } from '../../etcd/data/verdict.ts';
 import { dataForQuorum, readMembership } from '../../etcd/data/voters.ts';
 import { etcdReports } from '../../etcd/etcd-report.ts';
 import { type ExternalEtcd, observeExternalEtcd } from '../../etcd/external.ts';
-import { externalEtcdPaths } from '../../certificates/external-etcd.ts';
 import { type EtcdView, etcdView } from '../../etcd/quorum.ts';
 import { BALANCER_PODS } from '../../pods/containers.ts';
 import { type OutdatedDirectory, revisionTrustPaths } from '../../state/generations.ts';
@@ -72,7 +72,11 @@ export type EtcdObservation =
   | { readonly kind: 'seen'; readonly view: EtcdView; readonly isThroughApi?: true };
 
 /** Reads the state of a node: its machine, manifests, certificates and processes. */
-export function observeNode(node: ManagedNode, cluster: Cluster, parts: Pick<NodeParts, 'state' | 'processes'>): Promise<NodeState> {
+export function observeNode(
+  node: ManagedNode,
+  cluster: Cluster,
+  parts: Pick<NodeParts, 'state' | 'processes'>,
+): Promise<NodeState> {
   const manifests = [...POD_COMPONENTS, ...BALANCER_PODS].map((pod) => `${pod}.yaml`);
   return readNodeState(node, {
     // must not contain secrets
@@ -96,7 +100,8 @@ export async function observeEtcd(
 ): Promise<EtcdObservation> {
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   if (!nodes.some((name) => machines.has(name))) return { kind: 'none' };
-  if (cluster.etcd.kind === 'external') return { kind: 'external', ...(await observeExternalEtcd(cluster, [...nodeClients.values()])) };
+  if (cluster.etcd.kind === 'external')
+    return { kind: 'external', ...(await observeExternalEtcd(cluster, [...nodeClients.values()])) };
   const reports = await etcdReports(nodes, nodeClients, 'certain');
   const view = etcdView(reports);
   if (view.members.length) return { kind: 'seen', view };

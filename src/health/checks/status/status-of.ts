@@ -17,6 +17,7 @@ import { clockFindings, clockSkew } from './clocks.ts';
 import { componentsOf } from './components.ts';
 import { clientFindings, directServer, endpointFindings } from './endpoint.ts';
 import { etcdFindings, etcdStatus } from './etcd.ts';
+import { externalEtcdFindings } from './external-etcd.ts';
 import { nodeFindings, olderKubeletNotes } from './nodes.ts';
 import type { ClusterObservation } from './observe.ts';
 import { portFindings } from './ports.ts';
@@ -54,6 +55,7 @@ export function statusOf(
       .flatMap(([status, node]) => nodeFindings(status, node, observed, wanted.get(node.node)))
       .filter(({ cause }) => applied || cause !== 'never-applied'),
     ...portFindings(observed),
+    ...(applied ? externalEtcdFindings(observed, certificates) : []),
     ...certificateFindings(certificates, observed.nodes, now),
     ...clockFindings(nodes),
     ...directory.findings,
@@ -81,6 +83,8 @@ export function statusOf(
     applied,
     nodes,
     etcd: applied ? etcd : undefined,
+    externalEtcd:
+      observed.etcd.kind === 'external' ? { endpoints: observed.etcd.endpoints.map(({ url }) => url) } : undefined,
     endpoints: observed.endpoints,
     looks: observed.looks ?? [],
     certificates,

@@ -1,13 +1,13 @@
 import type { LifeState } from '../../../pki/checks/life.ts';
 import type { Phase, Subject } from '../../../pki/rotation/phases.ts';
 import type { Problem } from '../../causes/diagnose.ts';
+import type { ExternalRenewal } from '../../certificates/external-etcd.ts';
 import type { Server } from '../../certificates/served.ts';
 import type { EndpointProbe } from '../../endpoints/reach.ts';
 import type { EndpointReport } from '../../endpoints/report.ts';
 import type { EtcdMemberView } from '../../etcd/quorum.ts';
 import type { NodeComponent } from '../../state/node-state.ts';
 import type { NodeNetwork } from '../network/probe.ts';
-import type { ExternalRenewal } from '../../certificates/external-etcd.ts';
 import type { ComponentVerdict } from './components.ts';
 
 /** The cluster according to its directory. A type, not an interface, so that it can be printed as data. */

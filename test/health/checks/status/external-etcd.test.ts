@@ -12,11 +12,25 @@ import { certificatesSeen } from '../../../../src/health/state/node-state.ts';
 import { bootstrapHere, emptyDir } from '../../../support/cli.ts';
 import { openssl } from '../../../support/pki-tools.ts';
 import { clusterOf, specOf } from '../../../support/render-fixtures.ts';
-import { BUNDLES, DAY, healthWith, NAMES, NOW, nodeOf, REFUSED, wellCluster } from '../../../support/status-fixtures.ts';
+import {
+  BUNDLES,
+  DAY,
+  healthWith,
+  NAMES,
+  NOW,
+  nodeOf,
+  REFUSED,
+  wellCluster,
+} from '../../../support/status-fixtures.ts';
 import { needTool } from '../../../support/tools.ts';
 
 const URLS = [1, 2, 3].map((n) => `https://10.1.0.${n}:2379`);
-const EXTERNAL = { endpoints: URLS, caFile: '/etc/etcd/ca.pem', certFile: '/etc/etcd/client.pem', keyFile: '/etc/etcd/key.pem' };
+const EXTERNAL = {
+  endpoints: URLS,
+  caFile: '/etc/etcd/ca.pem',
+  certFile: '/etc/etcd/client.pem',
+  keyFile: '/etc/etcd/key.pem',
+};
 const READY: Health = { ok: true, failing: [], seen: 'ok' };
 const NO_ETCD: Health = { ok: false, failing: ['etcd'], seen: 'not ready: etcd' };
 
@@ -94,10 +108,15 @@ test('a member that only accepts connections is silent', { tags: ['slow'] }, asy
     onTestFinished(() => void server.close());
     return `https://127.0.0.1:${(server.address() as AddressInfo).port}`;
   };
-  const endpoints = [await listen(createTlsServer(selfSigned(10))), await listen(createServer((socket) => socket.resume()))];
+  const endpoints = [
+    await listen(createTlsServer(selfSigned(10))),
+    await listen(createServer((socket) => socket.resume())),
+  ];
   const cluster = clusterOf(specOf(1, { etcd: { external: { ...EXTERNAL, endpoints } } }));
 
-  const seen = await observeExternalEtcd(cluster, [{ node: 'cp1', reach: async ({ address, port }) => ({ host: address, port }) }]);
+  const seen = await observeExternalEtcd(cluster, [
+    { node: 'cp1', reach: async ({ address, port }) => ({ host: address, port }) },
+  ]);
 
   expect(seen.endpoints.map(({ served, isSilent }) => [served.get('cp1')?.x509.subject, isSilent])).toEqual([
     ['CN=etcd', false],

@@ -124,7 +124,7 @@ const node = (name: string): fc.Arbitrary<NodeState> =>
     })
     .map((seen) => ({ ...unreachableNode(name, ''), ...seen }));
 const etcd: fc.Arbitrary<EtcdObservation> = fc.oneof(
-  fc.constant({ kind: 'external' as const }),
+  fc.constant({ kind: 'external' as const, files: [], endpoints: [] }),
   fc.record({ kind: fc.constant('silent' as const), why: text }),
   fc.record({
     kind: fc.constant('seen' as const),
