@@ -75,6 +75,14 @@ of_kernel() {
   [ "$(line "$root/sys/fs/selinux/enforce")" != 1 ] || say selinux
 }
 
+# Interfaces whose IPv6 default route the kernel has learned from a router (RTF_ADDRCONF, 0x40000), and deletes when forwarding starts.
+advertised_routes() {
+  grep -sE '^0{32} 00 ' "$root/proc/net/ipv6_route" | while read -r _ _ _ _ _ _ _ _ flags device; do
+    case $flags in ???[4-7c-f]????) ;; *) continue ;; esac
+    [ "$(line "$root/proc/sys/net/ipv6/conf/$device/accept_ra")" != 1 ] || say advertised-route "$device"
+  done
+}
+
 # The kubelet must create this directory for kube-controller-manager (FLEX_VOLUME in src/kubernetes/versions/facts.ts).
 flex_volumes() {
   [ -d "$root/usr/libexec/kubernetes/kubelet-plugins/volume/exec" ] || [ ! -d "$root/usr" ] || [ -w "$root/usr" ] || say read-only-usr
@@ -261,6 +269,7 @@ look() { # SOCKET NAME PORTS PEERS DATA
   of_upload_programs &
   of_hardware
   of_kernel
+  advertised_routes
   flex_volumes
   name_servers
   others "$3"

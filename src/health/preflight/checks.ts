@@ -359,9 +359,28 @@ function checkCgroupVersion({ cluster, node, has, say }: VersionContext): void {
     );
 }
 
+/** Not fixed automatically: a machine that forwards may lose the route announced by its router. */
+function checkIpv6Forwarding({ cluster, value, warn }: CheckContext): void {
+  const { podSubnets, serviceSubnets } = cluster.networking;
+  if (![...podSubnets, ...serviceSubnets].some((subnet) => subnet.includes(':'))) return;
+
+  const device = value('advertised-route');
+  if (device)
+    warn(
+      `it will lose its IPv6 default route on ${device}: pods need forwarding, with which the kernel ignores router advertisements`,
+      // sysctl writes the dot of a VLAN interface as a slash
+      `first run \`sysctl -w net.ipv6.conf.${device.replaceAll('.', '/')}.accept_ra=2\`, and add this setting to a file in /etc/sysctl.d`,
+    );
+  if (value('forward', 1) === '0')
+    warn(
+      'IPv6 forwarding is disabled, but most pod networks need it',
+      '`sysctl -w net.ipv6.conf.all.forwarding=1`; if the kernel gets its routes from router advertisements, first set accept_ra=2 for that interface',
+    );
+}
+
 function checkKernel(context: CheckContext): void {
   const { cluster, node, value, has, error, warn } = context;
-  const { plugin, podSubnets, serviceSubnets } = cluster.networking;
+  const { plugin } = cluster.networking;
   if (has('swap') && rejectsSwap(node) && willInstallPackages(context))
     warn(
       'swap will be disabled permanently, because the kubelet does not start with it',
@@ -399,9 +418,7 @@ function checkKernel(context: CheckContext): void {
     );
   else if (has('no-bridge-filter') && !seesTo)
     warn('br_netfilter is not loaded, but most pod networks need it', '`modprobe br_netfilter`', 'settings');
-  // not fixed automatically: a machine that forwards may lose the route announced by its router
-  if (value('forward', 1) === '0' && [...podSubnets, ...serviceSubnets].some((subnet) => subnet.includes(':')))
-    warn('IPv6 forwarding is disabled, but most pod networks need it', '`sysctl -w net.ipv6.conf.all.forwarding=1`');
+  checkIpv6Forwarding(context);
   checkCgroupVersion(context);
   if (has('no-memory-cgroup'))
     error(
