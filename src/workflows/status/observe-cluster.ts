@@ -11,6 +11,7 @@ import { findRecordedTestFailures } from '../../health/checks/smoke-test-record.
 import type { ClusterObservation, EtcdObservation } from '../../health/checks/status/observe.ts';
 import { checkWorkloads } from '../../health/checks/work/workloads.ts';
 import { probeConnection } from '../../health/endpoints/reach.ts';
+import { observeExternalEtcd } from '../../health/etcd/external.ts';
 import { type DirectoryTrust, revisionsWithRemovedTrust } from '../../health/state/generations.ts';
 import { isReached, type NodeState } from '../../health/state/node-state.ts';
 import { readOpenReplacement } from '../../health/state/replacement.ts';
@@ -199,7 +200,7 @@ async function observeEtcdThroughApi(
   queryEtcd: ReaderContext['queryEtcd'],
 ): Promise<EtcdObservation> {
   if (!cluster.controlPlaneNodes.length) return { kind: 'none' };
-  if (cluster.etcd.kind === 'external') return { kind: 'external' };
+  if (cluster.etcd.kind === 'external') return { kind: 'external', ...(await observeExternalEtcd(cluster, [])) };
 
   const answer = await queryEtcd();
   if (typeof answer !== 'string') return { kind: 'seen', view: answer, isThroughApi: true };
