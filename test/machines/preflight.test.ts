@@ -518,13 +518,18 @@ test.each([
   ['is accepted despite forwarding', '00450003', '2', '10.96.0.0/12,fd00:96::/112', false],
   ['is static', '00000003', '1', '10.96.0.0/12,fd00:96::/112', false],
   ['is not used by the cluster', '00450003', '1', '10.96.0.0/12', false],
-])('preflight knows whether forwarding removes an IPv6 default route that %s', (_, flags, acceptRa, serviceSubnet, isLost) => {
-  const anywhere = `${'0'.repeat(32)} 00`;
-  const lines = lookAt({
-    ...READY,
-    'proc/net/ipv6_route': `${anywhere} ${anywhere} fe80${'0'.repeat(27)}1 00000400 00000001 00000000 ${flags}   eth0.7\n`,
-    'proc/sys/net/ipv6/conf/eth0.7/accept_ra': `${acceptRa}\n`,
-  });
-  const found = preflightFindings(clusterOf(specOf(3, { networking: { serviceSubnet } })), [{ node: 'cp1', lines, skew: 0, uncertainty: 0 }]);
-  expect(found.some(({ hint }) => hint?.includes('net.ipv6.conf.eth0/7.accept_ra=2'))).toBe(isLost);
-});
+])(
+  'preflight knows whether forwarding removes an IPv6 default route that %s',
+  (_, flags, acceptRa, serviceSubnet, isLost) => {
+    const anywhere = `${'0'.repeat(32)} 00`;
+    const lines = lookAt({
+      ...READY,
+      'proc/net/ipv6_route': `${anywhere} ${anywhere} fe80${'0'.repeat(27)}1 00000400 00000001 00000000 ${flags}   eth0.7\n`,
+      'proc/sys/net/ipv6/conf/eth0.7/accept_ra': `${acceptRa}\n`,
+    });
+    const found = preflightFindings(clusterOf(specOf(3, { networking: { serviceSubnet } })), [
+      { node: 'cp1', lines, skew: 0, uncertainty: 0 },
+    ]);
+    expect(found.some(({ hint }) => hint?.includes('net.ipv6.conf.eth0/7.accept_ra=2'))).toBe(isLost);
+  },
+);
