@@ -144,7 +144,7 @@ IMAGES = [
     image("ghcr.io/flannel-io/flannel-cni-plugin", "flannel-io/flannel: Documentation/kube-flannel.yml, which copies /flannel with `cp`",
           alpine, "/flannel", tags=TAGS["flannel-cni-plugin"]),
     image("docker.io/cloudnativelabs/kube-router", "cloudnativelabs/kube-router: Dockerfile, without gobgp, curl and the CNI plugins",
-          kube_router, f"{BIN}/kube-router /iptables-wrapper", f"{BIN}/kube-router", workdir="/root", tags=("v2.11.1",),
+          kube_router, f"{BIN}/kube-router /iptables-wrapper", f"{BIN}/kube-router", workdir="/root", tags=TAGS["kube-router"],
           above=[step("cni-plugins"), step("arch-check"), wrapper_links(), step("workdir")]),
     image("docker.io/library/haproxy", "docker-library/haproxy: Dockerfile.template",
           haproxy, "", "docker-entrypoint.sh", user="haproxy", tags=TAGS["haproxy"]),

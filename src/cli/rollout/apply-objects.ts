@@ -73,14 +73,19 @@ function rejectCombination({ node, confirmTimeout, dropEndpoint }: ApplyOptions,
   if (confirmTimeout !== undefined) throw clash('--confirm-timeout', 'no node is changed');
 }
 
-export function plannedText({ changes, unregistered }: ObjectsPlan, io: PlanTextOptions): string {
+export function plannedText({ changes, parts = [], unregistered }: ObjectsPlan, io: PlanTextOptions): string {
   const missing = `${unregistered.join(', ')}: not registered yet; labels and taints are set afterwards`;
-  const rows = [...objectLines(changes, io), ...(unregistered.length ? wrap(missing, io.columns, 'nodes    ') : [])];
-  const parts = [
+  const effects = parts.flatMap(({ label, rows }) => rows.flatMap((row) => wrap(row, io.columns, label.padEnd(9))));
+  const rows = [
+    ...effects,
+    ...objectLines(changes, io),
+    ...(unregistered.length ? wrap(missing, io.columns, 'nodes    ') : []),
+  ];
+  const summaries = [
     ...objectSummaries(changes),
     ...(unregistered.length ? [`${count(unregistered.length, 'control-plane node')} to wait for`] : []),
   ];
-  const last = parts.join('; ') || 'nothing to do: the API objects match the cluster file';
+  const last = summaries.join('; ') || 'nothing to do: the API objects match the cluster file';
   return [...(io.quiet || !rows.length ? [] : [rows.join('\n')]), last].join('\n\n');
 }
 
@@ -90,6 +95,7 @@ function plannedData(cluster: string, planned: ObjectsPlan): JsonMap {
     changes: hasObjectChanges(planned),
     objects: planned.changes.map(objectData),
     unregistered: planned.unregistered,
+    ...Object.fromEntries(planned.parts?.flatMap(({ data }) => Object.entries(data)) ?? []),
   };
 }
 

@@ -11,7 +11,7 @@ import { GENERATIONS, readGenerations } from '../../pki/records/generation.ts';
 import { openPlainStore } from '../../pki/store.ts';
 import { keptWarning } from '../../rollout/objects/apply-objects.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
-import type { ObjectChange } from '../../rollout/plan/types.ts';
+import type { ObjectChange, PlanPart } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { createChangeProgress } from './change.ts';
 import type { ApiTaskContext } from './context.ts';
@@ -39,6 +39,8 @@ export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'space' | 'loade
 
 export interface ObjectsPlan {
   readonly changes: readonly ObjectChange[];
+  /** The effects of these changes. */
+  readonly parts?: readonly PlanPart[];
   /** Control-plane nodes that have not registered yet. They get their labels and taints afterwards. */
   readonly unregistered: readonly string[];
 }
@@ -67,7 +69,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     for (const warning of plan.warnings) warn(warning);
     for (const note of plan.notes ?? []) run.note(note);
     const { kept = [], unregistered: missing = [] } = (await input.read.objectDiff()) ?? {};
-    const planned = { changes: plan.objects ?? [], unregistered: missing };
+    const planned = { changes: plan.objects ?? [], parts: plan.parts, unregistered: missing };
     const isChange = hasObjectChanges(planned);
     if (dryRun || !isChange) run.onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
     if (dryRun) return { planned, objects: [], unregistered: planned.unregistered };

@@ -58,7 +58,10 @@ export const removePolicyEnforcement = defineApiTask(async (input) => {
     const retry = () => retryFor(scaled(60), context.signal);
     await writeRolloutAnnotation(api, KUBE_ROUTER, undefined);
     await applyOne(api, buildCleanupDaemonSet(live, input.space.packageDir), retry(), { overrides: 'all' });
-    if (!(await awaitCleanup(api, context))) return;
+    if (!(await awaitCleanup(api, context))) {
+      context.results.objects.push(objectName(KUBE_ROUTER));
+      return;
+    }
 
     for (const object of OBJECTS) {
       await deleteObject(api, objectPath(object), objectName(object), retry());
