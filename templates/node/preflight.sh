@@ -72,6 +72,7 @@ of_kernel() {
     say no-memory-cgroup
   fi
   [ -e "$root/proc/sys/net/bridge" ] || bridge_filter
+  [ -d "$root/sys/module/ip_set" ] || ! find_program modprobe || "$tool" -nq ip_set || say no-ipset "$(uname -r)"
   [ "$(line "$root/sys/fs/selinux/enforce")" != 1 ] || say selinux
 }
 

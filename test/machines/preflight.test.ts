@@ -399,6 +399,16 @@ test('an upgrade finds what the new version does not work with, unless the clust
   expect(problems(replaced)).toEqual([[], []]);
 });
 
+test.each([
+  [true, 1, true],
+  [true, 0, false],
+  [false, 1, false],
+])('networkPolicy %s and modprobe with status %i: a missing ip_set is reported: %s', (networkPolicy, status, fails) => {
+  const machine = lookAt({ ...READY, 'usr/bin/modprobe': says('', status) });
+  const found = findings({ cp1: machine }, clusterOf(specOf(3, { networking: { plugin: 'flannel', networkPolicy } })));
+  expect(found.some((each) => /^error .*no module ip_set/.test(each))).toBe(fails);
+});
+
 test('preflight detects a kernel that cannot run pods', () => {
   const { 'proc/sys/net/bridge/bridge-nf-call-iptables': _, ...kernel } = READY;
   const lacksModule = { ...kernel, 'usr/bin/modprobe': says('', 1), 'usr/bin/dnf': says('') };

@@ -397,6 +397,12 @@ function checkKernel(context: CheckContext): void {
   if (value('forward') === '0' && !seesTo)
     warn('IP forwarding is disabled, but most pod networks need it', '`sysctl -w net.ipv4.ip_forward=1`', 'settings');
   const [release, dnf] = [value('no-bridge-filter'), value('no-bridge-filter', 1)];
+  // on Red Hat, the package with br_netfilter is reported or installed first
+  if (cluster.networking.networkPolicy && has('no-ipset') && !dnf)
+    error(
+      'its kernel has no module ip_set, which spec.networking.networkPolicy needs',
+      `install the package with the extra modules of kernel ${value('no-ipset')}`,
+    );
   if (has('blocked-bridge-filter') && needsBridgeFilter(cluster))
     error(
       'it does not allow loading the kernel module br_netfilter, which Services need',
