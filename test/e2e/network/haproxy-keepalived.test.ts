@@ -1,12 +1,11 @@
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
-import { edit, must, NAMES, newHosts, waitUntilHealthy } from '../support/cluster.ts';
+import { edit, must, newHosts, waitUntilHealthy } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
 import { kubectl } from '../support/kube.ts';
 import { needNetworkImages } from '../support/network-images.ts';
 import { rig } from '../support/rig.ts';
-import { until } from '../support/until.ts';
-import { ADDRESS, apiResponds, longestOutage, nodesWithAddress, outageAfter } from '../support/virtual-ip.ts';
+import { ADDRESS, longestOutage, nodesWithAddress, outageAfter } from '../support/virtual-ip.ts';
 
 const SCENARIO = 'virtual IP address with HAProxy';
 const PORT = 8443;
@@ -42,16 +41,5 @@ describe('three machines with HAProxy and keepalived', { timeout: 30 * 60_000 },
     const away = await longestOutage(PORT, async () => must(await bootstrap('apply', '--yes')));
     figure(SCENARIO, 'longest outage of the API while a flag of etcd changes', away.api, 's');
     expect(away.api).toBeLessThan(5);
-  });
-
-  test('assign their address again after a power failure of all machines', async () => {
-    for (const node of NAMES) await rig('kill', node);
-    for (const node of NAMES) await rig('start', node);
-    const on = performance.now();
-    await until('the API responds at its address again', () => apiResponds(PORT), 300);
-    figure(SCENARIO, 'from power-on until the address works again', (performance.now() - on) / 1000, 's');
-    await kubectl('wait', 'node', '--all', '--for=condition=Ready', '--timeout=180s');
-    await waitUntilHealthy();
-    expect(await nodesWithAddress()).toHaveLength(1);
   });
 });

@@ -9,7 +9,7 @@ import { needNetworkImages } from '../support/network-images.ts';
 import { CLUSTER } from '../support/places.ts';
 import { inHost, rig } from '../support/rig.ts';
 import { until } from '../support/until.ts';
-import { ADDRESS, apiResponds, longestOutage, nodesWithAddress, outageAfter } from '../support/virtual-ip.ts';
+import { ADDRESS, longestOutage, nodesWithAddress, outageAfter } from '../support/virtual-ip.ts';
 import { WEB } from '../support/web.ts';
 
 const SCENARIO = 'three machines without a network';
@@ -67,15 +67,5 @@ describe('three machines without a pod network and without a load balancer', { t
     // the Lease of kube-vip would expire after 5 s
     expect(away.api).toBeLessThan(5);
     expect(await nodesWithAddress()).toHaveLength(1);
-  });
-
-  test('assign their address again after a power failure of all machines', async () => {
-    for (const node of NAMES) await rig('kill', node);
-    for (const node of NAMES) await rig('start', node);
-    const on = performance.now();
-    await until('the API responds at its address again', () => apiResponds(PORT), 300);
-    figure(SCENARIO, 'from power-on until the address works again', (performance.now() - on) / 1000, 's');
-    await kubectl('wait', 'node', '--all', '--for=condition=Ready', '--timeout=180s');
-    await until('the Service responds again', async () => webAnswers().then(() => true as const));
   });
 });

@@ -17,10 +17,6 @@ export async function nodesWithAddress(): Promise<readonly string[]> {
   return found.flat();
 }
 
-/** Whether the API responds at this address, for `until`. */
-export const apiResponds = async (port: number): Promise<true | undefined> =>
-  (await tryRig('admin', 'curl', '-skf', '-m1', `https://${ADDRESS}:${port}/readyz`)).status === 0 || undefined;
-
 /** Returns the longest outage from the start of the work until the first response after it. */
 export async function longestOutage(port: number, work: () => Promise<unknown>): Promise<Outage> {
   const client = await startProgram<Outage>('outage', `https://${ADDRESS}:${port}/readyz`);
