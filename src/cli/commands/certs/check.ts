@@ -134,14 +134,17 @@ function inWords({ state, facts, row, where }: CertificateFinding, now: number):
 }
 
 function allValidText({ rows, now, live, expiresWithin }: Overview): string {
-  const [first] = rows
+  const onlyLive = (live?.externalEtcd ?? []).map((each) => ({ ...each, isOfExternalEtcd: true }));
+  const [first] = [...rows, ...onlyLive]
     .flatMap(({ facts, ...row }) => (facts ? [{ ...row, facts }] : []))
     .sort((a, b) => a.facts.notAfter - b.facts.notAfter);
   if (!first) return 'there are no certificates';
   const whose = onNode(first.node, first.name);
   const end = `the first one expires in ${days(first.facts.notAfter - now.getTime())} (${whose})`;
   const where = isUnreachable(live) ? 'no node could be checked; in the cluster directory: ' : '';
-  return `${where}${count(rows.length, 'certificate')}, none expires within ${expiresWithin}: ${end}`;
+  // by default, the lifetime of an external certificate decides when it is due
+  const verdict = first.isOfExternalEtcd ? 'none is due for renewal' : `none expires within ${expiresWithin}`;
+  return `${where}${count(rows.length, 'certificate')}, ${verdict}: ${end}`;
 }
 
 function checkData(

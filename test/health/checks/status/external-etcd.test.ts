@@ -86,12 +86,15 @@ test.each([
 
 test('`certs check` reports the certificates of an external etcd in spec.files, and names the others', async () => {
   const dir = emptyDir();
-  const { cert, key } = selfSigned(60);
+  const { cert, key } = selfSigned(20);
   const external = JSON.stringify({ ...EXTERNAL, keyFile: EXTERNAL.certFile });
   const files = JSON.stringify([{ path: EXTERNAL.certFile, content: key + cert, sensitive: true }]);
   const settings = ['--set', `spec.etcd.external=${external}`, '--set', `spec.files=${files}`];
   expect(await bootstrapHere(dir, 'init', '--node', 'cp1=10.0.0.11', ...settings)).toMatchObject({ status: 0 });
-  expect(await bootstrapHere(dir, 'certs', 'check')).toMatchObject({ status: 0 });
+  expect(await bootstrapHere(dir, 'certs', 'check')).toMatchObject({
+    status: 0,
+    stdout: expect.stringContaining('none is due for renewal: the first one expires in 19 days'),
+  });
 
   const ran = await bootstrapHere(dir, 'certs', 'check', '--expires-within', '90d', '-o', 'json');
 
