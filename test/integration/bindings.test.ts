@@ -27,7 +27,8 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('edited bindings'
 
   test('a removed admin loses access although the binding was edited, and all plans show the names', async () => {
     setAdmins('ann', 'bob');
-    expect(await api.apply()).toContain('+ ClusterRoleBinding bootstrap:admins + User ann + User bob');
+    expect(await api.plan(2)).toContain('+ ClusterRoleBinding bootstrap:admins + User ann + User bob');
+    await api.apply();
     await edit('bootstrap:admins', 'eve');
     await expectAccess('eve', true);
 

@@ -166,6 +166,9 @@ describe.runIf(hasChartTools()).each(SEEDS)('a random sequence of changes, seed 
   test('loses no protected object, and does only what its plans show', { timeout: 600_000 }, async () => {
     let [files, log] = [undefined as Files | undefined, ''];
     onTestFinished(({ task }) => void (task.result?.state === 'fail' && console.log(log)));
+    // the first run only counts the objects that it creates
+    await apply();
+
     for (let step = 0; step < STEPS; step++) {
       // sometimes the same files again, as after a failure
       if (!files || random() < 0.8) files = nextFiles(files);

@@ -114,7 +114,7 @@ describe('Cilium, Traefik and kube-prometheus-stack with ServiceMonitors', { tim
     write('addons/00-gateway-api.yaml', readFileSync(published('gateway-api-experimental.yaml')));
     use('41.3.0');
     expect(await run(0, 'images', 'list')).toMatch(/(?=.*cilium\/cilium:)(?=.*traefik:)(?=.*prometheus-operator:)/);
-    const text = await apply(0, '--timeout=120s');
+    const text = await apply(0, '--timeout=120s', '--verbose');
     const { items } = await get('/apis/monitoring.coreos.com/v1/servicemonitors');
     const monitors = items.map(({ metadata }: never) => `${metadata['namespace']}/${metadata['name']}`);
     expect(monitors).toEqual(expect.arrayContaining(['kube-system/cilium-agent', 'traefik/traefik']));

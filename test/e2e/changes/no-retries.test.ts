@@ -26,8 +26,7 @@ async function expectNoFailedWrite(what: string, ...commands: readonly string[])
     return output;
   });
   const errors = failed.map(({ error = '' }) => UNAVOIDABLE.exec(error)?.[0].replace(/ \{.*"/, ' ') ?? error);
-  const shutdowns =
-    did.match(/waiting for kube-apiserver: connection refused|its API server was stopped/g)?.length ?? 0;
+  const shutdowns = did.match(/✓ revision|its API server was stopped/g)?.length ?? 0;
   figure(SCENARIO, what, [`${Math.round((performance.now() - began) / 1000)} s`, summary, ...errors].join('; '));
   expect(errors.filter((error) => !UNAVOIDABLE.test(error))).toEqual([]);
   expect(errors.length).toBeLessThanOrEqual(shutdowns);

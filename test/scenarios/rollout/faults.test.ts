@@ -25,10 +25,15 @@ const shared = sharedWorld(3);
  * Runs it again and again, each time until it says this, and kills it then; what it says at other times is of no
  * matter.
  */
-async function killedAt(world: World, moments: readonly RegExp[], flags: Readonly<Record<string, string>> = {}) {
+async function killedAt(
+  world: World,
+  moments: readonly RegExp[],
+  flags: Readonly<Record<string, string>> = {},
+  ...options: readonly string[]
+) {
   const reached: string[] = [];
   for (const moment of moments) {
-    const run = apply(world, flags);
+    const run = apply(world, flags, ...options);
     if (await run.says(moment)) reached.push(String(moment));
     await run.kill();
   }
@@ -63,7 +68,7 @@ describe.runIf(HAS_TOOLS)('a killed apply', () => {
     // all that is missing is that it is confirmed
     reached.push(...(await killedAt(world, [/✓ revision/], scheduler(4))));
     const watch = watchMasters(world);
-    reached.push(...(await killedAt(world, [/created/], scheduler(5))));
+    reached.push(...(await killedAt(world, [/created/], scheduler(5), '--verbose')));
     expect(reached).toHaveLength(4);
     await done(apply(world, scheduler(5)));
     expect(await watch.stop()).toEqual([]);
