@@ -178,6 +178,9 @@ describe('flannel on a control-plane node and a worker', { timeout: 15 * 60_000 
   test('enforces the policies of new pods and namespaces after that', () => expectPoliciesEnforced('cp1', 'w2'));
 
   test('leaves no rules after `reset`', async () => {
+    await setPolicies(denyAll('kube-system'));
+    for (const node of NODES) await expect.poll(() => rulesOn(node), { timeout: 60_000 }).toContain('KUBE-DST');
+
     must(await bootstrap('reset', '--all', '--yes', '--confirm', 'kubernetes'));
     await expectNoRules();
   });
