@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import type { ReadingApi } from '../../clients/api-client.ts';
 import type { ObjectApi } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { type Cluster, s3Of } from '../../config/cluster.ts';
@@ -68,7 +69,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       api && addonFindings(api, cluster),
       api && missingCertificates(cluster, connections, rendered.identities, state).catch(() => undefined),
       withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, state).catch(() => undefined),
-      api && unenforcedPolicies(api, cluster, signal),
+      api && readPolicyNotes(api, cluster, signal),
     ]);
     const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => {
       const on = { node: oneLine(node, 63), component: 'kubelet' };
@@ -87,16 +88,18 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
       commandsWithoutSsh: hasNoLogin ? commandsWithoutSsh(space) : undefined,
       endpoints,
-      notes: [
-        ...(health.notes ?? []),
-        ...policies.map(
-          ({ message, hint }) => ({ topic: 'policies', text: oneLine(`${message}; ${hint}`, 600) }) as const,
-        ),
-      ],
+      notes: [...(health.notes ?? []), ...policies],
       findings: [...findUnfinishedReplacement(replaced, health), ...current, ...addons, ...ofKubelets],
       fileSets: (held?.rendered ?? rendered).fileSets,
     };
   });
+}
+
+async function readPolicyNotes(api: ReadingApi, cluster: Cluster, signal: AbortSignal) {
+  const warnings = await unenforcedPolicies(api, cluster, signal);
+  return warnings.map(
+    ({ message, hint }) => ({ topic: 'policies', text: oneLine(`${message}; ${hint}`, 600) }) as const,
+  );
 }
 
 function commandsWithoutSsh({ dir, show }: Workspace): readonly string[] {
@@ -182,6 +185,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
         ...((await findRecordedTestFailures(api).catch(ignoreProbeError)) ?? []),
         ...((await checkWorkloads({ cluster, api, signal: run.signal }).catch(ignoreProbeError)) ?? []),
       ],
+      notes: await readPolicyNotes(api, cluster, run.signal),
       unchecked: [
         ...unseen,
         'files, revisions, clocks and disks of the nodes',
