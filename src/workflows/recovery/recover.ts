@@ -24,6 +24,7 @@ import { editTasks, insertAfter, insertBefore, removeTask, replaceTask } from '.
 import { failIfChartsSkipped } from '../apply/finish/addons.ts';
 import { lockObjects } from '../apply/objects/api-objects.ts';
 import { createCoreDns, updateCoreDns } from '../apply/objects/coredns.ts';
+import { awaitPolicyEnforcement } from '../apply/objects/network-policy/tasks.ts';
 import { APPLY } from '../apply/phases.ts';
 import {
   downloadAndInstallPackages,
@@ -414,6 +415,7 @@ function emptyClusterTasks(sha256: string): PhaseListBuilder {
     removeTask(createCoreDns),
     removeTask(updateCoreDns),
     removeTask(awaitClusterReadyForPods),
+    removeTask(awaitPolicyEnforcement),
     removeTask(testBeforeChange),
     removeTask(testAfterChange),
     removeTask(checkRemainingProblems),

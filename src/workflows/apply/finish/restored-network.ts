@@ -201,12 +201,7 @@ export async function isRestored({ loaded, chosen, read }: TaskInput): Promise<b
 /** After the API objects, which may name another endpoint than those of the snapshot. */
 export const resetRestoredNetwork: Task = async (input) => {
   if (!(await isRestored(input))) return undefined;
-  const { dns, proxy, networking } = input.loaded.cluster;
-  const restarts = [
-    ...(proxy.disabled ? [] : ['kube-proxy']),
-    ...(networking.plugin === 'flannel' ? ['flannel'] : []),
-    ...(dns.disabled ? [] : ['CoreDNS']),
-  ];
+  const restarts = ownWorkloads(input.loaded.cluster).map(({ workload }) => workload);
   const what = 'the network of the nodes is reset to the restored objects';
   const part = {
     label: 'restored',
