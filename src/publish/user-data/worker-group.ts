@@ -47,12 +47,22 @@ export function groupEntry(cluster: Cluster, group: string): string {
   const nodeIp = asText(setting('extraArgs', 'node-ip'));
   if (nodeIp !== undefined && !isWildcard(nodeIp))
     throw reject(`all its machines would have the node-ip ${nodeIp}`, 'remove it, or set only a family: 0.0.0.0 or ::');
+
+  const { networkPolicy, podSubnets } = cluster.networking;
+  const needsBothFamilies = networkPolicy && podSubnets.length > 1;
+  // without node-ip or a cloud provider, a kubelet reports only one address (pkg/kubelet/nodestatus/setters.go)
+  if (needsBothFamilies && !cluster.hasCloudProvider)
+    throw reject(
+      'its Nodes would have only one address, but spec.networking.networkPolicy needs one of each IP family',
+      'add each worker to spec.nodes with both addresses, and use --node',
+    );
+
   const entry = {
     name: group,
     ...(defined && { group }),
     role: 'worker',
-    // only for the checks of the cluster file: an address for documentation (RFC 5737), which is not rendered
-    addresses: ['192.0.2.1'],
+    // only for the checks of the cluster file: addresses for documentation (RFC 5737, RFC 3849), which are not rendered
+    addresses: needsBothFamilies ? ['192.0.2.1', '2001:db8::1'] : ['192.0.2.1'],
     kubelet: {
       serverCertificates: false,
       ...(asBoolean(setting('serverCertificates')) && { config: { serverTLSBootstrap: true } }),
