@@ -73,6 +73,25 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('in a real API', 
     expect(await api.get('/apis/rbac.authorization.k8s.io/v1/clusterroles/kube-router-firewall')).toBeUndefined();
   });
 
+  test('`status --kubeconfig` notes the policies that flannel ignores', async () => {
+    // no pod of the control plane exists
+    const said = await api.run(2, 'status', '--kubeconfig', 'super-admin.conf', ...settings);
+    expect(said).toMatch(/flannel does not enforce NetworkPolicies.*default\/deny/);
+  });
+
+  test('a repeated apply fails while a ready node does not enforce the policies', async () => {
+    const setStatus = (status: object) => api.send('PATCH', '/api/v1/nodes/cp1/status', { status });
+    const on = set('spec.networking.networkPolicy', true);
+    const failure = 'does not enforce NetworkPolicies on these nodes: cp1';
+
+    await setStatus({ conditions: [{ type: 'Ready', status: 'True' }] });
+    expect(await api.apply(1, ...on, '--timeout', '5s')).toContain(failure);
+    expect(await api.apply(1, ...on, '--timeout', '5s')).toContain(failure);
+
+    await setStatus({ conditions: [] });
+    await api.apply(0, ...settings);
+  });
+
   test("flannel's port can only be removed after it was set to the default", async () => {
     const without = settings.map((each) =>
       each.replace(/^spec.networking.vxlanPort=.*/, 'spec.networking.plugin=flannel'),

@@ -2,6 +2,7 @@ import type { ApiClient } from '../../../../clients/api-client.ts';
 import { deleteObject, retryFor } from '../../../../clients/api-retry.ts';
 import { KUBE_ROUTER, lacksImage } from '../../../../health/checks/network/pods.ts';
 import { targetOf } from '../../../../health/checks/work/rollout.ts';
+import { annotateRecord } from '../../../../health/state/generations.ts';
 import { isServing, type Pod } from '../../../../kubernetes/api/objects.ts';
 import { objectName, objectPath } from '../../../../render/cluster/object.ts';
 import { deletionOf } from '../../../../rollout/objects/diff-objects.ts';
@@ -10,12 +11,15 @@ import { BootstrapError } from '../../../../util/errors.ts';
 import { listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';
 import type { ApiTaskContext } from '../../context.ts';
-import { defineApiTask } from '../../task.ts';
+import { alwaysRun, defineApiTask } from '../../task.ts';
 import { openApiWithObjectLock } from '../api-objects.ts';
 import { writeRolloutAnnotation } from '../workloads/plan.ts';
 import { buildCleanupDaemonSet, isCleanupDaemonSet } from './cleanup.ts';
 import { describePolicies, readKubeRouter } from './plan.ts';
 import { awaitKubeRouterPods } from './pods.ts';
+
+/** Annotates the ConfigMap `kube-system/bootstrap` until the nodes have their rules: the next `apply` continues to wait. */
+const PENDING_CHECK_ANNOTATION = 'network-policy';
 
 /** When `spec.networking.networkPolicy` is turned on, waits until the nodes have their rules. `applyApiObjects` creates kube-router. */
 export const awaitPolicyEnforcement = defineApiTask(async (input) => {
@@ -23,18 +27,27 @@ export const awaitPolicyEnforcement = defineApiTask(async (input) => {
 
   const step = 'waiting until NetworkPolicies are enforced';
   const run = async (context: ApiTaskContext) => {
-    const { failures } = await awaitKubeRouterPods(await openApiWithObjectLock(input), context, isServing);
-    if (!failures.length) return;
+    const api = await openApiWithObjectLock(input);
+    const retry = () => retryFor(scaled(60), context.signal);
+    await annotateRecord(api, PENDING_CHECK_ANNOTATION, 'pending', retry());
+
+    const { failures } = await awaitKubeRouterPods(api, context, isServing);
+    if (!failures.length) {
+      await annotateRecord(api, PENDING_CHECK_ANNOTATION, undefined, retry());
+      return;
+    }
 
     const message = ['kube-router does not enforce NetworkPolicies on these nodes:', ...failures].join('\n  ');
-    const hint = 'fix this and check `bootstrap status`, or set spec.networking.networkPolicy to false';
+    const hint = 'fix this and run the same command again, or set spec.networking.networkPolicy to false';
     throw new BootstrapError('failed', message, { hint });
   };
 
   const live = await readKubeRouter(input);
   if (live === 'unknown') return { step, run, when: ({ mode }) => mode === 'first-boot' };
-  if (live !== 'absent' && !isCleanupDaemonSet(live)) return undefined;
-  return { step, run, part: await describePolicies(input) };
+  if (live === 'absent' || isCleanupDaemonSet(live)) return { step, run, part: await describePolicies(input) };
+
+  const isPending = (await input.read.annotation(PENDING_CHECK_ANNOTATION)) !== '';
+  return isPending ? { step, run, when: alwaysRun } : undefined;
 });
 
 const RBAC = { apiVersion: 'rbac.authorization.k8s.io/v1', namespace: undefined, name: KUBE_ROUTER.name };
@@ -56,6 +69,7 @@ export const removePolicyEnforcement = defineApiTask(async (input) => {
   const run = async (context: ApiTaskContext) => {
     const api = await openApiWithObjectLock(input);
     const retry = () => retryFor(scaled(60), context.signal);
+    await annotateRecord(api, PENDING_CHECK_ANNOTATION, undefined, retry());
     await writeRolloutAnnotation(api, KUBE_ROUTER, undefined);
     await applyOne(api, buildCleanupDaemonSet(live, input.space.packageDir), retry(), { overrides: 'all' });
     if (!(await awaitCleanup(api, context))) {
