@@ -82,7 +82,11 @@ export const ETCD_CAUSES = {
       return `check whether its disk is mounted: \`findmnt\` on ${node}. If the data is lost, run ${lost}`;
     },
     action: ({ others, needsRecovery }) => (others.length && !needsRecovery ? 'plan' : undefined),
-    breaks: ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kube-vip', 'node'],
+    breaks: ({ hasRevision }) => [
+      ...(['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kube-vip', 'node'] as const),
+      // a new machine runs none of the pods that the API still lists for its Node
+      ...(hasRevision ? [] : (['pod-network', 'services', 'workloads'] as const)),
+    ],
   }),
   'etcd-data-left': cause<{ readonly path: string }>({
     code: 'nothing-applied',

@@ -195,6 +195,14 @@ describe('advice', () => {
   });
 
   test.each([
+    ['a new machine', false, /add it to etcd as a new member/],
+    ['a machine that only lacks its etcd data', true, /^allow UDP port 8472/],
+  ])('for lost packets to %s', (_, hasRevision, hint) => {
+    const empty = finding('error', 'etcd-data-missing', { others: ['cp1', 'cp3'], hasRevision }, { node: 'cp2' });
+    expect(diagnose([lost, empty]).find(({ cause }) => cause === 'packets-lost')?.hint).toMatch(hint);
+  });
+
+  test.each([
     [{ why: 'its container crashes' }, /logs --selector/],
     [{ why: 'not scheduled: no memory', hasNoLog: true }, /describe pod --selector/],
     [{ why: 'not scheduled', hasNoLog: true, cordoned: ['w1'] }, /kubectl uncordon w1/],
