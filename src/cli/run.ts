@@ -133,6 +133,9 @@ function showProgress(io: Io): Run['onEvent'] {
     waiting.delete(node);
     show();
   };
+  const lineOnce = (node: string, text: string) => {
+    if (isNews(io, [node, text].join())) line(node, text);
+  };
   const briefly = (text: string) => (io.interactive ? io.progress(cutLine(io, text)) : waits.print(text));
   const isDue = atMostEvery(PROGRESS_INTERVAL_MS);
   const wait = (node: string, why: string, pending: readonly string[]) => {
@@ -189,12 +192,11 @@ function showProgress(io: Io): Run['onEvent'] {
       case 'runtime':
         return line(event.node, 'containerd runs with its new settings');
       case 'activated':
-        return line(event.node, `${count(event.files, 'file')} installed${KUBELET[event.kubelet] ?? ''}`);
+        return lineOnce(event.node, `${count(event.files, 'file')} installed${KUBELET[event.kubelet] ?? ''}`);
       case 'readiness':
         return wait(event.node, 'waiting for', event.pending);
       case 'unchecked':
-        for (const what of event.what)
-          if (isNews(io, [event.node, what].join())) line(event.node, `${yellow('not checked:')} ${what}`);
+        for (const what of event.what) lineOnce(event.node, `${yellow('not checked:')} ${what}`);
         return;
       case 'committed':
         return line(event.node, `${green('✓')} revision ${event.revision} is healthy (${event.seconds.toFixed(1)} s)`);

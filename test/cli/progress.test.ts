@@ -18,6 +18,7 @@ test.each<[string, (run: Run) => void]>([
   ['a warning', (run) => run.warn('the disk is slow')],
   ['a warning about a file', (run) => run.onEvent({ kind: 'diagnostics', diagnostics: [warning('it is unused')] })],
   ['the order of the nodes', (run) => run.onEvent({ kind: 'order', nodes: ['cp1', 'cp2'], allAtOnce: false })],
+  ['an installation', (run) => run.onEvent({ kind: 'activated', node: 'cp1', files: 12, kubelet: 'restart' })],
   ['a skipped check', (run) => run.onEvent({ kind: 'unchecked', node: 'cp1', what: ['its pods'] })],
 ])('%s is printed once, and each time with --verbose', async (_, report) => {
   const twice = (run: Run) => [run, run].forEach(report);

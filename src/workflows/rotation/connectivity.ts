@@ -56,7 +56,7 @@ export async function awaitConnectivity({ run, journal, rendered, connections }:
   const paths = servers.map(({ node }) => leasePath(node));
   const watch = watchObjects(servers, paths);
   await awaitPhaseChecks(run, (options) => poll({ ...options, pauseMs: 2000, watch }, look));
-  run.note(`tested ${count(tried, 'connection')} between components: all work`);
+  run.note(`${currentRecord(journal).phase}: tested ${count(tried, 'connection')} between components: all work`);
 }
 
 /** Parallel connections for each control-plane node, all through one SSH connection. */
