@@ -5,7 +5,7 @@ import { addRigSettings, edit, must, NODE_ADDRESSES, waitUntilHealthy } from '..
 import { figure } from '../support/figures.ts';
 import { kubectl } from '../support/kube.ts';
 import { needNetworkImages } from '../support/network-images.ts';
-import { CLUSTER } from '../support/places.ts';
+import { CLUSTER, KEEP } from '../support/places.ts';
 import {
   allow,
   BY_POD,
@@ -84,7 +84,7 @@ describe('flannel on a control-plane node and a worker', { timeout: 15 * 60_000 
   }, 15 * 60_000);
   afterAll(async () => {
     delete process.env['RIG_NO_CNI'];
-    await rig('down');
+    if (!KEEP) await rig('down');
   });
 
   test('ignores policies, and `status` says so in a note', async () => {
