@@ -48,7 +48,7 @@ export function groupEntry(cluster: Cluster, group: string): string {
   if (nodeIp !== undefined && !isWildcard(nodeIp))
     throw reject(`all its machines would have the node-ip ${nodeIp}`, 'remove it, or set only a family: 0.0.0.0 or ::');
 
-  const { networkPolicy, podSubnets } = cluster.networking;
+  const { networkPolicy, podSubnets, serviceSubnets } = cluster.networking;
   const needsBothFamilies = networkPolicy && podSubnets.length > 1;
   // without node-ip or a cloud provider, a kubelet reports only one address (pkg/kubelet/nodestatus/setters.go)
   if (needsBothFamilies && !cluster.hasCloudProvider)
@@ -57,16 +57,21 @@ export function groupEntry(cluster: Cluster, group: string): string {
       'add each worker to spec.nodes with both addresses, and use --node',
     );
 
+  // only for the checks of the cluster file: addresses for documentation (RFC 5737, RFC 3849), which are not rendered
+  const isIpv6First = serviceSubnets[0]?.includes(':');
+  const addresses = isIpv6First ? ['2001:db8::1', '192.0.2.1'] : ['192.0.2.1', '2001:db8::1'];
+  // a kubelet prefers an IPv4 address unless node-ip is ::
+  const family = isIpv6First ? '::' : null;
+
   const entry = {
     name: group,
     ...(defined && { group }),
     role: 'worker',
-    // only for the checks of the cluster file: addresses for documentation (RFC 5737, RFC 3849), which are not rendered
-    addresses: needsBothFamilies ? ['192.0.2.1', '2001:db8::1'] : ['192.0.2.1'],
+    addresses: needsBothFamilies ? addresses : addresses.slice(0, 1),
     kubelet: {
       serverCertificates: false,
       ...(asBoolean(setting('serverCertificates')) && { config: { serverTLSBootstrap: true } }),
-      extraArgs: { 'hostname-override': null, 'node-ip': nodeIp ?? null, 'bootstrap-kubeconfig': BOOTSTRAP_KUBECONFIG },
+      extraArgs: { 'hostname-override': null, 'node-ip': nodeIp ?? family, 'bootstrap-kubeconfig': BOOTSTRAP_KUBECONFIG },
     },
   };
   return `spec.nodes.append=${JSON.stringify([entry])}`;

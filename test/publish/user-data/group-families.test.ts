@@ -16,3 +16,12 @@ test('with dual stack and NetworkPolicies, a worker group needs a cloud provider
   expect(listWorkers(true, { cloudProvider: 'external' })).toEqual(['pool']);
   expect(() => listWorkers(true)).toThrow('its Nodes would have only one address');
 });
+
+test('in an IPv6 cluster, the kubelets of a worker group choose an IPv6 address', () => {
+  const nodes = [{ name: 'cp1', addresses: ['fd00::11'] }];
+  const spec = specOf(1, { nodes, networking: { serviceSubnet: 'fd00:96::/112' } });
+  const added = JSON.parse(groupEntry(clusterOf(spec), 'pool').replace('spec.nodes.append=', ''));
+
+  expect(clusterOf({ ...spec, nodes: [...nodes, ...added] }).workers).toHaveLength(1);
+  expect(added[0].kubelet.extraArgs['node-ip']).toBe('::');
+});
