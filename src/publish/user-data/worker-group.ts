@@ -71,7 +71,11 @@ export function groupEntry(cluster: Cluster, group: string): string {
     kubelet: {
       serverCertificates: false,
       ...(asBoolean(setting('serverCertificates')) && { config: { serverTLSBootstrap: true } }),
-      extraArgs: { 'hostname-override': null, 'node-ip': nodeIp ?? family, 'bootstrap-kubeconfig': BOOTSTRAP_KUBECONFIG },
+      extraArgs: {
+        'hostname-override': null,
+        'node-ip': nodeIp ?? family,
+        'bootstrap-kubeconfig': BOOTSTRAP_KUBECONFIG,
+      },
     },
   };
   return `spec.nodes.append=${JSON.stringify([entry])}`;
