@@ -198,6 +198,7 @@ describe('a valid cluster file', () => {
       podSubnets: [],
       dnsDomain: 'cluster.local',
       plugin: 'none',
+      networkPolicy: false,
     });
     expect(cluster.pki).toEqual({
       algorithm: 'ECDSA-P256',

@@ -93,11 +93,13 @@ async function decidingFields(profiles: string, spec: string): Promise<ReadonlyM
   const cluster = clusterWith(profiles, spec);
   const now = await flagsOf(cluster);
   const deciding = new Map([...now.keys()].map((key) => [key, new Set<string>()]));
+  // its default depends on the addresses, which `explain` gives as the rule of that field
+  const sameRange = `spec.networking.serviceSubnet=${cluster.networking.serviceSubnets}`;
   for (const [path, values] of Object.entries(OTHERWISE)) {
     const [where = '', ...field] = parsePath(path);
     const isSet = at(where === 'spec' ? cluster.spec : cluster.metadata, field) !== undefined;
     for (const value of isSet ? values : []) {
-      const then = await flagsOf(clusterWith(profiles, spec, `${path}=${value}`));
+      const then = await flagsOf(clusterWith(profiles, spec, sameRange, `${path}=${value}`));
       for (const [key, fields] of deciding) if (then.get(key) !== now.get(key)) fields.add(path);
     }
   }

@@ -35,7 +35,6 @@ const READY: Health = { ok: true, failing: [], seen: 'ok' };
 const NO_ETCD: Health = { ok: false, failing: ['etcd'], seen: 'not ready: etcd' };
 
 function selfSigned(days: number) {
-  needTool('openssl');
   const keyFile = join(emptyDir(), 'key.pem');
   const options = `req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days ${days} -subj /CN=etcd`;
   const cert = openssl([...options.split(' '), '-keyout', keyFile]);
@@ -62,7 +61,7 @@ test.each([
   for (const { hint } of status.problems) expect(hint).toMatch(/^repair etcd on its own machines/);
 });
 
-test.each([
+test.runIf(needTool('openssl')).each([
   [undefined, 'replace /etc/etcd/client.pem on the control-plane nodes', undefined],
   [5, 'replace the source of /etc/etcd/client.pem in spec.files', undefined],
   [900, '`bootstrap apply` installs it', 'plan'],
@@ -84,28 +83,31 @@ test.each([
   ]);
 });
 
-test('`certs check` reports the certificates of an external etcd in spec.files, and names the others', async () => {
-  const dir = emptyDir();
-  const { cert, key } = selfSigned(20);
-  const external = JSON.stringify({ ...EXTERNAL, keyFile: EXTERNAL.certFile });
-  const files = JSON.stringify([{ path: EXTERNAL.certFile, content: key + cert, sensitive: true }]);
-  const settings = ['--set', `spec.etcd.external=${external}`, '--set', `spec.files=${files}`];
-  expect(await bootstrapHere(dir, 'init', '--node', 'cp1=10.0.0.11', ...settings)).toMatchObject({ status: 0 });
-  expect(await bootstrapHere(dir, 'certs', 'check')).toMatchObject({
-    status: 0,
-    stdout: expect.stringContaining('none is due for renewal: the first one expires in 19 days'),
-  });
+test.runIf(needTool('openssl'))(
+  '`certs check` reports the certificates of an external etcd in spec.files, and names the others',
+  async () => {
+    const dir = emptyDir();
+    const { cert, key } = selfSigned(20);
+    const external = JSON.stringify({ ...EXTERNAL, keyFile: EXTERNAL.certFile });
+    const files = JSON.stringify([{ path: EXTERNAL.certFile, content: key + cert, sensitive: true }]);
+    const settings = ['--set', `spec.etcd.external=${external}`, '--set', `spec.files=${files}`];
+    expect(await bootstrapHere(dir, 'init', '--node', 'cp1=10.0.0.11', ...settings)).toMatchObject({ status: 0 });
+    expect(await bootstrapHere(dir, 'certs', 'check')).toMatchObject({
+      status: 0,
+      stdout: expect.stringContaining('none is due for renewal: the first one expires in 19 days'),
+    });
 
-  const ran = await bootstrapHere(dir, 'certs', 'check', '--expires-within', '90d', '-o', 'json');
+    const ran = await bootstrapHere(dir, 'certs', 'check', '--expires-within', '90d', '-o', 'json');
 
-  expect(ran.status).toBe(2);
-  expect(JSON.parse(ran.stdout)).toMatchObject({
-    certificates: [{ name: 'external-etcd/client', state: 'ending', advice: expect.stringContaining('spec.files') }],
-    notSeen: expect.arrayContaining([expect.stringContaining(EXTERNAL.caFile)]),
-  });
-});
+    expect(ran.status).toBe(2);
+    expect(JSON.parse(ran.stdout)).toMatchObject({
+      certificates: [{ name: 'external-etcd/client', state: 'ending', advice: expect.stringContaining('spec.files') }],
+      notSeen: expect.arrayContaining([expect.stringContaining(EXTERNAL.caFile)]),
+    });
+  },
+);
 
-test('a member that only accepts connections is silent', { tags: ['slow'] }, async () => {
+test.runIf(needTool('openssl'))('a member that only accepts connections is silent', { tags: ['slow'] }, async () => {
   const listen = async (server: Server) => {
     await once(server.listen(0, '127.0.0.1'), 'listening');
     onTestFinished(() => void server.close());
