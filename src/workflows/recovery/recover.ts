@@ -393,7 +393,7 @@ function discardUnlessRestorable(
 }
 
 /** Like `apply`, for a new etcd cluster that will get the data of a snapshot. @param sha256 of the snapshot */
-function emptyClusterTasks(sha256: string): PhaseListBuilder {
+export function emptyClusterTasks(sha256: string): PhaseListBuilder {
   // recorded on the nodes until the snapshot is restored
   const awaitRestore: Task = ({ connections }) => ({
     when: alwaysRun,
