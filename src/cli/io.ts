@@ -139,7 +139,10 @@ export async function readStdin(limit = MAX_INPUT_BYTES): Promise<Buffer> {
   return Buffer.concat(chunks);
 }
 
-/** @param end called with the exit status that shells use for the signal. @returns a function that stops this */
+/**
+ * @param end called with the exit status that shells use for the signal.
+ * @returns a function that stops this
+ */
 export function onSignal(end: (status: number) => void): () => void {
   const handlers = (['SIGINT', 'SIGTERM', 'SIGHUP'] as const).map((signal) => {
     const handler = () => end(128 + constants.signals[signal]);
@@ -151,7 +154,10 @@ export function onSignal(end: (status: number) => void): () => void {
   };
 }
 
-/** Limits repeated messages. @returns a function that returns whether this time has passed since the last one with the key */
+/**
+ * Limits repeated messages.
+ * @returns a function that returns whether this time has passed since the last one with the key
+ */
 export function atMostEvery(milliseconds: number): (key: string) => boolean {
   const said = new Map<string, number>();
   return (key) => {

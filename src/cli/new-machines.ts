@@ -18,7 +18,10 @@ export const hasSshOptions = ({ waitForSsh, acceptNewHostKeys = false }: SshOpti
 
 const waitSeconds = ({ waitForSsh = '0s' }: SshOptions): number => parseTime('--wait-for-ssh', waitForSsh) / 1000;
 
-/** @param unless why the command connects to no machine, such as `need --apply`. @throws BootstrapError `usage` */
+/**
+ * @param unless why the command connects to no machine, such as `need --apply`.
+ * @throws BootstrapError `usage`
+ */
 export function checkSshOptions(options: SshOptions, unless?: string | false): void {
   waitSeconds(options);
   if (unless && hasSshOptions(options))

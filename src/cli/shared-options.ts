@@ -109,7 +109,10 @@ export const NEW_KEYS = {
   '--force': 'use the new keys even if they cannot be uploaded to the bucket for backups',
 } as const;
 
-/** Options of commands that replace a CA or key in phases. @param settle the default of --settle */
+/**
+ * Options of commands that replace a CA or key in phases.
+ * @param settle the default of --settle
+ */
 export const rotationOptions = (settle: string) =>
   ({
     '--apply': 'carry out the rotation; without it, only creates the new keys and shows the steps',

@@ -68,7 +68,10 @@ async function warnOfPlainSnapshots(io: Io, { dir, show }: Pick<Workspace, 'dir'
   reportDiagnostics([warningAt(undefined, message, '`bootstrap pki encrypt` encrypts snapshots too')], io);
 }
 
-/** Decrypts encrypted keys elsewhere, such as copies of `certs export`. @param paths files, or directories with such files */
+/**
+ * Decrypts encrypted keys elsewhere, such as copies of `certs export`.
+ * @param paths files, or directories with such files
+ */
 export function unlockCopies(io: Io, space: Pick<Workspace, 'dir' | 'show'>, paths: readonly string[]): Promise<void> {
   return openCopies(join(space.dir, 'pki'), paths, unlocking(io, space));
 }

@@ -17,7 +17,10 @@ import { needsKeys, unlock, unlockCopies } from './unlock.ts';
 /** Files of the package that the program needs. */
 const OWN_FILES = ['package.json', 'profiles', 'templates/node/node.sh'];
 
-/** The root of the package above `dist/` or `src/cli/`. @throws BootstrapError if the program was copied without it */
+/**
+ * The root of the package above `dist/` or `src/cli/`.
+ * @throws BootstrapError if the program was copied without it
+ */
 function findPackageDir(): string {
   const own = fileURLToPath(new URL('.', import.meta.url));
   for (let dir = own; ; dir = resolve(dir, '..')) {
@@ -154,7 +157,10 @@ async function holding<T>(lock: { release(): void }, command: string, io: Io, wo
   }
 }
 
-/** For workflows that only change the cluster directory. @param pki a directory with more keys to decrypt */
+/**
+ * For workflows that only change the cluster directory.
+ * @param pki a directory with more keys to decrypt
+ */
 export function directoryAccess(
   io: Io,
   space: Workspace,

@@ -46,9 +46,15 @@ export type ListOptions = CallOptions & Pick<ApiRequest, 'query' | 'metadataOnly
 /** Kubernetes objects as JSON, by their API paths. With a path from `PATHS`, the result has the type of that resource. */
 export interface ApiClient extends Connectable {
   readonly what: string;
-  /** Returns the response, whatever its status. @throws ProbeError if there is none; the signal's reason if aborted */
+  /**
+   * Returns the response, whatever its status.
+   * @throws ProbeError if there is none; the signal's reason if aborted
+   */
   request(method: string, path: string, options?: ApiRequest): Promise<ApiAnswer>;
-  /** Undefined if the object does not exist. @throws ProbeError, like all methods below */
+  /**
+   * Undefined if the object does not exist.
+   * @throws ProbeError, like all methods below
+   */
   get<T extends JsonMap = JsonMap>(path: ApiPath<T>, options?: CallOptions): Promise<NoInfer<T> | undefined>;
   /** All objects of a collection, read in pages of 100 Nodes or 500 other objects, or of the `limit` in the query. */
   list<T extends JsonMap = JsonMap>(path: ApiPath<T>, options?: ListOptions): Promise<readonly NoInfer<T>[]>;

@@ -111,7 +111,11 @@ export function patchObject(api: ObjectApi, path: string, body: JsonMap, retry: 
   return requestWithRetry(api, 'PATCH', path, { body, contentType, query: { fieldManager: 'bootstrap' } }, retry);
 }
 
-/** Deletes an object, if it exists. @param name for messages. @throws BootstrapError `failed` if that is rejected */
+/**
+ * Deletes an object, if it exists.
+ * @param name for messages.
+ * @throws BootstrapError `failed` if that is rejected
+ */
 export async function deleteObject(
   api: ObjectApi,
   path: string,
@@ -123,7 +127,10 @@ export async function deleteObject(
   if (!isSuccess(answer) && !isMissing(answer)) throw rejection(answer, `delete ${name}`);
 }
 
-/** The error for a request that was rejected. @param what `delete Node cp1`. Not for Secrets: the message may quote values */
+/**
+ * The error for a request that was rejected.
+ * @param what `delete Node cp1`. Not for Secrets: the message may quote values
+ */
 export function rejection(answer: ApiAnswer, what: string): BootstrapError {
   return new BootstrapError('failed', `the apiserver does not ${what} (${reasonOf(answer)}): ${messageOf(answer)}`);
 }

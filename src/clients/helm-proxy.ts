@@ -8,7 +8,10 @@ import type { ApiClient } from './api-client.ts';
 
 /** Decides on the requests with which Helm changes a cluster. */
 export interface HelmGuard {
-  /** Called before each change. @throws to reject it */
+  /**
+   * Called before each change.
+   * @throws to reject it
+   */
   readonly beforeChange: () => Promise<void>;
   /** Whether an object that Helm wants to delete is kept. */
   readonly keeps: (live: JsonMap) => Promise<boolean>;

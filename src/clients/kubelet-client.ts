@@ -21,7 +21,10 @@ export const REFUSED = 'refused';
 /** The kubelet cannot connect to the API, which it needs to authorize the request. */
 export const CUT_OFF = 'it cannot connect to the API';
 
-/** Queries a node's kubelet through the API server. Never fails. @param now milliseconds since 1970 */
+/**
+ * Queries a node's kubelet through the API server. Never fails.
+ * @param now milliseconds since 1970
+ */
 export async function askKubelet(
   api: ApiClient,
   node: string,

@@ -42,7 +42,10 @@ export class ProbeError extends BootstrapError {
   }
 }
 
-/** The message of a ProbeError, for checks that report errors as text. @throws all other errors: interruptions and bugs */
+/**
+ * The message of a ProbeError, for checks that report errors as text.
+ * @throws all other errors: interruptions and bugs
+ */
 export function seenIn(error: unknown): string {
   return failureIn(error).seen;
 }
@@ -53,7 +56,10 @@ export function failureIn(error: unknown): Failure {
   throw error;
 }
 
-/** For `catch`: no result instead of a ProbeError. @throws all other errors */
+/**
+ * For `catch`: no result instead of a ProbeError.
+ * @throws all other errors
+ */
 export function ignoreProbeError(error: unknown): undefined {
   if (!(error instanceof ProbeError)) throw error;
 }

@@ -21,7 +21,10 @@ export interface Bucket {
   readonly signal: AbortSignal;
 }
 
-/** All objects whose keys begin with the prefix. @throws BootstrapError, like all functions here */
+/**
+ * All objects whose keys begin with the prefix.
+ * @throws BootstrapError, like all functions here
+ */
 export async function listObjects(bucket: Bucket, prefix: string) {
   const objects: { readonly key: string; readonly bytes: number }[] = [];
   let next = '';

@@ -58,15 +58,25 @@ export interface NodeAgent extends Guarded<Disruptions> {
   runtimePods(): Promise<RuntimePods>;
   /** Exit states of containers of these pods, latest first; empty without crictl. */
   ends(uids: readonly string[]): Promise<readonly ContainerEnd[]>;
-  /** Checks which of these images are missing. @param endpoint the socket of the runtime. @param settings that `apply` installs */
+  /**
+   * Checks which of these images are missing.
+   * @param endpoint the socket of the runtime.
+   * @param settings that `apply` installs
+   */
   images(
     images: readonly string[],
     endpoint: string,
     settings?: Pick<Cluster, 'registries' | 'httpProxy'>,
   ): Promise<NodeImages>;
-  /** Makes the container runtime pull missing images. @param endpoint the socket of the runtime */
+  /**
+   * Makes the container runtime pull missing images.
+   * @param endpoint the socket of the runtime
+   */
   pull(images: readonly string[], endpoint: string): Promise<PullResult>;
-  /** Which CAs the volumes of pods contain; see `do_pod_cas`. @returns the lines by their first word */
+  /**
+   * Which CAs the volumes of pods contain; see `do_pod_cas`.
+   * @returns the lines by their first word
+   */
   podCas(old: string, fresh: string): Promise<(word: string) => readonly (readonly string[])[]>;
   /**
    * Checks that containerd can pull images and start a pod with its installed settings.
@@ -77,11 +87,20 @@ export interface NodeAgent extends Guarded<Disruptions> {
     endpoint: string,
     scope?: 'runtime' | 'sandbox',
   ): Promise<(word: string) => readonly (readonly string[])[]>;
-  /** Where containerd keeps its containers; see `do_runtime_places`. @returns the lines by their first word */
+  /**
+   * Where containerd keeps its containers; see `do_runtime_places`.
+   * @returns the lines by their first word
+   */
   runtimePlaces(): Promise<(word: string) => readonly (readonly string[])[]>;
-  /** Signs that the etcd data is damaged; see `do_damage`. @returns the lines by their first word */
+  /**
+   * Signs that the etcd data is damaged; see `do_damage`.
+   * @returns the lines by their first word
+   */
   damage(dataDir: string): Promise<(word: string) => readonly (readonly string[])[]>;
-  /** The processes of the control plane; see `do_processes`. @returns the lines by their first word */
+  /**
+   * The processes of the control plane; see `do_processes`.
+   * @returns the lines by their first word
+   */
   processes(): Promise<(word: string) => readonly (readonly string[])[]>;
   /** Starts the systemd unit of the container runtime, unless it runs. It does not enable it. */
   startRuntime(unit: string): Promise<void>;
@@ -105,9 +124,15 @@ export interface NodeAgent extends Guarded<Disruptions> {
   trySnapshot(sha256: string): Promise<TriedSnapshot>;
   /** The scheduled snapshots in this directory. */
   backups(directory: string): Promise<readonly { readonly path: string; readonly bytes: number }[]>;
-  /** Uploads the file `data` to the bucket, with the settings in the other files. @param name below the prefix */
+  /**
+   * Uploads the file `data` to the bucket, with the settings in the other files.
+   * @param name below the prefix
+   */
   upload(name: string, filter: 'encrypt' | 'cat', files: readonly TarFile[]): Promise<void>;
-  /** Records that a copy of the cluster directory is in the bucket. @param pending it is not: the node keeps it, and uploads it later */
+  /**
+   * Records that a copy of the cluster directory is in the bucket.
+   * @param pending it is not: the node keeps it, and uploads it later
+   */
   noteDirectory(copy: DirectoryCopy, pending?: PendingUpload): Promise<void>;
   /** Records the instance of the cluster, which becomes part of the names of its snapshots. */
   setInstance(instance: string): Promise<void>;
@@ -123,7 +148,10 @@ export interface NodeAgent extends Guarded<Disruptions> {
   beginRestore(): Promise<void>;
   /** Deletes a restore that has not replaced any data, with its copies of the snapshot. Also runs after an interruption. */
   cancelRestore(): Promise<void>;
-  /** Replaces the etcd data by the restored data. Its pod must have terminated. @returns the new path of the old data */
+  /**
+   * Replaces the etcd data by the restored data. Its pod must have terminated.
+   * @returns the new path of the old data
+   */
   placeRestored(): Promise<string | undefined>;
   /** Shows hidden manifests to the kubelet again. */
   moveManifests(how: 'show', paths: readonly string[]): Promise<void>;
@@ -142,7 +170,10 @@ export interface NodeAgent extends Guarded<Disruptions> {
 interface Disruptions {
   /** Installs the files of a revision. Repeat the call to resume after an interruption. */
   activate(revision: number, options: ActivateOptions): Promise<Record<'placed' | 'removed', readonly string[]>>;
-  /** Rolls back an activated revision that was not committed; does nothing if there is none. @param code default `not-ready` */
+  /**
+   * Rolls back an activated revision that was not committed; does nothing if there is none.
+   * @param code default `not-ready`
+   */
   rollBack(why: string, code?: RollbackCode, guards?: RollbackGuards): Promise<RollbackResult>;
   /**
    * Deletes the client certificate that the kubelet obtained itself and restarts it, so that it uses the installed one. Pods keep
@@ -152,7 +183,10 @@ interface Disruptions {
   renewKubelet(): Promise<void>;
   /** Deletes the serving certificate at this path and restarts the kubelet, which requests a new one. Pods keep running. */
   restartKubeletWithout(certificate: string): Promise<void>;
-  /** Stops a static pod, so that the kubelet starts it again. @param manifest undefined for a pod by URL, which needs crictl */
+  /**
+   * Stops a static pod, so that the kubelet starts it again.
+   * @param manifest undefined for a pod by URL, which needs crictl
+   */
   restartPod(pod: Readonly<Record<'namespace' | 'name', string>>, manifest: string | undefined): Promise<void>;
   /** Starts a restart of the machine, after the API server on it has terminated. */
   reboot(): Promise<void>;
@@ -175,7 +209,10 @@ interface Disruptions {
   restartRuntime(unit: string): Promise<void>;
   /** Removes the network devices of flannel, and makes the kubelet connect its pods again. */
   resetPodNetwork(): Promise<void>;
-  /** Stops the etcd member and moves its data aside. @returns the new path of the data; undefined if it had none */
+  /**
+   * Stops the etcd member and moves its data aside.
+   * @returns the new path of the data; undefined if it had none
+   */
   discardMember(dataDir: string, time: string, damage: string): Promise<string | undefined>;
   /**
    * Hides manifests from the kubelet or shows them again. Manifests that are already in this state are skipped.

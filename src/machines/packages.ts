@@ -22,7 +22,10 @@ export interface MachinePackages extends Guarded<PackageChanges> {
   prepare(program: Program, version: string, origin: PackageOrigin): Promise<string | undefined>;
   /** Updates the holds of dnf, see `hasOldHolds`. */
   hold(): Promise<Records>;
-  /** Installs age and curl. @param fromBundle from the packages that were copied */
+  /**
+   * Installs age and curl.
+   * @param fromBundle from the packages that were copied
+   */
   installUploadPrograms(fromBundle: boolean): Promise<Records>;
   /**
    * Copies files of an offline bundle to the node, and resumes an interrupted copy.
@@ -180,7 +183,10 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
 
 /** The updates of a node's distribution (`templates/node/updates.sh`). `kept`: packages that keep their version. */
 export interface MachineUpdates extends Guarded<UpdateChanges> {
-  /** Refreshes the package lists. @returns also the package sources that could not be read */
+  /**
+   * Refreshes the package lists.
+   * @returns also the package sources that could not be read
+   */
   list(
     kept: readonly string[],
   ): Promise<{ readonly packages: readonly string[]; readonly warnings: readonly string[] }>;

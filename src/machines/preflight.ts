@@ -27,7 +27,10 @@ export interface MachineReport {
   readonly uncertainty: number;
 }
 
-/** Changes nothing on the machine. @throws BootstrapError if it does not respond */
+/**
+ * Changes nothing on the machine.
+ * @throws BootstrapError if it does not respond
+ */
 export async function inspectMachine(
   transport: Transport,
   { criSocket, name, ports, peers, etcdDataDir }: PreflightQuestions,

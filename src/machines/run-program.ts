@@ -89,7 +89,10 @@ async function start(words: readonly string[], { env, opensKeys, signal }: Progr
   return { child, ended };
 }
 
-/** Runs a local program until it exits. @throws Error if it could not be started */
+/**
+ * Runs a local program until it exits.
+ * @throws Error if it could not be started
+ */
 export async function runProgram(words: readonly string[], options: ProgramOptions = {}): Promise<ProgramResult> {
   const { input, maxBytes = MEBIBYTE } = options;
   const full = new AbortController();
@@ -114,7 +117,10 @@ function killLater(child: ChildProcess): void {
   child.once('close', () => clearTimeout(timer));
 }
 
-/** Starts a local program that keeps running. @throws Error if it could not be started */
+/**
+ * Starts a local program that keeps running.
+ * @throws Error if it could not be started
+ */
 export async function startProgram(words: readonly string[]): Promise<Program> {
   const child = (await start(words, {}, 'pipe')).child as Program;
   // its pipes can stay open for longer: the ssh process in the background has them too

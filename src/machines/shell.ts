@@ -72,7 +72,10 @@ export async function openShell(words: (line: string) => readonly string[], sudo
   return attachShell(await startProgram(words(shellLine(shellCommand(key), sudo))), key);
 }
 
-/** The command that is the shell on the node. @param key a `newMark` */
+/**
+ * The command that is the shell on the node.
+ * @param key a `newMark`
+ */
 export const shellCommand = (key: string): readonly string[] => ['sh', '-c', LOOP, 'sh', key];
 
 /** Uses a local process that runs `shellCommand` on a node. */

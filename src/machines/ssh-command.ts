@@ -40,7 +40,10 @@ export function directSshCommand(ssh: SshSettings, { config }: SshPaths, line: s
   return connectCommand({ ...ssh, configFile: config }, words, NOT_SHARED, line);
 }
 
-/** A connection that only logs in. @param acceptsNew ssh records host keys that it does not know yet, and reports that on stderr */
+/**
+ * A connection that only logs in.
+ * @param acceptsNew ssh records host keys that it does not know yet, and reports that on stderr
+ */
 export function loginSshCommand(ssh: SshSettings, config: string | undefined, acceptsNew: boolean): readonly string[] {
   const hostKeys = acceptsNew ? 'StrictHostKeyChecking=accept-new' : KNOWN_HOSTS_ONLY;
   return connectCommand({ ...ssh, configFile: config }, asOptions(hostKeys, 'LogLevel=INFO'), NOT_SHARED, 'true');
@@ -56,7 +59,10 @@ export function masterSshCommand(ssh: SshSettings, paths: SshPaths, line: string
 
 const NOT_SHARED = ['ControlPath=none'];
 
-/** @param words also apply to the jump host. @param sharing options for the connection to the node only */
+/**
+ * @param words also apply to the jump host.
+ * @param sharing options for the connection to the node only
+ */
 function connectCommand(ssh: SshSettings, words: readonly string[], sharing: readonly string[], line: string) {
   const common = [...words, '-T', ...asOptions(...commonOptions())];
   const own = asOptions(...sharing, ...jump(ssh, common));

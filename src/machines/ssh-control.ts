@@ -10,11 +10,17 @@ const SOCKET_PATH = 0xfffffffe;
 
 const TIMEOUT_MS = 5000;
 
-/** Makes the ssh process forward a new socket to a port. @throws Error with the reason */
+/**
+ * Makes the ssh process forward a new socket to a port.
+ * @throws Error with the reason
+ */
 export const forwardSocket = (control: string, path: string, host: string, port: number): Promise<void> =>
   request(control, MUX.forward, LOCAL_FORWARD, path, SOCKET_PATH, host, port);
 
-/** Makes the ssh process exit. @throws Error if it does not respond */
+/**
+ * Makes the ssh process exit.
+ * @throws Error if it does not respond
+ */
 export const stopSsh = (control: string): Promise<void> => request(control, MUX.terminate);
 
 /**

@@ -17,7 +17,10 @@ export interface OfflineBundle {
   blobs(images: readonly string[], architecture: string): readonly BundledFile[];
   /** The `index.json` of an OCI layout with only these images. */
   index(images: readonly string[]): Buffer;
-  /** The content of a small file. @throws BootstrapError if it is missing */
+  /**
+   * The content of a small file.
+   * @throws BootstrapError if it is missing
+   */
   read(path: string): Buffer;
 }
 
@@ -49,7 +52,10 @@ interface Document {
   readonly layers?: readonly Descriptor[];
 }
 
-/** @param name for messages. @throws BootstrapError `usage` if it is damaged */
+/**
+ * @param name for messages.
+ * @throws BootstrapError `usage` if it is damaged
+ */
 function parseDocument(content: Buffer, name: string): Document {
   const document = parseJson(content.toString());
   if (!isMap(document)) throw damaged(name);

@@ -107,7 +107,10 @@ async function download({ chart, repository, version }: Chart, { hosts }: Regist
 
 const NEEDS_LOGIN = /\b40[13]\b(?![.\d])|unauthorized|credential/i;
 
-/** The files of an archive, by their paths in the chart. @throws BootstrapError `cluster-file` if it is not this version of a chart */
+/**
+ * The files of an archive, by their paths in the chart.
+ * @throws BootstrapError `cluster-file` if it is not this version of a chart
+ */
 export async function openChart(chart: LoadedChart) {
   const name = basename(chart.archive);
   const content = readBytes(chart.archive, name, MAX_ADDON_BYTES);
@@ -125,7 +128,10 @@ export async function openChart(chart: LoadedChart) {
 /** Helm's own limit. */
 const MAX_UNPACKED_BYTES = 100 << 20;
 
-/** Checks the archives that are in the cluster directory, without Helm. @throws as `openChart` */
+/**
+ * Checks the archives that are in the cluster directory, without Helm.
+ * @throws as `openChart`
+ */
 export async function checkArchives(charts: readonly LoadedChart[], { version }: Cluster) {
   const stored = charts.filter(({ archive }) => existsSync(archive));
   const found = await mapConcurrent(stored, async (chart): Promise<readonly Diagnostic[]> => {

@@ -48,7 +48,10 @@ export interface Connections {
    * control-plane nodes.
    */
   readonly waysTo: (node: string, place: HostPort) => readonly (() => Promise<Reach>)[];
-  /** Connects from a node to an address. @throws BootstrapError `unreachable` if the node is not connected */
+  /**
+   * Connects from a node to an address.
+   * @throws BootstrapError `unreachable` if the node is not connected
+   */
   readonly forwardFrom: (node: string, place: HostPort) => Promise<Reach>;
   readonly unreachable: ReadonlyMap<string, BootstrapError>;
   /** Aborted if the user interrupts the run. */
@@ -305,7 +308,10 @@ export function apisOf({
   return nodeClients.size || !workers.length ? [...nodeClients.values()] : [{ api: apiThroughWorker }];
 }
 
-/** The client of a control-plane node. @throws BootstrapError `unreachable` */
+/**
+ * The client of a control-plane node.
+ * @throws BootstrapError `unreachable`
+ */
 export function clientOf({ nodeClients }: Pick<Connections, 'nodeClients'>, node: string): NodeClient {
   const client = nodeClients.get(node);
   if (client) return client;

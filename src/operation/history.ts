@@ -124,7 +124,10 @@ async function commitIn({ dir }: Pick<Workspace, 'dir'>): Promise<Pick<HistoryEn
   return commit === undefined ? {} : { commit, modified: lines.some((line) => !line.startsWith('# ')) };
 }
 
-/** The recorded changes of a cluster, oldest first. @param object the ConfigMap `kube-system/bootstrap` */
+/**
+ * The recorded changes of a cluster, oldest first.
+ * @param object the ConfigMap `kube-system/bootstrap`
+ */
 export function historyIn(object: ConfigMap | undefined): readonly HistoryEntry[] {
   const fields = Object.entries(object?.data ?? {}).filter(([name]) => name.startsWith(PREFIX));
   return fields

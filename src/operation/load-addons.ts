@@ -73,7 +73,10 @@ function readFile({ dir }: Workspace, name: string, path: string, file: string):
   return { ...addon, warnings: [...addon.warnings, unencrypted] };
 }
 
-/** Reads the values of all charts. @throws BootstrapError `cluster-file` for the first file that cannot be used */
+/**
+ * Reads the values of all charts.
+ * @throws BootstrapError `cluster-file` for the first file that cannot be used
+ */
 export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false): readonly LoadedChart[] {
   const pathOf = (name: Tree) =>
     referencedPath(name, { base: dirname(space.clusterFile), dir: space.dir, trusted: space.trusted });
@@ -135,7 +138,10 @@ export function rejectLocked(loaded: OwnAddons): void {
   });
 }
 
-/** The files and the rendered charts, for their images. @throws BootstrapError if one cannot be read */
+/**
+ * The files and the rendered charts, for their images.
+ * @throws BootstrapError if one cannot be read
+ */
 export async function allAddons(loaded: OwnAddons) {
   rejectLocked(loaded);
   const charts = await loaded.renderCharts();

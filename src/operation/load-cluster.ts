@@ -93,7 +93,10 @@ export interface UncheckedCluster
   readonly broken: readonly BrokenPart[];
 }
 
-/** Loads the cluster of this workspace. @throws BootstrapError with every error in the cluster file */
+/**
+ * Loads the cluster of this workspace.
+ * @throws BootstrapError with every error in the cluster file
+ */
 export const load = (space: Workspace, options: ClusterOptions, instead?: NewClusterFile): LoadedCluster =>
   withHint(space, () => loadCluster(loadOptions(space, options, instead)));
 
@@ -150,7 +153,10 @@ function rejectBroken(broken: readonly BrokenPart[], others: readonly Diagnostic
 /** Rendering this many nodes takes a fraction of a second; thousands can block the event loop for longer than a lock is valid. */
 const MANY_NODES = 20;
 
-/** Loads a cluster despite its errors. @throws BootstrapError if it has no nodes */
+/**
+ * Loads a cluster despite its errors.
+ * @throws BootstrapError if it has no nodes
+ */
 export async function loadUnchecked(
   space: Workspace,
   options: ClusterOptions,
@@ -252,7 +258,10 @@ function unread({ clusterFile, show }: Workspace): readonly Diagnostic[] {
   return [warningAt(undefined, message, 'keep one of the two')];
 }
 
-/** Checks the profiles from the command line. @throws BootstrapError `usage` with the most similar name for an unknown one */
+/**
+ * Checks the profiles from the command line.
+ * @throws BootstrapError `usage` with the most similar name for an unknown one
+ */
 export function checkProfileNames(names: readonly string[], folders: readonly ProfileFolder[]): void {
   if (!names.length) return;
   const known = profileNames(folders);
@@ -283,7 +292,10 @@ export interface Workspace {
   readonly onNodesWritten?: ((space: Workspace, changed: readonly string[]) => void) | undefined;
 }
 
-/** Prepares the result of `load` for rendering. @throws BootstrapError with the errors in all templates */
+/**
+ * Prepares the result of `load` for rendering.
+ * @throws BootstrapError with the errors in all templates
+ */
 export async function prepareRendering(
   space: Workspace,
   unfilled: Cluster,
@@ -313,7 +325,10 @@ async function loadRendering(space: Workspace, unfilled: Cluster) {
   };
 }
 
-/** Also reads `addons/` and `charts/`, for commands that do not apply them. @throws BootstrapError `cluster-file` with their errors */
+/**
+ * Also reads `addons/` and `charts/`, for commands that do not apply them.
+ * @throws BootstrapError `cluster-file` with their errors
+ */
 export async function withAddonWarnings(loaded: CheckedCluster): Promise<CheckedCluster> {
   const ofCharts = await checkArchives(loaded.charts(), loaded.cluster);
   if (ofCharts.some(({ severity }) => severity === 'error'))

@@ -3,7 +3,10 @@ import { BootstrapError } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { didYouMean } from '../util/text.ts';
 
-/** The control-plane node or worker with this name. @throws BootstrapError `usage` with the most similar name */
+/**
+ * The control-plane node or worker with this name.
+ * @throws BootstrapError `usage` with the most similar name
+ */
 export function nodeNamed(cluster: Cluster, name: string): ClusterNode {
   const nodes = allNodes(cluster);
   const node = nodes.find((each) => each.name === name);

@@ -162,7 +162,10 @@ export interface LockedApi extends ApiClient {
   readonly holdLock: () => Promise<void>;
 }
 
-/** Acquires the lock. @throws as `ObjectLock.hold` */
+/**
+ * Acquires the lock.
+ * @throws as `ObjectLock.hold`
+ */
 export async function lockedApi(lock: ObjectLock, api: ApiClient): Promise<LockedApi> {
   const holdLock = () => lock.hold(api, LOCK_SECONDS);
   await holdLock();

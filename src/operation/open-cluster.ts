@@ -67,7 +67,10 @@ export interface OpenRequest extends ClusterDirectory, Pick<ConnectionsInput, 'n
   readonly rendering?: RenderDirectoryOptions;
   /** The result of `renderInMemory`, for commands that only read. It is used instead of rendering again. */
   readonly rendered?: RenderedDirectory;
-  /** Called before any machine is connected. @throws to stop the command */
+  /**
+   * Called before any machine is connected.
+   * @throws to stop the command
+   */
   readonly onRendered?: ((rendered: RenderedDirectory) => void) | undefined;
   /** Machines that are no longer in the cluster file. They are connected like workers without files. */
   readonly removed?: readonly ClusterNode[];

@@ -9,7 +9,10 @@ import type { Workspace } from './load-cluster.ts';
 /** The default folder of `bootstrap user-data` in the cluster directory. */
 export const USER_DATA = 'user-data';
 
-/** A pull request may contain links to files whose content a plan would show. @throws BootstrapError outside of the cluster directory */
+/**
+ * A pull request may contain links to files whose content a plan would show.
+ * @throws BootstrapError outside of the cluster directory
+ */
 export function rejectOutsidePaths(
   { dir, show, trusted }: Workspace,
   file: string,
@@ -19,7 +22,10 @@ export function rejectOutsidePaths(
     throw new BootstrapError(code, `${show(file)} ${OUTSIDE}`, { hint: TRUST_HINT });
 }
 
-/** The files in a folder of the cluster directory, sorted by name. @returns `file`: the path for messages */
+/**
+ * The files in a folder of the cluster directory, sorted by name.
+ * @returns `file`: the path for messages
+ */
 export function filesIn(space: Workspace, folder: string, pattern: RegExp) {
   const root = join(space.dir, folder);
   let names: readonly string[];

@@ -217,7 +217,10 @@ async function rejectDenied(api: ReadingApi, shown: string, signal: AbortSignal)
   throw new BootstrapError('unreachable', `${api.what} is not healthy: ${reasonOf(answer)} ${messageOf(answer)}`);
 }
 
-/** Without certificates in the directory, only the machines' addresses identify the cluster. @throws BootstrapError `refused` */
+/**
+ * Without certificates in the directory, only the machines' addresses identify the cluster.
+ * @throws BootstrapError `refused`
+ */
 function rejectOtherMachines({ name, controlPlaneNodes: nodes }: Cluster, view: ApiView, shown: string): void {
   const there = addressesIn(view);
   const isOwn = nodes.some(({ addresses }) => addresses.some((address) => there.includes(address)));

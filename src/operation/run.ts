@@ -26,7 +26,10 @@ export interface Run {
   readonly onEvent: (event: RunEvent) => void;
   /** @param name shown to the user while the step runs */
   step<T>(name: string, work: () => Promise<T>): Promise<T>;
-  /** Something was done. @param about the node at the start of the line */
+  /**
+   * Something was done.
+   * @param about the node at the start of the line
+   */
   note(text: string, about?: string): void;
   warn(text: string, hint?: string): void;
   /** Replaces the text that shows what the run is waiting for; '' if nothing. */

@@ -51,7 +51,10 @@ export function templateFolders({ dir }: Workspace, profiles: Cluster['layers'])
   ];
 }
 
-/** The templates in a folder. @throws BootstrapError if it cannot or must not be read */
+/**
+ * The templates in a folder.
+ * @throws BootstrapError if it cannot or must not be read
+ */
 export function templateFiles(
   space: Workspace,
   { dir, path: folder, source, profile }: TemplateFolder,

@@ -46,7 +46,10 @@ export const RECIPIENTS = 'recipients.txt';
 export const recipientsIn = (text: string): readonly string[] =>
   text.split(/\s*\n\s*/).filter((line) => line && !line.startsWith('#'));
 
-/** @param root `pki` of a cluster directory @returns undefined if it is not encrypted */
+/**
+ * @param root `pki` of a cluster directory
+ * @returns undefined if it is not encrypted
+ */
 export function readRecipients(root: string): readonly string[] | undefined {
   const file = join(root, RECIPIENTS);
   const text = readAsItIs(file)?.text;
@@ -95,7 +98,10 @@ export interface PkiStore {
    * @throws BootstrapError with the file that could not be written
    */
   write(files: readonly PkiFile[]): Promise<void>;
-  /** Removes existing files durably. @throws BootstrapError with the file that could not be removed */
+  /**
+   * Removes existing files durably.
+   * @throws BootstrapError with the file that could not be removed
+   */
   remove(files: readonly string[]): Promise<void>;
   /** Removes a directory with its content, if it exists. */
   removeTree(path: string): Promise<void>;
@@ -103,7 +109,10 @@ export interface PkiStore {
   removeStaleTemps(): void;
 }
 
-/** A store that keeps changes in memory, for a dry run. @param files receives them, by path */
+/**
+ * A store that keeps changes in memory, for a dry run.
+ * @param files receives them, by path
+ */
 export function inMemory(store: PkiStore, files = new Map<string, PkiFile>()): PkiStore {
   return {
     ...store,
@@ -195,7 +204,10 @@ export function withoutKeys(store: PkiStore): PkiStore {
   };
 }
 
-/** Reads a file without decrypting it. @throws BootstrapError if it exists but cannot be read */
+/**
+ * Reads a file without decrypting it.
+ * @throws BootstrapError if it exists but cannot be read
+ */
 export function readAsItIs(file: string): StoredFile | undefined {
   let descriptor: number;
   try {

@@ -89,7 +89,10 @@ export function readStoredPki(inventory: PkiInventory, store: PkiReading, isImpo
   return { authorities, serviceAccount, leaves, tokens, warnings };
 }
 
-/** Reads one CA that is being imported. @throws BootstrapError like `readStoredPki` */
+/**
+ * Reads one CA that is being imported.
+ * @throws BootstrapError like `readStoredPki`
+ */
 export function readGivenAuthority(entry: AuthorityEntry, source: PkiReading): StoredAuthority {
   const reader = new PkiReader(source, 'pass the certificate and the key of a CA as PEM');
   const authority = reader.authority(entry, true);

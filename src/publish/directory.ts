@@ -68,7 +68,10 @@ export function wasRendered(root: string): boolean {
   return existsSync(join(root, INDEX));
 }
 
-/** The content of a node's file in the directory. @throws BootstrapError if it exists, but cannot be read */
+/**
+ * The content of a node's file in the directory.
+ * @throws BootstrapError if it exists, but cannot be read
+ */
 export const renderedFile = (root: string, node: string, path: string): Buffer | undefined =>
   contentOf(join(root, node, path));
 
@@ -91,7 +94,10 @@ function contentOf(path: string): Buffer | undefined {
   }
 }
 
-/** All files below `root`, as relative paths. @throws BootstrapError `refused` for a link, because writing would change its target */
+/**
+ * All files below `root`, as relative paths.
+ * @throws BootstrapError `refused` for a link, because writing would change its target
+ */
 function walk(root: string, below = ''): readonly string[] {
   let entries: readonly Dirent[];
   try {

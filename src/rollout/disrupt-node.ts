@@ -65,7 +65,10 @@ type ControlPlaneRole = (Gates | OwnGate) & {
 
 /** For a repair of a problem that `passGates` rejects. */
 interface OwnGate {
-  /** Waits until the cluster can do without the node. @throws BootstrapError `refused` */
+  /**
+   * Waits until the cluster can do without the node.
+   * @throws BootstrapError `refused`
+   */
   readonly passGate: () => Promise<void>;
 }
 
@@ -77,7 +80,10 @@ export interface StepActions {
   readonly actions: readonly Action[];
   /** Called once the node is ready after the last action. */
   readonly commit: () => Promise<StepOutcome>;
-  /** Undoes what can be undone. @param error `NotReady`, or the error of an action */
+  /**
+   * Undoes what can be undone.
+   * @param error `NotReady`, or the error of an action
+   */
   readonly recover: (error: unknown) => Promise<StepOutcome>;
 }
 
@@ -157,7 +163,10 @@ const staysCordoned =
     throw replaceHint(error, hint);
   };
 
-/** Runs an action and waits until the node is ready, without any checks before. @returns the checks that still fail */
+/**
+ * Runs an action and waits until the node is ready, without any checks before.
+ * @returns the checks that still fail
+ */
 export async function runAction(
   { onEvent, signal }: ActionContext,
   node: string,

@@ -14,7 +14,10 @@ const COMMIT_RETRY_SECONDS = scaled(60);
 export const rollbackHint = (node: string, confirmSeconds: number): string =>
   confirmSeconds ? `; otherwise ${node} automatically rolls back within ${confirmSeconds} s` : '';
 
-/** Commits a revision that is ready, even if the user has interrupted the run. @param began `performance.now()` */
+/**
+ * Commits a revision that is ready, even if the user has interrupted the run.
+ * @param began `performance.now()`
+ */
 export async function commitStep(
   { onEvent, confirmSeconds }: Pick<StepContext, 'onEvent' | 'confirmSeconds'>,
   { node: { name, agent }, revision, failing }: Pick<RevisionStep, 'node' | 'revision' | 'failing'>,
@@ -53,7 +56,10 @@ export const rollBackUnwanted = ({ name, agent, keptPaths }: ManagedNode, permit
       .rollBack('a different revision is desired', 'not-desired', { ...guards, certificates: keptPaths }),
   );
 
-/** Retries an idempotent operation until it succeeds. @throws BootstrapError the last error */
+/**
+ * Retries an idempotent operation until it succeeds.
+ * @throws BootstrapError the last error
+ */
 export async function withRetries<T>(node: string, act: () => Promise<T>): Promise<T> {
   let done: { readonly result: T } | undefined;
   let last: BootstrapError | undefined;

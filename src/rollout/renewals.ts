@@ -51,7 +51,10 @@ export function guardRenewals(changes: readonly FileChange[]): RollbackGuards {
   };
 }
 
-/** Whether two file sets differ at most by renewals. @param own files of the user, which are compared exactly */
+/**
+ * Whether two file sets differ at most by renewals.
+ * @param own files of the user, which are compared exactly
+ */
 export function hasSameSettings(a: NodeFiles, b: NodeFiles, own: ReadonlySet<string>): boolean {
   const settingsOf = (file: NodeFile) => {
     const { path, content, effect } = file;

@@ -122,7 +122,10 @@ const REJECTS_LOGIN = /failed to fetch \w+ token.*\b40[013]\b/;
 /** The repository of a check if neither the cluster file nor an image on the node names one. An account may have no access to it. */
 const GUESSED = /^[^/]+\/library\/bootstrap:/;
 
-/** @param check `pull`, or `connect` and `login`, which always fail. @param line the last one of crictl */
+/**
+ * @param check `pull`, or `connect` and `login`, which always fail.
+ * @param line the last one of crictl
+ */
 export function pullProblem(check = '', image = '', line = ''): string | undefined {
   const registry = `the registry ${registryOf(image)}`;
   const isRejected = REJECTS_LOGIN.test(line) || (line.includes('401 Unauthorized') && !GUESSED.test(image));

@@ -86,7 +86,10 @@ export interface NodeChecks {
    * @throws BootstrapError `refused` if other nodes now depend on it
    */
   mustKeep?(pending: readonly Pending[]): Promise<string | undefined>;
-  /** Waits until the cluster can do without the node once more. @throws BootstrapError `refused` */
+  /**
+   * Waits until the cluster can do without the node once more.
+   * @throws BootstrapError `refused`
+   */
   awaitSafe?(): Promise<void>;
   /** Whether the node works as before, after a rollback. */
   isReadyAsBefore(): Promise<CheckResult<FailedCheck>>;
@@ -96,11 +99,17 @@ export interface NodeChecks {
 export interface NodeTests {
   /** It must pass before other nodes of its kind change. */
   isCanary(node: string): boolean;
-  /** Before the gates of this node. @throws BootstrapError `failed` if a node that has passed no longer works */
+  /**
+   * Before the gates of this node.
+   * @throws BootstrapError `failed` if a node that has passed no longer works
+   */
   checkEarlierNodes(next: string): Promise<void>;
   /** Just before its first restart, and after its drain. */
   recordPods(node: string): Promise<void>;
-  /** Has its own timeouts. @returns what calls for a rollback */
+  /**
+   * Has its own timeouts.
+   * @returns what calls for a rollback
+   */
   test(node: string): Promise<readonly FailedCheck[]>;
   onRolledBack(node: string): void;
 }
@@ -124,7 +133,10 @@ export interface StepContext {
   readonly gate?: string | undefined;
   /** Called when the files of a revision are installed, before the node is checked; again if that is repeated. */
   readonly afterActivation?: (node: string, permit: Permit) => Promise<void>;
-  /** Called before the gates of a node. @throws BootstrapError `refused` if its pods could not start again */
+  /**
+   * Called before the gates of a node.
+   * @throws BootstrapError `refused` if its pods could not start again
+   */
   readonly checkPodStarts?: ((node: string) => Promise<void>) | undefined;
   readonly tests?: NodeTests | undefined;
   /** Left out without an API. */
@@ -209,7 +221,10 @@ export function buildTestAction(tests: NodeTests, node: ManagedNode): Action {
 const hasTestFailure = (pending: readonly Pending[]): boolean =>
   pending.some((each) => typeof each !== 'string' && each.code === 'not-working');
 
-/** A node that fails only its tests still serves, so the cluster may depend on it. @returns why a rollback is unsafe */
+/**
+ * A node that fails only its tests still serves, so the cluster may depend on it.
+ * @returns why a rollback is unsafe
+ */
 async function findRollbackBlocker(checks: NodeChecks): Promise<string | undefined> {
   try {
     await checks.awaitSafe?.();

@@ -93,7 +93,10 @@ export interface SurveyedNode {
   readonly contents: ReadonlyMap<string, Buffer>;
 }
 
-/** Reads everything that the plan of a node needs. @throws BootstrapError if it cannot be read */
+/**
+ * Reads everything that the plan of a node needs.
+ * @throws BootstrapError if it cannot be read
+ */
 export async function surveyNode(node: ManagedNode, state?: ClusterState): Promise<SurveyedNode> {
   const { fileSet } = node;
   const { contact, contents, kubeletIdentity } = await readNodeState(node, {

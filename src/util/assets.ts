@@ -15,7 +15,10 @@ const keyOf = (path: string): string => path.slice(ROOT.length).replaceAll(sep, 
 
 const embeddedKeys = (): readonly string[] => JSON.parse(getAsset('files.json', 'utf8'));
 
-/** Reads a file of the package. @throws Error if it does not exist */
+/**
+ * Reads a file of the package.
+ * @throws Error if it does not exist
+ */
 export const readAsset = (path: string): Buffer =>
   isEmbedded(path) ? Buffer.from(getRawAsset(keyOf(path)) as ArrayBuffer) : readFileSync(path);
 

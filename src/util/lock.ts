@@ -196,7 +196,10 @@ export function renewLocksInThread(isNeeded: boolean): void {
   mayBlock = isNeeded;
 }
 
-/** Both ways to renew a lock append a line break, which does not change its content. @returns a function that stops it */
+/**
+ * Both ways to renew a lock append a line break, which does not change its content.
+ * @returns a function that stops it
+ */
 function renewByTimer(fd: number): () => void {
   const timer = setInterval(() => {
     try {

@@ -68,7 +68,10 @@ export function log(level: Exclude<LogLevel, 'off'>, text: string): void {
 /** What took how long, in milliseconds since the start of this process. */
 const spans: { readonly what: string; readonly from: number; readonly to: number }[] = [];
 
-/** Adds an action or a wait to the timeline. @param from `performance.now()` at its start */
+/**
+ * Adds an action or a wait to the timeline.
+ * @param from `performance.now()` at its start
+ */
 export function recordSpan(what: string, from: number): void {
   spans.push({ what: oneLine(what, 90), from, to: performance.now() });
 }

@@ -52,7 +52,10 @@ export async function auditRendered({
   return findingsOf(wanted, wanted);
 }
 
-/** Runs every check on the current files of the nodes. @throws BootstrapError `unreachable` with these nodes */
+/**
+ * Runs every check on the current files of the nodes.
+ * @throws BootstrapError `unreachable` with these nodes
+ */
 export function auditNodes(run: Run, { chosen, ...request }: AuditInput): Promise<readonly AuditFinding[]> {
   return withCluster(run, { ...request, needed: chosen, machines: chosen }, ({ loaded, rendered, connections }) =>
     run.step('reading the nodes', async () => {

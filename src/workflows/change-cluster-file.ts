@@ -70,7 +70,10 @@ export interface CheckedChange extends Change {
   readonly loaded: CheckedCluster;
   readonly options: ClusterOptions;
   readonly isEdit: boolean;
-  /** The caller must hold the directory's lock. @throws BootstrapError if the file has changed since it was read */
+  /**
+   * The caller must hold the directory's lock.
+   * @throws BootstrapError if the file has changed since it was read
+   */
   readonly write: () => Promise<void>;
 }
 

@@ -32,11 +32,17 @@ export interface PreflightRequest {
   readonly space: Workspace;
   readonly loaded: CheckedCluster;
   readonly chosen: ReadonlySet<string>;
-  /** Asks the user before problems are fixed; undefined to fix nothing. @throws if the answer is no */
+  /**
+   * Asks the user before problems are fixed; undefined to fix nothing.
+   * @throws if the answer is no
+   */
   readonly confirm: ((fixable: readonly PreflightFinding[]) => Promise<void>) | undefined;
 }
 
-/** Runs the preflight checks, and fixes what is safe to fix. @returns the remaining problems */
+/**
+ * Runs the preflight checks, and fixes what is safe to fix.
+ * @returns the remaining problems
+ */
 export function preflight(run: Run, request: PreflightRequest): Promise<readonly PreflightFinding[]> {
   const { space, loaded, chosen, confirm } = request;
   const { packageDir } = space;

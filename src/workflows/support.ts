@@ -76,7 +76,10 @@ export function nodeReports(run: Run, directory: ClusterDirectory, machines: Rea
 /** Fields that can contain anything. */
 const OPAQUE = /^(?:content|values|manifest|patch|command|value)$|passw|secret|token$|authorization$|header/i;
 
-/** The merged cluster file without the values that can be secret. @returns also these values */
+/**
+ * The merged cluster file without the values that can be secret.
+ * @returns also these values
+ */
 export function specWithoutSecrets({ spec }: Cluster): { readonly spec: Json; readonly secrets: readonly string[] } {
   const secrets: string[] = [];
   const hide = (value: Json, isOpaque: boolean): Json => {

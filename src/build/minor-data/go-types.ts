@@ -60,7 +60,10 @@ export function goTypes(path: string) {
     return kind === KIND.string ? 'string' : 'any';
   }
 
-  /** The fields as encoding/json names them. @param parents ends the recursion of types that contain themselves */
+  /**
+   * The fields as encoding/json names them.
+   * @param parents ends the recursion of types that contain themselves
+   */
   function paths(declared: number, path: string, parents: readonly number[]): readonly (readonly [string, string])[] {
     const type = target(declared);
     if (kindOf(type) === KIND.slice) return paths(elementOf(type), `${path}[]`, parents);

@@ -50,7 +50,10 @@ async function applySavedPlan(opened: OpenedCluster, options: ApplyOptions, file
   );
 }
 
-/** For commands that apply a loaded cluster. @param workflow applies the changes, and may do more */
+/**
+ * For commands that apply a loaded cluster.
+ * @param workflow applies the changes, and may do more
+ */
 export async function applyOpened(
   opened: OpenedCluster,
   options: ApplyOptions,

@@ -136,7 +136,10 @@ function rejectShared(
   throw new BootstrapError('refused', what, { hint });
 }
 
-/** Only an earlier kubeconfig of the same user may be overwritten. @throws BootstrapError `usage` */
+/**
+ * Only an earlier kubeconfig of the same user may be overwritten.
+ * @throws BootstrapError `usage`
+ */
 function rejectOther(out: string, text: string): void {
   const contextIn = (content: string) => textAt(readManifest(content), 'current-context');
   if (existsSync(out) && contextIn(readFileSync(out, 'utf8')) !== contextIn(text))

@@ -117,7 +117,10 @@ function cannotKeep(): BootstrapError {
   });
 }
 
-/** Reads a plan file. @throws BootstrapError `usage` if it does not exist, with a hint if the argument is a node name */
+/**
+ * Reads a plan file.
+ * @throws BootstrapError `usage` if it does not exist, with a hint if the argument is a node name
+ */
 export function readPlanFile(path: string, cluster: Cluster): string {
   if (!existsSync(path)) {
     const isNode = allNodes(cluster).some(({ name }) => name === path);

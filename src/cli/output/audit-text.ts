@@ -31,7 +31,10 @@ const VERDICTS: readonly (readonly [Verdict, string])[] = [
 const isFailure = ({ verdict }: AuditLine) => verdict === 'fail';
 const isProblem = ({ verdict }: AuditLine) => verdict === 'fail' || verdict === 'warn';
 
-/** All checks that do not pass; with `verbose` all checks. @param nodes how many nodes were checked */
+/**
+ * All checks that do not pass; with `verbose` all checks.
+ * @param nodes how many nodes were checked
+ */
 export function auditText(
   lines: readonly AuditLine[],
   nodes: number,

@@ -16,7 +16,10 @@ import type { CommonOptions } from '../command-parts.ts';
 import type { Io, TextOptions } from '../io.ts';
 import { isNews } from './repeats.ts';
 
-/** A table with aligned columns; the last column is not padded or limited. @param paint colours a cell that has its width */
+/**
+ * A table with aligned columns; the last column is not padded or limited.
+ * @param paint colours a cell that has its width
+ */
 export function table(
   header: readonly string[],
   rows: readonly (readonly string[])[],
@@ -113,7 +116,11 @@ export function clusterFlagsOf({
   return flag('--dir', resolve(dir), process.cwd()) + flag('--file', resolve(file ?? ownFile), ownFile) + profiles;
 }
 
-/** Parses a time option: `10m`, `720h` or `30d`. @returns milliseconds. @throws BootstrapError `usage` */
+/**
+ * Parses a time option: `10m`, `720h` or `30d`.
+ * @returns milliseconds.
+ * @throws BootstrapError `usage`
+ */
 export function parseTime(option: string, text: string): number {
   const days = /^(\d{1,5})d$/.exec(text)?.[1];
   const ms = days === undefined ? parseDuration(text) : Number(days) * 864e5;
@@ -163,7 +170,10 @@ export function wrap(
   return lines.map((each) => each.replaceAll('\u00a0', ' '));
 }
 
-/** A problem that begins with its coloured severity. @param width of the column with the severity */
+/**
+ * A problem that begins with its coloured severity.
+ * @param width of the column with the severity
+ */
 export function severityLines(
   severity: 'error' | 'warning',
   text: string,

@@ -119,7 +119,10 @@ export function maxUnavailable(text: string | undefined): MaxUnavailable | undef
   });
 }
 
-/** Seconds for control-plane nodes that start together, or from user-data. @throws BootstrapError `usage` */
+/**
+ * Seconds for control-plane nodes that start together, or from user-data.
+ * @throws BootstrapError `usage`
+ */
 export function bootSeconds({ timeout }: Pick<RolloutOptions, 'timeout'>): number {
   return timeout === undefined ? scaled(BOOT_SECONDS) : Math.ceil(parseTime('--timeout', timeout) / 1000);
 }
@@ -161,7 +164,10 @@ export async function confirm(io: Io, question: string, consent: Consent): Promi
 
 const UNCHANGED = 'Nothing was changed.';
 
-/** Needs a terminal. @throws Interrupted if the user cancels */
+/**
+ * Needs a terminal.
+ * @throws Interrupted if the user cancels
+ */
 export async function askYesOrNo(question: string): Promise<boolean> {
   const { confirm: ask, isCancel } = await import('@clack/prompts');
   const answer = await ask({ message: printable(question), initialValue: false, output: process.stderr });
@@ -182,7 +188,10 @@ export function rejectWithoutTerminal(io: Io, { here }: Consent): void {
   });
 }
 
-/** Checks before a long operation that the user can be asked for confirmation. @throws BootstrapError `usage` */
+/**
+ * Checks before a long operation that the user can be asked for confirmation.
+ * @throws BootstrapError `usage`
+ */
 export function rejectIfCannotAsk(io: Io, consent: Consent): void {
   rejectWithoutTerminal(io, consent);
   if (consent.yes || io.interactive) return;

@@ -85,7 +85,10 @@ export function withFields(list: List, file: ClusterFileText, index: number, fie
   return edited(file, edits);
 }
 
-/** Adds to `spec.extraImages`. @param current including those of profiles, which a plain list must repeat */
+/**
+ * Adds to `spec.extraImages`.
+ * @param current including those of profiles, which a plain list must repeat
+ */
 export function withImages(file: ClusterFileText, current: readonly string[], added: readonly string[]): string {
   if (!added.length) return file.text;
   const path = pathOfList('extraImages', file);

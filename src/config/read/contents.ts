@@ -48,7 +48,10 @@ interface Sources {
   readonly finder?: SourceFinder | undefined;
 }
 
-/** The path of a file that the cluster file refers to. @throws BootstrapError if reading it is not allowed */
+/**
+ * The path of a file that the cluster file refers to.
+ * @throws BootstrapError if reading it is not allowed
+ */
 export function referencedPath(name: Tree, { base, dir = base, trusted }: Sources): string {
   const text = asText(name) ?? '';
   const path = resolve(base, text);
@@ -264,7 +267,10 @@ export function checkPatchType(patch: Tree, type: Patch['type'], place: Located)
   if ((type === 'json') !== (patch.kind === 'list')) throw placedError(place, expected, 'see "type"');
 }
 
-/** Parses a patch. @throws BootstrapError unless it is one YAML document */
+/**
+ * Parses a patch.
+ * @throws BootstrapError unless it is one YAML document
+ */
 export function readPatch(source: YamlSource): Tree {
   const [read, shown] = [readYaml(source), source.file];
   if (read.diagnostics.length)

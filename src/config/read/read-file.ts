@@ -34,7 +34,10 @@ export function textOf(bytes: Buffer, shown: string, limit = MAX_BYTES): string 
   return text.replace(/\r\n?/g, '\n').replace(/^\ufeff/gm, '');
 }
 
-/** Rejects the text of a cluster file that could not be read after it is written. @throws BootstrapError `cluster-file` */
+/**
+ * Rejects the text of a cluster file that could not be read after it is written.
+ * @throws BootstrapError `cluster-file`
+ */
 export function checkNewClusterFile(text: string, shown: string): void {
   const bytes = Buffer.byteLength(text);
   if (bytes <= MAX_BYTES) return;
@@ -59,7 +62,10 @@ function encodingOf(bytes: Buffer): 'utf-8' | 'utf-16le' | 'utf-16be' {
   return /^(?:\xfe\xff|\0[^\0]\0[^\0])/.test(start) ? 'utf-16be' : 'utf-8';
 }
 
-/** Converts UTF-16 to UTF-8, and returns UTF-8 unchanged. @throws BootstrapError like `textOf` */
+/**
+ * Converts UTF-16 to UTF-8, and returns UTF-8 unchanged.
+ * @throws BootstrapError like `textOf`
+ */
 export function asUtf8(bytes: Buffer, shown: string): Buffer {
   const text = textOf(bytes, shown);
   return encodingOf(bytes) === 'utf-8' ? bytes : Buffer.from(text);

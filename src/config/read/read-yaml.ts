@@ -177,7 +177,10 @@ function markerProblems(text: string, at: (offset: number) => Located): readonly
   return markers.map(({ index }) => errorAt(at(index), 'unresolved merge conflict', hint));
 }
 
-/** Explains an error of the YAML parser, without `prettyErrors`. @param place converts an offset in the text */
+/**
+ * Explains an error of the YAML parser, without `prettyErrors`.
+ * @param place converts an offset in the text
+ */
 export function syntaxProblem(
   { code, message, pos }: YAMLError,
   place: (offset: number) => Located,

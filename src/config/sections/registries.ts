@@ -102,7 +102,8 @@ export function readCaFile(text: string, place: Tree): string {
 }
 
 /**
- * Reads the user's settings for containerd. @returns them with one key per line, as templates/containerd/start.sh needs them
+ * Reads the user's settings for containerd.
+ * @returns them with one key per line, as templates/containerd/start.sh needs them
  * @throws BootstrapError with the place of an error
  */
 export function readContainerdConfig(text: string, place: Tree): string {

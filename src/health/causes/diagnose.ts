@@ -87,7 +87,10 @@ function explains(cause: Row, effect: Row): boolean {
   );
 }
 
-/** Finds for each row the one that explains it and has no cause itself. @param rows in the order of the table */
+/**
+ * Finds for each row the one that explains it and has no cause itself.
+ * @param rows in the order of the table
+ */
 function rootsOf(rows: readonly Row[]): ReadonlyMap<Row, Row> {
   const parents = new Map<Row, Row>();
   const rootOf = (row: Row): Row => {

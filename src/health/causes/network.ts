@@ -18,7 +18,10 @@ interface Subnets {
   readonly podSubnets: readonly string[];
 }
 
-/** How to get a pod network. @param isEverywhere whether all nodes lack it; otherwise the existing one has a problem */
+/**
+ * How to get a pod network.
+ * @param isEverywhere whether all nodes lack it; otherwise the existing one has a problem
+ */
 export function podNetworkHint({ plugin }: { readonly plugin: Plugin }, isEverywhere = true): string {
   if (!isEverywhere) return '`kubectl get pods -A -o wide` shows the pods of your network plugin there';
   if (plugin === 'cilium') return 'Cilium installs it: `kubectl get pods --namespace kube-system` shows its progress';
@@ -33,7 +36,10 @@ function forwardingHint({ podSubnets }: Subnets): string {
   return `firewalls on the nodes must accept and forward the packets of pods; with firewalld, run \`firewall-cmd --permanent --zone=trusted ${sources} && firewall-cmd --reload\` on each node`;
 }
 
-/** The next step for pods that fail. @param pods a name or a selector, as arguments of kubectl */
+/**
+ * The next step for pods that fail.
+ * @param pods a name or a selector, as arguments of kubectl
+ */
 export function podHint(
   { why, hasNoLog, cordoned = [] }: Partial<PodError>,
   { node, kubectl }: Pick<ProblemPlace, 'node' | 'kubectl'>,

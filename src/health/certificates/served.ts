@@ -29,7 +29,10 @@ export interface ServedCertificate {
   readonly path?: string | undefined;
 }
 
-/** The certificates of all servers of a control-plane node. @param kubeletPort HTTPS port of the kubelet */
+/**
+ * The certificates of all servers of a control-plane node.
+ * @param kubeletPort HTTPS port of the kubelet
+ */
 export async function allServed(
   nodeClient: NodeClient,
   kubeletPort: number | undefined,

@@ -68,7 +68,10 @@ export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | 
 export const readTestRecord = async (api: Pick<ReadingApi, 'get'>): Promise<TestRecord | undefined> =>
   parseTestRecord(await api.get(GENERATIONS_PATH));
 
-/** @param record undefined removes it. @throws ProbeError */
+/**
+ * @param record undefined removes it.
+ * @throws ProbeError
+ */
 export async function writeTestRecord(api: ObjectApi, record: TestRecord | undefined): Promise<void> {
   await annotateRecord(api, RECORD_ANNOTATION, record && jsonText(record), retryFor(10));
 }

@@ -56,7 +56,10 @@ export function factsRequest({ fileSet, node }: Pick<ManagedNode, 'fileSet' | 'n
   return { paths: fileSet.files.map(({ path }) => path), etcdDataDir: node.etcd.dataDir, manifestsDir: MANIFESTS };
 }
 
-/** Reads several nodes in parallel. @returns the results in the order of the nodes, and the nodes that are unreachable */
+/**
+ * Reads several nodes in parallel.
+ * @returns the results in the order of the nodes, and the nodes that are unreachable
+ */
 export async function readReachable<N extends Pick<ManagedNode, 'agent'>, T>(
   nodes: readonly N[],
   read: (node: N) => Promise<T>,

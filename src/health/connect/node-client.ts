@@ -30,9 +30,15 @@ export interface NodeClient {
   learn(manifests: readonly ManifestText[]): void;
   manifests(): readonly ManifestText[];
   endpoints(): NodeEndpoints;
-  /** Opens a connection to a port that the node can reach. @throws BootstrapError `unreachable` */
+  /**
+   * Opens a connection to a port that the node can reach.
+   * @throws BootstrapError `unreachable`
+   */
   reach(endpoint: Endpoint): Promise<Reach>;
-  /** A client with super-admin credentials. @throws BootstrapError if no connection is possible */
+  /**
+   * A client with super-admin credentials.
+   * @throws BootstrapError if no connection is possible
+   */
   api(): Promise<ApiClient>;
   /** @param seconds for the response; default 5 */
   health(component: ComponentWithHealth, seconds?: number): Promise<Health>;
@@ -47,7 +53,10 @@ export interface NodeClient {
    * @throws BootstrapError if no connection is possible
    */
   etcdClient(clientUrl?: string): Promise<HttpClient>;
-  /** The certificate that a server presents; undefined without a server or TLS. @param kubeletPort HTTPS port of the kubelet */
+  /**
+   * The certificate that a server presents; undefined without a server or TLS.
+   * @param kubeletPort HTTPS port of the kubelet
+   */
   certificate(server: Server, kubeletPort?: number): Promise<ServedCertificate | undefined>;
   close(): void;
 }
@@ -166,7 +175,10 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
   };
 }
 
-/** Returns the result of the first API server that works. @throws if none does: the last error of one that has responded, if any */
+/**
+ * Returns the result of the first API server that works.
+ * @throws if none does: the last error of one that has responded, if any
+ */
 export async function firstAnswer<T>(
   nodeClients: readonly Pick<NodeClient, 'api'>[],
   ask: (api: ApiClient) => Promise<T>,

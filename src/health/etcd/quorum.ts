@@ -253,7 +253,10 @@ export function reasonsNotToAdd(view: EtcdView, peerUrls: readonly string[]): re
   ];
 }
 
-/** The reasons against removing a member permanently; empty if it can be removed. @param id in decimal */
+/**
+ * The reasons against removing a member permanently; empty if it can be removed.
+ * @param id in decimal
+ */
 export function reasonsNotToRemove({ members, leader }: EtcdView, id: string): readonly string[] {
   const voters = members.filter((one) => one.voter && one.id !== id);
   const up = voters.filter(({ healthy }) => healthy).length;

@@ -178,7 +178,10 @@ async function readLogs(agent: NodeAgent, state: ReachedNode, wanted: DesiredPod
   return new Map(await logs.catch(() => []));
 }
 
-/** The state of a pod in the container runtime. @param wanted its desired digest and containers, if known */
+/**
+ * The state of a pod in the container runtime.
+ * @param wanted its desired digest and containers, if known
+ */
 export function runOf(
   podName: string,
   { node, runtime, contact }: NodeState,

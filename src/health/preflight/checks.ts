@@ -109,7 +109,10 @@ export function upgradeProblems(cluster: Cluster, looks: readonly MachineReport[
   return { failing, unsupported };
 }
 
-/** The errors of `preflight` that a node of a running cluster has now. @param lines of `recheckMachine` */
+/**
+ * The errors of `preflight` that a node of a running cluster has now.
+ * @param lines of `recheckMachine`
+ */
 export function brokenRequirements(cluster: Cluster, node: ClusterNode, lines: Records): readonly Finding[] {
   const found: Finding[] = [];
   const report = { node: node.name, lines, skew: 0, uncertainty: 0 };

@@ -8,7 +8,10 @@ import type { ManagedNode } from '../connect/managed-node.ts';
 import { type PreflightFinding, preflightFindings } from './checks.ts';
 import { questionsFor } from './probes.ts';
 
-/** Runs the preflight checks on these machines. @param among the nodes that they must be able to connect to */
+/**
+ * Runs the preflight checks on these machines.
+ * @param among the nodes that they must be able to connect to
+ */
 export async function runPreflight(
   cluster: Cluster,
   machines: readonly Pick<ManagedNode, 'node' | 'look'>[],

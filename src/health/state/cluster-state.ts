@@ -16,7 +16,10 @@ import type { NodeClient } from '../connect/node-client.ts';
 export interface ClusterState {
   /** Their health checks, etcd reports and API reads are part of this state. */
   readonly nodeClients: ReadonlyMap<string, NodeClient>;
-  /** The first API server that is ready. @param seconds how long to wait for one; see `readyApi` */
+  /**
+   * The first API server that is ready.
+   * @param seconds how long to wait for one; see `readyApi`
+   */
   readyApi(seconds?: number): Promise<Fact<ApiClient>>;
   readMachine(node: ManagedNode): Promise<Fact<MachineFacts>>;
   /**
@@ -34,7 +37,10 @@ export interface MachineFacts {
   readonly clock: { readonly sent: number; readonly received: number };
 }
 
-/** @param paths more files to check. @throws BootstrapError if the node cannot be read */
+/**
+ * @param paths more files to check.
+ * @throws BootstrapError if the node cannot be read
+ */
 export async function readMachineFacts(node: ManagedNode, paths: readonly string[] = []): Promise<MachineFacts> {
   const request = factsRequest(node);
   const sent = Date.now();

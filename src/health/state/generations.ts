@@ -51,13 +51,19 @@ export interface GenerationRecord {
 
 export type GenerationRecords = ReadonlyMap<NodeAgent, GenerationRecord>;
 
-/** The record of a node. @param files must contain all {@link RECORD_PATHS} that exist on it */
+/**
+ * The record of a node.
+ * @param files must contain all {@link RECORD_PATHS} that exist on it
+ */
 export function recordInFiles(name: string, files: ReadonlyMap<string, Buffer>): GenerationRecord {
   const generations = readGenerations(files.get(PATH)?.toString() ?? '');
   return { name, generations, trust: trustIn((path) => files.get(path)) };
 }
 
-/** Reads the records of all nodes, and lists unreachable ones. @throws BootstrapError if a node cannot be read */
+/**
+ * Reads the records of all nodes, and lists unreachable ones.
+ * @throws BootstrapError if a node cannot be read
+ */
 export async function readGenerationRecords(nodes: readonly { readonly agent: NodeAgent }[]) {
   const { found, unreachable } = await readReachable(nodes, async ({ agent }) => {
     const files = await agent.read(RECORD_PATHS);
@@ -102,7 +108,10 @@ export async function annotateRecord(api: ObjectApi, name: string, value: string
   return bodyOf<ConfigMap>(answer);
 }
 
-/** An annotation of this object; '' if it is not set. @throws ProbeError if the API does not respond */
+/**
+ * An annotation of this object; '' if it is not set.
+ * @throws ProbeError if the API does not respond
+ */
 export async function recordAnnotation(api: ObjectApi, name: string, retry = retryFor(0)): Promise<string> {
   const answer = await requestWithRetry(api, 'GET', GENERATIONS_PATH, {}, retry);
   if (!isSuccess(answer) && !isMissing(answer)) throw apiFailure(api.what, `GET ${GENERATIONS_PATH}`, answer);
@@ -267,7 +276,10 @@ export async function trustBundlesOn(agent: Pick<NodeAgent, 'read'>): Promise<Re
 
 const revisionPath = (revision: number, path: string): string => `${REVISIONS}/${revision}/${path}`;
 
-/** The encryption providers of API servers in a revision. @param files see `revisionTrustPaths` */
+/**
+ * The encryption providers of API servers in a revision.
+ * @param files see `revisionTrustPaths`
+ */
 export const revisionProviders = (files: ReadonlyMap<string, Buffer>, revision: number): ProviderLists =>
   readProviders(files.get(revisionPath(revision, `files${ENCRYPTION_PROVIDERS}`))?.toString() ?? '');
 

@@ -10,13 +10,19 @@ import { type Lease, type Node, PATHS } from '../../kubernetes/api/objects.ts';
 export const listNodes = (api: Pick<ApiClient, 'list'>, options: CallOptions = {}): Promise<readonly Node[]> =>
   api.list(PATHS.nodes.all, options);
 
-/** Looks the Node up in the list of all, for callers that need several. @returns undefined if it has not registered */
+/**
+ * Looks the Node up in the list of all, for callers that need several.
+ * @returns undefined if it has not registered
+ */
 export async function findNode(api: Pick<ApiClient, 'list'>, name: string): Promise<Node | undefined> {
   const nodeName = name.toLowerCase();
   return (await listNodes(api)).find((node) => nameOf(node) === nodeName);
 }
 
-/** Reads only this Node, so that a wait for it takes no longer in a large cluster. @returns undefined if it has not registered */
+/**
+ * Reads only this Node, so that a wait for it takes no longer in a large cluster.
+ * @returns undefined if it has not registered
+ */
 export const readNode = (api: Pick<ApiClient, 'get'>, name: string, options: CallOptions = {}) =>
   api.get(PATHS.nodes.named(name.toLowerCase()), options);
 

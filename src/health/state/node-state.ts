@@ -125,7 +125,10 @@ interface Processes {
   readonly questions: PreflightQuestions;
 }
 
-/** Reads the state of a node. @throws BootstrapError if it cannot be read */
+/**
+ * Reads the state of a node.
+ * @throws BootstrapError if it cannot be read
+ */
 export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): Promise<ReachedNode> {
   const { agent, fileSet, name } = node;
   const ofMachine = parts.processes && readMachine(node, parts.processes);
@@ -295,7 +298,10 @@ async function checkProcesses(
   return { state, unhealthy, questions };
 }
 
-/** The kubelet's log also has the lines of systemd. @param hasExited the lines of a new kubelet may follow those that matter */
+/**
+ * The kubelet's log also has the lines of systemd.
+ * @param hasExited the lines of a new kubelet may follow those that matter
+ */
 const readLog = async ({ agent }: ManagedNode, name: string, hasExited = false) =>
   [name, await agent.logs(name, name !== 'kubelet' ? 5 : hasExited ? KUBELET_LINES : 30, 'fatal')] as const;
 

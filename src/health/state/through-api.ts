@@ -27,7 +27,10 @@ export interface ApiView {
   readonly pods: ReadonlyMap<string, Pod>;
 }
 
-/** Only reads. @throws ProbeError if the API does not return the objects */
+/**
+ * Only reads.
+ * @throws ProbeError if the API does not return the objects
+ */
 export async function lookThroughApi(api: Pick<ApiClient, 'list'>, options: CallOptions): Promise<ApiView> {
   const [nodes, pods] = await Promise.all([
     listNodes(api, options),

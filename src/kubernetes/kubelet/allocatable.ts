@@ -146,7 +146,10 @@ export function listFittingPods({ status }: Node, pods: readonly Pod[]): readonl
   return pods.filter((pod) => !rejected.includes(pod));
 }
 
-/** @param pods those that run on the node now. @param added the manifests of static pods that will start there */
+/**
+ * @param pods those that run on the node now.
+ * @param added the manifests of static pods that will start there
+ */
 export function findShortages(
   node: Node,
   settings: KubeletSettings,

@@ -168,7 +168,10 @@ class Parser {
     return scanner.error(message, last.range?.[0], 'MULTILINE_IMPLICIT_KEY');
   }
 
-  /** A scalar, an alias, or a value in brackets. @param indent see `Scanner.plain` */
+  /**
+   * A scalar, an alias, or a value in brackets.
+   * @param indent see `Scanner.plain`
+   */
   #inline(indent: number | undefined): YamlNode {
     const scanner = this.#scanner;
     scanner.skip();
@@ -279,7 +282,10 @@ const TAG_ACCEPTS = new Map<string, (value: unknown) => boolean>([
   ['float', (value) => typeof value === 'bigint' || typeof value === 'number'],
 ]);
 
-/** Converts a scalar as its tag requires; with an unknown tag it is a string (resolve.go). @returns false if that is impossible */
+/**
+ * Converts a scalar as its tag requires; with an unknown tag it is a string (resolve.go).
+ * @returns false if that is impossible
+ */
 function applyTag(node: Scalar, tag: string): boolean {
   const name = /^(?:!!|!<tag:yaml\.org,2002:)(\w+)>?$/.exec(tag)?.[1] ?? '';
   const { source = '' } = node;

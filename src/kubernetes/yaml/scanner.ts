@@ -145,7 +145,10 @@ export class Scanner {
     throw this.error(`\\${this.char} is not a valid escape sequence; write \\\\ for a backslash`, this.offset - 1);
   }
 
-  /** A text after `|` or `>`. @param parent the indentation of the key or dash before it */
+  /**
+   * A text after `|` or `>`.
+   * @param parent the indentation of the key or dash before it
+   */
   blockScalar(parent: number): string {
     const header = this.take(BLOCK_HEADER);
     this.take(BLANKS);

@@ -98,7 +98,10 @@ export async function renderFiles(
   };
 }
 
-/** Compares the file sets with `nodes/`. @returns `isComplete`: all files of all nodes are written */
+/**
+ * Compares the file sets with `nodes/`.
+ * @returns `isComplete`: all files of all nodes are written
+ */
 function planNodes(
   { space, loaded }: ClusterDirectory,
   fileSets: readonly NodeFiles[],

@@ -27,7 +27,10 @@ export function sealedAddonFiles(dir: string): readonly string[] {
     .sort();
 }
 
-/** Decrypts these files with the identities for the keys. @returns those that cannot be decrypted */
+/**
+ * Decrypts these files with the identities for the keys.
+ * @returns those that cannot be decrypted
+ */
 export async function openAddonFiles(paths: readonly string[]): Promise<readonly string[]> {
   for (const path of paths) {
     try {

@@ -27,7 +27,10 @@ export interface Identity {
   readonly recipient: string;
 }
 
-/** Encrypts each text for all recipients. @throws BootstrapError for an invalid recipient */
+/**
+ * Encrypts each text for all recipients.
+ * @throws BootstrapError for an invalid recipient
+ */
 export async function seal(texts: readonly string[], recipients: readonly string[]): Promise<readonly string[]> {
   const { armor } = await loadAge();
   const encrypter = await encrypterFor(recipients);

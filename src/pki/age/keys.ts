@@ -66,10 +66,16 @@ let loadIdentities: () => Promise<readonly Identity[]> = async () => [];
 /** Cached identities by input and `pki` directory: a pipe can be read only once, and users should be prompted only once. */
 const identityCache = new Map<string, UserIdentities>();
 
-/** Reads a file of any size and decrypts it if necessary. @throws BootstrapError if the user has no matching identity */
+/**
+ * Reads a file of any size and decrypts it if necessary.
+ * @throws BootstrapError if the user has no matching identity
+ */
 export const readOpened = (file: string): AsyncIterable<Buffer> => readDecrypted(file, () => loadIdentities());
 
-/** Whether secret files under `pki/` are encrypted. @param root `pki` of a cluster directory */
+/**
+ * Whether secret files under `pki/` are encrypted.
+ * @param root `pki` of a cluster directory
+ */
 export const isEncrypted = (root: string): boolean => existsSync(join(root, RECIPIENTS));
 
 /**

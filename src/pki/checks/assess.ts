@@ -50,7 +50,11 @@ export function obstacles(stored: ParsedPki, now: Date, store: PkiStore): readon
   return diagnostics;
 }
 
-/** Why a CA certificate cannot be used now. @param file its name for messages. @param isOwn it is in `pki/`, with its key */
+/**
+ * Why a CA certificate cannot be used now.
+ * @param file its name for messages.
+ * @param isOwn it is in `pki/`, with its key
+ */
 export function lifeProblems(certificate: Certificate, file: string, now: Date, isOwn = false): readonly Diagnostic[] {
   const state = lifeState(certificate, now.getTime());
   if (state === 'expired') {

@@ -117,12 +117,18 @@ export function trustOf({
   ]);
 }
 
-/** The lines for a bundle of CA certificates. @throws PemError if it contains anything else */
+/**
+ * The lines for a bundle of CA certificates.
+ * @throws PemError if it contains anything else
+ */
 export function authoritiesIn(bundle: string, name: string): readonly string[] {
   return keysIn(bundle).map((key) => `${name} trusts ${key}`);
 }
 
-/** The lines for `sa.pub`. @throws PemError if it contains anything else */
+/**
+ * The lines for `sa.pub`.
+ * @throws PemError if it contains anything else
+ */
 export function tokenKeysIn(text: string): readonly string[] {
   const digests = knownKeys(`keys ${text}`, () => publicKeys(text).map(keyDigest));
   return digests.map((digest) => `service-account trusts ${digest}`);

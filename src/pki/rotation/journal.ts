@@ -65,7 +65,10 @@ export function changesSigner(journal: Journal): boolean {
   return isRollback(journal) ? phase === 'trust' : phase === 'issue' || phase === 'sign';
 }
 
-/** @param file its name for messages. @throws BootstrapError if it is not a valid journal */
+/**
+ * @param file its name for messages.
+ * @throws BootstrapError if it is not a valid journal
+ */
 export function parseJournal(text: string, file: string): Journal {
   const damaged = (why: string) =>
     new BootstrapError('failed', `${file}: ${why}`, {

@@ -20,7 +20,10 @@ import { CAS, hasReached, type Phase } from './phases.ts';
 /** The directory of the new keys and CA certificates during a rotation, relative to `pki/`. */
 export const NEW = 'rotation/new';
 
-/** The current rotation, if any. @throws BootstrapError if its journal is invalid */
+/**
+ * The current rotation, if any.
+ * @throws BootstrapError if its journal is invalid
+ */
 export function readJournal(store: PkiStore): Journal | undefined {
   const stored = store.read(JOURNAL);
   return stored && parseJournal(stored.text, store.shown(JOURNAL));

@@ -67,7 +67,10 @@ export async function prepareNew(
   return written;
 }
 
-/** Stores a CA of the user as the new one, instead of any that was prepared before. @returns the written paths */
+/**
+ * Stores a CA of the user as the new one, instead of any that was prepared before.
+ * @returns the written paths
+ */
 export async function prepareGiven(given: GivenAuthority, store: PkiStore): Promise<readonly string[]> {
   const { name, certificate, key, issuers } = given;
   const path = `${NEW}/${AUTHORITY_PATHS[name]}`;

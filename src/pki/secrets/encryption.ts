@@ -47,7 +47,10 @@ const keyFile = (name: string): string => `${KEYS}/${name}.key`;
 /** Key size of secretbox and AES-256. */
 const KEY_BYTES = 32;
 
-/** Generates a key and writes it to disk. @returns its name, which reveals nothing useful about the key */
+/**
+ * Generates a key and writes it to disk.
+ * @returns its name, which reveals nothing useful about the key
+ */
 export async function makeKey(store: PkiStore, randomBytes: (size: number) => Buffer): Promise<string> {
   const text = randomBytes(KEY_BYTES).toString('base64');
   const name = sha256(text).slice(0, 8);

@@ -7,7 +7,10 @@ import type { PkiStore } from '../store.ts';
 /** The file in `pki/` with a login for registries: `USER:PASSWORD`. */
 export const loginFile = (name: string): string => `registries/${name}.login`;
 
-/** The logins that the cluster file names, by name. @throws BootstrapError if one is missing or invalid */
+/**
+ * The logins that the cluster file names, by name.
+ * @throws BootstrapError if one is missing or invalid
+ */
 export function readLogins({ hosts }: Registries, store: PkiStore): ReadonlyMap<string, SecretText> {
   const logins = new Map<string, SecretText>();
   for (const { credentials } of hosts.values()) {

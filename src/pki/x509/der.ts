@@ -44,13 +44,19 @@ export function certificateFields(certificate: Buffer): CertificateFields {
   return { issuer, subject, serial, signatureAlgorithm, isVersion1, publicKeyInfo, extensions, criticalExtensions };
 }
 
-/** The content of a DER element. @throws PemError if it is truncated */
+/**
+ * The content of a DER element.
+ * @throws PemError if it is truncated
+ */
 export function derContent(element: Buffer): Buffer {
   const { content, end } = header(element, 0);
   return element.subarray(content, end);
 }
 
-/** The elements in a constructed element, each with tag and length. @throws PemError if one is truncated */
+/**
+ * The elements in a constructed element, each with tag and length.
+ * @throws PemError if one is truncated
+ */
 export function derElements(element: Buffer): readonly Buffer[] {
   const inside = derContent(element);
   const elements: Buffer[] = [];

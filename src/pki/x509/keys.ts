@@ -45,10 +45,16 @@ export async function takeKey(pool: KeyPool | undefined, algorithm: KeyAlgorithm
 /** The SubjectPublicKeyInfo of a public key, in DER. */
 export const publicKeyInfoOf = (key: KeyObject): Buffer => key.export({ type: 'spki', format: 'der' });
 
-/** The public key of a private one. @throws PemError if the key is invalid */
+/**
+ * The public key of a private one.
+ * @throws PemError if the key is invalid
+ */
 export const publicKeyOf = (key: SecretPem): KeyObject => createPublicKey(privateKey(key));
 
-/** The SubjectPublicKeyInfo of a private key. @throws PemError if the key is invalid */
+/**
+ * The SubjectPublicKeyInfo of a private key.
+ * @throws PemError if the key is invalid
+ */
 export function ownPublicKeyInfo(key: SecretPem): Buffer {
   const point = p256Point(privateBlock(key));
   return point ? Buffer.from(`${P256_INFO}${point}`, 'hex') : publicKeyInfoOf(publicKeyOf(key));

@@ -48,7 +48,10 @@ export function pemOf(label: string, der: Buffer): string {
   return `${begin}${label}${dashes}\n${lines.join('\n')}\n${dashes}END ${label}${dashes}\n`;
 }
 
-/** All blocks of a text in the layout of OpenSSL, without other text. @throws PemError like `pemBlocks` */
+/**
+ * All blocks of a text in the layout of OpenSSL, without other text.
+ * @throws PemError like `pemBlocks`
+ */
 export const canonicalPem = (text: string): string =>
   pemBlocks(text)
     .map(({ pem }) => pem)

@@ -279,7 +279,10 @@ function keyIdentifier(forge: Forge, publicKey: Buffer): Asn1 {
   return primitive(forge, forge.asn1.Type.OCTETSTRING, digest.toString('latin1'));
 }
 
-/** Reuses existing DER unchanged. @throws BootstrapError if forge would encode it differently */
+/**
+ * Reuses existing DER unchanged.
+ * @throws BootstrapError if forge would encode it differently
+ */
 function sameBytes({ asn1 }: Forge, der: Buffer): Asn1 {
   const binary = der.toString('latin1');
   const parsed = asn1.fromDer(binary);

@@ -154,7 +154,10 @@ export async function publishServed(
   return changed.length > 0;
 }
 
-/** Replaces only the server's certificate and key. @param index the published one */
+/**
+ * Replaces only the server's certificate and key.
+ * @param index the published one
+ */
 export async function publishCertificate(dir: string, index: ServedIndex, wanted: WantedServed): Promise<void> {
   await writeFilesAtomic([
     ...(await keyFiles(dir, wanted)),

@@ -54,7 +54,8 @@ const LAST_REQUEST_MS = 1000;
 
 /**
  * Starts the HTTPS server that kubelets poll. It does not request client certificates, because the kubelet has none for this
- * connection, and rejects request bodies. @throws BootstrapError `failed` if it cannot listen
+ * connection, and rejects request bodies.
+ * @throws BootstrapError `failed` if it cannot listen
  */
 export async function startServer(options: ServerOptions): Promise<PodServer> {
   const server = createServer(

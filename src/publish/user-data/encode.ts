@@ -36,7 +36,10 @@ export function encode(document: Buffer, provider: CloudProvider, compress: Comp
   return compressed.counted < plain.counted ? compressed : plain;
 }
 
-/** The document in a file that has an extension of {@link encode}. @throws if it is damaged */
+/**
+ * The document in a file that has an extension of {@link encode}.
+ * @throws if it is damaged
+ */
 export function decode(content: Buffer, file: string): Buffer {
   if (file.endsWith(EXTENSIONS['gzip+base64'])) return gunzipSync(Buffer.from(content.toString(), 'base64'));
   return file.endsWith(EXTENSIONS.gzip) ? gunzipSync(content) : content;

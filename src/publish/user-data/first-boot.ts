@@ -182,7 +182,10 @@ type Feature =
   | 'permissive'
   | 'port';
 
-/** The features that a machine uses. @param configuresContainerd false: containerd keeps the configuration of the image */
+/**
+ * The features that a machine uses.
+ * @param configuresContainerd false: containerd keeps the configuration of the image
+ */
 export function featuresOf(
   { fileSet, prepare, offline }: UserDataMachine,
   secrets: Secrets['kind'],

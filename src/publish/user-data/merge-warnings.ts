@@ -123,7 +123,10 @@ const SCRIPT_RULES = [
   },
 ] as const;
 
-/** Warnings about commands of the user. @param placeOf called with the number of a line, from 1 */
+/**
+ * Warnings about commands of the user.
+ * @param placeOf called with the number of a line, from 1
+ */
 export function scriptWarnings(script: string, placeOf: (line: number) => Located): readonly Diagnostic[] {
   const lines = script.split('\n').map((line) => line.replace(/^\s*#[^\r]*/, ''));
   return SCRIPT_RULES.flatMap(({ pattern, message, hint }) => {

@@ -39,7 +39,10 @@ export function policyTemplates({ role, apiServer, files }: ClusterNode): Readon
   return new Map(named);
 }
 
-/** The rendered documents. @throws BootstrapError `cluster-file` if a template of the user cannot be filled */
+/**
+ * The rendered documents.
+ * @throws BootstrapError `cluster-file` if a template of the user cannot be filled
+ */
 export function policiesOf(input: NodeInput): readonly Policy[] {
   const { cluster, node } = input;
   const templates = policyTemplates(node);

@@ -234,7 +234,10 @@ function firstProvider(wanted: string, document: Json | undefined, file: string)
 }
 
 interface Operation {
-  /** Whether the settings satisfy the check. @param items of the flag if it is a list */
+  /**
+   * Whether the settings satisfy the check.
+   * @param items of the flag if it is a list
+   */
   readonly holds: (last: string | undefined, value: string, items: readonly string[]) => boolean;
   readonly remedy: (setting: string, value: string) => string;
 }

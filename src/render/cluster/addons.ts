@@ -53,7 +53,10 @@ export function readAddon(name: string, file: string, bytes: Buffer): Addon {
   return { name, objects, warnings };
 }
 
-/** Reads the documents of a values file. @throws BootstrapError `cluster-file` if one is not a map */
+/**
+ * Reads the documents of a values file.
+ * @throws BootstrapError `cluster-file` if one is not a map
+ */
 export function readValues(file: string, bytes: Buffer): readonly JsonMap[] {
   const { documents, at } = documentsIn(file, bytes);
   return documents.flatMap(({ data, offset }) => {

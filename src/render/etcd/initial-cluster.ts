@@ -26,7 +26,10 @@ export function keepingFirstFlags(fileSet: NodeFiles, now: Buffer | undefined): 
   return withEtcd(fileSet, (file, pod) => (sameJson(essence(pod), essence(there)) ? now : file.content));
 }
 
-/** The file set for a node whose member joins a running cluster. @param members `cp1=https://10.0.0.11:2380` for each */
+/**
+ * The file set for a node whose member joins a running cluster.
+ * @param members `cp1=https://10.0.0.11:2380` for each
+ */
 export function joining(fileSet: NodeFiles, members: readonly string[]): NodeFiles {
   const flags = new Map([
     ['initial-cluster', members.join(',')],

@@ -84,7 +84,10 @@ function renamed(pod: StaticPod, name: Tree): StaticPod {
   return { ...pod, name: asText(name) ?? pod.name, tree, manifest: toJson(tree) as JsonMap };
 }
 
-/** The pods of the user with their digests. @param files the user's files for that node */
+/**
+ * The pods of the user with their digests.
+ * @param files the user's files for that node
+ */
 export function stampStaticPods(pods: readonly PlannedStaticPod[], files: readonly NodeFile[]) {
   return pods.map((placed) => {
     const { namespace, name, manifest } = placed.pod;

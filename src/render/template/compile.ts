@@ -38,7 +38,10 @@ export function parseTemplate(file: string, source: string, kind: TemplateKind) 
 
 const MOST_ERRORS = 50;
 
-/** Compiles a template of the user. Its result has marks with the lines of the template. @throws BootstrapError like `parseTemplate` */
+/**
+ * Compiles a template of the user. Its result has marks with the lines of the template.
+ * @throws BootstrapError like `parseTemplate`
+ */
 export function compileTemplate(file: string, source: string, kind: TemplateKind) {
   const { ast, flags, names } = parseTemplate(file, source.replaceAll('\r\n', '\n'), kind);
   const warnings: Diagnostic[] = [];
@@ -127,7 +130,10 @@ function nameParams(program: hbs.AST.Program | undefined, loops: number): void {
 
 const isPath = (node: hbs.AST.Node): node is hbs.AST.PathExpression => node.type === 'PathExpression';
 
-/** The names in a template; `servers[].name` for a field of the items in a list. @param lists those of the `each` blocks around it */
+/**
+ * The names in a template; `servers[].name` for a field of the items in a list.
+ * @param lists those of the `each` blocks around it
+ */
 function usedNames(program: hbs.AST.Program | undefined, lists: readonly string[] = []): readonly string[] {
   return (program?.body ?? []).flatMap((node) => {
     if (node.type !== 'MustacheStatement' && node.type !== 'BlockStatement') return [];

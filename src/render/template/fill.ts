@@ -46,7 +46,10 @@ export function makeTemplate(source: Omit<Template, 'fill' | 'lastResult'> & Fil
 /** Templates that have exceeded a limit. They are not filled again for each of thousands of nodes. */
 const exhausted = new WeakMap<Fillable, BootstrapError>();
 
-/** Fills a template, and quotes its values. @throws BootstrapError with the line and the name of a missing or invalid value */
+/**
+ * Fills a template, and quotes its values.
+ * @throws BootstrapError with the line and the name of a missing or invalid value
+ */
 export function fillTemplate(template: Fillable, view: object, scope: Scope): Filled {
   const { file, builtin, isStrict = false } = template;
   if (exhausted.has(template)) throw exhausted.get(template);

@@ -68,7 +68,10 @@ function warn(state: FillState, argument: Argument, problem: string): void {
   state.warnings.set(argument.line, [argument, problem]);
 }
 
-/** Reports a value that earlier releases accepted. @throws FillError in a strict template */
+/**
+ * Reports a value that earlier releases accepted.
+ * @throws FillError in a strict template
+ */
 export function discourage(state: FillState, argument: Argument, problem: string): void {
   if (state.isStrict) throw new FillError(argument, problem);
   warn(state, argument, problem);
@@ -170,7 +173,10 @@ export const HELPERS = {
   }),
 };
 
-/** The check of the cluster file warns about such a number. @throws FillError in a strict template */
+/**
+ * The check of the cluster file warns about such a number.
+ * @throws FillError in a strict template
+ */
 export function readNumber({ isStrict }: FillState, argument: Argument, { value }: SpelledNumber): number {
   if (isStrict)
     throw new FillError(argument, `would become ${value}; write the value in quotes, or as a plain decimal number`);

@@ -10,7 +10,10 @@ export function digestOf(text: string): string {
   return createHash('sha256').update(content).digest('hex').slice(0, 12);
 }
 
-/** The comment with which a copy records its original. @param source `built-in`, `common` or `profile NAME` */
+/**
+ * The comment with which a copy records its original.
+ * @param source `built-in`, `common` or `profile NAME`
+ */
 export const originComment = (source: string, digest: string): string => `{{! origin: ${source} ${digest} }}`;
 
 /** The text for a new copy of a template. */

@@ -13,10 +13,17 @@ import {
   textsOf,
 } from './helpers.ts';
 
-/** Returns the text for the next slot. @param before the text since the previous slot @param after the text up to the next one */
+/**
+ * Returns the text for the next slot.
+ * @param before the text since the previous slot
+ * @param after the text up to the next one
+ */
 export type Quote = (argument: Argument, before: string, after: string) => string;
 
-/** Quotes values for YAML. @param text with slots; undefined if they are known to be complete values */
+/**
+ * Quotes values for YAML.
+ * @param text with slots; undefined if they are known to be complete values
+ */
 export function quoteForYaml(state: FillState, text: string | undefined): Quote {
   const places = text === undefined ? [] : findYamlPlaces(text);
   let next = 0;

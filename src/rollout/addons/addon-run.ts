@@ -61,7 +61,10 @@ export interface AddonsRun extends AddonsContext {
   /** Timeout for a file or chart to become ready. */
   readonly seconds: number;
   readonly retry: RetryOptions;
-  /** For changes that do not use `api.request`. @throws unless this run still has the lock of the objects */
+  /**
+   * For changes that do not use `api.request`.
+   * @throws unless this run still has the lock of the objects
+   */
   readonly holdLock: () => Promise<void>;
   readonly onObject: (
     object: string,

@@ -78,7 +78,10 @@ async function applyDefinitions(run: AddonsRun): Promise<void> {
   }
 }
 
-/** Records that objects belong to `crds/` of a chart, and to no other one. @param chart undefined for a file */
+/**
+ * Records that objects belong to `crds/` of a chart, and to no other one.
+ * @param chart undefined for a file
+ */
 async function recordOwner(run: AddonsRun, chart: RenderedChart | undefined, objects: readonly AddonObject[]) {
   const { records, objects: lines } = run.inventory;
   const names = objects.map(objectName);
@@ -94,7 +97,10 @@ async function recordOwner(run: AddonsRun, chart: RenderedChart | undefined, obj
   await writeRecord(run, releaseName(chart), { helm: { namespace, release }, ...record, crds });
 }
 
-/** Applies all objects except CustomResourceDefinitions. @returns their keys */
+/**
+ * Applies all objects except CustomResourceDefinitions.
+ * @returns their keys
+ */
 async function applyFile(run: AddonsRun, file: Addon): Promise<ReadonlySet<string>> {
   const addon = `addons/${file.name}`;
   const objects = file.objects.filter((each) => !isDefinition(each));
@@ -108,7 +114,10 @@ async function applyFile(run: AddonsRun, file: Addon): Promise<ReadonlySet<strin
   return keys;
 }
 
-/** Applies objects that do not depend on each other. @returns them as stored in the API */
+/**
+ * Applies objects that do not depend on each other.
+ * @returns them as stored in the API
+ */
 async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonObject[], isFile = true) {
   const { api, retry, inventory, signal } = run;
   const find = openDiscovery(api);

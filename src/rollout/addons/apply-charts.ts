@@ -172,7 +172,10 @@ async function rejectBusy({ chart, name, found }: ChartRun): Promise<void> {
   });
 }
 
-/** Takes a chart from a failed upgrade to `rolled-back`. @returns the error of the run */
+/**
+ * Takes a chart from a failed upgrade to `rolled-back`.
+ * @returns the error of the run
+ */
 async function rollBack(current: ChartRun, target: HelmRelease, cause: BootstrapError): Promise<BootstrapError> {
   const { run, chart, name, found, started } = current;
   await record(current, { isUnfinished: true });

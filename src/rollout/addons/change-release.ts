@@ -48,7 +48,10 @@ function guardFor(run: AddonsRun, release: string, spared: readonly ClusterObjec
   };
 }
 
-/** Hands objects over to their files. @returns all objects that are not deleted */
+/**
+ * Hands objects over to their files.
+ * @returns all objects that are not deleted
+ */
 async function spare(run: AddonsRun, removed: readonly Removal[]): Promise<readonly ClusterObject[]> {
   const toFiles = removed.flatMap((each) =>
     each.fate === 'moved' && each.isToFile && each.object.resource ? [each.object] : [],
@@ -109,7 +112,10 @@ export async function deleteUnfinishedRevisions({ api, retry }: AddonsRun, chart
     await deleteObject(api, each.path, `revision ${each.number} of ${releaseName(chart)}`, retry);
 }
 
-/** @param adopted objects that existed before the upgrade, and are not deleted. @param what for the error */
+/**
+ * @param adopted objects that existed before the upgrade, and are not deleted.
+ * @param what for the error
+ */
 export async function runRollback(
   run: AddonsRun,
   chart: LoadedChart,

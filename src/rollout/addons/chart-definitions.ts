@@ -46,7 +46,10 @@ function rejectConflicts(chart: RenderedChart, conflicts: readonly Conflict[]): 
   });
 }
 
-/** For objects that the chart does not own yet. @throws BootstrapError `refused` if another chart has a different copy of one */
+/**
+ * For objects that the chart does not own yet.
+ * @throws BootstrapError `refused` if another chart has a different copy of one
+ */
 export function rejectRivals(desired: DesiredAddons, chart: RenderedChart, objects: readonly AddonObject[]): void {
   const conflicts = objects
     .filter((object) => !fileWith(desired, object))

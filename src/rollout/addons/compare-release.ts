@@ -58,7 +58,10 @@ export interface NextRevision {
   readonly hooks: readonly ClusterObject[];
 }
 
-/** The next revision according to a dry run. @throws BootstrapError `failed` with Helm's error */
+/**
+ * The next revision according to a dry run.
+ * @throws BootstrapError `failed` with Helm's error
+ */
 export async function dryRunRevision(api: ApiClient, chart: LoadedChart, base?: HelmRelease): Promise<NextRevision> {
   const { manifest, hooks = [] } = await upgradeRelease(api, chart);
   const running = hooks.filter(({ events = [] }) => runsAt(events, base)).map((each) => each.manifest);

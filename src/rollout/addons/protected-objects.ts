@@ -29,7 +29,10 @@ export function openProtection(api: ReadingApi, isReader = false): Protection {
   };
 }
 
-/** The keys of direct and indirect owners, each with the name of one of its protected objects. @param namespace of the owners */
+/**
+ * The keys of direct and indirect owners, each with the name of one of its protected objects.
+ * @param namespace of the owners
+ */
 async function ownersIn(api: ReadingApi, namespace: string | undefined): Promise<ReadonlyMap<string, string>> {
   const find = openDiscovery(api);
   const owners = new Map<string, string>();

@@ -50,7 +50,10 @@ export const isPending = ({ status }: StoredRevision): boolean => status.startsW
 export const wasInstalled = (revisions: readonly StoredRevision[]): boolean =>
   revisions.some(({ status }) => status === 'deployed' || status === 'superseded');
 
-/** Finds the state of a chart's release without running Helm. @param installed with the result of `currentInventory` */
+/**
+ * Finds the state of a chart's release without running Helm.
+ * @param installed with the result of `currentInventory`
+ */
 export async function releaseState({ api, inventory }: InstalledAddons, chart: LoadedChart): Promise<ReleaseState> {
   const record = inventory.records.get(releaseName(chart));
   const revisions = await listRevisions(api, chart);

@@ -8,7 +8,10 @@ type Nodes = Pick<Surveyed, 'controlPlane' | 'nodes'>;
 export const surveyMove = ({ controlPlane, nodes }: Nodes, found: Survey): Promise<Move | undefined> =>
   observeMove(controlPlane, (name) => found.nodes.get(name)?.facts, found.view.etcd.members, nodes.length);
 
-/** Whether too few members have both their old address and undamaged data. @throws BootstrapError if a node cannot be read */
+/**
+ * Whether too few members have both their old address and undamaged data.
+ * @throws BootstrapError if a node cannot be read
+ */
 export async function lacksQuorumAfter(move: Move, request: Nodes, found: Survey): Promise<boolean> {
   return needsRestore(move, (await surveyQuorumData(request, found)).counted);
 }

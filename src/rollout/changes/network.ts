@@ -105,7 +105,10 @@ export const otherDomain: Rule<ProcessChange> = ({ controlPlane }) =>
     return domainRejections(domain, { dnsDomain: textAt(wanted.kubelet, 'clusterDomain') });
   });
 
-/** The rest of `networkRejections`, without an API. @param previous the last rendered text of an API object that has changed since */
+/**
+ * The rest of `networkRejections`, without an API.
+ * @param previous the last rendered text of an API object that has changed since
+ */
 export function renderedObjectRejections(
   previous: (object: string) => string | undefined,
   networking: Networking,
@@ -132,7 +135,10 @@ const readSubnets = (running: Running): Subnets => ({
     lastFlag(running.processes.get('kube-controller-manager')?.flags ?? [], 'cluster-cidr')?.value?.split(',') ?? [],
 });
 
-/** The check of `networks` for commands that only apply API objects. @throws as `readObject` if the API does not respond */
+/**
+ * The check of `networks` for commands that only apply API objects.
+ * @throws as `readObject` if the API does not respond
+ */
 export async function networkRejections(
   api: Pick<ApiClient, 'what' | 'request' | 'list'>,
   networking: Networking,
@@ -334,7 +340,10 @@ export const ownBalancers: AskingRule<NetworkChange> = async ({ controlPlane, ne
   return client ? balancerRejections(client, served) : [];
 };
 
-/** Every node must run that HAProxy before kube-proxy uses it. @param served nodes that are about to get one */
+/**
+ * Every node must run that HAProxy before kube-proxy uses it.
+ * @param served nodes that are about to get one
+ */
 export async function balancerRejections(
   api: Pick<ApiClient, 'what' | 'request' | 'list'>,
   served: readonly string[],

@@ -60,7 +60,10 @@ interface KeySource {
   readonly revisions?: NodeFacts['revisions'];
 }
 
-/** Adds `ownKeys` to a configuration. @throws BootstrapError if the node cannot be read */
+/**
+ * Adds `ownKeys` to a configuration.
+ * @throws BootstrapError if the node cannot be read
+ */
 export async function loadOwnKeys(running: Running, { agent, fileSet, revisions = [] }: KeySource): Promise<Running> {
   const path = findKeyFile(running);
   if (path === undefined) return running;

@@ -102,7 +102,10 @@ function heldBy(by: HeldPlace['by'], text: string): HeldPlace | undefined {
   return 'error' in place ? undefined : { ...place, by };
 }
 
-/** Reads the files of a control-plane node. @throws BootstrapError if they cannot be read */
+/**
+ * Reads the files of a control-plane node.
+ * @throws BootstrapError if they cannot be read
+ */
 export const runningOn = async (agent: Pick<NodeAgent, 'read'>): Promise<Running> =>
   runningBy(await agent.read(RUNNING_PATHS));
 

@@ -33,7 +33,10 @@ async function tryChange(observer: Observer, change: Parameters<Observer['change
   }
 }
 
-/** Promotes the learner of a node if it has caught up. Call it repeatedly until then. @returns whether it is a voter */
+/**
+ * Promotes the learner of a node if it has caught up. Call it repeatedly until then.
+ * @returns whether it is a voter
+ */
 export async function promoteWhenReady({ observer, onEvent }: ApplyContext, joining: PendingMember): Promise<boolean> {
   const own = await memberAt(observer, joining.peerUrls);
   if (!own?.learner || !own.healthy) return own?.voter === true;

@@ -84,11 +84,17 @@ export async function passGates(
   if (pending.length) throw unsafe(node, pending);
 }
 
-/** Reasons against a change of etcd. @param slow nodes on which a request to etcd timed out */
+/**
+ * Reasons against a change of etcd.
+ * @param slow nodes on which a request to etcd timed out
+ */
 export const quorumChecks = (reasons: readonly string[], slow: readonly string[] = []): readonly FailedCheck[] =>
   reasons.map((text) => ({ code: 'unsafe', text, timedOut: slow.length > 0 }));
 
-/** Repeats a check for up to `gateSeconds`, and reports what delays the node. @returns what is still pending */
+/**
+ * Repeats a check for up to `gateSeconds`, and reports what delays the node.
+ * @returns what is still pending
+ */
 export const waitAtGate = <T extends Pending = string>(
   { onEvent, signal, gateSeconds }: ApplyContext,
   node: string,

@@ -68,7 +68,10 @@ export interface ClusterView {
     readonly members: EtcdView['members'];
     /** Why this node's member must not be stopped now; always empty with an external etcd. See `Gates` for the options. */
     readonly mayNotLose: (node: string, keepsMembers?: boolean, raisesQuota?: boolean) => readonly string[];
-    /** Why no member may be added now. @param peerUrls those of the new member */
+    /**
+     * Why no member may be added now.
+     * @param peerUrls those of the new member
+     */
     readonly mayNotAdd: (peerUrls: readonly string[]) => readonly string[];
     /** Why this member must not be removed now. */
     readonly mayNotRemove: (id: string) => readonly string[];
@@ -81,7 +84,10 @@ export interface Observer {
   begin(node: ManagedNode, step: StepExpectations): Promise<void>;
   /** Records the ports and addresses of the node's processes from manifests that were read there. */
   learn(node: ManagedNode, manifests: readonly ManifestText[]): void;
-  /** Reads the manifests for `learn`. @param instead those of components that may still run although their manifest was deleted */
+  /**
+   * Reads the manifests for `learn`.
+   * @param instead those of components that may still run although their manifest was deleted
+   */
   refresh(node: ManagedNode, instead?: readonly ManifestText[]): Promise<void>;
   /** The control-plane node with the current contents of its manifests directory instead of the desired ones. */
   asFound(node: ManagedNode): Promise<ManagedNode>;
@@ -93,9 +99,15 @@ export interface Observer {
   readiness(node: ManagedNode): Promise<ReadinessInput>;
   /** Watches the pods and the Lease of a node, if possible through a kube-apiserver that does not restart. */
   readonly watch: (node: string) => Watch | undefined;
-  /** If this node's member is the leader, transfers the leadership. @returns the node of the new leader */
+  /**
+   * If this node's member is the leader, transfers the leadership.
+   * @returns the node of the new leader
+   */
   moveLeader(node: string): Promise<string | undefined>;
-  /** Changes the membership through a member with a quorum. @throws BootstrapError if etcd rejects the change */
+  /**
+   * Changes the membership through a member with a quorum.
+   * @throws BootstrapError if etcd rejects the change
+   */
   changeMembers(change: (etcd: HttpClient) => Promise<void>): Promise<void>;
 }
 

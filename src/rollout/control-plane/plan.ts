@@ -31,7 +31,10 @@ export interface RolloutRequest
   /** The API, through one of the control-plane nodes; undefined if no kube-apiserver is ready. */
   readonly api: (view: Survey['view']) => ReturnType<ClusterChange['api']>;
   readonly now: () => number;
-  /** Ensures that the node has the desired files as a revision. @returns its number */
+  /**
+   * Ensures that the node has the desired files as a revision.
+   * @returns its number
+   */
   readonly deliver: (node: ManagedNode) => Promise<number>;
   /** The address of a running kube-apiserver of this cluster, possibly on other machines; undefined if none responds. */
   readonly findRunningApi: () => Promise<string | undefined>;
@@ -41,7 +44,10 @@ export interface RolloutRequest
   readonly keepsMembers?: boolean;
   /** If etcd has lost its data on all nodes, a new etcd cluster is created. */
   readonly createsNewEtcd?: boolean | undefined;
-  /** Called before any other check if the plan ends the emulation of the previous minor. @throws to prevent that */
+  /**
+   * Called before any other check if the plan ends the emulation of the previous minor.
+   * @throws to prevent that
+   */
   readonly onEmulationEnd?: (end: EmulationEnd) => void;
 }
 
@@ -64,7 +70,10 @@ export interface Planned {
   readonly obstacles: readonly string[];
 }
 
-/** Plans what `apply` would do now. @throws BootstrapError if nodes cannot be read, or `refused` in a state that `apply` cannot fix */
+/**
+ * Plans what `apply` would do now.
+ * @throws BootstrapError if nodes cannot be read, or `refused` in a state that `apply` cannot fix
+ */
 export async function planAll(request: RolloutRequest, observer: Observer, state?: ClusterState): Promise<Planned> {
   const { chosen, cluster, diff, now, isOutdated = false, keepsMembers = false } = request;
   const found = await survey(request, observer, state);

@@ -159,7 +159,10 @@ async function rejectIfRunning(
   throw new BootstrapError('refused', message, { hint });
 }
 
-/** Checks nodes that were rolled back to the desired revision, because no later step checks them. @param began `performance.now()` */
+/**
+ * Checks nodes that were rolled back to the desired revision, because no later step checks them.
+ * @param began `performance.now()`
+ */
 async function checkRolledBack(
   { observer, signal, onEvent }: ApplyContext,
   { nodes }: Planned,

@@ -13,7 +13,10 @@ export async function readRollbackTarget(planned: PlannedNode): Promise<Running>
   return loadOwnKeys(runningWith(fileSet), { agent: planned.node.agent, fileSet, revisions: planned.facts.revisions });
 }
 
-/** The guards for the rollback of a node. @param done the nodes that have their desired files at that time */
+/**
+ * The guards for the rollback of a node.
+ * @param done the nodes that have their desired files at that time
+ */
 export async function findRollbackGuards(
   change: ClusterChange,
   planned: PlannedNode,

@@ -99,7 +99,10 @@ function namesOf(node: Node): readonly string[] {
 /** The name of a request in messages. Its real name is random. */
 export const requestName = ({ user }: KubeletRequest): string => `CertificateSigningRequest of ${user}`;
 
-/** Approves the request, so that kube-controller-manager signs it. @throws BootstrapError if the kube-apiserver rejects it; ProbeError */
+/**
+ * Approves the request, so that kube-controller-manager signs it.
+ * @throws BootstrapError if the kube-apiserver rejects it; ProbeError
+ */
 export async function approve(
   api: Pick<ApiClient, 'request'>,
   { object, user }: KubeletRequest,

@@ -55,7 +55,10 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
   return { plans, obstacles, unreachable };
 }
 
-/** Plans the changes of a single worker. @throws BootstrapError if it cannot be read */
+/**
+ * Plans the changes of a single worker.
+ * @throws BootstrapError if it cannot be read
+ */
 export async function planWorker(node: WorkerNode, options: WorkerPlanOptions): Promise<WorkerPlan> {
   const { diff, now, alone = false } = options;
   const seen = await surveyNode(node, options.state);
@@ -111,7 +114,10 @@ export type MaxUnavailable = { readonly nodes: number } | { readonly percent: nu
 const AT_ONCE = 4;
 const PERCENT = 10;
 
-/** @param all the number of workers to update. @returns how many in parallel; by default a tenth, but at least four */
+/**
+ * @param all the number of workers to update.
+ * @returns how many in parallel; by default a tenth, but at least four
+ */
 export function atOnce(all: number, max: MaxUnavailable | undefined): number {
   if (!max) return Math.max(AT_ONCE, Math.floor((all * PERCENT) / 100));
   return 'nodes' in max ? max.nodes : Math.max(1, Math.floor((all * max.percent) / 100));

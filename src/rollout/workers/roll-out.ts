@@ -38,7 +38,10 @@ export interface WorkerContext extends WorkerPlanOptions, StepContext {
   readonly maxUnavailable?: MaxUnavailable | undefined;
   /** The holder that is recorded in the node locks. */
   readonly who: string;
-  /** Ensures that the node has the desired files as a revision. @returns its number */
+  /**
+   * Ensures that the node has the desired files as a revision.
+   * @returns its number
+   */
   readonly deliver: (node: WorkerNode) => Promise<number>;
   /** The Lease of a node's kubelet; left out without an API. */
   readonly readLease?: ((node: string) => Promise<LeaseFact>) | undefined;
@@ -109,7 +112,10 @@ async function stageRevision(context: WorkerContext, due: WorkerPlan, permit: Pe
   return buildRevisionActions({ ...context, readySeconds, confirmSeconds }, all, { ...staged, hasBefore, permit });
 }
 
-/** Settles an unfinished revision that is no longer desired. @returns what remains to be done; undefined if nothing does */
+/**
+ * Settles an unfinished revision that is no longer desired.
+ * @returns what remains to be done; undefined if nothing does
+ */
 async function settled(context: WorkerContext, planned: WorkerPlan): Promise<WorkerPlan | undefined> {
   const { node } = planned;
   const facts = await node.agent.facts(factsRequest(node));

@@ -113,7 +113,8 @@ export function buildNodeApiView(fileSet: NodeFiles, context: FileSources) {
 }
 
 /**
- * Rejects changes that would break a running cluster. @returns the emulation that would end, if `apply` would keep it
+ * Rejects changes that would break a running cluster.
+ * @returns the emulation that would end, if `apply` would keep it
  * @throws BootstrapError `refused`
  */
 export async function rejectHarmfulChanges(

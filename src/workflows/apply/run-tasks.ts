@@ -26,7 +26,10 @@ export interface ApplyRequest extends PlanRequest {
   readonly state?: ClusterState;
   /** Shows the plan, and the workers that are skipped because they are unreachable. */
   readonly show: (plan: Plan, unreached: NodePlans['unreached']) => void;
-  /** Asks the user. @throws if the answer is no */
+  /**
+   * Asks the user.
+   * @throws if the answer is no
+   */
   readonly confirm: () => Promise<void>;
   /** @throws if the plan does something the user did not request */
   readonly check?: (plan: Plan, rendered: RenderedDirectory) => void;

@@ -4,13 +4,19 @@ import type { ObjectChange, Plan, PlanPart } from '../../rollout/plan/types.ts';
 import type { ApiTaskContext, TaskContext } from './context.ts';
 import type { ApiTaskInput, NodePlanningInput, NodePlans, TaskInput } from './input.ts';
 
-/** One step of a command. It finds out what has to be done, and changes nothing itself. @returns undefined if there is nothing to do */
+/**
+ * One step of a command. It finds out what has to be done, and changes nothing itself.
+ * @returns undefined if there is nothing to do
+ */
 export type Task = (input: TaskInput) => OptionalPlannedTask | Promise<OptionalPlannedTask>;
 
 export interface PlannedTask<Context = TaskContext> extends PlanContribution {
   /** Shown while it runs. Undefined if it takes no time, or shows its own progress. */
   readonly step?: string;
-  /** Called before the plan is shown, unless the command only plans. @throws if it must not be carried out */
+  /**
+   * Called before the plan is shown, unless the command only plans.
+   * @throws if it must not be carried out
+   */
   readonly check?: (plan: Plan) => void;
   /** Whether it runs. Default: if the plan changes anything. */
   readonly when?: (plan: Plan) => boolean;
@@ -79,7 +85,10 @@ export interface Phase {
     | 'finish'
     | 'verify';
   readonly tasks: readonly AnyTask[];
-  /** Replaces a task of any phase that could not plan itself. @throws that error, or a better one */
+  /**
+   * Replaces a task of any phase that could not plan itself.
+   * @throws that error, or a better one
+   */
   readonly onPlanError?: (input: TaskInput, task: Task, error: unknown) => Promise<PlannedTask>;
 }
 

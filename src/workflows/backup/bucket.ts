@@ -145,7 +145,11 @@ function severalClusters(address: string, groups: ReturnType<typeof snapshotsAt>
   });
 }
 
-/** Like `snapshotsAt`. @returns undefined if no snapshot exists. @throws BootstrapError `refused` if the user must choose */
+/**
+ * Like `snapshotsAt`.
+ * @returns undefined if no snapshot exists.
+ * @throws BootstrapError `refused` if the user must choose
+ */
 export function snapshotAt(listing: Listing, own?: Instance): Backup | undefined {
   const groups = snapshotsAt(listing, own);
   if (groups.length > 1) throw severalClusters(listing.address, groups);
@@ -158,7 +162,11 @@ export const noSnapshotAt = (url: string) => new BootstrapError('refused', `${ur
 const runningInstance = (run: Run, own: ClusterDirectory): Promise<Instance | undefined> =>
   withCluster(run, own, ({ connections }) => instanceOn(connections.controlPlane));
 
-/** Downloads a snapshot to the cluster directory, where it stays encrypted. @param url without a file: the newest one. @returns its path */
+/**
+ * Downloads a snapshot to the cluster directory, where it stays encrypted.
+ * @param url without a file: the newest one.
+ * @returns its path
+ */
 export async function downloadSnapshot(run: Run, own: ClusterDirectory, url: string): Promise<string> {
   const listing = await listBackups(run, own, url);
   const hasChoice = !listing.chosen && new Set(listing.backups.map(({ instance }) => instance)).size > 1;
@@ -169,7 +177,10 @@ export async function downloadSnapshot(run: Run, own: ClusterDirectory, url: str
   return file;
 }
 
-/** Downloads a snapshot to a cluster directory, unless it is there. @returns its path */
+/**
+ * Downloads a snapshot to a cluster directory, unless it is there.
+ * @returns its path
+ */
 export async function downloadTo(run: Run, dir: string, bucket: Bucket, snapshot: Backup): Promise<string> {
   const file = join(dir, SNAPSHOT_FOLDERS[0], basename(snapshot.key));
   if (statSync(file, { throwIfNoEntry: false })?.size === snapshot.bytes) return file;

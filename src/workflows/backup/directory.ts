@@ -24,7 +24,10 @@ const MAX_BYTES = 256 * 2 ** 20;
 /** In an archive, the names of the files that it lacks. */
 const MISSING = '.missing';
 
-/** An encrypted copy of the cluster directory. @returns also the files that it lacks, as text */
+/**
+ * An encrypted copy of the cluster directory.
+ * @returns also the files that it lacks, as text
+ */
 export async function packDirectory(space: Workspace, cluster: Cluster, recipients: readonly string[]) {
   const { files, missing: names } = backupFiles(space, cluster, MAX_BYTES);
   const missing = names.join(', ');

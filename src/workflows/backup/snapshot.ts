@@ -105,7 +105,10 @@ export async function takeSnapshot(run: Run, input: SnapshotInput): Promise<void
   });
 }
 
-/** Like `takeSnapshot`. @throws BootstrapError if that fails */
+/**
+ * Like `takeSnapshot`.
+ * @throws BootstrapError if that fails
+ */
 export async function saveAutomaticSnapshot(run: Run, input: SnapshotInput | ApiSnapshotInput): Promise<void> {
   const file = snapshotFile(input, AUTOMATIC);
   const access = 'connections' in input ? overSsh(run, input) : throughApi(input.etcd);
@@ -295,7 +298,10 @@ export function noMember(reports: readonly MemberReport[]): BootstrapError {
   return new BootstrapError('unreachable', message, { hint: '`bootstrap status` shows more', timedOut });
 }
 
-/** Verifies a snapshot by restoring it on a node. @returns `why`: the reason if that fails */
+/**
+ * Verifies a snapshot by restoring it on a node.
+ * @returns `why`: the reason if that fails
+ */
 async function tryOut(
   run: Run,
   { controlPlane }: Connections,
@@ -312,7 +318,10 @@ async function tryOut(
   }
 }
 
-/** Restores a snapshot on a node, separately from the running etcd. @throws BootstrapError if that fails */
+/**
+ * Restores a snapshot on a node, separately from the running etcd.
+ * @throws BootstrapError if that fails
+ */
 export async function trySnapshot(run: Run, agent: NodeAgent, snapshot: SnapshotFile): Promise<TriedSnapshot> {
   await agent.takeSnapshot(snapshot, sentTo(run, agent.node, snapshot.size));
   run.waiting(`verifying it on ${agent.node}`);

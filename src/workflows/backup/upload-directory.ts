@@ -25,7 +25,10 @@ export function upload({ agent, fileSet }: ManagedNode, name: string, data: Buff
   return agent.upload(name, filter, [...settings, { path: 'data', content: data }]);
 }
 
-/** The facts of the reachable nodes, by name. @param known those that were read already */
+/**
+ * The facts of the reachable nodes, by name.
+ * @param known those that were read already
+ */
 export async function recordsOn(
   nodes: readonly ManagedNode[],
   known: ReadonlyMap<string, { readonly facts: NodeFacts }> = new Map(),
@@ -88,7 +91,10 @@ export async function uploadDirectory(
     );
 }
 
-/** One other node is enough to rule out a problem of the first. @returns the error, if both fail */
+/**
+ * One other node is enough to rule out a problem of the first.
+ * @returns the error, if both fail
+ */
 async function sendFiles(run: Run, nodes: readonly ManagedNode[], name: string, files: readonly TarFile[]) {
   let problem: string | undefined;
   let left = files;

@@ -132,7 +132,10 @@ async function clientsOf(
   return findApiClients(api, options).catch(ignoreProbeError);
 }
 
-/** The addresses at which clients connect to each control-plane node's kube-apiserver. @throws BootstrapError if a node is unreadable */
+/**
+ * The addresses at which clients connect to each control-plane node's kube-apiserver.
+ * @throws BootstrapError if a node is unreadable
+ */
 export async function reachableAt({ controlPlane }: Connections): Promise<EndpointsSeen['controlPlane']> {
   const found = controlPlane.map(async ({ name, node, agent }) => {
     const { reachable } = await runningOn(agent);

@@ -149,7 +149,10 @@ export type Alarm = {
   readonly disarmed: boolean;
 };
 
-/** The active alarms and their causes. @param isDisarmed clears alarms whose cause is resolved */
+/**
+ * The active alarms and their causes.
+ * @param isDisarmed clears alarms whose cause is resolved
+ */
 export async function checkAlarms(
   run: Run,
   { look, client }: OpenedEtcd,

@@ -180,7 +180,10 @@ async function filesFor(
   };
 }
 
-/** @returns the checks that still fail. @throws BootstrapError if it does not respond at all */
+/**
+ * @returns the checks that still fail.
+ * @throws BootstrapError if it does not respond at all
+ */
 async function awaitApi(api: ApiClient, signal: AbortSignal): Promise<readonly string[]> {
   const ask = () => api.request('GET', '/readyz', { query: { verbose: true }, signal });
   const responds = () =>

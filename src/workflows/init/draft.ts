@@ -67,7 +67,10 @@ interface Conversion {
   readonly running?: readonly PlacedValue[];
 }
 
-/** Validates the cluster file and all its flags. @throws BootstrapError with all errors, at the places that the user wrote */
+/**
+ * Validates the cluster file and all its flags.
+ * @throws BootstrapError with all errors, at the places that the user wrote
+ */
 export function loadDraft(space: Workspace, { file, settings }: Draft): Promise<CheckedCluster> {
   return withDiagnosticsAsWritten(settings, () => {
     if (file.kind === 'generated') return loadGenerated(space, file);

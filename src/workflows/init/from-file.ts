@@ -24,7 +24,10 @@ export function hasClusterFile({ clusterFile, show }: Workspace): boolean {
   throw new BootstrapError('usage', `${show(clusterFile)} is a symbolic link to a missing file`);
 }
 
-/** Reads the existing cluster file. @throws BootstrapError `usage` if the options describe a different cluster */
+/**
+ * Reads the existing cluster file.
+ * @throws BootstrapError `usage` if the options describe a different cluster
+ */
 export function draftFromFile(space: Workspace, description: ClusterDescription): Draft {
   const { clusterFile, show } = space;
   const shown = show(clusterFile);

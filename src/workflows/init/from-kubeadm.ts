@@ -9,7 +9,10 @@ import type { Draft, GeneratedFile } from './draft.ts';
 import { type Setting, setsOf, settingsOf, withDiagnosticsAsWritten } from './settings.ts';
 import type { ClusterDescription, FromKubeadm } from './source.ts';
 
-/** Converts a kubeadm configuration. @throws BootstrapError if it cannot be read */
+/**
+ * Converts a kubeadm configuration.
+ * @throws BootstrapError if it cannot be read
+ */
 export function draftFromKubeadm(space: Workspace, { file, description }: FromKubeadm): Promise<Draft> {
   const settings = clusterWideSettings(space, description);
   return withDiagnosticsAsWritten(settings, async () => {

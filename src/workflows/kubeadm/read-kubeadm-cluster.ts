@@ -27,7 +27,10 @@ import { withSlowHint } from '../../util/timeouts.ts';
 import { restoreFilesFromSecret } from '../apply/finish/stored-directory.ts';
 import { readControlPlane } from './read-kubeadm-nodes.ts';
 
-/** Reads something from the API of a cluster. @param kubeconfig its path */
+/**
+ * Reads something from the API of a cluster.
+ * @param kubeconfig its path
+ */
 function queryCluster<T>(
   run: Run,
   space: Workspace,
@@ -88,7 +91,10 @@ export async function readManagedCluster(
   return undefined;
 }
 
-/** Reads a running kubeadm cluster: its API, then its control-plane nodes. @param kubeconfig its path */
+/**
+ * Reads a running kubeadm cluster: its API, then its control-plane nodes.
+ * @param kubeconfig its path
+ */
 export async function readKubeadmCluster(run: Run, space: Workspace, kubeconfig: string, options: KubeadmOptions) {
   const found = await queryCluster(run, space, kubeconfig, readKubeadmObjects);
   const { cluster: first, others } = found;

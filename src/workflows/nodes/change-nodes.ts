@@ -8,7 +8,10 @@ import type { Change, ChangeInput } from '../change-cluster-file.ts';
 
 type NewNode = NewEntry<'nodes'>;
 
-/** Adds entries for new nodes; identical ones are skipped. @throws BootstrapError `usage` if a node exists with other settings */
+/**
+ * Adds entries for new nodes; identical ones are skipped.
+ * @throws BootstrapError `usage` if a node exists with other settings
+ */
 export function addNodes({ space, cluster, current }: ChangeInput, nodes: readonly NewNode[]): Change {
   itemsInFile('nodes', cluster.spec, current.shown);
   const there = new Map(allNodes(cluster).map((node) => [node.name, node]));
@@ -76,7 +79,10 @@ export function removeNodes(
 export const restOfRemoval = ({ name, addresses }: ClusterNode, willReset: boolean): string =>
   `bootstrap nodes remove ${shellQuoted(name)} --address ${addresses[0]}${willReset ? ' --reset' : ''}`;
 
-/** Moves a node to another machine, or to the same one after it was reinstalled. @param providerID '' removes it */
+/**
+ * Moves a node to another machine, or to the same one after it was reinstalled.
+ * @param providerID '' removes it
+ */
 export function replaceNode(
   { cluster, current }: Pick<ChangeInput, 'cluster' | 'current'>,
   name: string,
@@ -109,7 +115,10 @@ export function replaceNode(
   };
 }
 
-/** Gives several nodes the addresses of new machines. @param moves `NAME=ADDRESS` */
+/**
+ * Gives several nodes the addresses of new machines.
+ * @param moves `NAME=ADDRESS`
+ */
 export function moveNodes({ cluster, current }: ChangeInput, moves: readonly string[]): Change {
   let { text } = current;
   const said = moves.map((move) => {

@@ -60,7 +60,10 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
   });
 }
 
-/** Lets new pods run on nodes again, no matter who has cordoned them. @throws BootstrapError `usage` for an unknown name */
+/**
+ * Lets new pods run on nodes again, no matter who has cordoned them.
+ * @throws BootstrapError `usage` for an unknown name
+ */
 export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force' | 'seconds'>): Promise<void> {
   return withApi(run, request, async (api, opened) => {
     const record = await beginApiChange(api, opened);
@@ -79,7 +82,10 @@ type Change = Pick<DisruptiveStep, 'drain' | 'begin'>;
 /** A cluster that is opened for the maintenance of machines. */
 export interface Maintenance extends ClusterUnderTest {
   readonly record: RecordChange;
-  /** `disruptNode` for a node of this cluster. @param isAllowed the user's `--gate` program has already agreed */
+  /**
+   * `disruptNode` for a node of this cluster.
+   * @param isAllowed the user's `--gate` program has already agreed
+   */
   readonly disrupt: (node: string, change: Change, isAllowed?: boolean) => Promise<unknown>;
 }
 

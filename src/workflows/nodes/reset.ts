@@ -50,7 +50,10 @@ export interface ResetRequest extends ClusterDirectory {
   readonly dryRun: boolean;
   /** Shows what will be deleted. */
   readonly show: (result: ResetResult) => void;
-  /** Asks the user. @throws if the answer is no */
+  /**
+   * Asks the user.
+   * @throws if the answer is no
+   */
   readonly confirm: (result: ResetResult) => Promise<void>;
 }
 
@@ -130,7 +133,10 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
 const dataDirOf = ({ fileSet, node }: ManagedNode): string | undefined =>
   fileSet.files.some(({ path }) => path === ETCD_MANIFEST) ? node.etcd.dataDir : undefined;
 
-/** @returns undefined if there is nothing to remove. @throws BootstrapError `refused` */
+/**
+ * @returns undefined if there is nothing to remove.
+ * @throws BootstrapError `refused`
+ */
 async function inspect(
   machine: ManagedNode,
   { loaded: { cluster }, targets, isAll, force, dryRun }: ResetRequest,
@@ -202,7 +208,10 @@ function notOurs(name: string, why: string): BootstrapError {
   });
 }
 
-/** What the cluster would lose with a node; empty if nothing. @param hasData it has the data of an etcd member */
+/**
+ * What the cluster would lose with a node; empty if nothing.
+ * @param hasData it has the data of an etcd member
+ */
 export function whyNeeded(
   {
     etcd,

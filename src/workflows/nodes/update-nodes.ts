@@ -30,7 +30,10 @@ export interface UpdateRequest extends MaintenanceRequest {
   readonly skipWorkChecks?: boolean | undefined;
   /** Default: a tenth of the workers, because evicted pods need other nodes to run on. */
   readonly maxUnavailable: MaxUnavailable | undefined;
-  /** Shows the nodes that will be taken out of service, and asks the user. @throws if the answer is no */
+  /**
+   * Shows the nodes that will be taken out of service, and asks the user.
+   * @throws if the answer is no
+   */
   readonly confirm: (pending: readonly PendingUpdate[]) => Promise<void>;
 }
 

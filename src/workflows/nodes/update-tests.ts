@@ -25,7 +25,10 @@ import { findClusterProblems } from '../status/observe-health.ts';
 /** Updates and reboots cannot be rolled back, so a failed test stops the command, and is recorded. */
 export interface UpdateTests {
   isCanary(node: string): boolean;
-  /** While the node is still cordoned. @throws BootstrapError `failed` */
+  /**
+   * While the node is still cordoned.
+   * @throws BootstrapError `failed`
+   */
   testNode(machine: ManagedNode): Promise<void>;
   /** @throws BootstrapError `failed` */
   testAll(): Promise<void>;
@@ -39,7 +42,10 @@ const UPDATES_CHANGE = 'updates';
 const HINT =
   'updates cannot be rolled back. Repair the machine and run the same command again, or add --skip-work-checks';
 
-/** Whether the last test of an earlier update has failed, or was interrupted. @throws ProbeError */
+/**
+ * Whether the last test of an earlier update has failed, or was interrupted.
+ * @throws ProbeError
+ */
 export async function hasOpenUpdateTest(api: Pick<ApiClient, 'get'>): Promise<boolean> {
   const record = await readTestRecord(api);
   if (!record) return false;
@@ -48,7 +54,10 @@ export async function hasOpenUpdateTest(api: Pick<ApiClient, 'get'>): Promise<bo
   return record.failures.some(({ change }) => change === UPDATES_CHANGE || (!change && !record.change));
 }
 
-/** Finds out what works before these machines change. @returns undefined if the API does not work */
+/**
+ * Finds out what works before these machines change.
+ * @returns undefined if the API does not work
+ */
 export async function beginUpdateTests(
   run: Run,
   cluster: ClusterUnderTest,

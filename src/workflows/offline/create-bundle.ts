@@ -89,7 +89,10 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
   return images;
 }
 
-/** Downloads an image for several architectures. @returns its index */
+/**
+ * Downloads an image for several architectures.
+ * @returns its index
+ */
 async function imageIn(run: Run, dir: string, image: string, architectures: readonly string[]): Promise<Descriptor> {
   const manifests = await mapConcurrent(architectures, (architecture) =>
     run.step(`copying ${image} for ${architecture}`, async () => {

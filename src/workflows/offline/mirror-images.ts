@@ -94,7 +94,10 @@ export const skipIfGuessed =
     return [];
   };
 
-/** Copies an image from its registry. @throws BootstrapError if that fails, or skopeo is missing */
+/**
+ * Copies an image from its registry.
+ * @throws BootstrapError if that fails, or skopeo is missing
+ */
 export async function skopeoCopy(run: Run, from: string, to: string, options: readonly string[]): Promise<void> {
   const command = ['skopeo', 'copy', '--quiet', '--retry-times', '3', ...options, `docker://${from}`, to];
   const { status, stderr } = await runProgram(command, { signal: run.signal });

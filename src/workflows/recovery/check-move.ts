@@ -84,7 +84,10 @@ async function hasOwnQuorum(connections: Connections): Promise<boolean> {
   return (await connections.observer.cluster()).etcd.healthy.size > 0;
 }
 
-/** For `etcd restore`, which starts each member with its installed manifest. @throws BootstrapError `refused` if one has a new address */
+/**
+ * For `etcd restore`, which starts each member with its installed manifest.
+ * @throws BootstrapError `refused` if one has a new address
+ */
 export async function rejectMovedMembers({ controlPlane, observer }: Connections): Promise<void> {
   const all = { controlPlane, nodes: controlPlane.map(({ name }) => name), hasOwnEtcd: true };
   const found = await survey(all, observer);

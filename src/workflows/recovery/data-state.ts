@@ -204,7 +204,10 @@ export function membersToDiscard(
   return damaged;
 }
 
-/** A prompt can wait for hours. @throws BootstrapError `refused` if the cluster has a quorum again, or a disk has returned */
+/**
+ * A prompt can wait for hours.
+ * @throws BootstrapError `refused` if the cluster has a quorum again, or a disk has returned
+ */
 export function rejectIfImproved(before: ObservedEtcd, now: ObservedEtcd): void {
   const returned = holdersIn(now).filter((name) => !holdersIn(before).includes(name));
   const hasQuorum = isAlive(now) && !isAlive(before);

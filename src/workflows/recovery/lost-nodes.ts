@@ -35,7 +35,10 @@ async function readCurrentNodes({ cluster, connections }: ConnectedCluster): Pro
   }
 }
 
-/** The Nodes that `etcd restore` would lose. @param instance the instance of the restored snapshot */
+/**
+ * The Nodes that `etcd restore` would lose.
+ * @param instance the instance of the restored snapshot
+ */
 export async function readLostNodes(
   run: Run,
   opened: ConnectedCluster,
@@ -51,7 +54,10 @@ export async function readLostNodes(
   return [...new Set([...lost, ...findLostNodes(restored, intactIn(snapshots ?? []))])];
 }
 
-/** The Nodes in the data that a restore has replaced. @param kept its directory, by node */
+/**
+ * The Nodes in the data that a restore has replaced.
+ * @param kept its directory, by node
+ */
 export async function readKeptNodes(
   access: MemberAccess,
   kept: ReadonlyMap<string, string>,

@@ -17,7 +17,10 @@ import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { holdersIn, type ObservedEtcd, unreachableIn } from './data-state.ts';
 
-/** Reads the state of etcd from the machines. @throws BootstrapError if a connected node cannot be read */
+/**
+ * Reads the state of etcd from the machines.
+ * @throws BootstrapError if a connected node cannot be read
+ */
 export async function observeMembers(
   { controlPlaneNodes }: Pick<Cluster, 'controlPlaneNodes'>,
   { controlPlane, observer }: Pick<Connections, 'controlPlane' | 'observer'>,

@@ -26,7 +26,10 @@ export interface RebuildRequest extends ClusterDirectory {
   readonly needed: ReadonlySet<string>;
   readonly dryRun?: boolean | undefined;
   readonly times: Pick<RolloutTimes, 'gate'>;
-  /** Shows the damage and the members that start afterwards, and asks the user. @throws if the answer is no */
+  /**
+   * Shows the damage and the members that start afterwards, and asks the user.
+   * @throws if the answer is no
+   */
   readonly confirmDiscard: (damaged: DamagedMembers, waiting: readonly string[]) => Promise<void>;
 }
 
@@ -123,7 +126,10 @@ async function awaitApiServers({ signal }: Run, { nodeClients }: Connections, na
   await waitFor(look, { seconds: STOP_SECONDS, pauseMs: 500, signal });
 }
 
-/** Stops these members and moves their data aside, without any check. @returns by node: where its data was moved */
+/**
+ * Stops these members and moves their data aside, without any check.
+ * @returns by node: where its data was moved
+ */
 export function discardMembers(
   run: Run,
   { controlPlane, nodeClients }: Pick<Connections, 'controlPlane' | 'nodeClients'>,

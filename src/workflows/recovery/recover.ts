@@ -73,11 +73,20 @@ export interface RecoverRequest
   readonly from: string | undefined;
   /** Called with the state of the data, and with the members that have new addresses. */
   readonly tell: (state: EtcdDataState, move: Move | undefined) => void;
-  /** Asks the user before etcd is started on nodes that have its data, but not its manifest. @throws if the answer is no */
+  /**
+   * Asks the user before etcd is started on nodes that have its data, but not its manifest.
+   * @throws if the answer is no
+   */
   readonly confirmStart: (nodes: readonly string[]) => Promise<void>;
-  /** Asks the user before a restore is finished whose data is already in place. @throws if the answer is no */
+  /**
+   * Asks the user before a restore is finished whose data is already in place.
+   * @throws if the answer is no
+   */
   readonly confirmFinish: () => Promise<void>;
-  /** Shows what would be lost and which other data exists, and asks the user. @throws if the answer is no */
+  /**
+   * Shows what would be lost and which other data exists, and asks the user.
+   * @throws if the answer is no
+   */
   readonly confirmLoss: (loss: RestorePoint, others: readonly string[]) => Promise<void>;
 }
 
@@ -168,7 +177,10 @@ function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Pro
   });
 }
 
-/** @returns the move that a restore would make or finish. @throws BootstrapError `refused` if it must not */
+/**
+ * @returns the move that a restore would make or finish.
+ * @throws BootstrapError `refused` if it must not
+ */
 async function checkMove(opened: ConnectedCluster, observed: Found['observed']): Promise<Move | undefined> {
   const { found } = observed;
   const move = observed.move ?? (await readBegunMove(opened.connections.controlPlane, found));
@@ -209,7 +221,10 @@ const ignoreFailure = (run: Run) => (error: unknown) => {
   if (run.signal.aborted || !(error instanceof BootstrapError) || error.code !== 'failed') throw error;
 };
 
-/** The error for `--from` while members have data, with the commands that would restore it. @param newer those without a quorum */
+/**
+ * The error for `--from` while members have data, with the commands that would restore it.
+ * @param newer those without a quorum
+ */
 async function restoresNothing(
   run: Run,
   request: RecoverRequest,
@@ -392,7 +407,10 @@ function discardUnlessRestorable(
   });
 }
 
-/** Like `apply`, for a new etcd cluster that will get the data of a snapshot. @param sha256 of the snapshot */
+/**
+ * Like `apply`, for a new etcd cluster that will get the data of a snapshot.
+ * @param sha256 of the snapshot
+ */
 export function emptyClusterTasks(sha256: string): PhaseListBuilder {
   // recorded on the nodes until the snapshot is restored
   const awaitRestore: Task = ({ connections }) => ({

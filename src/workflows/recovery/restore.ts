@@ -61,7 +61,10 @@ export interface RestoreRequest extends ClusterDirectory {
   readonly movedFiles?: readonly NodeFiles[] | undefined;
   /** Accept a snapshot without any information about its cluster. */
   readonly acceptsUnknown: boolean;
-  /** Shows what would be lost and asks the user. @throws if the answer is no */
+  /**
+   * Shows what would be lost and asks the user.
+   * @throws if the answer is no
+   */
   readonly confirm: (loss: RestorePoint) => Promise<void>;
 }
 
@@ -275,7 +278,10 @@ interface Preparing extends Pick<RestorePoint, 'living'> {
   readonly records: GenerationRecords;
 }
 
-/** Does everything that is possible while the cluster still runs: verifies the snapshot and copies it to each node. @returns the Nodes that it lacks */
+/**
+ * Does everything that is possible while the cluster still runs: verifies the snapshot and copies it to each node.
+ * @returns the Nodes that it lacks
+ */
 async function prepare(
   run: Run,
   { space, loaded, file, nodes, movedFiles, acceptsUnknown, confirm }: RestoreRequest,
@@ -380,7 +386,10 @@ async function installedManifest({ agent }: ManagedNode): Promise<string | undef
 const desiredManifest = ({ fileSet }: ManagedNode) =>
   manifestsOf(fileSet).find(({ path }) => path === ETCD_MANIFEST)?.text;
 
-/** The member according to the manifest of a node. @throws BootstrapError if that is missing or incomplete */
+/**
+ * The member according to the manifest of a node.
+ * @throws BootstrapError if that is missing or incomplete
+ */
 function memberIn(name: string, text: string | undefined): OwnMember {
   if (text === undefined)
     throw new BootstrapError('refused', `${ETCD_MANIFEST} is missing`, {

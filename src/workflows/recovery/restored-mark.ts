@@ -20,7 +20,10 @@ export async function markRestored(space: Workspace, from: string, clusterId: st
 
 export const unmarkRestored = (space: Workspace): Promise<void> => removeFiles([markOf(space)]);
 
-/** Whether an interrupted run has restored this snapshot. @param clusterIds of the members that respond */
+/**
+ * Whether an interrupted run has restored this snapshot.
+ * @param clusterIds of the members that respond
+ */
 export function isMarkedRestored(space: Workspace, from: string, clusterIds: readonly string[]): boolean {
   const since = statSync(markOf(space), { throwIfNoEntry: false })?.mtimeMs ?? 0;
   if (Date.now() - since >= RESUMED_MS) return false;

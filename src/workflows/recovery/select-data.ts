@@ -34,7 +34,10 @@ export interface Selecting {
   readonly fetched: Set<string>;
 }
 
-/** Copies a snapshot to the cluster directory if it is elsewhere, and checks it. @param source as in `etcd snapshots` */
+/**
+ * Copies a snapshot to the cluster directory if it is elsewhere, and checks it.
+ * @param source as in `etcd snapshots`
+ */
 export async function fetchChecked(run: Run, own: RenderedCluster, source: string, fetched?: Set<string>) {
   const before = [resolve(source), ...snapshotsIn(own.space.dir)];
   const file = await fetchSnapshot(run, own, source);
@@ -42,7 +45,10 @@ export async function fetchChecked(run: Run, own: RenderedCluster, source: strin
   return checkSnapshot(run, own, file, own.space.show(file));
 }
 
-/** The newest intact data. @throws BootstrapError `refused` if there is none, or the user must choose */
+/**
+ * The newest intact data.
+ * @throws BootstrapError `refused` if there is none, or the user must choose
+ */
 export async function selectNewest(run: Run, selecting: Selecting): Promise<Selected> {
   const { opened, members, instance, fetched } = selecting;
   const candidates = await withSnapshots(run, opened, members, instance, fetched);

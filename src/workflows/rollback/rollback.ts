@@ -97,7 +97,10 @@ const warnOfOlderChanges: Task = async ({ changing, surveyed, read }) => {
   };
 };
 
-/** All stored revisions have the old addresses. @throws BootstrapError `refused` */
+/**
+ * All stored revisions have the old addresses.
+ * @throws BootstrapError `refused`
+ */
 async function rejectNewAddresses({
   cluster,
   connections: { controlPlane, observer },

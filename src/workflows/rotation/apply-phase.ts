@@ -90,7 +90,10 @@ export async function applyPhase(
 const desiredState = ({ run, rendered }: RotationContext, connections: Connections) =>
   withoutEarlyChecks(run.loaded, { rendered, connections, endpoints: undefined });
 
-/** What `apply` would change on these nodes with the files of the current phase. @param onlyFiles what a phase would change instead */
+/**
+ * What `apply` would change on these nodes with the files of the current phase.
+ * @param onlyFiles what a phase would change instead
+ */
 async function planPhase(context: RotationContext, nodes: readonly ClusterNode[], onlyFiles = false) {
   const { run, rendered, connections: all, journal } = context;
   const { space, loaded } = run;

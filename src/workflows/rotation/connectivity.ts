@@ -192,7 +192,10 @@ export async function awaitOldClientsRejected({ run, journal, rendered, connecti
     run.note('all servers reject client certificates of the old CA');
 }
 
-/** The CAs that a rotation removes, or those that it keeps. @param store without the overlay of the rotation */
+/**
+ * The CAs that a rotation removes, or those that it keeps.
+ * @param store without the overlay of the rotation
+ */
 export function readRotatedAuthorities(
   store: PkiStore,
   journal: Journal,

@@ -176,7 +176,10 @@ export function findUnreadableData({ run, rendered, connections }: RotationConte
   );
 }
 
-/** Waits until all kube-apiservers use the files of this phase. @param plugin a KMS plugin whose current key they must use too */
+/**
+ * Waits until all kube-apiservers use the files of this phase.
+ * @param plugin a KMS plugin whose current key they must use too
+ */
 export async function awaitKeysLoaded(context: RotationContext, plugin?: string): Promise<void> {
   const { run } = context;
   const checkKms = plugin === undefined ? undefined : trackKmsQueries(plugin);
@@ -225,7 +228,10 @@ const LOADED_HASH = /^apiserver_encryption_config_controller_last_config_info\{[
 const RELOAD_TIMES =
   /^apiserver_encryption_config_controller_automatic_reload_last_timestamp_seconds\{([^}]*)\} (\S+)$/gm;
 
-/** Whether a kube-apiserver uses a file, according to its metrics. @param wanted SHA-256 of the file */
+/**
+ * Whether a kube-apiserver uses a file, according to its metrics.
+ * @param wanted SHA-256 of the file
+ */
 export function usesConfig(metrics: string, minor: number, wanted: string): boolean {
   if (minor >= REPORTS_HASH_SINCE_MINOR) return LOADED_HASH.exec(metrics)?.[1] === wanted;
   // if a new KMS plugin in the file is unhealthy, the previous file stays in use

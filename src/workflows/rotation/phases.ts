@@ -19,7 +19,10 @@ interface PhaseSteps {
   readonly phase: Phase;
   /** Why the phase cannot start for a long time; undefined if it can. */
   readonly pause?: (context: RotationContext) => string | undefined;
-  /** Waits until the previous phase has taken effect, before `pause` and `before`. @returns the updated journal */
+  /**
+   * Waits until the previous phase has taken effect, before `pause` and `before`.
+   * @returns the updated journal
+   */
   readonly awaits?: (context: RotationContext) => Promise<Journal>;
   /** Ensures that no client loses access. Runs while the nodes still have the files of the previous phase. */
   readonly before?: readonly Step[];

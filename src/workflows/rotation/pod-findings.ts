@@ -42,7 +42,10 @@ export function podFindings(
   });
 }
 
-/** Creates one finding for all pods of the same workload. @param describe called with the sorted pod names and the pods */
+/**
+ * Creates one finding for all pods of the same workload.
+ * @param describe called with the sorted pod names and the pods
+ */
 export function byOwner(
   pods: readonly Pod[],
   replicaSets: readonly ReplicaSet[],

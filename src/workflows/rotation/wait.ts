@@ -22,7 +22,10 @@ export async function awaitPhaseChecks(
   throw new BootstrapError('failed', message.join('\n  '), { hint, timedOut: anyTimedOut(pending) });
 }
 
-/** @param end milliseconds since 1970. @param why the reason for the wait */
+/**
+ * @param end milliseconds since 1970.
+ * @param why the reason for the wait
+ */
 export async function waitUntil(run: RotationRun, end: number, why: string): Promise<void> {
   if (end <= Date.now()) return;
   if (end - Date.now() > 2000) run.note(`waiting until ${new Date(end).toISOString().slice(11, 19)} UTC: ${why}`);

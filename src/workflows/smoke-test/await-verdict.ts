@@ -40,7 +40,10 @@ export const describeChecks = (checks: readonly CheckOutcome[]): readonly string
   ...new Set(checks.map(describeCheck)),
 ];
 
-/** Repeats checks until one of them calls for a rollback, or none is worth waiting for. @throws only if interrupted, or errors of `read` */
+/**
+ * Repeats checks until one of them calls for a rollback, or none is worth waiting for.
+ * @throws only if interrupted, or errors of `read`
+ */
 export async function awaitVerdicts(judge: VerdictOptions, read: () => Promise<readonly CheckOutcome[]>) {
   const judged = await pollChecksUntilVerdict(judge, read);
   const suspects = judged.filter(({ verdict, peers }) => verdict === 'roll-back' && peers?.length);

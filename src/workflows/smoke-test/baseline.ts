@@ -256,7 +256,10 @@ export async function discardTestRecord(run: Run, api: ApiClient): Promise<void>
   for (const text of new Set(record.failures.map((each) => each.text))) run.warn(`this failure is accepted: ${text}`);
 }
 
-/** A pipeline that retries must not take a change that has failed to more nodes. @throws BootstrapError `failed` */
+/**
+ * A pipeline that retries must not take a change that has failed to more nodes.
+ * @throws BootstrapError `failed`
+ */
 export async function rejectStillFailingChange(test: TestSession, hint: string, options: ResumeOptions): Promise<void> {
   const own = listBlockingFailures(test, options);
   if (!own.length) return;

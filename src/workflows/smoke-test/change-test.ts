@@ -242,7 +242,10 @@ async function readNodeProblems(test: TestSession, { machine, restarted }: NodeC
   return diagnose(found.flat());
 }
 
-/** Call this just before a restart on the node. @throws only if interrupted */
+/**
+ * Call this just before a restart on the node.
+ * @throws only if interrupted
+ */
 export async function recordRunningPods(
   { run, connections, runningPods }: TestSession,
   node: string,
@@ -308,7 +311,10 @@ export async function testEarlierNodes(test: TestSession, next: string): Promise
 /** Milliseconds until a restarted kubelet reports pressure: it checks its thresholds, and updates its Node, every ten seconds. */
 const NODE_PRESSURE_DELAY_MS = 20_000;
 
-/** Tests a node that has passed its health checks. @throws BootstrapError if it is unreachable */
+/**
+ * Tests a node that has passed its health checks.
+ * @throws BootstrapError if it is unreachable
+ */
 export async function testNode(
   test: TestSession,
   change: NodeChange,

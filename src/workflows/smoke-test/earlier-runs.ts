@@ -23,7 +23,10 @@ const parseNodeFromCheckKey = (key: string): string =>
 export const isCheckKeyForAnyNode = (key: string, nodes: readonly string[]): boolean =>
   nodes.some((node) => node.toLowerCase() === parseNodeFromCheckKey(key).toLowerCase());
 
-/** The part of a record that is about these nodes. @param isSelected gets '' for the control plane as a whole */
+/**
+ * The part of a record that is about these nodes.
+ * @param isSelected gets '' for the control plane as a whole
+ */
 export function filterRecordByNode(record: TestRecord, isSelected: (node: string) => boolean): TestRecord {
   const hasKey = (key: string) => isSelected(parseNodeFromCheckKey(key));
   return {

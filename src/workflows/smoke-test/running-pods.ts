@@ -15,7 +15,10 @@ export interface PodsBeforeRestart {
   readonly kinds: readonly StopKind[];
 }
 
-/** Static pods have their own checks. @throws ProbeError */
+/**
+ * Static pods have their own checks.
+ * @throws ProbeError
+ */
 export async function readRunningPods(
   api: ApiClient,
   node: string,
@@ -43,7 +46,10 @@ const KEY_PREFIX = 'stopped-pods,';
 
 export const isAboutStoppedPods = ({ key }: Pick<CheckOutcome, 'key'>): boolean => key.startsWith(KEY_PREFIX);
 
-/** @returns a failed check if the restart has stopped pods. @throws ProbeError */
+/**
+ * @returns a failed check if the restart has stopped pods.
+ * @throws ProbeError
+ */
 export async function findStoppedPods(
   api: ApiClient,
   node: string,

@@ -55,7 +55,10 @@ export interface SmokeTestContext extends ClusterUnderTest {
 export const findMachine = ({ controlPlane, workers }: Connections, node: string): ManagedNode | undefined =>
   [...controlPlane, ...workers].find(({ nodeName }) => nodeName === node.toLowerCase());
 
-/** The API server of the node, or any other for a worker. @throws BootstrapError */
+/**
+ * The API server of the node, or any other for a worker.
+ * @throws BootstrapError
+ */
 const openNodeApiClient = (state: ClusterState, node: string): Promise<ApiClient> =>
   state.nodeClients.get(node)?.api() ?? state.readyApi(0).then(requireFact);
 
@@ -149,11 +152,17 @@ async function readStage(
   }
 }
 
-/** Tests admission and tokens at the API server of this node. @throws only if interrupted */
+/**
+ * Tests admission and tokens at the API server of this node.
+ * @throws only if interrupted
+ */
 export const runApiServerChecks = (tester: SmokeTestContext, judge: VerdictOptions, machine: ManagedNode) =>
   awaitVerdicts(judge, () => readStage(tester, API_SERVER_STAGE, { node: machine.name, machine, name: '' }));
 
-/** Runs the steps that need no pod, on all of these nodes in parallel. They share their reads of the API. @throws only if interrupted */
+/**
+ * Runs the steps that need no pod, on all of these nodes in parallel. They share their reads of the API.
+ * @throws only if interrupted
+ */
 export function runChecksWithoutPod(
   tester: SmokeTestContext,
   judge: VerdictOptions,
@@ -205,7 +214,10 @@ async function readMachineWithInstalledFiles(
   return result;
 }
 
-/** Runs the smoke test on a node, and deletes its objects. It stops after a part that calls for a rollback. @throws only if interrupted */
+/**
+ * Runs the smoke test on a node, and deletes its objects. It stops after a part that calls for a rollback.
+ * @throws only if interrupted
+ */
 export async function runSmokeTest(
   tester: SmokeTestContext,
   judge: VerdictOptions,

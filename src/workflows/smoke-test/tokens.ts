@@ -22,7 +22,10 @@ const ANSWER_GRACE_SECONDS = scaled(10);
 /** Less than the hour for which `mintToken` requests it. */
 const TOKEN_USE_MS = 50 * 60_000;
 
-/** Whether the admission plugin ServiceAccount gives new pods a token. @throws ProbeError */
+/**
+ * Whether the admission plugin ServiceAccount gives new pods a token.
+ * @throws ProbeError
+ */
 export async function testTokenVolume({ api, signal }: AdmissionInput): Promise<TestOutcome> {
   const body = { ...TEST_POD, spec: { ...TEST_POD.spec, automountServiceAccountToken: true } };
   const request = { body, query: { dryRun: 'All' }, seconds: WRITE_SECONDS, signal };
@@ -35,7 +38,10 @@ export async function testTokenVolume({ api, signal }: AdmissionInput): Promise<
   return { ...failedOutcome(text), seconds: ANSWER_GRACE_SECONDS };
 }
 
-/** Whether the API server accepts a token from before the change. The first call requests that token. @throws ProbeError */
+/**
+ * Whether the API server accepts a token from before the change. The first call requests that token.
+ * @throws ProbeError
+ */
 export async function testExistingToken(
   { api, otherApis, signal }: AdmissionInput,
   existing: ExistingToken,

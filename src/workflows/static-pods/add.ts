@@ -112,7 +112,10 @@ function wantedNodes({ cluster }: ChangeInput, names: readonly string[] | undefi
   return names?.length ? all.filter((name) => names.includes(name)) : undefined;
 }
 
-/** An existing copy must be identical. @throws BootstrapError `cluster-file` if it belongs to another pod */
+/**
+ * An existing copy must be identical.
+ * @throws BootstrapError `cluster-file` if it belongs to another pod
+ */
 function rejectDifferentCopy(
   { space, cluster }: ChangeInput,
   manifest: Manifest,

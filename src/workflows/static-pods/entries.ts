@@ -40,7 +40,10 @@ export interface FoundEntry extends Entry {
 const podNamesOf = (source: StaticPodSource) =>
   podsOfSource(source).map(({ namespace, name }) => podNameOf(namespace, name));
 
-/** The entries of a valid cluster file. @throws BootstrapError if they are not defined in the cluster file itself */
+/**
+ * The entries of a valid cluster file.
+ * @throws BootstrapError if they are not defined in the cluster file itself
+ */
 export function podEntriesOf({ clusterFile, show }: Workspace, cluster: Cluster): readonly Entry[] {
   const items = itemsInFile('staticPods', cluster.spec, show(clusterFile));
   const names = allNodes(cluster).map(({ name }) => name);
@@ -174,7 +177,10 @@ export function findPod(name: string, pods: readonly string[], nodes: readonly s
   return undefined;
 }
 
-/** Like `findPod`. @throws BootstrapError `usage` with the most similar name if no pod matches */
+/**
+ * Like `findPod`.
+ * @throws BootstrapError `usage` with the most similar name if no pod matches
+ */
 export function podOfName(name: string, pods: readonly string[], nodes: readonly string[]): string {
   const found = findPod(name, pods, nodes);
   if (found !== undefined) return found;

@@ -112,7 +112,10 @@ export interface PodLogs {
 /** Milliseconds between two reads with `follow`. */
 const POLL_MS = 1000;
 
-/** Reads the logs of a static pod on its nodes, without the API. @returns whether any of the nodes was reachable */
+/**
+ * Reads the logs of a static pod on its nodes, without the API.
+ * @returns whether any of the nodes was reachable
+ */
 export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequest): Promise<boolean> {
   const { wanted, nodes } = context;
   const { name, follow, show, isNodeChosen, ...read } = request;

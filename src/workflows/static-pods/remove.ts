@@ -69,7 +69,8 @@ const VERBS = {
 
 /**
  * Records in the cluster file where a pod is stopped. Its manifest is then moved out of the manifests directory, but kept on the
- * node; `bootstrap serve` no longer publishes it. @param nodes only on these, if there are any
+ * node; `bootstrap serve` no longer publishes it.
+ * @param nodes only on these, if there are any
  */
 export function setStopped(
   { space, cluster, current }: ChangeInput,

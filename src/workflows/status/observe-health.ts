@@ -56,7 +56,10 @@ export interface HealthInput {
   readonly depth: 'quick' | 'thorough';
 }
 
-/** Observes whether a cluster works, without changing it. `status` adds what will make it fail later. @throws only if interrupted */
+/**
+ * Observes whether a cluster works, without changing it. `status` adds what will make it fail later.
+ * @throws only if interrupted
+ */
 export async function observeHealth(input: HealthInput): Promise<ClusterObservation> {
   const { space, loaded, connections, chosen, state, api } = input;
   const { controlPlane, workers, unreachable, signal } = connections;

@@ -56,7 +56,10 @@ export function rehearseUpgrade(run: Run, directory: ClusterDirectory) {
 /** Whether a resource or its API group is served by pods. */
 type IsSkipped = (resource: string) => boolean;
 
-/** The copy cannot reach any pod, so its webhooks and aggregated APIs are deleted. @returns `texts`: what cannot be tested therefore */
+/**
+ * The copy cannot reach any pod, so its webhooks and aggregated APIs are deleted.
+ * @returns `texts`: what cannot be tested therefore
+ */
 async function disconnectPods(api: ApiClient) {
   const find = async (path: string, ...field: readonly string[]) =>
     (await api.list(`/apis/${path}`))

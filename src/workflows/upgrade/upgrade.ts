@@ -70,7 +70,10 @@ export function renewalOnUpgrade(space: Workspace, cluster: Cluster): Renewal {
   return { paths: new Set(own.map(({ path }) => path)), named: false, within, keepKeys: false };
 }
 
-/** Changes the version in the cluster file. @param allowsDowngrade a new minor version emulates the previous one, to allow a downgrade */
+/**
+ * Changes the version in the cluster file.
+ * @param allowsDowngrade a new minor version emulates the previous one, to allow a downgrade
+ */
 export function upgradeTo({ cluster, current }: ChangeInput, to: string, allowsDowngrade: boolean): Change {
   const { version, upgradedFrom } = cluster;
   const parsed = parseVersion(to);
@@ -101,7 +104,10 @@ export function finishUpgrade(input: ChangeInput, isLater = false): Change {
   return { ...changed(input, fields, said), endsEmulation: true };
 }
 
-/** Returns to the previous version. @throws BootstrapError `usage` if no upgrade is in progress */
+/**
+ * Returns to the previous version.
+ * @throws BootstrapError `usage` if no upgrade is in progress
+ */
 export function undoUpgrade(input: ChangeInput): Change {
   const { version, upgradedFrom } = input.cluster;
   if (!upgradedFrom) throw nothingOpen();
@@ -163,7 +169,10 @@ function keepEmulation({ cluster, current }: ChangeInput, { from }: EmulationEnd
 const versionOption = ({ spec }: Pick<Cluster, 'spec'>) =>
   [at(spec, ['kubernetesVersion']), at(spec, ['upgrade'])].find((tree) => tree?.origin.kind === 'option');
 
-/** The error if the emulation is missing in the cluster file, and must not be added now. @param but what is not possible */
+/**
+ * The error if the emulation is missing in the cluster file, and must not be added now.
+ * @param but what is not possible
+ */
 function noDowngrade({ from }: EmulationEnd, but: string): BootstrapError {
   const message = `with this cluster file, the upgrade from ${from} can no longer be undone, so ${but}`;
   const hint = `first add \`upgrade: {from: ${from}}\` to spec in the cluster file; \`bootstrap upgrade --to\` does this automatically`;
@@ -241,7 +250,10 @@ export async function applyKeepingEmulation(
   }
 }
 
-/** Plans what `applyKeepingEmulation` would do. @param options `out` is the file to which the plan will be saved */
+/**
+ * Plans what `applyKeepingEmulation` would do.
+ * @param options `out` is the file to which the plan will be saved
+ */
 export async function planKeepingEmulation(
   run: Run,
   request: PlanClusterRequest,

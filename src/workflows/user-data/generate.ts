@@ -82,7 +82,10 @@ export async function generateUserData(
   };
 }
 
-/** Creates or extends the bootstrap token for the workers of a group. @param ttl in seconds; 0 = never expires */
+/**
+ * Creates or extends the bootstrap token for the workers of a group.
+ * @param ttl in seconds; 0 = never expires
+ */
 export function extendGroupToken(run: Run, source: RenderedCluster, group: string, ttl: number): Promise<CreatedToken> {
   const options = { ttl, now: new Date(), random: randomBytes };
   return withDirectApiChange(run, source, (api, record) => record(() => extendToken(api, `workers ${group}`, options)));

@@ -36,7 +36,10 @@ interface Source {
   readonly sha256: string;
 }
 
-/** Records the sources of files that were just written. @param files the name of the node or group for each absolute path */
+/**
+ * Records the sources of files that were just written.
+ * @param files the name of the node or group for each absolute path
+ */
 export async function recordUserData(
   cluster: RenderedCluster,
   files: ReadonlyMap<string, string>,

@@ -9,7 +9,10 @@ import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
 
 type NewCaOptions = Partial<Readonly<Record<'newCa' | 'newCaKey', readonly string[] | undefined>>>;
 
-/** The CAs of `--new-ca` and `--new-ca-key`. @throws BootstrapError `usage` if one cannot be used */
+/**
+ * The CAs of `--new-ca` and `--new-ca-key`.
+ * @throws BootstrapError `usage` if one cannot be used
+ */
 export function readNewCaOptions(
   cluster: Cluster,
   subjects: readonly Subject[],

@@ -82,7 +82,10 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
   return { ...common, live: liveView({ ...found, ...seen, now: now.getTime(), within, certValidity }) };
 }
 
-/** Reports nodes that could not be checked. @returns false if nodes were checked and all of them are unreachable */
+/**
+ * Reports nodes that could not be checked.
+ * @returns false if nodes were checked and all of them are unreachable
+ */
 export function warnOfUnreachable({ live }: Overview, io: Io): boolean {
   for (const { name, why } of live?.nodes ?? []) if (why !== undefined) io.warn(`${name} cannot be checked: ${why}`);
   return !isUnreachable(live);
@@ -123,7 +126,10 @@ function withCopy(row: ListedCertificate, { controlPlaneNodes: nodes }: Cluster,
   return { ...row, problems: [...row.problems, problem] };
 }
 
-/** The certificates selected by names and `--node`. @throws BootstrapError `usage` if a name is unknown */
+/**
+ * The certificates selected by names and `--node`.
+ * @throws BootstrapError `usage` if a name is unknown
+ */
 export function chosenLeaves(
   cluster: Cluster,
   inventory: PkiInventory,
@@ -139,7 +145,10 @@ function timeOption(ms: number): string {
   return ms % 36e5 === 0 ? `${ms / 36e5}h` : `${Math.ceil(ms / 6e4)}m`;
 }
 
-/** `--expires-within` in milliseconds. @throws BootstrapError `usage` if new certificates would expire within it too */
+/**
+ * `--expires-within` in milliseconds.
+ * @throws BootstrapError `usage` if new certificates would expire within it too
+ */
 export function expiresWithin(text: string | undefined, { certValidity }: Pick<PkiInventory, 'certValidity'>) {
   if (text === undefined) return undefined;
   const within = parseTime('--expires-within', text);

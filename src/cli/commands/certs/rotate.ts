@@ -192,7 +192,10 @@ function pausePhase(subjects: readonly Subject[], text: string | undefined): Pha
   });
 }
 
-/** @param hasOwnEtcd false for an external etcd, whose CA bootstrap does not have. @throws BootstrapError `usage` */
+/**
+ * @param hasOwnEtcd false for an external etcd, whose CA bootstrap does not have.
+ * @throws BootstrapError `usage`
+ */
 function chosenAuthorities(which: string, hasOwnEtcd: boolean): readonly Subject[] {
   const there = CAS.filter((name) => name !== 'etcd' || hasOwnEtcd);
   if (which === 'all') return there;

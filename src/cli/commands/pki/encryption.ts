@@ -139,7 +139,10 @@ function foldersIn(dir: string): readonly string[] {
   }
 }
 
-/** A directory can be encrypted before `init`. @throws BootstrapError `usage` if the user probably means a different one */
+/**
+ * A directory can be encrypted before `init`.
+ * @throws BootstrapError `usage` if the user probably means a different one
+ */
 function rejectWrongDirectory({ dir, clusterFile, show }: Workspace): void {
   if (!existsSync(dir))
     throw new BootstrapError('usage', `--dir ${show(dir)}: directory not found`, {
@@ -217,7 +220,10 @@ async function opened(options: EncryptOptions) {
 const what = (keys: readonly string[], { written }: SealedSnapshots): string =>
   count(keys.length, 'key') + (written.length ? ` and ${count(written.length, 'etcd snapshot')}` : '');
 
-/** Lists the recipients, and marks new and removed ones. @returns 1 if a file failed; the keys are encrypted anyway */
+/**
+ * Lists the recipients, and marks new and removed ones.
+ * @returns 1 if a file failed; the keys are encrypted anyway
+ */
 function report(
   io: Io,
   { dir, show }: Workspace,

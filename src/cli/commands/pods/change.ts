@@ -21,7 +21,10 @@ export const start = (options: ChangeOptions, name = ''): Promise<number> =>
 export const stop = (options: ChangeOptions, name = ''): Promise<number> =>
   changeFile(options, 'pods stop', (input) => setStopped(input, 'stop', name, options.node));
 
-/** @param file `-` for stdin. @throws BootstrapError `usage` if the file does not exist, `cluster-file` if it is not text */
+/**
+ * @param file `-` for stdin.
+ * @throws BootstrapError `usage` if the file does not exist, `cluster-file` if it is not text
+ */
 async function loadManifest(file: string): Promise<Manifest> {
   if (file === '-') {
     const shown = 'standard input';

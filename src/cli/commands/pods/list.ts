@@ -85,7 +85,10 @@ const problemData = ({ code, what, hint }: Omit<PodProblem, 'node' | 'pod'>) => 
 /** If there are more rows, healthy pods are summarized. */
 const MOST_ROWS = 40;
 
-/** A table of the pods, then the problems and what to do. @param now milliseconds since the epoch */
+/**
+ * A table of the pods, then the problems and what to do.
+ * @param now milliseconds since the epoch
+ */
 export function listText(comparison: PodComparison, now: number, io: TextOptions): string {
   const { rows, problems, notes } = comparison;
   const none = 'There are no static pods in the cluster file. `bootstrap pods add FILE` adds one.';

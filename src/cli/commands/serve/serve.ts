@@ -157,7 +157,10 @@ function printUnit(options: ServeOptions, io: Io): number {
 
 type ServeOptions = Parsed<typeof SERVE_OPTIONS> & Pick<CommonOptions, 'quiet' | 'color'>;
 
-/** The absolute path of the directory to serve. @throws BootstrapError `usage` if nothing was published there */
+/**
+ * The absolute path of the directory to serve.
+ * @throws BootstrapError `usage` if nothing was published there
+ */
 function servedDir({ dir, from }: ServeOptions): string {
   const path = from === undefined ? resolve(dir ?? '.', 'serve') : resolve(from);
   if (statSync(path, { throwIfNoEntry: false })?.isDirectory()) return path;
@@ -184,7 +187,10 @@ function listenAt({ listen }: ServeOptions, endpoint: string | undefined): HostP
   return { host: '', port: 'host' in known ? known.port : 0 };
 }
 
-/** The address for metrics; undefined if disabled. @throws BootstrapError `usage` */
+/**
+ * The address for metrics; undefined if disabled.
+ * @throws BootstrapError `usage`
+ */
 const metricsAt = ({ metrics }: ServeOptions): HostPort | undefined =>
   metrics === 'off' ? undefined : placeOf('--metrics', metrics);
 

@@ -58,7 +58,10 @@ export async function observePodNetwork(
   return { ...checks, findings, objects, schedulable: hasSchedulableNode(objects) };
 }
 
-/** Adds the Nodes and the pods of cluster DNS. @throws ProbeError */
+/**
+ * Adds the Nodes and the pods of cluster DNS.
+ * @throws ProbeError
+ */
 export async function readNetworkInput(request: Omit<NetworkInput, 'dnsPods' | 'objects'>): Promise<NetworkInput> {
   const { api, signal } = request;
   const [registered, found] = await Promise.all([

@@ -64,7 +64,10 @@ export function ownWorkloads({ proxy, networking, dns }: Cluster): readonly OwnW
   return OWN_WORKLOADS.filter(({ workload }) => isUsed[workload]);
 }
 
-/** Their DaemonSet or Deployment replaces them. @returns the deleted pods */
+/**
+ * Their DaemonSet or Deployment replaces them.
+ * @returns the deleted pods
+ */
 export async function deletePods(
   _: Permit,
   api: ApiClient,

@@ -251,7 +251,10 @@ function nodeTime({ contact }: NodeState, now: number): number {
 /** kube-scheduler is ready when it has filled its caches, and client-go backs off between attempts (tools/cache/reflector.go). */
 const SCHEDULER_BACK_OFF = 'if its API server was down, it retries up to a minute later';
 
-/** The state of a component according to its pod. @param now by the node's clock, milliseconds since the epoch */
+/**
+ * The state of a component according to its pod.
+ * @param now by the node's clock, milliseconds since the epoch
+ */
 function judgeMirrorPod(
   { component, digest, log, own }: Pick<Evidence, 'component' | 'digest' | 'log' | 'own'>,
   pod: MirrorPod,

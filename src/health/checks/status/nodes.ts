@@ -20,7 +20,10 @@ import type { ClusterObservation } from './observe.ts';
 import { processFindings } from './processes.ts';
 import type { NodeStatus, Note } from './status.ts';
 
-/** The findings of one node, except clock and certificates. @param wanted its desired files */
+/**
+ * The findings of one node, except clock and certificates.
+ * @param wanted its desired files
+ */
 export function nodeFindings(
   status: NodeStatus,
   seen: NodeState,

@@ -113,7 +113,10 @@ export async function observeEtcd(
   };
 }
 
-/** Nodes that cannot be read are reported separately. @param names all control-plane nodes */
+/**
+ * Nodes that cannot be read are reported separately.
+ * @param names all control-plane nodes
+ */
 export async function observeDamage(
   access: MemberAccess,
   names: readonly string[],

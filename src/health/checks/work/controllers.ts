@@ -48,7 +48,10 @@ export const awaitsDecision = (pod: Pod, now: number): boolean =>
   !pod.status?.nominatedNodeName &&
   sinceChange(pod, now) > PATIENCE_MS;
 
-/** Whether pods of the default scheduler wait, while it decides nothing. @throws ProbeError */
+/**
+ * Whether pods of the default scheduler wait, while it decides nothing.
+ * @throws ProbeError
+ */
 export async function checkScheduling(input: ProgressInput): Promise<readonly Finding[]> {
   const fieldSelector = 'spec.nodeName=,spec.schedulerName=default-scheduler,status.phase=Pending';
   const { items = [], metadata } = await firstPage(input, PATHS.pods.all, { query: { fieldSelector } });

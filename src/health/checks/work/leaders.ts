@@ -25,14 +25,20 @@ const SOON_MS = 120_000;
 
 const ageOf = (lease: Lease | undefined, now: number): number => now - Date.parse(lease?.spec?.renewTime ?? '');
 
-/** Whether a leader renews this Lease, or has so recently that an election can still be in progress. @param now on its machine */
+/**
+ * Whether a leader renews this Lease, or has so recently that an election can still be in progress.
+ * @param now on its machine
+ */
 export function isCurrent(lease: Lease | undefined, { durationMs }: Election, now: number): boolean {
   const age = ageOf(lease, now);
   const isUsual = (lease?.spec?.leaseDurationSeconds ?? 0) * 1000 <= durationMs;
   return isUsual && age > -ELECTION_MS && age < durationMs + ELECTION_MS;
 }
 
-/** Whether each component has a leader, and whether its other processes could become one. @throws ProbeError */
+/**
+ * Whether each component has a leader, and whether its other processes could become one.
+ * @throws ProbeError
+ */
 export async function checkLeaders(
   input: LeaderInput,
   denial: Authorizer,

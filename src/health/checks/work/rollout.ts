@@ -27,7 +27,10 @@ const readRevisionNumber = (object: JsonMap): number =>
   numberAt(object, 'revision') ||
   Number(textAt(object, 'metadata', 'annotations', 'deployment.kubernetes.io/revision'));
 
-/** @returns undefined if the workload does not exist. @throws ProbeError */
+/**
+ * @returns undefined if the workload does not exist.
+ * @throws ProbeError
+ */
 export async function readRollout(
   api: Pick<ReadingApi, 'get' | 'list'>,
   own: OwnWorkload,
@@ -67,7 +70,10 @@ export function listWaitingPods(rollout: Rollout): readonly Pod[] {
   return rollout.outdated.filter((pod) => isServing(pod) && ready.has(nodeNameOf(pod)));
 }
 
-/** A DaemonSet waits for these nodes before it replaces another pod. Pure. @param running the nodes on which a new pod will start */
+/**
+ * A DaemonSet waits for these nodes before it replaces another pod. Pure.
+ * @param running the nodes on which a new pod will start
+ */
 export function listBlockingNodes(
   { nodes, current, outdated }: Rollout,
   running: ReadonlySet<string>,

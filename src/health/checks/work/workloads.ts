@@ -37,7 +37,10 @@ async function podsOf({ api, signal }: Pick<WorkloadInput, 'api' | 'signal'>, { 
   return all.filter((pod) => !isTerminating(pod) && !isFinished(pod));
 }
 
-/** Whether kube-proxy, flannel and CoreDNS have their pods. These are read only if the status shows that some lack. @throws ProbeError */
+/**
+ * Whether kube-proxy, flannel and CoreDNS have their pods. These are read only if the status shows that some lack.
+ * @throws ProbeError
+ */
 export async function checkWorkloads(input: WorkloadInput): Promise<readonly Finding[]> {
   const found = ownWorkloads(input.cluster).map(async (own) => {
     const live = await readWorkload(input, own);

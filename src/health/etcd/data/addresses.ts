@@ -36,7 +36,11 @@ const peerText = ({ peerUrls }: Member): string => peerUrls.toSorted().join();
 
 const storedMember = ({ stored, desired }: MemberAddresses) => stored.find(({ name }) => name === desired.name);
 
-/** Pure. @param seen the members that do not work. @param nodes the number of control-plane nodes in the cluster file */
+/**
+ * Pure.
+ * @param seen the members that do not work.
+ * @param nodes the number of control-plane nodes in the cluster file
+ */
 export function findMove(seen: readonly MemberAddresses[], nodes: number): Move | undefined {
   const members = seen.flatMap((each) => {
     const { node, desired, confirmed, stored } = each;
@@ -55,7 +59,10 @@ export function findMove(seen: readonly MemberAddresses[], nodes: number): Move 
   };
 }
 
-/** Only a quorum can change the peer URL of a member. @param usable the nodes whose data counts for a quorum */
+/**
+ * Only a quorum can change the peer URL of a member.
+ * @param usable the nodes whose data counts for a quorum
+ */
 export const needsRestore = ({ members, voters }: Move, usable: readonly string[]): boolean =>
   usable.filter((name) => !members.some(({ node }) => node === name)).length < quorumOf(voters);
 
@@ -83,7 +90,11 @@ export function moveText({ members }: Pick<Move, 'members'>): string {
 
 type Facts = Pick<NodeFacts, 'current' | 'etcdData'>;
 
-/** Reads nothing from members that work. @param facts by node. @throws BootstrapError if a node cannot be read */
+/**
+ * Reads nothing from members that work.
+ * @param facts by node.
+ * @throws BootstrapError if a node cannot be read
+ */
 export async function observeMove(
   controlPlane: readonly ManagedNode[],
   facts: (node: string) => Facts | undefined,

@@ -27,7 +27,10 @@ function fnv64a(bytes: Buffer): bigint {
   return bytes.reduce((sum, byte) => BigInt.asUintN(64, (sum ^ BigInt(byte)) * 0x100000001b3n), 0xcbf29ce484222325n);
 }
 
-/** The last complete transaction. bbolt writes pages 0 and 1 in turns, and needs only one of them. @throws DamagedDatabase */
+/**
+ * The last complete transaction. bbolt writes pages 0 and 1 in turns, and needs only one of them.
+ * @throws DamagedDatabase
+ */
 function metaIn(head: Buffer) {
   const valid = [0, ...PAGE_SIZES].flatMap((offset) => {
     const meta = head.subarray(offset + HEADER_BYTES, offset + HEADER_BYTES + META_BYTES + 8);
@@ -143,11 +146,17 @@ export type ReadPart = (offset: number, bytes: number) => Promise<Buffer>;
 /** Levels of a tree that would be larger than any disk. */
 const MAX_DEPTH = 16;
 
-/** The last entry of a bucket, from a few pages; undefined if it has none. @throws DamagedDatabase */
+/**
+ * The last entry of a bucket, from a few pages; undefined if it has none.
+ * @throws DamagedDatabase
+ */
 export const lastEntry = async <T>(readPart: ReadPart, bucket: string, readEntry: ReadEntry<T>) =>
   (await readEntries(readPart, bucket, readEntry, (children) => children.slice(-1))).at(-1);
 
-/** The entries of a small bucket, from a few pages. @throws DamagedDatabase */
+/**
+ * The entries of a small bucket, from a few pages.
+ * @throws DamagedDatabase
+ */
 export const allEntries = <T>(readPart: ReadPart, bucket: string, readEntry: ReadEntry<T>) =>
   readEntries(readPart, bucket, readEntry, (children) => children);
 

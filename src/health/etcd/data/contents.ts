@@ -41,7 +41,10 @@ interface Write {
 
 const known = new WeakMap<SnapshotFile['read'], Promise<SnapshotContents>>();
 
-/** Reads a snapshot without etcd, which new machines do not have yet. Each one is read once. @throws DamagedDatabase */
+/**
+ * Reads a snapshot without etcd, which new machines do not have yet. Each one is read once.
+ * @throws DamagedDatabase
+ */
 export function contentsOf({ read }: Pick<SnapshotFile, 'read'>): Promise<SnapshotContents> {
   const produce = async (take: (piece: Buffer) => Promise<void>) => {
     for await (const piece of read()) await take(piece);
@@ -51,7 +54,10 @@ export function contentsOf({ read }: Pick<SnapshotFile, 'read'>): Promise<Snapsh
   return contents;
 }
 
-/** Like `contentsOf`, for data that is not stored. @param produce passes it to `take` in pieces */
+/**
+ * Like `contentsOf`, for data that is not stored.
+ * @param produce passes it to `take` in pieces
+ */
 export async function readContents(produce: Parameters<typeof readBuckets>[0]): Promise<SnapshotContents> {
   // there can be millions of writes, but far fewer keys
   const texts = new Map<string, string>();
@@ -118,7 +124,10 @@ export const lastRevision = (readPart: ReadPart): Promise<number | undefined> =>
 const revisionIn = (bytes: Buffer): number | undefined =>
   (bytes.length === 17 || bytes.length === 18) && bytes[8] === 0x5f ? Number(bytes.readBigUInt64BE(0)) : undefined;
 
-/** @param record an mvccpb.KeyValue. A restore adds an empty one. @returns undefined if it is not a valid write */
+/**
+ * @param record an mvccpb.KeyValue. A restore adds an empty one.
+ * @returns undefined if it is not a valid write
+ */
 function writeIn(at: Buffer, record: Buffer, shared: (text: string) => string): Write | undefined {
   const revision = revisionIn(at);
   const fields = revision === undefined ? undefined : fieldsIn(record);

@@ -63,7 +63,10 @@ export async function readDatabase<T>(
   throw new BootstrapError('refused', 'its database keeps changing while it is read', { node: name });
 }
 
-/** Reads the data of a member, and stores nothing. @throws only if interrupted */
+/**
+ * Reads the data of a member, and stores nothing.
+ * @throws only if interrupted
+ */
 export async function readMember(
   access: MemberAccess,
   node: ManagedNode,
@@ -81,7 +84,10 @@ export async function readMember(
   return { source: sourceOfMember(node), member: node.name, data: await read() };
 }
 
-/** What etcd and its files report about a member. A member that is only slow reports nothing. @throws BootstrapError if the node cannot be read */
+/**
+ * What etcd and its files report about a member. A member that is only slow reports nothing.
+ * @throws BootstrapError if the node cannot be read
+ */
 export async function reportOf(
   { name, node, agent }: ManagedNode,
   members: readonly EtcdMemberView[],

@@ -43,7 +43,10 @@ export const checkOidcIssuers = async ({
   };
 };
 
-/** https://openid.net/specs/openid-connect-discovery-1_0.html, section 4. @returns undefined if it works */
+/**
+ * https://openid.net/specs/openid-connect-discovery-1_0.html, section 4.
+ * @returns undefined if it works
+ */
 async function findOidcDiscoveryError(node: Pick<NodeClient, 'reach'>, { url, ca }: Issuer, signal: AbortSignal) {
   const { host, hostname, port, pathname } = new URL(url);
   const address = hostname.replace(/^\[|\]$/g, '');

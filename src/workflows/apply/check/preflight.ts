@@ -6,7 +6,10 @@ import { isWithin } from '../../../render/view/common.ts';
 import type { TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
 
-/** Checks the machines that were never set up as nodes. @param isAdvice failed checks are only warnings */
+/**
+ * Checks the machines that were never set up as nodes.
+ * @param isAdvice failed checks are only warnings
+ */
 export async function preflightTask(input: TaskInput, isAdvice: boolean): Promise<PlannedTask> {
   const { loaded, machines, newMachines, connections, signal } = input;
   const fresh = machines.filter(({ name }) => newMachines.has(name));

@@ -166,7 +166,10 @@ export const finishReplacementOverSsh: Task = async ({ space, loaded, rendered, 
   return { when: alwaysRun, run };
 };
 
-/** @param look returns what is still awaited. @throws BootstrapError `failed` after the timeout */
+/**
+ * @param look returns what is still awaited.
+ * @throws BootstrapError `failed` after the timeout
+ */
 async function awaitNewMachine(
   context: ApiTaskContext,
   node: string,

@@ -16,7 +16,10 @@ import type { NodeUpdateTask } from '../task.ts';
 export const stageDesiredFiles = ({ agent, fileSet, digest }: ManagedNode): Promise<number> =>
   agent.stage(fileSet, digest, thisUser());
 
-/** Updates the control-plane nodes and the etcd members. @param own what differs from `apply` */
+/**
+ * Updates the control-plane nodes and the etcd members.
+ * @param own what differs from `apply`
+ */
 export function createControlPlaneTask(own: Partial<RolloutRequest>): NodeUpdateTask {
   return {
     planNodes: async (input) => {

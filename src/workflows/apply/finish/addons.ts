@@ -29,7 +29,10 @@ import type { ApiTaskInput } from '../input.ts';
 import { openApiWithObjectLock, shouldApplyObjects } from '../objects/api-objects.ts';
 import { alwaysRun, defineApiTask } from '../task.ts';
 
-/** The files and charts to apply. @throws BootstrapError if one cannot be used */
+/**
+ * The files and charts to apply.
+ * @throws BootstrapError if one cannot be used
+ */
 export async function loadDesiredAddons(loaded: OwnAddons, builtin: readonly ClusterObject[]) {
   rejectLocked(loaded);
   const [files = [], charts] = [loaded.addons(), await loaded.renderCharts()];

@@ -131,7 +131,10 @@ async function approveValidCsrs({ run, results }: ApiTaskContext, { loaded, rend
 /** Timeout in seconds for a kubelet to serve a new certificate. */
 const SERVING_CERT_TIMEOUT_SECONDS = scaled(30);
 
-/** @param due nodes that have just received a certificate, or are about to. @returns nodes without one */
+/**
+ * @param due nodes that have just received a certificate, or are about to.
+ * @returns nodes without one
+ */
 async function awaitServingCertificates(
   { signal, waiting }: Run,
   { connections, rendered }: TaskInput,

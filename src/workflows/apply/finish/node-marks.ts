@@ -102,7 +102,10 @@ export const setLabelsAndTaints = defineApiTask(async (input) => {
   return { objects, notes, when: alwaysRun, run: (context) => patchLabelsAndTaints(context, input, due) };
 });
 
-/** The Nodes by name. Undefined if the run uses SSH and the API is unavailable. @param seconds to wait for an API server */
+/**
+ * The Nodes by name. Undefined if the run uses SSH and the API is unavailable.
+ * @param seconds to wait for an API server
+ */
 export async function readNodes(input: ApiTaskInput, seconds?: number) {
   const from = async (api: ReadingApi) => {
     const all = await listNodes(api, { signal: input.signal });

@@ -58,7 +58,10 @@ export const describeNodeRemovals = (nodes: readonly string[]): PlanPart => ({
   data: { departs: nodes },
 });
 
-/** Nodes that still exist in the cluster but not in the cluster file. @param former names that were in the cluster file before */
+/**
+ * Nodes that still exist in the cluster but not in the cluster file.
+ * @param former names that were in the cluster file before
+ */
 export async function listRemovedNodes(
   api: Pick<ApiClient, 'list'>,
   former: ReadonlySet<string>,
@@ -155,7 +158,10 @@ async function isEtcdMemberHost(agent: NodeAgent, { peerUrls }: EtcdMemberView):
   return peerUrls.some((url) => own?.split(',').includes(url));
 }
 
-/** Evicts the pods of a node and reports progress. @returns pods that may still run, because the kubelet does not respond */
+/**
+ * Evicts the pods of a node and reports progress.
+ * @returns pods that may still run, because the kubelet does not respond
+ */
 export function drainAndReport(
   { signal, waiting, warn }: Run,
   api: ApiClient,
@@ -173,7 +179,10 @@ export function drainAndReport(
   });
 }
 
-/** A warning about what a removed machine may still do, and how to reset it. @param object its Node, if the API had one */
+/**
+ * A warning about what a removed machine may still do, and how to reset it.
+ * @param object its Node, if the API had one
+ */
 export function buildCleanupWarning(
   node: string,
   object: Node | undefined,

@@ -90,7 +90,10 @@ const lacksNetwork = async (api: ApiClient, { networking }: Cluster): Promise<bo
 const objectOf = (objects: readonly Node[], { nodeName }: ManagedNode) =>
   objects.find((object) => nameOf(object) === nodeName);
 
-/** A kubelet registers only at startup, so a node that was added after the snapshot needs a restart. @returns the Nodes */
+/**
+ * A kubelet registers only at startup, so a node that was added after the snapshot needs a restart.
+ * @returns the Nodes
+ */
 async function registerNodes(run: Run, api: ApiClient, connections: Connections, needsRanges: boolean, permit: Permit) {
   const { signal } = run;
   const machines = [...connections.controlPlane, ...connections.workers].filter(({ fileSet }) =>

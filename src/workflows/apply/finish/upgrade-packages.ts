@@ -83,7 +83,10 @@ export async function upgradePackages(
   if (workers.length) await takeSteps(workers, run.signal, most);
 }
 
-/** A kubelet must not be newer than any kube-apiserver. @returns the nodes that must wait, with the reason */
+/**
+ * A kubelet must not be newer than any kube-apiserver.
+ * @returns the nodes that must wait, with the reason
+ */
 export async function findBlockedKubeletUpgrades(
   api: ApiClient,
   changes: readonly PackageChange[],
@@ -223,7 +226,10 @@ const willRecreateStaticPods = ({ program, from, to }: PackageVersionChange): bo
 /** Timeout in seconds for a node to become healthy with its previous version. */
 const ROLLBACK_TIMEOUT_SECONDS = scaled(120);
 
-/** Reinstalls the previous version, even if the user has interrupted the run. @returns the result as text, and whether something timed out */
+/**
+ * Reinstalls the previous version, even if the user has interrupted the run.
+ * @returns the result as text, and whether something timed out
+ */
 async function rollBackPackage({ onEvent }: Run, upgrade: NodeUpgrade, change: PackageVersionChange) {
   const { program, from } = change;
   const { name, packages } = upgrade.node;

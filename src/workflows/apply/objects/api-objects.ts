@@ -54,7 +54,10 @@ export const lockObjects = defineApiTask(async (input) => {
   return undefined;
 });
 
-/** The API for changes of objects, with their lock. @throws BootstrapError `locked`; `unreachable` */
+/**
+ * The API for changes of objects, with their lock.
+ * @throws BootstrapError `locked`; `unreachable`
+ */
 export async function openApiWithObjectLock(input: ApiTaskInput): Promise<LockedApi> {
   if (input.access === 'read-only' || !input.objectLock) throw new Error('a plan changes API objects');
   return lockedApi(input.objectLock, input.access === 'ssh' ? await readyApi(input.connections) : input.api);

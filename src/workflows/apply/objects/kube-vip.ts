@@ -63,7 +63,10 @@ export async function planRoleBindingDeletion(api: ObjectApi): Promise<readonly 
   return isOurs ? [deletionOf(ROLE_BINDING_REF)] : [];
 }
 
-/** Deletes the RoleBinding if the plan says so. @returns what was deleted */
+/**
+ * Deletes the RoleBinding if the plan says so.
+ * @returns what was deleted
+ */
 export async function deleteKubeVipRoleBinding(
   api: ObjectApi,
   planned: readonly ObjectChange[],

@@ -78,7 +78,10 @@ export const prePullStaticPodImages: Task = (input) => {
   return planImagePulls({ ...input, force: false }, (node) => byNode.get(node) ?? [], new Set(), undefined);
 };
 
-/** @param isNew machines that run no pods yet. @param pinned images that the kubelet must not delete */
+/**
+ * @param isNew machines that run no pods yet.
+ * @param pinned images that the kubelet must not delete
+ */
 async function planImagePulls(
   { changing, machines, loaded, force }: TaskInput,
   needed: (node: string) => readonly string[],
@@ -124,7 +127,10 @@ async function planImagePulls(
   };
 }
 
-/** Gets images onto a node, from the bundle or their registries. @throws BootstrapError `refused` if one is unavailable */
+/**
+ * Gets images onto a node, from the bundle or their registries.
+ * @throws BootstrapError `refused` if one is unavailable
+ */
 export async function ensureImages(run: Run, cluster: Cluster, node: ManagedNode, images: readonly string[]) {
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
   const { criSocket } = node.node.kubelet;

@@ -96,7 +96,10 @@ function listVersionChanges(
   ];
 }
 
-/** Whether containerd must be installed or replaced. @param isBundled its package comes from a bundle, which has only one version */
+/**
+ * Whether containerd must be installed or replaced.
+ * @param isBundled its package comes from a bundle, which has only one version
+ */
 export function shouldInstallContainerd(
   { version }: Pick<Cluster, 'version'>,
   { containerd: origin, containerdVersion: wanted }: PackageSettings,

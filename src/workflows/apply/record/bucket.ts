@@ -79,7 +79,10 @@ async function installPrograms({ packages }: ManagedNode, { loaded: { cluster } 
   if (small.length) await packages.clear();
 }
 
-/** Records the instance of the cluster on control-plane nodes that lack it. @param how the cluster begins, if it is new */
+/**
+ * Records the instance of the cluster on control-plane nodes that lack it.
+ * @param how the cluster begins, if it is new
+ */
 export const instanceTask =
   (how: 'created' | 'recovered'): Task =>
   async (input) => {

@@ -16,7 +16,10 @@ import type { TaskInput } from '../input.ts';
 import { openApiWithObjectLock } from '../objects/api-objects.ts';
 import { getRepairStage, getRepairTarget, getSystemdUnit, type NodeRepair, type Repair } from './table.ts';
 
-/** Does the repairs of a node, without any check. @returns the pods that the node has spared, because they work again */
+/**
+ * Does the repairs of a node, without any check.
+ * @returns the pods that the node has spared, because they work again
+ */
 export async function runRepairOperations(
   input: TaskInput,
   { nodeName, agent }: ManagedNode,
@@ -56,7 +59,10 @@ export async function isProcessResponsive(
   return !(await waitFor(look, { ...options, pauseMs: 1000 })).length;
 }
 
-/** Records the state of the node before its repair. @returns a check of what has restarted, which fails if that crashes again */
+/**
+ * Records the state of the node before its repair.
+ * @returns a check of what has restarted, which fails if that crashes again
+ */
 export async function createPostRestartCheck(input: TaskInput, node: ManagedNode, { repairs, pods }: NodeRepair) {
   const stages = repairs.map(getRepairStage);
   if (stages.includes('network')) return createFlannelCheck(input, node);

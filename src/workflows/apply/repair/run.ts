@@ -75,7 +75,10 @@ function recordRepairOutcome(
   context.results.repairs = [...results.values()];
 }
 
-/** Drops the repairs that these problems no longer call for. @returns the others, with their current problems */
+/**
+ * Drops the repairs that these problems no longer call for.
+ * @returns the others, with their current problems
+ */
 export function dropObsoleteRepairs(
   run: RepairContext,
   repairs: readonly Repair[],
@@ -186,7 +189,10 @@ interface RepairAttempt extends Pick<NodeRepair, 'node' | 'repairs'> {
   readonly isReady: () => Promise<CheckResult<Pending>>;
 }
 
-/** Passes the gates, looks again, and acts. @returns nothing if it has not acted */
+/**
+ * Passes the gates, looks again, and acts.
+ * @returns nothing if it has not acted
+ */
 async function startNodeRepair(
   run: RepairContext,
   planned: NodeRepair,
@@ -252,7 +258,10 @@ function buildSafetyCheckOptions(
   };
 }
 
-/** @param spared pods that were found working at the last moment. @returns the repairs that were made */
+/**
+ * @param spared pods that were found working at the last moment.
+ * @returns the repairs that were made
+ */
 function recordPerformedRepairs(
   run: RepairContext,
   { node, repairs }: NodeRepair,

@@ -84,7 +84,10 @@ export const getRepairId = ({ action, state, problem }: Repair): string => [acti
 /** Whether it stops nothing that responds: the process has exited, or is frozen. */
 export const isProcessDown = ({ state }: Pick<Repair, 'state'>): boolean => state === 'stopped' || state === 'frozen';
 
-/** The repairs of these problems on the chosen nodes. Pure. @param planOf undefined if the node does not change */
+/**
+ * The repairs of these problems on the chosen nodes. Pure.
+ * @param planOf undefined if the node does not change
+ */
 export function chooseRepairs(
   problems: readonly Problem[],
   nodes: readonly string[],

@@ -194,7 +194,10 @@ async function repeatPendingSmokeTest(input: TaskInput, context: TaskContext) {
   throw buildUntestedChangeError();
 }
 
-/** After the last change. @throws BootstrapError `failed`; the runner then rolls back */
+/**
+ * After the last change.
+ * @throws BootstrapError `failed`; the runner then rolls back
+ */
 export const testAfterChange: Task = (input) => ({
   when: alwaysRun,
   run: async (context) => {

@@ -54,7 +54,10 @@ export interface PrepareRequest {
   readonly dryRun: boolean;
   readonly force: boolean;
   readonly times: Pick<RolloutTimes, 'gate' | 'readySeconds'>;
-  /** Shows the plan and asks the user. @throws if the answer is no */
+  /**
+   * Shows the plan and asks the user.
+   * @throws if the answer is no
+   */
   readonly confirm: (plan: PlanWithChange) => Promise<void>;
 }
 

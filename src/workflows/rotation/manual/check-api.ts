@@ -37,7 +37,10 @@ import { CLOCK_TOLERANCE_MS, isSignedSince, kubeletFinding, lastKubeletCertifica
 import { bundlesInClusterInfo } from '../trust-findings.ts';
 import type { Evidence } from './evidence.ts';
 
-/** Checks what the API shows of the current phase. @throws ProbeError if it stops responding */
+/**
+ * Checks what the API shows of the current phase.
+ * @throws ProbeError if it stops responding
+ */
 export async function checkThroughApi(context: DirectContext, evidence: Evidence): Promise<void> {
   const { run, journal, rendered, api } = context;
   const nodes = await listNodesForRotation({ api, signal: run.signal });

@@ -44,7 +44,10 @@ export type ManualOutcome = { readonly journal: Journal; readonly unverified: re
   | { readonly kind: 'finished' }
 );
 
-/** Asks the user whether the current phase was delivered. @throws if not */
+/**
+ * Asks the user whether the current phase was delivered.
+ * @throws if not
+ */
 type Confirm = (journal: Journal, unverified: readonly string[]) => Promise<void>;
 
 /** @throws BootstrapError `refused` if `nodes/` would lack the keys */

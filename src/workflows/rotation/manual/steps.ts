@@ -49,7 +49,10 @@ const step = (action: DeliveryStep['action'], text: string, parts: Partial<Plann
   ...parts,
 });
 
-/** The steps that deliver the current phase, in their order. @param applyFlags more options for `bootstrap apply --objects` */
+/**
+ * The steps that deliver the current phase, in their order.
+ * @param applyFlags more options for `bootstrap apply --objects`
+ */
 export function listDeliverySteps(
   context: PhaseContext,
   changes: readonly PhaseChanges[],

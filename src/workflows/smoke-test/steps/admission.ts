@@ -31,7 +31,10 @@ export function judgeAdmissionRejection(message: string): TestOutcome {
   return POLICY_DENIAL_PATTERN.test(message) ? blockedOutcome(text) : failedOutcome(text);
 }
 
-/** Creates an object, unless it exists. @throws ProbeError */
+/**
+ * Creates an object, unless it exists.
+ * @throws ProbeError
+ */
 export async function tryCreateObject(
   input: AdmissionInput,
   path: string,
@@ -60,19 +63,28 @@ export async function tryCreateObject(
 
 const DRY_RUN = { dryRun: 'All' };
 
-/** A server-side dry run, which stores nothing. @throws ProbeError */
+/**
+ * A server-side dry run, which stores nothing.
+ * @throws ProbeError
+ */
 export function testPodAdmission(input: AdmissionInput, namespace: string, { metadata, spec = {} }: Pod) {
   const pod = { apiVersion: 'v1', kind: 'Pod', metadata: { ...metadata, generateName: `${TEST_APP_NAME}-` }, spec };
   return tryCreateObject(input, PATHS.pods.in(namespace), pod, DRY_RUN);
 }
 
-/** Most webhooks exempt kube-system. A denial shows that they are reached. @throws ProbeError */
+/**
+ * Most webhooks exempt kube-system. A denial shows that they are reached.
+ * @throws ProbeError
+ */
 export async function testWebhooks(input: AdmissionInput): Promise<TestOutcome> {
   const outcome = await testPodAdmission(input, 'default', TEST_POD);
   return outcome.text.includes('failed calling webhook') ? outcome : PASSED;
 }
 
-/** Whether a new pod of this workload would be admitted. @throws ProbeError */
+/**
+ * Whether a new pod of this workload would be admitted.
+ * @throws ProbeError
+ */
 export async function testWorkloadAdmission(input: AdmissionInput, own: OwnWorkload): Promise<TestOutcome> {
   const template = (await readWorkload(input, own))?.spec?.template;
   const outcome = template ? await testPodAdmission(input, own.namespace, template) : PASSED;
@@ -80,7 +92,10 @@ export async function testWorkloadAdmission(input: AdmissionInput, own: OwnWorkl
   return { ...outcome, text: `new pods of ${own.workload} cannot be created: ${outcome.text}` };
 }
 
-/** kube-proxy and flannel need privileges that the test pod does not have. @throws ProbeError */
+/**
+ * kube-proxy and flannel need privileges that the test pod does not have.
+ * @throws ProbeError
+ */
 export async function testDaemonSetAdmission(input: AdmissionInput, cluster: Cluster): Promise<TestOutcome> {
   const daemonSets = ownWorkloads(cluster).filter(({ kind }) => kind === 'DaemonSet');
   const outcomes = await Promise.all(daemonSets.map((own) => testWorkloadAdmission(input, own)));

@@ -141,7 +141,10 @@ async function testPeerConnections(
   return judgePeerConnections({ ...network, pods: excusedByPolicy }, untested);
 }
 
-/** The connections that need no new object, so they are also tested if a policy denies the test pod. @throws ProbeError */
+/**
+ * The connections that need no new object, so they are also tested if a policy denies the test pod.
+ * @throws ProbeError
+ */
 export async function testNodeNetwork(input: NetworkTestInput): Promise<readonly StepResult[]> {
   const cluster = await readNetworkInput(input);
   const { nodes, unchecked } = await checkNetwork({ ...cluster, sources: listEarlierSources(input) }, [input.machine]);

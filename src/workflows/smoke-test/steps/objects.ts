@@ -121,7 +121,10 @@ const DELETION_ORDER = [
   [PATHS.configMaps.in(NAMESPACE), PRIORITY_CLASSES_PATH],
 ];
 
-/** Deletes the objects of one test, or of all. @throws ProbeError */
+/**
+ * Deletes the objects of one test, or of all.
+ * @throws ProbeError
+ */
 export async function deleteTestObjects(api: ApiClient, name?: string): Promise<void> {
   const query = name ? buildInstanceSelector(name) : { labelSelector: `${APP_LABEL}=${TEST_APP_NAME}` };
   await mapConcurrent(DELETION_ORDER, async (paths: readonly string[]) => {

@@ -99,7 +99,10 @@ export function readTerraform(outputs: Json): Inventory {
 
 const isEmpty = (value: Json): boolean => !value || (typeof value === 'object' && !Object.keys(value).length);
 
-/** @param value addresses by name, a list of addresses, or one text with them. @param prefix for machines without a name */
+/**
+ * @param value addresses by name, a list of addresses, or one text with them.
+ * @param prefix for machines without a name
+ */
 function plainGroup(path: string, value: Json | undefined, prefix: string): readonly Machine[] {
   const list = typeof value === 'string' ? value.split(/[\s,]+/).filter(Boolean) : listAt(value);
   const entries = isMap(value) ? Object.entries(value) : list.map((each, i) => [`${prefix}${i + 1}`, each] as const);

@@ -34,7 +34,10 @@ export interface UnfinishedRollout extends Pick<WorkloadPlan, 'digest' | 'needsR
 export const REVERTED_ANNOTATION = 'reverted';
 const getRolloutAnnotationKey = ({ name }: OwnWorkload): string => `rollout-${name}`;
 
-/** @param rollout undefined when it has ended. @throws ProbeError */
+/**
+ * @param rollout undefined when it has ended.
+ * @throws ProbeError
+ */
 export async function writeRolloutAnnotation(api: ObjectApi, own: OwnWorkload, rollout: UnfinishedRollout | undefined) {
   await annotateRecord(api, getRolloutAnnotationKey(own), rollout && jsonText(rollout));
 }

@@ -74,7 +74,10 @@ const describeLostNodes = (nodes: readonly string[], what: string): TestOutcome 
   peers: nodes,
 });
 
-/** The time starts again whenever another pod is replaced. @returns the check that ends the wait */
+/**
+ * The time starts again whenever another pod is replaced.
+ * @returns the check that ends the wait
+ */
 async function pollRolloutUntilVerdict(
   job: PodRolloutInput,
   judge: (rollout: Rollout) => Promise<TestOutcome>,
@@ -170,7 +173,10 @@ async function replaceOrTestCanaryPod(job: PodRolloutInput, rollout: Rollout): P
   );
 }
 
-/** Replaces the pod of a DaemonSet on the canary. @returns undefined once a new pod works */
+/**
+ * Replaces the pod of a DaemonSet on the canary.
+ * @returns undefined once a new pod works
+ */
 export const awaitCanaryPod = (job: PodRolloutInput) =>
   pollRolloutUntilVerdict(job, (rollout) => replaceOrTestCanaryPod(job, rollout));
 

@@ -38,7 +38,10 @@ async function restoreObjects(
   if (needsRestart) await restartPods(api, own, signal);
 }
 
-/** Restores the previous versions of these workloads, and removes them from the run's change. @returns what has happened, as lines */
+/**
+ * Restores the previous versions of these workloads, and removes them from the run's change.
+ * @returns what has happened, as lines
+ */
 export async function rollBackWorkloads(
   input: ApiTaskInput,
   context: ApiTaskContext,
@@ -67,7 +70,10 @@ export async function rollBackWorkloads(
   }
 }
 
-/** The desired objects with their current data or pod template. @throws ProbeError */
+/**
+ * The desired objects with their current data or pod template.
+ * @throws ProbeError
+ */
 export async function readObjectsForRollback(
   api: ApiClient,
   { objects, needsRestart }: WorkloadPlan,

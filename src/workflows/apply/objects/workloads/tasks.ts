@@ -45,7 +45,10 @@ const CANARY_TIMEOUT_SECONDS = scaled(30);
 const listNodesWithReadyPod = (rollout: Rollout): readonly string[] =>
   [...rollout.current, ...rollout.outdated].filter(isServing).map(nodeNameOf);
 
-/** The first new pod of a DaemonSet should be on a node of the smoke test. @returns undefined if the workload does not exist */
+/**
+ * The first new pod of a DaemonSet should be on a node of the smoke test.
+ * @returns undefined if the workload does not exist
+ */
 async function awaitPodOnTestNode(
   api: ApiClient,
   { signal, change }: ApiTaskContext,
