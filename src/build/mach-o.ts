@@ -71,7 +71,10 @@ export function signProgram(unsigned: Buffer, identifier: string): Buffer {
   program.writeUInt32LE(signature.length, end + 12);
   resize(program, link, 1, size + signature.length);
 
-  const [ad_hoc, sha256, pageBits, mainProgram] = [2, 2, 12, 1n];
+  const ad_hoc = 2;
+  const sha256 = 2;
+  const pageBits = 12;
+  const mainProgram = 1n;
   const fields = [0xfade0c02, directory.length, 0x20400, ad_hoc, hashes, 88, 0, pages, size];
   fields.forEach((value, index) => {
     directory.writeUInt32BE(value, 4 * index);

@@ -75,7 +75,8 @@ export async function runForEach(
         const ran = await runProgram(argv, { opensKeys: true, signal: run.signal, maxBytes: 64 * MEBIBYTE });
         if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
         run.waiting(`${++done} of ${count(dirs.length, 'cluster')}`);
-        const [stdout, stderr] = [ran.stdout.toString().trimEnd(), ran.stderr.toString().trimEnd()];
+        const stdout = ran.stdout.toString().trimEnd();
+        const stderr = ran.stderr.toString().trimEnd();
         return { dir, exitStatus: ran.status ?? EXIT_STATUS.failed, stdout, stderr };
       },
       AT_ONCE,

@@ -22,7 +22,8 @@ interface Login {
 
 /** Reads a secret, and stores it in `pki/`, encrypted if the keys are. The cluster file must exist, but need not be valid yet. */
 export async function storeLogin(options: CommonOptions, command: string, login: Login, next: string): Promise<number> {
-  const [io, space] = [processIo(options), workspace(options)];
+  const io = processIo(options);
+  const space = workspace(options);
   const { file: path, name, user, secret, isValid = () => true } = login;
   readCurrent(space);
   await unlock(io, space);

@@ -56,7 +56,8 @@ export async function startProxy(api: ApiClient, guard: HelmGuard | undefined) {
   async function handle(incoming: IncomingMessage, outgoing: ServerResponse): Promise<void> {
     const { url = '', method = '', headers } = incoming;
     if (!url.startsWith(`${prefix}/`)) return void outgoing.writeHead(403).end();
-    const [path, body] = [url.slice(prefix.length), Buffer.concat(await incoming.toArray())];
+    const path = url.slice(prefix.length);
+    const body = Buffer.concat(await incoming.toArray());
     const own = await intercept(method, path.replace(/\?.*/s, ''), body).catch(
       (error: Error) => [403, failure(403, 'Forbidden', error.message)] as const,
     );

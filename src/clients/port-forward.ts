@@ -46,7 +46,8 @@ export async function forwardToPod(api: Connectable, target: PodPort, path: stri
     };
     const opened = new Set<number | undefined>();
     tunnel.on('message', (message: Buffer) => {
-      const [channel, content] = [message[0], message.subarray(1)];
+      const channel = message[0];
+      const content = message.subarray(1);
       if (!opened.has(channel)) opened.add(channel);
       else if (channel !== DATA_CHANNEL) fail(content.toString());
       else if (!client.write(content)) tunnel.pause();

@@ -192,7 +192,8 @@ function noProxy(spec: Tree, endpoint: ReturnType<typeof parseEndpoint>, nodes: 
 }
 
 function buildEtcd(etcd: Tree | undefined, name: string, { cas }: SpecContents): ClusterEtcd {
-  const [external, backup] = [at(etcd, ['external']), at(etcd, ['backup'])];
+  const external = at(etcd, ['external']);
+  const backup = at(etcd, ['backup']);
   const bucket = at(backup, ['s3']);
   const s3 = bucket && {
     ...{ region: 'us-east-1', ...checked<Pick<S3Settings, 'endpoint' | 'bucket'>>(bucket) },
@@ -226,7 +227,8 @@ function buildPackages(
     choices: containerdChoices(version),
   };
   const originOf = (program: string, repository: string): PackageOrigin => {
-    const [source, sha256] = [text(program, 'source'), text(program, 'sha256')];
+    const source = text(program, 'source');
+    const sha256 = text(program, 'sha256');
     if (source) return { kind: files.has(source) ? 'file' : 'url', place: files.get(source) ?? source, sha256 };
     return {
       kind: 'repository',
@@ -411,7 +413,8 @@ function blocksOf(spec: MapTree, node: Tree): MapTree {
     entries.set(name, mergeTrees(at(spec, path), at(node, path)) ?? empty);
   }
   const blocks: MapTree = { kind: 'map', path: node.path, origin: node.origin, entries };
-  const [provider, id] = [at(spec, ['cloudProvider']), at(node, ['providerID'])];
+  const provider = at(spec, ['cloudProvider']);
+  const id = at(node, ['providerID']);
   const withFlag = provider ? setAt(blocks, ['kubelet', 'extraArgs', 'cloud-provider'], provider) : blocks;
   return (id ? setAt(withFlag, ['kubelet', 'config', 'providerID'], id) : withFlag) as MapTree;
 }

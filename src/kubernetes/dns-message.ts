@@ -25,7 +25,8 @@ export function readDnsResponse(message: Buffer) {
     const addresses: string[] = [];
     for (let left = message.readUInt16BE(6); left > 0; left--) {
       at = afterName(message, at);
-      const [type, length] = [message.readUInt16BE(at), message.readUInt16BE(at + 8)];
+      const type = message.readUInt16BE(at);
+      const length = message.readUInt16BE(at + 8);
       at += 10 + length;
       if (at > message.length) return undefined;
       const value = message.subarray(at - length, at).toString('hex');

@@ -212,7 +212,8 @@ export function parseFacts(output: string): NodeFacts {
     one('instance'),
     one('pending/problem'),
   ];
-  const [directory, pending] = [one('directory'), one('pending/record')];
+  const directory = one('directory');
+  const pending = one('pending/record');
   const [wanted = '', owner = '', path = ''] = one('shut-out') ?? [];
   const failedRepairs = all('repair')
     .filter(([boot, revision]) => boot === bootId && revision === (current ?? '0'))

@@ -171,7 +171,8 @@ function collectOutput(child: Record<'stdout' | 'stderr', Readable | null>, maxB
     });
     return chunks;
   };
-  const [stdout, stderr] = [collect(child.stdout), collect(child.stderr)];
+  const stdout = collect(child.stdout);
+  const stderr = collect(child.stderr);
   return () => ({ stdout: Buffer.concat(stdout), stderr: Buffer.concat(stderr) });
 }
 

@@ -97,7 +97,8 @@ export function attachShell(child: Program, key: string): Shell {
     let began = false;
     const collect = (stream: Readable) => {
       const chunks: Buffer[] = [];
-      let [bytes, tail] = [0, ''];
+      let bytes = 0;
+      let tail = '';
       stream.on('data', (chunk: Buffer) => {
         chunks.push(chunk);
         bytes += chunk.length;
@@ -117,7 +118,8 @@ export function attachShell(child: Program, key: string): Shell {
       });
       return chunks;
     };
-    const [out, error] = [collect(stdout), collect(stderr)];
+    const out = collect(stdout);
+    const error = collect(stderr);
     const size = input?.length ? [input.length, 1] : [1, 0];
     stdin.write(`${key} ${shellLine([mark, seconds, ...size, ...argv.map(encodeArgument)].map(String), false)}\n`);
     await new Promise<void>((resolve) => {
@@ -129,7 +131,8 @@ export function attachShell(child: Program, key: string): Shell {
     for (const stream of [stdout, stderr]) stream.removeAllListeners('data');
     const text = Buffer.concat(error).toString('utf8');
     const between = (all: Buffer) => {
-      const [first, last] = [all.indexOf(`${mark}\n`), all.lastIndexOf(`${mark} end `)];
+      const first = all.indexOf(`${mark}\n`);
+      const last = all.lastIndexOf(`${mark} end `);
       return all.subarray(first < 0 ? 0 : first + mark.length + 1, last < 0 ? undefined : last);
     };
     return {

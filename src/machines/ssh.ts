@@ -241,8 +241,10 @@ class SshConnection {
   }
 
   async #login(closing: AbortSignal): Promise<void> {
-    const [party, ssh] = [this.#party, this.#ssh];
-    const [mark, key] = [newMark(), newMark()];
+    const party = this.#party;
+    const ssh = this.#ssh;
+    const mark = newMark();
+    const key = newMark();
     const seconds = scaled(LOGIN_SECONDS);
     const late = AbortSignal.timeout(seconds * 1000);
     const signal = AbortSignal.any([late, closing]);

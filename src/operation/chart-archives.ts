@@ -80,7 +80,8 @@ async function download({ chart, repository, version }: Chart, { hosts }: Regist
   const host = (repository || chart).split('/')[2] ?? '';
   const { ca, caName = '', isPlain = false } = hosts.get(host) ?? {};
   const dir = makeRunDir(undefined);
-  const [caFile, destination] = [join(dir, 'ca.crt'), join(dir, 'chart')];
+  const caFile = join(dir, 'ca.crt');
+  const destination = join(dir, 'chart');
   try {
     mkdirSync(destination);
     // it replaces the CAs of the machine, and a registry may redirect to a public server

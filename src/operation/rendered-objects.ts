@@ -57,7 +57,8 @@ export function objectChanges(
   now: ReadonlyMap<string, string>,
 ): readonly ObjectChange[] {
   return [...new Set([...now.keys(), ...old.keys()])].flatMap((name) => {
-    const [before, after] = [old.get(name), now.get(name)];
+    const before = old.get(name);
+    const after = now.get(name);
     const kind = before === undefined ? 'create' : after === undefined ? 'remove' : 'change';
     return before === after ? [] : [{ kind, name, before, after }];
   });

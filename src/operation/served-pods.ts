@@ -32,7 +32,8 @@ export const serveFolder = ({ space }: Pick<RenderedCluster, 'space'>): string =
 /** @param chosen nodes whose pods may change */
 export function planServeFolder(directory: RenderedCluster, chosen: ReadonlySet<string>): ServePlan {
   const root = serveFolder(directory);
-  const [index, wanted] = [publishedIndex(root), wantedServed(directory)];
+  const index = publishedIndex(root);
+  const wanted = wantedServed(directory);
   const changes = planServed(root, wanted, chosen);
   const outdated = changes.length ? [`the pods of ${listed(changes.map(({ node }) => node))}`] : [];
   if (index && wanted) {
@@ -71,7 +72,8 @@ export async function renewServedCertificate(
   directory: RenderedCluster,
 ): Promise<{ readonly isRenewed: boolean; readonly warnings: readonly Diagnostic[] }> {
   const root = serveFolder(directory);
-  const [index, wanted] = [publishedIndex(root), wantedServed(directory)];
+  const index = publishedIndex(root);
+  const wanted = wantedServed(directory);
   if (!index || !wanted || index.tls.certificate === sha256(wanted.tls.certificate))
     return { isRenewed: false, warnings: [] };
   const keep = (reason: string) => ({

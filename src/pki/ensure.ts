@@ -257,7 +257,8 @@ function serviceAccountAdvice(key: SecretPem, { serviceAccountAlgorithm: wanted 
 
 /** etcd gives full access to every client with a certificate of a CA that it trusts. */
 function sharedAdvice({ authorities }: ParsedPki, store: PkiStore): readonly Diagnostic[] {
-  const [cluster, etcd] = [authorities.get('kubernetes'), authorities.get('etcd')];
+  const cluster = authorities.get('kubernetes');
+  const etcd = authorities.get('etcd');
   if (!cluster || !etcd || !shareAuthority(cluster.bundle, etcd.bundle)) return [];
   const text = 'etcd trusts the cluster CA: every kubelet can read and change all stored data';
   const hint = '`bootstrap certs rotate-ca etcd --apply` creates a separate CA for etcd';

@@ -84,13 +84,15 @@ export async function importPki(
   for (const authority of given.authorities.values()) {
     const { entry, key } = authority;
     const certificate = findUsedSigner(authority, source, store) ?? authority.certificate;
-    const [certificateFile, keyFile] = [`${entry.path}.crt`, `${entry.path}.key`];
+    const certificateFile = `${entry.path}.crt`;
+    const keyFile = `${entry.path}.key`;
     if (!certificate) {
       if (key || entry.name === 'kubernetes' || source.leaves) diagnostic(certificateFile, 'is missing');
       else notFound(certificateFile, 'a new CA will be generated');
       continue;
     }
-    const [file, bundleFile] = [source.shown(certificateFile), `${entry.path}-bundle.crt`];
+    const file = source.shown(certificateFile);
+    const bundleFile = `${entry.path}-bundle.crt`;
     const known = [...authority.bundle, ...authority.chain];
     const issuers = findIssuers([certificate], known);
     const ca = { name: entry.name, file, certificate, key, issuers };

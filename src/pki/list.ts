@@ -106,7 +106,8 @@ interface ListedKeys extends Pick<ListedCertificate, 'path' | 'hasKey' | 'proble
 }
 
 function listKeys(store: PkiStore): ListedKeys {
-  const [key, accepted] = [store.read(SERVICE_ACCOUNT.key), store.read(SERVICE_ACCOUNT.publicKeys)];
+  const key = store.read(SERVICE_ACCOUNT.key);
+  const accepted = store.read(SERVICE_ACCOUNT.publicKeys);
   const problems: string[] = key ? [] : [MISSING];
   const damagedKey = ({ message }: PemError) => problems.push(message);
   const own = key && !key.isLocked && unlessDamaged(() => privateKey(new SecretPem(key.text)), damagedKey);
@@ -175,7 +176,9 @@ interface ListedAuthority extends Pick<ListedCertificate, 'authority' | 'age' | 
  * @param store with the overlay of a rotation, if there is one
  */
 function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly ListedAuthority[] {
-  const [file, bundleFile, newFile] = [`${entry.path}.crt`, `${entry.path}-bundle.crt`, `${NEW}/${entry.path}.crt`];
+  const file = `${entry.path}.crt`;
+  const bundleFile = `${entry.path}-bundle.crt`;
+  const newFile = `${NEW}/${entry.path}.crt`;
   const hasKey = (path: string) => store.read(path.replace(/crt$/, 'key')) !== undefined;
   const { name: authority } = entry;
   const damaged: ListedAuthority[] = [];
@@ -204,7 +207,8 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
   const others = fresh.length ? found.filter((each) => !hasCertificate(fresh, each)) : [];
   const old = others.find((each) => hasCertificate(own, each)) ?? others[0];
   const listed = found.map((certificate): ListedAuthority => {
-    const [isIssuing, isNew] = [hasCertificate(own, certificate), hasCertificate(fresh, certificate)];
+    const isIssuing = hasCertificate(own, certificate);
+    const isNew = hasCertificate(fresh, certificate);
     const isTrusted = hasCertificate(bundle.length ? bundle : own, certificate);
     const roles = [...(isIssuing ? (['issues', 'signs'] as const) : []), ...(isTrusted ? (['trusted'] as const) : [])];
     return {

@@ -145,7 +145,8 @@ class PkiReader {
   }
 
   authority(entry: AuthorityEntry, isImported: boolean): StoredAuthority {
-    const [certificateFile, keyFile] = [`${entry.path}.crt`, `${entry.path}.key`];
+    const certificateFile = `${entry.path}.crt`;
+    const keyFile = `${entry.path}.key`;
     const bundleFile = `${entry.path}-bundle.crt`;
     const own = this.#certificates(certificateFile);
     // with more than one, kube-controller-manager does not start: "expected 1 certificate, found 2"

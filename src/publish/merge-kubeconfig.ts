@@ -70,7 +70,8 @@ const entryOf = (config: JsonMap, kind: Kind, name: string) =>
 function merged(present: JsonMap, added: JsonMap): JsonMap {
   const lists = KINDS.map((kind) => {
     const updated = entriesOf(present, kind).map((old) => {
-      const [before, fields] = [below(old, kind), below(entryOf(added, kind, nameOf(old)), kind)];
+      const before = below(old, kind);
+      const fields = below(entryOf(added, kind, nameOf(old)), kind);
       if (!isMap(fields)) return old;
       return {
         name: nameOf(old),
@@ -95,7 +96,8 @@ function keptFields(
 
 /** A user's old way to log in must not remain, except for the client secret that was added for the same issuer and client. */
 function keptSecret(old: JsonMap, fields: JsonMap): JsonMap {
-  const [exec, args] = [below(fields, 'exec'), listAt(fields, 'exec', 'args')];
+  const exec = below(fields, 'exec');
+  const args = listAt(fields, 'exec', 'args');
   const argsOf = (user: JsonMap, flag: RegExp) => listAt(user, 'exec', 'args').filter((arg) => flag.test(`${arg}`));
   const client = /^--oidc-(?:issuer-url|client-id)=/;
   if (!isMap(exec) || !sameJson(argsOf(old, client), argsOf(fields, client))) return fields;

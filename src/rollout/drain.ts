@@ -260,7 +260,8 @@ async function evict(api: ApiClient, pod: Pod, signal: AbortSignal, isDryRun = f
   // `isPermanent`: retrying does not help
   const kept = { pod: fullName(pod), why: 'has not terminated yet', byBudget: false, isPermanent: false };
   if (isTerminating(pod)) return kept;
-  const [namespace, name] = [namespaceOf(pod), nameOf(pod)];
+  const namespace = namespaceOf(pod);
+  const name = nameOf(pod);
   const path = `${PATHS.pods.named(namespace, name)}/eviction`;
   const body = {
     apiVersion: 'policy/v1',

@@ -23,7 +23,8 @@ export function findRenewedPaths(changes: readonly FileChange[], newer: 'before'
   if (rewritten.some(({ path }) => isTrust(path))) return [];
   const renewed = rewritten.flatMap(({ path, certificates }) => {
     if (!certificates || !isOfPki(path)) return [];
-    const [[fresh], [old]] = [certificates[newer], certificates[newer === 'after' ? 'before' : 'after']];
+    const [fresh] = certificates[newer];
+    const [old] = certificates[newer === 'after' ? 'before' : 'after'];
     if (!fresh || !old || fresh.notAfter < old.notAfter) return [];
     if (!isDeepStrictEqual(identify(certificates.before), identify(certificates.after))) return [];
     const pair = rewritten.filter((each) => [path, path.replace(/\.crt$/, '.key')].includes(each.path));

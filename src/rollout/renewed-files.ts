@@ -148,7 +148,8 @@ export function asDesired(
 ): NodeFile | undefined {
   const next = fileAt(desired, manifest.path);
   if (!next) return undefined;
-  const [pod, nextPod] = [readManifest(manifest.content), readManifest(next.content)];
+  const pod = readManifest(manifest.content);
+  const nextPod = readManifest(next.content);
   if (!pod || !nextPod) return undefined;
   if (!sameJson(essence(withoutDigests(pod)), essence(withoutDigests(nextPod)))) return undefined;
   return desiredInputs(manifest, files, desired) === undefined ? undefined : { ...manifest, content: next.content };

@@ -62,7 +62,8 @@ export async function createToken(api: ObjectApi, options: TokenOptions): Promis
   const { description = '', random } = options;
   const expires = expiryOf(options);
   for (let attempt = 1; ; attempt++) {
-    const [id, secret] = [options.id ?? randomWord(6, random), randomWord(16, random)];
+    const id = options.id ?? randomWord(6, random);
+    const secret = randomWord(16, random);
     const body = secretOf(id, {
       'auth-extra-groups': TOKEN_GROUP,
       ...(description && { description }),

@@ -156,7 +156,8 @@ export function uniqueDiagnostics(diagnostics: readonly Diagnostic[]): readonly 
   }
   const place = (f: Diagnostic) => (f.at && 'place' in f.at.origin ? f.at.origin.place : undefined);
   return [...seen.values()].sort((a, b) => {
-    const [p, q] = [place(a), place(b)];
+    const p = place(a);
+    const q = place(b);
     if (!p || !q) return Number(!p) - Number(!q);
     // the first call of localeCompare takes 5 ms
     return (p.file === q.file ? 0 : p.file.localeCompare(q.file)) || p.line - q.line || p.column - q.column;

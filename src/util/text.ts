@@ -2,7 +2,8 @@ const UNITS = ['KiB', 'MiB', 'GiB', 'TiB'] as const;
 
 /** `24 MiB`, `1.5 GiB`. */
 export function bytesInWords(bytes: number): string {
-  let [value, unit] = [bytes / 1024, 0];
+  let value = bytes / 1024;
+  let unit = 0;
   while (value >= 1024 && unit < UNITS.length - 1) [value, unit] = [value / 1024, unit + 1];
   if (bytes < 1024) return `${Math.max(0, Math.round(bytes))} bytes`;
   return `${value < 10 ? Number(value.toFixed(1)) : Math.round(value)} ${UNITS[unit]}`;

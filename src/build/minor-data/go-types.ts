@@ -113,10 +113,13 @@ function memoryOf(path: string) {
     throw new Error(`${path} is not a 64-bit Linux program: use the programs for amd64 or arm64`);
   const sections = Array.from({ length: file.readUInt16LE(60) }, (_, i) => {
     const at = wordAt(file, 40) + 64 * i;
-    const [address, offset, size] = [wordAt(file, at + 16), wordAt(file, at + 24), wordAt(file, at + 32)];
+    const address = wordAt(file, at + 16);
+    const offset = wordAt(file, at + 24);
+    const size = wordAt(file, at + 32);
     return { type: file.readUInt32LE(at + 4), address, bytes: file.subarray(offset, offset + size) };
   });
-  const [PROGBITS, RELA] = [1, 4];
+  const PROGBITS = 1;
+  const RELA = 4;
   const loaded = sections.filter(({ type, address }) => type === PROGBITS && address > 0);
   const start = Math.floor(Math.min(...loaded.map(({ address }) => address)) / 8) * 8;
   const memory = Buffer.alloc(Math.max(...loaded.map(({ address, bytes }) => address + bytes.length)) - start);

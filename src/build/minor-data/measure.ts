@@ -36,7 +36,8 @@ export async function measure(programs: Programs, version: string, other: MinorD
   const { apiVersions, metrics } = await askApiServer(programs, Object.keys(other.apiVersions));
   const gates = featureGates(programs, help('kube-apiserver'), metrics);
   for (const program of PROGRAMS) {
-    const [own, common] = [gatesInHelp(help(program)), gatesInHelp(help('kube-apiserver'))];
+    const own = gatesInHelp(help(program));
+    const common = gatesInHelp(help('kube-apiserver'));
     for (const gate of Object.keys({ ...own, ...common }).filter((name) => !own[name] || !common[name]))
       toCheck.push(
         `featureGates ${gate}: only one of ${program} and kube-apiserver has it; see NOT_EVERYWHERE in gates.ts`,

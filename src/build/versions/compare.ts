@@ -44,7 +44,8 @@ export async function compare(ours: DefaultVersions, upstream: Upstream, now: nu
     return newest;
   };
 
-  const [servers, ends] = [await upstream.tags('registry.k8s.io/kube-apiserver'), await endsOfLife(upstream)];
+  const servers = await upstream.tags('registry.k8s.io/kube-apiserver');
+  const ends = await endsOfLife(upstream);
   const kubernetes = await mapValues(ours.kubernetes, async (minor, each) => {
     const name = `kubernetes ${minor}`;
     const newest = newestPatch(name, each.newest, servers);

@@ -11,7 +11,8 @@ type Copy = readonly [files: readonly string[], pattern: RegExp, value: string |
 export function copiesOf(versions: DefaultVersions): readonly Copy[] {
   const { default: minor, kubernetes, containerd, etcd, cilium, helm } = versions;
   const minors = Object.keys(kubernetes);
-  const [current, previous] = [kubernetes[minor], kubernetes[minors[minors.indexOf(minor) - 1] ?? '']];
+  const current = kubernetes[minor];
+  const previous = kubernetes[minors[minors.indexOf(minor) - 1] ?? ''];
   const etcdTag = new Map(Object.entries(etcd)).get(current?.etcd ?? '');
   const etcdVersion = etcdTag?.replace(/-.*/, '');
   const docs = (...pages: readonly string[]) => pages.map((page) => `docs/guides/${page}.md`);

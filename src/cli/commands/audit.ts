@@ -68,7 +68,8 @@ function linesOf(opened: OpenedCluster, finding: AuditFinding): readonly AuditLi
   }
   const lines = new Map<string, AuditLine>();
   for (const node of nodes) {
-    const [why, remedy] = [whySo(flagOf(opened, finding, node)), remedyOn(node)];
+    const why = whySo(flagOf(opened, finding, node));
+    const remedy = remedyOn(node);
     const key = `${why.reason}\n${finding.verdict === 'pass' ? '' : remedy}`;
     lines.set(key, { ...finding, ...why, remedy, nodes: [...(lines.get(key)?.nodes ?? []), node] });
   }

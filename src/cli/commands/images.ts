@@ -101,7 +101,8 @@ export function mirrorImages(options: OptionsOf<typeof IMAGES_MIRROR_OPTIONS>, r
 
 /** `images login`: stores a login for registries. */
 export function login(options: OptionsOf<typeof IMAGES_LOGIN_OPTIONS>, name = ''): Promise<number> {
-  const [ofName, ofUser] = [FORMATS['login-name']?.(name), FORMATS['login-user']?.(options.username)];
+  const ofName = FORMATS['login-name']?.(name);
+  const ofUser = FORMATS['login-user']?.(options.username);
   if (ofName || ofUser) throw new BootstrapError('usage', ofName ? `the argument ${ofName}` : `--username ${ofUser}`);
   const entry = { file: loginFile(name), name, user: options.username, secret: 'password' };
   return storeLogin(options, 'images login', entry, 'name it in spec.registries (credentials)');

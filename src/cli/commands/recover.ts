@@ -34,7 +34,8 @@ const COMMAND = 'bootstrap recover';
 /** `recover`: repairs a cluster that has lost its etcd quorum or data, without using its API. */
 export async function recover(options: RecoverOptions): Promise<number> {
   const { from, address = [] } = options;
-  const [io, space] = [processIo(options), workspace(options)];
+  const io = processIo(options);
+  const space = workspace(options);
   checkSshOptions(options);
   if (options.dryRun) return prove(io, space, options);
   if (from !== undefined && isS3Url(from) && !existsSync(space.clusterFile)) {
@@ -103,7 +104,8 @@ async function prove(io: Io, space: Workspace, options: RecoverOptions): Promise
   const opened = isS3Url(from) && !existsSync(space.clusterFile) ? undefined : await openCluster(options, 'keep');
   const backups = await withRun(io, { command: COMMAND }, async (run): Promise<readonly ProvenBackup[]> => {
     if (!opened || isS3Url(from)) return proveBucket(run, opened, from, opener);
-    const [own, shown] = [await renderInMemory(opened), space.show(space.dir) || '.'];
+    const own = await renderInMemory(opened);
+    const shown = space.show(space.dir) || '.';
     rejectIncomplete(own, 'the cluster directory');
     return [proofOf(own, await fetchChecked(run, own, from), from, shown)];
   });

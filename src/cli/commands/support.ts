@@ -31,7 +31,8 @@ import { statusData } from './status.ts';
 
 /** `support`: writes an archive for a bug report. Whatever cannot be read is replaced by its error. */
 export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promise<number> {
-  const [io, space] = [processIo(options), workspace(options)];
+  const io = processIo(options);
+  const space = workspace(options);
   const name = `support-${timeInName(Date.now())}`;
   const file = resolve(options.out ?? `${name}.tar.gz`);
   if (existsSync(file))

@@ -27,7 +27,8 @@ if (help === undefined) {
 
 /** The help text generated at build time, if only help was requested and the terminal is wide enough for it. */
 function readyHelp(): string | undefined {
-  const [last, words] = [argv.at(-1), argv.slice(0, -1)];
+  const last = argv.at(-1);
+  const words = argv.slice(0, -1);
   const asked = last === undefined || last === '--help' || last === '-h';
   return asked && (process.stdout.columns ?? 80) >= 80 ? HELP[words.join(' ')] : undefined;
 }

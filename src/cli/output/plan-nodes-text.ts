@@ -247,7 +247,8 @@ function fingerprints({ before, after }: FileChange): string {
 }
 
 function certificateWords({ before, after, at }: CertificatesChange): string {
-  const [old, now] = [before[0], after[0]];
+  const old = before[0];
+  const now = after[0];
   if (old && now && before.length === 1 && after.length === 1) return changeWords(old, now, at);
   const summary = (each: CertificateFacts) => `${each.subject}, valid to ${validity(each, at)}`;
   const among = (list: readonly CertificateFacts[], each: CertificateFacts) =>

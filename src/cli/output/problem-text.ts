@@ -80,7 +80,8 @@ const textOf = (group: ProblemGroup): string => `${subjectText(group)}${group.wh
 
 /** `cp3 etcd: `, `etcd on cp1 and cp2: `, `cp1, cp2 and cp3: `, `etcd: `, ''. */
 function subjectText({ severity, component, pod, nodes }: ProblemGroup): string {
-  const [names, subject] = [listed(nodes, 4), component ?? pod];
+  const names = listed(nodes, 4);
+  const subject = component ?? pod;
   const isPlace = subject !== undefined && (nodes.length > 1 || !severity);
   const who = isPlace ? `${subject} on ${names}` : [names, subject].filter(Boolean).join(' ');
   return who && `${who}: `;

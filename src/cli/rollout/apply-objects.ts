@@ -20,7 +20,8 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
   // a dry run does not wait for the API, unless --timeout is set
   const seconds = dryRun && options.timeout === undefined ? 0 : bootSeconds(options);
   const { io, space, loaded, cluster } = await openCluster(options);
-  const [sayOfApi, sayOfNodes] = [waitingLine(io), waitingLine(io)];
+  const sayOfApi = waitingLine(io);
+  const sayOfNodes = waitingLine(io);
   const locked = dryRun || options.frozen ? undefined : space;
   const { planned, ...applied } = await withRun(io, { command: 'bootstrap apply --objects', locked }, (run) =>
     applyOnlyObjects(run, {

@@ -16,8 +16,10 @@ export function* checkNetworking(spec: MapTree): Generator<Diagnostic> {
   const port = at(spec, ['networking', 'vxlanPort']);
   if (port && asText(at(spec, ['networking', 'plugin'])) !== 'flannel')
     yield errorAt(port, 'has no effect without flannel', 'add `plugin: flannel`');
-  const [serviceTree, podTree] = [at(spec, ['networking', 'serviceSubnet']), at(spec, ['networking', 'podSubnet'])];
-  const [services, pods] = [cidrsIn(asText(serviceTree) ?? ''), cidrsIn(asText(podTree) ?? '')];
+  const serviceTree = at(spec, ['networking', 'serviceSubnet']);
+  const podTree = at(spec, ['networking', 'podSubnet']);
+  const services = cidrsIn(asText(serviceTree) ?? '');
+  const pods = cidrsIn(asText(podTree) ?? '');
   if (serviceTree) yield* checkServices(spec, serviceTree, services);
   if (podTree && pods.length) yield* checkPods(podTree, pods, services);
   for (const node of asList(at(spec, ['nodes']))) yield* checkNode(node, services, pods);

@@ -68,7 +68,8 @@ function* checkAddresses(node: Tree, first: Tree | undefined): Generator<Diagnos
     // kubeadm's and etcd's rule
     if (why) yield errorAt(tree, `${JSON.stringify(text)} is ${why}; other nodes cannot connect to it`);
   }
-  const [[family, second], [wanted]] = [families(node), families(first)];
+  const [family, second] = families(node);
+  const [wanted] = families(first);
   const [, other] = addresses;
   if (isAddress(asText(other) ?? '') && family === second) {
     const message = `${JSON.stringify(asText(other))} is a second IPv${family} address`;
@@ -98,7 +99,8 @@ function* checkTransport(spec: MapTree, nodes: readonly Tree[]): Generator<Diagn
 function* duplicateTaints(node: Tree): Generator<Diagnostic> {
   const seen = new Set<string>();
   for (const taint of asList(at(node, ['taints']))) {
-    const [name, effect] = [asText(at(taint, ['key'])), asText(at(taint, ['effect']))];
+    const name = asText(at(taint, ['key']));
+    const effect = asText(at(taint, ['effect']));
     if (name === undefined || effect === undefined) continue;
     const key = `${name}:${effect}`;
     if (seen.has(key)) yield errorAt(taint, `the taint ${key} is listed twice`);

@@ -165,11 +165,13 @@ function* checkHaproxy(spec: MapTree, tree: Tree, { host, port }: HostPort, bind
 }
 
 function* checkEtcd(spec: MapTree): Generator<Diagnostic> {
-  const [external, recipients] = [at(spec, ['etcd', 'external']), at(spec, ['etcd', 'backup', 'recipients'])];
+  const external = at(spec, ['etcd', 'external']);
+  const recipients = at(spec, ['etcd', 'backup', 'recipients']);
   if (recipients && !at(spec, ['etcd', 'backup', 's3']))
     yield errorAt(recipients, 'has no effect: only uploaded snapshots are encrypted', 'add spec.etcd.backup.s3');
   if (!external) return;
-  const [own, backup] = [at(spec, ['etcd', 'local']), at(spec, ['etcd', 'backup'])];
+  const own = at(spec, ['etcd', 'local']);
+  const backup = at(spec, ['etcd', 'backup']);
   if (own) yield errorAt(own, 'conflicts with spec.etcd.external', 'etcd is either local or external: remove one');
   if (backup) {
     const why = 'control-plane nodes take snapshots only of their own etcd members';
@@ -209,14 +211,16 @@ function* checkPackages(spec: MapTree): Generator<Diagnostic> {
     yield errorAt(apt, 'ends with a distribution', 'remove that part: each machine adds its own');
   if (asText(apt)?.startsWith('http:'))
     yield warningAt(apt, 'uses http: an attacker in the network could replace its key', 'use https');
-  const [source, sum] = [field('containerd', 'source'), field('containerd', 'sha256')];
+  const source = field('containerd', 'source');
+  const sum = field('containerd', 'sha256');
   if (Boolean(source) !== Boolean(sum))
     yield errorAt(containerd, `"${source ? 'sha256' : 'source'}" is missing: one needs the other`);
 }
 
 function* checkEncryption(spec: MapTree): Generator<Diagnostic> {
   const encryption = at(spec, ['encryption']);
-  const [provider, kms] = [asText(at(encryption, ['provider'])), at(encryption, ['kms'])];
+  const provider = asText(at(encryption, ['provider']));
+  const kms = at(encryption, ['kms']);
   if (!encryption || provider === undefined) return;
   if (provider === 'kms' && !kms)
     yield errorAt(encryption, '"kms" is missing: set the name and endpoint of the plugin');
@@ -229,10 +233,13 @@ function* checkEncryption(spec: MapTree): Generator<Diagnostic> {
 }
 
 function* checkValidity(spec: MapTree): Generator<Diagnostic> {
-  const [caTree, certTree] = [at(spec, ['pki', 'caValidity']), at(spec, ['pki', 'certValidity'])];
-  const [ca, cert] = [parseDuration(asText(caTree) ?? ''), parseDuration(asText(certTree) ?? '')];
+  const caTree = at(spec, ['pki', 'caValidity']);
+  const certTree = at(spec, ['pki', 'certValidity']);
+  const ca = parseDuration(asText(caTree) ?? '');
+  const cert = parseDuration(asText(certTree) ?? '');
   if (ca === undefined || cert === undefined) return;
-  const [caText, certText] = [asText(caTree), asText(certTree)];
+  const caText = asText(caTree);
+  const certText = asText(certTree);
   const longer = `certificates would be valid for ${certText}, longer than the CA that signs them (${caText})`;
   const days = Math.round(ca / 864e5);
   if (cert > ca) yield errorAt(certTree?.origin.kind === 'default' ? caTree : certTree, longer);

@@ -200,7 +200,8 @@ function meaning(text: string): Json | undefined {
 }
 
 function withValue(text: string, [path, value]: Edit): string {
-  const [parent, key] = [path.slice(0, -1), path.at(-1)];
+  const parent = path.slice(0, -1);
+  const key = path.at(-1);
   if (value === undefined || key === undefined) return without(text, path);
   if (typeof key === 'number' && parent.length > 2) return withItem(text, parent, fieldsOf(value as JsonMap, text));
   if (typeof key === 'number') return withAdded(text, String(parent.at(-1)), fieldsOf(value as JsonMap, text));
@@ -244,7 +245,8 @@ function withItem(text: string, path: readonly Segment[], fields: readonly strin
 
 /** Removes an item from a list or a field from a map; a list or map is removed with its last item. */
 function without(text: string, path: readonly Segment[]): string {
-  const [parent, key] = [path.slice(0, -1), path.at(-1)];
+  const parent = path.slice(0, -1);
+  const key = path.at(-1);
   const { items = [], isFlow } = collectionAt(text, parent) ?? {};
   const index = items.findIndex((item) => item.key === key);
   const item = items[index];

@@ -59,7 +59,8 @@ export function maskedJson(value: Json): Json {
  * may contain secrets cannot be parsed.
  */
 export function maskedTexts(before: string, after: string): readonly [string, string] | undefined {
-  const [old, now] = [secretsOf(before), secretsOf(after)];
+  const old = secretsOf(before);
+  const now = secretsOf(after);
   if (!old || !now) return undefined;
   const known = new Map(old.map(({ where, scalar }) => [where, scalar.source]));
   const isOther = ({ where, scalar }: Secret) => known.has(where) && known.get(where) !== scalar.source;
@@ -110,7 +111,8 @@ function without(text: string, secrets: readonly Secret[], word: (secret: Secret
   const found = secrets.flatMap((secret) =>
     secret.scalar.range ? [{ word: word(secret), at: secret.scalar.range }] : [],
   );
-  let [shown, from] = ['', 0];
+  let shown = '';
+  let from = 0;
   for (const { word, at } of found.sort((a, b) => a.at[0] - b.at[0])) {
     // a value repeated by an alias is in the text only once
     if (at[0] < from) continue;

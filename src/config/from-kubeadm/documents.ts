@@ -205,7 +205,8 @@ function withPort(endpoint: Tree, bindPort: Tree | undefined): Tree {
  * (EncryptionAlgorithmType, cmd/kubeadm/app/apis/kubeadm/types.go); kubeadm's default is RSA-2048.
  */
 function settleAlgorithm(values: FieldValues, outcome: Conversion): readonly PlacedValue[] {
-  const [own, gate] = [take(values, 'encryptionAlgorithm'), take(values, 'featureGates.PublicKeysECDSA')];
+  const own = take(values, 'encryptionAlgorithm');
+  const gate = take(values, 'featureGates.PublicKeysECDSA');
   if (own && gate) outcome.notCarried.push({ at: own.at, why: 'the feature gate PublicKeysECDSA overrides it' });
   const path = 'spec.pki.algorithm';
   const usual = fromJson('RSA-2048', path, { kind: 'default', rule: "kubeadm's default" });

@@ -58,8 +58,10 @@ export function sortDocuments(trees: readonly Tree[]) {
 
 function kindProblem(tree: Tree): Diagnostic | undefined {
   if (tree.kind !== 'map') return errorAt(tree, 'is not a map with apiVersion and kind');
-  const [versionTree, kindTree] = [at(tree, ['apiVersion']), at(tree, ['kind'])];
-  const [version, kind] = [asText(versionTree), asText(kindTree)];
+  const versionTree = at(tree, ['apiVersion']);
+  const kindTree = at(tree, ['kind']);
+  const version = asText(versionTree);
+  const kind = asText(kindTree);
   if (version === undefined) return errorAt(versionTree ?? tree, '"apiVersion" is missing');
   if (kind === undefined) return errorAt(kindTree ?? tree, '"kind" is missing');
   const supported = VERSIONS.get(kind);

@@ -117,7 +117,8 @@ export function applySet(document: Tree, option: string): Tree {
   const changed = setAt(document, segments, tree);
   // `append` also keeps the entries of the cluster file
   const place = isListForm(segments.at(-1)) ? segments.slice(0, -1) : segments;
-  const [old, now] = [at(document, place), at(changed, place)];
+  const old = at(document, place);
+  const now = at(changed, place);
   const list = old && now && readListForm(now) && (readListForm(old) ?? old);
   const merged = list?.kind === 'list' && mergeTrees(list, now);
   return withListForms(merged ? setAt(changed, place, copyToPath(merged, list.path)) : changed);

@@ -107,7 +107,8 @@ export function readContents(
   ): readonly T[] =>
     asList(list).flatMap((entry) =>
       attempt(entry, () => {
-        const [own, source] = [at(entry, [inline]), at(entry, ['source'])];
+        const own = at(entry, [inline]);
+        const source = at(entry, ['source']);
         const content = own ?? source;
         if (own && source) throw placedError(entry, `has both "${inline}" and "source"`, 'remove one of them');
         if (!content) throw placedError(entry, `"${inline}" or "source" is missing`);
@@ -272,7 +273,8 @@ export function checkPatchType(patch: Tree, type: Patch['type'], place: Located)
  * @throws BootstrapError unless it is one YAML document
  */
 export function readPatch(source: YamlSource): Tree {
-  const [read, shown] = [readYaml(source), source.file];
+  const read = readYaml(source);
+  const shown = source.file;
   if (read.diagnostics.length)
     throw new BootstrapError('cluster-file', `${shown} is invalid`, { diagnostics: read.diagnostics });
   const [tree, second] = read.documents;

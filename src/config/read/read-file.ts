@@ -47,7 +47,8 @@ export function checkNewClusterFile(text: string, shown: string): void {
 
 function checkSize(bytes: number, shown: string, limit: number): void {
   if (bytes <= limit) return;
-  const [size, most] = [bytesInWords(bytes), bytesInWords(limit)];
+  const size = bytesInWords(bytes);
+  const most = bytesInWords(limit);
   throw invalid(shown, `is ${size === most ? `${bytes} bytes` : size}, larger than ${most}`);
 }
 

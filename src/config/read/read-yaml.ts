@@ -248,7 +248,9 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
   /** By the offset of the key, so that aliases do not repeat them. */
   const duplicates = new Map<number, string>();
   const aliased = new Set(targets.values());
-  let [values, textLength, pathLength] = [0, 0, 0];
+  let values = 0;
+  let textLength = 0;
+  let pathLength = 0;
 
   function treeAt(node: Node | null | undefined, path: string, parent: Origin, depth: number): Tree {
     const origin = node?.range ? originAt(node.range[0]) : parent;

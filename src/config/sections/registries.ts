@@ -76,7 +76,8 @@ export function* checkRegistries(spec: Tree): Generator<Diagnostic> {
       if (own && asText(own) !== asText(first(field)))
         yield errorAt(own, `${host} already has ${first(field)?.path}`, 'use the same value, or set it only once');
     }
-    const [secure, login] = [url.startsWith('https:') ? entry : at(entry, ['caFile']), at(entry, ['credentials'])];
+    const secure = url.startsWith('https:') ? entry : at(entry, ['caFile']);
+    const login = at(entry, ['credentials']);
     if (isPlain && secure)
       yield errorAt(secure, `${host} is used both with plain HTTP and with TLS`, 'choose one of them');
     if (isPlain && login) yield warningAt(login, `the password is sent to ${host} without encryption`);

@@ -55,7 +55,8 @@ function rowOf(found: Finding, isWorker: boolean) {
   const value = <T>(given: T | ((evidence: unknown, at: typeof place) => T)): T =>
     given instanceof Function ? given(found.evidence, place) : given;
   const breaks = value<readonly Part[]>(row.breaks ?? []).filter((part) => !isWorker || !NOT_ON_WORKERS.includes(part));
-  const [code, action] = [value(row.code), value<RepairAction | undefined>(row.action)];
+  const code = value(row.code);
+  const action = value<RepairAction | undefined>(row.action);
   const isInBackOff = row.hasExited !== undefined && found.component !== 'kubelet';
   const own = action && action !== 'plan' && row.needs ? { ...row.needs, action } : undefined;
   const repair: RepairKind | undefined = isInBackOff ? { ...IN_BACK_OFF, action: 'restart-kubelet' } : own;
@@ -80,7 +81,8 @@ const ORDER = Object.keys(CAUSES);
 
 function explains(cause: Row, effect: Row): boolean {
   if (cause === effect || (cause.isTransient && !effect.isTransient && effect.found.severity === 'error')) return false;
-  const [a, b] = [cause.found.node?.toLowerCase(), effect.found.node?.toLowerCase()];
+  const a = cause.found.node?.toLowerCase();
+  const b = effect.found.node?.toLowerCase();
   const isNear = a === undefined || b === undefined || a === b;
   return effect.follows.some(
     (part) => cause.breaks.includes(part) && (isNear || CLUSTER_PARTS.some((each) => each === part)),

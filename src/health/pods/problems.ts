@@ -195,7 +195,8 @@ const unquote = (text: string): string => String(parseJson(text) ?? text);
 /** etcd writes one JSON object per line. */
 function etcdEntry(line: string): Line | undefined {
   const entry = line.startsWith('{') ? parseJson(line) : undefined;
-  const [message, error] = [textAt(entry, 'msg'), textAt(entry, 'error')];
+  const message = textAt(entry, 'msg');
+  const error = textAt(entry, 'error');
   if (!message) return undefined;
   const given = textAt(entry, 'level');
   const level = ['fatal', 'panic', 'dpanic'].includes(given) ? 'fatal' : given === 'error' ? 'error' : 'other';

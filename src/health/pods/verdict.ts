@@ -119,7 +119,8 @@ function judgeMirror({ name, digest }: WantedPod, { mirrors, now, crashes }: ByA
   const mirror = mirrors?.get(name);
   const count = crashVerdict(crashes?.get(name) ?? 0);
   if (!mirror) return { ...UNKNOWN, ...count, state: mirrors ? 'absent' : 'unknown' };
-  const [state, isOld] = [mirrorState(mirror, now), digestIn(mirror.annotations) !== digest];
+  const state = mirrorState(mirror, now);
+  const isOld = digestIn(mirror.annotations) !== digest;
   return { ...UNKNOWN, ...(state === 'running' && !isOld ? {} : count), state, isOld };
 }
 

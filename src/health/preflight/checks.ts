@@ -228,8 +228,10 @@ const installHint = (program: string) => `install ${program}, or set spec.packag
 function checkPrograms(context: CheckContext): void {
   const { cluster, node, value, error } = context;
   const { criSocket, installUnit } = node.kubelet;
-  const [containerd, why] = [value('runtime'), value('runtime', 1)];
-  const [unit, version] = [value('kubelet'), value('kubelet', 2)];
+  const containerd = value('runtime');
+  const why = value('runtime', 1);
+  const unit = value('kubelet');
+  const version = value('kubelet', 2);
   const isContainerd = criSocket.includes('containerd');
   checkContainerd(context);
   checkContainerdFile(context);
@@ -399,7 +401,8 @@ function checkKernel(context: CheckContext): void {
   const seesTo = plugin === 'flannel' || willInstallPackages(context);
   if (value('forward') === '0' && !seesTo)
     warn('IP forwarding is disabled, but most pod networks need it', '`sysctl -w net.ipv4.ip_forward=1`', 'settings');
-  const [release, dnf] = [value('no-bridge-filter'), value('no-bridge-filter', 1)];
+  const release = value('no-bridge-filter');
+  const dnf = value('no-bridge-filter', 1);
   // on Red Hat, the package with br_netfilter is reported or installed first
   if (cluster.networking.networkPolicy && has('no-ipset') && !dnf)
     error(

@@ -34,7 +34,8 @@ export function readManifest(content: string | Buffer): JsonMap | undefined {
 /** Whether two manifests are equal for the kubelet, which compares decoded pods: comments, white space and key order do not matter. */
 export function sameManifest(a: Buffer, b: Buffer): boolean {
   if (a.equals(b)) return true;
-  const [before, after] = [readManifest(a), readManifest(b)];
+  const before = readManifest(a);
+  const after = readManifest(b);
   return before !== undefined && sameJson(before, after);
 }
 

@@ -43,7 +43,8 @@ const claimOrExpression =
   (value) => {
     if (!isMap(value)) return undefined;
     const hasPrefix = typeof value['prefix'] === 'string';
-    const [claim, expression] = [isSet(value, 'claim'), isSet(value, 'expression')];
+    const claim = isSet(value, 'claim');
+    const expression = isSet(value, 'expression');
     if (claim && expression) return 'has both claim and expression; remove one of them';
     if (claim) return !hasPrefix && 'has a claim without prefix; write prefix: "" for none';
     if (expression) return hasPrefix && 'has a prefix for an expression; add it to the expression';
@@ -94,7 +95,8 @@ const AUTHENTICATION: FieldChecks = {
   'jwt[].issuer.egressSelectorType': gated('StructuredAuthenticationConfigurationEgressSelector'),
   'jwt[].claimValidationRules': [unique('claim'), unique('expression')],
   'jwt[].claimValidationRules[]': (rule) => {
-    const [claim, expression] = [isSet(rule, 'claim'), isSet(rule, 'expression')];
+    const claim = isSet(rule, 'claim');
+    const expression = isSet(rule, 'expression');
     if (claim === expression) return claim ? 'has both claim and expression' : 'has no claim or expression';
     if (claim && isSet(rule, 'message')) return 'has a message, which is only for expressions; remove it';
     return expression && isSet(rule, 'requiredValue') && 'has a requiredValue, which is only for claims; remove it';
@@ -127,7 +129,8 @@ const AUTHENTICATION: FieldChecks = {
 const AUTHORIZATION: FieldChecks = {
   authorizers: [unique('name'), unique('type', (type) => (type === 'Webhook' ? '' : type))],
   'authorizers[]': (authorizer, settings) => {
-    const [type, name] = [textAt(authorizer, 'type'), textAt(authorizer, 'name')];
+    const type = textAt(authorizer, 'type');
+    const name = textAt(authorizer, 'name');
     if (type === 'Webhook')
       return isObjectName(name)
         ? !isSet(authorizer, 'webhook') && 'has no webhook'
@@ -164,7 +167,8 @@ const masks = (wide: string, resource: string) =>
   wide !== resource && (wide === '*.*' || wide === `*.${groupOf(resource)}`);
 
 const resourceProblem = (resource: string): ValueProblem => {
-  const [shown, group] = [quote(resource), groupOf(resource)];
+  const shown = quote(resource);
+  const group = groupOf(resource);
   if (resource !== resource.toLowerCase()) return `${shown} contains capital letters; write ${resource.toLowerCase()}`;
   if (resource === '*') return '"*" is not a resource; write "*." for the core group, or "*.*" for all groups';
   if (['apiserveripinfo', 'serviceipallocations', 'servicenodeportallocations'].includes(resource))
@@ -240,15 +244,18 @@ const EGRESS_SELECTOR: FieldChecks = {
     (name) => !EGRESS.includes(egressName(name)) && `${quote(name)} is not allowed; write ${oneOf(EGRESS)}`,
   ),
   'egressSelections[].connection': (connection) => {
-    const [protocol, transport] = [textAt(connection, 'proxyProtocol'), below(connection, 'transport')];
-    const [tcp, uds] = [isSet(transport, 'tcp'), isSet(transport, 'uds')];
+    const protocol = textAt(connection, 'proxyProtocol');
+    const transport = below(connection, 'transport');
+    const tcp = isSet(transport, 'tcp');
+    const uds = isSet(transport, 'uds');
     if (protocol === 'Direct') return isMap(transport) && 'has a transport for proxyProtocol: Direct; remove it';
     if (protocol === 'GRPC') return !uds && 'needs transport.uds for proxyProtocol: GRPC';
     return protocol === 'HTTPConnect' && tcp === uds && 'needs either transport.tcp or transport.uds';
   },
   'egressSelections[].connection.transport.uds.udsName': mountedSocket,
   'egressSelections[].connection.transport.tcp': (tcp, settings) => {
-    const [url, tls] = [textAt(tcp, 'url'), below(tcp, 'tlsConfig')];
+    const url = textAt(tcp, 'url');
+    const tls = below(tcp, 'tlsConfig');
     // http:// passes the validation, but then the program crashes (egress_selector.go, getTLSConfig)
     if (!url.startsWith('https://')) return url !== '' && `${quote(url)} is not supported; write https://host:port`;
     if (!isMap(tls)) return 'needs a tlsConfig for https://';

@@ -33,7 +33,8 @@ function checkUse(root: Json | undefined, directory: string, settings: Settings)
   const at = entry('contexts', context);
   if (at < 0) return [violation(['current-context'], `context ${quote(context)} does not exist`)];
   const used = below(root, 'contexts', at, 'context');
-  const [clusterName, userName] = [textAt(used, 'cluster'), textAt(used, 'user')];
+  const clusterName = textAt(used, 'cluster');
+  const userName = textAt(used, 'user');
   const cluster = ['clusters', entry('clusters', clusterName), 'cluster'] as const;
   const user = ['users', entry('users', userName), 'user'] as const;
   return [
@@ -72,7 +73,8 @@ const isEmbedded = (map: Json | undefined, name: string) => {
 function clusterProblems(cluster: Json | undefined): Problems {
   if (cluster === undefined) return [];
   const has = (name: string) => textAt(cluster, name) !== '';
-  const [file, data] = [has('certificate-authority'), has('certificate-authority-data')];
+  const file = has('certificate-authority');
+  const data = has('certificate-authority-data');
   return [
     !/^(?:$|https?:|socks5:)/.test(textAt(cluster, 'proxy-url')) &&
       'has a proxy-url that is not supported; use http, https or socks5',
@@ -107,7 +109,8 @@ function userProblems(user: Json | undefined): readonly ValueProblem[] {
 
 function execProblems(exec: Json | undefined): readonly ValueProblem[] {
   if (!exec) return [];
-  const [version, mode] = [textAt(exec, 'apiVersion'), textAt(exec, 'interactiveMode')];
+  const version = textAt(exec, 'apiVersion');
+  const mode = textAt(exec, 'interactiveMode');
   const isOld = /v1(?:alpha|beta)1$/.test(version);
   return [
     !textAt(exec, 'command') && 'has exec without command',

@@ -92,7 +92,8 @@ export const KUBELET_FIELDS: FieldRules = {
     'logging.options.json.infoBufferSize': gated('LoggingAlphaOptions', '0'),
     tracing: gated('KubeletTracing', null, 0, 34),
     '': (_, __, config) => {
-      const [low, high] = [config['imageGCLowThresholdPercent'] ?? 80, config['imageGCHighThresholdPercent'] ?? 85];
+      const low = config['imageGCLowThresholdPercent'] ?? 80;
+      const high = config['imageGCHighThresholdPercent'] ?? 85;
       const problem = `imageGCLowThresholdPercent (${low}) must be less than imageGCHighThresholdPercent (${high})`;
       return low >= high && between(config, ['imageGCHighThresholdPercent', 'imageGCLowThresholdPercent'], problem);
     },
@@ -233,7 +234,8 @@ function enforcementProblems(value: Json | undefined, _: Settings, config: JsonM
 }
 
 function tlsViolations(_: Json | undefined, settings: Settings, config: JsonMap): Problems {
-  const [certificate, key] = [textAt(config, 'tlsCertFile'), textAt(config, 'tlsPrivateKeyFile')];
+  const certificate = textAt(config, 'tlsCertFile');
+  const key = textAt(config, 'tlsPrivateKeyFile');
   const caField = ['authentication', 'x509', 'clientCAFile'];
   const ca = textAt(config, ...caField);
   const hasPair = !isOn(config, 'serverTLSBootstrap', false) && certificate !== '' && key !== '';

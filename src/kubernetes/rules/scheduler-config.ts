@@ -170,7 +170,8 @@ function nodeRequirement(value: Json | undefined): ValueProblem {
 }
 
 const pluginArgs: FieldCheck = (config, settings) => {
-  const [name, args] = [textAt(config, 'name'), below(config, 'args')];
+  const name = textAt(config, 'name');
+  const args = below(config, 'args');
   if (REMOVED.includes(name)) return violation(['name'], `${quote(name)} was removed; use NodeVolumeLimits`);
   const checks = ARGS[`${name}Args`];
   // without arguments before 1.34

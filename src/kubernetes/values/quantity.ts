@@ -52,7 +52,8 @@ export function isQuantity(value: unknown): boolean {
 
 /** -1, 0 or 1 if `a` is less than, equal to or greater than `b`; undefined if either is not a quantity. */
 export function compareQuantities(a: unknown, b: unknown): number | undefined {
-  const [one, other] = [parse(a)?.billionths, parse(b)?.billionths];
+  const one = parse(a)?.billionths;
+  const other = parse(b)?.billionths;
   if (one === undefined || other === undefined) return undefined;
   return one < other ? -1 : Number(one > other);
 }
@@ -92,7 +93,8 @@ export function canonicalQuantity(value: unknown): string | undefined {
 
 /** How often a number is divisible, and the remaining number. */
 function shortened(value: bigint, by: bigint): readonly [bigint, number] {
-  let [rest, steps] = [value, 0];
+  let rest = value;
+  let steps = 0;
   while (rest % by === 0n) [rest, steps] = [rest / by, steps + 1];
   return [rest, steps];
 }

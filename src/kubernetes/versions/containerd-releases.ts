@@ -61,9 +61,11 @@ const LONG_TERM = ['1.7', '2.0', '2.3'];
  * minor version, between LTS versions, and from 1.6 or 1.7 to 2.0 (RELEASES.md, "Upgrade Path").
  */
 export function unsupportedMove(from: string, to: string): string | undefined {
-  const [before, after] = [releaseIn(from), releaseIn(to)];
+  const before = releaseIn(from);
+  const after = releaseIn(to);
   if (!before || !after || minorText(before) === minorText(after)) return undefined;
-  const [now, next] = [minorText(before), minorText(after)];
+  const now = minorText(before);
+  const next = minorText(after);
   if (isOlder(after, before)) return `containerd does not support a downgrade from ${now} to ${next}`;
   const following = now === '1.7' ? '2.0' : `${before.major}.${before.minor + 1}`;
   if (next === following || (now === '1.6' && next === '2.0') || [now, next].every((each) => LONG_TERM.includes(each)))

@@ -166,7 +166,8 @@ export async function rekeyKeys(root: string, sealing: Sealing): Promise<Sealed>
   const files = [...new Set([...plain, ...sealed.map((path) => path.slice(0, -SEALED.length))])];
   let next = identities;
   if (file !== undefined) {
-    const [fresh, passphrase] = [await newIdentity(), await sealing.askNewPassphrase()];
+    const fresh = await newIdentity();
+    const passphrase = await sealing.askNewPassphrase();
     // the old identities are still needed for files elsewhere: etcd snapshots, older copies
     const all = [fresh, ...identities];
     await writeFileAtomic(file, await sealIdentities(all, passphrase), 0o600);

@@ -32,7 +32,8 @@ export function obstacles(stored: ParsedPki, now: Date, store: PkiStore): readon
   const issued = stored.leaves.filter((leaf) => leaf.certificate || leaf.damage !== undefined);
   for (const { entry, certificate, key } of stored.authorities.values()) {
     const orphan = issued.find((leaf) => leaf.entry.authority === entry.name);
-    const [certificateFile, keyFile] = [store.shown(`${entry.path}.crt`), store.shown(`${entry.path}.key`)];
+    const certificateFile = store.shown(`${entry.path}.crt`);
+    const keyFile = store.shown(`${entry.path}.key`);
     if (certificate) diagnostics.push(...lifeProblems(certificate, certificateFile, now, key !== undefined));
     else if (!key && orphan) {
       const hint = 'restore them from a backup; for a new cluster, remove the whole directory instead';

@@ -106,7 +106,8 @@ const hexOf = (element: Buffer | undefined): string => (element ? derContent(ele
 
 function checkIssuer(leaf: Certificate, issuer: Certificate): string | undefined {
   if (isIssuedBy(leaf, issuer)) return undefined;
-  const [actual, expected] = [issuerText(leaf), subjectText(issuer)];
+  const actual = issuerText(leaf);
+  const expected = subjectText(issuer);
   return `was not issued by ${expected}, but by ${actual === expected ? 'another CA with that name' : actual}`;
 }
 

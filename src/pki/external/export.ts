@@ -64,7 +64,8 @@ export async function exportAuthorities(
 
 /** Verifies a copy, because the user may delete the original key afterwards. */
 function verifyCopy(path: string, certificate: Certificate, key: SecretPem): void {
-  const [certificateCopy, keyCopy] = [readStored(`${path}.crt`)?.text, readStored(`${path}.key`)?.text];
+  const certificateCopy = readStored(`${path}.crt`)?.text;
+  const keyCopy = readStored(`${path}.key`)?.text;
   if (certificateCopy !== certificate.pem || keyCopy !== key.reveal())
     throw new BootstrapError('failed', `${path}.crt and .key: were not copied correctly`);
 }

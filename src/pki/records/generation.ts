@@ -85,7 +85,8 @@ type Standing =
 
 /** @param other not empty */
 export function compareGenerations(own: readonly Generation[], other: readonly Generation[]): Standing {
-  const [mine, theirs] = [own.at(-1), other.at(-1)];
+  const mine = own.at(-1);
+  const theirs = other.at(-1);
   if (mine?.id === theirs?.id) return { kind: 'same' };
   if (own.some(({ id }) => id === theirs?.id)) return { kind: 'ahead' };
   const shared = other.findIndex(({ id }) => id === mine?.id);

@@ -108,7 +108,8 @@ export function knownCertificates(store: PkiStore, path: string): readonly Certi
  */
 export function trustedBundle(store: PkiStore, path: string, phase: Exclude<Phase, 'prepare'>): Pem {
   const read = (file: string) => storedCertificates(store, file);
-  const [old, fresh] = [read(`${path}.crt`), read(`${NEW}/${path}.crt`)];
+  const old = read(`${path}.crt`);
+  const fresh = read(`${NEW}/${path}.crt`);
   const all = uniqueCertificates([...read(`${path}-bundle.crt`), ...old, ...fresh]);
   if (phase !== 'distrust') return joinPem(all);
   const removed = [...old, ...findIssuers([...old, ...fresh], knownCertificates(store, path))];
@@ -132,7 +133,8 @@ export function untrustedIssuers(store: PkiStore, phase: Exclude<Phase, 'prepare
 
 /** The public keys whose tokens are accepted, as PEM; in the last phase without the old key. */
 export function acceptedKeys(store: PkiStore, phase: Phase): string {
-  const [old, fresh] = [publicHalf(store, 'sa.key'), freshTokenKey(store)];
+  const old = publicHalf(store, 'sa.key');
+  const fresh = freshTokenKey(store);
   const all = [...pemBlocks(store.read('sa.pub')?.text ?? ''), ...pemBlocks(fresh)].map(({ pem }) => pem);
   const kept = phase === 'distrust' && old !== fresh ? all.filter((pem) => !isSameKey(pem, old)) : all;
   return kept.filter((pem, i) => kept.findIndex((other) => isSameKey(pem, other)) === i).join('');
@@ -149,6 +151,7 @@ function publicHalf(store: PkiStore, keyFile: string): string {
 }
 
 function isSameKey(a: string, b: string): boolean {
-  const [one, other] = [publicKeys(a)[0], publicKeys(b)[0]];
+  const one = publicKeys(a)[0];
+  const other = publicKeys(b)[0];
   return one !== undefined && other !== undefined && samePublicKey(one, other);
 }

@@ -96,7 +96,8 @@ function preparedKey(store: PkiStore, path: string): SecretPem | undefined {
 
 /** Whether a key and its certificate exist. */
 function hasKeyPair(store: PkiStore, path: string): boolean {
-  const [key, certificate] = [store.read(`${path}.key`), store.read(`${path}.crt`)];
+  const key = store.read(`${path}.key`);
+  const certificate = store.read(`${path}.crt`);
   if (!key || !certificate) return false;
   const pem = new SecretPem(key.text);
   const read = () => Boolean(privateKey(pem)) && matchesCertificate(readCertificate(certificate.text), pem);
@@ -134,7 +135,8 @@ async function replace(store: PkiStore, subject: Subject): Promise<void> {
     return;
   }
   const path = AUTHORITY_PATHS[subject];
-  const [key, certificate] = [readNewKey(store, path), store.read(`${NEW}/${path}.crt`)];
+  const key = readNewKey(store, path);
+  const certificate = store.read(`${NEW}/${path}.crt`);
   if (!certificate) return;
   const bundle = trustedBundle(store, path, 'distrust');
   if (subject === 'kubernetes') {

@@ -75,7 +75,8 @@ function pairOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): Pai
     const text = store.read(file)?.text;
     return text !== undefined && isKey ? publicPem(new SecretPem(text)) : text;
   };
-  const [old, known] = [read(path), read(`${NEW}/${path}`)];
+  const old = read(path);
+  const known = read(`${NEW}/${path}`);
   const all = isKey ? pemBlocks(bundle).map(({ pem }) => pem) : readCertificates(bundle).map(({ pem }) => pem);
   const fresh = known ?? all.find((pem) => !own.has(`${name} trusts ${digestOf(pem)}`));
   if (old === undefined || fresh === undefined) return undefined;

@@ -26,7 +26,8 @@ export function trustsOnlyOld(bundle: string, { old, fresh }: CaPair): boolean {
 
 /** Whether a bundle trusts all of these CAs; with `exactly`, also whether it trusts no others. */
 export function trustsAll(bundle: string, wanted: Pem, how: 'at-least' | 'exactly'): boolean {
-  const [held, all] = [certificatesOf(bundle), certificatesOf(wanted)];
+  const held = certificatesOf(bundle);
+  const all = certificatesOf(wanted);
   const isThere = (ca: Certificate, some: readonly Certificate[]) => some.some((one) => sameCa(one, ca));
   const hasAll = all.every((ca) => isThere(ca, held));
   return hasAll && (how === 'at-least' || held.every((ca) => isThere(ca, all)));

@@ -41,7 +41,8 @@ const known = newCache<Certificate>();
 function parsed(der: Buffer): Pick<Certificate, 'x509' | 'publicKey' | 'notBefore' | 'notAfter'> {
   try {
     const x509 = new X509Certificate(der);
-    const [notBefore, notAfter] = [Date.parse(x509.validFrom), Date.parse(x509.validTo)];
+    const notBefore = Date.parse(x509.validFrom);
+    const notAfter = Date.parse(x509.validTo);
     // OpenSSL ignores bytes after the certificate and invalid dates, Go rejects them
     if (x509.raw.equals(der) && notBefore <= notAfter) return { x509, publicKey: x509.publicKey, notBefore, notAfter };
   } catch {

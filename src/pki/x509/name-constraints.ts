@@ -9,7 +9,11 @@ const NAME_CONSTRAINTS = '551d1e';
 
 /** Tags of subtrees and of GeneralNames. */
 const PERMITTED = 0xa0;
-const [EMAIL, DNS, SUBJECT, URI, IP] = [0x81, 0x82, 0xa4, 0x86, 0x87];
+const EMAIL = 0x81;
+const DNS = 0x82;
+const SUBJECT = 0xa4;
+const URI = 0x86;
+const IP = 0x87;
 
 type Names = Pick<LeafEntry, 'dnsNames' | 'addresses'> & { readonly path?: string };
 
@@ -63,7 +67,8 @@ export function findExcludedHost(authority: Certificate, leaves: readonly Names[
 }
 
 function isInDomain(name: string, constraint: string): boolean {
-  const [own, domain] = [name.toLowerCase(), constraint.toLowerCase()];
+  const own = name.toLowerCase();
+  const domain = constraint.toLowerCase();
   return !domain || own === domain || own.endsWith(domain.startsWith('.') ? domain : `.${domain}`);
 }
 

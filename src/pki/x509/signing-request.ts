@@ -19,7 +19,8 @@ export function readSigningRequest(text: string): { readonly subject: Buffer; re
   const [, subject, , attributes] = info ? derElements(info) : [];
   const [extension, ...more] = attributes ? derElements(attributes).flatMap(extensionsIn) : [];
   if (!subject || !extension) throw new PemError('requests no names');
-  const [id, value] = [extension[0], extension.at(-1)];
+  const id = extension[0];
+  const value = extension.at(-1);
   if (more.length || !id || !value || derContent(id).toString('hex') !== SUBJECT_ALT_NAME)
     throw new PemError('requests more than names');
   return { subject, names: derContent(value) };

@@ -12,7 +12,8 @@ export async function issueTemporary(
   user: DistinguishedName,
 ): Promise<{ authority: Authority; server: KeyPair; client: KeyPair }> {
   const issuing = () => ({ now: new Date(), validity: VALIDITY_MS, serial: randomBytes(16) });
-  const [key, serverKey] = [await generateKey('ECDSA-P256'), await generateKey('ECDSA-P256')];
+  const key = await generateKey('ECDSA-P256');
+  const serverKey = await generateKey('ECDSA-P256');
   const certificate = await issueAuthority(
     { name: 'kubernetes', path: '', subject: { commonName: 'temporary-ca' } },
     key,

@@ -113,7 +113,8 @@ export function planServed(
   return nodes
     .filter((node) => chosen?.has(node) ?? true)
     .flatMap((node): readonly ServedChange[] => {
-      const [before, after] = [now.get(node), next.get(node)];
+      const before = now.get(node);
+      const after = next.get(node);
       const pods = podChanges(before ?? [], after ?? []);
       if (!pods.length) return [];
       return [{ node, kind: !before ? 'create' : after ? 'change' : 'remove', pods }];
@@ -276,9 +277,11 @@ function listText(node: string, pods: readonly JsonMap[]): string {
 
 function podChanges(before: readonly JsonMap[], after: readonly JsonMap[]): ServedChange['pods'] {
   const texts = (pods: readonly JsonMap[]) => new Map(pods.map((pod) => [podNameOfManifest(pod), JSON.stringify(pod)]));
-  const [old, now] = [texts(before), texts(after)];
+  const old = texts(before);
+  const now = texts(after);
   return [...new Set([...old.keys(), ...now.keys()])].sort().flatMap((name): ServedChange['pods'] => {
-    const [was, is] = [old.get(name), now.get(name)];
+    const was = old.get(name);
+    const is = now.get(name);
     if (was === is) return [];
     return [{ name, kind: was === undefined ? 'start' : is === undefined ? 'stop' : 'restart' }];
   });

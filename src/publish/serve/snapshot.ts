@@ -141,7 +141,9 @@ export function watchServeDirectory(dir: string, onChange: (state: ServeState) =
   let last: Snapshot | undefined;
   let state: ServeState = { kind: 'doubt', why: 'the files have not been read yet' };
   let doubtSince: number | undefined;
-  let [taken, takenAt, failed] = [0, 0, 0];
+  let taken = 0;
+  let takenAt = 0;
+  let failed = 0;
   let timer: NodeJS.Timeout | undefined;
   const become = (next: ServeState) => {
     const isSame =

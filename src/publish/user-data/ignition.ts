@@ -146,7 +146,8 @@ function isKubeletUnit({ path, mode }: NodeFile): boolean {
  */
 function kubeletEntry(files: readonly NodeFile[], enabled: boolean): Entry {
   const text = (path: string) => files.find((file) => file.path === path && isKubeletUnit(file))?.content.toString();
-  const [contents, dropIn] = [text(KUBELET_UNIT), text(KUBELET_DROP_IN)];
+  const contents = text(KUBELET_UNIT);
+  const dropIn = text(KUBELET_DROP_IN);
   return {
     name: basename(KUBELET_UNIT),
     enabled,

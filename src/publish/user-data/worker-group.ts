@@ -113,7 +113,8 @@ export function checkGroupTemplates(
 }
 
 /** The trusted CAs: on nodes in the cluster file, and on those that have joined with kubeadm. */
-const [BUNDLE, AUTHORITY] = [`${PKI}/ca-bundle.crt`, `${PKI}/ca.crt`];
+const BUNDLE = `${PKI}/ca-bundle.crt`;
+const AUTHORITY = `${PKI}/ca.crt`;
 
 /**
  * Replaces the client certificate of the kubelet by a bootstrap token, with which it requests its own. The result has the same files as

@@ -129,7 +129,8 @@ function* checkPodRanges(cluster: Cluster, manager: readonly FlagUse[], kubelet:
   const flag = lastFlag(manager, 'node-cidr-mask-size-ipv4') ?? lastFlag(manager, 'node-cidr-mask-size');
   const mask = Number(flag?.value) || 24;
   if (!subnet || mask < subnet.bits || mask > 30) return;
-  const [ranges, nodes] = [2 ** (mask - subnet.bits), cluster.controlPlaneNodes.length + cluster.workers.length];
+  const ranges = 2 ** (mask - subnet.bits);
+  const nodes = cluster.controlPlaneNodes.length + cluster.workers.length;
   if (ranges < nodes)
     yield warningFrom(
       flag?.at ?? locate(cluster.spec, ['networking', 'podSubnet']),

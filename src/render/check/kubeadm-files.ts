@@ -16,7 +16,8 @@ const OWN_FILE = 'install your own file with spec.files';
 const pairs = (names: string) => names.split(' ').flatMap((name) => [`${PKI}/${name}.crt`, `${PKI}/${name}.key`]);
 
 /** A worker has these files only if it joins with a token. */
-const [JOIN_CA, JOIN_KUBECONFIG] = [`${PKI}/ca.crt`, `${KUBERNETES}/bootstrap-kubelet.conf`];
+const JOIN_CA = `${PKI}/ca.crt`;
+const JOIN_KUBECONFIG = `${KUBERNETES}/bootstrap-kubelet.conf`;
 
 const CONTROL_PLANE_FILES = [
   ...['admin', 'controller-manager', 'scheduler'].map((name) => `${KUBERNETES}/${name}.conf`),

@@ -97,7 +97,8 @@ function checkEtcd(input: NodeInput, pods: readonly PlannedPod[]): readonly Diag
 export function checkPorts(listeners: readonly Listener[]): readonly Diagnostic[] {
   return listeners.flatMap((second, i) =>
     listeners.slice(0, i).flatMap((first) => {
-      const [protocol, port] = [second.protocol ?? 'TCP', second.port];
+      const protocol = second.protocol ?? 'TCP';
+      const port = second.port;
       if (port !== first.port || protocol !== (first.protocol ?? 'TCP')) return [];
       if (!overlapping(first.address, second.address)) return [];
       // the same URL twice in one flag is not a conflict, and the same port twice in one pod is reported with the pod

@@ -27,7 +27,8 @@ export function checkEnvs({ node }: NodeInput, component: PodComponent): readonl
 /** The kubelet rejects pods that request more than their limit; the requests in the template count too. */
 export function checkRequests({ node }: NodeInput, { component, data }: PlannedPod): readonly Diagnostic[] {
   const resources = below(containerOf(data, component), 'resources');
-  const [requests, limits] = [below(resources, 'requests'), below(resources, 'limits')];
+  const requests = below(resources, 'requests');
+  const limits = below(resources, 'limits');
   if (!isMap(requests) || !isMap(limits)) return [];
   return Object.entries(limits).flatMap(([name, limit]) => {
     const request = requests[name];
@@ -110,7 +111,8 @@ export function blamePatches(
   return diagnostics.map((diagnostic) => {
     if (isIn(0, diagnostic)) return diagnostic;
     // binary search, because there can be thousands of patches
-    let [without, including] = [0, applied.length];
+    let without = 0;
+    let including = applied.length;
     while (including - without > 1) {
       const middle = Math.floor((without + including) / 2);
       if (isIn(middle, diagnostic)) including = middle;

@@ -113,7 +113,8 @@ export function addonWarnings(addons: readonly Addon[] = []): readonly Diagnosti
 function objectsIn(value: Json, at: Located): readonly AddonObject[] {
   if (value === null) return [];
   if (!isMap(value)) throw unfit(errorAt(at, 'is not a Kubernetes object'));
-  const [apiVersion, kind] = [textAt(value, 'apiVersion'), textAt(value, 'kind')];
+  const apiVersion = textAt(value, 'apiVersion');
+  const kind = textAt(value, 'kind');
   if (kind.endsWith('List') && 'items' in value) return listAt(value, 'items').flatMap((item) => objectsIn(item, at));
   const name = textAt(value, 'metadata', 'name');
   if (!apiVersion || !kind || !name) throw unfit(errorAt(at, 'an object needs apiVersion, kind and metadata.name'));

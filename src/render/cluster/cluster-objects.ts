@@ -207,7 +207,9 @@ function identified(data: JsonMap, template: Template, line: number): ClusterObj
     const value = below(data, ...path);
     return typeof value === 'string' && value !== '' ? value : undefined;
   };
-  const [apiVersion, kind, name] = [text('apiVersion'), text('kind'), text('metadata', 'name')];
+  const apiVersion = text('apiVersion');
+  const kind = text('kind');
+  const name = text('metadata', 'name');
   if (apiVersion === undefined || kind === undefined || name === undefined) {
     throw invalid(template, line, 'an object needs apiVersion, kind and metadata.name');
   }

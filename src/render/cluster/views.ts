@@ -50,10 +50,8 @@ export function flannelView(cluster: Cluster) {
   const { networking, proxy } = cluster;
   const { podSubnets } = networking;
   const { host, port } = machinesPlace(cluster);
-  const [ipv4, ipv6] = [
-    podSubnets.find((range) => !range.includes(':')),
-    podSubnets.find((range) => range.includes(':')),
-  ];
+  const ipv4 = podSubnets.find((range) => !range.includes(':'));
+  const ipv6 = podSubnets.find((range) => range.includes(':'));
   const network = {
     ...(ipv4 !== undefined && { Network: ipv4 }),
     ...(ipv4 === undefined && { EnableIPv4: false }),

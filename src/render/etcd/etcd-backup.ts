@@ -43,7 +43,8 @@ export function backupUnits({ etcd }: Cluster, node: ClusterNode): readonly (rea
 
 /** The files with which a control-plane node uploads its snapshots (templates/node/parts/upload.sh), with their paths. */
 export function bucketFiles(cluster: Cluster, node: ClusterNode): readonly (readonly [string, (pki: Pki) => string])[] {
-  const [s3, proxy] = [s3Of(cluster), cluster.httpProxy];
+  const s3 = s3Of(cluster);
+  const proxy = cluster.httpProxy;
   if (!s3 || node.role !== 'control-plane') return [];
   const { ca } = s3;
   const curl = {

@@ -95,7 +95,8 @@ function loginsText({ hosts }: Registries, { logins }: Pki): string {
 export function loginsIn(text: string, { hosts }: Registries): readonly (readonly [name: string, login: string])[] {
   const configs = below(parse(text) as Json, 'plugins', CRI, 'registry', 'configs');
   return [...hosts].flatMap(([host, { credentials }]) => {
-    const [name, auth] = [asText(credentials), textAt(configs, serverOf(host), 'auth', 'auth')];
+    const name = asText(credentials);
+    const auth = textAt(configs, serverOf(host), 'auth', 'auth');
     return name && auth ? [[name, Buffer.from(auth, 'base64').toString()] as const] : [];
   });
 }

@@ -158,7 +158,8 @@ function requireValue(target: Target): Target {
 
 function stepInto(outer: Target, escaped: string): Target {
   const { value: parent } = requireValue(outer);
-  const [path, step] = [`${outer.path}/${escaped}`, fastJsonPatch.unescapePathComponent(escaped)];
+  const path = `${outer.path}/${escaped}`;
+  const step = fastJsonPatch.unescapePathComponent(escaped);
   if (isMap(parent)) return { path, value: below(parent, step) };
   if (!isList(parent)) throw new JsonPatchError(`${outer.path || 'the root'} is not a map or a list`);
   if (!/^(?:-|0|[1-9]\d*)$/.test(step))

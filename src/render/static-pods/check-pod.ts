@@ -182,7 +182,8 @@ const PRIORITY_CLASSES: ReadonlyMap<string, number> = new Map([
  */
 function checkPriority({ tree }: StaticPod): readonly Diagnostic[] {
   const name = textIn(tree, 'spec', 'priorityClassName');
-  const [wanted, given] = [PRIORITY_CLASSES.get(name), asNumber(at(tree, ['spec', 'priority']))];
+  const wanted = PRIORITY_CLASSES.get(name);
+  const given = asNumber(at(tree, ['spec', 'priority']));
   if (wanted === undefined || given === wanted) return [];
   if (given !== undefined) {
     const message = `is not the priority of ${name}, so the API server rejects the mirror pod`;

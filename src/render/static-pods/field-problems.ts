@@ -99,7 +99,9 @@ type Value = ScalarTree['value'];
 
 const isInt32 = (value: Value) => Number.isSafeInteger(value) && Number(value) === (Number(value) | 0);
 const isText = (value: Value) => typeof value === 'string';
-const [TEXT, BOOLEAN, INTEGER] = ['a text', 'true or false', 'a whole number'];
+const TEXT = 'a text';
+const BOOLEAN = 'true or false';
+const INTEGER = 'a whole number';
 
 /** What a message calls the type, and whether a value has it. */
 const SCALARS: Readonly<Record<string, readonly [is: string, accepts: (value: Value) => boolean]>> = {

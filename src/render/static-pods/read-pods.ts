@@ -48,7 +48,8 @@ function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly 
     ...tree,
     entries: new Map([...Object.entries(known).map(([k, v]) => scalar(tree, k, v)), ...tree.entries]),
   };
-  const [apiVersion, kind] = [textIn(object, 'apiVersion'), textIn(object, 'kind')];
+  const apiVersion = textIn(object, 'apiVersion');
+  const kind = textIn(object, 'kind');
   const missing = (['apiVersion', 'kind'] as const).filter((field) => !textIn(object, field));
   if (missing.length) {
     const hint =

@@ -110,7 +110,8 @@ function unusedValues({ spec }: Cluster, context: RenderContext, rendered: reado
     template ? [template, ...withReplaced(template.replaces)] : [];
   // a profile's default is not a mistake if this cluster replaces the profile's template, or does not render it
   const inAny = namesIn([...context.templates.values()].flatMap(withReplaced));
-  const [inRendered, onNodes] = [namesIn(rendered), namesIn(rendered.filter(({ name }) => isForNodes(name)))];
+  const inRendered = namesIn(rendered);
+  const onNodes = namesIn(rendered.filter(({ name }) => isForNodes(name)));
   const findUnused = (tree: Tree | undefined, parent: string, own: typeof inAny): ReturnType<typeof valuesBelow> =>
     valuesBelow(tree, parent).flatMap(([name, value]) => {
       const isDefault = value.origin.kind === 'profile';

@@ -31,7 +31,8 @@ export function parseTemplate(file: string, source: string, kind: TemplateKind) 
   if (problems.length) throw reject(problems);
   // for a syntax tree, this only removes the whitespace around block tags
   Handlebars.parse(ast as unknown as string);
-  const [flags, names] = [flagLines(ast, source), [...new Set(usedNames(ast))]];
+  const flags = flagLines(ast, source);
+  const names = [...new Set(usedNames(ast))];
   nameParams(ast, 0);
   return { ast, flags, names };
 }

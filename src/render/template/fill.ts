@@ -76,7 +76,8 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope): Fi
 
 function readLineMarks(marked: string): Pick<Filled, 'text' | 'lines'> {
   const [start = '', ...parts] = marked.split(LINE_MARKS);
-  const [texts, lines] = [[start], [1]];
+  const texts = [start];
+  const lines = [1];
   for (let i = 0; i < parts.length; i += 2) {
     let line = Number(parts[i]);
     const text = parts[i + 1] ?? '';

@@ -43,7 +43,8 @@ export function findExcess(source: string): TemplateProblem | undefined {
     if (++tags > LIMITS.tags) return excess(index, `${LIMITS.tags} tags`, 'use {{#each}} with a list in spec.values');
   /** The depth before each open block. */
   const open: number[] = [];
-  let [depth, words] = [0, 0];
+  let depth = 0;
+  let words = 0;
   for (const { 0: tag, index } of source.matchAll(TAGS)) {
     if (/^\{\{~?!/.test(tag)) continue;
     if (/^\{\{~?(?:#|\^\s*\w)/.test(tag)) open.push(depth++);

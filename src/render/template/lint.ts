@@ -103,7 +103,8 @@ function lintFlagName({ params: [name, value] }: hbs.AST.MustacheStatement): Pro
 }
 
 function isWholeValue({ loc }: Node, name: string, line: string): boolean {
-  const [before, after] = [line.slice(0, loc.start.column), line.slice(loc.end.column)];
+  const before = line.slice(0, loc.start.column);
+  const after = line.slice(loc.end.column);
   if (name === 'flag') return LIST_ITEM.test(before) && after.trim() === '';
   return (
     YAML_BEFORE.test(before) && (after.trim() === '' || (/^ *(?:- )*$/.test(before) && YAML_AFTER_KEY.test(after)))

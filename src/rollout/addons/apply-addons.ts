@@ -166,7 +166,8 @@ const DELETE_SECONDS = 60;
 
 async function deleteAddon(run: AddonsRun, object: ClusterObject, line: string): Promise<void> {
   const { api, retry, signal } = run;
-  const [path, name] = [objectPath(object), objectName(object)];
+  const path = objectPath(object);
+  const name = objectName(object);
   await deleteObject(api, path, name, retry, { propagationPolicy: 'Background' });
   const look = async () => checkResult((await readObject(api, path, name, retry)) ? ['its finalizers'] : []);
   // its operator may have to clean up, so wait for this object before deleting the operator

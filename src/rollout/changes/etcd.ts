@@ -124,7 +124,8 @@ type Store = NonNullable<ReturnType<typeof storeOf>>;
 /** A kube-apiserver with a different etcd or prefix finds an empty cluster and reports that it is healthy. */
 export const storedData: Rule<ProcessChange & Pick<ClusterChange, 'rollback'>> = (change) =>
   change.controlPlane.flatMap(({ node, now, wanted }): readonly Rejection[] => {
-    const [from, to] = [storeOf(now), storeOf(wanted)];
+    const from = storeOf(now);
+    const to = storeOf(wanted);
     if (!from || !to) return [];
     const isNew = (same: (store: Store) => boolean) =>
       !same(from) && !isTaken(change, (running) => same(storeOf(running) ?? from));
@@ -217,7 +218,8 @@ const placeOf = ({ isOwn, servers }: Store): string =>
 /** A member that starts with an empty data directory does not know its cluster. If all members do, all data is lost. */
 export const dataDirectory: Rule<ProcessChange> = ({ controlPlane, etcd }) =>
   controlPlane.flatMap(({ node, now, wanted, etcdData }): readonly Rejection[] => {
-    const [before, after] = [now.processes.get('etcd'), wanted.processes.get('etcd')];
+    const before = now.processes.get('etcd');
+    const after = wanted.processes.get('etcd');
     if (!after) return [];
     const to = etcdDataDir(after);
     // without a manifest, the data is still in its directory
@@ -234,7 +236,8 @@ export const dataDirectory: Rule<ProcessChange> = ({ controlPlane, etcd }) =>
           : { field: DATA_DIR, what: `${start}; ${to} is empty`, way: stay },
       ];
     }
-    const [log, newLog] = [before ? logDir(before) : '', logDir(after)];
+    const log = before ? logDir(before) : '';
+    const newLog = logDir(after);
     if (!before || log === newLog) return [];
     const what = `${node}: etcd stores its write-ahead log in ${log || from}, not in ${newLog || from}`;
     return [{ field: 'spec.etcd.local.extraArgs.wal-dir', what }];
@@ -261,8 +264,10 @@ export const encryption: AskingRule<EncryptionChange> = async ({ encryption: wan
   for (const [node, lists] of wanted) {
     for (const [other, { encryption: present }] of living) {
       for (const resource of new Set([...lists.keys(), ...present.keys()])) {
-        const [then, now] = [providersOf(lists, resource), providersOf(present, resource)];
-        const [[writer = IDENTITY], [last = IDENTITY]] = [then, now];
+        const then = providersOf(lists, resource);
+        const now = providersOf(present, resource);
+        const [writer = IDENTITY] = then;
+        const [last = IDENTITY] = now;
         // this node has lost its files: it cannot decrypt what the others write until it has them again
         const isWritten = living.some(([, each]) => providersOf(each.encryption, resource)[0] === writer);
         // this node was restored from an old machine image: the current files fix it

@@ -52,7 +52,8 @@ export const networks: AskingRule<NetworkChange> = async (change) => {
 /** The subnets of a revision are in the flags of its components. */
 async function rejectEarlierSubnets({ controlPlane, api }: NetworkChange): Promise<readonly Rejection[]> {
   const found = controlPlane.map(async ({ now, wanted, hasServed }) => {
-    const [from, to] = [readSubnets(now), readSubnets(wanted)];
+    const from = readSubnets(now);
+    const to = readSubnets(wanted);
     const services = to.serviceSubnets.length ? serviceRejections(apiAddress(from.serviceSubnets), to) : [];
     if (!losesPodRanges(from, to)) return services;
     // the rollback may be what repairs the API
@@ -264,7 +265,8 @@ function podRejections(nodes: readonly Node[], { podSubnets }: Subnets): readonl
 }
 
 function isWithin(range: string, subnet: string): boolean {
-  const [inner, outer] = [parseCidr(range), parseCidr(subnet)];
+  const inner = parseCidr(range);
+  const outer = parseCidr(subnet);
   return (
     !('error' in inner || 'error' in outer) && inner.bits >= outer.bits && contains(outer, range.split('/')[0] ?? '')
   );

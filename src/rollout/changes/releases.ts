@@ -50,7 +50,8 @@ export const releaseIn = ({ processes }: Pick<Running, 'processes'>, component: 
 /** Control-plane nodes on which this component changes its minor version, as far as image tags show it. */
 export function minorSteps(change: ProcessChange, component: PodComponent) {
   return change.controlPlane.flatMap(({ node, wanted, isRollback }) => {
-    const [from, to] = [releaseOn(change, node, component), releaseIn(wanted, component)];
+    const from = releaseOn(change, node, component);
+    const to = releaseIn(wanted, component);
     // negative for a downgrade
     const minors = from && to ? minorsBetween(from, to) : 0;
     return from && to && minors ? [{ node, isRollback, from, to, minors }] : [];

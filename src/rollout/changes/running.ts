@@ -123,7 +123,8 @@ export async function clusterChange(
   const { controlPlane, nodes, chosen, api } = request;
   const compared = controlPlane.map(
     async ({ name: node, fileSet, digest, agent }): Promise<readonly ControlPlaneNodeChange[]> => {
-      const [now, found] = [running.get(node), seen.get(node)?.facts];
+      const now = running.get(node);
+      const found = seen.get(node)?.facts;
       if (!now || !found || !chosen.has(node)) return [];
       const { current, revisions, etcdData } = found;
       // a new machine has nothing to lose

@@ -55,7 +55,8 @@ export function unknownVersions(change: ProcessChange): readonly string[] {
 /** An image digest or a tag such as `latest` does not tell the version. */
 function unnamed(change: ProcessChange, component: PodComponent): readonly string[] {
   const nodes = change.controlPlane.filter(({ node, now, wanted }) => {
-    const [before, after] = [now.processes.get(component), wanted.processes.get(component)];
+    const before = now.processes.get(component);
+    const after = wanted.processes.get(component);
     if (!before || !after || before.image === after.image) return false;
     return !releaseOn(change, node, component) || !releaseIn(wanted, component);
   });
@@ -68,7 +69,8 @@ const FIELD = 'spec.kubernetesVersion';
 
 /** Version skew policy (kubernetes.io/releases/version-skew-policy). */
 function kubernetesSkew(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
-  const [before, after] = [ends(releasesOf(change, API_SERVER)), ends(releasesOf(change, API_SERVER, 'then'))];
+  const before = ends(releasesOf(change, API_SERVER));
+  const after = ends(releasesOf(change, API_SERVER, 'then'));
   if (!steps.length || !before || !after) return beside(change);
   return [...apart(change, before, after), ...kubelets(change, steps, before, after), ...beside(change)];
 }
@@ -84,7 +86,8 @@ function skipped(steps: readonly MinorStep[]): readonly Rejection[] {
 /** A kube-apiserver that emulates the previous minor version must first run without emulation. */
 function leapt({ controlPlane }: ProcessChange): readonly Rejection[] {
   const nodes = controlPlane.filter(({ now, wanted }) => {
-    const [from, to] = [releaseIn(now, API_SERVER), releaseIn(wanted, API_SERVER)];
+    const from = releaseIn(now, API_SERVER);
+    const to = releaseIn(wanted, API_SERVER);
     return from && to && minorsBetween(from, to) === 1 && behaviourOf(wanted) - behaviourOf(now) > 1;
   });
   if (!nodes.length) return [];
@@ -145,7 +148,8 @@ type Ends = readonly [oldest: Release, newest: Release];
 
 function ends(releases: ReadonlyMap<string, Release>): Ends | undefined {
   const sorted = [...releases.values()].sort((a, b) => minorsBetween(b, a));
-  const [oldest, newest] = [sorted[0], sorted.at(-1)];
+  const oldest = sorted[0];
+  const newest = sorted.at(-1);
   return oldest && newest && [oldest, newest];
 }
 
@@ -189,7 +193,8 @@ function beside({ controlPlane }: ProcessChange): readonly Rejection[] {
   return controlPlane.flatMap(({ node, now, wanted }) =>
     (['kube-controller-manager', 'kube-scheduler'] as const).flatMap((component) => {
       const skew = (running: typeof now) => {
-        const [release, apiServer] = [releaseIn(running, component), releaseIn(running, API_SERVER)];
+        const release = releaseIn(running, component);
+        const apiServer = releaseIn(running, API_SERVER);
         return release && apiServer && skewOf(component, release, apiServer);
       };
       const found = skew(wanted);
@@ -203,7 +208,8 @@ function beside({ controlPlane }: ProcessChange): readonly Rejection[] {
 /** The newest minor version to which kube-apiservers upgrade, or that they start to use without emulation; undefined if there is none. */
 export function targetMinor({ controlPlane }: ProcessChange): number | undefined {
   const up = controlPlane.flatMap(({ now, wanted }) => {
-    const [from, to] = [releaseIn(now, API_SERVER)?.minor, releaseIn(wanted, API_SERVER)?.minor];
+    const from = releaseIn(now, API_SERVER)?.minor;
+    const to = releaseIn(wanted, API_SERVER)?.minor;
     if (from === undefined || to === undefined) return [];
     return to > from || behaviourOf(wanted) > behaviourOf(now) ? [to] : [];
   });

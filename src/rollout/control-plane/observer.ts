@@ -381,7 +381,8 @@ async function withStartTimes(
   const runtime = await runtimeOf(node);
   const all = new Map(mirrors);
   for (const pod of runtime.source === 'crictl' ? late : []) {
-    const [mirror, { since, isOld, hasOther }] = [mirrors.get(pod.name), judgePod(pod, { runtime })];
+    const mirror = mirrors.get(pod.name);
+    const { since, isOld, hasOther } = judgePod(pod, { runtime });
     if (!mirror || isOld || hasOther) continue;
     // kube-vip has no readiness probe, and its mirror pod can show an exit for a minute after its restart
     const isRunning = pod.component === 'kube-vip' && since !== undefined;

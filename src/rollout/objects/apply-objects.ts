@@ -62,7 +62,8 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
     });
   }
   await mapConcurrent(wanted.unused ?? [], async (object) => {
-    const [path, name] = [objectPath(object), objectName(object)];
+    const path = objectPath(object);
+    const name = objectName(object);
     if (!(await readObject(api, path, name, retry))) return;
     await deleteObject(api, path, name, retry);
     done({ object: name, outcome: 'deleted' });

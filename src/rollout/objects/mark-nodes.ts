@@ -90,7 +90,8 @@ export function compareMarks(node: Node, marks: NodeMarks, mayEvict = true) {
   const { node: name, once, always, previous } = marks;
   const { removed: dropped, unknown, evicting } = missingTaints(node, marks);
   const later = mayEvict ? unknown : [...unknown, ...evicting];
-  const [hasLabels, hasTaints] = [node.metadata?.labels ?? {}, node.spec?.taints ?? []];
+  const hasLabels = node.metadata?.labels ?? {};
+  const hasTaints = node.spec?.taints ?? [];
   const recorded = node.metadata?.annotations?.[RECORD];
   const text = recordOf({ ...always, taints: always.taints.filter((taint) => !later.includes(taint)) }, unknown);
   const record = text === NO_MARKS && !later.length ? undefined : text;
@@ -123,7 +124,8 @@ export function compareMarks(node: Node, marks: NodeMarks, mayEvict = true) {
     ...Object.keys(labels).map((key) => childPath('metadata.labels', key)),
     ...(changesTaints ? ['spec.taints'] : []),
   ];
-  const [added, removed] = [namesOf(newLabels, newTaints), namesOf(oldLabels, oldTaints)];
+  const added = namesOf(newLabels, newTaints);
+  const removed = namesOf(oldLabels, oldTaints);
   const change: ObjectChange | undefined = fields.length
     ? {
         kind: 'change',

@@ -21,7 +21,9 @@ export function subjectChanges(
   after: JsonMap | undefined,
 ): Pick<ObjectChange, 'added' | 'removed'> {
   if (!isBinding(object)) return {};
-  const [old, next] = [subjectsOf(before), subjectsOf(after)];
-  const [added, removed] = [next.filter((name) => !old.includes(name)), old.filter((name) => !next.includes(name))];
+  const old = subjectsOf(before);
+  const next = subjectsOf(after);
+  const added = next.filter((name) => !old.includes(name));
+  const removed = old.filter((name) => !next.includes(name));
   return { ...(added.length && { added }), ...(removed.length && { removed }) };
 }

@@ -23,7 +23,8 @@ export const isActiveNamespace = ({ status }: Namespace): boolean => status?.pha
  * @throws BootstrapError `failed` if interrupted
  */
 export function waitForRootCas(api: ApiClient, wanted: Pem, options: WaitOptions): Promise<readonly Pending[]> {
-  const [path, fieldSelector] = [PATHS.configMaps.all, `metadata.name=${ROOT_CA}`];
+  const path = PATHS.configMaps.all;
+  const fieldSelector = `metadata.name=${ROOT_CA}`;
   return poll({ ...options, watch: watchObjects(api, [{ path, fieldSelector }]) }, async (call) => {
     const [namespaces, configMaps] = await Promise.all([
       api.list(PATHS.namespaces.all, call),

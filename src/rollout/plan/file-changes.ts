@@ -130,7 +130,8 @@ function described(
   if (isSecret || mayHoldSecret(known) || mayHoldSecret(after)) return { sensitive: true };
   const certificates = { before: factsIn(known), after: factsIn(after), at: now };
   if (certificates.before.length || certificates.after.length) return { sensitive: false, certificates };
-  const [a, b] = [before === 'unknown' ? undefined : shownText(known ?? NOTHING), shownText(after ?? NOTHING)];
+  const a = before === 'unknown' ? undefined : shownText(known ?? NOTHING);
+  const b = shownText(after ?? NOTHING);
   return { sensitive: false, diff: a === undefined || b === undefined ? undefined : diff(a, b) };
 }
 
@@ -190,7 +191,8 @@ function inputReasons(pod: string, changes: readonly FileChange[]): readonly str
 
 function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
   const isNamed = [before, after].some((manifest) => listAt(manifest, 'spec', 'containers').length > 1);
-  const [old, now] = [new Map(fieldsOf(before, isNamed)), new Map(fieldsOf(after, isNamed))];
+  const old = new Map(fieldsOf(before, isNamed));
+  const now = new Map(fieldsOf(after, isNamed));
   const changed = [...new Set([...old.keys(), ...now.keys()])].filter(
     (name) => !sameJson(old.get(name), now.get(name)),
   );
@@ -198,7 +200,8 @@ function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
   const isVariable = (name: string) => /(^| )env /.test(name);
   const isShown = (name: string) => !isVariable(name) && /(^| )(--.*|image)$/.test(name);
   const shown = changed.filter(isShown).map((name) => {
-    const [was, is] = [old.get(name), now.get(name)];
+    const was = old.get(name);
+    const is = now.get(name);
     if (was === undefined) return `${name}=${is} is new`;
     if (is === undefined) return `${name}=${was} is removed`;
     return `${name}: ${was || 'no value'} → ${is || 'no value'}`;

@@ -169,7 +169,8 @@ function podChanges(
     const { path, effect } = change;
     if (path === facts.shutOut?.path) return [{ path, pod: 'etcd', kind: 'restart', why: ['it gets its data'] }];
     if (effect.kind !== 'manifest' || !change.rewritten) return [];
-    const [file, old] = [wanted.get(path), contents.get(path)];
+    const file = wanted.get(path);
+    const old = contents.get(path);
     if (!file) return [{ path, pod: podIn(old) ?? effect.pod, kind: 'stop', why: ['its manifest is removed'] }];
     const written = writtenPod(effect.pod, change, file, old, changes);
     return written ? [{ path, ...written }] : [];
@@ -204,7 +205,8 @@ function writtenPod(
   if (old && sameManifest(old, file.content)) return undefined;
   // a secret manifest must not be shown by listing its flags
   if (!old || change.sensitive) return { pod, kind: 'restart', why: ['its manifest changes'] };
-  const [before, after] = [readManifest(old), readManifest(file.content)];
+  const before = readManifest(old);
+  const after = readManifest(file.content);
   // the kubelet terminates a pod whose manifest it cannot parse (measured)
   if (!before) return { pod, kind: 'start', why: ['its manifest could not be read'] };
   return { pod, kind: 'restart', why: after ? manifestReasons(pod, before, after, changes) : ['its manifest changes'] };

@@ -121,7 +121,8 @@ const packagesIn = ({ packages = [] }: PlanDocument): Entries => packages.map((e
 
 /** Names that only one of the plans has, or whose content differs. */
 function differing(then: Entries, now: Entries): readonly string[] {
-  const [before, after] = [new Map(then), new Map(now)];
+  const before = new Map(then);
+  const after = new Map(now);
   const names = new Set([...before.keys(), ...after.keys()]);
   return [...names].sort().filter((name) => !isDeepStrictEqual(before.get(name), after.get(name)));
 }

@@ -94,7 +94,8 @@ function kubeletObstacles(now: Running, wanted: Running, { changes }: NodePlan, 
     ({ path, before, after, rewritten }) => TELLING.includes(path) && before && after && rewritten,
   );
   if (!isTold) return [];
-  const [name, runtime] = [otherNode(now, wanted), otherRuntime(now, wanted)];
+  const name = otherNode(now, wanted);
+  const runtime = otherRuntime(now, wanted);
   const isOther = (field: string) =>
     now.kubelet?.[field] !== undefined && !sameJson(now.kubelet[field], wanted.kubelet?.[field]);
   return [

@@ -164,7 +164,8 @@ function planNodeFromApi(
     const change = isKnown && file.content.length ? reissued.get(file.content.toString()) : undefined;
     if (!change) return [];
     const { path, effect } = file;
-    const [before, after] = [stateOf(file), { ...stateOf(file), sha256: '' }];
+    const before = stateOf(file);
+    const after = { ...stateOf(file), sha256: '' };
     const what = { kind: 'change', rewritten: true, sensitive: false } as const;
     return [{ ...what, path, effect, before, after, certificates: change }];
   });

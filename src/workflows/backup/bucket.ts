@@ -86,7 +86,9 @@ export async function listBackups(
 /** The variables of the AWS CLI replace the key of the nodes, which usually cannot read, and a missing cluster file. */
 function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | undefined, signal: AbortSignal): Bucket {
   const env = (key: string) => process.env[`AWS_${key}`] || undefined;
-  const [id, secret, caFile] = [env('ACCESS_KEY_ID'), env('SECRET_ACCESS_KEY'), env('CA_BUNDLE')];
+  const id = env('ACCESS_KEY_ID');
+  const secret = env('SECRET_ACCESS_KEY');
+  const caFile = env('CA_BUNDLE');
   const [accessKeyId, key] = id && secret ? [id, secret] : (own?.reveal().split(/:(.*)/s) ?? []);
   if (!accessKeyId || !key)
     throw new BucketDenied('usage', `there is no key for the bucket ${name}`, {

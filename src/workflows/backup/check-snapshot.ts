@@ -37,7 +37,8 @@ export async function inspectSnapshot(pieces: AsyncIterable<Buffer>, shown: stri
 }
 
 async function verifyChecksum(pieces: AsyncIterable<Buffer>, shown: string, take: Take) {
-  const [whole, store] = [createHash('sha256'), createHash('sha256')];
+  const whole = createHash('sha256');
+  const store = createHash('sha256');
   let last: Buffer = Buffer.alloc(0);
   let size = 0;
   try {

@@ -99,7 +99,8 @@ interface NamedEntry extends Entry {
 
 /** The files that the cluster file names, by the path that it uses. */
 function namedEntries({ dir, clusterFile }: Workspace, { spec }: Cluster): readonly NamedEntry[] {
-  const [base, common] = [dirname(clusterFile), join(dirname(dir), 'common', 'files', sep)];
+  const base = dirname(clusterFile);
+  const common = join(dirname(dir), 'common', 'files', sep);
   return [...referencesIn(spec)].flatMap(([key, text]) => {
     const path = resolve(base, text);
     const isCommon = base === dir && path.startsWith(common);

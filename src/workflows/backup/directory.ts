@@ -62,7 +62,8 @@ export async function downloadDirectory(
   { bucket, keys }: Listing,
   copy: Backup,
 ): Promise<string> {
-  const [archive, identity] = [join(dir, 'directory.tar.gz.age'), join(dir, 'pki', OWN_IDENTITY)];
+  const archive = join(dir, 'directory.tar.gz.age');
+  const identity = join(dir, 'pki', OWN_IDENTITY);
   // earlier releases uploaded it under one name
   const identityKey = [identityKeyOf(copy), `${dirname(copy.key)}/identity-${copy.clusterId}.age`].find((key) =>
     keys.includes(key),

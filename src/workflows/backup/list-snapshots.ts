@@ -35,7 +35,8 @@ export async function listSnapshots(run: Reading, own: ClusterDirectory, connect
   };
   const local = snapshotsIn(space.dir).map((file): ListedSnapshot => {
     const note = readNote(file);
-    const [time, instance] = [note?.time ?? takenAt(file), originOf(file, note)?.instance ?? ''];
+    const time = note?.time ?? takenAt(file);
+    const instance = originOf(file, note)?.instance ?? '';
     return { time, bytes: statSync(file).size, place: 'directory', source: space.show(file), instance };
   });
   const onNode = async ({ name, agent }: ManagedNode, directory: string): Promise<readonly ListedSnapshot[]> => {

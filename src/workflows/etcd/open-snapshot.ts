@@ -143,7 +143,8 @@ async function filesFor(
     if (typeof process === 'string') throw new BootstrapError('failed', `${component}: ${process}`, { node: name });
     return process;
   };
-  const [etcd, apiServer] = [settingsOf('etcd'), settingsOf('kube-apiserver')];
+  const etcd = settingsOf('etcd');
+  const apiServer = settingsOf('kube-apiserver');
   const isReader = access === 'read';
   const encryption =
     isReader &&

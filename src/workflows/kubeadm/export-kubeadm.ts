@@ -126,7 +126,8 @@ export function kubeadmFiles(
     const kubeconfigs = (['controller-manager', 'scheduler'] as const).map((component) => {
       const path = `${KUBERNETES}/${component}.conf`;
       const place = serverIn(files.find((file) => file.path === path)?.content.toString() ?? '');
-      const [authority, pair] = [authorityOf(pki, 'kubernetes'), keyPairOf(pki, node, component)];
+      const authority = authorityOf(pki, 'kubernetes');
+      const pair = keyPairOf(pki, node, component);
       const user = `system:kube-${component}`;
       return secret(path, personKubeconfig(context, cluster, user, authority, pair, place && { place }));
     });
@@ -171,7 +172,8 @@ export function completeConfig(
 
 function completeSettings(settings: JsonMap, pod: PlannedPod): JsonMap {
   const names = (list: string) => new Set(listAt(settings, list).map((entry) => textAt(entry, 'name')));
-  const [args, volumes] = [names('extraArgs'), names('extraVolumes')];
+  const args = names('extraArgs');
+  const volumes = names('extraVolumes');
   const flags = pod.flags
     .filter(({ name }) => KEPT_FLAGS.has(name) && !args.has(name))
     .map(({ name, value = 'true' }) => ({ name, value }));

@@ -292,9 +292,11 @@ function flagDifferences(
   isManaged: boolean,
 ) {
   const words = listAt(found, 'command');
-  const [now, next] = [valuesByName(flagsIn(wordsOf(found))), valuesByName(flagsIn(wordsOf(wanted)))];
+  const now = valuesByName(flagsIn(wordsOf(found)));
+  const next = valuesByName(flagsIn(wordsOf(wanted)));
   return [...new Set([...now.keys(), ...next.keys()])].flatMap((name) => {
-    const [is, would] = [now.get(name), next.get(name)?.map((value) => (isManaged ? value : asKubeadm(value)))];
+    const is = now.get(name);
+    const would = next.get(name)?.map((value) => (isManaged ? value : asKubeadm(value)));
     if (isKubeadmsOwn(component, name, is) || sameJson(is, would)) return [];
     const word = words.findIndex((each) => typeof each === 'string' && /^--?([^=]+)/.exec(each)?.[1] === name);
     const [first = null, ...more] = is ?? [];

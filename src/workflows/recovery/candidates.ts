@@ -167,7 +167,8 @@ async function readSnapshot(
   { place, source }: ListedSnapshot,
   fetched: Set<string>,
 ): Promise<ReadData> {
-  let [file, atMost] = [source, place === 'directory' ? readNote(source)?.revision : undefined];
+  let file = source;
+  let atMost = place === 'directory' ? readNote(source)?.revision : undefined;
   const fetch = async () => {
     if (place === 'node') {
       const { node, path } = holderOf(opened, source);

@@ -203,7 +203,8 @@ export function mayStopPods(now: JsonMap, desired: JsonMap | undefined, flagDiff
     config,
     flag: (name: string) => new RegExp(`^[${sign}].*--${name}=([^\\s"]+)`, 'm').exec(flagDiff)?.[1],
   });
-  const [before, after] = [settings(now, '-'), settings(desired, '+')];
+  const before = settings(now, '-');
+  const after = settings(desired, '+');
   const shrinks = (resource: Resource) =>
     SAMPLE_NODES.some((node) => computeAllocatable(node, after, resource) < computeAllocatable(node, before, resource));
   if ((['cpu', 'memory', 'ephemeral-storage', 'pods'] as const).some(shrinks)) return true;

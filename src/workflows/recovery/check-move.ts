@@ -28,7 +28,8 @@ const PROBE_SECONDS = 5;
  *   or at the endpoint
  */
 export async function rejectOldQuorum({ cluster, rendered, connections }: ConnectedCluster, move: Move): Promise<void> {
-  const [{ identities }, { controlPlane, signal }] = [rendered, connections];
+  const { identities } = rendered;
+  const { controlPlane, signal } = connections;
   const options = { seconds: PROBE_SECONDS, signal };
   const pair = identities.nodes.get(controlPlane[0]?.name ?? '')?.get('etcd/healthcheck-client');
   const client = credentials(identities, 'etcd', pair);
@@ -91,7 +92,8 @@ async function hasOwnQuorum(connections: Connections): Promise<boolean> {
 export async function rejectMovedMembers({ controlPlane, observer }: Connections): Promise<void> {
   const all = { controlPlane, nodes: controlPlane.map(({ name }) => name), hasOwnEtcd: true };
   const found = await survey(all, observer);
-  const [move, begun] = [await surveyMove(all, found), await readBegunMove(controlPlane, found)];
+  const move = await surveyMove(all, found);
+  const begun = await readBegunMove(controlPlane, found);
   if (!move && !begun) return;
   const command = move && !begun && !(await lacksQuorumAfter(move, all, found)) ? 'apply' : 'recover';
   throw new BootstrapError('refused', move ? moveText(move) : 'a move to new addresses was interrupted', {

@@ -79,7 +79,8 @@ export function newestFirst(candidates: readonly Candidate[]): readonly IntactCa
 const RESTORE_GAP = 1e9;
 
 /** Earlier releases added the time in milliseconds to the revision of the snapshot, which gives a revision between these two. */
-const [ADDED_TIME, MICROSECONDS] = [1e12, 1e15];
+const ADDED_TIME = 1e12;
+const MICROSECONDS = 1e15;
 
 /**
  * The revision at which restored data continues: the time in microseconds. So it is higher than that of all data that it replaces, even

@@ -75,7 +75,8 @@ const AWAITED_MS = 864e5;
  * @throws BootstrapError `refused` if a node is unreachable, or if finishing it would replace the data of a quorum
  */
 export function unfinishedRestore(observed: ObservedEtcd): UnfinishedRestore | undefined {
-  const [holders, alive] = [holdersIn(observed), isAlive(observed)];
+  const holders = holdersIn(observed);
+  const alive = isAlive(observed);
   const restores = [...observed.facts].flatMap(([name, { restore }]) => (restore ? [{ name, restore }] : []));
   // once a restored member is active, nodes without data join it as new members
   const isActive = restores.some(hasRestored);

@@ -169,7 +169,8 @@ export async function awaitPublishedCas(
 ): Promise<void> {
   const bundle = (name: AuthorityName) =>
     journal.subjects.includes(name) ? rendered.identities.authorities.get(name)?.bundle : undefined;
-  const [clients, frontProxy] = [bundle('kubernetes'), bundle('front-proxy')];
+  const clients = bundle('kubernetes');
+  const frontProxy = bundle('front-proxy');
   if (clients === undefined && frontProxy === undefined) return;
   const api = await readyApi(connections);
   const forPods = serverTrustOf(authorityOf(rendered.identities, 'kubernetes'));

@@ -203,7 +203,8 @@ export function readRotatedAuthorities(
 ): readonly OldAuthority[] {
   return CAS.filter((name) => journal.subjects.includes(name)).flatMap((name) => {
     const path = sidesOf(journal, AUTHORITY_PATHS[name])[side];
-    const [certificate, key] = [store.read(`${path}.crt`), store.read(`${path}.key`)];
+    const certificate = store.read(`${path}.crt`);
+    const key = store.read(`${path}.key`);
     if (!certificate || keepsKey(store, AUTHORITY_PATHS[name])) return [];
     const issuers = joinPem(
       findIssuers(certificatesIn(certificate.text), knownCertificates(store, AUTHORITY_PATHS[name])),

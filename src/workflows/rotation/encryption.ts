@@ -316,13 +316,16 @@ async function rewriteObjects({ connections, run }: RotationContext, resource: s
     return;
   }
   const objects = await api.list<ApiObject>(collection, { signal, seconds: 60, metadataOnly: true });
-  const [base, name] = [dirname(collection), basename(collection)];
+  const base = dirname(collection);
+  const name = basename(collection);
   const failed: string[] = [];
-  let [done, written] = [0, 0];
+  let done = 0;
+  let written = 0;
   await mapConcurrent(objects, async (object) => {
     const { namespace = '', resourceVersion = '' } = object.metadata ?? {};
     const path = `${base}/${namespace && `namespaces/${namespace}/`}${name}/${encodeURIComponent(nameOf(object))}`;
-    const [contentType, query] = ['application/merge-patch+json', { fieldManager: 'bootstrap' }];
+    const contentType = 'application/merge-patch+json';
+    const query = { fieldManager: 'bootstrap' };
     const request = { contentType, query, body: { metadata: { resourceVersion } } };
     const retry = retryFor(run.settings.times.readySeconds, signal);
     const answer = await requestWithRetry(api, 'PATCH', path, request, retry);

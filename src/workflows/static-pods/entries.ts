@@ -53,7 +53,8 @@ export function podEntriesOf({ clusterFile, show }: Workspace, cluster: Cluster)
     ),
   );
   return items.map((tree, index) => {
-    const [nodes, stopped] = [at(tree, ['nodes']), at(tree, ['stopped'])];
+    const nodes = at(tree, ['nodes']);
+    const stopped = at(tree, ['stopped']);
     const written = nodes && asStrings(nodes);
     const writtenStopped = stopped?.kind === 'list' ? asStrings(stopped) : stopped && asBoolean(stopped);
     const mine = names.filter((name) => written?.includes(name) ?? true);

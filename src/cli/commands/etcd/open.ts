@@ -32,7 +32,8 @@ export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, sna
     const server = await forwardPort(reach);
     const dir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
     try {
-      const [kubeconfig, place] = [join(dir, 'snapshot.conf'), { host: '127.0.0.1', port: server.port }];
+      const kubeconfig = join(dir, 'snapshot.conf');
+      const place = { host: '127.0.0.1', port: server.port };
       const named = { ...cluster, name: `${cluster.name}-snapshot` };
       const text = personKubeconfig(loaded.context, named, SNAPSHOT_READER, credentials.authority, credentials.client, {
         place,

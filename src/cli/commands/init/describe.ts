@@ -60,7 +60,9 @@ export async function readOptions(given: InitOptions): Promise<InitOptions> {
 /** A missing private key is only a warning: `apply` may run on a different machine. ssh accepts a public key if its agent has the private one. */
 export function sshKeyProblems({ sshKey }: InitOptions): readonly Diagnostic[] {
   if (sshKey === undefined) return [];
-  const [option, isPublic, exists] = [`--ssh-key ${sshKey}`, sshKey.endsWith('.pub'), existsSync(absolute(sshKey))];
+  const option = `--ssh-key ${sshKey}`;
+  const isPublic = sshKey.endsWith('.pub');
+  const exists = existsSync(absolute(sshKey));
   const usePrivate = `use the private key, usually ${sshKey.replace(/\.pub$/, '')}`;
   if (isPublic && !exists)
     return [optionProblem(option, 'the file does not exist, and has the name of a public key', usePrivate)];

@@ -119,7 +119,8 @@ function fileTable({ space, draft, loaded: { cluster }, rendered }: InitResult):
 
 function filesPerNode({ placed }: RenderedDirectory): string {
   const sizes = placed.map(({ files }) => files.length);
-  const [fewest, most] = [Math.min(...sizes), Math.max(...sizes)];
+  const fewest = Math.min(...sizes);
+  const most = Math.max(...sizes);
   if (placed.length === 1) return count(most, 'file');
   return fewest === most ? `${count(most, 'file')} each` : `${fewest} to ${most} files each`;
 }

@@ -40,7 +40,8 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
 export async function decryptFiles(options: CommonOptions, names: readonly string[]): Promise<number> {
   const { io, space, paths } = await opened(options, names);
   for (const path of paths) {
-    const [shown, content] = [space.show(path), openedAddonFile(path + SEALED)];
+    const shown = space.show(path);
+    const content = openedAddonFile(path + SEALED);
     if (!content)
       throw new BootstrapError('failed', `${shown}${SEALED} is missing, damaged, or not encrypted for your identity`);
     if (existsSync(path))
@@ -58,7 +59,8 @@ export async function decryptFiles(options: CommonOptions, names: readonly strin
 
 /** @returns absolute paths without `.age` */
 async function opened(options: CommonOptions, names: readonly string[]) {
-  const [io, space] = [processIo(options), workspace(options)];
+  const io = processIo(options);
+  const space = workspace(options);
   const paths = names.map((name) => {
     const below = pathBelow(space.dir, resolve(name.replace(/\.age$/, ''))) ?? '';
     if (ADDON_FOLDERS.includes(below.split(sep)[0] ?? '') && /\.(?:ya?ml|json)$/.test(below))

@@ -19,7 +19,8 @@ export async function credential(options: Parsed<typeof DIRECTORY>, identity = '
   // decrypt only this key, because kubectl runs this command every time
   await unlockCopies(io, space, [join(space.dir, 'pki', `${identity}.key${SEALED}`)]);
   const store = openPkiStore(space.dir);
-  const [certificate, key] = [store.read(`${identity}.crt`)?.text, store.read(`${identity}.key`)?.text];
+  const certificate = store.read(`${identity}.crt`)?.text;
+  const key = store.read(`${identity}.key`)?.text;
   if (certificate === undefined || key === undefined) {
     throw new BootstrapError('usage', `${space.show(join(store.directory, identity))}.crt and .key do not exist`, {
       hint: 'kubeconfigs contain the path of the cluster directory: if you moved it, run `bootstrap render`',

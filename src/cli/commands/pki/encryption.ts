@@ -165,7 +165,8 @@ async function opened(options: EncryptOptions) {
   const space = workspace(options);
   rejectWrongDirectory(space);
   const loaded = existsSync(space.clusterFile) ? await loadChecked(space, options) : undefined;
-  const [nodes, root] = [join(space.dir, 'nodes'), join(space.dir, 'pki')];
+  const nodes = join(space.dir, 'nodes');
+  const root = join(space.dir, 'pki');
   // admin.conf contains a key too, even if nodes/ was removed; without a CA it belongs to a different cluster
   const hasConfig = existsSync(join(space.dir, 'admin.conf')) && existsSync(join(root, 'ca.crt'));
   const isRendered = hasConfig || wasRendered(nodes);

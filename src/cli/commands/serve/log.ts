@@ -72,7 +72,9 @@ async function writeAll(descriptor: number, content: Buffer): Promise<void> {
 /** A line of the access log, without tokens. */
 export function accessLine(format: 'text' | 'json', { at, from, method, url, answer, milliseconds }: Served): string {
   const { status, node, revision, body } = answer;
-  const [time, path, bytes] = [new Date(at).toISOString(), plain(url), body.length];
+  const time = new Date(at).toISOString();
+  const path = plain(url);
+  const bytes = body.length;
   if (format === 'text')
     return `${time} ${from} ${node ?? '-'} ${plain(method)} ${path} ${status} ${bytes} ${revision?.slice(0, 12) ?? '-'} ${milliseconds.toFixed(1)}ms\n`;
   const duration = Math.round(milliseconds * 10) / 10;

@@ -92,7 +92,8 @@ function kubeletVerdict(node: NodeState): ComponentVerdict {
   const { active } = contact.facts.kubelet;
   if (active === 'absent')
     return { state: 'absent', detail: 'kubelet.service does not exist', cause: 'kubelet-missing' };
-  const [service, fatal] = [`kubelet.service is ${oneLine(active, 40)}`, fatalMessage(logs.get('kubelet') ?? '')];
+  const service = `kubelet.service is ${oneLine(active, 40)}`;
+  const fatal = fatalMessage(logs.get('kubelet') ?? '');
   if (active === 'inactive' || active === 'deactivating') return failing(service, 'kubelet-stopped');
   const { kubeletProcess: process } = contact.facts;
   if (process && keepsExiting(process)) return failing(exitText(process, logs.get('kubelet') ?? ''), 'crashes');

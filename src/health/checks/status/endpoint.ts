@@ -102,7 +102,8 @@ export function endpointFindings(observed: ClusterObservation): readonly Finding
 
 /** The nodes that have the virtual IP, and whether there are too few or too many. */
 function virtualIp({ cluster, nodes, members, looks, balancerError = '' }: ClusterObservation) {
-  const [holder, address] = [cluster && holderOf(cluster), cluster?.endpoint?.host];
+  const holder = cluster && holderOf(cluster);
+  const address = cluster?.endpoint?.host;
   const known = nodes.filter(({ node, machine }) => members.includes(node) && machine.has('address'));
   if (!holder || address === undefined) return { holders: [], findings: [] };
   const holders = known

@@ -151,7 +151,8 @@ function settingFindings(seen: ReachedNode, observed: ClusterObservation): reado
   const { cluster } = observed;
   const node = cluster && allNodes(cluster).find(({ name }) => name === seen.node);
   if (!node || !machine.size) return [];
-  const [address, has] = [advertiseAddress(node), addressesOf(machine)];
+  const address = advertiseAddress(node);
+  const has = addressesOf(machine);
   const lacksAddress = has.length > 0 && !has.some((each) => sameAddress(each.address, address));
   const others = has.filter(({ device }) => device === has[0]?.device).map((each) => each.address);
   // the kubelet's unit sets both for flannel (templates/kubelet/20-bootstrap.conf.hbs)

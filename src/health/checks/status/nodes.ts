@@ -186,7 +186,8 @@ function restoreFindings({ lock }: NodeStatus, { contact }: ReachedNode): readon
 }
 
 function versionFindings({ kubeletVersion: kubelet = '' }: NodeStatus, cluster: string): readonly Finding[] {
-  const [theirs, ours] = [releaseOf(kubelet), releaseOf(cluster)];
+  const theirs = releaseOf(kubelet);
+  const ours = releaseOf(cluster);
   const skew = theirs && ours && skewOf('kubelet', theirs, ours);
   if (!skew) return [];
   const evidence = { kubelet: oneLine(kubelet, 40), cluster: oneLine(cluster, 40), isTooNew: skew === 'too new' };

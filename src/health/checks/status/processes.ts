@@ -112,7 +112,8 @@ function balancerFindings(seen: NodeState): readonly Finding[] {
     const { state, restarts } = judgePod(wanted, { runtime, now: contact.facts.clock });
     const lacksProcess = !runtime && containers.running.size > 0 && !containers.running.has(pod);
     if (state === 'running' || (state === 'unknown' && !lacksProcess)) return [];
-    const [error, message] = [startErrors.get(pod), lastMessage(logs.get(pod) ?? '')];
+    const error = startErrors.get(pod);
+    const message = lastMessage(logs.get(pod) ?? '');
     if (state === 'exited' || lacksProcess)
       return [
         crashFinding(

@@ -128,7 +128,8 @@ export async function checkDefaultBindings(api: Pick<ApiClient, 'list'>, signal:
   return unbound
     .filter((name) => !all.some(({ roleRef, subjects }) => roleRef?.name === name && subjects?.length))
     .map((role) => {
-      const [name, exists] = [oneLine(role, 253), all.some((binding) => nameOf(binding) === role)];
+      const name = oneLine(role, 253);
+      const exists = all.some((binding) => nameOf(binding) === role);
       return finding('warning', 'binding-missing', { name, exists, subject: defaultSubject(name) ?? '' });
     });
 }

@@ -10,7 +10,8 @@ export class DamagedDatabase extends Error {}
 const HEADER_BYTES = 16;
 const ELEMENT_BYTES = 16;
 const BUCKET_HEADER_BYTES = 16;
-const [BRANCH, LEAF] = [1, 2];
+const BRANCH = 1;
+const LEAF = 2;
 const MAGIC = 0xed0cdaed;
 /** The part of pages 0 and 1 before their checksum. */
 const META_BYTES = 56;
@@ -65,7 +66,8 @@ function lengthOf(page: Buffer, number: number, pageSize: number): number {
 /** @returns undefined if an element is not within the page */
 function parsePage<T>(page: Buffer, readEntry: ReadEntry<T>): Page<T> | undefined {
   if (page.length < HEADER_BYTES) return undefined;
-  const [kind, end] = [page.readUInt16LE(8), HEADER_BYTES + page.readUInt16LE(10) * ELEMENT_BYTES];
+  const kind = page.readUInt16LE(8);
+  const end = HEADER_BYTES + page.readUInt16LE(10) * ELEMENT_BYTES;
   if (end > page.length) return undefined;
   const children: number[] = [];
   const entries: T[] = [];
@@ -79,7 +81,8 @@ function parsePage<T>(page: Buffer, readEntry: ReadEntry<T>): Page<T> | undefine
     const valueAt = keyAt + page.readUInt32LE(at + 8);
     const valueEnd = valueAt + page.readUInt32LE(at + 12);
     if (keyAt < end || valueEnd > page.length) return undefined;
-    const [key, value] = [page.subarray(keyAt, valueAt), page.subarray(valueAt, valueEnd)];
+    const key = page.subarray(keyAt, valueAt);
+    const value = page.subarray(valueAt, valueEnd);
     if (!page.readUInt32LE(at)) {
       entries.push(readEntry(key, value));
       continue;
@@ -106,7 +109,9 @@ export async function readBuckets<T>(
 ): Promise<ReadonlyMap<string, readonly T[]>> {
   const pages = new Map<number, Page<T> | undefined>();
   let held: Buffer[] = [];
-  let [heldBytes, needed, number] = [0, HEAD_BYTES, 0];
+  let heldBytes = 0;
+  let needed = HEAD_BYTES;
+  let number = 0;
   let meta: ReturnType<typeof metaIn> | undefined;
   const parseHeld = (isEnd: boolean) => {
     let rest = Buffer.concat(held);

@@ -134,7 +134,8 @@ function writeIn(at: Buffer, record: Buffer, shared: (text: string) => string): 
   if (revision === undefined || !fields) return undefined;
   const isDeletion = at.length === 18 || !record.length;
   if (!isDeletion && fields.get(3) !== revision) return undefined;
-  const [key, bytes] = [shared(bytesAt(fields, 1).toString()), bytesAt(fields, 5)];
+  const key = shared(bytesAt(fields, 1).toString());
+  const bytes = bytesAt(fields, 5);
   const prefix = () => shared(ENCRYPTED.exec(bytes.toString('latin1', 0, 256))?.[0] ?? '');
   return {
     revision,

@@ -31,7 +31,8 @@ function readFields(bytes: Buffer): readonly Field[] | undefined {
   };
   const fields: Field[] = [];
   while (at < bytes.length) {
-    const [tag, number] = [varint(), varint()];
+    const tag = varint();
+    const number = varint();
     if (tag % 8 !== 0 && tag % 8 !== 2) return undefined;
     fields.push([tag >> 3, tag % 8 ? bytes.subarray(at, at + number) : number]);
     if (tag % 8) at += number;

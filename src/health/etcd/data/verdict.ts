@@ -61,7 +61,8 @@ export function judgeMembers(
       damaged.set(nameOf(copy), { ...report, kind: 'different' });
   }
   const isCleared = (name: string) => !damaged.has(name) && !disputed.includes(name);
-  const [confirmed, blocked] = [agreeing.map(nameOf).filter(isCleared), [...reports.keys()].filter(isCleared)];
+  const confirmed = agreeing.map(nameOf).filter(isCleared);
+  const blocked = [...reports.keys()].filter(isCleared);
   return { damaged, confirmed, blocked, disputed };
 }
 

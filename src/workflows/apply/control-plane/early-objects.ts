@@ -21,7 +21,8 @@ const isFirstBoot = ({ controlPlane }: TaskInput): boolean => controlPlane?.plan
 export const startCreatingObjects: Task = (input) => {
   if (!isFirstBoot(input)) return undefined;
   // `due` ends the waits, but lets changes finish
-  const [due, ended] = [new AbortController(), new AbortController()];
+  const due = new AbortController();
+  const ended = new AbortController();
   let done: Promise<void> | undefined;
   return {
     run: async (context) => {

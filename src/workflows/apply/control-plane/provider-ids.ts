@@ -32,7 +32,8 @@ export const updateProviderIds: Task = async ({
   if (!client) return undefined;
   const objects = new Map((await listNodes(client, { signal })).map((each) => [nameOf(each), each]));
   const registered = machines.flatMap(({ name, nodeName, node: { providerID: wanted } }) => {
-    const [object, facts] = [objects.get(nodeName), surveyed.get(name)?.facts];
+    const object = objects.get(nodeName);
+    const facts = surveyed.get(name)?.facts;
     if (!object || !facts) return [];
     const isNew = facts.current === undefined && !facts.transaction && facts.kubelet.active !== 'active';
     const isWaiting = object.spec?.taints?.some(({ key }) => key === UNINITIALIZED) === true;

@@ -168,7 +168,8 @@ async function readRegistrationTaints(worker: WorkerPlan, object: Node | undefin
 /** What the plan removes from the kubelet's settings. Older versions of bootstrap, and user-data, leave no record on the Node. */
 function findRemovedLabelsAndTaints({ node: { fileSet }, contents }: WorkerPlan): Marks {
   const removed = (path: string, read: (content: Buffer) => readonly Json[]) => {
-    const [before, after] = [contents.get(path), fileSet.files.find((file) => file.path === path)?.content];
+    const before = contents.get(path);
+    const after = fileSet.files.find((file) => file.path === path)?.content;
     if (!before || !after || before.equals(after)) return [];
     const kept = read(after);
     return read(before).filter((each) => !kept.some((other) => sameJson(each, other)));

@@ -132,7 +132,8 @@ async function resetRanges(
   permit: Permit,
 ) {
   const machines = [...connections.controlPlane, ...connections.workers];
-  const [all, ranges] = [machines.map(({ node }) => node), objects.flatMap(({ spec }) => spec?.podCIDRs ?? [])];
+  const all = machines.map(({ node }) => node);
+  const ranges = objects.flatMap(({ spec }) => spec?.podCIDRs ?? []);
   const reset = (node: ManagedNode) =>
     onNode(run, connections, node, async () => {
       const object = objectOf(objects, node);

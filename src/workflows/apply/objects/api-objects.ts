@@ -75,7 +75,8 @@ export const applyApiObjects = defineApiTask(async (input) => {
 
 /** Waits until the control-plane nodes have registered, and sets their labels and taints. */
 export const labelAndTaintControlPlane = defineApiTask(async (input) => {
-  const [desired, diff] = [input.read.desiredObjects(), await input.read.objectDiff()];
+  const desired = input.read.desiredObjects();
+  const diff = await input.read.objectDiff();
   if (!desired) return undefined;
   const off = (input.controlPlane?.nodes ?? []).filter(
     ({ facts, plan }) => isTurnedOff(facts) && plan.kubelet === 'none',

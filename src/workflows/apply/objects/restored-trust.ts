@@ -39,7 +39,8 @@ export const restartPodsWithOldCa: Task = async (input) => {
       kind === 'Deployment' || kind === 'DaemonSet' ? [{ kind, namespace, name }] : [],
   );
   const run = async ({ run, signal }: TaskContext) => {
-    const [ready, options] = [await readyApi(connections), { seconds: scaled(120), signal }];
+    const ready = await readyApi(connections);
+    const options = { seconds: scaled(120), signal };
     await waitForRootCas(ready, serverTrustOf(authority), options);
     await restartWorkloads(ready, workloads, { ...options, since: Date.now() });
     run.warn(

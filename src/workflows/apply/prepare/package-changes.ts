@@ -135,6 +135,7 @@ export function chooseKubeletVersion(
 
 /** Kubernetes supports a minor upgrade of the kubelet only on drained nodes. */
 function isKubeletMinorChange({ program, from, to }: PackageVersionChange): boolean {
-  const [before, after] = [releaseOf(from), releaseOf(to)];
+  const before = releaseOf(from);
+  const after = releaseOf(to);
   return program === 'kubelet' && before !== undefined && after !== undefined && minorText(before) !== minorText(after);
 }

@@ -22,7 +22,8 @@ export const testBucket: Task = (input) => planBucketTest(input, input.force ===
 /** @param isAdvice a failure is only a warning */
 export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promise<PlannedTask | undefined> {
   const { loaded, rendered, changing, surveyed, controlPlane } = input;
-  const [s3, keys] = [s3Of(loaded.cluster), rendered.identities.bucket];
+  const s3 = s3Of(loaded.cluster);
+  const keys = rendered.identities.bucket;
   const due = changing.filter(({ plan }) => plan.changes.some(({ path }) => path.startsWith(`${BUCKET_DIR}/`)));
   if (!s3 || !keys || !due.length) return undefined;
   await checkRecipients(keys.recipients);

@@ -203,7 +203,8 @@ async function startNodeRepair(
   const { node } = planned;
   if (!planned.repairs.length) return [];
   const machine = getMachineByName(input, node);
-  let [own, problems] = [planned, known];
+  let own = planned;
+  let problems = known;
   const lookAgain = async () => {
     problems = await run.look([node]);
     own = buildNodeRepair(node, dropObsoleteRepairs(run, own.repairs, problems));

@@ -53,7 +53,8 @@ const describeRepairPlan = (repairs: readonly Repair[]): PlanPart => ({
 
 /** Repairs container runtimes, before anything needs them. It also describes all other repairs in the plan. */
 export const repairContainerRuntimes: Task = async (input) => {
-  const [all, own] = [await input.read.repairs(), await listRepairsForStage(input, 'runtime')];
+  const all = await input.read.repairs();
+  const own = await listRepairsForStage(input, 'runtime');
   if (!all.length) return undefined;
   return {
     part: describeRepairPlan(all),

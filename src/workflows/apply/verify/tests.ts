@@ -64,7 +64,8 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
       throw new BootstrapError('failed', [...lines, `${next} was not changed`].join('\n'));
     },
     recordPods: async (name) => {
-      const [{ test }, node] = [change, byName.get(name)];
+      const { test } = change;
+      const node = byName.get(name);
       if (!test || !node) return;
       // the plan has announced that it is too small, so the test pod need not fit either
       if (change.overfullNodes.has(name))
@@ -72,7 +73,8 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
       await recordRunningPods(test, name, listUnannouncedStops(node, change));
     },
     test: async (name) => {
-      const [{ test }, node] = [change, byName.get(name)];
+      const { test } = change;
+      const node = byName.get(name);
       const failures = test && node ? await testNode(test, node) : [];
       if (!test || !failures.length) return [];
       change.failures.push(...failures);

@@ -86,7 +86,8 @@ export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service:
   const [fromApi, fromDns, viaService] = (await machine.probe(targets, [uidOf(pod)])) ?? [];
   if (!fromApi || !fromDns || !viaService)
     return buildResultsStuckAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome('the node has no bash'));
-  const [tokenError, dnsError] = [findDnsError(fromApi, address), findDnsError(fromDns, address)];
+  const tokenError = findDnsError(fromApi, address);
+  const dnsError = findDnsError(fromDns, address);
   const dnsText = `cluster DNS does not work at ${dnsAddressOf(machine)} for ${domain}: ${dnsError}`;
   // a pod reaches itself through a Service only in hairpin mode, which other pods do not need
   const connection = viaService.fromNode ?? viaService;

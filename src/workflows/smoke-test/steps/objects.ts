@@ -13,7 +13,8 @@ export const SERVICE_PORT = 80;
 /** The pod answers for this domain from what it reads with its own token. */
 export const TEST_DNS_DOMAIN = 'smoke.test';
 
-const [APP_LABEL, INSTANCE_LABEL] = ['app.kubernetes.io/name', 'app.kubernetes.io/instance'];
+const APP_LABEL = 'app.kubernetes.io/name';
+const INSTANCE_LABEL = 'app.kubernetes.io/instance';
 const PRIORITY_CLASSES_PATH = '/apis/scheduling.k8s.io/v1/priorityclasses';
 
 export const buildInstanceSelector = (name: string) => ({ labelSelector: `${INSTANCE_LABEL}=${name}` });

@@ -55,7 +55,8 @@ export function readTerraform(outputs: Json): Inventory {
       ssh: { host: hosts.find(({ name }) => name === machine.name)?.addresses[0] },
     }));
   };
-  const [hosts, api] = [value('kubeone_hosts'), value('kubeone_api')];
+  const hosts = value('kubeone_hosts');
+  const api = value('kubeone_api');
   const controlPlane = [
     ...named(CONTROL_PLANE, 'cp'),
     ...group('kubeone_hosts.control_plane', below(hosts, 'control_plane'), 'cp'),
@@ -118,7 +119,8 @@ function plainGroup(path: string, value: Json | undefined, prefix: string): read
 
 function kubeOneGroup(group: JsonMap, prefix: string): readonly Machine[] {
   const text = (...keys: readonly (string | number)[]) => String(below(group, ...keys) || '') || undefined;
-  const [inside, outside] = [listAt(group, 'private_address'), listAt(group, 'public_address')];
+  const inside = listAt(group, 'private_address');
+  const outside = listAt(group, 'public_address');
   const user = text('ssh_user');
   const ssh = {
     user,

@@ -65,7 +65,8 @@ export async function planWorkloads(input: ApiTaskInput): Promise<readonly Workl
   const changesField = (object: string, start: string) =>
     changes.some((each) => each.object === object && each.fields.some((field) => field.startsWith(start)));
   return workloads.flatMap((own, i) => {
-    const [workload, config] = [objectName(own), objectName({ ...own, kind: 'ConfigMap', name: own.config })];
+    const workload = objectName(own);
+    const config = objectName({ ...own, kind: 'ConfigMap', name: own.config });
     if (changes.some(({ kind, object }) => kind === 'create' && object === workload)) return [];
     const objects =
       input.read.desiredObjects()?.objects.filter((each) => [workload, config].includes(objectName(each))) ?? [];
@@ -73,7 +74,8 @@ export async function planWorkloads(input: ApiTaskInput): Promise<readonly Workl
     const unfinished = parseRollout(records[i] ?? '');
     const common = { own, objects, digest, unfinished, wasRolledBack: reverted.includes(digest) };
     if (unfinished?.digest === digest) return [{ ...unfinished, ...common }];
-    const [hasNewPods, hasNewConfig] = [changesField(workload, 'spec.template'), changesField(config, 'data')];
+    const hasNewPods = changesField(workload, 'spec.template');
+    const hasNewConfig = changesField(config, 'data');
     const needsRestart = own.workload === 'CoreDNS' && hasNewConfig && !hasNewPods;
     const splitsNetwork = own.workload === 'flannel' && hasNewConfig;
     return hasNewPods || needsRestart ? [{ ...common, needsRestart, splitsNetwork }] : [];

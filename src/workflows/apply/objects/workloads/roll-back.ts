@@ -79,7 +79,8 @@ export async function readObjectsForRollback(
   { objects, needsRestart }: WorkloadPlan,
 ): Promise<readonly JsonMap[]> {
   const found = objects.map(async (object) => {
-    const [old, spec] = [await api.get(objectPath(object)), below(object.data, 'spec')];
+    const old = await api.get(objectPath(object));
+    const spec = below(object.data, 'spec');
     if (!old || (isMap(spec) && needsRestart)) return [];
     const fields = isMap(spec)
       ? { spec: withEntries(spec, { template: removeRestartAnnotation(below(old, 'spec', 'template')) }) }
@@ -91,7 +92,8 @@ export async function readObjectsForRollback(
 
 /** That annotation belongs to whoever has restarted the pods. */
 function removeRestartAnnotation(template: ReturnType<typeof below>) {
-  const [metadata, annotations] = [below(template, 'metadata'), below(template, 'metadata', 'annotations')];
+  const metadata = below(template, 'metadata');
+  const annotations = below(template, 'metadata', 'annotations');
   if (!isMap(template) || !isMap(metadata) || !isMap(annotations)) return template;
   const kept = withEntries(annotations, { 'kubectl.kubernetes.io/restartedAt': undefined });
   return withEntries(template, { metadata: withEntries(metadata, { annotations: kept }) });
