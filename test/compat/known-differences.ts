@@ -4,6 +4,8 @@ import { parse } from 'yaml';
 /** The commits that were released, oldest first. */
 export const RELEASES = ['2285306', 'cb1ff91', 'bd70f61', 'c781eeff', '564c1ee7', '9c30d526', '4ed19357', 'a7540a9a'];
 
+export const LAST_RELEASE = RELEASES.at(-1) ?? '';
+
 /** An entry of known-differences.yaml. */
 export interface Known {
   readonly changelog?: string;

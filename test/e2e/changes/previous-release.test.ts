@@ -1,6 +1,7 @@
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeAll, describe, expect, test } from 'vitest';
+import { LAST_RELEASE } from '../../compat/known-differences.ts';
 import { bootstrap, earlierRelease } from '../support/bootstrap.ts';
 import { must, NAMES, waitUntilHealthy } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
@@ -12,8 +13,7 @@ import { inHost } from '../support/rig.ts';
 import { expectNoClientErrors } from '../support/rotation.ts';
 import { withTestClients } from '../support/test-clients.ts';
 
-const RELEASE = '4ed19357';
-const SCENARIO = `after ${RELEASE}`;
+const SCENARIO = `after ${LAST_RELEASE}`;
 
 /** Values that change when a process of the control plane, a kubelet, containerd or any pod restarts. */
 async function everything(): Promise<ReadonlyMap<string, string>> {
@@ -29,13 +29,13 @@ async function everything(): Promise<ReadonlyMap<string, string>> {
   ]);
 }
 
-describe(`a cluster of release ${RELEASE}`, { timeout: 15 * 60_000 }, () => {
+describe(`a cluster of release ${LAST_RELEASE}`, { timeout: 15 * 60_000 }, () => {
   beforeAll(async () => {
     await flannelCluster(async (...args) => {
       // this version has written the cluster file, and the earlier one creates the rest
       for (const name of readdirSync(CLUSTER))
         if (!/^(cluster\.yaml|ssh_config|known_hosts|id_)/.test(name)) rmSync(join(CLUSTER, name), { recursive: true });
-      const earlier = earlierRelease(RELEASE);
+      const earlier = earlierRelease(LAST_RELEASE);
       must(await earlier('init'));
       return earlier(...args);
     });
