@@ -86,7 +86,7 @@ describe('commands', () => {
 
   test('in messages exist', () => {
     const problems = sources.flatMap(({ path, text }) => [
-      ...problemsIn(path, text, /(?<=\\|^[^*\n]*[ (]'[^'\n]*)`bootstrap ([^`\n$\\]+)\\?`/gm, false),
+      ...problemsIn(path, text, /(?=`bootstrap )(?<=\\|^[^*\n]*[ (]'[^'\n]*)`bootstrap ([^`\n$\\]+)\\?`/gm, false),
       ...problemsIn(path, text, LISTED, false),
     ]);
     expect(problems).toEqual([]);

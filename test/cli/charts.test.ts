@@ -8,6 +8,8 @@ import { BOOTSTRAP, bootstrap, emptyDir } from '../support/cli.ts';
 import { EXAMPLES } from '../support/examples.ts';
 import { file } from '../support/spec.ts';
 
+// @module-tag slow: 15 s
+
 const NODES = 'nodes: [{name: cp1, addresses: [10.0.0.11]}, {name: w1, role: worker, addresses: [10.0.0.21]}]';
 const SECRET =
   'apiVersion: v1\nkind: Secret\nmetadata: {name: token, namespace: default}\nstringData: {image: example.com/hunter:2}\n';

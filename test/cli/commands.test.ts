@@ -7,6 +7,8 @@ import { BOOTSTRAP, bootstrap, bootstrapProcess, clusterDir, emptyDir, HA_OPTION
 import { file, THREE } from '../support/spec.ts';
 import { needTool, type Tool } from '../support/tools.ts';
 
+// @module-tag slow: 15 s
+
 describe('config', () => {
   test('validate accepts a valid file, and lists all errors of an invalid one', () => {
     const good = bootstrap(clusterDir(file(`profiles: [ha]\n${THREE}`)), 'config', 'validate');

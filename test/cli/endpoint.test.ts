@@ -5,6 +5,8 @@ import { describe, expect, test } from 'vitest';
 import { bootstrap, clusterDir, emptyDir, filesOf, snapshot } from '../support/cli.ts';
 import { file, THREE } from '../support/spec.ts';
 
+// @module-tag slow: 20 s
+
 const moved = (host: string) => file(THREE.replace(/(controlPlaneEndpoint: )\S+/, `$1${host}`));
 
 function initialised(isApplied = true): string {

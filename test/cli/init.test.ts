@@ -18,6 +18,8 @@ import {
 import { withKillAfter } from '../support/injected-fault.ts';
 import { file, THREE } from '../support/spec.ts';
 
+// @module-tag slow: 60 s
+
 const NODE_FILES = [
   'etc/kubernetes/admin.conf',
   'etc/kubernetes/controller-manager.conf',
@@ -410,7 +412,7 @@ describe('protection of the directory', () => {
     /cp2\/etc\/.*apiserver\.key/,
     /manifests\/etcd\.yaml$/,
     /super-admin\.conf\.tmp-/,
-  ])('after SIGKILL when %s is created, the same command resumes', { tags: ['slow'] }, (created) => {
+  ])('after SIGKILL when %s is created, the same command resumes', (created) => {
     const dir = emptyDir();
     const env = withKillAfter(created);
     const killed = spawnSync(process.execPath, [BOOTSTRAP, 'init', ...HA_OPTIONS], { cwd: dir, env });

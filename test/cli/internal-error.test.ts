@@ -6,6 +6,8 @@ import { BOOTSTRAP, bootstrap, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { firstSourceLine, withFault } from '../support/injected-fault.ts';
 import { read } from '../support/manual.ts';
 
+// @module-tag slow: 20 s
+
 function render(fault: string, ...options: readonly string[]) {
   const cwd = emptyDir();
   bootstrap(cwd, 'init', ...HA_OPTIONS);

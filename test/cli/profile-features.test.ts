@@ -11,6 +11,8 @@ import { bootstrapHere, emptyDir } from '../support/cli.ts';
 import { writeRecipes } from '../support/recipes.ts';
 import { file } from '../support/spec.ts';
 
+// @module-tag slow: 25 s
+
 const CP1 = '{name: cp1, addresses: [192.0.2.11]}';
 const SCHEDULER = 'manifests/kube-scheduler.yaml.hbs';
 const pod = (name: string) =>

@@ -6,6 +6,8 @@ import { parse } from 'yaml';
 import { bootstrap, clusterDir, emptyDir, filesOf, inGit, type Ran, snapshot } from '../support/cli.ts';
 import { file, THREE } from '../support/spec.ts';
 
+// @module-tag slow: 35 s
+
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}]';
 const ALL_ECDSA = 'pki: {serviceAccountAlgorithm: ECDSA-P256}';
 const ALL_RSA = 'pki: {algorithm: RSA-2048}';

@@ -10,6 +10,8 @@ import { checkResult, waitFor } from '../../src/util/wait.ts';
 import { type TestAuthority, testAuthority } from '../support/probe-pki.ts';
 import { httpsServer, listening } from '../support/probe-servers.ts';
 
+// @module-tag slow: 10 s
+
 let authority: TestAuthority;
 beforeAll(async () => {
   authority = await testAuthority();

@@ -13,6 +13,8 @@ import { loopbackPair, podsPath, tokenOf, wantedFor } from '../../support/serve-
 import { ask, crowd } from './crowd.ts';
 import { type Serving, startServing } from './serving.ts';
 
+// @module-tag slow: 70 s
+
 const tls = await loopbackPair();
 const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
 
@@ -37,7 +39,7 @@ async function within<T>(what: string, look: () => Promise<T | undefined>, ms = 
 const asNode = (port: number, node: string, ca: string = tls.certificate, more = {}) =>
   ask({ port, ca, path: podsPath(node), headers: { authorization: `Bearer ${tokenOf(node)}` }, agent: false, ...more });
 
-describe('a thousand kubelets that poll `bootstrap serve`', { timeout: 300_000, tags: ['slow'] }, () => {
+describe('a thousand kubelets that poll `bootstrap serve`', { timeout: 300_000 }, () => {
   test('never get an empty, partial or wrong list, whatever happens to its files and its process', async () => {
     const nodes = Array.from({ length: 1000 }, (_, i) => `n${i}`);
     const dir = join(emptyDir(), 'serve');
@@ -242,7 +244,7 @@ describe('`bootstrap serve`', { timeout: 60_000 }, () => {
     expect(Math.abs(Date.now() / 1000 - taken)).toBeLessThan(60);
   });
 
-  test('does not wait for connected clients without a request', { tags: ['slow'] }, async () => {
+  test('does not wait for connected clients without a request', async () => {
     const serving = await started(await published());
     const open = connect({ port: serving.port, host: '127.0.0.1', ca: tls.certificate });
     open.on('error', () => undefined);

@@ -6,6 +6,8 @@ import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../../src/node-
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
 import { bootFiles, filesOf, machineOf, realBundles, SINGLE, scratchBoot } from '../../support/user-data-machine.ts';
 
+// @module-tag slow: 40 s
+
 const fileAt = (path: string, content: Buffer): NodeFile => ({
   path,
   content,
@@ -111,7 +113,7 @@ const content = fc.oneof(
 );
 
 describe('an unpacked payload', () => {
-  test('is identical to the original files, whatever they contain', { timeout: 240_000, tags: ['slow'] }, () => {
+  test('is identical to the original files, whatever they contain', { timeout: 240_000 }, () => {
     fc.assert(
       fc.property(fc.array(content, { minLength: 25, maxLength: 25 }), (contents) => expectSame(bundleOf(contents))),
       { numRuns: 6, endOnFailure: true },

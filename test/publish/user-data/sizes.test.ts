@@ -6,6 +6,8 @@ import { BootstrapError } from '../../../src/util/errors.ts';
 import { clusterOf, file } from '../../support/spec.ts';
 import { realBundles, userDataFor } from '../../support/user-data-machine.ts';
 
+// @module-tag slow: 45 s
+
 const KEYS = {
   rsa: ['RSA-2048', 'RSA-2048'],
   ecdsa: ['ECDSA-P256', 'RSA-2048'],

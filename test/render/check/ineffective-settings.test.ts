@@ -1,6 +1,8 @@
 import { describe, expect, it } from 'vitest';
 import { diagnosticsOf, specOf } from '../../support/render-fixtures.ts';
 
+// @module-tag slow: 10 s
+
 /** The problems of three control-plane nodes with these settings, without line and column. */
 const problemsOf = async (more: object) =>
   (await diagnosticsOf(specOf(3, more))).map((text) => text.replace(/cluster\.yaml:\d+:\d+: /, ''));

@@ -10,6 +10,8 @@ import { failureOf } from '../../support/failure-of.ts';
 import { objectsServer } from '../../support/objects-server.ts';
 import { clusterOf, contextFor, fakePki, specOf } from '../../support/render-fixtures.ts';
 
+// @module-tag slow: 15 s
+
 const COREFILE = '/api/v1/namespaces/kube-system/configmaps/coredns';
 const ADMINS = '/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/bootstrap:admins';
 const INFO = '/api/v1/namespaces/kube-public/configmaps/cluster-info';
