@@ -1,6 +1,6 @@
 default:
   image:
-    name: registry.example.com/bootstrap-kubernetes:0.5.0
+    name: registry.example.com/bootstrap-kubernetes:0.6.0
     entrypoint: ['']
   tags: [plan]    # a runner that can connect to the APIs of the clusters, and never gets keys
 

@@ -12,6 +12,8 @@
 #   values/RELEASE                 the values of a chart in a new cluster
 #   update, update/values/RELEASE  the exit status and the values after `apply` in the cluster of the earlier release
 
+# 0.6.0
+
 - changelog: user-data has new scripts, and is compressed differently
   releases: [a7540a9a]
   differences:
