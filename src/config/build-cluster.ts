@@ -102,13 +102,16 @@ export function buildCluster(
 ): Cluster {
   const text = (...path: readonly string[]) => asText(at(spec, path)) ?? '';
   const duration = (...path: readonly string[]) => parseDuration(text(...path)) ?? 0;
+
   const version = parseVersion(text('kubernetesVersion'));
   if ('error' in version) throw new Error(`unchecked version: ${version.error}`);
   const from = parseVersion(text('upgrade', 'from'));
+
   // like kubeadm: if the endpoint has no port, the load balancer is assumed to listen on the port of the API servers
   const endpoint = parseEndpoint(text('controlPlaneEndpoint'), asNumber(at(spec, ['apiServer', 'bindPort'])) ?? 6443);
   const nodes = asList(at(spec, ['nodes'])).map((node, index) => buildNode(node, index, spec, contents, base));
   const common = settingsOf(blocksOf(spec, fromJson({}, 'spec', spec.origin)));
+
   return {
     name: asText(at(metadata, ['name'])) ?? '',
     metadata,
@@ -180,8 +183,10 @@ function noProxy(spec: Tree, endpoint: ReturnType<typeof parseEndpoint>, nodes: 
   // curl does not know `*.example.com`
   const own = asStrings(at(spec, ['httpProxy', 'noProxy'])).map((host) => host.replace(/^\*/, ''));
   const networking = (field: string) => asText(at(spec, ['networking', field]));
+
   // a new node in one of the user's subnets restarts nothing on the others
   const isCovered = (address: string) => own.flatMap(cidrsIn).some((subnet) => contains(subnet, address));
+
   return [
     ...['localhost', '127.0.0.1', '::1', '.svc', `.${networking('dnsDomain')}`],
     ...['serviceSubnet', 'podSubnet'].flatMap((field) => cidrsIn(networking(field) ?? '').map(({ text }) => text)),
@@ -201,8 +206,10 @@ function buildEtcd(etcd: Tree | undefined, name: string, { cas }: SpecContents):
     ca: cas.get(asText(at(bucket, ['caFile'])) ?? ''),
     recipients: asStrings(at(backup, ['recipients'])),
   };
+
   if (!external)
     return { kind: 'local', backup: backup && { command: [], ...checked<Omit<EtcdBackup, 'command'>>(backup), s3 } };
+
   const files = { caFile: '', certFile: '', keyFile: '' };
   return { kind: 'external', ...files, ...checked<{ readonly endpoints: readonly string[] }>(external) };
 }
@@ -219,6 +226,7 @@ function buildPackages(
   version: KubernetesVersion,
 ): PackageSettings | undefined {
   if (!packages) return undefined;
+
   const text = (...path: readonly string[]) => asText(at(packages, path)) ?? '';
   const fallback = {
     dnf: text('containerd', 'dnfRepository'),
@@ -226,6 +234,7 @@ function buildPackages(
     minimum: minimumContainerd(version),
     choices: containerdChoices(version),
   };
+
   const originOf = (program: string, repository: string): PackageOrigin => {
     const source = text(program, 'source');
     const sha256 = text(program, 'sha256');
@@ -238,6 +247,7 @@ function buildPackages(
       ...(program === 'containerd' && { fallback }),
     };
   };
+
   return {
     kubelet: originOf('kubelet', text('repository').replace(/\/+$/, '')),
     containerd: originOf('containerd', ''),
@@ -260,6 +270,7 @@ function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecConte
   const blocks = blocksOf(spec, node);
   const group = groupOf(spec, node);
   const isForThis = ({ nodes }: ForNodes) => nodes?.includes(name) ?? true;
+
   return {
     name,
     role: isWorker(node) ? 'worker' : 'control-plane',
@@ -300,9 +311,11 @@ function sshSettings(
     // only the transport expands `~`: the home directory may belong to a different user
     return path === undefined || path.startsWith('~/') ? path : resolve(base, path);
   };
+
   const configFile = file('configFile');
   const config = configs.get(configFile ?? '');
   const jumpHost = parseJumpHost(asText(at(ssh, ['jumpHost'])) ?? '');
+
   return {
     host: (asText(at(ssh, ['host'])) ?? address).replace(/^\[(.*)\]$/, '$1'),
     port: asNumber(at(ssh, ['port'])),
@@ -317,6 +330,7 @@ function sshSettings(
 /** How long this type of load balancer can still send connections to an API server whose /readyz fails. */
 function shutdownDelay(spec: MapTree): string {
   if (controlPlaneTrees(spec).length < 2) return '0s';
+
   const type = asText(at(spec, ['loadBalancer', 'type'])) ?? 'external';
   // enough for a cloud load balancer that checks every 10 s and needs two failures
   if (type === 'external') return '30s';
@@ -329,6 +343,7 @@ function shutdownDelay(spec: MapTree): string {
 function settingsOf(blocks: MapTree): NodeSettings {
   const [apiServer, etcd, kubelet] = ['apiServer', 'etcd', 'kubelet'].map((key) => at(blocks, [key]));
   const etcdText = (key: string) => asText(at(etcd, [key])) ?? '';
+
   return {
     apiServer: {
       ...component(apiServer),
@@ -412,6 +427,7 @@ function blocksOf(spec: MapTree, node: Tree): MapTree {
     const empty = fromJson({}, ['spec', ...path].join('.'), spec.origin);
     entries.set(name, mergeTrees(at(spec, path), at(node, path)) ?? empty);
   }
+
   const blocks: MapTree = { kind: 'map', path: node.path, origin: node.origin, entries };
   const provider = at(spec, ['cloudProvider']);
   const id = at(node, ['providerID']);

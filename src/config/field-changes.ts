@@ -513,12 +513,14 @@ export function fieldChange(
 ): { readonly field: string; readonly change: FieldChange } | undefined {
   const whole = fieldOf(segments);
   const above = segments.map((_, i) => fieldOf(segments.slice(0, segments.length - i)));
+
   // the entry for adding and removing list items does not apply to the fields of an item
   const field = [`${whole}[]`, ...above]
     .filter((path) => !path.endsWith('[]') || path.length >= whole.length)
     .flatMap((path) => [path, path.replace(/^spec\.nodes\[\]\./, 'spec.')])
     .map((path) => SAME[path] ?? path)
     .find((path) => Object.hasOwn(ALL, path));
+
   const change = field === undefined ? undefined : ALL[field];
   return field !== undefined && change ? { field, change } : undefined;
 }

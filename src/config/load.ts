@@ -97,12 +97,14 @@ export function loadCluster(options: LoadOptions): LoadedCluster {
 export function inspectCluster(options: LoadOptions): InspectedCluster {
   const document = readClusterFile(options);
   const structure = validateDocument(document, 'Cluster');
+
   const { profiles, diagnostics: profileProblems } = resolveProfiles(
     chosenProfiles(document, options.profiles),
     options.profileFolders,
   );
   const spec = withDefaults(mergedSpec(profiles, document));
   const sound = structure.length ? withDefaults(mergedSpec(profiles, withoutInvalid(document, structure))) : spec;
+
   const { dir, trusted, sources: given } = options;
   const contents = readContents(sound, {
     base: dirname(options.file),
@@ -111,6 +113,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     given,
     finder: options.findTemplates?.(profiles),
   });
+
   // the schema reports values of the wrong type; the other checks ignore them
   const diagnostics = [
     ...structure,
@@ -128,6 +131,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     ...checkCertificateLinks(sound, contents),
     ...contents.diagnostics,
   ];
+
   return {
     cluster: asList(at(sound, ['nodes'])).some(isNode)
       ? buildCluster(withName(at(document, ['metadata'])), profiles, sound, contents, dirname(options.file))
@@ -154,6 +158,7 @@ function withoutInvalid(tree: Tree, diagnostics: readonly Diagnostic[]): Tree {
   const paths = new Set(diagnostics.map((diagnostic) => diagnostic.at?.path));
   const prune = (value: Tree): Tree | undefined => (paths.has(value.path) ? undefined : mapValues(value, prune));
   const pruned = mapValues(tree, prune);
+
   const nodes = at(pruned, ['spec', 'nodes']);
   if (nodes?.kind !== 'list') return pruned;
   return setAt(pruned, ['spec', 'nodes'], { ...nodes, items: nodes.items.filter(isNode) });
@@ -189,12 +194,14 @@ function readClusterFile({ file, shown, text, sets = [] }: LoadOptions): Tree {
   if (text !== undefined) checkNewClusterFile(text, shown);
   const { documents, diagnostics } = readYaml({ file: shown, text: text ?? readTextFile(file, shown) });
   if (diagnostics.length) throw clusterFileError(shown, diagnostics);
+
   const start: Origin = { kind: 'file', place: { file: shown, line: 1, column: 1 } };
   const [document = fromJson(null, '', start), second] = documents;
   const mistaken =
     wrongFileKind(documents, shown) ??
     (second && errorAt(second, 'a second document starts here; a cluster file contains only one'));
   if (mistaken) throw clusterFileError(shown, [mistaken]);
+
   return sets.reduce(applySet, withListForms(document));
 }
 
@@ -204,6 +211,7 @@ function chosenProfiles(
 ): readonly { readonly name: string; readonly at?: Located }[] {
   if (options?.length)
     return options.map((name) => ({ name, at: { path: '', origin: { kind: 'option', text: `--profile ${name}` } } }));
+
   return asList(at(document, ['spec', 'profiles'])).flatMap((tree) => {
     const name = asText(tree);
     return name === undefined ? [] : [{ name, at: tree }];

@@ -86,6 +86,7 @@ export function itemsOf(tree: Tree): readonly Tree[] {
 export function mapValues(tree: Tree, change: (value: Tree, segment: Segment) => Tree | undefined): Tree {
   if (tree.kind === 'scalar') return tree;
   if (tree.kind === 'list') return { ...tree, items: tree.items.flatMap((item, i) => change(item, i) ?? []) };
+
   const entries = new Map<string, Tree>();
   for (const [key, value] of tree.entries) {
     const changed = change(value, key);
@@ -129,6 +130,7 @@ export function copyToPath(tree: Tree, path: string): Tree {
 /** The list in `{append: […]}` or `{replace: […]}`; undefined for any other value. */
 export function readListForm(tree: Tree): ListTree | undefined {
   if (tree.kind !== 'map' || tree.entries.size !== 1) return undefined;
+
   const form = LIST_FORMS.find((each) => tree.entries.has(each));
   const list = form && tree.entries.get(form);
   return list?.kind === 'list' ? { ...(copyToPath(list, tree.path) as ListTree), form } : undefined;
@@ -137,12 +139,14 @@ export function readListForm(tree: Tree): ListTree | undefined {
 /** Merges `over` into `base`: maps recursively, with the keys of `base` first. Everything else is replaced, unless a list appends. */
 export function mergeTrees(base: Tree | undefined, over: Tree | undefined): Tree | undefined {
   if (!base || !over) return over ?? base;
+
   const list = (base.kind === 'list' && readListForm(over)) || over;
   if (list.kind === 'list' && list.form === 'append' && !isNull(base)) {
     // a flag with one value can be repeated
     if (base.kind !== 'list') return { ...list, form: 'replace', items: [base, ...list.items] };
     return { ...list, form: base.form, items: [...base.items, ...list.items] };
   }
+
   if (base.kind !== 'map' || over.kind !== 'map') return list;
   const entries = new Map(base.entries);
   for (const [key, value] of over.entries) entries.set(key, mergeTrees(entries.get(key), value) ?? value);
@@ -165,6 +169,7 @@ export function pruneNulls(tree: Tree): Tree {
 export function setAt(tree: Tree | undefined, segments: readonly Segment[], value: Tree, path = ''): Tree {
   const [segment, ...rest] = segments;
   if (segment === undefined) return value;
+
   const below = setAt(child(tree, segment), rest, value, childPath(tree?.path ?? path, segment));
   if (typeof segment === 'number') {
     const items = tree?.kind === 'list' ? [...tree.items] : [];
@@ -172,6 +177,7 @@ export function setAt(tree: Tree | undefined, segments: readonly Segment[], valu
     if (tree?.kind === 'list') return { ...tree, items };
     return { kind: 'list', path: tree?.path ?? path, origin: tree?.origin ?? value.origin, items };
   }
+
   const entries = new Map(tree?.kind === 'map' ? tree.entries : []);
   entries.set(segment, below);
   const keys = tree?.kind === 'map' && tree.keys ? { keys: tree.keys } : {};

@@ -16,10 +16,12 @@ export function* checkNetworking(spec: MapTree): Generator<Diagnostic> {
   const port = at(spec, ['networking', 'vxlanPort']);
   if (port && asText(at(spec, ['networking', 'plugin'])) !== 'flannel')
     yield errorAt(port, 'has no effect without flannel', 'add `plugin: flannel`');
+
   const serviceTree = at(spec, ['networking', 'serviceSubnet']);
   const podTree = at(spec, ['networking', 'podSubnet']);
   const services = cidrsIn(asText(serviceTree) ?? '');
   const pods = cidrsIn(asText(podTree) ?? '');
+
   if (serviceTree) yield* checkServices(spec, serviceTree, services);
   if (podTree && pods.length) yield* checkPods(podTree, pods, services);
   for (const node of asList(at(spec, ['nodes']))) yield* checkNode(node, services, pods);
@@ -51,18 +53,22 @@ function* checkServices(spec: MapTree, tree: Tree, services: readonly Cidr[]): G
   for (const cidr of services) {
     const why = unusableAddress(addressText(cidr.first, cidr.family));
     if (why) yield errorAt(tree, `${cidr.text} starts with ${why}`);
+
     const hostBits = (cidr.family === 4 ? 32 : 128) - cidr.bits;
     // kubeadm's limit is 10, because DNS uses the tenth address
     if (hostBits < 4) {
       const message = `${cidr.text} has ${2 ** hostBits} addresses; services need at least 16`;
       yield errorAt(tree, message, `use /${cidr.family === 4 ? 28 : 124} or larger`);
     }
+
     yield* checkHostBits(tree, cidr);
   }
+
   // the API server does not start if its advertise address and its first service range are of different families
   const address = asText(at(spec, ['nodes', 0, 'addresses', 0])) ?? '';
   const [first] = services;
   if (!first || !isAddress(address) || familyOf(address) === first.family) return;
+
   const family = `IPv${familyOf(address)}`;
   const message = `starts with an IPv${first.family} range (${first.text}), but the first addresses of the nodes are ${family}`;
   const hint = familyOf(address) === 6 ? ', for example fd00:96::/112' : '';
@@ -75,6 +81,7 @@ function* checkPods(tree: Tree, pods: readonly Cidr[], services: readonly Cidr[]
     for (const service of services)
       if (overlaps(service, pod)) yield errorAt(tree, `${pod.text} overlaps the service subnet ${service.text}`);
   }
+
   for (const [i, service] of services.entries()) {
     if (pods.some((pod) => pod.family === service.family)) continue;
     const message = `has no IPv${service.family} network, but the service subnet has one (${service.text})`;
@@ -96,15 +103,18 @@ function* checkNode(node: Tree, services: readonly Cidr[], pods: readonly Cidr[]
     const text = asText(tree) ?? '';
     const clash = isAddress(text) ? [...services, ...pods].find((cidr) => contains(cidr, text)) : undefined;
     if (!clash) continue;
+
     const network = `the ${services.includes(clash) ? 'service' : 'pod'} subnet ${clash.text}`;
     // only a warning: it works until a service or pod gets this address, which can take years
     const effect = 'a service or pod can get the same address, which makes the node unreachable';
     yield warningAt(tree, `${JSON.stringify(text)} is in ${network}: ${effect}`);
   }
+
   // the pods on such a node have only one family, which works, but is seldom intended
   const known = new Set(asStrings(list).filter(isAddress).map(familyOf));
   const missing = services.length > 1 ? services.find((cidr) => !known.has(cidr.family)) : undefined;
   if (!list || !known.size || !missing) return;
+
   const message = `has no IPv${missing.family} address, but services have IPv${missing.family} ones (${missing.text})`;
   yield warningAt(list, message);
 }

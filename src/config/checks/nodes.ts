@@ -11,17 +11,20 @@ export function* checkNodes(spec: MapTree): Generator<Diagnostic> {
     yield errorAt(locate(spec, ['nodes']), message, 'add `nodes: [{name: cp1, addresses: [10.0.0.11]}]`');
     return;
   }
+
   const nodes = asList(list);
   const all = (field: string) => nodes.flatMap((node) => at(node, [field]) ?? []);
   yield* duplicates(all('name'), 'node name');
   yield* duplicates(all('hostname'), 'host name');
   yield* duplicates(all('addresses').flatMap(asList), 'address');
   yield* duplicateProviderIds(spec, nodes);
+
   const [first] = nodes;
   for (const node of nodes) {
     yield* checkAddresses(node, first);
     yield* duplicateTaints(node);
   }
+
   yield* checkTransport(spec, nodes);
   yield* checkMembers(spec, list);
 }
@@ -32,6 +35,7 @@ function* duplicates(values: readonly Tree[], what: string): Generator<Diagnosti
   for (const value of values) {
     const text = asText(value);
     if (text === undefined) continue;
+
     const earlier = first.get(canonicalHost(text));
     const owner = earlier?.path.replace(/\.(name|hostname)$/, '');
     if (earlier) yield errorAt(value, `${JSON.stringify(text)} is already the ${what} of ${owner}`);
@@ -43,11 +47,13 @@ function* duplicates(values: readonly Tree[], what: string): Generator<Diagnosti
 function* duplicateProviderIds(spec: MapTree, nodes: readonly Tree[]): Generator<Diagnostic> {
   const idIn = (owner: Tree) =>
     at(owner, ['kubelet', 'extraArgs', 'provider-id']) ?? at(owner, ['kubelet', 'config', 'providerID']);
+
   const owners = new Map<string, Tree>();
   for (const node of nodes) {
     const id = at(node, ['providerID']) ?? idIn(node) ?? idIn(spec);
     const text = asText(id);
     if (!text) continue;
+
     const first = owners.get(text);
     if (first)
       yield errorAt(
@@ -68,6 +74,7 @@ function* checkAddresses(node: Tree, first: Tree | undefined): Generator<Diagnos
     // kubeadm's and etcd's rule
     if (why) yield errorAt(tree, `${JSON.stringify(text)} is ${why}; other nodes cannot connect to it`);
   }
+
   const [family, second] = families(node);
   const [wanted] = families(first);
   const [, other] = addresses;
@@ -92,6 +99,7 @@ function* checkTransport(spec: MapTree, nodes: readonly Tree[]): Generator<Diagn
   const common = at(spec, ['transport']);
   const [first, second] = nodes.filter((node) => asText(at(node, ['transport']) ?? common) === 'local');
   if (!first || !second) return;
+
   const message = `${first.path} and ${second.path} both have transport "local", which is only for the machine that bootstrap runs on`;
   yield errorAt(at(second, ['transport']) ?? common ?? second, message, 'remove it from one of them');
 }
@@ -102,6 +110,7 @@ function* duplicateTaints(node: Tree): Generator<Diagnostic> {
     const name = asText(at(taint, ['key']));
     const effect = asText(at(taint, ['effect']));
     if (name === undefined || effect === undefined) continue;
+
     const key = `${name}:${effect}`;
     if (seen.has(key)) yield errorAt(taint, `the taint ${key} is listed twice`);
     seen.add(key);
@@ -112,6 +121,7 @@ function* duplicateTaints(node: Tree): Generator<Diagnostic> {
 function* checkMembers(spec: MapTree, nodes: Tree): Generator<Diagnostic> {
   const count = controlPlaneTrees(spec).length;
   if (count === 0 || at(spec, ['etcd', 'external'])) return;
+
   if (count % 2 === 0) {
     const message = `${count} control-plane nodes are ${count} etcd members, which tolerate no more failures than ${count - 1}`;
     const better = count === 2 ? '1 or 3' : `${count - 1} or ${count + 1}`;

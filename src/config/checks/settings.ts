@@ -56,8 +56,10 @@ function* checkUpgrade(spec: MapTree): Generator<Diagnostic> {
   const [tree, soak, since] = ['from', 'soak', 'since'].map((name) => at(spec, ['upgrade', name]));
   if (tree && soak && !since)
     yield errorAt(soak, 'has no effect: spec.upgrade.since is missing', 'set it to the start time of the upgrade');
+
   const [from, to] = [asText(tree), asText(at(spec, ['kubernetesVersion']))].map((text) => parseVersion(text ?? ''));
   if (!tree || !from || !to || 'error' in from || 'error' in to || from.minor === to.minor - 1) return;
+
   const message = `the minor version of ${from.text} is not the one before ${to.text}, the kubernetesVersion`;
   yield errorAt(
     tree,
@@ -76,14 +78,18 @@ function* checkEndpoint(spec: MapTree): Generator<Diagnostic> {
     yield errorAt(place, message, 'set it to the name or address of your load balancer, host[:port]');
     return;
   }
+
   const endpoint = parseEndpoint(asText(tree) ?? '', 6443);
   if ('error' in endpoint) return;
+
   const unusable = isAddress(endpoint.host) ? unusableAddress(endpoint.host) : undefined;
   // a loopback address is correct if every node has its own load balancer
   const say = unusable?.includes('loopback') ? warningAt : errorAt;
   if (unusable) yield say(tree, `${JSON.stringify(asText(tree))} is ${unusable}: other machines cannot use it`);
+
   const owner = ownerOf(nodes, endpoint.host);
   if (!owner || nodes.length < 2) return;
+
   const message = `is the address of ${owner.path}: when that node is down, the API is unavailable`;
   yield warningAt(tree, message, 'use a load balancer or a DNS name');
 }
@@ -103,6 +109,7 @@ function* checkLoadBalancer(spec: MapTree): Generator<Diagnostic> {
     yield errorAt(delay, 'is longer than the maximum of 10 minutes', 'shorten the interval of the health check');
   if (bgp && kind !== 'kube-vip')
     yield errorAt(bgp, 'has no effect: only kube-vip supports BGP', 'add `type: kube-vip`');
+
   const services = at(spec, ['loadBalancer', 'services']);
   if (asBoolean(services) && kind !== 'kube-vip')
     yield errorAt(
@@ -110,6 +117,7 @@ function* checkLoadBalancer(spec: MapTree): Generator<Diagnostic> {
       'needs `type: kube-vip`',
       'with other types, install MetalLB as a chart (docs/guides/addons.md)',
     );
+
   if (kind !== 'kube-vip' && kind !== 'haproxy-keepalived') return;
   const holder = kind === 'kube-vip' ? kind : 'keepalived';
   const tree = at(spec, ['controlPlaneEndpoint']);
@@ -117,6 +125,7 @@ function* checkLoadBalancer(spec: MapTree): Generator<Diagnostic> {
     yield errorAt(type, `${holder} needs an address: spec.controlPlaneEndpoint is missing`);
     return;
   }
+
   const bindPort = asNumber(at(spec, ['apiServer', 'bindPort'])) ?? 6443;
   const endpoint = parseEndpoint(asText(tree) ?? '', bindPort);
   if ('error' in endpoint) return;
@@ -126,6 +135,7 @@ function* checkLoadBalancer(spec: MapTree): Generator<Diagnostic> {
     yield errorAt(tree, `${holder} needs an IP address, not a name`, hint);
     return;
   }
+
   const owner = ownerOf(asList(at(spec, ['nodes'])), host);
   if (owner) yield errorAt(tree, `is the address of ${owner.path}: ${holder} needs an unused one`);
   if (bgp) yield* checkBgp(spec, bgp, host);
@@ -137,9 +147,11 @@ function* checkLoadBalancer(spec: MapTree): Generator<Diagnostic> {
 function* checkBgp(spec: MapTree, bgp: Tree, host: string): Generator<Diagnostic> {
   // RFC 6286: router IDs have 32 bits; the IPv4 address of each node is used
   yield* nodesWithout(spec, 4, 'has no IPv4 address, which BGP needs as the router ID');
+
   // kube-vip announces to a router only addresses of the family of their connection (pkg/bgp/peers.go)
   const routers = asList(at(bgp, ['peers'])).flatMap((peer) => at(peer, ['address']) ?? []);
   const others = routers.filter((router) => familyOf(asText(router) ?? '') !== familyOf(host));
+
   const family = `IPv${familyOf(host)}`;
   const message = `is not an ${family} address: kube-vip would not announce ${host} to this router`;
   const say = others.length === routers.length ? errorAt : warningAt;
@@ -159,6 +171,7 @@ function* checkHaproxy(spec: MapTree, tree: Tree, { host, port }: HostPort, bind
   const privileged = `port ${port} is privileged: HAProxy does not run as root and cannot listen on it`;
   if (port === bindPort) yield errorAt(tree, inUse, hint);
   if (port < 1024) yield errorAt(tree, privileged, hint);
+
   const family = familyOf(host);
   const message = `has no IPv${family} address, but the address that keepalived assigns is IPv${family}`;
   yield* nodesWithout(spec, family, message);
@@ -169,6 +182,7 @@ function* checkEtcd(spec: MapTree): Generator<Diagnostic> {
   const recipients = at(spec, ['etcd', 'backup', 'recipients']);
   if (recipients && !at(spec, ['etcd', 'backup', 's3']))
     yield errorAt(recipients, 'has no effect: only uploaded snapshots are encrypted', 'add spec.etcd.backup.s3');
+
   if (!external) return;
   const own = at(spec, ['etcd', 'local']);
   const backup = at(spec, ['etcd', 'backup']);
@@ -178,13 +192,16 @@ function* checkEtcd(spec: MapTree): Generator<Diagnostic> {
     const hint = 'remove it, and take snapshots on the machines of the external etcd';
     yield errorAt(backup, `conflicts with spec.etcd.external: ${why}`, hint);
   }
+
   for (const node of controlPlaneTrees(spec)) {
     const local = at(node, ['etcd', 'local']);
     if (local) yield errorAt(local, 'has no effect: etcd is external');
   }
+
   const [ca, cert, key] = ['caFile', 'certFile', 'keyFile'].map((name) => at(external, [name]));
   if (Boolean(cert) !== Boolean(key))
     yield errorAt(external, `"${cert ? 'keyFile' : 'certFile'}" is missing: a client certificate needs its key`);
+
   const endpoints = asList(at(external, ['endpoints']));
   for (const tree of endpoints) {
     if (asText(tree)?.startsWith('http://') && (ca || cert || key))
@@ -199,6 +216,7 @@ function* checkPackages(spec: MapTree): Generator<Diagnostic> {
   const [repository, key, kubelet, containerd] = ['repository', 'key', 'kubelet', 'containerd'].map((name) =>
     field(name),
   );
+
   if (!key && asText(repository)?.startsWith('http:'))
     yield errorAt(repository, 'uses http: an attacker in the network could replace its key', 'set `key`, or use https');
   if (repository && kubelet) {
@@ -206,11 +224,13 @@ function* checkPackages(spec: MapTree): Generator<Diagnostic> {
     yield errorAt(kubelet, 'conflicts with spec.packages.repository', hint);
   }
   if (key && !repository) yield errorAt(key, 'has no effect without spec.packages.repository');
+
   const apt = field('containerd', 'aptRepository');
   if (/\/(?:debian|ubuntu)\/*$/.test(asText(apt) ?? ''))
     yield errorAt(apt, 'ends with a distribution', 'remove that part: each machine adds its own');
   if (asText(apt)?.startsWith('http:'))
     yield warningAt(apt, 'uses http: an attacker in the network could replace its key', 'use https');
+
   const source = field('containerd', 'source');
   const sum = field('containerd', 'sha256');
   if (Boolean(source) !== Boolean(sum))
@@ -222,9 +242,11 @@ function* checkEncryption(spec: MapTree): Generator<Diagnostic> {
   const provider = asText(at(encryption, ['provider']));
   const kms = at(encryption, ['kms']);
   if (!encryption || provider === undefined) return;
+
   if (provider === 'kms' && !kms)
     yield errorAt(encryption, '"kms" is missing: set the name and endpoint of the plugin');
   if (provider !== 'kms' && kms) yield errorAt(kms, `has no effect with provider ${provider}`);
+
   for (const tree of [spec, ...controlPlaneTrees(spec)]) {
     const own = at(tree, ['apiServer', 'extraArgs', 'encryption-provider-config']);
     const hint = 'remove spec.encryption: migrating from your own encryption configuration is not supported yet';
@@ -238,6 +260,7 @@ function* checkValidity(spec: MapTree): Generator<Diagnostic> {
   const ca = parseDuration(asText(caTree) ?? '');
   const cert = parseDuration(asText(certTree) ?? '');
   if (ca === undefined || cert === undefined) return;
+
   const caText = asText(caTree);
   const certText = asText(certTree);
   const longer = `certificates would be valid for ${certText}, longer than the CA that signs them (${caText})`;
@@ -281,6 +304,7 @@ function* checkFiles(spec: MapTree): Generator<Diagnostic> {
     if (earlier) yield reportUsedPath(at(file, ['path']) ?? file, earlier);
     for (const key of keys) if (!seen.has(key)) seen.set(key, file);
   }
+
   for (const tree of asList(at(spec, ['hostCACertDirs']))) {
     const path = asText(tree) ?? '';
     if (/^\/(?:etc(?:\/kubernetes(?:\/.*)?)?)?$/.test(path))
@@ -293,6 +317,7 @@ function* checkProxy(spec: MapTree): Generator<Diagnostic> {
   const config = ['proxy', 'config'];
   const own = ['apiVersion', 'kind'].flatMap((key) => at(spec, [...config, key]) ?? []);
   for (const tree of own) yield errorAt(tree, 'is set by bootstrap', 'remove it');
+
   const minor = releaseOf(asText(at(spec, ['kubernetesVersion'])) ?? '')?.minor ?? 0;
   for (const { path, severity, isUnknown, message, hint } of checkKubeProxyConfig(asObject(at(spec, config)), minor)) {
     const report = isUnknown || severity === 'warning' ? warningAt : errorAt;
@@ -307,6 +332,7 @@ function* checkRoles(spec: MapTree): Generator<Diagnostic> {
     const message = 'has no effect: a node with "role: worker" runs no control plane components';
     for (const tree of workers.flatMap((node) => at(node, [block]) ?? [])) yield errorAt(tree, message, 'remove it');
   }
+
   const endpoint = at(spec, ['controlPlaneEndpoint']);
   if (!endpoint || !workers.length || controlPlaneTrees(spec).length) return;
   const message = 'has no effect: all nodes have "role: worker", so the cluster has no API server';
@@ -321,6 +347,7 @@ function* checkServe(spec: MapTree): Generator<Diagnostic> {
     const hint = 'add `serve: {endpoint: pods.example.com:8443}`';
     if (asText(via) === 'http') yield errorAt(via, 'needs spec.serve, the address of `bootstrap serve`', hint);
   }
+
   const frequency = at(serve, ['httpCheckFrequency']);
   // the kubelet treats 0 as the default; polling more than once a second would overload it
   if ((parseDuration(asText(frequency) ?? '') ?? 1000) < 1000)

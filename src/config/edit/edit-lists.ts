@@ -127,6 +127,7 @@ export function itemsInFile(list: List, spec: Tree, clusterFile: string): readon
   // the file can append to the entries of profiles
   const isOwn = ({ origin }: Tree) => list === 'nodes' || tree?.origin.kind !== 'file' || origin.kind !== 'profile';
   const items = asList(tree).filter(isOwn);
+
   const foreign = items.length && tree?.kind === 'list' ? externalOrigin({ ...tree, items }) : undefined;
   if (foreign) throw elsewhere(list, foreign, clusterFile);
   return items;
@@ -148,6 +149,7 @@ function elsewhere(list: List, origin: Origin, clusterFile: string): BootstrapEr
       { hint: `a list in the cluster file would replace it: edit the profile, then run \`bootstrap apply\`${append}` },
     );
   }
+
   return new BootstrapError(
     'usage',
     `spec.${list} is set by ${describeOrigin(origin)}, which applies only to this run and is not written to ${clusterFile}`,
@@ -163,6 +165,7 @@ function edited({ shown, text }: ClusterFileText, edits: readonly Edit[], byHand
   const end = text.endsWith('\n') ? '' : lineBreakOf(text);
   const written = edits.reduce(withValue, text + end);
   const result = written.slice(0, written.length - end.length);
+
   const wanted = edits.reduce((data, [path, value]) => changed(data, path, value), meaning(text));
   // compared as JSON, which omits undefined fields
   if (isDeepStrictEqual(meaning(result), JSON.parse(JSON.stringify(wanted ?? null)))) return result;
@@ -181,11 +184,13 @@ function edited({ shown, text }: ClusterFileText, edits: readonly Edit[], byHand
 function changed(data: Json | undefined, path: readonly Segment[], value: Json | undefined): Json | undefined {
   const [segment, ...rest] = path;
   if (segment === undefined) return value;
+
   const next = changed(below(data, segment), rest, value);
   if (typeof segment === 'string') {
     const fields = withEntries(isMap(data) ? data : {}, { [segment]: next });
     return Object.keys(fields).length ? fields : undefined;
   }
+
   const items = isList(data) ? data : [];
   const all = [...items.slice(0, segment), ...(next === undefined ? [] : [next]), ...items.slice(segment + 1)];
   return all.length ? all : undefined;
@@ -205,9 +210,11 @@ function withValue(text: string, [path, value]: Edit): string {
   if (value === undefined || key === undefined) return without(text, path);
   if (typeof key === 'number' && parent.length > 2) return withItem(text, parent, fieldsOf(value as JsonMap, text));
   if (typeof key === 'number') return withAdded(text, String(parent.at(-1)), fieldsOf(value as JsonMap, text));
+
   const { items = [] } = collectionAt(text, parent) ?? {};
   // a missing block is created with its first field
   if (!items.length) return withValue(without(text, parent), [parent, { [key]: value }]);
+
   const [field = ''] = fieldsOf({ [key]: value }, text);
   const there = items.find((item) => item.key === key);
   if (!there) return withItem(text, parent, [field]);
@@ -218,9 +225,11 @@ function withValue(text: string, [path, value]: Edit): string {
 function withAdded(text: string, list: string, fields: readonly string[]): string {
   const path = ['spec', list];
   if (collectionAt(text, path)?.items.length) return withItem(text, path, fields);
+
   const rest = without(text, path);
   if (collectionAt(rest, ['spec'])?.isFlow)
     return withItem(rest, ['spec'], [`${inline(list, text)}: [{${fields.join(', ')}}]`]);
+
   // same indentation as the first list of the file
   const step = /^( *)[\w"']+:[ \t]*(?:#.*)?\r?\n\1( *)- /m.exec(text)?.[2] ?? '  ';
   return withItem(rest, ['spec'], [`${list}:`, ...listItem(fields).map((line) => step + line)]);
@@ -237,6 +246,7 @@ function withItem(text: string, path: readonly Segment[], fields: readonly strin
     const gap = /\s*$/.exec(text.slice(0, last.start))?.[0] ?? '';
     return spliced(text, last.end, last.end, `,${gap.includes('\n') ? gap : ' '}${item}`);
   }
+
   if (!there || !last) return text;
   const end = there.isMap ? endOfLines(text, last.end - 1, last.column) : last.end;
   const lines = there.isMap ? fields : listItem(fields);
@@ -251,6 +261,7 @@ function without(text: string, path: readonly Segment[]): string {
   const index = items.findIndex((item) => item.key === key);
   const item = items[index];
   if (!item) return text;
+
   const isLast = items.length === 1 && parent.length > 1;
   if (isFlow) {
     if (isLast) return without(text, parent);
@@ -258,6 +269,7 @@ function without(text: string, path: readonly Segment[]): string {
     const [start, end] = next ? [item.start, next] : [items[index - 1]?.end ?? item.start, item.end];
     return hasComment(text, start, end) ? text : spliced(text, start, end);
   }
+
   const start = item.start - item.column;
   // first field of a list item: the next field moves up to the dash
   if (text.slice(start, item.start).trim()) return text.slice(0, item.start) + text.slice(item.end).trimStart();
@@ -270,6 +282,7 @@ function without(text: string, path: readonly Segment[]): string {
 function collectionAt(text: string, path: readonly Segment[]) {
   const found = parseDocument(text, { keepSourceTokens: true }).getIn(path, true);
   if (!isCollection(found)) return undefined;
+
   const there = found as YAMLMap.Parsed | YAMLSeq.Parsed;
   const isFlow = there.flow === true;
   const items = there.items.map((item, i) => {
@@ -282,6 +295,7 @@ function collectionAt(text: string, path: readonly Segment[]) {
     const end = isFlow ? textEnd : endOfLines(text, textEnd, column + 1);
     return { key: isPair(item) ? String(item.key) : i, start, column, textEnd, end };
   });
+
   const [start, end] = there.range;
   return { isMap: isMapNode(there), isFlow, start, end, items };
 }

@@ -62,6 +62,7 @@ export function maskedTexts(before: string, after: string): readonly [string, st
   const old = secretsOf(before);
   const now = secretsOf(after);
   if (!old || !now) return undefined;
+
   const known = new Map(old.map(({ where, scalar }) => [where, scalar.source]));
   const isOther = ({ where, scalar }: Secret) => known.has(where) && known.get(where) !== scalar.source;
   return [without(before, old, () => HIDDEN), without(after, now, (each) => (isOther(each) ? HIDDEN_OTHER : HIDDEN))];
@@ -84,11 +85,13 @@ function* secretsIn(tree: Tree, where = '', isEnv = false): Generator<Secret> {
     }
     return;
   }
+
   if (tree.kind === 'list') {
     for (const [i, item] of tree.items.entries())
       yield* secretsIn(item, `${where}/${asText(at(item, ['name'])) ?? i}`, isEnv);
     return;
   }
+
   const isEnvPatch = /\/env(?:\/|$)/.test(asText(at(tree, ['path'])) ?? '');
   for (const [key, value] of tree.entries) {
     const below = `${where}/${key}`;
@@ -111,6 +114,7 @@ function without(text: string, secrets: readonly Secret[], word: (secret: Secret
   const found = secrets.flatMap((secret) =>
     secret.scalar.range ? [{ word: word(secret), at: secret.scalar.range }] : [],
   );
+
   let shown = '';
   let from = 0;
   for (const { word, at } of found.sort((a, b) => a.at[0] - b.at[0])) {

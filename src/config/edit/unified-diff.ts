@@ -20,9 +20,11 @@ const MAX_DIFFERENCES = 4000;
 /** Loads the library on first use: most commands do not compare texts. */
 export async function loadUnifiedDiff(): Promise<UnifiedDiff> {
   const { createTwoFilesPatch, FILE_HEADERS_ONLY, OMIT_HEADERS } = await import('diff');
+
   return (before, after, names) => {
     if (before === after && !names) return '';
     if (before.length + after.length > MAX_LENGTH) return undefined;
+
     const shown = maskedTexts(before, after);
     if (!shown) return undefined;
     return createTwoFilesPatch(names?.path ?? '', names?.path ?? '', ...shown, names?.before, names?.after, {

@@ -39,6 +39,7 @@ export function kubeletConfig(document: MapTree, values: KubeadmValues, outcome:
     cgroupDriver: 'systemd',
     resolvConf: KUBEADM_RESOLV_CONF,
   };
+
   const fields = { kind: 'KubeletConfiguration', types: KUBELET_FIELDS, zeroCounts: KUBELET_ZERO_COUNTS, rendered };
   return changedFields(document, fields, outcome);
 }
@@ -81,6 +82,7 @@ function changedFields(document: MapTree, { kind, types, zeroCounts, rendered }:
       const fixed = FIXED.get(path);
       const at = placeOfField(map, key, value);
       if (path === 'apiVersion' || path === 'kind' || sameJson(toJson(value), rendered[path])) continue;
+
       if (type === undefined) {
         const hint = didYouMean(key, namesBelow(types.keys(), parent));
         outcome.notCarried.push({ at, why: `is not a known field of ${kind}${hint ? `; ${hint}` : ''}` });
@@ -95,6 +97,7 @@ function changedFields(document: MapTree, { kind, types, zeroCounts, rendered }:
     }
     return { ...map, entries };
   };
+
   return visit(document, '');
 }
 

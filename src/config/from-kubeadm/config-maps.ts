@@ -20,6 +20,7 @@ export function readConfigMaps(source: Source): YamlResult {
     const texts =
       asText(at(tree, ['kind'])) === 'ConfigMap' ? KEYS.flatMap((key) => at(tree, ['data', key]) ?? []) : [];
     if (!texts.length) return { documents: [tree], diagnostics: [] };
+
     const all = texts.map((each) =>
       readConfigMaps({ file: `${source.file} (${each.path})`, text: asText(each) ?? '' }),
     );
@@ -28,6 +29,7 @@ export function readConfigMaps(source: Source): YamlResult {
       diagnostics: all.flatMap(({ diagnostics }) => diagnostics),
     };
   });
+
   return {
     documents: inner.flatMap(({ documents }) => documents),
     warnings: read.warnings ?? [],

@@ -32,12 +32,15 @@ export type KubeadmConversion = ReturnType<typeof convertKubeadm>;
 export function convertKubeadm(input: KubeadmInput) {
   const start: Located = { path: '', origin: { kind: 'file', place: { file: input.file, line: 1, column: 1 } } };
   const documents = readDocuments(input, start);
+
   const { sets = [], running = [] } = input;
   const setBy = optionFor(sets);
   const outcome: Conversion = { notCarried: [...documents.notCarried], diagnostics: [...documents.diagnostics], setBy };
+
   const placed = [...resolveDocuments(documents, input, start, outcome), ...running];
   const tree = adapted(assemble(placed, documents.cluster?.at ?? start), CLUSTER_SCHEMA, outcome);
   const comments = placed.filter(({ path }) => setBy(path) === undefined);
+
   return {
     /**
      * The cluster file: the same settings as kubeadm's, including its defaults that differ from bootstrap's, with `--set` applied. If
@@ -68,6 +71,7 @@ function optionFor(sets: readonly string[]): Conversion['setBy'] {
 
 function warningsOf({ cluster, init, proxy }: KubeadmDocuments, start: Located, setBy: Conversion['setBy']) {
   if (!cluster) return [warningAt(start, "contains no ClusterConfiguration; kubeadm's defaults are used")];
+
   const path = 'spec.proxy.disabled';
   if (init || proxy || setBy(path) !== undefined || at(cluster.tree, ['proxy', 'disabled'])) return [];
   const message = 'does not show whether kube-proxy was skipped during `kubeadm init`, for example for Cilium';
@@ -78,9 +82,11 @@ function readDocuments({ text, file, others = [] }: KubeadmInput, start: Located
   const read = [{ file, text }, ...others].map(readConfigMaps);
   const unreadable = read.flatMap(({ diagnostics }) => diagnostics);
   if (unreadable.length) throw clusterFileError(file, unreadable);
+
   const documents = sortDocuments(read.flatMap((each) => each.documents));
   const warnings = read.flatMap((each) => each.warnings ?? []);
   if (documents.cluster || documents.init) return { ...documents, warnings };
+
   // a document with a problem may be the missing one
   if (documents.diagnostics.length) throw clusterFileError(file, [...warnings, ...documents.diagnostics]);
   const diagnostic = errorAt(
@@ -95,6 +101,7 @@ function readDocuments({ text, file, others = [] }: KubeadmInput, start: Located
 function assemble(placed: readonly PlacedValue[], { origin }: Located): Tree {
   const metadata = placed.some(({ path }) => path.startsWith('metadata.')) && { metadata: {} };
   const head = fromJson({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', ...metadata, spec: {} }, '', origin);
+
   // in the order of the schema
   const fields = Object.keys(definition('spec').properties ?? {});
   const rank = ({ path }: PlacedValue) => fields.indexOf(String(parsePath(path)[1]));
@@ -108,6 +115,7 @@ function adapted(tree: Tree, schema: SchemaNode, outcome: Conversion): Tree {
   if (type === 'string') return wordAsText(tree);
   // anything is allowed below
   if (!properties && !items && typeof additionalProperties !== 'object') return tree;
+
   return mapValues(tree, (value, segment) => {
     const below = schemaChild(schema, segment);
     if (below) return adapted(value, below, outcome);
@@ -136,6 +144,7 @@ function clusterFileText(tree: Tree, head: readonly string[], values: readonly P
     const node = document.getIn(parsePath(path), true);
     if (comment !== undefined && isNode(node)) node.comment = commentLine(comment);
   }
+
   visit(document, {
     // characters that look like a space are an error in an unquoted text
     Scalar(_, scalar) {
@@ -145,6 +154,7 @@ function clusterFileText(tree: Tree, head: readonly string[], values: readonly P
       list.flow = list.items.every(isScalar) && list.items.join(', ').length <= 80;
     },
   });
+
   return document.toString({ lineWidth: 0, blockQuote: false, flowCollectionPadding: false });
 }
 

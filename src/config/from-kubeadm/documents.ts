@@ -38,12 +38,15 @@ export function resolveDocuments(
   const { cluster, init } = documents;
   const place = cluster?.at ?? start;
   const values: FieldValues = cluster ? sortFields(cluster, outcome) : new Map();
+
   const described = controlPlanes(documents, outcome).map((document) => readNode(document, outcome));
   const nodes = placeNodes(described, options.extraNodes ?? [], place, outcome);
   const external = at(cluster?.tree, ['etcd', 'external']);
   const bindPort = init && described[0]?.values.get('localAPIEndpoint.bindPort')?.tree;
+
   override(values, 'clusterName', 'metadata.name', '--name', options.name, outcome);
   override(values, 'controlPlaneEndpoint', ENDPOINT, '--endpoint', options.endpoint, outcome);
+
   const endpoint = values.get('controlPlaneEndpoint');
   if (endpoint) values.set('controlPlaneEndpoint', { ...endpoint, tree: withPort(endpoint.tree, bindPort) });
   else if (nodes.count > 1 && outcome.setBy(ENDPOINT) === undefined) {
@@ -51,6 +54,7 @@ export function resolveDocuments(
     outcome.diagnostics.push(errorAt(place, message, 'pass --endpoint HOST:PORT, the address of your load balancer'));
     values.set('controlPlaneEndpoint', { tree: textTree(place, 'endpoint.invalid'), at: place, to: ENDPOINT });
   }
+
   return [
     ...settleProfiles(options.profiles, outcome.setBy('spec.nodes') ? 0 : nodes.count, external !== undefined),
     settleVersion(values, outcome),
@@ -88,6 +92,7 @@ function controlPlanes({ init, joins }: KubeadmDocuments, outcome: Conversion): 
 function isSameNode(a: KubeadmDocument, b: KubeadmDocument): boolean {
   const [name, other] = [a, b].map(({ tree }) => asText(at(tree, ['nodeRegistration', 'name']))?.toLowerCase());
   if (name && other) return name === other;
+
   const [address, second] = [a, b].map(({ tree }) => {
     const endpoint = at(tree, ['localAPIEndpoint']) ?? at(tree, ['controlPlane', 'localAPIEndpoint']);
     return asText(at(endpoint, ['advertiseAddress']));
@@ -107,6 +112,7 @@ function settleComponentConfigs(
     dnsDomain: text('dnsDomain') ?? 'cluster.local',
     certificatesDir: asText(at(cluster?.tree, ['certificatesDir'])) || '/etc/kubernetes/pki',
   };
+
   const config = new Map(kubelet && kubeletConfig(kubelet, context, outcome).entries);
   const socket = config.get('containerRuntimeEndpoint');
   config.delete('containerRuntimeEndpoint');
@@ -114,6 +120,7 @@ function settleComponentConfigs(
   const own = [init, ...joins].flatMap((node) => asText(at(node?.tree, ['nodeRegistration', 'criSocket'])) || []);
   if (socket && own.some((each) => each !== asText(socket)))
     outcome.notCarried.push({ at: withoutValue(socket), why: 'nodeRegistration.criSocket overrides it' });
+
   const proxied = proxy && proxyConfig(proxy, context, outcome);
   return [
     ...(kubelet && config.size ? [{ path: 'spec.kubelet.config', tree: { ...kubelet, entries: config } }] : []),
@@ -153,12 +160,14 @@ function settleVersion(values: FieldValues, outcome: Conversion): PlacedValue {
     const comment = "the configuration has no version; this is bootstrap's default";
     return { path, tree: fromJson(DEFAULT_VERSION, path, origin), comment };
   }
+
   const text = field.tree.kind === 'scalar' ? field.tree.source : '';
   const [alias] = /^(?:(?:release|ci)\/.*|(?:latest|stable)(?:-1(?:\.\d{1,3})?)?)$/.exec(text) ?? [];
   const [, minor] = /(?:latest|stable)-1\.(\d{1,3})$/.exec(alias ?? '') ?? [];
   const patch = newestPatch(Number(minor));
   const known = patch === undefined ? minor && `v1.${minor}` : `v1.${minor}.${patch}`;
   const version = parseVersion(alias === undefined ? text : (known ?? DEFAULT_VERSION));
+
   if ('error' in version) {
     // all other fields are checked against the default version, which users need anyway: most configurations are older than their cluster
     const advice = `for a new cluster pass --set ${path}=${DEFAULT_VERSION}; upgrade a running one first`;
@@ -166,6 +175,7 @@ function settleVersion(values: FieldValues, outcome: Conversion): PlacedValue {
     outcome.diagnostics.push(errorAt(withoutValue(field.tree), version.error, hint));
     return { path, tree: textTree(field.tree, DEFAULT_VERSION) };
   }
+
   if (alias === undefined) return { path, tree: textTree(field.tree, version.text) };
   const why = `"${alias}" is an alias that kubeadm looks up on the internet; ${version.text} is used instead`;
   outcome.notCarried.push({ at: field.at, why });
@@ -182,6 +192,7 @@ function override(
   outcome: Conversion,
 ): void {
   if (given === undefined) return;
+
   const place: Located = { path: '', origin: { kind: 'option', text: `${option} ${given}` } };
   const own = values.get(field);
   if (own && asText(own.tree) !== given)
@@ -208,12 +219,14 @@ function settleAlgorithm(values: FieldValues, outcome: Conversion): readonly Pla
   const own = take(values, 'encryptionAlgorithm');
   const gate = take(values, 'featureGates.PublicKeysECDSA');
   if (own && gate) outcome.notCarried.push({ at: own.at, why: 'the feature gate PublicKeysECDSA overrides it' });
+
   const path = 'spec.pki.algorithm';
   const usual = fromJson('RSA-2048', path, { kind: 'default', rule: "kubeadm's default" });
   const isOn = gate && toJson(gate.tree);
   const algorithm = isOn ? 'ECDSA-P256' : 'RSA-2048';
   const ofGate = gate && typeof isOn === 'boolean' ? textTree(gate.at, algorithm) : gate?.tree;
   const tree = ofGate ?? own?.tree ?? usual;
+
   const why = "kubeadm's default; the default of bootstrap is ECDSA-P256, which is faster";
   return [
     { path, tree, ...(tree === usual && { comment: why }) },

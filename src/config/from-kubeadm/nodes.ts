@@ -40,6 +40,7 @@ const PHASES = new Map<string, Readonly<Record<string, Json>>>([
 /** Sorts the fields of a document that describes a control-plane node. */
 export function readNode(document: KubeadmDocument, outcome: Conversion): NodeDocument {
   const values = sortFields(document, outcome);
+
   const given = values.get(ADDRESS);
   const text = asText(given?.tree) ?? '';
   // kubeadm replaces such an address by one that it detects on the machine
@@ -49,6 +50,7 @@ export function readNode(document: KubeadmDocument, outcome: Conversion): NodeDo
     const items = [given.tree, ...takeSecondAddress(values, text)];
     values.set(ADDRESS, { ...given, tree: { kind: 'list', ...withoutValue(given.tree), items } });
   }
+
   for (const phase of asList(values.get('skipPhases')?.tree)) {
     const effect = PHASES.get(asText(phase) ?? '');
     if (!effect) outcome.notCarried.push({ at: phase, why: "bootstrap has none of kubeadm's phases" });
@@ -56,6 +58,7 @@ export function readNode(document: KubeadmDocument, outcome: Conversion): NodeDo
       values.set(to, { tree: fromJson(value, phase.path, phase.origin), at: phase, to });
   }
   values.delete('skipPhases');
+
   return {
     document,
     values,
@@ -74,6 +77,7 @@ function takeSecondAddress(values: FieldValues, address: string): readonly Tree[
   const [first = '', second = '', ...others] = (asText(flag) ?? '').split(',').map((part) => part.trim());
   if (flags?.tree.kind !== 'map' || !flag || others.length || !isAddress(second)) return [];
   if (!sameAddress(first, address) || familyOf(first) === familyOf(second)) return [];
+
   const entries = new Map([...flags.tree.entries].filter(([name]) => name !== 'node-ip'));
   if (entries.size) values.set(FLAGS, { ...flags, tree: { ...flags.tree, entries } });
   else values.delete(FLAGS);
@@ -103,11 +107,13 @@ export function placeNodes(
     if (outcome.setBy('spec.nodes') === undefined) outcome.diagnostics.push(errorAt(place, message, hint));
     nodes.push(placeholder(place, 0));
   }
+
   const [first = new Map()] = nodes;
   const isShared = (field: string): boolean => {
     const values = nodes.map((node) => node.get(field)).map((tree) => tree && toJson(tree));
     return field.includes('.') && values.every((value) => value !== undefined && sameJson(value, values[0]));
   };
+
   return {
     count: nodes.length,
     placed: [
@@ -127,6 +133,7 @@ function matchExtras(documents: readonly NodeDocument[], extras: readonly ExtraN
     if (found) free.delete(found);
     return found;
   };
+
   const sure = documents.map(({ name, address }) =>
     claim((extra) =>
       name === undefined ? extra.addresses.some((own) => sameAddress(own, address)) : extra.name.toLowerCase() === name,
@@ -144,6 +151,7 @@ function describedNode(
   const given = values.get(ADDRESS);
   if (extra && given && !sameAddress(address, extra.addresses[0]))
     outcome.notCarried.push({ at: given.at, why: `${optionText(extra)} is used instead` });
+
   const missing = [NAME, ADDRESS].filter((field) => !extra && !values.has(field));
   if (missing.length === 2 && document.kind === 'JoinConfiguration') {
     const why = 'has no node name or address; pass --node NAME=ADDRESS for each additional control-plane node';
@@ -155,6 +163,7 @@ function describedNode(
     const hint = `pass --node ${name ?? 'NAME'}=${address ?? 'ADDRESS'}`;
     outcome.diagnostics.push(errorAt(document.at, message, hint));
   }
+
   return new Map([...placeholder(document.at, index), ...fieldsOf(values), ...(extra ? namedBy(extra) : [])]);
 }
 

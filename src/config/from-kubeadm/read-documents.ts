@@ -28,6 +28,7 @@ export function sortDocuments(trees: readonly Tree[]) {
   const notCarried: NotCarried[] = [];
   const documents = new Map<string, MapTree>();
   const joins: KubeadmDocument[] = [];
+
   for (const tree of trees) {
     if (isNull(tree)) continue;
     const kind = asText(at(tree, ['kind'])) ?? '';
@@ -40,6 +41,7 @@ export function sortDocuments(trees: readonly Tree[]) {
     else if (kind === 'JoinConfiguration') joins.push({ kind, tree, at: place });
     else documents.set(kind, tree);
   }
+
   const one = (kind: Kind): KubeadmDocument | undefined => {
     const tree = documents.get(kind);
     return tree && { kind, tree, at: { path: kind, origin: tree.origin } };
@@ -58,16 +60,19 @@ export function sortDocuments(trees: readonly Tree[]) {
 
 function kindProblem(tree: Tree): Diagnostic | undefined {
   if (tree.kind !== 'map') return errorAt(tree, 'is not a map with apiVersion and kind');
+
   const versionTree = at(tree, ['apiVersion']);
   const kindTree = at(tree, ['kind']);
   const version = asText(versionTree);
   const kind = asText(kindTree);
   if (version === undefined) return errorAt(versionTree ?? tree, '"apiVersion" is missing');
   if (kind === undefined) return errorAt(kindTree ?? tree, '"kind" is missing');
+
   const supported = VERSIONS.get(kind);
   if (!supported)
     return errorAt(kindTree, `${quote(kind)} is not a kubeadm kind`, `supported: ${[...VERSIONS.keys()].join(', ')}`);
   if (supported.includes(version)) return undefined;
+
   const hint = 'older versions: convert the file with `kubeadm config migrate` of a kubeadm that supports them';
   return errorAt(
     versionTree,

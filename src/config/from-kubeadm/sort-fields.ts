@@ -47,6 +47,7 @@ export interface Conversion {
 export function sortFields({ kind, tree }: KubeadmDocument, outcome: Conversion): FieldValues {
   const fields = KUBEADM_FIELDS[kind];
   const values: FieldValues = new Map();
+
   const visit = (map: MapTree, parent: string): void => {
     for (const [key, value] of map.entries) {
       const path = childPath(parent, key);
@@ -72,6 +73,7 @@ export function sortFields({ kind, tree }: KubeadmDocument, outcome: Conversion)
       }
     }
   };
+
   visit(tree, '');
   return values;
 }
@@ -87,6 +89,7 @@ function whyNotCarried(field: Field, { setBy }: Conversion): string | undefined 
 function isDefault(value: Tree, field: Field): boolean {
   if (value.kind === 'list') return value.items.length === 0 && !('to' in field && field.to.endsWith('.taints'));
   if (value.kind === 'map') return value.entries.size === 0;
+
   const duration = parseDuration(String(field.same));
   const isSameTime = duration !== undefined && parseDuration(value.source) === duration;
   return isSameTime || [null, '', 0, field.same].flat().includes(value.value);
@@ -107,6 +110,7 @@ function lowerCase(value: Tree): Tree {
 /** Flags of v1beta4 are a list of `{name, value}`, in which names can be repeated; before, they were a map as in the cluster file. */
 function flags(value: Tree, outcome: Conversion): Tree {
   if (value.kind === 'scalar') return value;
+
   const args = new Map<string, readonly Tree[]>();
   if (value.kind === 'map') for (const [name, argument] of value.entries) args.set(name, [flagValue(argument)]);
   for (const item of asList(value)) {
@@ -114,6 +118,7 @@ function flags(value: Tree, outcome: Conversion): Tree {
     if (name) args.set(name, [...(args.get(name) ?? []), flagValue(child(item, 'value') ?? textTree(item, ''))]);
     else outcome.diagnostics.push(errorAt(withoutValue(item), 'must be a map with the name and value of a flag'));
   }
+
   const entries = [...args].map(([name, values]): [string, Tree] => {
     const [first = value, ...others] = values;
     const path = childPath(value.path, name);

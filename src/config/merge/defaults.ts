@@ -140,6 +140,7 @@ export const CONTROL_PLANE_TAINT = [{ key: 'node-role.kubernetes.io/control-plan
 export function withDefaults(spec: MapTree): MapTree {
   const external = at(spec, ['etcd', 'external']) !== undefined;
   const rules = external ? DEFAULTS : [...DEFAULTS, ...LOCAL_ETCD];
+
   let out: Tree = spec;
   for (const { path, value, rule } of rules) out = setDefault(out, path, value(out), rule);
   for (const [i, node] of asList(at(out, ['nodes'])).entries()) {
@@ -160,8 +161,10 @@ function setDefault(spec: Tree, path: readonly Segment[], value: Json | undefine
   const own = at(spec, path);
   const appends = own?.kind === 'list' && own.form === 'append';
   if (value === undefined || (own && !appends)) return spec;
+
   const parent = at(spec, path.slice(0, -1));
   if (parent && parent.kind !== 'map' && parent.kind !== 'list') return spec;
+
   const full = path.reduce<string>((p, s) => (typeof s === 'number' ? `${p}[${s}]` : `${p}.${s}`), 'spec');
   const tree = fromJson(value, full, { kind: 'default', rule });
   return setAt(spec, path, mergeTrees(tree, own) ?? tree, 'spec');

@@ -29,6 +29,7 @@ function convertLists(tree: Tree, schema: SchemaNode | undefined): Tree {
   const converted = ((!schema || schema.items) && readListForm(tree)) || tree;
   // the items of other lists are not merged with anything
   if (converted.kind === 'list' && converted.path !== 'spec.nodes') return converted;
+
   return mapValues(converted, (value, key) => {
     if (key !== 'values') return convertLists(value, schema && schemaChild(schema, key));
     return isTemplateValue(value.path) && value.path !== 'spec.values' ? convertLists(value, undefined) : value;
@@ -42,12 +43,14 @@ const OVERRIDES = ['values', 'apiServer', 'controllerManager', 'scheduler', 'etc
 export function withCompleteLists(spec: Tree): Tree {
   const complete = (base: Tree | undefined, own: Tree): Tree | undefined =>
     own.kind === 'map' ? mapValues(own, (value, key) => complete(child(base, key), value)) : mergeTrees(base, own);
+
   const completeOwner = (owner: Tree) =>
     mapValues(owner, (own, field) => {
       // the other fields of a node already include those of its group
       const ofGroup = field === 'values' ? child(groupOf(spec, owner), field) : undefined;
       return OVERRIDES.includes(String(field)) ? complete(mergeTrees(child(spec, field), ofGroup), own) : own;
     });
+
   return mapValues(spec, (value, key) => (OWNERS.includes(String(key)) ? mapValues(value, completeOwner) : value));
 }
 
@@ -64,6 +67,7 @@ export function* checkLayers(layers: readonly Tree[]): Generator<Diagnostic> {
     spec = mergeTrees(spec, layer);
   }
   if (!spec) return;
+
   for (const [key, value] of entriesOf(spec)) if (!OWNERS.includes(key)) yield* checkAppends(undefined, value);
   for (const field of OVERRIDES) {
     const common = child(spec, field);
@@ -73,6 +77,7 @@ export function* checkLayers(layers: readonly Tree[]): Generator<Diagnostic> {
       if (own) yield* checkOverride(mergeTrees(common, child(groupOf(spec, node), field)), own);
     }
   }
+
   // a node's value is also compared with the profile's default if the cluster overrides that
   const defaults = layers.slice(0, -1).reduce<Tree | undefined>(mergeTrees, undefined);
   const groups = entriesOf(child(spec, 'nodeGroups')).map(([, group]) => group);
@@ -92,10 +97,12 @@ function* checkOverride(base: Tree | undefined, over: Tree | undefined): Generat
 /** Flags, configuration fields and values do not start as empty lists, and their built-in values are not known here. */
 function* checkAppends(base: Tree | undefined, over: Tree): Generator<Diagnostic> {
   if (base?.kind === 'list') return;
+
   const isValue = isTemplateValue(over.path);
   if (isValue && readListForm(over))
     yield warningAt(over, 'is used as a map, because no earlier list exists', 'if you mean a list, write only […]');
   for (const [key, value] of entriesOf(over)) yield* checkAppends(child(base, key), value);
+
   if (over.kind !== 'list' || over.form !== 'append') return;
   const message = 'has no earlier list to append to';
   if (isValue) yield errorAt(over, message, 'write only […], or set a default in spec.values');
@@ -114,12 +121,14 @@ function* compareLayers(base: Tree | undefined, over: Tree | undefined): Generat
 function* reportDropped(base: Tree, over: Tree): Generator<Diagnostic> {
   // there, null is the explicit way to remove something
   if (isNull(over) && /\.(?:extraArgs|config|values)[.[]/.test(over.path)) return;
+
   const kept = new Set(asList(over).flatMap(identitiesOf));
   const dropped = asList(base).flatMap((item) =>
     item.origin.kind === 'profile' && !identitiesOf(item).every((each) => kept.has(each))
       ? [[item.origin.profile, item] as const]
       : [],
   );
+
   const field = base.path.slice(base.path.lastIndexOf('.') + 1);
   const hint = `to keep the profile's entries, write \`${field}: {append: […]}\`; to drop them, write \`${field}: {replace: […]}\``;
   for (const [profile, items] of groupByKey(dropped))
@@ -135,6 +144,7 @@ function identitiesOf(item: Tree): readonly string[] {
     if (tree.kind === 'list') return tree.items.map(content);
     return [...tree.entries].sort(([a], [b]) => (a < b ? -1 : 1)).map(([key, value]) => [key, content(value)]);
   };
+
   const name = textOf(item, ['name', 'path']) ?? JSON.stringify(content(item));
   const nodes = child(item, 'nodes');
   return nodes ? asStrings(nodes).map((node) => `${node}:${name}`) : [name];
@@ -144,6 +154,7 @@ function describeEntry(item: Tree): string {
   const place = describeOrigin(item.origin);
   // arguments and values can be secrets
   if (item.kind === 'scalar' && !/\.command\[|\.cilium\.values/.test(item.path)) return `${show(item)} (${place})`;
+
   const name =
     textOf(item, ['name', 'path', 'source', 'target', 'key', 'issuer', 'address']) ??
     asText(at(item, ['manifest', 'metadata', 'name']));
@@ -165,11 +176,13 @@ const TYPE_HINTS: Readonly<Record<string, string>> = {
 
 function* compareTypes(base: Tree | undefined, given: Tree | undefined): Generator<Diagnostic> {
   if (!base || !given || isNull(base) || isNull(given)) return;
+
   const over = (base.kind === 'list' && readListForm(given)) || given;
   if (typeOf(base) !== typeOf(over) && base.origin.kind === 'profile') {
     const message = `is ${typeOf(over)}, but the default of profile "${base.origin.profile}" is ${typeOf(base)} (${describeOrigin(base.origin)})`;
     yield warningAt(over, message, TYPE_HINTS[typeOf(base)]);
   }
+
   for (const [key, value] of entriesOf(over)) yield* compareTypes(child(base, key), value);
   if (new Set(asList(base).map(typeOf)).size !== 1) return;
   for (const item of asList(over)) yield* compareTypes(child(base, 0), item);

@@ -13,6 +13,7 @@ export const groupOf = (spec: Tree, node: Tree): Tree | undefined =>
 export function withGroups(spec: MapTree): MapTree {
   const nodes = at(spec, ['nodes']);
   if (!nodes || !at(spec, ['nodeGroups'])) return spec;
+
   const merged = mapValues(nodes, (node) => {
     const group = groupOf(spec, node);
     return mergeTrees(group && mapValues(group, (value, field) => (SHARED.has(field) ? value : undefined)), node);
@@ -28,6 +29,7 @@ export function* checkGroups(spec: MapTree): Generator<Diagnostic> {
     const hint = didYouMean(name ?? '', names) ?? 'add it to spec.nodeGroups';
     if (name && !names.includes(name)) yield errorAt(tree, `group ${JSON.stringify(name)} does not exist`, hint);
   }
+
   for (const nodes of groups.flatMap(([, group]) =>
     asList(at(group, ['files'])).flatMap((file) => at(file, ['nodes']) ?? []),
   ))

@@ -63,10 +63,12 @@ export function readProfile(name: string, folders: readonly ProfileFolder[], wan
         `available: ${names.join(', ')}; your own belong in profiles/ of the cluster directory`,
     );
   }
+
   const file = `${folder.shown}/${name}.yaml`;
   const path = join(folder.path, `${name}.yaml`);
   if (folder.within !== undefined && pathBelow(folder.within, path) === undefined)
     throw placedError(wantedAt, `${file} ${OUTSIDE}`, TRUST_HINT);
+
   const text = isEmbedded(path) ? String(readAsset(path)) : readTextFile(path, file);
   const read = readYaml({ file, text, origin: (place) => ({ kind: 'profile', profile: name, place }) });
   const [written] = read.documents;
@@ -74,6 +76,7 @@ export function readProfile(name: string, folders: readonly ProfileFolder[], wan
   const diagnostics = tree ? validateDocument(tree, 'Profile') : read.diagnostics;
   if (diagnostics.length) throw new BootstrapError('cluster-file', `profile "${name}" is invalid`, { diagnostics });
   if (!tree) throw placedError(undefined, `${file}: is empty`);
+
   const json = toJson(tree) as { description?: string; extends?: string[]; requires?: ProfileRequires };
   return {
     name,
@@ -102,9 +105,11 @@ export function resolveProfiles(
       const cycle = [...chain.slice(chain.indexOf(name)), name].join(' → ');
       throw placedError(wantedAt, `profiles extend each other in a cycle: ${cycle}`);
     }
+
     const profile = readProfile(name, within, wantedAt);
     const key = `${profile.folder.path}/${name}`;
     if (done.has(key)) return;
+
     for (const base of profile.extends) {
       // a profile that extends its own name extends the built-in one that it hides
       const next = base === name ? within.slice(within.indexOf(profile.folder) + 1) : folders;
@@ -112,6 +117,7 @@ export function resolveProfiles(
     }
     done.set(key, profile);
   };
+
   const diagnostics: Diagnostic[] = [];
   for (const { name, at: wantedAt } of names) {
     try {
@@ -144,9 +150,11 @@ export function* checkRequires(spec: MapTree, profiles: readonly Profile[]): Gen
         name === 'single' ? GROWTH_HINT : 'change the number of control-plane nodes, or use another profile',
       );
     }
+
     const missing = `is missing; profile "${name}" requires it`;
     if (requires.endpoint && nodes === 1 && !at(spec, ['controlPlaneEndpoint']))
       yield errorAt(locate(spec, ['controlPlaneEndpoint']), missing);
+
     const place = locate(spec, ['etcd', 'external']);
     const hint = 'add `etcd: {external: {endpoints: [https://…:2379], caFile: …, certFile: …, keyFile: …}}`';
     if (requires.etcd === 'external' && !external) yield errorAt(place, missing, hint);

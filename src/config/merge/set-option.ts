@@ -36,6 +36,7 @@ export function parsePath(text: string): readonly Segment[] {
         hint: 'example: spec.nodes[0].labels["example.com/zone"]',
       });
     }
+
     if (match[1] !== undefined) segments.push(match[1]);
     else if (match[2] !== undefined) segments.push(Number(match[2]));
     else segments.push(JSON.parse(match[3] ?? '""') as string);
@@ -73,12 +74,14 @@ export function parseSet(option: string): SetOption {
   const text = `--set ${shownSet(option)}`;
   const equals = option.search(EQUALS);
   if (equals < 1) throw new BootstrapError('usage', `${text}: must have the form path=value`);
+
   const segments = parsePath(option.slice(0, equals));
   if (segments[0] !== 'spec' && segments[0] !== 'metadata') {
     throw new BootstrapError('usage', `${text}: the path must start with "spec." or "metadata."`, {
       hint: `did you mean --set ${suggestSet(shownSet(option), String(segments[0]))}?`,
     });
   }
+
   const raw = option.slice(equals + 1);
   return { segments, raw, yaml: /^[[{"']/.test(raw) || !/:(?:\s|$)|^(?:[#&*]|!(?!!))/.test(raw) };
 }
@@ -105,16 +108,20 @@ export function applySet(document: Tree, option: string): Tree {
     const parent = at(document, given.slice(0, i));
     return !(parent?.kind === 'list' && parent.form === segment && i < given.length - 1);
   });
+
   const text = `--set ${shownSet(option)}`;
   const origin: Origin = { kind: 'option', text };
   const read = yaml ? readYaml({ file: text, text: raw, origin: () => origin }) : undefined;
   if (read?.diagnostics[0]) throw new BootstrapError('usage', `${text}: invalid value: ${read.diagnostics[0].message}`);
+
   checkAppendIndex(segments, text, (path) => at(document, path)?.kind === 'list');
   checkIndexes(document, segments, text);
+
   const path = segments.reduce<string>(childPath, '');
   const value = read?.documents[0];
   const tree = value ? copyToPath(value, path) : fromJson(yaml ? null : raw, path, origin);
   const changed = setAt(document, segments, tree);
+
   // `append` also keeps the entries of the cluster file
   const place = isListForm(segments.at(-1)) ? segments.slice(0, -1) : segments;
   const old = at(document, place);
@@ -132,6 +139,7 @@ function checkAppendIndex(
 ): void {
   const index = segments.slice(0, -1).indexOf('append');
   if (index < 0 || !isOtherList(segments.slice(0, index))) return;
+
   const list = segments.slice(0, index).reduce<string>(childPath, '');
   throw new BootstrapError('usage', `${text}: ${list} is already a list without "append"`, {
     hint: `to add entries, use --set '${list}.append=[…]'`,
@@ -166,8 +174,10 @@ function writeSet(doc: Document, option: string): void {
     (path, step) => [...(typeof step === 'number' ? pathOfItems(path) : path), step],
     [],
   );
+
   const isList = (path: readonly Segment[]) => isSeq(doc.getIn(pathOfItems(path)));
   checkAppendIndex(segments, `--set ${shownSet(option)}`, (path) => isList(path) && !doc.hasIn([...path, 'append']));
+
   const value = yaml ? parseDocument(raw).contents : raw;
   const [place, added] =
     segments.at(-1) === 'append'
@@ -178,6 +188,7 @@ function writeSet(doc: Document, option: string): void {
     list.items.push(...added.items);
     return;
   }
+
   // a list in a different form is replaced
   const end = segments.findIndex(isListForm);
   if (end > 0 && isList(segments.slice(0, end)) && !doc.hasIn(segments.slice(0, end + 1)))

@@ -277,6 +277,7 @@ export function readPatch(source: YamlSource): Tree {
   const shown = source.file;
   if (read.diagnostics.length)
     throw new BootstrapError('cluster-file', `${shown} is invalid`, { diagnostics: read.diagnostics });
+
   const [tree, second] = read.documents;
   if (second) throw placedError(second, 'contains more than one document');
   if (!tree) throw placedError({ path: '', origin: { kind: 'option', text: shown } }, 'is empty');
@@ -310,6 +311,7 @@ export function whyNotRead(path: string, dir: string, base = dir): string | unde
 export function commonDir(dir: string): string | undefined {
   const path = join(dirname(dir), 'common');
   if (!existsSync(path)) return undefined;
+
   const owners = [0, process.getuid?.(), statSync(dir, { throwIfNoEntry: false })?.uid];
   const stat = lstatSync(path);
   return stat.isDirectory() && owners.includes(stat.uid) ? path : undefined;
@@ -338,10 +340,12 @@ function realPath(path: string): string {
 function isSecret(path: string, dir: string): boolean {
   const has = (directory: string, ...names: readonly string[]) =>
     names.some((name) => existsSync(join(directory, name)));
+
   for (let above = dirname(path); ; above = dirname(above)) {
     // checked by content, because a copy of `pki/`, or the target of a link, can have any name
     const isPki = has(above, 'ca.crt') && has(above, 'sa.pub', 'sa.key', 'sa.key.age');
     if (isPki && !isPublic(path)) return true;
+
     const isCluster = above === dir || has(above, 'pki/ca.crt', 'pki/ca.key', 'pki/ca.key.age', 'nodes/.rendered.json');
     if (isCluster && isSecretBelow(relative(above, path))) return true;
     if (above === dirname(above)) return false;
@@ -409,6 +413,7 @@ function sshConfigProblems(text: string, file: string, path: string): readonly D
   return text.split('\n').flatMap((line, i) => {
     const problem = problemOf(line);
     if (problem === undefined) return [];
+
     const place = { file, line: i + 1, column: line.length - line.trimStart().length + 1 };
     return [errorAt({ path, origin: { kind: 'file', place } }, problem, `remove it, or ${TRUST_HINT}`)];
   });
@@ -416,10 +421,12 @@ function sshConfigProblems(text: string, file: string, path: string): readonly D
 
 function problemOf(line: string): string | undefined {
   if (/^[ \t]*(?:#.*)?$/.test(line)) return undefined;
+
   const word = /[A-Za-z0-9]+/.exec(line)?.[0] ?? '';
   const [, keyword = word, value = ''] = LINE.exec(line) ?? [];
   if (!HARMLESS.has(keyword.toLowerCase()) && !Object.hasOwn(VALUES, keyword.toLowerCase()))
     return `${keyword} can do more on this machine than connect to a host`;
+
   const isWorker = value !== '' && line.length <= MAX_LINE && (VALUES[keyword.toLowerCase()]?.(value.trim()) ?? true);
   return isWorker ? undefined : `${keyword} has a value that can do more on this machine than connect to a host`;
 }

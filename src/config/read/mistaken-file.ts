@@ -12,17 +12,20 @@ export function wrongFileKind(documents: readonly Tree[], shown: string): Diagno
   const document = documents.find((each) => asText(at(each, ['kind'])) !== undefined);
   const [apiVersion, kind] = ['apiVersion', 'kind'].map((field) => asText(at(document, [field])));
   if (!document || !apiVersion || !kind || apiVersion.startsWith('bootstrap/')) return undefined;
+
   const isKubeadm = documents.some((each) => asText(at(each, ['apiVersion']))?.startsWith('kubeadm.k8s.io/'));
   const name = isKubeadm ? 'kubeadm' : kind.toLowerCase().replace(/[^a-z]/g, '');
   // a file named cluster.yaml must be moved first, because the new cluster file gets this name
   const isInWay = basename(shown) === 'cluster.yaml';
   const file = shellQuoted(isInWay ? join(dirname(shown), `${name}.yaml`) : shown);
   const move = `mv ${shellQuoted(shown)} ${file}`;
+
   if (isKubeadm) {
     const command = `bootstrap init --from-kubeadm ${file}`;
     const hint = `\`${isInWay ? `${move} && ` : ''}${command}\` converts it to a cluster file`;
     return errorAt(document, 'is a kubeadm configuration, not a cluster file', hint);
   }
+
   const hasPods = [['spec', 'containers'], ['spec', 'template'], ['template']].some((path) => at(document, path));
   const adds = hasPods ? `\`bootstrap pods add ${file}\` installs it` : `\`kubectl apply -f ${file}\` applies it`;
   const hint = isInWay ? `\`${move}\` renames it and \`bootstrap init\` creates a cluster file; then ${adds}` : adds;

@@ -18,6 +18,7 @@ export const sysctlText = (tree: Tree): string =>
 export function withFileModes(tree: Tree): Tree {
   return mapValues(tree, (value, key) => {
     if (value.kind !== 'scalar' || !isOctal(value)) return withFileModes(value);
+
     // a JSON patch has the name of the field in `path`
     const field = key === 'value' ? asText(at(tree, ['path'])) : String(key);
     const mode = Number.parseInt(value.source, 8);
@@ -30,9 +31,11 @@ export function* checkNumbers(tree: Tree, isForKubernetes = false): Generator<Di
   const isForTemplates = isTemplateValue(tree.path);
   // Helm reads the values of charts
   if (tree.path.endsWith('.values') && !isForTemplates) return;
+
   for (const item of itemsOf(tree))
     yield* checkNumbers(item, isForKubernetes || /\.(?:config|patch|values)$/.test(tree.path));
   if (!isForKubernetes || tree.kind !== 'scalar') return;
+
   const { value, inYaml11 = value } = tree;
   if (isRounded(tree))
     yield errorAt(tree, 'is too large, and would be rounded', `use at most ${Number.MAX_SAFE_INTEGER}`);
@@ -44,6 +47,7 @@ export function* checkNumbers(tree: Tree, isForKubernetes = false): Generator<Di
     !(isOctal(tree) && inYaml11 !== value)
   )
     yield warningAt(tree, `is a number, so templates insert ${value}`, 'if it is a text, write it in quotes');
+
   if (!isOctal(tree) || inYaml11 === value) return;
   const message = 'is read as a decimal number, but Kubernetes would read it as an octal one';
   yield warningAt(tree, message, 'write the decimal number without a leading zero');

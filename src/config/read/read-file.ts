@@ -20,6 +20,7 @@ export function readTextFile(path: string, shown: string): string {
  */
 export function textOf(bytes: Buffer, shown: string, limit = MAX_BYTES): string {
   checkSize(bytes.length, shown, limit);
+
   const encoding = encodingOf(bytes);
   let text: string;
   try {
@@ -30,6 +31,7 @@ export function textOf(bytes: Buffer, shown: string, limit = MAX_BYTES): string 
     const place = `line ${lines.length}, column ${(lines.at(-1)?.length ?? 0) + 1}`;
     throw invalid(shown, `is not valid ${encoding.toUpperCase()} text: ${place}`, 'save the file as UTF-8');
   }
+
   if (text.includes('\0')) throw invalid(shown, 'is not a text file: it contains NUL bytes', 'save the file as UTF-8');
   return text.replace(/\r\n?/g, '\n').replace(/^\ufeff/gm, '');
 }
@@ -47,6 +49,7 @@ export function checkNewClusterFile(text: string, shown: string): void {
 
 function checkSize(bytes: number, shown: string, limit: number): void {
   if (bytes <= limit) return;
+
   const size = bytesInWords(bytes);
   const most = bytesInWords(limit);
   throw invalid(shown, `is ${size === most ? `${bytes} bytes` : size}, larger than ${most}`);
@@ -88,10 +91,12 @@ export function readBytes(path: string, shown: string, limit: number): Buffer {
     if (systemErrorCode(error) !== 'ENOENT') throw invalid(shown, problem);
     throw new BootstrapError('usage', `${shown}: ${problem}`, { missingFile: shown });
   }
+
   try {
     const stat = fstatSync(handle);
     if (!stat.isFile())
       throw invalid(shown, `is ${stat.isDirectory() ? 'a directory' : 'a device or a pipe'}, not a file`);
+
     checkSize(stat.size, shown, limit);
     const bytes = readFileSync(handle);
     checkSize(bytes.length, shown, limit);

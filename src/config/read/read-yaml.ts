@@ -87,12 +87,14 @@ function parsed(source: YamlSource, read: (text: string, at: At) => YamlResult):
     const { line, col } = lines.linePos(offset);
     return { path: '', origin: origin({ file, line, column: col }) };
   };
+
   try {
     rejectTooManyValues(text, at);
     return read(text, at);
   } catch (error) {
     if (error instanceof BootstrapError) return { documents: [], diagnostics: error.diagnostics };
     if (error instanceof YAMLParseError) return withSyntaxErrors([error], text, at);
+
     // recursion limit of the parser or of this file: caused by the input, not a bug
     const message =
       error instanceof RangeError ? 'is nested too deeply' : `cannot be read as YAML: ${(error as Error).message}`;
@@ -105,6 +107,7 @@ const TOO_MANY_VALUES = `contains more than ${MAX_VALUES} values`;
 /** Counts the separators of values first, because parsing so many would take seconds, and hundreds of megabytes. */
 function rejectTooManyValues(text: string, at: At): void {
   if (text.replace(/[^,:-]+/g, '').length <= MAX_VALUES) return;
+
   const counts = { ',': 0, ':': 0, '-': 0 };
   for (const token of new Lexer().lex(text)) {
     if (token !== ',' && token !== ':' && token !== '-') continue;
@@ -121,6 +124,7 @@ function ownTrees(text: string, at: At): YamlResult {
   // the library would drop an unknown tag, and so the beginning of `!password`
   const errors = documents.flatMap(({ errors, warnings }) => [...errors, ...warnings.filter(isLocalTag)]);
   if (errors.length) return withSyntaxErrors(errors, text, at);
+
   const roots = documents.map(({ contents }) => contents);
   const { trees, duplicates } = treesOf(roots, new Map(documents.flatMap(aliasTargets)), at);
   const diagnostics = duplicates
@@ -190,6 +194,7 @@ export function syntaxProblem(
   const start = text.lastIndexOf('\n', pos[0] - 1) + 1;
   const space = spaceProblem(/^.*/.exec(text.slice(start))?.[0] ?? '', (index) => place(start + index));
   if (space) return space;
+
   const at = place(pos[0]);
   const spaced = code === 'MULTILINE_IMPLICIT_KEY' || code === 'MISSING_CHAR' ? withSpace(here) : undefined;
   return spaced ? errorAt(at, NO_SPACE, `write ${spaced}`) : errorAt(at, yamlMessage(code, message));
@@ -203,6 +208,7 @@ const MISREAD = new RegExp(`^ *(?:- +)*(?:-|["'\\w./-]+:)?${SPACE}|${SPACE}(?=#|
 function spaceProblem(line: string, place: (index: number) => Located): Diagnostic | undefined {
   const found = MISREAD.exec(line);
   if (!found) return undefined;
+
   const index = found.index + found[0].length - 1;
   const code = `U+${line.charCodeAt(index).toString(16).toUpperCase().padStart(4, '0')}`;
   const name = code === 'U+00A0' ? `a no-break space (${code})` : `the character ${code}, which is not a space`;
@@ -231,6 +237,7 @@ function yamlMessage(code: string, message: string): string {
   if (code === 'RESOURCE_EXHAUSTION') return message;
   if (code === 'TAB_AS_INDENT') return 'tab used as indentation; YAML allows only spaces';
   if (code === 'TAG_RESOLVE_FAILED') return 'unknown YAML tag; write a text that starts with "!" in quotes';
+
   // the library ends its messages with an excerpt, which may be a secret
   const text = message
     .replace(/(?<=\w): .*|(?<=^Invalid escape sequence) .*/s, '')
@@ -267,6 +274,7 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
       );
     }
     if (depth > MAX_DEPTH) throw placedError({ path, origin }, `is nested more than ${MAX_DEPTH} levels deep`);
+
     if (!node) return { kind: 'scalar', path, origin, value: null, source: '' };
     if (isAlias(node)) {
       const target = targets.get(node);
@@ -297,6 +305,7 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
       entries.set(key.text, value);
       keys.set(key.text, key.origin);
     }
+
     for (const map of merged) for (const [k, v] of map.entries) if (!entries.has(k)) entries.set(k, v);
     return { kind: 'map', path, origin, entries, keys };
   }
@@ -319,6 +328,7 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
         : undefined;
       throw placedError({ path, origin: parent }, 'a key must be a plain value, not a map or a list', hint);
     }
+
     const { origin } = scalarAt(key, path, key.range ? originAt(key.range[0]) : parent);
     return { text: scalarSource(key), origin, merge: key.type === 'PLAIN' };
   }
@@ -326,6 +336,7 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
   function scalarAt(node: Scalar, path: string, origin: Origin): ScalarTree {
     const { range } = node;
     const value = typeof node.value === 'bigint' ? Number(node.value) : node.value;
+
     if (value === HIDDEN) {
       const hint = 'write the secret itself, or take the value from the original file';
       throw placedError({ path, origin }, `is ${HIDDEN}, which bootstrap prints instead of secrets`, hint);
@@ -340,6 +351,7 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
       const space = spaceProblem(value, (index) => ({ path, origin: originAt((range?.[0] ?? 0) + index) }));
       if (space) throw new BootstrapError('cluster-file', space.message, { diagnostics: [space] });
     }
+
     if (value === null || typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean') {
       const stands = range && { range: [range[0], range[1]] as const };
       const source = scalarSource(node);

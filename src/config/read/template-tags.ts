@@ -36,6 +36,7 @@ export const unfilledTags = (place: Located, hint: string): Diagnostic =>
 export function checkTagsInFile(file: string, text: string, hint = WRITE_VALUE): readonly Diagnostic[] {
   const offset = findTag(text);
   if (offset < 0) return [];
+
   const lines = text.slice(0, offset).split('\n');
   const place = { file, line: lines.length, column: (lines.at(-1)?.length ?? 0) + 1 };
   return [unfilledTags({ path: '', origin: { kind: 'file', place } }, hint)];
@@ -48,10 +49,12 @@ export function* checkTags(tree: Tree): Generator<Diagnostic> {
     for (const item of itemsOf(tree)) yield* checkTags(item);
     return;
   }
+
   const { path, source, origin } = tree;
   if (!source.includes('{{') || origin.kind === 'default' || FOR_OTHER_PROGRAM.test(path)) return;
   // `readContents` checks these, together with files from a source
   if (/\.files\[\d+\]\.content$/.test(path)) return;
+
   const isFlag = COMPONENT.test(path) && path.includes('.extraArgs');
   if (hasOwnTags(source) || (isFlag && ANY_TAG.test(source))) yield unfilledTags(tree, adviceFor(path));
 }

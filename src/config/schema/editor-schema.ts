@@ -36,6 +36,7 @@ function forEditors({ format = '', ...node }: FullNode, isOptional = false): obj
   const { $defs, properties, additionalProperties, propertyNames, items, required = [], type } = node;
   const each = (nodes: Readonly<Record<string, SchemaNode>>) =>
     Object.fromEntries(Object.entries(nodes).map(([key, value]) => [key, forEditors(value, !required.includes(key))]));
+
   return {
     ...node,
     ...PATTERNS[format],

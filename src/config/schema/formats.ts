@@ -49,6 +49,7 @@ function checkSan(text: string): string | undefined {
 export function parseJumpHost(text: string) {
   const [, user, place = ''] = /^(?:(.*)@)?(.*)$/s.exec(text) ?? [];
   const [, host = place, port] = /^\[(.+)\](?::(\d+))?$/.exec(place) ?? /^([^:]+):(\d+)$/.exec(place) ?? [];
+
   const isValid =
     (isAddress(host) || /^\w[\w.-]*$/.test(host)) &&
     FORMATS['ssh-user']?.(user ?? 'root') === undefined &&

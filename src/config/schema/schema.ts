@@ -58,6 +58,7 @@ export function* formattedScalars(
     if (here.format && tree.value !== null) yield { tree, format: here.format };
     return;
   }
+
   const children: Iterable<readonly [Segment, Tree]> = tree.kind === 'map' ? tree.entries : tree.items.entries();
   for (const [segment, value] of children) {
     if (here.propertyNames && tree.kind === 'map')
@@ -65,6 +66,7 @@ export function* formattedScalars(
         fromJson(segment, value.path, tree.keys?.get(String(segment)) ?? value.origin),
         here.propertyNames,
       );
+
     const below = schemaChild(here, segment);
     if (below) yield* formattedScalars(value, below);
   }
@@ -88,6 +90,7 @@ function shortestPaths(): ReadonlyMap<string, readonly string[]> {
     const nested = level.map(([path]) => path).filter((path) => path.includes('.'));
     const byName = groupByKey(nested.map((path) => [path.slice(path.lastIndexOf('.') + 1), path]));
     for (const [name, paths] of byName) if (!found.has(name)) found.set(name, paths);
+
     level = level.flatMap(([path, node]) => {
       const { properties = {}, items } = resolveReference(node);
       const fields = Object.entries(properties).map(([key, field]) => [childPath(path, key), field] as const);

@@ -49,10 +49,12 @@ export function validateDocument(tree: Tree, kind: 'Cluster' | 'Profile'): reado
     if (spaced) return [errorAt(tree, NO_SPACE, `write ${spaced}`)];
     return [errorAt(tree, 'must be a map with apiVersion, kind and spec')];
   }
+
   const pruned = pruneNulls(tree);
   const errors = validate(toJson(pruned)) ? [] : (validate.errors ?? []);
   const structure = errors.map((error) => schemaProblem(error, pruned, schema));
   const formats = formatProblems(pruned, schema);
+
   // for `kubernetesVersion: 1.36`, the format error is more specific than "must be a text"
   const said = new Set(formats.map((diagnostic) => diagnostic.at?.path));
   return [...structure.filter((diagnostic) => !said.has(diagnostic.at?.path)), ...formats, ...joinedKeys(tree)];
@@ -90,6 +92,7 @@ function kubeadmHint(name: string): string | undefined {
     .filter(([path]) => path.split('.').includes(name));
   const places = new Set(fields.flatMap(([, field]) => ('to' in field && field.to) || []));
   if (places.size) return `use ${oneOf([...places])}`;
+
   const [, field] = fields.find(([path]) => path === name || path.startsWith(`${name}.`)) ?? [];
   return field && 'why' in field ? field.why : undefined;
 }
@@ -106,6 +109,7 @@ function schemaProblem(error: SchemaError, tree: Tree, schema: SchemaNode): Diag
   const segments = segmentsOf(error.instancePath, tree);
   const where = locate(tree, segments);
   const value = at(tree, segments);
+
   switch (error.keyword) {
     case 'additionalProperties':
       return unknownField(error, tree, segments, value, schema);
@@ -147,12 +151,14 @@ function unknownField(
   const name = String(error.params['additionalProperty']);
   const keyOrigin = value?.kind === 'map' ? value.keys?.get(name) : undefined;
   const where = locate(tree, [...segments, name]);
+
   const known = Object.keys(schemaAt(schema, segments)?.properties ?? {});
   const ending = known.find((each) => each.toLowerCase().endsWith(name.toLowerCase()));
   // `etcd.extraArgs` for `etcd.local.extraArgs`
   const below = known.filter((each) => schemaAt(schema, [...segments, each])?.properties?.[name]);
   const nested = segments.length > 1 && below.length === 1 && locate(tree, [...segments, ...below, name]).path;
   const others = nested || fieldPaths(name).join(' or ');
+
   const hint =
     HINTS.get(name) ??
     didYouMean(name, known) ??

@@ -39,6 +39,7 @@ export function buildAccess(spec: Tree, cas: ReadonlyMap<string, string>): Acces
       ca: cas.get(text('caFile') ?? ''),
     };
   });
+
   const names = (field: string) => [...new Set(asStrings(at(spec, ['access', 'admins', field])))];
   return { oidc, admins: { users: names('users'), groups: names('groups') } };
 }
@@ -57,6 +58,7 @@ export function* checkAccess(spec: Tree): Generator<Diagnostic> {
     const [reserved] = RESERVED.exec(asText(name) ?? '') ?? [];
     if (reserved) yield errorAt(name, `names that start with "${reserved}" are reserved`);
   }
+
   const urlOf = (entry: Tree) => asText(at(entry, ['issuer']));
   const withUrl = issuers.filter(urlOf);
   for (const [i, entry] of withUrl.entries()) {
@@ -69,6 +71,7 @@ export function* checkAccess(spec: Tree): Generator<Diagnostic> {
         'set a different prefix',
       );
   }
+
   yield* checkScopes(issuers);
   if (!hasOwnLogins(spec)) yield* checkAdmins(spec, issuers);
 }
@@ -84,6 +87,7 @@ function* checkScopes(issuers: readonly Tree[]): Generator<Diagnostic> {
     const [scopes, claim = 'email'] = [at(entry, ['scopes']), asText(at(entry, ['usernameClaim']))];
     const scope = SCOPE_OF.get(claim);
     if (!scopes || !scope || asStrings(scopes).includes(scope)) continue;
+
     const message = `lacks "${scope}", so most issuers omit the claim "${claim}", and the API server rejects the login`;
     yield warningAt(scopes, message, `add ${scope} to the list`);
   }

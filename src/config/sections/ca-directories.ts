@@ -13,9 +13,11 @@ export const USR_CA_CERT_DIRS: readonly string[] = ['/usr/share/ca-certificates'
 export function hostCACertDirs(spec: MapTree, contents: SpecContents): readonly string[] {
   const tree = at(spec, ['hostCACertDirs']);
   if (!keepsDefault(spec)) return asStrings(tree);
+
   const usesPackageManager = at(spec, ['packages']) && !at(spec, ['packages', 'kubelet']);
   if (usesPackageManager && possibleLinks(spec, contents).length)
     return [...new Set([...asStrings(tree), ...USR_CA_CERT_DIRS])];
+
   const { files, patches } = contents;
   const texts = [toJson(spec), ...patches.map(({ patch }) => patch)].map((value) => JSON.stringify(value));
   const named = USR_CA_CERT_DIRS.filter(
@@ -31,9 +33,11 @@ const keepsDefault = (spec: MapTree): boolean => at(spec, ['hostCACertDirs', 0])
 export function checkCertificateLinks(spec: MapTree, contents: SpecContents): readonly Diagnostic[] {
   const links = keepsDefault(spec) ? possibleLinks(spec, contents) : [];
   if (!links.length) return [];
+
   const mounted = hostCACertDirs(spec, contents);
   const missing = USR_CA_CERT_DIRS.filter((dir) => !mounted.includes(dir));
   if (!missing.length) return [];
+
   const hint = `there, set spec.hostCACertDirs: [${[...mounted, ...missing].join(', ')}]; on other systems, set it to [${mounted.join(', ')}]`;
   return links.map(({ path, place }) =>
     warningAt(
@@ -61,6 +65,7 @@ function possibleLinks(spec: MapTree, { files, patches }: SpecContents) {
       .map(({ patch, at: place }) => ({ text: JSON.stringify(patch), place })),
     ...files.map(({ content, at: place }) => ({ text: content.toString(), place })),
   ];
+
   const installed = new Set(files.map(({ path }) => path));
   return texts.flatMap(({ text, place }) =>
     [...text.matchAll(SYSTEM_CERTIFICATE)]

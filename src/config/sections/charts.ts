@@ -60,6 +60,7 @@ export function buildCharts(spec: Tree): readonly Chart[] {
     (cilium ?? spec).origin,
   );
   const plugin = cilium && mergeTrees(defaults, cilium);
+
   return [...(plugin ? [plugin] : []), ...asList(at(spec, ['charts']))].map((entry) => {
     const text = (field: string) => asText(at(entry, [field])) ?? '';
     return {
@@ -83,6 +84,7 @@ export function buildCharts(spec: Tree): readonly Chart[] {
 export function withHelmValues(spec: MapTree): MapTree {
   const converted = (tree: Tree): Tree =>
     tree.kind === 'scalar' ? { ...tree, value: helmValue(tree), inYaml12: tree.value } : mapValues(tree, converted);
+
   const entries = [['networking', 'cilium'], ...asList(at(spec, ['charts'])).map((_, i) => ['charts', i])];
   return entries.reduce((tree, entry) => {
     const values = at(tree, [...entry, 'values']);
@@ -151,8 +153,10 @@ export function reinterpretedValues(chart: Pick<Chart, 'at' | 'values'>, install
 function* checkValues(tree: Tree): Generator<Diagnostic> {
   for (const item of itemsOf(tree)) yield* checkValues(item);
   if (tree.kind !== 'scalar') return;
+
   if (isRounded(tree)) yield warningAt(tree, 'Helm rounds a number of this size', 'put it in quotes');
   if (tree.inYaml11 === undefined) return;
+
   const { source, inYaml11: value } = tree;
   const number = /^[-+]?0\d/.test(source) ? 'an octal number' : 'a number';
   yield typeof value === 'boolean'
@@ -172,6 +176,7 @@ export function* checkCharts(spec: Tree): Generator<Diagnostic> {
       `add \`cilium: {version: ${VERSIONS.cilium}}\` to spec.networking`,
     );
   if (cilium && asText(plugin) !== 'cilium') yield errorAt(cilium, 'has no effect', 'set `plugin: cilium`');
+
   const charts = buildCharts(spec);
   for (const each of charts) {
     const { chart, repository, release, namespace } = each;

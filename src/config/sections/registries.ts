@@ -32,6 +32,7 @@ export function buildRegistries(spec: Tree, cas: ReadonlyMap<string, string>): R
     const caName = asText(first('caFile')) ?? '';
     return [host, { ca: cas.get(caName), ...(caName && { caName }), credentials: first('credentials'), isPlain }];
   });
+
   const older = entriesOf(at(spec, ['registryMirrors']));
   const mirrors = groupByKey([
     ...targets.flatMap(({ name, url, place }) => (url === name ? [] : [[name, place] as const])),
@@ -76,12 +77,14 @@ export function* checkRegistries(spec: Tree): Generator<Diagnostic> {
       if (own && asText(own) !== asText(first(field)))
         yield errorAt(own, `${host} already has ${first(field)?.path}`, 'use the same value, or set it only once');
     }
+
     const secure = url.startsWith('https:') ? entry : at(entry, ['caFile']);
     const login = at(entry, ['credentials']);
     if (isPlain && secure)
       yield errorAt(secure, `${host} is used both with plain HTTP and with TLS`, 'choose one of them');
     if (isPlain && login) yield warningAt(login, `the password is sent to ${host} without encryption`);
   }
+
   const names = asList(at(spec, ['apiServer', 'extraEnvs'])).flatMap((each) => at(each, ['name']) ?? []);
   const named = (pattern: RegExp) => names.find((name) => pattern.test(asText(name) ?? ''));
   const proxy = named(/^no_proxy$/i) ? undefined : named(/^https?_proxy$/i);
@@ -92,9 +95,11 @@ export function* checkRegistries(spec: Tree): Generator<Diagnostic> {
 export function readCaFile(text: string, place: Tree): string {
   const fail = (what: string) =>
     placedError(place, `${asText(place)} ${what}`, "use the PEM certificate of the server's CA");
+
   if (holdsKey(text)) throw fail('contains a private key');
   const blocks = text.match(/-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g) ?? [];
   if (!blocks.length) throw fail('contains no certificate');
+
   try {
     return blocks.map((block) => new X509Certificate(block).toString()).join('');
   } catch {
@@ -113,12 +118,15 @@ export function readContainerdConfig(text: string, place: Tree): string {
     // the names of the plugins tell the version
     const { version: _, ...settings } = parse(text, { integersAsBigInt: true });
     if ('imports' in settings) throw placedError(place, `${file} has imports`, 'copy their settings into this file');
+
     const old = Object.keys(settings['plugins'] ?? {}).find((name) => !/^\w+\.\w+\..*\./.test(name));
     const hint = 'write it in quotes, such as plugins."io.containerd.grpc.v1.cri"';
     if (old !== undefined) throw placedError(place, `${file}: plugins.${old} is not the full name of a plugin`, hint);
+
     return `${stringify(settings, { numbersAsFloat: true }).trim()}\n`;
   } catch (error) {
     if (!(error instanceof TomlError)) throw error;
+
     const origin = { kind: 'file', place: { file, line: error.line, column: error.column } } as const;
     // the other lines quote the file, which may contain a password
     throw placedError({ path: place.path, origin }, error.message.replace(/\n.*/s, ''));
