@@ -58,6 +58,8 @@ import {
 /** Default port of `bootstrap serve`. */
 const SERVE_PORT = 8443;
 
+const HOUR_MS = 3_600_000;
+
 interface ForNodes {
   /** The names of the nodes to which it applies; undefined = all. */
   readonly nodes: readonly string[] | undefined;
@@ -111,9 +113,10 @@ export function buildCluster(
   const endpoint = parseEndpoint(text('controlPlaneEndpoint'), asNumber(at(spec, ['apiServer', 'bindPort'])) ?? 6443);
   const nodes = asList(at(spec, ['nodes'])).map((node, index) => buildNode(node, index, spec, contents, base));
   const common = settingsOf(blocksOf(spec, fromJson({}, 'spec', spec.origin)));
+  const name = asText(at(metadata, ['name'])) ?? '';
 
   return {
-    name: asText(at(metadata, ['name'])) ?? '',
+    name,
     metadata,
     profiles: layers.map(({ name }) => name),
     layers,
@@ -138,18 +141,14 @@ export function buildCluster(
       vxlanPort: asNumber(at(spec, ['networking', 'vxlanPort'])),
     },
     imageRepository: text('imageRepository'),
-    etcd: buildEtcd(at(spec, ['etcd']), asText(at(metadata, ['name'])) ?? '', contents),
+    etcd: buildEtcd(at(spec, ['etcd']), name, contents),
     encryption: buildEncryption(at(spec, ['encryption'])),
     bundle: contents.bundle === undefined ? undefined : { file: contents.bundle, url: text('bundle', 'url') },
-    sourceTemplates: [
-      ...contents.files,
-      ...contents.patches,
-      ...contents.staticPods.map(({ source }) => source),
-    ].flatMap(({ template, ...entry }) => (template ? { template, ...('path' in entry && { path: entry.path }) } : [])),
+    sourceTemplates: sourceTemplates(contents),
     charts: buildCharts(spec),
     access: buildAccess(spec, contents.cas),
     hasCloudProvider: at(spec, ['cloudProvider']) !== undefined,
-    extraImages: asList(at(spec, ['extraImages'])).flatMap((image) => asText(image) ?? []),
+    extraImages: asStrings(at(spec, ['extraImages'])),
     registries: buildRegistries(spec, contents.cas),
     httpProxy: at(spec, ['httpProxy']) && { url: text('httpProxy', 'url'), noProxy: noProxy(spec, endpoint, nodes) },
     packages: buildPackages(at(spec, ['packages']), contents.packages, version),
@@ -161,8 +160,8 @@ export function buildCluster(
     pki: {
       algorithm: text('pki', 'algorithm') as KeyAlgorithm,
       serviceAccountAlgorithm: text('pki', 'serviceAccountAlgorithm') as KeyAlgorithm,
-      caValidityHours: duration('pki', 'caValidity') / 3.6e6,
-      certValidityHours: duration('pki', 'certValidity') / 3.6e6,
+      caValidityHours: duration('pki', 'caValidity') / HOUR_MS,
+      certValidityHours: duration('pki', 'certValidity') / HOUR_MS,
       mustBeEncrypted: text('pki', 'encryption') === 'age',
     },
     serve: buildServe(at(spec, ['serve'])),
@@ -178,6 +177,15 @@ function checked<T>(tree: Tree | undefined): T {
   return asObject(tree) as T;
 }
 
+function sourceTemplates({ files, patches, staticPods }: SpecContents): Cluster['sourceTemplates'] {
+  const entries = [...files, ...patches, ...staticPods.map(({ source }) => source)];
+  return entries.flatMap((entry) => {
+    const { template } = entry;
+    if (!template) return [];
+    return 'path' in entry ? { template, path: entry.path } : { template };
+  });
+}
+
 /** Everything that a node connects to directly. */
 function noProxy(spec: Tree, endpoint: ReturnType<typeof parseEndpoint>, nodes: readonly ClusterNode[]): string[] {
   // curl does not know `*.example.com`
@@ -186,32 +194,42 @@ function noProxy(spec: Tree, endpoint: ReturnType<typeof parseEndpoint>, nodes: 
 
   // a new node in one of the user's subnets restarts nothing on the others
   const isCovered = (address: string) => own.flatMap(cidrsIn).some((subnet) => contains(subnet, address));
+  const uncovered = nodes.filter(({ addresses }) => !addresses.every(isCovered));
 
   return [
     ...['localhost', '127.0.0.1', '::1', '.svc', `.${networking('dnsDomain')}`],
     ...['serviceSubnet', 'podSubnet'].flatMap((field) => cidrsIn(networking(field) ?? '').map(({ text }) => text)),
     ...('host' in endpoint ? [endpoint.host] : []),
-    ...nodes.flatMap(({ name, addresses }) => (addresses.every(isCovered) ? [] : [name, ...addresses])),
+    ...uncovered.flatMap(({ name, addresses }) => [name, ...addresses]),
     ...own,
   ];
 }
 
 function buildEtcd(etcd: Tree | undefined, name: string, { cas }: SpecContents): ClusterEtcd {
   const external = at(etcd, ['external']);
+  if (external) {
+    const files = { caFile: '', certFile: '', keyFile: '' };
+    return { kind: 'external', ...files, ...checked<{ readonly endpoints: readonly string[] }>(external) };
+  }
+
   const backup = at(etcd, ['backup']);
+  if (!backup) return { kind: 'local', backup: undefined };
+
+  const s3 = buildS3(backup, name, cas);
+  return { kind: 'local', backup: { command: [], ...checked<Omit<EtcdBackup, 'command'>>(backup), s3 } };
+}
+
+function buildS3(backup: Tree, clusterName: string, cas: SpecContents['cas']): S3Settings | undefined {
   const bucket = at(backup, ['s3']);
-  const s3 = bucket && {
-    ...{ region: 'us-east-1', ...checked<Pick<S3Settings, 'endpoint' | 'bucket'>>(bucket) },
-    prefix: asText(at(bucket, ['prefix']))?.replace(/^\/|\/$/g, '') ?? name,
+  if (!bucket) return undefined;
+
+  return {
+    region: 'us-east-1',
+    ...checked<Pick<S3Settings, 'endpoint' | 'bucket'>>(bucket),
+    prefix: asText(at(bucket, ['prefix']))?.replace(/^\/|\/$/g, '') ?? clusterName,
     ca: cas.get(asText(at(bucket, ['caFile'])) ?? ''),
     recipients: asStrings(at(backup, ['recipients'])),
   };
-
-  if (!external)
-    return { kind: 'local', backup: backup && { command: [], ...checked<Omit<EtcdBackup, 'command'>>(backup), s3 } };
-
-  const files = { caFile: '', certFile: '', keyFile: '' };
-  return { kind: 'external', ...files, ...checked<{ readonly endpoints: readonly string[] }>(external) };
 }
 
 function buildEncryption(encryption: Tree | undefined): Cluster['encryption'] {
@@ -261,7 +279,9 @@ function buildPackages(
 function buildServe(serve: Tree | undefined): ServeSettings | undefined {
   const endpoint = parseEndpoint(asText(at(serve, ['endpoint'])) ?? '', SERVE_PORT);
   if (!('host' in endpoint)) return undefined;
-  return { endpoint, pollSeconds: (parseDuration(asText(at(serve, ['httpCheckFrequency'])) ?? '') ?? 20_000) / 1000 };
+
+  const frequencyMs = parseDuration(asText(at(serve, ['httpCheckFrequency'])) ?? '') ?? 20_000;
+  return { endpoint, pollSeconds: frequencyMs / 1000 };
 }
 
 function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecContents, base: string): ClusterNode {
@@ -428,9 +448,10 @@ function blocksOf(spec: MapTree, node: Tree): MapTree {
     entries.set(name, mergeTrees(at(spec, path), at(node, path)) ?? empty);
   }
 
-  const blocks: MapTree = { kind: 'map', path: node.path, origin: node.origin, entries };
+  let blocks: Tree = { kind: 'map', path: node.path, origin: node.origin, entries };
   const provider = at(spec, ['cloudProvider']);
   const id = at(node, ['providerID']);
-  const withFlag = provider ? setAt(blocks, ['kubelet', 'extraArgs', 'cloud-provider'], provider) : blocks;
-  return (id ? setAt(withFlag, ['kubelet', 'config', 'providerID'], id) : withFlag) as MapTree;
+  if (provider) blocks = setAt(blocks, ['kubelet', 'extraArgs', 'cloud-provider'], provider);
+  if (id) blocks = setAt(blocks, ['kubelet', 'config', 'providerID'], id);
+  return blocks as MapTree;
 }

@@ -406,7 +406,7 @@ export interface StaticPodSource {
         /** For a filled template: converts a place in the text to that in the template. */
         readonly origin?: (place: Place) => Origin;
       }
-    /** It stands in the cluster file itself. */
+    /** Written in the cluster file itself. */
     | { readonly kind: 'manifest'; readonly tree: Tree };
   readonly template?: SourceTemplate | undefined;
   /** Overrides the pod name. */

@@ -521,8 +521,9 @@ export function fieldChange(
     .map((path) => SAME[path] ?? path)
     .find((path) => Object.hasOwn(ALL, path));
 
-  const change = field === undefined ? undefined : ALL[field];
-  return field !== undefined && change ? { field, change } : undefined;
+  if (field === undefined) return undefined;
+  const change = ALL[field];
+  return change && { field, change };
 }
 
 /** Replaces list indexes: `spec.nodes[].name`. */

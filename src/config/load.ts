@@ -103,10 +103,10 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     options.profileFolders,
   );
   const spec = withDefaults(mergedSpec(profiles, document));
-  const sound = structure.length ? withDefaults(mergedSpec(profiles, withoutInvalid(document, structure))) : spec;
+  const validSpec = structure.length ? withDefaults(mergedSpec(profiles, withoutInvalid(document, structure))) : spec;
 
   const { dir, trusted, sources: given } = options;
-  const contents = readContents(sound, {
+  const contents = readContents(validSpec, {
     base: dirname(options.file),
     dir,
     trusted,
@@ -122,26 +122,27 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     ...checkNodes(spec),
     ...checkNetworking(spec),
     ...checkSettings(spec),
-    ...checkRegistries(sound),
+    ...checkRegistries(validSpec),
     ...checkGroups(spec),
     ...checkCharts(spec),
     ...checkNumbers(spec),
     ...checkTags(spec),
     ...checkRequires(spec, profiles),
-    ...checkCertificateLinks(sound, contents),
+    ...checkCertificateLinks(validSpec, contents),
     ...contents.diagnostics,
   ];
 
+  const omitted = structure.map((diagnostic) => diagnostic.at?.path ?? '');
+  if (profileProblems.length) omitted.push('spec.profiles');
+
+  const hasValidNode = asList(at(validSpec, ['nodes'])).some(isNode);
   return {
-    cluster: asList(at(sound, ['nodes'])).some(isNode)
-      ? buildCluster(withName(at(document, ['metadata'])), profiles, sound, contents, dirname(options.file))
+    cluster: hasValidNode
+      ? buildCluster(withName(at(document, ['metadata'])), profiles, validSpec, contents, dirname(options.file))
       : undefined,
     diagnostics: uniqueDiagnostics(diagnostics.map((diagnostic) => placed(diagnostic, spec))),
     document,
-    omitted: [
-      ...structure.map((diagnostic) => diagnostic.at?.path ?? ''),
-      ...(profileProblems.length ? ['spec.profiles'] : []),
-    ],
+    omitted,
   };
 }
 
@@ -197,10 +198,10 @@ function readClusterFile({ file, shown, text, sets = [] }: LoadOptions): Tree {
 
   const start: Origin = { kind: 'file', place: { file: shown, line: 1, column: 1 } };
   const [document = fromJson(null, '', start), second] = documents;
-  const mistaken =
-    wrongFileKind(documents, shown) ??
-    (second && errorAt(second, 'a second document starts here; a cluster file contains only one'));
+  const mistaken = wrongFileKind(documents, shown);
   if (mistaken) throw clusterFileError(shown, [mistaken]);
+  if (second)
+    throw clusterFileError(shown, [errorAt(second, 'a second document starts here; a cluster file contains only one')]);
 
   return sets.reduce(applySet, withListForms(document));
 }
@@ -221,7 +222,9 @@ function chosenProfiles(
 function mergedSpec(profiles: readonly Profile[], document: Tree): MapTree {
   const own = at(document, ['spec']);
   const empty = fromJson({}, 'spec', document.origin);
-  const layers = [...profiles.map((p) => p.spec), own ?? empty];
+  const layers = [...profiles.map((profile) => profile.spec), own ?? empty];
   const merged = pruneNulls(layers.reduce<Tree>((base, over) => mergeTrees(base, over) ?? base, empty));
-  return merged.kind === 'map' ? withGroups(withHelmValues(withFileModes(merged) as MapTree)) : (empty as MapTree);
+  if (merged.kind !== 'map') return empty as MapTree;
+
+  return withGroups(withHelmValues(withFileModes(merged) as MapTree));
 }

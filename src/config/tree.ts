@@ -140,7 +140,7 @@ export function readListForm(tree: Tree): ListTree | undefined {
 export function mergeTrees(base: Tree | undefined, over: Tree | undefined): Tree | undefined {
   if (!base || !over) return over ?? base;
 
-  const list = (base.kind === 'list' && readListForm(over)) || over;
+  const list = base.kind === 'list' ? (readListForm(over) ?? over) : over;
   if (list.kind === 'list' && list.form === 'append' && !isNull(base)) {
     // a flag with one value can be repeated
     if (base.kind !== 'list') return { ...list, form: 'replace', items: [base, ...list.items] };
@@ -170,18 +170,21 @@ export function setAt(tree: Tree | undefined, segments: readonly Segment[], valu
   const [segment, ...rest] = segments;
   if (segment === undefined) return value;
 
-  const below = setAt(child(tree, segment), rest, value, childPath(tree?.path ?? path, segment));
+  const ownPath = tree?.path ?? path;
+  const origin = tree?.origin ?? value.origin;
+  const below = setAt(child(tree, segment), rest, value, childPath(ownPath, segment));
+
   if (typeof segment === 'number') {
     const items = tree?.kind === 'list' ? [...tree.items] : [];
     items[segment] = below;
     if (tree?.kind === 'list') return { ...tree, items };
-    return { kind: 'list', path: tree?.path ?? path, origin: tree?.origin ?? value.origin, items };
+    return { kind: 'list', path: ownPath, origin, items };
   }
 
   const entries = new Map(tree?.kind === 'map' ? tree.entries : []);
   entries.set(segment, below);
   const keys = tree?.kind === 'map' && tree.keys ? { keys: tree.keys } : {};
-  return { kind: 'map', path: tree?.path ?? path, origin: tree?.origin ?? value.origin, entries, ...keys };
+  return { kind: 'map', path: ownPath, origin, entries, ...keys };
 }
 
 /** These functions read trees that match the schema; for a missing value they return undefined or an empty list. */

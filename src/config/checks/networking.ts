@@ -93,7 +93,11 @@ function* checkPods(tree: Tree, pods: readonly Cidr[], services: readonly Cidr[]
 function* checkHostBits(tree: Tree, cidr: Cidr): Generator<Diagnostic> {
   const network = `${addressText(cidr.first, cidr.family)}/${cidr.bits}`;
   const [address = ''] = cidr.text.split('/');
-  if (network === cidr.text || !isAddress(address) || contains({ ...cidr, last: cidr.first }, address)) return;
+  if (network === cidr.text || !isAddress(address)) return;
+
+  // IPv6 addresses have several spellings
+  const isFirstAddress = contains({ ...cidr, last: cidr.first }, address);
+  if (isFirstAddress) return;
   yield warningAt(tree, `${cidr.text} has host bits set`, `the network is ${network}`);
 }
 

@@ -75,13 +75,14 @@ function* checkAddresses(node: Tree, first: Tree | undefined): Generator<Diagnos
     if (why) yield errorAt(tree, `${JSON.stringify(text)} is ${why}; other nodes cannot connect to it`);
   }
 
-  const [family, second] = families(node);
-  const [wanted] = families(first);
-  const [, other] = addresses;
-  if (isAddress(asText(other) ?? '') && family === second) {
-    const message = `${JSON.stringify(asText(other))} is a second IPv${family} address`;
-    yield errorAt(other, message, 'the second address is for dual stack and must be of the other family');
+  const [family, secondFamily] = families(node);
+  const [, secondAddress] = addresses;
+  if (isAddress(asText(secondAddress) ?? '') && family === secondFamily) {
+    const message = `${JSON.stringify(asText(secondAddress))} is a second IPv${family} address`;
+    yield errorAt(secondAddress, message, 'the second address is for dual stack and must be of the other family');
   }
+
+  const [wanted] = families(first);
   if (family !== undefined && wanted !== undefined && family !== wanted) {
     const message = `is IPv${family}, but the first address of ${first?.path} is IPv${wanted}`;
     yield errorAt(addresses[0], message, 'list the same family first on all nodes');

@@ -26,16 +26,23 @@ import {
   type Tree,
 } from '../tree.ts';
 
+const HOUR_MS = 3_600_000;
+const DAY_MS = 24 * HOUR_MS;
+const MAX_CA_DAYS = 36_525;
+const MAX_SHUTDOWN_DELAY_MS = 600_000;
+
 /** Combinations of settings that the schema cannot check. */
 export function* checkSettings(spec: MapTree): Generator<Diagnostic> {
   yield* checkVersion(spec);
   yield* checkUpgrade(spec);
   yield* checkEndpoint(spec);
   yield* checkLoadBalancer(spec);
+  yield* checkVirtualAddress(spec);
   yield* checkEtcd(spec);
   yield* checkValidity(spec);
   yield* checkNodeLists(spec);
   yield* checkFiles(spec);
+  yield* checkCaDirectories(spec);
   yield* checkRoles(spec);
   yield* checkServe(spec);
   yield* checkPackages(spec);
@@ -54,11 +61,13 @@ function* checkVersion(spec: MapTree): Generator<Diagnostic> {
 /** Components can emulate an older minor version. Kubernetes supports and tests this only for the previous one. */
 function* checkUpgrade(spec: MapTree): Generator<Diagnostic> {
   const [tree, soak, since] = ['from', 'soak', 'since'].map((name) => at(spec, ['upgrade', name]));
-  if (tree && soak && !since)
+  if (!tree) return;
+  if (soak && !since)
     yield errorAt(soak, 'has no effect: spec.upgrade.since is missing', 'set it to the start time of the upgrade');
 
-  const [from, to] = [asText(tree), asText(at(spec, ['kubernetesVersion']))].map((text) => parseVersion(text ?? ''));
-  if (!tree || !from || !to || 'error' in from || 'error' in to || from.minor === to.minor - 1) return;
+  const from = parseVersion(asText(tree) ?? '');
+  const to = parseVersion(asText(at(spec, ['kubernetesVersion'])) ?? '');
+  if ('error' in from || 'error' in to || from.minor === to.minor - 1) return;
 
   const message = `the minor version of ${from.text} is not the one before ${to.text}, the kubernetesVersion`;
   yield errorAt(
@@ -84,8 +93,8 @@ function* checkEndpoint(spec: MapTree): Generator<Diagnostic> {
 
   const unusable = isAddress(endpoint.host) ? unusableAddress(endpoint.host) : undefined;
   // a loopback address is correct if every node has its own load balancer
-  const say = unusable?.includes('loopback') ? warningAt : errorAt;
-  if (unusable) yield say(tree, `${JSON.stringify(asText(tree))} is ${unusable}: other machines cannot use it`);
+  const report = unusable?.includes('loopback') ? warningAt : errorAt;
+  if (unusable) yield report(tree, `${JSON.stringify(asText(tree))} is ${unusable}: other machines cannot use it`);
 
   const owner = ownerOf(nodes, endpoint.host);
   if (!owner || nodes.length < 2) return;
@@ -98,14 +107,10 @@ function ownerOf(nodes: readonly Tree[], address: string): Tree | undefined {
   return nodes.find((node) => asStrings(at(node, ['addresses'])).includes(address));
 }
 
-/**
- * kube-vip and keepalived assign an address to a machine. kube-vip does not translate ports, so the port must be that of the API
- * server. keepalived is combined with HAProxy, which needs its own port.
- */
 function* checkLoadBalancer(spec: MapTree): Generator<Diagnostic> {
   const [type, bgp, delay] = ['type', 'bgp', 'shutdownDelay'].map((name) => at(spec, ['loadBalancer', name]));
   const kind = asText(type);
-  if ((parseDuration(asText(delay) ?? '') ?? 0) > 600_000)
+  if ((parseDuration(asText(delay) ?? '') ?? 0) > MAX_SHUTDOWN_DELAY_MS)
     yield errorAt(delay, 'is longer than the maximum of 10 minutes', 'shorten the interval of the health check');
   if (bgp && kind !== 'kube-vip')
     yield errorAt(bgp, 'has no effect: only kube-vip supports BGP', 'add `type: kube-vip`');
@@ -117,8 +122,17 @@ function* checkLoadBalancer(spec: MapTree): Generator<Diagnostic> {
       'needs `type: kube-vip`',
       'with other types, install MetalLB as a chart (docs/guides/addons.md)',
     );
+}
 
+/**
+ * kube-vip and keepalived assign an address to a machine. kube-vip does not translate ports, so the port must be that of the API
+ * server. keepalived is combined with HAProxy, which needs its own port.
+ */
+function* checkVirtualAddress(spec: MapTree): Generator<Diagnostic> {
+  const type = at(spec, ['loadBalancer', 'type']);
+  const kind = asText(type);
   if (kind !== 'kube-vip' && kind !== 'haproxy-keepalived') return;
+
   const holder = kind === 'kube-vip' ? kind : 'keepalived';
   const tree = at(spec, ['controlPlaneEndpoint']);
   if (!tree) {
@@ -138,6 +152,8 @@ function* checkLoadBalancer(spec: MapTree): Generator<Diagnostic> {
 
   const owner = ownerOf(asList(at(spec, ['nodes'])), host);
   if (owner) yield errorAt(tree, `is the address of ${owner.path}: ${holder} needs an unused one`);
+
+  const bgp = at(spec, ['loadBalancer', 'bgp']);
   if (bgp) yield* checkBgp(spec, bgp, host);
   if (kind === 'haproxy-keepalived') yield* checkHaproxy(spec, tree, endpoint, bindPort);
   else if (port !== bindPort)
@@ -154,8 +170,8 @@ function* checkBgp(spec: MapTree, bgp: Tree, host: string): Generator<Diagnostic
 
   const family = `IPv${familyOf(host)}`;
   const message = `is not an ${family} address: kube-vip would not announce ${host} to this router`;
-  const say = others.length === routers.length ? errorAt : warningAt;
-  for (const router of others) yield say(router, message, `use the router's ${family} address`);
+  const report = others.length === routers.length ? errorAt : warningAt;
+  for (const router of others) yield report(router, message, `use the router's ${family} address`);
 }
 
 function* nodesWithout(spec: MapTree, family: 4 | 6, message: string): Generator<Diagnostic> {
@@ -178,12 +194,13 @@ function* checkHaproxy(spec: MapTree, tree: Tree, { host, port }: HostPort, bind
 }
 
 function* checkEtcd(spec: MapTree): Generator<Diagnostic> {
-  const external = at(spec, ['etcd', 'external']);
   const recipients = at(spec, ['etcd', 'backup', 'recipients']);
   if (recipients && !at(spec, ['etcd', 'backup', 's3']))
     yield errorAt(recipients, 'has no effect: only uploaded snapshots are encrypted', 'add spec.etcd.backup.s3');
 
+  const external = at(spec, ['etcd', 'external']);
   if (!external) return;
+
   const own = at(spec, ['etcd', 'local']);
   const backup = at(spec, ['etcd', 'backup']);
   if (own) yield errorAt(own, 'conflicts with spec.etcd.external', 'etcd is either local or external: remove one');
@@ -198,6 +215,10 @@ function* checkEtcd(spec: MapTree): Generator<Diagnostic> {
     if (local) yield errorAt(local, 'has no effect: etcd is external');
   }
 
+  yield* checkExternalEtcdTls(external);
+}
+
+function* checkExternalEtcdTls(external: Tree): Generator<Diagnostic> {
   const [ca, cert, key] = ['caFile', 'certFile', 'keyFile'].map((name) => at(external, [name]));
   if (Boolean(cert) !== Boolean(key))
     yield errorAt(external, `"${cert ? 'keyFile' : 'certFile'}" is missing: a client certificate needs its key`);
@@ -213,9 +234,10 @@ function* checkEtcd(spec: MapTree): Generator<Diagnostic> {
 
 function* checkPackages(spec: MapTree): Generator<Diagnostic> {
   const field = (...path: readonly string[]) => at(spec, ['packages', ...path]);
-  const [repository, key, kubelet, containerd] = ['repository', 'key', 'kubelet', 'containerd'].map((name) =>
-    field(name),
-  );
+  const repository = field('repository');
+  const key = field('key');
+  const kubelet = field('kubelet');
+  const containerd = field('containerd');
 
   if (!key && asText(repository)?.startsWith('http:'))
     yield errorAt(repository, 'uses http: an attacker in the network could replace its key', 'set `key`, or use https');
@@ -264,10 +286,10 @@ function* checkValidity(spec: MapTree): Generator<Diagnostic> {
   const caText = asText(caTree);
   const certText = asText(certTree);
   const longer = `certificates would be valid for ${certText}, longer than the CA that signs them (${caText})`;
-  const days = Math.round(ca / 864e5);
+  const days = Math.round(ca / DAY_MS);
   if (cert > ca) yield errorAt(certTree?.origin.kind === 'default' ? caTree : certTree, longer);
-  else if (days > 36_525) yield errorAt(caTree, `is ${days} days, longer than the maximum of 100 years`);
-  else if (cert < 3.6e6)
+  else if (days > MAX_CA_DAYS) yield errorAt(caTree, `is ${days} days, longer than the maximum of 100 years`);
+  else if (cert < HOUR_MS)
     yield errorAt(certTree, `${certText} is too short to renew certificates in time; use 1h or more`);
 }
 
@@ -292,7 +314,7 @@ function reportUsedPath(place: Tree, { path, origin }: Tree): Diagnostic {
   return errorAt(place, `${message} of profile "${origin.profile}" (${describeOrigin(origin)})`, hint);
 }
 
-/** Reports paths that are used twice on the same node, and directories that contain other files than CA certificates. */
+/** Reports paths that are used twice on the same node. */
 function* checkFiles(spec: MapTree): Generator<Diagnostic> {
   const names = nodeNames(spec);
   const seen = new Map<string, Tree>();
@@ -304,7 +326,10 @@ function* checkFiles(spec: MapTree): Generator<Diagnostic> {
     if (earlier) yield reportUsedPath(at(file, ['path']) ?? file, earlier);
     for (const key of keys) if (!seen.has(key)) seen.set(key, file);
   }
+}
 
+/** Rejects /, /etc and everything in /etc/kubernetes, which contain other files than CA certificates. */
+function* checkCaDirectories(spec: MapTree): Generator<Diagnostic> {
   for (const tree of asList(at(spec, ['hostCACertDirs']))) {
     const path = asText(tree) ?? '';
     if (/^\/(?:etc(?:\/kubernetes(?:\/.*)?)?)?$/.test(path))
@@ -342,10 +367,11 @@ function* checkRoles(spec: MapTree): Generator<Diagnostic> {
 /** Static pods by URL need a server, and a reasonable polling interval. */
 function* checkServe(spec: MapTree): Generator<Diagnostic> {
   const serve = at(spec, ['serve']);
-  for (const entry of serve ? [] : asList(at(spec, ['staticPods']))) {
+  for (const entry of asList(at(spec, ['staticPods']))) {
     const via = at(entry, ['via']);
     const hint = 'add `serve: {endpoint: pods.example.com:8443}`';
-    if (asText(via) === 'http') yield errorAt(via, 'needs spec.serve, the address of `bootstrap serve`', hint);
+    if (!serve && asText(via) === 'http')
+      yield errorAt(via, 'needs spec.serve, the address of `bootstrap serve`', hint);
   }
 
   const frequency = at(serve, ['httpCheckFrequency']);

@@ -11,7 +11,7 @@ import {
 } from 'yaml';
 import { BootstrapError, describeOrigin, errorAt, type Origin } from '../../util/errors.ts';
 import { below, isList, isMap, type Json, type JsonMap, listAt, withEntries } from '../../util/json.ts';
-import { asList, at, itemsOf, LIST_FORMS, type Segment, type Tree } from '../tree.ts';
+import { at, itemsOf, LIST_FORMS, type Segment, type Tree } from '../tree.ts';
 
 /** The exact text of a cluster file on disk, including byte-order mark and line endings, and its name in messages. */
 export interface ClusterFileText {
@@ -71,12 +71,16 @@ function pathOfList(list: string, { text }: ClusterFileText): readonly string[] 
   return ['spec', list, ...forms];
 }
 
+/** Whether the path of a list ends with `append` or `replace`. */
+const hasListForm = (path: readonly Segment[]): boolean => path.length > 2;
+
 /** Removes the entry with this index, and the list with its last entry. */
 export function withoutEntry(list: List, file: ClusterFileText, index: number): string {
   const path = pathOfList(list, file);
   // without an empty `replace`, the entries of profiles would return
-  const keepsForm = path.length > 2 && listAt(meaning(file.text), ...path).length === 1;
-  return edited(file, [keepsForm ? [path, []] : [[...path, index], undefined]]);
+  const keepsForm = hasListForm(path) && listAt(meaning(file.text), ...path).length === 1;
+  const edit: Edit = keepsForm ? [path, []] : [[...path, index], undefined];
+  return edited(file, [edit]);
 }
 
 /** Changes fields of the entry with this index. */
@@ -92,7 +96,7 @@ export function withFields(list: List, file: ClusterFileText, index: number, fie
 export function withImages(file: ClusterFileText, current: readonly string[], added: readonly string[]): string {
   if (!added.length) return file.text;
   const path = pathOfList('extraImages', file);
-  const kept = path.length > 2 ? listAt(meaning(file.text), ...path) : current;
+  const kept = hasListForm(path) ? listAt(meaning(file.text), ...path) : current;
   return edited(file, [[path, [...kept, ...added]]]);
 }
 
@@ -124,11 +128,13 @@ export function withSpec(file: ClusterFileText, { upgrade = {}, registryMirrors 
  */
 export function itemsInFile(list: List, spec: Tree, clusterFile: string): readonly Tree[] {
   const tree = at(spec, [list]);
-  // the file can append to the entries of profiles
-  const isOwn = ({ origin }: Tree) => list === 'nodes' || tree?.origin.kind !== 'file' || origin.kind !== 'profile';
-  const items = asList(tree).filter(isOwn);
+  if (tree?.kind !== 'list') return [];
 
-  const foreign = items.length && tree?.kind === 'list' ? externalOrigin({ ...tree, items }) : undefined;
+  // the file can append to the entries of profiles
+  const mayAppend = list !== 'nodes' && tree.origin.kind === 'file';
+  const items = tree.items.filter(({ origin }) => !(mayAppend && origin.kind === 'profile'));
+
+  const foreign = items.length ? externalOrigin({ ...tree, items }) : undefined;
   if (foreign) throw elsewhere(list, foreign, clusterFile);
   return items;
 }
@@ -170,7 +176,8 @@ function edited({ shown, text }: ClusterFileText, edits: readonly Edit[], byHand
   // compared as JSON, which omits undefined fields
   if (isDeepStrictEqual(meaning(result), JSON.parse(JSON.stringify(wanted ?? null)))) return result;
 
-  const field = String(edits.at(-1)?.[0][1]);
+  const [lastPath] = edits.at(-1) ?? [];
+  const field = String(lastPath?.[1]);
   const key = collectionAt(text, ['spec'])?.items.find((item) => item.key === field);
   const place = { file: shown, line: text.slice(0, key?.start).split('\n').length, column: (key?.column ?? 0) + 1 };
   const why = 'it uses aliases, or comments within brackets, which bootstrap cannot edit safely';
@@ -196,6 +203,7 @@ function changed(data: Json | undefined, path: readonly Segment[], value: Json |
   return all.length ? all : undefined;
 }
 
+/** The parsed data; undefined if the text is not valid YAML. */
 function meaning(text: string): Json | undefined {
   try {
     return parse(text, { merge: true, logLevel: 'error' }) as Json;
@@ -208,17 +216,21 @@ function withValue(text: string, [path, value]: Edit): string {
   const parent = path.slice(0, -1);
   const key = path.at(-1);
   if (value === undefined || key === undefined) return without(text, path);
-  if (typeof key === 'number' && parent.length > 2) return withItem(text, parent, fieldsOf(value as JsonMap, text));
-  if (typeof key === 'number') return withAdded(text, String(parent.at(-1)), fieldsOf(value as JsonMap, text));
+  if (typeof key === 'number') {
+    const fields = fieldsOf(value as JsonMap, text);
+    return hasListForm(parent) ? withItem(text, parent, fields) : withAdded(text, String(parent.at(-1)), fields);
+  }
 
   const { items = [] } = collectionAt(text, parent) ?? {};
   // a missing block is created with its first field
   if (!items.length) return withValue(without(text, parent), [parent, { [key]: value }]);
 
   const [field = ''] = fieldsOf({ [key]: value }, text);
-  const there = items.find((item) => item.key === key);
-  if (!there) return withItem(text, parent, [field]);
-  return hasComment(text, there.start, there.textEnd) ? text : spliced(text, there.start, there.textEnd, field);
+  const existing = items.find((item) => item.key === key);
+  if (!existing) return withItem(text, parent, [field]);
+  return hasComment(text, existing.start, existing.textEnd)
+    ? text
+    : spliced(text, existing.start, existing.textEnd, field);
 }
 
 /** Adds an entry to a list, which is created at the end of the spec if it is missing or empty. */
@@ -237,19 +249,19 @@ function withAdded(text: string, list: string, fields: readonly string[]): strin
 
 /** Appends an item with these fields to the list at `path`, or the fields to the map there. */
 function withItem(text: string, path: readonly Segment[], fields: readonly string[]): string {
-  const there = collectionAt(text, path);
-  const last = there?.items.at(-1);
-  if (there?.isFlow) {
-    const item = there.isMap ? fields.join(', ') : `{${fields.join(', ')}}`;
-    if (!last) return spliced(text, there.start + 1, there.start + 1, item);
-    if (hasComment(text, last.end, there.end)) return text;
+  const collection = collectionAt(text, path);
+  const last = collection?.items.at(-1);
+  if (collection?.isFlow) {
+    const item = collection.isMap ? fields.join(', ') : `{${fields.join(', ')}}`;
+    if (!last) return spliced(text, collection.start + 1, collection.start + 1, item);
+    if (hasComment(text, last.end, collection.end)) return text;
     const gap = /\s*$/.exec(text.slice(0, last.start))?.[0] ?? '';
     return spliced(text, last.end, last.end, `,${gap.includes('\n') ? gap : ' '}${item}`);
   }
 
-  if (!there || !last) return text;
-  const end = there.isMap ? endOfLines(text, last.end - 1, last.column) : last.end;
-  const lines = there.isMap ? fields : listItem(fields);
+  if (!collection || !last) return text;
+  const end = collection.isMap ? endOfLines(text, last.end - 1, last.column) : last.end;
+  const lines = collection.isMap ? fields : listItem(fields);
   return spliced(text, end, end, lines.map((line) => ' '.repeat(last.column) + line + lineBreakOf(text)).join(''));
 }
 
@@ -262,20 +274,26 @@ function without(text: string, path: readonly Segment[]): string {
   const item = items[index];
   if (!item) return text;
 
-  const isLast = items.length === 1 && parent.length > 1;
+  const isOnlyItem = items.length === 1 && parent.length > 1;
+  if (isFlow && isOnlyItem) return without(text, parent);
   if (isFlow) {
-    if (isLast) return without(text, parent);
+    // one comma is removed too: the one after the item, or the one before the last item
     const next = items[index + 1]?.start;
-    const [start, end] = next ? [item.start, next] : [items[index - 1]?.end ?? item.start, item.end];
+    const start = next ? item.start : (items[index - 1]?.end ?? item.start);
+    const end = next || item.end;
     return hasComment(text, start, end) ? text : spliced(text, start, end);
   }
 
   const start = item.start - item.column;
   // first field of a list item: the next field moves up to the dash
   if (text.slice(start, item.start).trim()) return text.slice(0, item.start) + text.slice(item.end).trimStart();
+
   const rest = spliced(text, start, item.end);
-  const list = isLast && collectionAt(text, parent.slice(0, -1))?.items.find((field) => field.key === parent.at(-1));
-  return list ? spliced(rest, list.start - list.column, text.indexOf('\n', list.start) + 1) : rest;
+  if (!isOnlyItem) return rest;
+
+  // remove the line with the name of the empty list or map
+  const owner = collectionAt(text, parent.slice(0, -1))?.items.find((field) => field.key === parent.at(-1));
+  return owner ? spliced(rest, owner.start - owner.column, text.indexOf('\n', owner.start) + 1) : rest;
 }
 
 /** The map or list at a path, and the offsets of its items; undefined if the path contains an alias. */
@@ -283,11 +301,12 @@ function collectionAt(text: string, path: readonly Segment[]) {
   const found = parseDocument(text, { keepSourceTokens: true }).getIn(path, true);
   if (!isCollection(found)) return undefined;
 
-  const there = found as YAMLMap.Parsed | YAMLSeq.Parsed;
-  const isFlow = there.flow === true;
-  const items = there.items.map((item, i) => {
-    const [first, last] = isPair(item) ? [item.key, item.value ?? item.key] : [item, item];
-    const dash = there.srcToken?.items[i]?.start.find(({ type }) => type === 'seq-item-ind');
+  const collection = found as YAMLMap.Parsed | YAMLSeq.Parsed;
+  const isFlow = collection.flow === true;
+  const items = collection.items.map((item, i) => {
+    const first = isPair(item) ? item.key : item;
+    const last = isPair(item) ? (item.value ?? item.key) : item;
+    const dash = collection.srcToken?.items[i]?.start.find(({ type }) => type === 'seq-item-ind');
     const start = dash?.offset ?? first.range[0];
     const column = start - text.lastIndexOf('\n', start - 1) - 1;
     const textEnd = text.slice(0, last.range[1]).trimEnd().length;
@@ -296,8 +315,8 @@ function collectionAt(text: string, path: readonly Segment[]) {
     return { key: isPair(item) ? String(item.key) : i, start, column, textEnd, end };
   });
 
-  const [start, end] = there.range;
-  return { isMap: isMapNode(there), isFlow, start, end, items };
+  const [start, end] = collection.range;
+  return { isMap: isMapNode(collection), isFlow, start, end, items };
 }
 
 /** The end of the line, and of the comments below it that are indented by at least `column`. */

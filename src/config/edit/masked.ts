@@ -2,17 +2,24 @@ import type { Located } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import { HIDDEN, readYaml } from '../read/read-yaml.ts';
-import { asText, at, fromJson, mapValues, type ScalarTree, type Tree, toJson } from '../tree.ts';
+import {
+  asBoolean,
+  asText,
+  at,
+  fromJson,
+  type MapTree,
+  mapValues,
+  type ScalarTree,
+  type Tree,
+  toJson,
+} from '../tree.ts';
 
 /** Replaces a secret in the second text that differs from the one in the first. */
 const HIDDEN_OTHER = '[another secret]';
 
 /** Whether an entry of `files` is marked as sensitive or contains a private key. */
 export function isSensitiveFile(file: Tree): boolean {
-  const declared = at(file, ['sensitive']);
-  return (
-    (declared?.kind === 'scalar' && declared.value === true) || /PRIVATE KEY/.test(asText(at(file, ['content'])) ?? '')
-  );
+  return asBoolean(at(file, ['sensitive'])) || /PRIVATE KEY/.test(asText(at(file, ['content'])) ?? '');
 }
 
 /** Whether this is the value of an environment variable, in the cluster file or a manifest: it can be a password. */
@@ -80,18 +87,17 @@ interface Secret {
 /** @param isEnv the tree is inserted among environment variables by a JSON patch */
 function* secretsIn(tree: Tree, where = '', isEnv = false): Generator<Secret> {
   if (tree.kind === 'scalar') {
-    if (tree.value !== null && (isEnvValue(tree) || (isEnv && tree.path.endsWith('.value')))) {
-      yield { scalar: tree, where };
-    }
-    return;
-  }
-
-  if (tree.kind === 'list') {
+    const isSecret = isEnvValue(tree) || (isEnv && tree.path.endsWith('.value'));
+    if (isSecret && tree.value !== null) yield { scalar: tree, where };
+  } else if (tree.kind === 'list') {
     for (const [i, item] of tree.items.entries())
       yield* secretsIn(item, `${where}/${asText(at(item, ['name'])) ?? i}`, isEnv);
-    return;
+  } else {
+    yield* secretsInMap(tree, where, isEnv);
   }
+}
 
+function* secretsInMap(tree: MapTree, where: string, isEnv: boolean): Generator<Secret> {
   const isEnvPatch = /\/env(?:\/|$)/.test(asText(at(tree, ['path'])) ?? '');
   for (const [key, value] of tree.entries) {
     const below = `${where}/${key}`;
@@ -111,17 +117,21 @@ function secretsOf(text: string): readonly Secret[] | undefined {
 }
 
 function without(text: string, secrets: readonly Secret[], word: (secret: Secret) => string): string {
-  const found = secrets.flatMap((secret) =>
-    secret.scalar.range ? [{ word: word(secret), at: secret.scalar.range }] : [],
-  );
+  const replacements = secrets.flatMap((secret) => {
+    if (!secret.scalar.range) return [];
+    const [start, end] = secret.scalar.range;
+    return { placeholder: word(secret), start, end };
+  });
 
   let shown = '';
   let from = 0;
-  for (const { word, at } of found.sort((a, b) => a.at[0] - b.at[0])) {
+  for (const { placeholder, start, end } of replacements.sort((a, b) => a.start - b.start)) {
     // a value repeated by an alias is in the text only once
-    if (at[0] < from) continue;
-    shown += text.slice(from, at[0]) + word + (text[at[1] - 1] === '\n' ? '\n' : '');
-    from = at[1];
+    if (start < from) continue;
+
+    const lineBreak = text[end - 1] === '\n' ? '\n' : '';
+    shown += text.slice(from, start) + placeholder + lineBreak;
+    from = end;
   }
   return shown + text.slice(from);
 }

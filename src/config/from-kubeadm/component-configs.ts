@@ -73,32 +73,40 @@ interface ConfigFields {
  * Leaves out fields that are unset or have the rendered value. Unknown fields are recorded in `outcome`; types are checked in the
  * finished cluster file.
  */
-function changedFields(document: MapTree, { kind, types, zeroCounts, rendered }: ConfigFields, outcome: Conversion) {
-  const visit = (map: MapTree, parent: string): MapTree => {
-    const entries = new Map<string, Tree>();
-    for (const [key, value] of map.entries) {
-      const path = childPath(parent, key);
-      const type = types.get(path);
-      const fixed = FIXED.get(path);
-      const at = placeOfField(map, key, value);
-      if (path === 'apiVersion' || path === 'kind' || sameJson(toJson(value), rendered[path])) continue;
+function changedFields(map: MapTree, fields: ConfigFields, outcome: Conversion, parent = ''): MapTree {
+  const entries = new Map<string, Tree>();
+  for (const [key, value] of map.entries) {
+    const path = childPath(parent, key);
+    if (path === 'apiVersion' || path === 'kind' || sameJson(toJson(value), fields.rendered[path])) continue;
 
-      if (type === undefined) {
-        const hint = didYouMean(key, namesBelow(types.keys(), parent));
-        outcome.notCarried.push({ at, why: `is not a known field of ${kind}${hint ? `; ${hint}` : ''}` });
-      } else if (fixed !== undefined) {
-        outcome.notCarried.push({ at, why: fixed });
-      } else if (type === 'object' && value.kind === 'map' && !zeroCounts.has(path)) {
-        const below = visit(value, path);
-        if (below.entries.size) entries.set(key, below);
-      } else if (!isNull(value) && (zeroCounts.has(path) || !isZero(value))) {
-        entries.set(key, type === 'string' ? wordAsText(value) : value);
-      }
+    const why = fields.types.has(path) ? FIXED.get(path) : unknownField(key, parent, fields);
+    if (why !== undefined) {
+      outcome.notCarried.push({ at: placeOfField(map, key, value), why });
+      continue;
     }
-    return { ...map, entries };
-  };
 
-  return visit(document, '');
+    const changed = changedValue(value, path, fields, outcome);
+    if (changed) entries.set(key, changed);
+  }
+  return { ...map, entries };
+}
+
+function unknownField(key: string, parent: string, { kind, types }: ConfigFields): string {
+  const hint = didYouMean(key, namesBelow(types.keys(), parent));
+  return `is not a known field of ${kind}${hint ? `; ${hint}` : ''}`;
+}
+
+/** The value of a known field; undefined if it sets nothing. */
+function changedValue(value: Tree, path: string, fields: ConfigFields, outcome: Conversion): Tree | undefined {
+  const type = fields.types.get(path);
+  const isPointer = fields.zeroCounts.has(path);
+  if (type === 'object' && value.kind === 'map' && !isPointer) {
+    const changed = changedFields(value, fields, outcome, path);
+    return changed.entries.size ? changed : undefined;
+  }
+
+  if (isNull(value) || (!isPointer && isZero(value))) return undefined;
+  return type === 'string' ? wordAsText(value) : value;
 }
 
 /** Go's zero value, which means the same as no value in a field without a pointer. `kubeadm config print` writes it for unset fields. */

@@ -16,18 +16,10 @@ export interface Source {
  */
 export function readConfigMaps(source: Source): YamlResult {
   const read = readKubernetesYaml(source);
-  const inner = read.documents.flatMap(items).map((tree): YamlResult => {
-    const texts =
-      asText(at(tree, ['kind'])) === 'ConfigMap' ? KEYS.flatMap((key) => at(tree, ['data', key]) ?? []) : [];
-    if (!texts.length) return { documents: [tree], diagnostics: [] };
-
-    const all = texts.map((each) =>
-      readConfigMaps({ file: `${source.file} (${each.path})`, text: asText(each) ?? '' }),
-    );
-    return {
-      documents: all.flatMap(({ documents }) => documents),
-      diagnostics: all.flatMap(({ diagnostics }) => diagnostics),
-    };
+  const inner = read.documents.flatMap(items).flatMap((tree): readonly YamlResult[] => {
+    const texts = configurationsIn(tree);
+    if (!texts.length) return [{ documents: [tree], diagnostics: [] }];
+    return texts.map((each) => readConfigMaps({ file: `${source.file} (${each.path})`, text: asText(each) ?? '' }));
   });
 
   return {
@@ -35,6 +27,11 @@ export function readConfigMaps(source: Source): YamlResult {
     warnings: read.warnings ?? [],
     diagnostics: [...read.diagnostics, ...inner.flatMap(({ diagnostics }) => diagnostics)],
   };
+}
+
+function configurationsIn(tree: Tree): readonly Tree[] {
+  if (asText(at(tree, ['kind'])) !== 'ConfigMap') return [];
+  return KEYS.flatMap((key) => at(tree, ['data', key]) ?? []);
 }
 
 const items = (tree: Tree): readonly Tree[] =>

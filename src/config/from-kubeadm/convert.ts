@@ -63,17 +63,19 @@ function optionFor(sets: readonly string[]): Conversion['setBy'] {
     path: parseSet(option).segments.reduce<string>(childPath, ''),
     text: `--set ${option}`,
   }));
-  return (path) =>
-    options.findLast(
-      (set) => path === set.path || (/^[.[]/.test(path.slice(set.path.length)) && path.startsWith(set.path)),
-    )?.text;
+  return (path) => options.findLast((set) => isAtOrBelow(path, set.path))?.text;
 }
+
+const isAtOrBelow = (path: string, block: string): boolean =>
+  path === block || path.startsWith(`${block}.`) || path.startsWith(`${block}[`);
 
 function warningsOf({ cluster, init, proxy }: KubeadmDocuments, start: Located, setBy: Conversion['setBy']) {
   if (!cluster) return [warningAt(start, "contains no ClusterConfiguration; kubeadm's defaults are used")];
 
   const path = 'spec.proxy.disabled';
-  if (init || proxy || setBy(path) !== undefined || at(cluster.tree, ['proxy', 'disabled'])) return [];
+  const isProxyKnown = init || proxy || setBy(path) !== undefined || at(cluster.tree, ['proxy', 'disabled']);
+  if (isProxyKnown) return [];
+
   const message = 'does not show whether kube-proxy was skipped during `kubeadm init`, for example for Cilium';
   return [warningAt(cluster.at, message, `if the cluster runs without kube-proxy, pass --set ${path}=true`)];
 }
@@ -99,7 +101,7 @@ function readDocuments({ text, file, others = [] }: KubeadmInput, start: Located
 
 /** Paths in messages refer to the kubeadm configuration; most fields have the same names there. */
 function assemble(placed: readonly PlacedValue[], { origin }: Located): Tree {
-  const metadata = placed.some(({ path }) => path.startsWith('metadata.')) && { metadata: {} };
+  const metadata = placed.some(({ path }) => path.startsWith('metadata.')) ? { metadata: {} } : {};
   const head = fromJson({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', ...metadata, spec: {} }, '', origin);
 
   // in the order of the schema

@@ -65,7 +65,8 @@ export function resolveDocuments(
     ...settleComponentConfigs(documents, values, outcome),
     ...[values, ...described.map((node) => node.values)]
       .flatMap((fields) => [...fields.values()])
-      .flatMap(({ to, tree }) => (to.startsWith('spec.nodes[]') ? [] : [{ path: to, tree }])),
+      .filter(({ to }) => !to.startsWith('spec.nodes[]'))
+      .map(({ to, tree }) => ({ path: to, tree })),
   ];
 }
 
@@ -122,23 +123,28 @@ function settleComponentConfigs(
     outcome.notCarried.push({ at: withoutValue(socket), why: 'nodeRegistration.criSocket overrides it' });
 
   const proxied = proxy && proxyConfig(proxy, context, outcome);
-  return [
-    ...(kubelet && config.size ? [{ path: 'spec.kubelet.config', tree: { ...kubelet, entries: config } }] : []),
-    ...(socket && !own.length ? [{ path: 'spec.kubelet.criSocket', tree: socket }] : []),
-    ...(proxied?.entries.size ? [{ path: 'spec.proxy.config', tree: proxied }] : []),
-  ];
+  const placed: PlacedValue[] = [];
+  if (kubelet && config.size) placed.push({ path: 'spec.kubelet.config', tree: { ...kubelet, entries: config } });
+  if (socket && !own.length) placed.push({ path: 'spec.kubelet.criSocket', tree: socket });
+  if (proxied?.entries.size) placed.push({ path: 'spec.proxy.config', tree: proxied });
+  return placed;
 }
 
-/**
- * Selects the built-in profile that matches the nodes, so that its requirements are checked on later runs. `ha` allows an odd
- * number of control-plane nodes up to 7.
- */
+/** Without `--profile`, selects the built-in profile that matches the nodes, so that later runs check its requirements. */
 function settleProfiles(given: readonly string[] | undefined, count: number, external: boolean) {
-  const fitting = count === 1 ? 'single' : external ? 'ha-external-etcd' : 'ha';
-  const names = given?.length ? given : count > 0 && (external || (count % 2 === 1 && count <= 7)) ? [fitting] : [];
+  const names = given?.length ? given : matchingProfiles(count, external);
   const rule = 'the profile that matches the nodes';
   const tree = fromJson(names, 'spec.profiles', { kind: 'default', rule });
   return names.length ? [{ path: 'spec.profiles', tree }] : [];
+}
+
+function matchingProfiles(nodeCount: number, hasExternalEtcd: boolean): readonly string[] {
+  if (nodeCount === 0) return [];
+  if (nodeCount === 1) return ['single'];
+  if (hasExternalEtcd) return ['ha-external-etcd'];
+
+  const isAllowedByHa = nodeCount % 2 === 1 && nodeCount <= 7;
+  return isAllowedByHa ? ['ha'] : [];
 }
 
 /** Removes a field that needs special handling from the fields to copy. */
@@ -163,10 +169,7 @@ function settleVersion(values: FieldValues, outcome: Conversion): PlacedValue {
 
   const text = field.tree.kind === 'scalar' ? field.tree.source : '';
   const [alias] = /^(?:(?:release|ci)\/.*|(?:latest|stable)(?:-1(?:\.\d{1,3})?)?)$/.exec(text) ?? [];
-  const [, minor] = /(?:latest|stable)-1\.(\d{1,3})$/.exec(alias ?? '') ?? [];
-  const patch = newestPatch(Number(minor));
-  const known = patch === undefined ? minor && `v1.${minor}` : `v1.${minor}.${patch}`;
-  const version = parseVersion(alias === undefined ? text : (known ?? DEFAULT_VERSION));
+  const version = parseVersion(alias === undefined ? text : versionOfAlias(alias));
 
   if ('error' in version) {
     // all other fields are checked against the default version, which users need anyway: most configurations are older than their cluster
@@ -180,6 +183,14 @@ function settleVersion(values: FieldValues, outcome: Conversion): PlacedValue {
   const why = `"${alias}" is an alias that kubeadm looks up on the internet; ${version.text} is used instead`;
   outcome.notCarried.push({ at: field.at, why });
   return { path, tree: textTree(field.tree, version.text) };
+}
+
+function versionOfAlias(alias: string): string {
+  const [, minor] = /(?:latest|stable)-1\.(\d{1,3})$/.exec(alias) ?? [];
+  if (minor === undefined) return DEFAULT_VERSION;
+
+  const patch = newestPatch(Number(minor));
+  return patch === undefined ? `v1.${minor}` : `v1.${minor}.${patch}`;
 }
 
 /** Replaces a value of the configuration by that of a command-line option. */
@@ -222,10 +233,7 @@ function settleAlgorithm(values: FieldValues, outcome: Conversion): readonly Pla
 
   const path = 'spec.pki.algorithm';
   const usual = fromJson('RSA-2048', path, { kind: 'default', rule: "kubeadm's default" });
-  const isOn = gate && toJson(gate.tree);
-  const algorithm = isOn ? 'ECDSA-P256' : 'RSA-2048';
-  const ofGate = gate && typeof isOn === 'boolean' ? textTree(gate.at, algorithm) : gate?.tree;
-  const tree = ofGate ?? own?.tree ?? usual;
+  const tree = gate ? algorithmOfGate(gate.tree, gate.at) : (own?.tree ?? usual);
 
   const why = "kubeadm's default; the default of bootstrap is ECDSA-P256, which is faster";
   return [
@@ -236,4 +244,11 @@ function settleAlgorithm(values: FieldValues, outcome: Conversion): readonly Pla
       comment: 'kubeadm signs service account tokens with the same type of key',
     },
   ];
+}
+
+/** An invalid value is kept, so that the checks of the cluster file report it. */
+function algorithmOfGate(gate: Tree, place: Located): Tree {
+  const isOn = toJson(gate);
+  if (typeof isOn !== 'boolean') return gate;
+  return textTree(place, isOn ? 'ECDSA-P256' : 'RSA-2048');
 }

@@ -108,21 +108,25 @@ export function placeNodes(
     nodes.push(placeholder(place, 0));
   }
 
-  const [first = new Map()] = nodes;
+  return { count: nodes.length, placed: placeFields(nodes) };
+}
+
+/** A setting of a component, such as `kubelet.extraArgs`, becomes cluster-wide if all nodes have the same value. */
+function placeFields(nodes: readonly NodeFields[]): readonly PlacedValue[] {
   const isShared = (field: string): boolean => {
     const values = nodes.map((node) => node.get(field)).map((tree) => tree && toJson(tree));
     return field.includes('.') && values.every((value) => value !== undefined && sameJson(value, values[0]));
   };
 
-  return {
-    count: nodes.length,
-    placed: [
-      ...nodes.flatMap((node, i) =>
-        [...node].flatMap(([field, tree]) => (isShared(field) ? [] : [{ path: `spec.nodes[${i}].${field}`, tree }])),
-      ),
-      ...[...first].flatMap(([field, tree]) => (isShared(field) ? [{ path: `spec.${field}`, tree }] : [])),
-    ],
-  };
+  const ofNodes: PlacedValue[] = [];
+  const shared: PlacedValue[] = [];
+  for (const [i, node] of nodes.entries()) {
+    for (const [field, tree] of node) {
+      if (!isShared(field)) ofNodes.push({ path: `spec.nodes[${i}].${field}`, tree });
+      else if (i === 0) shared.push({ path: `spec.${field}`, tree });
+    }
+  }
+  return [...ofNodes, ...shared];
 }
 
 /** Matches `--node` options to documents: by name, then by address, then in order. */
@@ -134,12 +138,16 @@ function matchExtras(documents: readonly NodeDocument[], extras: readonly ExtraN
     return found;
   };
 
-  const sure = documents.map(({ name, address }) =>
+  const byNameOrAddress = documents.map(({ name, address }) =>
     claim((extra) =>
       name === undefined ? extra.addresses.some((own) => sameAddress(own, address)) : extra.name.toLowerCase() === name,
     ),
   );
-  return documents.map(({ name, address }, i) => sure[i] ?? (name || address ? undefined : claim(() => true)));
+  return documents.map(({ name, address }, i) => {
+    const match = byNameOrAddress[i];
+    const takesNextFree = !match && !name && !address;
+    return takesNextFree ? claim(() => true) : match;
+  });
 }
 
 function describedNode(
@@ -185,9 +193,9 @@ function addedNode(extra: ExtraNode, first: NodeDocument | undefined): NodeField
 
 function fieldsOf(values: FieldValues): readonly (readonly [string, Tree])[] {
   const prefix = 'spec.nodes[].';
-  return [...values.values()].flatMap(({ to, tree }) =>
-    to.startsWith(prefix) ? [[to.slice(prefix.length), tree] as const] : [],
-  );
+  return [...values.values()]
+    .filter(({ to }) => to.startsWith(prefix))
+    .map(({ to, tree }) => [to.slice(prefix.length), tree]);
 }
 
 const optionText = (extra: ExtraNode) => `--node ${extra.name}=${extra.addresses.join(',')}`;

@@ -29,15 +29,19 @@ export function sortDocuments(trees: readonly Tree[]) {
   const documents = new Map<string, MapTree>();
   const joins: KubeadmDocument[] = [];
 
-  for (const tree of trees) {
-    if (isNull(tree)) continue;
+  for (const tree of trees.filter((each) => !isNull(each))) {
+    if (tree.kind !== 'map') {
+      diagnostics.push(errorAt(tree, 'is not a map with apiVersion and kind'));
+      continue;
+    }
+
     const kind = asText(at(tree, ['kind'])) ?? '';
     const place = { path: kind, origin: tree.origin };
     const why = UNSUPPORTED_KINDS.get(kind);
-    const diagnostic = kindProblem(tree) ?? (documents.has(kind) ? errorAt(place, `is a second ${kind}`) : undefined);
-    if (diagnostic) diagnostics.push(diagnostic);
+    const problem = kindProblem(tree);
+    if (problem) diagnostics.push(problem);
+    else if (documents.has(kind)) diagnostics.push(errorAt(place, `is a second ${kind}`));
     else if (why !== undefined) notCarried.push({ at: place, why });
-    else if (tree.kind !== 'map') continue;
     else if (kind === 'JoinConfiguration') joins.push({ kind, tree, at: place });
     else documents.set(kind, tree);
   }
@@ -58,9 +62,7 @@ export function sortDocuments(trees: readonly Tree[]) {
   };
 }
 
-function kindProblem(tree: Tree): Diagnostic | undefined {
-  if (tree.kind !== 'map') return errorAt(tree, 'is not a map with apiVersion and kind');
-
+function kindProblem(tree: MapTree): Diagnostic | undefined {
   const versionTree = at(tree, ['apiVersion']);
   const kindTree = at(tree, ['kind']);
   const version = asText(versionTree);

@@ -48,33 +48,38 @@ export function sortFields({ kind, tree }: KubeadmDocument, outcome: Conversion)
   const fields = KUBEADM_FIELDS[kind];
   const values: FieldValues = new Map();
 
-  const visit = (map: MapTree, parent: string): void => {
-    for (const [key, value] of map.entries) {
-      const path = childPath(parent, key);
-      const at = placeOfField(map, key, value);
-      const field = fields.get(path);
-      if (path === 'apiVersion' || path === 'kind' || (field && isDefault(value, field))) continue;
-      if (field) {
-        const why = whyNotCarried(field, outcome);
-        if (why !== undefined) outcome.notCarried.push({ at, why });
-        else if ('to' in field)
-          values.set(path.replace(/^controlPlane\./, ''), {
-            tree: converted(value, field.as, outcome),
-            at,
-            to: field.to,
-          });
-      } else if (!namesBelow(fields.keys(), path).size) {
-        const hint = didYouMean(key, namesBelow(fields.keys(), parent));
-        outcome.notCarried.push({ at, why: `is not a field of ${kind}${hint ? `; ${hint}` : ''}` });
-      } else if (value.kind === 'map') {
-        visit(value, path);
-      } else if (!isNull(value)) {
-        outcome.diagnostics.push(errorAt(withoutValue(value), 'must be a map'));
-      }
-    }
-  };
+  function sortEntry(map: MapTree, parent: string, key: string, value: Tree): void {
+    const path = childPath(parent, key);
+    if (path === 'apiVersion' || path === 'kind') return;
 
-  visit(tree, '');
+    const at = placeOfField(map, key, value);
+    const field = fields.get(path);
+    if (field) {
+      sortKnownField(field, path, value, at);
+    } else if (!namesBelow(fields.keys(), path).size) {
+      const hint = didYouMean(key, namesBelow(fields.keys(), parent));
+      const why = [`is not a field of ${kind}`, hint].filter(Boolean).join('; ');
+      outcome.notCarried.push({ at, why });
+    } else if (value.kind === 'map') {
+      for (const [name, inner] of value.entries) sortEntry(value, path, name, inner);
+    } else if (!isNull(value)) {
+      outcome.diagnostics.push(errorAt(withoutValue(value), 'must be a map'));
+    }
+  }
+
+  function sortKnownField(field: Field, path: string, value: Tree, at: Located): void {
+    if (isDefault(value, field)) return;
+
+    const why = whyNotCarried(field, outcome);
+    if (why !== undefined) {
+      outcome.notCarried.push({ at, why });
+    } else if ('to' in field) {
+      const carried = { tree: converted(value, field.as, outcome), at, to: field.to };
+      values.set(path.replace(/^controlPlane\./, ''), carried);
+    }
+  }
+
+  for (const [key, value] of tree.entries) sortEntry(tree, '', key, value);
   return values;
 }
 
@@ -87,7 +92,8 @@ function whyNotCarried(field: Field, { setBy }: Conversion): string | undefined 
 
 /** Whether a value means the same as no value. An empty list of taints does not: it means no taints. */
 function isDefault(value: Tree, field: Field): boolean {
-  if (value.kind === 'list') return value.items.length === 0 && !('to' in field && field.to.endsWith('.taints'));
+  const isTaints = 'to' in field && field.to.endsWith('.taints');
+  if (value.kind === 'list') return value.items.length === 0 && !isTaints;
   if (value.kind === 'map') return value.entries.size === 0;
 
   const duration = parseDuration(String(field.same));

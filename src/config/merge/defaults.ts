@@ -3,7 +3,18 @@ import { etcdImageTag, minorFacts } from '../../kubernetes/versions/facts.ts';
 import { DEFAULT_VERSION, parseVersion } from '../../kubernetes/versions/version.ts';
 import type { Json } from '../../util/json.ts';
 import { isWorker } from '../cluster.ts';
-import { asList, asText, at, fromJson, type MapTree, mergeTrees, type Segment, setAt, type Tree } from '../tree.ts';
+import {
+  asList,
+  asText,
+  at,
+  childPath,
+  fromJson,
+  type MapTree,
+  mergeTrees,
+  type Segment,
+  setAt,
+  type Tree,
+} from '../tree.ts';
 
 /** The official package repository of Kubernetes, and Docker's for distributions without a recent containerd. */
 export const PUBLIC_PACKAGES = {
@@ -32,7 +43,7 @@ function byDefault(path: string, value: Json | Default['value'], rule: string): 
   return { path: path.split('.'), value: typeof value === 'function' ? value : () => value, rule };
 }
 
-/** What kubeadm uses for the Kubernetes version at this path. */
+/** The minor of the Kubernetes version at this path; undefined if the version is missing or invalid. */
 function minorAt(spec: Tree, ...path: readonly Segment[]): number | undefined {
   const version = parseVersion(text(spec, ...path) ?? '');
   return 'error' in version ? undefined : version.minor;
@@ -64,9 +75,11 @@ const DEFAULTS: readonly Default[] = [
   byDefault(
     'networking.podSubnet',
     (spec) => {
+      const plugin = text(spec, 'networking', 'plugin');
+      if (plugin !== 'flannel' && plugin !== 'cilium') return undefined;
+
       const services = text(spec, 'networking', 'serviceSubnet')?.split(',') ?? [];
-      const ranges = services.map((range) => POD_SUBNETS[familyOf(range)]);
-      return /^(?:flannel|cilium)$/.test(text(spec, 'networking', 'plugin') ?? '') ? ranges.join(',') : undefined;
+      return services.map((range) => POD_SUBNETS[familyOf(range)]).join(',');
     },
     'the usual range of flannel, for each IP family of the services; kube-controller-manager assigns each node a part of it',
   ),
@@ -163,9 +176,8 @@ function setDefault(spec: Tree, path: readonly Segment[], value: Json | undefine
   if (value === undefined || (own && !appends)) return spec;
 
   const parent = at(spec, path.slice(0, -1));
-  if (parent && parent.kind !== 'map' && parent.kind !== 'list') return spec;
+  if (parent?.kind === 'scalar') return spec;
 
-  const full = path.reduce<string>((p, s) => (typeof s === 'number' ? `${p}[${s}]` : `${p}.${s}`), 'spec');
-  const tree = fromJson(value, full, { kind: 'default', rule });
+  const tree = fromJson(value, path.reduce(childPath, 'spec'), { kind: 'default', rule });
   return setAt(spec, path, mergeTrees(tree, own) ?? tree, 'spec');
 }

@@ -26,13 +26,15 @@ export function withListForms(document: Tree): Tree {
 }
 
 function convertLists(tree: Tree, schema: SchemaNode | undefined): Tree {
-  const converted = ((!schema || schema.items) && readListForm(tree)) || tree;
+  const mayBeList = !schema || schema.items !== undefined;
+  const converted = mayBeList ? (readListForm(tree) ?? tree) : tree;
   // the items of other lists are not merged with anything
   if (converted.kind === 'list' && converted.path !== 'spec.nodes') return converted;
 
   return mapValues(converted, (value, key) => {
     if (key !== 'values') return convertLists(value, schema && schemaChild(schema, key));
-    return isTemplateValue(value.path) && value.path !== 'spec.values' ? convertLists(value, undefined) : value;
+    const isOfNodeOrGroup = isTemplateValue(value.path) && value.path !== 'spec.values';
+    return isOfNodeOrGroup ? convertLists(value, undefined) : value;
   });
 }
 
@@ -54,6 +56,7 @@ export function withCompleteLists(spec: Tree): Tree {
   return mapValues(spec, (value, key) => (OWNERS.includes(String(key)) ? mapValues(value, completeOwner) : value));
 }
 
+/** The fields of the spec whose entries can have overrides. */
 const OWNERS = ['nodes', 'nodeGroups'];
 
 /**
@@ -69,20 +72,23 @@ export function* checkLayers(layers: readonly Tree[]): Generator<Diagnostic> {
   if (!spec) return;
 
   for (const [key, value] of entriesOf(spec)) if (!OWNERS.includes(key)) yield* checkAppends(undefined, value);
-  for (const field of OVERRIDES) {
-    const common = child(spec, field);
-    for (const [, group] of entriesOf(child(spec, 'nodeGroups'))) yield* checkOverride(common, child(group, field));
-    for (const node of asList(child(spec, 'nodes'))) {
-      const own = child(node, field);
-      if (own) yield* checkOverride(mergeTrees(common, child(groupOf(spec, node), field)), own);
-    }
-  }
+  for (const field of OVERRIDES) yield* checkOverridesOf(spec, field);
 
   // a node's value is also compared with the profile's default if the cluster overrides that
   const defaults = layers.slice(0, -1).reduce<Tree | undefined>(mergeTrees, undefined);
   const groups = entriesOf(child(spec, 'nodeGroups')).map(([, group]) => group);
   for (const owner of [...groups, ...asList(child(spec, 'nodes'))])
     yield* compareTypes(child(defaults, 'values'), child(owner, 'values'));
+}
+
+/** Compares a field of each group with the cluster-wide one, and that of each node with both. */
+function* checkOverridesOf(spec: Tree, field: string): Generator<Diagnostic> {
+  const common = child(spec, field);
+  for (const [, group] of entriesOf(child(spec, 'nodeGroups'))) yield* checkOverride(common, child(group, field));
+  for (const node of asList(child(spec, 'nodes'))) {
+    const own = child(node, field);
+    if (own) yield* checkOverride(mergeTrees(common, child(groupOf(spec, node), field)), own);
+  }
 }
 
 /** Whether this path is `values` of the spec, a node group or a node, or is below it. */
@@ -113,21 +119,24 @@ function* checkAppends(base: Tree | undefined, over: Tree): Generator<Diagnostic
 function* compareLayers(base: Tree | undefined, over: Tree | undefined): Generator<Diagnostic> {
   if (!base || !over) return;
   if (over.path.endsWith('.values') && isTemplateValue(over.path)) yield* compareTypes(base, over);
-  if (base.kind === 'list' && (isNull(over) || (over.kind === 'list' && !over.form))) yield* reportDropped(base, over);
+
+  const replacesSilently = isNull(over) || (over.kind === 'list' && !over.form);
+  if (base.kind === 'list' && replacesSilently) yield* reportDropped(base, over);
+
   if (isNull(over)) for (const [, value] of entriesOf(base)) yield* compareLayers(value, over);
   for (const [key, value] of entriesOf(over)) yield* compareLayers(child(base, key), value);
 }
 
 function* reportDropped(base: Tree, over: Tree): Generator<Diagnostic> {
-  // there, null is the explicit way to remove something
+  // in these maps, null is the explicit way to remove something
   if (isNull(over) && /\.(?:extraArgs|config|values)[.[]/.test(over.path)) return;
 
   const kept = new Set(asList(over).flatMap(identitiesOf));
-  const dropped = asList(base).flatMap((item) =>
-    item.origin.kind === 'profile' && !identitiesOf(item).every((each) => kept.has(each))
-      ? [[item.origin.profile, item] as const]
-      : [],
-  );
+  const isKept = (item: Tree) => identitiesOf(item).every((each) => kept.has(each));
+  const dropped: [profile: string, item: Tree][] = [];
+  for (const item of asList(base)) {
+    if (item.origin.kind === 'profile' && !isKept(item)) dropped.push([item.origin.profile, item]);
+  }
 
   const field = base.path.slice(base.path.lastIndexOf('.') + 1);
   const hint = `to keep the profile's entries, write \`${field}: {append: […]}\`; to drop them, write \`${field}: {replace: […]}\``;
@@ -177,13 +186,15 @@ const TYPE_HINTS: Readonly<Record<string, string>> = {
 function* compareTypes(base: Tree | undefined, given: Tree | undefined): Generator<Diagnostic> {
   if (!base || !given || isNull(base) || isNull(given)) return;
 
-  const over = (base.kind === 'list' && readListForm(given)) || given;
+  const over = base.kind === 'list' ? (readListForm(given) ?? given) : given;
   if (typeOf(base) !== typeOf(over) && base.origin.kind === 'profile') {
     const message = `is ${typeOf(over)}, but the default of profile "${base.origin.profile}" is ${typeOf(base)} (${describeOrigin(base.origin)})`;
     yield warningAt(over, message, TYPE_HINTS[typeOf(base)]);
   }
 
   for (const [key, value] of entriesOf(over)) yield* compareTypes(child(base, key), value);
-  if (new Set(asList(base).map(typeOf)).size !== 1) return;
+
+  const hasOneItemType = new Set(asList(base).map(typeOf)).size === 1;
+  if (!hasOneItemType) return;
   for (const item of asList(over)) yield* compareTypes(child(base, 0), item);
 }

@@ -16,7 +16,10 @@ export function withGroups(spec: MapTree): MapTree {
 
   const merged = mapValues(nodes, (node) => {
     const group = groupOf(spec, node);
-    return mergeTrees(group && mapValues(group, (value, field) => (SHARED.has(field) ? value : undefined)), node);
+    if (!group) return node;
+
+    const inherited = mapValues(group, (value, field) => (SHARED.has(field) ? value : undefined));
+    return mergeTrees(inherited, node);
   });
   return setAt(spec, ['nodes'], merged) as MapTree;
 }
@@ -30,8 +33,9 @@ export function* checkGroups(spec: MapTree): Generator<Diagnostic> {
     if (name && !names.includes(name)) yield errorAt(tree, `group ${JSON.stringify(name)} does not exist`, hint);
   }
 
-  for (const nodes of groups.flatMap(([, group]) =>
-    asList(at(group, ['files'])).flatMap((file) => at(file, ['nodes']) ?? []),
-  ))
-    yield errorAt(nodes, 'all nodes of the group get its files', 'remove it, or move the file to spec.files');
+  for (const file of groups.flatMap(([, group]) => asList(at(group, ['files'])))) {
+    const nodes = at(file, ['nodes']);
+    if (nodes)
+      yield errorAt(nodes, 'all nodes of the group get its files', 'remove it, or move the file to spec.files');
+  }
 }

@@ -56,12 +56,8 @@ export function readProfile(name: string, folders: readonly ProfileFolder[], wan
   if (!folder) {
     const names = profileNames(folders);
     const message = `profile ${JSON.stringify(name.slice(0, 80))} does not exist`;
-    throw placedError(
-      wantedAt,
-      message,
-      didYouMean(name, names) ??
-        `available: ${names.join(', ')}; your own belong in profiles/ of the cluster directory`,
-    );
+    const available = `available: ${names.join(', ')}; your own belong in profiles/ of the cluster directory`;
+    throw placedError(wantedAt, message, didYouMean(name, names) ?? available);
   }
 
   const file = `${folder.shown}/${name}.yaml`;
@@ -135,30 +131,41 @@ const GROWTH_HINT =
 
 /** Checks the cluster against the requirements of its profiles. */
 export function* checkRequires(spec: MapTree, profiles: readonly Profile[]): Generator<Diagnostic> {
-  const nodes = controlPlaneTrees(spec).length;
-  const external = at(spec, ['etcd', 'external']) !== undefined;
-  for (const { name, requires } of profiles) {
-    const { min = 1, max = Number.POSITIVE_INFINITY, odd = false } = requires.nodes ?? {};
-    // an even number with local etcd is already reported by another check
-    const isEven = odd && external && nodes % 2 === 0;
-    const wanted = nodes < min ? `at least ${min}` : nodes > max ? `at most ${max}` : isEven && 'an odd number';
-    if (nodes > 0 && wanted) {
-      const message = `has ${count(nodes, 'node')}, not ${wanted}, as profile "${name}" requires`;
-      yield errorAt(
-        locate(spec, ['nodes']),
-        message,
-        name === 'single' ? GROWTH_HINT : 'change the number of control-plane nodes, or use another profile',
-      );
-    }
-
-    const missing = `is missing; profile "${name}" requires it`;
-    if (requires.endpoint && nodes === 1 && !at(spec, ['controlPlaneEndpoint']))
-      yield errorAt(locate(spec, ['controlPlaneEndpoint']), missing);
-
-    const place = locate(spec, ['etcd', 'external']);
-    const hint = 'add `etcd: {external: {endpoints: [https://…:2379], caFile: …, certFile: …, keyFile: …}}`';
-    if (requires.etcd === 'external' && !external) yield errorAt(place, missing, hint);
-    if (requires.etcd === 'local' && external)
-      yield errorAt(place, `cannot be used with profile "${name}"`, 'use profile "ha-external-etcd"');
+  for (const profile of profiles) {
+    yield* checkNodeCount(spec, profile);
+    yield* checkRequiredFields(spec, profile);
   }
+}
+
+const hasExternalEtcd = (spec: MapTree): boolean => at(spec, ['etcd', 'external']) !== undefined;
+
+function* checkNodeCount(spec: MapTree, { name, requires }: Profile): Generator<Diagnostic> {
+  const nodes = controlPlaneTrees(spec).length;
+  if (nodes === 0) return;
+
+  const wrongCount = (wanted: string) => {
+    const message = `has ${count(nodes, 'node')}, not ${wanted}, as profile "${name}" requires`;
+    const hint = name === 'single' ? GROWTH_HINT : 'change the number of control-plane nodes, or use another profile';
+    return errorAt(locate(spec, ['nodes']), message, hint);
+  };
+
+  const { min = 1, max = Number.POSITIVE_INFINITY, odd = false } = requires.nodes ?? {};
+  // an even number with local etcd is already reported by another check
+  const mustBeOdd = odd && hasExternalEtcd(spec);
+  if (nodes < min) yield wrongCount(`at least ${min}`);
+  else if (nodes > max) yield wrongCount(`at most ${max}`);
+  else if (mustBeOdd && nodes % 2 === 0) yield wrongCount('an odd number');
+}
+
+function* checkRequiredFields(spec: MapTree, { name, requires }: Profile): Generator<Diagnostic> {
+  const missing = `is missing; profile "${name}" requires it`;
+  if (requires.endpoint && controlPlaneTrees(spec).length === 1 && !at(spec, ['controlPlaneEndpoint']))
+    yield errorAt(locate(spec, ['controlPlaneEndpoint']), missing);
+
+  const external = hasExternalEtcd(spec);
+  const place = locate(spec, ['etcd', 'external']);
+  const hint = 'add `etcd: {external: {endpoints: [https://…:2379], caFile: …, certFile: …, keyFile: …}}`';
+  if (requires.etcd === 'external' && !external) yield errorAt(place, missing, hint);
+  if (requires.etcd === 'local' && external)
+    yield errorAt(place, `cannot be used with profile "${name}"`, 'use profile "ha-external-etcd"');
 }

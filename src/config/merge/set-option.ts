@@ -29,17 +29,18 @@ export function parsePath(text: string): readonly Segment[] {
   const part = /\.?([A-Za-z_][A-Za-z0-9_-]*)|\[(\d{1,5})\]|\[("(?:[^"\\]|\\.)*")\]/y;
   while (part.lastIndex < text.length) {
     const start = part.lastIndex;
-    const match = part.exec(text);
-    const dotted = text[start] === '.';
-    if (!match || (match[1] !== undefined && start > 0 !== dotted)) {
+    const [match, name, index, quoted = '""'] = part.exec(text) ?? [];
+    const hasDot = text[start] === '.';
+    const needsDot = start > 0;
+    if (!match || (name !== undefined && hasDot !== needsDot)) {
       throw new BootstrapError('usage', `${JSON.stringify(text)} is not a path (character ${start + 1})`, {
         hint: 'example: spec.nodes[0].labels["example.com/zone"]',
       });
     }
 
-    if (match[1] !== undefined) segments.push(match[1]);
-    else if (match[2] !== undefined) segments.push(Number(match[2]));
-    else segments.push(JSON.parse(match[3] ?? '""') as string);
+    if (name !== undefined) segments.push(name);
+    else if (index !== undefined) segments.push(Number(index));
+    else segments.push(JSON.parse(quoted) as string);
   }
   return segments;
 }
@@ -54,7 +55,8 @@ const EQUALS = /=(?![^[]*\])/;
 function shownSet(option: string): string {
   const start = option.search(EQUALS) + 1;
   const raw = option.slice(start);
-  return option.slice(0, start) + (start && SECRET_FIELD.test(option) ? HIDDEN : withoutLogin(raw));
+  const isSecret = start > 0 && SECRET_FIELD.test(option);
+  return option.slice(0, start) + (isSecret ? HIDDEN : withoutLogin(raw));
 }
 
 /** A parsed `--set` option. */
@@ -83,16 +85,23 @@ export function parseSet(option: string): SetOption {
   }
 
   const raw = option.slice(equals + 1);
-  return { segments, raw, yaml: /^[[{"']/.test(raw) || !/:(?:\s|$)|^(?:[#&*]|!(?!!))/.test(raw) };
+  const isBracketedOrQuoted = /^[[{"']/.test(raw);
+  const wouldBeMisread = /:(?:\s|$)|^(?:[#&*]|!(?!!))/.test(raw);
+  return { segments, raw, yaml: isBracketedOrQuoted || !wouldBeMisread };
 }
 
-/** Completes a path that starts with `first`. In Helm, such a path is the name of a value. */
+/** Completes a path that starts with `first`. */
 function suggestSet(option: string, first: string): string {
-  const fields = Object.keys(definition('spec').properties ?? {});
-  const similar = nearest(first, fields);
-  const nested = fieldPaths(first).filter((path) => !path.includes('['));
-  const path = nested.length === 1 ? nested[0] : similar ? `spec.${similar}` : `spec.values.${first}`;
-  return option.replace(first, () => nearest(first, ['spec', 'metadata']) ?? path ?? first);
+  return option.replace(first, () => nearest(first, ['spec', 'metadata']) ?? likelyPath(first));
+}
+
+function likelyPath(name: string): string {
+  const [path, ...others] = fieldPaths(name).filter((each) => !each.includes('['));
+  if (path !== undefined && !others.length) return path;
+
+  const similar = nearest(name, Object.keys(definition('spec').properties ?? {}));
+  // in Helm, `--set` takes the name of a value
+  return similar ? `spec.${similar}` : `spec.values.${name}`;
 }
 
 const isListForm = (segment: Segment | undefined): boolean => LIST_FORMS.some((form) => form === segment);
@@ -120,15 +129,22 @@ export function applySet(document: Tree, option: string): Tree {
   const path = segments.reduce<string>(childPath, '');
   const value = read?.documents[0];
   const tree = value ? copyToPath(value, path) : fromJson(yaml ? null : raw, path, origin);
-  const changed = setAt(document, segments, tree);
+  return withListForms(setOrAppend(document, segments, tree));
+}
 
-  // `append` also keeps the entries of the cluster file
+/** Like `setAt`, but `append` keeps the entries of the cluster file. */
+function setOrAppend(document: Tree, segments: readonly Segment[], value: Tree): Tree {
+  const changed = setAt(document, segments, value);
   const place = isListForm(segments.at(-1)) ? segments.slice(0, -1) : segments;
   const old = at(document, place);
   const now = at(changed, place);
-  const list = old && now && readListForm(now) && (readListForm(old) ?? old);
-  const merged = list?.kind === 'list' && mergeTrees(list, now);
-  return withListForms(merged ? setAt(changed, place, copyToPath(merged, list.path)) : changed);
+  if (!old || !now || !readListForm(now)) return changed;
+
+  const oldList = readListForm(old) ?? old;
+  if (oldList.kind !== 'list') return changed;
+
+  const merged = mergeTrees(oldList, now) ?? now;
+  return setAt(changed, place, copyToPath(merged, oldList.path));
 }
 
 /** @param isOtherList whether the document has a list at this path that is not written with `append` */
@@ -166,23 +182,25 @@ export function withSets(content: string, sets: readonly string[]): string {
 /** Like {@link applySet}, but keeps comments and the spelling of values. */
 function writeSet(doc: Document, option: string): void {
   const { segments: given, raw, yaml } = parseSet(option);
+
+  // a list that is written with `append` or `replace` has its items one level deeper
   const pathOfItems = (path: readonly Segment[]) => [
     ...path,
     ...LIST_FORMS.filter((form) => isSeq(doc.getIn([...path, form]))),
   ];
-  const segments = given.reduce<readonly Segment[]>(
-    (path, step) => [...(typeof step === 'number' ? pathOfItems(path) : path), step],
-    [],
-  );
+  let segments: readonly Segment[] = [];
+  for (const step of given) {
+    const parent = typeof step === 'number' ? pathOfItems(segments) : segments;
+    segments = [...parent, step];
+  }
 
   const isList = (path: readonly Segment[]) => isSeq(doc.getIn(pathOfItems(path)));
   checkAppendIndex(segments, `--set ${shownSet(option)}`, (path) => isList(path) && !doc.hasIn([...path, 'append']));
 
   const value = yaml ? parseDocument(raw).contents : raw;
-  const [place, added] =
-    segments.at(-1) === 'append'
-      ? [segments.slice(0, -1), value]
-      : [segments, isMap(value) && value.items.length === 1 && value.get('append')];
+  const endsWithAppend = segments.at(-1) === 'append';
+  const place = endsWithAppend ? segments.slice(0, -1) : segments;
+  const added = endsWithAppend ? value : appendedIn(value);
   const list = doc.getIn(pathOfItems(place));
   if (isSeq(list) && isSeq(added)) {
     list.items.push(...added.items);
@@ -195,3 +213,7 @@ function writeSet(doc: Document, option: string): void {
     doc.deleteIn(segments.slice(0, end));
   doc.setIn(segments, value);
 }
+
+/** The value in `{append: …}`. */
+const appendedIn = (node: unknown): unknown =>
+  isMap(node) && node.items.length === 1 ? node.get('append') : undefined;

@@ -5,12 +5,12 @@ import type { SpecContents } from '../build-cluster.ts';
 import { controlPlaneTrees, type Patch, type PatchTarget, type SourceTemplate } from '../cluster.ts';
 import { isSensitiveFile } from '../edit/masked.ts';
 import { groupOf } from '../merge/node-groups.ts';
-import { FORMATS } from '../schema/formats.ts';
 import { readCaFile, readContainerdConfig } from '../sections/registries.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree, toJson } from '../tree.ts';
 import { checkNumbers, withFileModes } from './numbers.ts';
 import { asUtf8, lenientText, readBytes, readTextFile } from './read-file.ts';
 import { readYaml, type YamlSource } from './read-yaml.ts';
+import { sshLineProblem } from './ssh-config.ts';
 import { checkTagsInFile, hasOwnTags, isOwnTemplate, USE_TEMPLATE, unfilledTags } from './template-tags.ts';
 
 /** etcd's own limit for a value, and far more than fits into user-data. */
@@ -48,6 +48,21 @@ interface Sources {
   readonly finder?: SourceFinder | undefined;
 }
 
+/** One run of `readContents`. */
+interface Reading extends Sources {
+  /** Filled while it runs. */
+  readonly diagnostics: Diagnostic[];
+}
+
+/** An entry of `patches`, `files` or `staticPods`. */
+interface ListEntry {
+  readonly entry: Tree;
+  /** The content itself, or the field `source`. */
+  readonly content: Tree;
+  /** The name of the file; undefined if the entry has the content itself. */
+  readonly source: string | undefined;
+}
+
 /**
  * The path of a file that the cluster file refers to.
  * @throws BootstrapError if reading it is not allowed
@@ -55,8 +70,11 @@ interface Sources {
 export function referencedPath(name: Tree, { base, dir = base, trusted }: Sources): string {
   const text = asText(name) ?? '';
   const path = resolve(base, text);
-  const why = trusted ? undefined : text.startsWith('~/') ? OUTSIDE : whyNotRead(path, dir, base);
+  if (trusted) return path;
+
+  const why = text.startsWith('~/') ? OUTSIDE : whyNotRead(path, dir, base);
   if (why === undefined) return path;
+
   const hint = why === OUTSIDE ? `copy it to the directory of the cluster file, or ${TRUST_HINT}` : TRUST_HINT;
   throw placedError(name, `${JSON.stringify(text)} ${why}`, hint);
 }
@@ -64,192 +82,269 @@ export function referencedPath(name: Tree, { base, dir = base, trusted }: Source
 /** Reads the files that `patches`, `files`, `staticPods` and `packages` refer to, and the ssh configuration. */
 export function readContents(
   spec: Tree,
-  { base, dir = base, trusted = false, given = new Map(), finder }: Sources,
+  sources: Sources,
 ): SpecContents & { readonly diagnostics: readonly Diagnostic[] } {
   const diagnostics: Diagnostic[] = [];
-  /** Leaves out a value that cannot be read, and reports it. */
-  const attempt = <T>(tree: Tree, read: () => T): T[] => {
-    try {
-      return [read()];
-    } catch (error) {
-      if (!(error instanceof BootstrapError)) throw error;
-      diagnostics.push(...(error.diagnostics.length ? error.diagnostics : [errorAt(tree, error.message, error.hint)]));
-      return [];
-    }
-  };
-  const placeOf = (name: Tree) => referencedPath(name, { base, dir, trusted });
-  const findFile = (name: Tree): string => {
-    const path = placeOf(name);
-    return finder && !existsSync(path) ? finder.plainFile(name) : path;
-  };
-  /** Reads a file that is not a template. */
-  const readPlain = (name: Tree, hint?: string): YamlSource => {
-    const file = asText(name) ?? '';
-    const text = readTextFile(findFile(name), file);
-    // `fillSources` reports a .hbs source that is not filled
-    if (!hint || !file.endsWith('.hbs')) diagnostics.push(...checkTagsInFile(file, text, hint));
-    return { file, text };
-  };
-  const readTemplate = (name: Tree, source: string | undefined, isOwn = isYamlTemplate): SourceTemplate | undefined => {
-    if (!source?.endsWith('.hbs')) return undefined;
-    const path = placeOf(name);
-    const found = finder?.template(name, path);
-    if (found) return found;
-    const lenient = lenientText(readBytes(path, source, MAX_FILE_BYTES));
-    const isFilled = isOwn(lenient);
-    return { file: source, text: isFilled ? readTextFile(path, source) : lenient, isFilled };
-  };
-  /** Reads the entries of a list. Each has either its content or, as `source`, the name of a file with it. */
-  const readEntries = <T>(
-    list: Tree | undefined,
-    inline: string,
-    read: (entry: Tree, content: Tree, source: string | undefined) => T,
-  ): readonly T[] =>
-    asList(list).flatMap((entry) =>
-      attempt(entry, () => {
-        const own = at(entry, [inline]);
-        const source = at(entry, ['source']);
-        const content = own ?? source;
-        if (own && source) throw placedError(entry, `has both "${inline}" and "source"`, 'remove one of them');
-        if (!content) throw placedError(entry, `"${inline}" or "source" is missing`);
-        return read(entry, content, asText(source));
-      }),
-    );
-  const controlPlane = controlPlaneTrees(spec).flatMap((node) => asText(at(node, ['name'])) ?? []);
-  const patches = readEntries(at(spec, ['patches']), 'patch', (patch, content, source) => {
+  const reading = { ...sources, diagnostics };
+
+  const patches = readPatches(spec, reading);
+  const files = readFiles(spec, reading);
+  const staticPods = readStaticPods(spec, reading);
+  const sshConfigs = readSshConfigs(spec, reading);
+  diagnostics.push(...checkValuesFiles(spec, sources));
+  const bundle = findBundle(spec, reading);
+  const packages = readPackages(spec, reading);
+  const cas = readNamed(caFileFields(spec), readCaFile, reading);
+  const containerdConfigs = readNamed(containerdConfigFields(spec), readContainerdConfig, reading);
+
+  return { patches, files, staticPods, diagnostics, sshConfigs, packages, cas, containerdConfigs, bundle };
+}
+
+function readPatches(spec: Tree, reading: Reading): SpecContents['patches'] {
+  const controlPlane = namesOf(controlPlaneTrees(spec));
+  return readEntries(at(spec, ['patches']), 'patch', reading, ({ entry: patch, content, source }) => {
     const type = asText(at(patch, ['type'])) === 'json' ? 'json' : 'merge';
     const target = asText(at(patch, ['target'])) as PatchTarget;
     const nodes = nodesOf(patch) ?? (target === 'kubeletconfiguration' ? undefined : controlPlane);
-    const template = readTemplate(content, source);
+
+    const template = readTemplate(content, source, reading);
     if (template?.isFilled)
       return { target, type, patch: type === 'json' ? [] : {}, template, nodes, at: content } as const;
-    const tree = source === undefined ? content : readPatch(readPlain(content, USE_TEMPLATE));
-    if (source !== undefined) diagnostics.push(...checkNumbers(tree, true));
+
+    const tree = source === undefined ? content : readPatch(readPlain(content, reading, USE_TEMPLATE));
+    if (source !== undefined) reading.diagnostics.push(...checkNumbers(tree, true));
     checkPatchType(tree, type, content);
     return { target, type, patch: toJson(tree), nodes, at: content } as const;
   });
-  const readFiles = (owner: Tree, byDefault: readonly string[] | undefined) =>
-    readEntries(at(owner, ['files']), 'content', (file, content, source) => {
-      const path = asText(at(file, ['path'])) ?? '';
-      // a file that keeps the extension is a template for a program on the node
-      const template = path.endsWith('.hbs') ? undefined : readTemplate(content, source, isOwnTemplate);
-      const read =
-        source === undefined || template?.isFilled
-          ? Buffer.from(template?.text ?? asText(content) ?? '')
-          : readBytes(findFile(content), source, MAX_FILE_BYTES);
-      if (!template && !path.endsWith('.hbs') && hasOwnTags(read.toString()))
-        diagnostics.push(unfilledTags(content, USE_TEMPLATE));
-      const bytes = source !== undefined && POLICY.test(path) ? asUtf8(read, source) : read;
-      const sensitive = isSensitiveFile(file) || bytes.includes('PRIVATE KEY');
-      return {
-        path,
-        content: bytes,
-        mode: Number.parseInt(asText(at(file, ['mode'])) ?? (sensitive ? '0600' : '0644'), 8),
-        owner: asText(at(file, ['owner'])) ?? 'root:root',
-        sensitive,
-        ...(template && { template }),
-        nodes: nodesOf(file) ?? byDefault,
-        at: file,
-      };
-    });
-  const groups = entriesOf(at(spec, ['nodeGroups'])).map(([, group]) => group);
+}
+
+function readFiles(spec: Tree, reading: Reading): SpecContents['files'] {
+  const controlPlane = namesOf(controlPlaneTrees(spec));
   const membersOf = (group: Tree) =>
-    asList(at(spec, ['nodes'])).flatMap((node) =>
-      groupOf(spec, node) === group ? (asText(at(node, ['name'])) ?? []) : [],
-    );
-  const files = [
+    namesOf(asList(at(spec, ['nodes'])).filter((node) => groupOf(spec, node) === group));
+  const filesOf = (owner: Tree, defaultNodes: readonly string[] | undefined) =>
+    readEntries(at(owner, ['files']), 'content', reading, (file) => readNodeFile(file, defaultNodes, reading));
+
+  return [
     // files for control-plane nodes can contain their secrets, so workers get only files that list them by name
-    ...readFiles(spec, controlPlane.length ? controlPlane : undefined),
-    ...groups.flatMap((group) => readFiles(group, membersOf(group))),
+    ...filesOf(spec, controlPlane.length ? controlPlane : undefined),
+    ...groupsOf(spec).flatMap((group) => filesOf(group, membersOf(group))),
   ];
-  /** Reads the text files that these fields name. */
-  const readNamed = (places: readonly Tree[], read: (text: string, place: Tree) => string) => {
-    const entry = (place: Tree, name = '') => [name, read(readPlain(place).text, place)] as const;
-    return new Map(places.flatMap((place) => attempt(place, () => entry(place, asText(place)))));
+}
+
+function readNodeFile(
+  { entry: file, content, source }: ListEntry,
+  defaultNodes: readonly string[] | undefined,
+  reading: Reading,
+): SpecContents['files'][number] {
+  const path = asText(at(file, ['path'])) ?? '';
+  // a file that keeps the extension is a template for a program on the node
+  const isForOtherProgram = path.endsWith('.hbs');
+  const template = isForOtherProgram ? undefined : readTemplate(content, source, reading, isOwnTemplate);
+
+  const read =
+    source === undefined || template?.isFilled
+      ? Buffer.from(template?.text ?? asText(content) ?? '')
+      : readBytes(findFile(content, reading), source, MAX_FILE_BYTES);
+  if (!template && !isForOtherProgram && hasOwnTags(read.toString()))
+    reading.diagnostics.push(unfilledTags(content, USE_TEMPLATE));
+
+  const bytes = source !== undefined && POLICY.test(path) ? asUtf8(read, source) : read;
+  const sensitive = isSensitiveFile(file) || bytes.includes('PRIVATE KEY');
+  return {
+    path,
+    content: bytes,
+    mode: Number.parseInt(asText(at(file, ['mode'])) ?? (sensitive ? '0600' : '0644'), 8),
+    owner: asText(at(file, ['owner'])) ?? 'root:root',
+    sensitive,
+    ...(template && { template }),
+    nodes: nodesOf(file) ?? defaultNodes,
+    at: file,
   };
-  const servers = [
-    ...entriesOf(at(spec, ['registries'])).map(([, entry]) => entry),
-    at(spec, ['etcd', 'backup', 's3']),
-    ...asList(at(spec, ['access', 'oidc'])),
-  ];
-  const caFiles = servers.flatMap((entry) => at(entry, ['caFile']) ?? []);
-  const configs = [spec, ...groups].flatMap((owner) => at(owner, ['containerd', 'config']) ?? []);
-  const staticPods = readEntries(
-    at(spec, ['staticPods']),
-    'manifest',
-    (entry, content, source): SpecContents['staticPods'][number] => {
-      const path = source === undefined ? '' : placeOf(content);
-      const template = given.has(path) ? undefined : readTemplate(content, source);
-      const fromFile = () => given.get(path) ?? template ?? readPlain(content, USE_TEMPLATE);
-      const stopped = at(entry, ['stopped']);
-      return {
-        source: {
-          from: source === undefined ? { kind: 'manifest', tree: content } : { kind: 'file', ...fromFile() },
-          ...(template && { template }),
-          name: at(entry, ['name']),
-          via: asText(at(entry, ['via'])) === 'http' ? 'http' : 'file',
-          at: entry,
-        },
-        nodes: nodesOf(entry),
-        stopped: stopped?.kind === 'list' ? asStrings(stopped) : asBoolean(stopped),
-      };
-    },
-  );
-  const sshConfigs = [spec, ...asList(at(spec, ['nodes']))].flatMap((each) => {
+}
+
+function readStaticPods(spec: Tree, reading: Reading): SpecContents['staticPods'] {
+  return readEntries(at(spec, ['staticPods']), 'manifest', reading, ({ entry, content, source }) => {
+    const path = source === undefined ? '' : referencedPath(content, reading);
+    const given = reading.given?.get(path);
+    const template = given ? undefined : readTemplate(content, source, reading);
+    const fromFile = () => given ?? template ?? readPlain(content, reading, USE_TEMPLATE);
+
+    const stopped = at(entry, ['stopped']);
+    return {
+      source: {
+        from: source === undefined ? { kind: 'manifest', tree: content } : { kind: 'file', ...fromFile() },
+        ...(template && { template }),
+        name: at(entry, ['name']),
+        via: asText(at(entry, ['via'])) === 'http' ? 'http' : 'file',
+        at: entry,
+      },
+      nodes: nodesOf(entry),
+      stopped: stopped?.kind === 'list' ? asStrings(stopped) : asBoolean(stopped),
+    };
+  });
+}
+
+function readSshConfigs(spec: Tree, reading: Reading): SpecContents['sshConfigs'] {
+  if (reading.trusted) return new Map();
+
+  const configs = [spec, ...asList(at(spec, ['nodes']))].flatMap((each) => {
     const name = at(each, ['ssh', 'configFile']);
     const text = asText(name);
-    if (trusted || !name || text === undefined) return [];
-    return attempt(name, () => {
+    if (!name || text === undefined) return [];
+
+    return attempt(name, reading, () => {
       // without this, ssh would read the user's own configuration
       if (text === NOTHING) return [text, ''] as const;
-      const path = placeOf(name);
+
+      const path = referencedPath(name, reading);
       const config = readTextFile(path, text);
-      diagnostics.push(...sshConfigProblems(config, text, name.path));
+      reading.diagnostics.push(...sshConfigProblems(config, text, name.path));
       return [path, config] as const;
     });
   });
-  diagnostics.push(...checkValuesFiles(spec, placeOf));
+  return new Map(configs);
+}
+
+/**
+ * Finds settings in an ssh_config(5) that could do more on this machine than connect to a host.
+ * @param file its name in messages
+ * @param path the field of the cluster file that refers to it
+ */
+function sshConfigProblems(text: string, file: string, path: string): readonly Diagnostic[] {
+  return text.split('\n').flatMap((line, i) => {
+    const problem = sshLineProblem(line);
+    if (problem === undefined) return [];
+
+    const place = { file, line: i + 1, column: line.length - line.trimStart().length + 1 };
+    return [errorAt({ path, origin: { kind: 'file', place } }, problem, `remove it, or ${TRUST_HINT}`)];
+  });
+}
+
+function findBundle(spec: Tree, reading: Reading): string | undefined {
   const bundle = at(spec, ['bundle', 'file']);
-  const [bundleFile] = bundle
-    ? attempt(bundle, () => {
-        const text = asText(bundle) ?? '';
-        return bundle.origin.kind === 'option' ? resolve(base, text) : placeOf(bundle);
-      })
-    : [];
-  const key = at(spec, ['packages', 'key']);
-  const [keyRead = ''] = key ? attempt(key, () => readPlain(key).text) : [];
-  const packages = ['kubelet', 'containerd'].flatMap((program) => {
+  if (!bundle) return undefined;
+  if (bundle.origin.kind === 'option') return resolve(reading.base, asText(bundle) ?? '');
+
+  const [path] = attempt(bundle, reading, () => referencedPath(bundle, reading));
+  return path;
+}
+
+function readPackages(spec: Tree, reading: Reading): SpecContents['packages'] {
+  const keyFile = at(spec, ['packages', 'key']);
+  const [key = ''] = keyFile ? attempt(keyFile, reading, () => readPlain(keyFile, reading).text) : [];
+
+  const files = ['kubelet', 'containerd'].flatMap((program) => {
     const source = at(spec, ['packages', program, 'source']);
     const text = asText(source) ?? '';
     if (!source || /^https?:\/\//.test(text)) return [];
-    return attempt(source, () => {
-      const path = placeOf(source);
+
+    return attempt(source, reading, () => {
+      const path = referencedPath(source, reading);
       const message = `file ${JSON.stringify(text)} not found in the directory of the cluster file`;
       // packages are too large to read on every run
       if (!existsSync(path) || !statSync(path).isFile()) throw placedError(source, message);
       return [text, path] as const;
     });
   });
-  return {
-    patches,
-    files,
-    staticPods,
-    diagnostics,
-    sshConfigs: new Map(sshConfigs),
-    packages: { key: keyRead, files: new Map(packages) },
-    cas: readNamed(caFiles, readCaFile),
-    containerdConfigs: readNamed(configs, readContainerdConfig),
-    bundle: bundleFile,
-  };
+  return { key, files: new Map(files) };
+}
+
+function caFileFields(spec: Tree): readonly Tree[] {
+  const servers = [
+    ...entriesOf(at(spec, ['registries'])).map(([, entry]) => entry),
+    at(spec, ['etcd', 'backup', 's3']),
+    ...asList(at(spec, ['access', 'oidc'])),
+  ];
+  return servers.flatMap((entry) => at(entry, ['caFile']) ?? []);
+}
+
+const containerdConfigFields = (spec: Tree) =>
+  [spec, ...groupsOf(spec)].flatMap((owner) => at(owner, ['containerd', 'config']) ?? []);
+
+const groupsOf = (spec: Tree) => entriesOf(at(spec, ['nodeGroups'])).map(([, group]) => group);
+
+const namesOf = (nodes: readonly Tree[]) => nodes.flatMap((node) => asText(at(node, ['name'])) ?? []);
+
+/** Leaves out a value that cannot be read, and reports it. */
+function attempt<T>(tree: Tree, { diagnostics }: Reading, read: () => T): T[] {
+  try {
+    return [read()];
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    diagnostics.push(...(error.diagnostics.length ? error.diagnostics : [errorAt(tree, error.message, error.hint)]));
+    return [];
+  }
+}
+
+/** Reads the entries of a list. Each has either its content, in the field `inline`, or the name of a file as `source`. */
+function readEntries<T>(
+  list: Tree | undefined,
+  inline: string,
+  reading: Reading,
+  read: (entry: ListEntry) => T,
+): readonly T[] {
+  return asList(list).flatMap((entry) =>
+    attempt(entry, reading, () => {
+      const own = at(entry, [inline]);
+      const source = at(entry, ['source']);
+      const content = own ?? source;
+      if (own && source) throw placedError(entry, `has both "${inline}" and "source"`, 'remove one of them');
+      if (!content) throw placedError(entry, `"${inline}" or "source" is missing`);
+
+      return read({ entry, content, source: asText(source) });
+    }),
+  );
+}
+
+/** Reads the text files that these fields name. */
+function readNamed(fields: readonly Tree[], parse: (text: string, field: Tree) => string, reading: Reading) {
+  const contents = new Map<string, string>();
+  for (const field of fields) {
+    const [content] = attempt(field, reading, () => parse(readPlain(field, reading).text, field));
+    if (content !== undefined) contents.set(asText(field) ?? '', content);
+  }
+  return contents;
+}
+
+function findFile(name: Tree, sources: Sources): string {
+  const path = referencedPath(name, sources);
+  return sources.finder && !existsSync(path) ? sources.finder.plainFile(name) : path;
+}
+
+/** Reads a file that is not a template. */
+function readPlain(name: Tree, reading: Reading, hint?: string): YamlSource {
+  const file = asText(name) ?? '';
+  const text = readTextFile(findFile(name, reading), file);
+  // `fillSources` reports a .hbs source that is not filled
+  if (!hint || !file.endsWith('.hbs')) reading.diagnostics.push(...checkTagsInFile(file, text, hint));
+  return { file, text };
+}
+
+function readTemplate(
+  name: Tree,
+  source: string | undefined,
+  sources: Sources,
+  isOwn = isYamlTemplate,
+): SourceTemplate | undefined {
+  if (!source?.endsWith('.hbs')) return undefined;
+
+  const path = referencedPath(name, sources);
+  const found = sources.finder?.template(name, path);
+  if (found) return found;
+
+  const lenient = lenientText(readBytes(path, source, MAX_FILE_BYTES));
+  const isFilled = isOwn(lenient);
+  return { file: source, text: isFilled ? readTextFile(path, source) : lenient, isFilled };
 }
 
 /** Reports template tags in the values files of charts. Only commands that need a chart report the errors of these files. */
-function checkValuesFiles(spec: Tree, pathOf: (name: Tree) => string): readonly Diagnostic[] {
+function checkValuesFiles(spec: Tree, sources: Sources): readonly Diagnostic[] {
   const names = asList(at(spec, ['charts'])).flatMap((chart) => asList(at(chart, ['valuesFiles'])));
   return names.flatMap((name) => {
     const file = asText(name) ?? '';
     try {
-      return checkTagsInFile(file, readTextFile(pathOf(name), file));
+      return checkTagsInFile(file, readTextFile(referencedPath(name, sources), file));
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
       return [];
@@ -364,86 +459,3 @@ function isSecretBelow(path: string): boolean {
     /^snapshots\b.*\.db\b/.test(below)
   );
 }
-
-/**
- * Keywords of ssh_config(5) that do not run programs, load libraries, include files, open ports or forward anything of this
- * machine to the remote host.
- */
-const HARMLESS: ReadonlySet<string> = new Set(
-  `AddressFamily BatchMode BindAddress BindInterface CanonicalDomains CanonicalizeFallbackLocal CanonicalizeHostname
-  CanonicalizeMaxDots CanonicalizePermittedCNAMEs CASignatureAlgorithms CertificateFile ChallengeResponseAuthentication
-  CheckHostIP Ciphers ClearAllForwardings Compression ConnectionAttempts ConnectTimeout ExitOnForwardFailure FingerprintHash
-  GlobalKnownHostsFile GSSAPIAuthentication HashKnownHosts Host HostbasedAcceptedAlgorithms HostKeyAlgorithms HostKeyAlias
-  HostName IdentitiesOnly IdentityAgent IdentityFile IgnoreUnknown IPQoS KbdInteractiveAuthentication KexAlgorithms LogLevel
-  LogVerbose MACs Match NoHostAuthenticationForLocalhost NumberOfPasswordPrompts ObscureKeystrokeTiming
-  PasswordAuthentication Port PreferredAuthentications Protocol ProxyJump PubkeyAcceptedAlgorithms PubkeyAcceptedKeyTypes
-  PubkeyAuthentication RekeyLimit RequestTTY RequiredRSASize RevokedHostKeys ServerAliveCountMax ServerAliveInterval
-  StrictHostKeyChecking Tag TCPKeepAlive UpdateHostKeys UseKeychain User UserKnownHostsFile VerifyHostKeyDNS VisualHostKey`
-    .toLowerCase()
-    .split(/\s+/),
-);
-
-/** Keywords that are harmless only if they switch something off. */
-const OFF =
-  `AddKeysToAgent ControlMaster ControlPath ControlPersist EnableEscapeCommandline EnableSSHKeysign ForwardAgent ForwardX11
-  ForwardX11Trusted GatewayPorts GSSAPIDelegateCredentials HostbasedAuthentication KnownHostsCommand PermitLocalCommand ProxyCommand
-  ProxyUseFdpass RemoteCommand Tunnel`
-    .toLowerCase()
-    .split(/\s+/);
-
-/**
- * ssh accepts keywords in any case, after white space, and followed by white space or one `=` (readconf.c). It also accepts quotes
- * within them, which are rejected here. Values must not contain characters that a shell or ssh expands.
- */
-const LINE = /^[ \t]*([A-Za-z0-9]+)(?:[ \t]*=[ \t]*|[ \t]+)("?[\p{L}\p{N}_.,:/@%+=~*?!^[\]" \t-]*)$/u;
-
-/** Criteria of `Match` that run no program. */
-const MATCH =
-  /^(?:(?:all|canonical|final|!?(?:host|originalhost|user|localuser|localnetwork|tagged)[ \t]+[\w.,:/*?!%@-]+)(?:[ \t]+|$))+$/i;
-
-/** The longest line that no version of ssh splits. */
-const MAX_LINE = 1000;
-
-/**
- * Finds settings in an ssh_config(5) that could do more on this machine than connect to a host.
- * @param file its name in messages
- * @param path the field of the cluster file that refers to it
- */
-function sshConfigProblems(text: string, file: string, path: string): readonly Diagnostic[] {
-  return text.split('\n').flatMap((line, i) => {
-    const problem = problemOf(line);
-    if (problem === undefined) return [];
-
-    const place = { file, line: i + 1, column: line.length - line.trimStart().length + 1 };
-    return [errorAt({ path, origin: { kind: 'file', place } }, problem, `remove it, or ${TRUST_HINT}`)];
-  });
-}
-
-function problemOf(line: string): string | undefined {
-  if (/^[ \t]*(?:#.*)?$/.test(line)) return undefined;
-
-  const word = /[A-Za-z0-9]+/.exec(line)?.[0] ?? '';
-  const [, keyword = word, value = ''] = LINE.exec(line) ?? [];
-  if (!HARMLESS.has(keyword.toLowerCase()) && !Object.hasOwn(VALUES, keyword.toLowerCase()))
-    return `${keyword} can do more on this machine than connect to a host`;
-
-  const isWorker = value !== '' && line.length <= MAX_LINE && (VALUES[keyword.toLowerCase()]?.(value.trim()) ?? true);
-  return isWorker ? undefined : `${keyword} has a value that can do more on this machine than connect to a host`;
-}
-
-const isHost = (text: string) => FORMATS['ssh-host']?.(text) === undefined;
-const isUser = (text: string) => FORMATS['ssh-user']?.(text) === undefined;
-
-/** Values that ssh inserts into command lines (for ProxyJump), and `Match`. */
-const VALUES: Readonly<Record<string, (value: string) => boolean>> = {
-  ...Object.fromEntries(OFF.map((keyword) => [keyword, (value: string) => /^"?(?:no|none)"?$/i.test(value)])),
-  sendenv: (value) => /^(?:(?:LANG|LC_[A-Z_*]+)\s*)+$/.test(value),
-  match: (value) => MATCH.test(value),
-  hostname: (value) => isHost(value.replace(/^%h/, 'h')),
-  user: isUser,
-  proxyjump: (value) =>
-    value.split(',').every((hop) => {
-      const [, user = 'x', host = ''] = /^(?:([^@]*)@)?(.*)$/.exec(hop) ?? [];
-      return isUser(user) && isHost(host);
-    }),
-};

@@ -22,7 +22,8 @@ export function wrongFileKind(documents: readonly Tree[], shown: string): Diagno
 
   if (isKubeadm) {
     const command = `bootstrap init --from-kubeadm ${file}`;
-    const hint = `\`${isInWay ? `${move} && ` : ''}${command}\` converts it to a cluster file`;
+    const commands = isInWay ? `${move} && ${command}` : command;
+    const hint = `\`${commands}\` converts it to a cluster file`;
     return errorAt(document, 'is a kubeadm configuration, not a cluster file', hint);
   }
 

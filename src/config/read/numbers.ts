@@ -36,19 +36,16 @@ export function* checkNumbers(tree: Tree, isForKubernetes = false): Generator<Di
     yield* checkNumbers(item, isForKubernetes || /\.(?:config|patch|values)$/.test(tree.path));
   if (!isForKubernetes || tree.kind !== 'scalar') return;
 
-  const { value, inYaml11 = value } = tree;
   if (isRounded(tree))
     yield errorAt(tree, 'is too large, and would be rounded', `use at most ${Number.MAX_SAFE_INTEGER}`);
-  if (
-    isForTemplates &&
-    typeof value === 'number' &&
-    String(value) !== tree.source &&
-    !isRounded(tree) &&
-    !(isOctal(tree) && inYaml11 !== value)
-  )
+
+  const { value, inYaml11 = value } = tree;
+  const isMisreadOctal = isOctal(tree) && inYaml11 !== value;
+  const losesSpelling = typeof value === 'number' && String(value) !== tree.source;
+  if (isForTemplates && losesSpelling && !isRounded(tree) && !isMisreadOctal)
     yield warningAt(tree, `is a number, so templates insert ${value}`, 'if it is a text, write it in quotes');
 
-  if (!isOctal(tree) || inYaml11 === value) return;
+  if (!isMisreadOctal) return;
   const message = 'is read as a decimal number, but Kubernetes would read it as an octal one';
   yield warningAt(tree, message, 'write the decimal number without a leading zero');
 }

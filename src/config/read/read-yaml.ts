@@ -78,6 +78,7 @@ export function wordAsText(tree: Tree): Tree {
   return tree.kind === 'scalar' && TEXT_IN_YAML_12.test(tree.source) ? { ...tree, value: tree.source } : tree;
 }
 
+/** Converts an offset in the text to its place. */
 type At = (offset: number) => Located;
 
 function parsed(source: YamlSource, read: (text: string, at: At) => YamlResult): YamlResult {
@@ -261,19 +262,7 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
 
   function treeAt(node: Node | null | undefined, path: string, parent: Origin, depth: number): Tree {
     const origin = node?.range ? originAt(node.range[0]) : parent;
-    if (isScalar(node)) textLength += node.source?.length ?? 0;
-    pathLength += path.length;
-    if (Math.max(textLength, pathLength) > MAX_TEXT) {
-      const message = `contains more than ${bytesInWords(MAX_TEXT)} of text after resolving its aliases and nested keys`;
-      throw placedError({ path: '', origin }, message, 'use fewer aliases of long texts, and shorter keys');
-    }
-    if (++values > MAX_VALUES) {
-      throw placedError(
-        { path, origin },
-        targets.size ? `${TOO_MANY_VALUES} after resolving its aliases` : TOO_MANY_VALUES,
-      );
-    }
-    if (depth > MAX_DEPTH) throw placedError({ path, origin }, `is nested more than ${MAX_DEPTH} levels deep`);
+    checkLimits(node, path, origin, depth);
 
     if (!node) return { kind: 'scalar', path, origin, value: null, source: '' };
     if (isAlias(node)) {
@@ -288,6 +277,24 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
     }
     if (isMap(node)) return mapAt(node, path, origin, depth);
     throw placedError({ path, origin }, 'contains a value that is not a map, list or scalar');
+  }
+
+  /** Counts a value, and rejects a document that has become too large or too deep. */
+  function checkLimits(node: Node | null | undefined, path: string, origin: Origin, depth: number): void {
+    if (isScalar(node)) textLength += node.source?.length ?? 0;
+    pathLength += path.length;
+    if (Math.max(textLength, pathLength) > MAX_TEXT) {
+      const message = `contains more than ${bytesInWords(MAX_TEXT)} of text after resolving its aliases and nested keys`;
+      throw placedError({ path: '', origin }, message, 'use fewer aliases of long texts, and shorter keys');
+    }
+
+    values++;
+    if (values > MAX_VALUES) {
+      const message = targets.size ? `${TOO_MANY_VALUES} after resolving its aliases` : TOO_MANY_VALUES;
+      throw placedError({ path, origin }, message);
+    }
+
+    if (depth > MAX_DEPTH) throw placedError({ path, origin }, `is nested more than ${MAX_DEPTH} levels deep`);
   }
 
   function mapAt(node: YAMLMap, path: string, origin: Origin, depth: number): MapTree {
@@ -306,18 +313,8 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
       keys.set(key.text, key.origin);
     }
 
-    for (const map of merged) for (const [k, v] of map.entries) if (!entries.has(k)) entries.set(k, v);
+    addMissingEntries(entries, merged);
     return { kind: 'map', path, origin, entries, keys };
-  }
-
-  /** The maps referenced by a merge key (`<<: *a`, `<<: [*a, *b]`). */
-  function mergedMaps(value: Tree, path: string): readonly MapTree[] {
-    const maps = value.kind === 'list' ? value.items : [value];
-    return maps.map((map) => {
-      const copy = copyToPath(map, path);
-      if (copy.kind === 'map') return copy;
-      throw placedError({ path, origin: map.origin }, 'a merge key (<<) needs a map or a list of maps');
-    });
   }
 
   function keyOf(pair: Pair, path: string, parent: Origin): { text: string; origin: Origin; merge: boolean } {
@@ -334,37 +331,70 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
   }
 
   function scalarAt(node: Scalar, path: string, origin: Origin): ScalarTree {
-    const { range } = node;
     const value = typeof node.value === 'bigint' ? Number(node.value) : node.value;
+    rejectMistakes(node, path, origin);
+    if (!isScalarValue(value)) throw placedError({ path, origin }, 'is not a text, number, boolean or null');
 
+    const { range } = node;
+    const source = scalarSource(node);
+    const inYaml11 = node.type === 'PLAIN' && !node.tag ? parseYamlScalar(source) : value;
+    const differs = typeof inYaml11 !== 'bigint' && !Object.is(inYaml11, value);
+    return {
+      kind: 'scalar',
+      path,
+      origin,
+      value,
+      source,
+      ...(differs && { inYaml11 }),
+      ...(range && { range: [range[0], range[1]] as const }),
+    };
+  }
+
+  /** Rejects a scalar that is valid YAML, but cannot be what the user means. */
+  function rejectMistakes(node: Scalar, path: string, origin: Origin): void {
+    const { value, range } = node;
     if (value === HIDDEN) {
       const hint = 'write the secret itself, or take the value from the original file';
       throw placedError({ path, origin }, `is ${HIDDEN}, which bootstrap prints instead of secrets`, hint);
     }
-    if (node.anchor && node.source === '' && value === null && !aliased.has(node))
+
+    const isEmptyAnchor = node.anchor && node.source === '' && value === null;
+    if (isEmptyAnchor && !aliased.has(node))
       throw placedError(
         { path, origin },
         'is an anchor without a value',
         'write a text that starts with "&" in quotes',
       );
+
     if (typeof value === 'string' && node.type === 'PLAIN') {
       const space = spaceProblem(value, (index) => ({ path, origin: originAt((range?.[0] ?? 0) + index) }));
       if (space) throw new BootstrapError('cluster-file', space.message, { diagnostics: [space] });
     }
-
-    if (value === null || typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean') {
-      const stands = range && { range: [range[0], range[1]] as const };
-      const source = scalarSource(node);
-      const other = node.type === 'PLAIN' && !node.tag ? parseYamlScalar(source) : value;
-      const differs = typeof other !== 'bigint' && !Object.is(other, value) && { inYaml11: other };
-      return { kind: 'scalar', path, origin, value, source, ...differs, ...stands };
-    }
-    throw placedError({ path, origin }, 'is not a text, number, boolean or null');
   }
 
   const trees = roots.map((root) => treeAt(root, '', originAt(0), 0));
   return { trees, duplicates: [...duplicates].map(([offset, key]) => ({ key, offset })) };
 }
+
+/** The maps referenced by a merge key (`<<: *a`, `<<: [*a, *b]`). */
+function mergedMaps(value: Tree, path: string): readonly MapTree[] {
+  const maps = value.kind === 'list' ? value.items : [value];
+  return maps.map((map) => {
+    const copy = copyToPath(map, path);
+    if (copy.kind === 'map') return copy;
+    throw placedError({ path, origin: map.origin }, 'a merge key (<<) needs a map or a list of maps');
+  });
+}
+
+/** A map's own entries take precedence, then those of the earlier merged maps. */
+function addMissingEntries(entries: Map<string, Tree>, merged: readonly MapTree[]): void {
+  for (const map of merged) {
+    for (const [key, value] of map.entries) if (!entries.has(key)) entries.set(key, value);
+  }
+}
+
+const isScalarValue = (value: unknown): value is ScalarTree['value'] =>
+  value === null || typeof value === 'string' || typeof value === 'number' || typeof value === 'boolean';
 
 /** True, false and null in one spelling, everything else as written. */
 function scalarSource({ value, source = String(value) }: Scalar): string {

@@ -1,6 +1,7 @@
 import { type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
 import { asText, at, itemsOf, type Tree } from '../tree.ts';
 
+/** The variables of our templates. */
 const NAMES = String.raw`values\.|node(?:Name|Address)|isControlPlane|clusterName|imageRepository|(?:kubernetes|emulated)Version`;
 
 const OWN_HELPER = /\{\{\s{0,9}(?:(?:yaml|word|flag) |#(?:if|unless) isControlPlane)/;

@@ -34,27 +34,33 @@ export const editorSchemaText = (): string => JSON.stringify(forEditors(CLUSTER_
 /** @param isOptional `field:` without a value means the default */
 function forEditors({ format = '', ...node }: FullNode, isOptional = false): object {
   const { $defs, properties, additionalProperties, propertyNames, items, required = [], type } = node;
-  const each = (nodes: Readonly<Record<string, SchemaNode>>) =>
-    Object.fromEntries(Object.entries(nodes).map(([key, value]) => [key, forEditors(value, !required.includes(key))]));
+  const result: Record<string, unknown> = { ...node, ...PATTERNS[format] };
 
+  if (isOptional && type) result['type'] = [...new Set([type, 'null'].flat())];
+  if (isOptional && node.enum) result['enum'] = [...node.enum, null];
+
+  if (properties) result['properties'] = fieldsForEditors(properties, required);
+  if (typeof additionalProperties === 'object') result['additionalProperties'] = forEditors(additionalProperties, true);
+  if (propertyNames) result['propertyNames'] = forEditors(propertyNames);
+  if (items) Object.assign(result, listForEditors(type, items, isOptional));
+  if ($defs) result['$defs'] = fieldsForEditors($defs, []);
+  return result;
+}
+
+function fieldsForEditors(fields: Readonly<Record<string, SchemaNode>>, required: readonly string[]): object {
+  return Object.fromEntries(
+    Object.entries(fields).map(([key, field]) => [key, forEditors(field, !required.includes(key))]),
+  );
+}
+
+/** A list can also be written as `{append: […]}` or `{replace: […]}`. */
+function listForEditors(type: SchemaNode['type'], items: SchemaNode, isOptional: boolean): object {
   return {
-    ...node,
-    ...PATTERNS[format],
-    ...(isOptional && type && { type: [...new Set([type, 'null'].flat())] }),
-    ...(isOptional && node.enum && { enum: [...node.enum, null] }),
-    ...(properties && { properties: each(properties) }),
-    ...(typeof additionalProperties === 'object' && { additionalProperties: forEditors(additionalProperties, true) }),
-    ...(propertyNames && { propertyNames: forEditors(propertyNames) }),
-    ...(items && { items: forEditors(items) }),
-    ...(items && {
-      type: [...new Set([type, 'object', isOptional ? 'null' : []].flat())],
-      properties: Object.fromEntries(LIST_FORMS.map((form) => [form, { type: 'array', items: forEditors(items) }])),
-      additionalProperties: false,
-      minProperties: 1,
-      maxProperties: 1,
-    }),
-    ...($defs && {
-      $defs: Object.fromEntries(Object.entries($defs).map(([key, def]) => [key, forEditors(def, true)])),
-    }),
+    items: forEditors(items),
+    type: [...new Set([type, 'object', isOptional ? 'null' : []].flat())],
+    properties: Object.fromEntries(LIST_FORMS.map((form) => [form, { type: 'array', items: forEditors(items) }])),
+    additionalProperties: false,
+    minProperties: 1,
+    maxProperties: 1,
   };
 }

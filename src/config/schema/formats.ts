@@ -22,6 +22,7 @@ const fitting =
     fits(text) ? undefined : `${quote(text)} is not ${what}`;
 const matching = (pattern: RegExp, what: string): FormatCheck => fitting((text) => pattern.test(text), what);
 
+/** @param checked the text without the colons that are allowed */
 function checkPath(text: string, checked = text): string | undefined {
   if (!text.startsWith('/')) return `${quote(text)} is not an absolute path`;
   if (text.split('/').some((part) => part === '..' || part === '.'))
@@ -50,11 +51,12 @@ export function parseJumpHost(text: string) {
   const [, user, place = ''] = /^(?:(.*)@)?(.*)$/s.exec(text) ?? [];
   const [, host = place, port] = /^\[(.+)\](?::(\d+))?$/.exec(place) ?? /^([^:]+):(\d+)$/.exec(place) ?? [];
 
-  const isValid =
-    (isAddress(host) || /^\w[\w.-]*$/.test(host)) &&
-    FORMATS['ssh-user']?.(user ?? 'root') === undefined &&
-    (port === undefined || (Number(port) >= 1 && Number(port) <= 65_535));
-  return isValid ? { host, user, port: port === undefined ? undefined : Number(port) } : undefined;
+  const isHost = isAddress(host) || /^\w[\w.-]*$/.test(host);
+  const isUser = FORMATS['ssh-user']?.(user ?? 'root') === undefined;
+  const isPort = port === undefined || (Number(port) >= 1 && Number(port) <= 65_535);
+  if (!isHost || !isUser || !isPort) return undefined;
+
+  return { host, user, port: port === undefined ? undefined : Number(port) };
 }
 
 function checkEtcdUrl(text: string): string | undefined {

@@ -34,9 +34,9 @@ export function resolveReference({ $ref, ...own }: SchemaNode): SchemaNode {
 export function schemaChild(node: SchemaNode, segment: Segment): SchemaNode | undefined {
   const here = resolveReference(node);
   if (typeof segment === 'number') return here.items && resolveReference(here.items);
-  const found =
-    here.properties?.[segment] ??
-    (typeof here.additionalProperties === 'object' ? here.additionalProperties : undefined);
+
+  const otherFields = typeof here.additionalProperties === 'object' ? here.additionalProperties : undefined;
+  const found = here.properties?.[segment] ?? otherFields;
   return found && resolveReference(found);
 }
 
@@ -61,11 +61,10 @@ export function* formattedScalars(
 
   const children: Iterable<readonly [Segment, Tree]> = tree.kind === 'map' ? tree.entries : tree.items.entries();
   for (const [segment, value] of children) {
-    if (here.propertyNames && tree.kind === 'map')
-      yield* formattedScalars(
-        fromJson(segment, value.path, tree.keys?.get(String(segment)) ?? value.origin),
-        here.propertyNames,
-      );
+    if (here.propertyNames && tree.kind === 'map') {
+      const key = fromJson(segment, value.path, tree.keys?.get(String(segment)) ?? value.origin);
+      yield* formattedScalars(key, here.propertyNames);
+    }
 
     const below = schemaChild(here, segment);
     if (below) yield* formattedScalars(value, below);
@@ -83,10 +82,13 @@ export function fieldPaths(name: string): readonly string[] {
 
 let pathsByName: ReadonlyMap<string, readonly string[]> | undefined;
 
+const MAX_DEPTH = 8;
+
+/** Searches the schema level by level, so the first paths found for a name are the shortest. */
 function shortestPaths(): ReadonlyMap<string, readonly string[]> {
   const found = new Map<string, readonly string[]>();
   let level: readonly (readonly [path: string, node: SchemaNode])[] = [['', root]];
-  for (let depth = 0; depth < 8; depth++) {
+  for (let depth = 0; depth < MAX_DEPTH; depth++) {
     const nested = level.map(([path]) => path).filter((path) => path.includes('.'));
     const byName = groupByKey(nested.map((path) => [path.slice(path.lastIndexOf('.') + 1), path]));
     for (const [name, paths] of byName) if (!found.has(name)) found.set(name, paths);

@@ -56,15 +56,18 @@ export function validateDocument(tree: Tree, kind: 'Cluster' | 'Profile'): reado
   const formats = formatProblems(pruned, schema);
 
   // for `kubernetesVersion: 1.36`, the format error is more specific than "must be a text"
-  const said = new Set(formats.map((diagnostic) => diagnostic.at?.path));
-  return [...structure.filter((diagnostic) => !said.has(diagnostic.at?.path)), ...formats, ...joinedKeys(tree)];
+  const reported = new Set(formats.map((diagnostic) => diagnostic.at?.path));
+  return [...structure.filter((diagnostic) => !reported.has(diagnostic.at?.path)), ...formats, ...joinedKeys(tree)];
 }
 
 /** In `{name:cp1}`, YAML sees one key without a value, which would be ignored. */
 function* joinedKeys(tree: Tree): Generator<Diagnostic> {
   for (const item of itemsOf(tree)) yield* joinedKeys(item);
   for (const [key, value] of entriesOf(tree)) {
-    const spaced = isNull(value) && value.kind === 'scalar' && !value.range && withSpace(key);
+    const hasNoValue = value.kind === 'scalar' && isNull(value) && !value.range;
+    if (!hasNoValue) continue;
+
+    const spaced = withSpace(key);
     if (spaced) yield errorAt({ path: tree.path, origin: value.origin }, NO_SPACE, `write ${spaced}`);
   }
 }
@@ -90,7 +93,7 @@ function kubeadmHint(name: string): string | undefined {
   const fields = Object.values(KUBEADM_FIELDS)
     .flatMap((each) => [...each])
     .filter(([path]) => path.split('.').includes(name));
-  const places = new Set(fields.flatMap(([, field]) => ('to' in field && field.to) || []));
+  const places = new Set(fields.map(([, field]) => ('to' in field ? field.to : '')).filter(Boolean));
   if (places.size) return `use ${oneOf([...places])}`;
 
   const [, field] = fields.find(([path]) => path === name || path.startsWith(`${name}.`)) ?? [];
@@ -100,8 +103,14 @@ function kubeadmHint(name: string): string | undefined {
 /** Checks every value that has a format in the schema; `node` is the schema of `tree`. */
 function formatProblems(tree: Tree, node: SchemaNode): readonly Diagnostic[] {
   return [...formattedScalars(tree, node)].flatMap(({ tree: scalar, format }) => {
-    const wrong = typeof scalar.value === 'boolean' ? undefined : FORMATS[format]?.(scalar.source);
-    return wrong ? [errorAt(scalar, FORMATS[format]?.(withoutLogin(scalar.source)) ?? wrong)] : [];
+    const check = FORMATS[format];
+    if (!check || typeof scalar.value === 'boolean') return [];
+
+    const problem = check(scalar.source);
+    if (!problem) return [];
+
+    // the message quotes the value, so it is created again without the password
+    return [errorAt(scalar, check(withoutLogin(scalar.source)) ?? problem)];
   });
 }
 
@@ -152,20 +161,32 @@ function unknownField(
   const keyOrigin = value?.kind === 'map' ? value.keys?.get(name) : undefined;
   const where = locate(tree, [...segments, name]);
 
+  const hint = HINTS.get(name) ?? unknownFieldHint(name, tree, segments, schema);
+  return errorAt({ path: where.path, origin: keyOrigin ?? where.origin }, 'unknown field', hint);
+}
+
+/** Suggests a similar name, or the right place for the field; otherwise lists the allowed names. */
+function unknownFieldHint(
+  name: string,
+  tree: Tree,
+  segments: readonly Segment[],
+  schema: SchemaNode,
+): string | undefined {
   const known = Object.keys(schemaAt(schema, segments)?.properties ?? {});
+  const similar = didYouMean(name, known);
+  if (similar) return similar;
+
   const ending = known.find((each) => each.toLowerCase().endsWith(name.toLowerCase()));
+  if (ending) return `did you mean "${ending}"?`;
+
   // `etcd.extraArgs` for `etcd.local.extraArgs`
   const below = known.filter((each) => schemaAt(schema, [...segments, each])?.properties?.[name]);
-  const nested = segments.length > 1 && below.length === 1 && locate(tree, [...segments, ...below, name]).path;
-  const others = nested || fieldPaths(name).join(' or ');
+  if (segments.length > 1 && below.length === 1) return `use ${locate(tree, [...segments, ...below, name]).path}`;
 
-  const hint =
-    HINTS.get(name) ??
-    didYouMean(name, known) ??
-    (ending && `did you mean "${ending}"?`) ??
-    (others ? `use ${others}` : kubeadmHint(name)) ??
-    (known.length ? `allowed: ${known.join(', ')}` : undefined);
-  return errorAt({ path: where.path, origin: keyOrigin ?? where.origin }, 'unknown field', hint);
+  const otherPlaces = fieldPaths(name);
+  if (otherPlaces.length) return `use ${otherPlaces.join(' or ')}`;
+
+  return kubeadmHint(name) ?? (known.length ? `allowed: ${known.join(', ')}` : undefined);
 }
 
 const TYPE_WORDS: Readonly<Record<string, string>> = {
@@ -179,45 +200,57 @@ const TYPE_WORDS: Readonly<Record<string, string>> = {
 };
 
 function wrongType(where: Located, wanted: unknown, value: Tree | undefined, schema: SchemaNode = {}): Diagnostic {
-  const types = (Array.isArray(wanted) ? wanted : [wanted]).map((t) => TYPE_WORDS[String(t)] ?? String(t));
+  const types = [wanted].flat().map((type) => TYPE_WORDS[String(type)] ?? String(type));
   const message = `must be ${types.join(' or ')}, not ${show(value)}`;
-  const isSecret = mayBeSecret(where);
-  if (
-    wanted === 'array' &&
-    entriesOf(value).some(([key]) => /^\W*(?:app?end|replace|add|prepend|merge|extend)$/i.test(key))
-  )
-    return errorAt(
-      where,
-      message,
-      'to combine it with the lists of profiles, write either {append: […]} or {replace: […]}',
-    );
-  const taint = /\.taints(?:\[\d+\])?$/.test(where.path) ? taintAsMap(asText(value) ?? '') : undefined;
-  if (taint) return errorAt(where, message, `write ${wanted === 'array' ? `[${taint}]` : taint}`);
-  const spaced = types.includes('a map') && value?.kind === 'scalar' && !isSecret && withSpace(value.source);
-  if (spaced) return errorAt(where, NO_SPACE, `write ${spaced}`);
-  if (/\.extraArgs$/.test(where.path) && value?.kind === 'list') {
-    return errorAt(where, message, 'write `name: value` pairs, as in kubeadm v1beta3');
+
+  const notation = otherNotationHint(where, wanted, value);
+  if (notation) return errorAt(where, message, notation);
+
+  if (types.includes('a map') && value?.kind === 'scalar' && !mayBeSecret(where)) {
+    const spaced = withSpace(value.source);
+    if (spaced) return errorAt(where, NO_SPACE, `write ${spaced}`);
   }
+
   if (/\.extraArgs[.[]/.test(where.path) && value?.kind === 'map') {
     const gates = entriesOf(value).map(([key, each]) => `${key}=${each.kind === 'scalar' && each.source}`);
     const example = where.path.endsWith('.feature-gates') && gates.length ? gates.join() : 'key=value,key=value';
     return errorAt(where, 'must be a text, not a map', `write it as on the command line: "${example}"`);
   }
-  if (/\.extraEnvs(?:\[\d+\])?$/.test(where.path))
-    return errorAt(where, message, 'write a list of {name: NAME, value: VALUE}');
-  const scalar = value?.kind === 'scalar' && [wanted].flat().join() === 'string' && value.value !== null;
-  if (scalar && isSecret) return errorAt(where, message, 'write it in quotes');
-  return errorAt(
-    where,
-    message,
-    scalar ? `write it in quotes: ${JSON.stringify(value.source)}` : shapeHint(schema, value),
+
+  return errorAt(where, message, typeHint(where, wanted, value) ?? shapeHint(schema, value));
+}
+
+/** For a misspelled `{append: […]}`, and for a taint in the notation of kubectl. */
+function otherNotationHint({ path }: Located, wanted: unknown, value: Tree | undefined): string | undefined {
+  const looksLikeListForm = entriesOf(value).some(([key]) =>
+    /^\W*(?:app?end|replace|add|prepend|merge|extend)$/i.test(key),
   );
+  if (wanted === 'array' && looksLikeListForm)
+    return 'to combine it with the lists of profiles, write either {append: […]} or {replace: […]}';
+
+  const taint = /\.taints(?:\[\d+\])?$/.test(path) ? taintAsMap(asText(value) ?? '') : undefined;
+  if (!taint) return undefined;
+  return wanted === 'array' ? `write [${taint}]` : `write ${taint}`;
+}
+
+/** How to write flags, environment variables and texts. */
+function typeHint(where: Located, wanted: unknown, value: Tree | undefined): string | undefined {
+  if (where.path.endsWith('.extraArgs') && value?.kind === 'list')
+    return 'write `name: value` pairs, as in kubeadm v1beta3';
+  if (/\.extraEnvs(?:\[\d+\])?$/.test(where.path)) return 'write a list of {name: NAME, value: VALUE}';
+
+  const needsText = [wanted].flat().join() === 'string';
+  if (!needsText || value?.kind !== 'scalar' || value.value === null) return undefined;
+  return mayBeSecret(where) ? 'write it in quotes' : `write it in quotes: ${JSON.stringify(value.source)}`;
 }
 
 /** Converts the notation of `kubectl taint`: `key=value:Effect`. */
 function taintAsMap(text: string): string | undefined {
   const [, key, value, effect = 'NoSchedule'] = /^([\w./-]+)(?:=([\w.-]*))?(?::(\w+))?$/.exec(text) ?? [];
-  return key && `{key: ${key}, ${value ? `value: ${JSON.stringify(value)}, ` : ''}effect: ${effect}}`;
+  if (!key) return undefined;
+
+  const valueField = value ? `value: ${JSON.stringify(value)}, ` : '';
+  return `{key: ${key}, ${valueField}effect: ${effect}}`;
 }
 
 /** How to write the map or list that a field needs. */

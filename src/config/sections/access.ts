@@ -27,15 +27,17 @@ const prefixOf = (entry: Tree): string => asText(at(entry, ['prefix'])) ?? 'oidc
 export function buildAccess(spec: Tree, cas: ReadonlyMap<string, string>): Access {
   const oidc = asList(at(spec, ['access', 'oidc'])).map((entry): Issuer => {
     const text = (field: string) => asText(at(entry, [field]));
-    const [usernameClaim = 'email', groupsClaim] = [text('usernameClaim'), text('groupsClaim')];
+    const usernameClaim = text('usernameClaim') ?? 'email';
+    const defaultScope = usernameClaim === 'email' ? 'email' : 'profile';
     const scopes = at(entry, ['scopes']);
+
     return {
       url: text('issuer') ?? '',
       clientId: text('clientID') ?? '',
       usernameClaim,
-      groupsClaim,
+      groupsClaim: text('groupsClaim'),
       prefix: prefixOf(entry),
-      scopes: scopes ? asStrings(scopes) : usernameClaim === 'email' ? ['email'] : ['profile'],
+      scopes: scopes ? asStrings(scopes) : [defaultScope],
       ca: cas.get(text('caFile') ?? ''),
     };
   });
@@ -59,6 +61,12 @@ export function* checkAccess(spec: Tree): Generator<Diagnostic> {
     if (reserved) yield errorAt(name, `names that start with "${reserved}" are reserved`);
   }
 
+  yield* checkDuplicateIssuers(issuers);
+  yield* checkScopes(issuers);
+  if (!hasOwnLogins(spec)) yield* checkAdmins(spec, issuers);
+}
+
+function* checkDuplicateIssuers(issuers: readonly Tree[]): Generator<Diagnostic> {
   const urlOf = (entry: Tree) => asText(at(entry, ['issuer']));
   const withUrl = issuers.filter(urlOf);
   for (const [i, entry] of withUrl.entries()) {
@@ -71,9 +79,6 @@ export function* checkAccess(spec: Tree): Generator<Diagnostic> {
         'set a different prefix',
       );
   }
-
-  yield* checkScopes(issuers);
-  if (!hasOwnLogins(spec)) yield* checkAdmins(spec, issuers);
 }
 
 /** The scopes that request the usual claims for user names (OpenID Connect Core 1.0, section 5.4). */
@@ -84,7 +89,8 @@ const SCOPE_OF: ReadonlyMap<string, string> = new Map([
 
 function* checkScopes(issuers: readonly Tree[]): Generator<Diagnostic> {
   for (const entry of issuers) {
-    const [scopes, claim = 'email'] = [at(entry, ['scopes']), asText(at(entry, ['usernameClaim']))];
+    const scopes = at(entry, ['scopes']);
+    const claim = asText(at(entry, ['usernameClaim'])) ?? 'email';
     const scope = SCOPE_OF.get(claim);
     if (!scopes || !scope || asStrings(scopes).includes(scope)) continue;
 
@@ -106,15 +112,23 @@ const isBuiltIn = ({ origin }: Tree) => origin.kind === 'profile' && origin.prof
 
 /** `bootstrap kubeconfig --admin` issues certificates without a group and without a prefix; all other admins need an issuer. */
 function* checkAdmins(spec: Tree, issuers: readonly Tree[]): Generator<Diagnostic> {
-  for (const kind of ['user', 'group']) {
-    for (const admin of asList(at(spec, ['access', 'admins', `${kind}s`]))) {
-      const name = asText(admin) ?? '';
-      if (!name || RESERVED.test(name) || (kind === 'user' && !name.includes(':'))) continue;
-      const issuer = issuers.find((entry) => name.startsWith(prefixOf(entry)));
-      if (issuer && (kind === 'user' || at(issuer, ['groupsClaim']))) continue;
-      const prefixes = oneOf(issuers.map((entry) => `"${prefixOf(entry)}"`));
-      const start = prefixes ? `start it with ${prefixes}` : 'add its issuer to spec.access.oidc';
-      yield warningAt(admin, `no login has this ${kind}`, issuer ? `set groupsClaim in ${issuer.path}` : start);
-    }
+  for (const user of asList(at(spec, ['access', 'admins', 'users']))) {
+    const hasPrefix = asText(user)?.includes(':');
+    if (hasPrefix) yield* checkAdmin(user, 'user', issuers);
+  }
+  for (const group of asList(at(spec, ['access', 'admins', 'groups']))) yield* checkAdmin(group, 'group', issuers);
+}
+
+function* checkAdmin(admin: Tree, kind: 'user' | 'group', issuers: readonly Tree[]): Generator<Diagnostic> {
+  const name = asText(admin);
+  if (!name || RESERVED.test(name)) return;
+
+  const message = `no login has this ${kind}`;
+  const issuer = issuers.find((entry) => name.startsWith(prefixOf(entry)));
+  if (!issuer) {
+    const prefixes = oneOf(issuers.map((entry) => `"${prefixOf(entry)}"`));
+    yield warningAt(admin, message, prefixes ? `start it with ${prefixes}` : 'add its issuer to spec.access.oidc');
+  } else if (kind === 'group' && !at(issuer, ['groupsClaim'])) {
+    yield warningAt(admin, message, `set groupsClaim in ${issuer.path}`);
   }
 }

@@ -7,8 +7,9 @@ export const USR_CA_CERT_DIRS: readonly string[] = ['/usr/share/ca-certificates'
 
 /**
  * The value of `spec.hostCACertDirs`. Fedora CoreOS and Flatcar do not have Debian's directories below /usr and cannot create them, so
- * a pod that mounts them does not start there. They are added if the cluster file refers to a file in them, or to a possible link
- * to such a file on machines with a package manager, whose /usr is writable.
+ * a pod that mounts them does not start there. They are added only in two cases:
+ * - The cluster file refers to a file in them.
+ * - It refers to a possible link to such a file, and the machines have a package manager, so their /usr is writable.
  */
 export function hostCACertDirs(spec: MapTree, contents: SpecContents): readonly string[] {
   const tree = at(spec, ['hostCACertDirs']);

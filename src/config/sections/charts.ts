@@ -51,15 +51,7 @@ export const chartName = ({ chart }: Pick<Chart, 'chart'>): string =>
 
 /** Cilium first, if it is the network plugin. */
 export function buildCharts(spec: Tree): readonly Chart[] {
-  const cilium =
-    asText(at(spec, ['networking', 'plugin'])) === 'cilium' ? at(spec, ['networking', 'cilium']) : undefined;
-  const source = at(cilium, ['chart']) ? {} : { chart: 'oci://quay.io/cilium/charts/cilium' };
-  const defaults = fromJson(
-    { name: 'cilium', namespace: 'kube-system', ...source },
-    cilium?.path ?? '',
-    (cilium ?? spec).origin,
-  );
-  const plugin = cilium && mergeTrees(defaults, cilium);
+  const plugin = ciliumEntry(spec);
 
   return [...(plugin ? [plugin] : []), ...asList(at(spec, ['charts']))].map((entry) => {
     const text = (field: string) => asText(at(entry, [field])) ?? '';
@@ -78,6 +70,16 @@ export function buildCharts(spec: Tree): readonly Chart[] {
       at: entry,
     };
   });
+}
+
+/** `spec.networking.cilium` in the form of an entry of `spec.charts`. */
+function ciliumEntry(spec: Tree): Tree | undefined {
+  const cilium = at(spec, ['networking', 'cilium']);
+  if (!cilium || asText(at(spec, ['networking', 'plugin'])) !== 'cilium') return undefined;
+
+  const source = at(cilium, ['chart']) ? {} : { chart: 'oci://quay.io/cilium/charts/cilium' };
+  const defaults = fromJson({ name: 'cilium', namespace: 'kube-system', ...source }, cilium.path, cilium.origin);
+  return mergeTrees(defaults, cilium);
 }
 
 /** Gives the plain scalars below `values` the meaning that they have in a values file. */
@@ -102,51 +104,58 @@ const helmValue = ({ value, inYaml11 = value, source }: ScalarTree) =>
  * @param installed the values of the release
  */
 export function reinterpretedValues(chart: Pick<Chart, 'at' | 'values'>, installed: Json): readonly Diagnostic[] {
-  const visit = (
-    tree: Tree | undefined,
-    before: readonly (Json | undefined)[],
-    next: Json | undefined,
-  ): readonly Diagnostic[] => {
-    if (!tree) return [];
-    if (tree.kind === 'map')
-      return [...tree.entries].flatMap(([key, child]) =>
-        visit(
-          child,
-          before.map((each) => below(each, key)),
-          below(next, key),
-        ),
-      );
-    if (tree.kind !== 'scalar')
-      return itemsOf(tree).flatMap((child, i) => {
-        // an item may have moved, so only a different name rules it out
-        const item = below(next, i);
-        const namesakes = before
-          .flatMap((list) => listAt(list))
-          .filter((each) => textAt(each, 'name') === textAt(item, 'name'));
-        return visit(child, namesakes, item);
-      });
-    const now = tree.inYaml12;
-    if (now === undefined || !before.includes(now) || now === next || next !== tree.value) return [];
-    const { source } = tree;
-    if (typeof next === 'boolean')
-      return [
-        errorAt(
-          tree,
-          `the installed release has the text "${source}", but Helm reads ${source} as ${next}`,
-          `write "${source}" to keep the release as it is, or ${next} to change it`,
-        ),
-      ];
-    const [has, keep] =
-      typeof now === 'string' ? ['text', 'put it in quotes'] : ['decimal number', 'remove leading zeros'];
-    return [
-      errorAt(
-        tree,
-        `the installed release has this as a ${has}, but Helm reads it as a different value`,
-        `${keep} to keep the release as it is, or write the decimal number that you mean`,
-      ),
-    ];
-  };
-  return visit(at(chart.at, ['values']), [installed], chart.values);
+  const values = at(chart.at, ['values']);
+  return values ? findReinterpreted(values, [installed], chart.values) : [];
+}
+
+/**
+ * @param installed the values of the release that may correspond to `tree`
+ * @param next the value that Helm will get
+ */
+function findReinterpreted(
+  tree: Tree,
+  installed: readonly (Json | undefined)[],
+  next: Json | undefined,
+): readonly Diagnostic[] {
+  if (tree.kind === 'map') {
+    return [...tree.entries].flatMap(([key, child]) => {
+      const fields = installed.map((each) => below(each, key));
+      return findReinterpreted(child, fields, below(next, key));
+    });
+  }
+
+  if (tree.kind === 'list') {
+    return tree.items.flatMap((child, i) => {
+      // an item may have moved, so only a different name rules it out
+      const item = below(next, i);
+      const namesakes = installed
+        .flatMap((list) => listAt(list))
+        .filter((each) => textAt(each, 'name') === textAt(item, 'name'));
+      return findReinterpreted(child, namesakes, item);
+    });
+  }
+
+  const { inYaml12 } = tree;
+  const hasOldMeaning = inYaml12 !== undefined && installed.includes(inYaml12);
+  const getsNewMeaning = next === tree.value && next !== inYaml12;
+  return hasOldMeaning && getsNewMeaning ? [reportReinterpreted(tree)] : [];
+}
+
+function reportReinterpreted(tree: ScalarTree): Diagnostic {
+  const { source, value, inYaml12 } = tree;
+  if (typeof value === 'boolean') {
+    const message = `the installed release has the text "${source}", but Helm reads ${source} as ${value}`;
+    return errorAt(tree, message, `write "${source}" to keep the release as it is, or ${value} to change it`);
+  }
+
+  const wasText = typeof inYaml12 === 'string';
+  const has = wasText ? 'text' : 'decimal number';
+  const keep = wasText ? 'put it in quotes' : 'remove leading zeros';
+  return errorAt(
+    tree,
+    `the installed release has this as a ${has}, but Helm reads it as a different value`,
+    `${keep} to keep the release as it is, or write the decimal number that you mean`,
+  );
 }
 
 /** Numbers are not quoted in the message, because they may be passwords. */
@@ -178,20 +187,36 @@ export function* checkCharts(spec: Tree): Generator<Diagnostic> {
   if (cilium && asText(plugin) !== 'cilium') yield errorAt(cilium, 'has no effect', 'set `plugin: cilium`');
 
   const charts = buildCharts(spec);
-  for (const each of charts) {
-    const { chart, repository, release, namespace } = each;
-    const field = (name: string) => locate(each.at, [name]);
-    const isName = chart !== '' && !isArchive(chart) && !chart.startsWith('oci://');
-    if (isName && !repository) yield errorAt(field('chart'), 'needs "repository", the URL of its Helm repository');
-    if (repository && !isName) yield errorAt(field('repository'), 'has no effect with an archive or an oci:// URL');
-    if (release.length > MAX_RELEASE_LENGTH && isDnsLabel(release))
-      yield errorAt(field('name'), `is longer than the ${MAX_RELEASE_LENGTH} characters that Helm allows`);
-    const first = charts.find((other) => other.release === release && other.namespace === namespace);
-    if (first !== each) yield errorAt(field('name'), `${first?.at.path} is also the release ${namespace}/${release}`);
-    const values = at(each.at, ['values']);
-    if (values) yield* checkValues(values);
-    for (const file of each.valuesFiles)
-      if (/^(?!charts\/).*\.age$/.test(asText(file) ?? ''))
-        yield errorAt(file, 'an encrypted file must be in charts/, where `bootstrap pki rekey` finds it');
+  for (const chart of charts) {
+    yield* checkSource(chart);
+    yield* checkRelease(chart, charts);
+    yield* checkChartValues(chart);
+  }
+}
+
+function* checkSource({ chart, repository, at: entry }: Chart): Generator<Diagnostic> {
+  const field = (name: string) => locate(entry, [name]);
+  const isName = chart !== '' && !isArchive(chart) && !chart.startsWith('oci://');
+  if (isName && !repository) yield errorAt(field('chart'), 'needs "repository", the URL of its Helm repository');
+  if (repository && !isName) yield errorAt(field('repository'), 'has no effect with an archive or an oci:// URL');
+}
+
+function* checkRelease(chart: Chart, charts: readonly Chart[]): Generator<Diagnostic> {
+  const { release, namespace } = chart;
+  const place = locate(chart.at, ['name']);
+  if (release.length > MAX_RELEASE_LENGTH && isDnsLabel(release))
+    yield errorAt(place, `is longer than the ${MAX_RELEASE_LENGTH} characters that Helm allows`);
+
+  const first = charts.find((other) => other.release === release && other.namespace === namespace);
+  if (first !== chart) yield errorAt(place, `${first?.at.path} is also the release ${namespace}/${release}`);
+}
+
+function* checkChartValues(chart: Chart): Generator<Diagnostic> {
+  const values = at(chart.at, ['values']);
+  if (values) yield* checkValues(values);
+
+  for (const file of chart.valuesFiles) {
+    if (/^(?!charts\/).*\.age$/.test(asText(file) ?? ''))
+      yield errorAt(file, 'an encrypted file must be in charts/, where `bootstrap pki rekey` finds it');
   }
 }

@@ -35,7 +35,7 @@ export function buildRegistries(spec: Tree, cas: ReadonlyMap<string, string>): R
 
   const older = entriesOf(at(spec, ['registryMirrors']));
   const mirrors = groupByKey([
-    ...targets.flatMap(({ name, url, place }) => (url === name ? [] : [[name, place] as const])),
+    ...targets.filter(({ name, url }) => url !== name).map(({ name, place }) => [name, place] as const),
     ...older.map(([name, repository]) => [name, (asText(repository) ?? '').replace('/', '/v2/')] as const),
   ]);
   return { mirrors, hosts: new Map(hosts) };
@@ -67,8 +67,13 @@ function settingsOf(targets: ReturnType<typeof targetsOf>, host: string) {
   };
 }
 
-/** containerd has one CA, login and protocol for each host. */
 export function* checkRegistries(spec: Tree): Generator<Diagnostic> {
+  yield* checkHosts(spec);
+  yield* checkApiServerProxy(spec);
+}
+
+/** containerd has one CA, login and protocol for each host. */
+function* checkHosts(spec: Tree): Generator<Diagnostic> {
   const targets = targetsOf(spec);
   for (const { entry, host, url } of targets) {
     const { first, isPlain } = settingsOf(targets, host);
@@ -78,16 +83,20 @@ export function* checkRegistries(spec: Tree): Generator<Diagnostic> {
         yield errorAt(own, `${host} already has ${first(field)?.path}`, 'use the same value, or set it only once');
     }
 
+    if (!isPlain) continue;
     const secure = url.startsWith('https:') ? entry : at(entry, ['caFile']);
     const login = at(entry, ['credentials']);
-    if (isPlain && secure)
-      yield errorAt(secure, `${host} is used both with plain HTTP and with TLS`, 'choose one of them');
-    if (isPlain && login) yield warningAt(login, `the password is sent to ${host} without encryption`);
+    if (secure) yield errorAt(secure, `${host} is used both with plain HTTP and with TLS`, 'choose one of them');
+    if (login) yield warningAt(login, `the password is sent to ${host} without encryption`);
   }
+}
 
+function* checkApiServerProxy(spec: Tree): Generator<Diagnostic> {
   const names = asList(at(spec, ['apiServer', 'extraEnvs'])).flatMap((each) => at(each, ['name']) ?? []);
   const named = (pattern: RegExp) => names.find((name) => pattern.test(asText(name) ?? ''));
-  const proxy = named(/^no_proxy$/i) ? undefined : named(/^https?_proxy$/i);
+  if (named(/^no_proxy$/i)) return;
+
+  const proxy = named(/^https?_proxy$/i);
   if (proxy) yield warningAt(proxy, 'without NO_PROXY, kubelets and webhooks are called through the proxy', 'add it');
 }
 
