@@ -88,6 +88,7 @@ await build({
   entryPoints: [join(root, 'src/cli/entry/bootstrap.ts')],
   outfile: join(outdir, 'bootstrap.cjs'),
 });
+
 const metafiles: Metafile[] = [];
 for (const [name, { source }] of Object.entries(APART)) {
   const { metafile } = await build({
@@ -105,6 +106,7 @@ for (const [name, { source }] of Object.entries(APART)) {
   });
   if (metafile) metafiles.push(metafile);
 }
+
 writeLicences(root, outdir, metafiles);
 await writeCodeCache(outdir);
 await chmod(join(outdir, 'bootstrap.cjs'), 0o755);

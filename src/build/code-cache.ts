@@ -10,16 +10,19 @@ type Bundle = typeof import('../cli/main.ts') & Pick<typeof import('../machines/
 export async function writeCodeCache(outdir: string): Promise<void> {
   const loaded = loadScript(join(outdir, 'main.cjs'), '');
   const { main, startProgram } = loaded.exports() as Bundle;
+
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-build-'));
   const quiet = silence();
   try {
     const nodes = [1, 2, 3].flatMap((i) => ['--node', `cp${i}=10.0.0.1${i}`]);
     await main(['init', '--dir', dir, '--profile', 'ha', '--endpoint', 'api.example.com', ...nodes]);
     if (process.exitCode) throw new Error(`the built program does not work:\n${quiet.said()}`);
+
     await main(['render', '--dir', dir]);
     await main(['config', 'validate', '--dir', dir]);
     // compiles zx, which every command with a connection uses
     await once(await startProgram(['true']), 'close');
+
     writeFileSync(join(outdir, cacheName()), loaded.script.createCachedData());
   } finally {
     quiet.end();
@@ -37,6 +40,7 @@ function silence(): { said(): string; end(): void } {
       return true;
     };
   }
+
   return {
     said: () => said.join(''),
     end: () => {

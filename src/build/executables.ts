@@ -49,14 +49,18 @@ const cacheIn = (root: string): string => join(root, 'node_modules/.cache/releas
 function nodeFor(platform: string, root: string): string {
   const wanted = PACKAGES[platform];
   if (wanted === undefined) throw new Error(`executables can only be built on ${Object.keys(PACKAGES).join(', ')}`);
+
   const dir = join(cacheIn(root), wanted.node);
   const node = join(dir, 'package/bin/node');
   if (existsSync(node)) return node;
+
   mkdirSync(dir, { recursive: true });
   execFileSync('npm', ['pack', '--silent', '--pack-destination', dir, wanted.node], { stdio: 'ignore' });
+
   const archive = join(dir, `${wanted.node.replace('@', '-')}.tgz`);
   const checksum = createHash('sha512').update(readFileSync(archive)).digest('base64');
   if (checksum !== wanted.checksum) throw new Error(`${archive}: has the SHA-512 ${checksum}, not ${wanted.checksum}`);
+
   execFileSync('tar', ['-xzf', archive, '-C', dir, 'package/LICENSE', 'package/bin/node']);
   return node;
 }
@@ -93,6 +97,7 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
     banner: { js: 'const packageDist=process.execPath+"/dist";' },
     define: { __dirname: 'packageDist' },
   });
+
   const folders = ['dist', 'profiles', 'templates'];
   const files = folders.flatMap((folder) =>
     readdirSync(join(root, folder), { recursive: true, withFileTypes: true })
@@ -103,10 +108,12 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
   const list = join(cache, 'files.json');
   writeFileSync(list, JSON.stringify(names));
   const assets = { ...Object.fromEntries(names.map((name) => [name, join(root, name)])), 'files.json': list };
+
   const host = `${process.platform}-${process.arch}`;
   const node = nodeFor(host, root);
   const compiled = join(cache, 'main.cache');
   await writeCompiled(root, node, compiled);
+
   /** The data of an executable, in the format of all Node.js 24. Only the one for this platform gets the compiled code. */
   const blobFor = (platform: string): string => {
     const output = join(cache, `${platform}.blob`);
@@ -117,11 +124,13 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
     execFileSync(node, ['--experimental-sea-config', `${output}.json`], { cwd: cache, stdio: 'pipe' });
     return output;
   };
+
   const paths = new Map(Object.keys(PACKAGES).map((platform) => [platform, join(out, `bootstrap-${platform}`)]));
   for (const [platform, path] of paths) {
     const isForMac = platform.startsWith('darwin');
     const runtime = readFileSync(nodeFor(platform, root));
     writeFileSync(path, isForMac ? withoutSignature(runtime) : runtime, { mode: 0o755 });
+
     const fuse = ['--sentinel-fuse', SENTINEL, '--macho-segment-name', 'NODE_SEA'];
     const postject = join(root, 'node_modules/postject/dist/cli.js');
     execFileSync(process.execPath, [postject, path, 'NODE_SEA_BLOB', blobFor(platform), ...fuse], { stdio: 'pipe' });

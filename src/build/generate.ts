@@ -26,6 +26,7 @@ async function writeValidators(file: string, schemas: readonly object[], exports
     inlineRefs: false,
     code: { source: true, esm: true, lines: true },
   });
+
   const standalone = typeof standaloneCode === 'function' ? standaloneCode : standaloneCode.default;
   const result = await build({
     stdin: { contents: standalone(ajv, exports), resolveDir: root, loader: 'js' },
@@ -35,11 +36,13 @@ async function writeValidators(file: string, schemas: readonly object[], exports
     write: false,
     legalComments: 'none',
   });
+
   const code = result.outputFiles[0]?.text ?? '';
   await writeFile(join(out, file), `// @ts-nocheck\n${code}`);
 }
 
 await mkdir(out, { recursive: true });
+
 const schema = async (path: string) => JSON.parse(await readFile(join(root, path), 'utf8')) as { readonly $id: string };
 const cluster = await schema('src/config/cluster.schema.json');
 await writeValidators('validate-cluster.ts', [cluster], {
@@ -49,11 +52,14 @@ await writeValidators('validate-cluster.ts', [cluster], {
 await writeValidators('validate-plan.ts', [await schema('src/rollout/plan/plan.schema.json')], {
   validatePlan: 'plan',
 });
+
 await compileTemplates(root, out);
 await writeHistories(root, out);
+
 // as a string, so that only commands that need the data parse it
 const documents = JSON.stringify(await schema('src/kubernetes/data/documents.json'));
 await writeFile(join(out, 'documents.ts'), `export const DOCUMENTS = ${JSON.stringify(documents)};\n`);
+
 // imported last, because the program needs the files generated above
 const { writeHelp } = await import('./help.ts');
 await writeHelp(out);

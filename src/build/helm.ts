@@ -29,12 +29,14 @@ export async function helmLayer(architecture: keyof typeof PACKAGES): Promise<Bu
     // an empty cache, so that the files come from the package that is checked
     const env = { ...process.env, CONDA_PKGS_DIRS: join(dir, 'cache') };
     if (spawnSync('micromamba', args, { env, stdio: ['ignore', 'ignore', 'inherit'] }).status !== 0) return undefined;
+
     const records = join(dir, 'env/conda-meta');
     const record = readdirSync(records).find((name) => name.startsWith('kubernetes-helm-')) ?? '';
     const unpacked: string = JSON.parse(readFileSync(join(records, record), 'utf8')).extracted_package_dir;
     const found = sha256(readFileSync(`${unpacked}.conda`));
     if (checksum && found !== checksum)
       throw new Error(`Helm for ${platform} has the SHA-256 ${found}, not ${checksum}`);
+
     const modules = join(unpacked, 'info/licenses/license-files');
     const licences = readdirSync(modules, { recursive: true, encoding: 'utf8' })
       .filter((path) => statSync(join(modules, path)).isFile())

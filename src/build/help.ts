@@ -20,12 +20,14 @@ export async function writeHelp(out: string): Promise<void> {
     });
     command.outputHelp();
     texts[path] = text;
+
     for (const below of command.commands) visit(below, path ? `${path} ${below.name()}` : below.name());
   };
   visit(
     program(() => undefined),
     '',
   );
+
   const head =
     '/** `config show` → its --help output at 80 columns. */\nexport const HELP: Readonly<Record<string, string>> =';
   await writeFile(join(out, 'help.ts'), `${head} ${JSON.stringify(texts, undefined, 2)};\n`);

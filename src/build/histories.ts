@@ -28,6 +28,7 @@ export async function writeHistories(root: string, out: string): Promise<void> {
     const { version: _, ...tables } = (await read(name)) as Tables;
     return { minor, tables, isWhole: true };
   };
+
   const known: readonly number[] = KNOWN_MINORS.filter((minor) => existsSync(pathOf(`1.${minor}`)));
   const notes = (await read('release-notes')) as Readonly<Record<string, Tables>>;
   const kubernetes = [
@@ -37,6 +38,7 @@ export async function writeHistories(root: string, out: string): Promise<void> {
       // a table replaces the release notes, except the oldest one, which cannot show what was removed
       .filter(({ minor }) => !known.slice(1).includes(minor)),
   ];
+
   await writeFile(join(out, 'measured.ts'), `export const NEWEST_MEASURED_MINOR = ${Math.max(...known)};\n`);
   const etcd = await Promise.all(ETCD_MINORS.map((minor) => whole(`etcd-${minor}`, Number(minor.slice(2)))));
   const { kubeletConfiguration, ...others } = historiesOf(kubernetes);
@@ -59,6 +61,7 @@ function historiesOf(steps: readonly Step[]): Readonly<Record<string, Readonly<R
       }
     }
   }
+
   const first = Math.min(...steps.filter(({ isWhole }) => isWhole).map(({ minor }) => minor));
   const shorten = (history: History) => (Object.keys(history).length === 1 ? (history[first] ?? history) : history);
   return mapValues(found, (histories) => mapValues(histories, shorten));

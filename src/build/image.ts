@@ -51,6 +51,7 @@ export function ociArchive(
     blobs.set(`blobs/sha256/${hash}`, blob);
     return { mediaType: `${OCI}.${type}`, digest: `sha256:${hash}`, size: blob.length };
   };
+
   const manifests = [...images].map(([architecture, layers]) => {
     const config = add('config.v1+json', {
       created,
@@ -63,6 +64,7 @@ export function ociArchive(
     const described = add('manifest.v1+json', { schemaVersion: 2, mediaType: `${OCI}.manifest.v1+json`, ...manifest });
     return { ...described, platform: { architecture, os: 'linux' } };
   });
+
   const index = add('index.v1+json', { schemaVersion: 2, mediaType: `${OCI}.index.v1+json`, manifests });
   const named = { ...index, annotations: { 'org.opencontainers.image.ref.name': version } };
   const files = new Map([

@@ -11,6 +11,7 @@ export function writeLicences(root: string, outdir: string, metafiles: readonly 
     ...bundled,
     ...generated.flatMap((path) => readFileSync(path, 'utf8').match(/^\/\/ \S*node_modules\/\S+$/gm) ?? []),
   ];
+
   const names = inputs.flatMap((path) => /.*node_modules\/((?:@[^/]+\/)?[^/]+)\//.exec(path)?.[1] ?? []);
   const texts = [...new Set(names)].sort().map((name) => {
     const dir = join(root, 'node_modules', name);
@@ -18,11 +19,13 @@ export function writeLicences(root: string, outdir: string, metafiles: readonly 
       readonly version: string;
       readonly license?: string;
     };
+
     const file = readdirSync(dir).find((each) => /^licen[cs]e/i.test(each));
     // zx bundles other packages
     const within = join(dir, 'build/3rd-party-licenses');
     const files = [...(file ? [join(dir, file)] : []), ...(existsSync(within) ? [within] : [])];
     return `${name} ${version} (${license})\n\n${files.map((each) => readFileSync(each, 'utf8').trim()).join('\n\n')}\n`;
   });
+
   writeFileSync(join(outdir, 'LICENCES.txt'), texts.join(`\n${'-'.repeat(72)}\n\n`));
 }

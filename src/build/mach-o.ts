@@ -23,6 +23,7 @@ function loadCommands(program: Buffer) {
     if (command === CODE_SIGNATURE) signature = at;
     at += program.readUInt32LE(at + 4);
   }
+
   const segment = (name: string): number => {
     const found = segments.get(name);
     if (found === undefined) throw new Error(`not a program for macOS: it has no segment ${name}`);
@@ -46,6 +47,7 @@ export function withoutSignature(signed: Buffer): Buffer {
   const { link, signature, end } = loadCommands(program);
   if (signature === undefined) return program;
   if (signature + COMMAND_BYTES !== end) throw new Error('the signature is not the last load command');
+
   const start = program.readUInt32LE(signature + 8);
   program.fill(0, signature, end);
   resize(program, link, -1, start);

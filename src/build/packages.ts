@@ -9,6 +9,7 @@ export type Installed = Readonly<Record<string, Buffer | string | { readonly lin
 export async function installedLayer(files: Installed): Promise<Buffer> {
   const above = (path: string): readonly string[] => (path === '.' ? [] : [...above(dirname(path)), path]);
   const folders = new Set(Object.keys(files).flatMap((path) => above(dirname(path))));
+
   const owner = { uid: 0, gid: 0 };
   const entries: readonly TarEntry[] = [
     ...[...folders].map((path) => ({
@@ -18,6 +19,7 @@ export async function installedLayer(files: Installed): Promise<Buffer> {
       const name = `./${path}`;
       if (typeof content === 'object' && 'link' in content)
         return { header: { ...owner, name, type: 'symlink', size: 0, mode: 0o777, linkname: content.link } };
+
       const body = Buffer.from(content);
       return { header: { ...owner, name, size: body.length, mode: path.startsWith('usr/bin/') ? 0o755 : 0o644 }, body };
     }),
@@ -36,6 +38,7 @@ export async function debianPackage(control: Readonly<Record<string, string>>, f
     }),
     'data.tar.gz': await installedLayer(files),
   };
+
   const parts = Object.entries(members).flatMap(([name, content]) => [
     Buffer.from(`${name.padEnd(16)}0           0     0     100644  ${String(content.length).padEnd(10)}\`\n`),
     content,

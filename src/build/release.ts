@@ -62,6 +62,7 @@ const shared = {
   [`usr/share/doc/${name}/copyright`]: readFileSync(join(out, 'LICENCES.txt')),
   ...Object.fromEntries(Object.entries(pages).map(([page, text]) => [`usr/share/man/man1/${page}.gz`, gzipSync(text)])),
 };
+
 const images = new Map<string, readonly Buffer[]>();
 const hasDebian = spawnSync('mmdebstrap', ['--version']).status === 0;
 let hasHelm = false;
@@ -71,6 +72,7 @@ for (const [platform, architecture] of [
 ] as const) {
   const executable = executables.get(platform);
   if (executable === undefined) continue;
+
   const control = {
     Package: name,
     Version: version,
@@ -84,6 +86,7 @@ for (const [platform, architecture] of [
   };
   const files: Installed = { 'usr/bin/bootstrap': readFileSync(executable), ...shared };
   write(`${name}_${version}_${architecture}.deb`, await debianPackage(control, files));
+
   const helm = await helmLayer(architecture);
   if (helm === undefined) {
     console.warn(
@@ -93,6 +96,7 @@ for (const [platform, architecture] of [
   }
   hasHelm = true;
   write(`helm-${architecture}.tar.gz`, helm);
+
   if (hasDebian) {
     // ssh only runs for users with an entry
     const users = {
@@ -106,6 +110,7 @@ for (const [platform, architecture] of [
     ]);
   }
 }
+
 if (images.size) write(`${name}-${version}.oci.tar`, await ociArchive(images, { version, created: date }));
 else if (hasHelm) console.warn('no image was built: install mmdebstrap, or use release/Containerfile');
 

@@ -10,12 +10,14 @@ export async function manualPages(version: string, date: string): Promise<Readon
     Object.entries(HELP).map(([command, help]) => {
       const name = ['bootstrap', ...command.split(' ').filter(Boolean)].join('-');
       const [usage = '', description = '', ...sections] = help.trimEnd().split('\n\n');
+
       const text = (lines: string) =>
         lines
           .replaceAll('\\', '\\e')
           .replaceAll('-', '\\-')
           .replace(/^(?=[.'])/gm, '\\&');
       const section = (title: string, lines: string) => `.SH ${title.toUpperCase()}\n.nf\n${text(lines)}\n.fi\n`;
+
       const page = [
         `.TH ${name.toUpperCase()} 1 "${date}" "bootstrap ${version}"\n`,
         `.SH NAME\n${text(name)} \\- ${text(description.replaceAll(/\s+/g, ' '))}\n`,
@@ -46,6 +48,7 @@ export function billOfMaterials(root: string, { nodes, debian, helm }: Included,
   const type = ['--sbom-format=spdx', '--sbom-type=application'];
   const all = execFileSync('npm', ['sbom', '--package-lock-only', ...type], { cwd: root, encoding: 'utf8' });
   const sbom = JSON.parse(all) as Sbom;
+
   const licences = readFileSync(join(root, 'dist/LICENCES.txt'), 'utf8');
   const bundled = licences.matchAll(/^(\S+) \S+ \(.+\)$/gm);
   const names = new Set([...bundled].map(([, name]) => name));
@@ -65,6 +68,7 @@ export function billOfMaterials(root: string, { nodes, debian, helm }: Included,
       ...(cpe ? [{ referenceCategory: 'SECURITY', referenceType: 'cpe23Type', referenceLocator: cpe }] : []),
     ],
   });
+
   // zx lists them with their author, repository and license
   const within = [...licences.matchAll(/^(\S+)@(\d\S*)\n {2}.*\n {2}.*\n {2}(\S+)$/gm)];
   const packages = [
@@ -90,12 +94,14 @@ export function billOfMaterials(root: string, { nodes, debian, helm }: Included,
       entry(name, version, `pkg:deb/debian/${name}@${encodeURIComponent(version)}?distro=debian-13`),
     ),
   ];
+
   const relationships = packages.slice(1).map(({ SPDXID }) => ({
     spdxElementId: own?.SPDXID,
     relatedSpdxElement: SPDXID,
     relationshipType: 'CONTAINS',
   }));
   const described = sbom.relationships.filter(({ spdxElementId }) => spdxElementId === 'SPDXRef-DOCUMENT');
+
   const document = {
     ...sbom,
     documentNamespace: `https://www.npmjs.com/package/${sbom.name.replace('@', '/v/')}`,

@@ -65,6 +65,7 @@ function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, made: Ma
   const { kubernetes, etcd } = data.histories;
   const takes: FlagNotes = data.takes;
   const instead: FlagNotes = data.instead;
+
   const programOf = (name: Component): Program =>
     name === 'etcd' ? { name, major: 3, minor: Number(etcdMinor.slice(2)) } : { name, major: 1, minor };
   const tableOf = (name: Component): FlagTable => {
@@ -72,22 +73,26 @@ function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, made: Ma
     const histories = name === 'etcd' ? etcd.etcd : kubernetes[name];
     return getOrCreate(made, programText(program), () => flagTable(program, histories, takes, instead));
   };
+
   const kubelet = programOf('kubelet');
   let tree: KubeletField | undefined;
   const fields = () => {
     tree ??= fieldTree(kubelet, data.kubeletFields, data.takes.kubeletConfiguration);
     return tree;
   };
+
   return {
     etcdMinor,
     withEtcd: (other) => makeCatalogue(data, minor, other, made),
     find: (component, name) => tableOf(component).flags.get(name),
     flags: (component) => [...tableOf(component).flags.values()],
+
     checkFlag(component, name, values, emulated) {
       const emulatedMinor = emulated && Math.max(emulated, OLDEST);
       const table = tableOf(component);
       const unknown = checkFlagName(table, name, () => COMPONENTS.map(tableOf));
       if (unknown) return [unknown];
+
       // those of the kubelet are checked together with the gates in its configuration; of older versions, the gates are unknown
       const hasGates = name === 'feature-gates' && component !== 'kubelet' && emulatedMinor === emulated;
       const gates = hasGates ? readGates(values) : new Map<string, boolean>();
@@ -100,6 +105,7 @@ function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, made: Ma
         ...checkGates(table.program, component === 'etcd' ? etcd : kubernetes, gates, emulatedMinor),
       ];
     },
+
     isGateOn(name, gate, gates, emulated = minor) {
       const histories = kubernetes.featureGates;
       const version = Math.max(emulated, OLDEST);
@@ -108,6 +114,7 @@ function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, made: Ma
       const last = fate.kind === 'removed' ? Number(fate.in.replace(/^.*\./, '')) - 1 : version;
       return isGateOn({ name, major: 1, minor: last }, histories, gates, gate) ?? false;
     },
+
     withKubeletFlags: (config, flags) => overrideFields(tableOf('kubelet'), fields(), config, flags),
     checkKubeletConfig: (config) => checkKubeletConfig(kubelet, fields(), kubernetes, config),
     canonicalKubeletConfig: (config) => canonicalKubeletConfig(fields(), config),

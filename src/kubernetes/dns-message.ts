@@ -20,8 +20,10 @@ export function readDnsResponse(message: Buffer) {
   try {
     if (!(message.readUInt8(2) & 0x80)) return undefined;
     const code = message.readUInt8(3) & 15;
+
     let at = HEADER_BYTES;
     for (let left = message.readUInt16BE(4); left > 0; left--) at = afterName(message, at) + 4;
+
     const addresses: string[] = [];
     for (let left = message.readUInt16BE(6); left > 0; left--) {
       at = afterName(message, at);
@@ -29,6 +31,7 @@ export function readDnsResponse(message: Buffer) {
       const length = message.readUInt16BE(at + 8);
       at += 10 + length;
       if (at > message.length) return undefined;
+
       const value = message.subarray(at - length, at).toString('hex');
       if (type === ADDRESS_TYPE[4] && length === 4) addresses.push(addressText(BigInt(`0x${value}`), 4));
       if (type === ADDRESS_TYPE[6] && length === 16) addresses.push(addressText(BigInt(`0x${value}`), 6));

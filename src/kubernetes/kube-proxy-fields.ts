@@ -50,6 +50,7 @@ export function checkKubeProxyConfig(config: JsonMap, minor: number): readonly F
   const limits = { ...LIMITS, ...(config['mode'] === 'nftables' && { 'nftables.masqueradeBit': '0..31' }) };
   const fields = fieldTree(version, Object.fromEntries(KUBE_PROXY_FIELDS), limits, 'KubeProxyConfiguration');
   const found = checkKubeletFields(fields, version.minor, [], config);
+
   if (config['mode'] !== 'ipvs' || minor < 35) return found;
   return [...found, { ...warning('"ipvs" is deprecated since Kubernetes 1.35', 'use nftables'), path: ['mode'] }];
 }

@@ -25,6 +25,7 @@ export const readAsset = (path: string): Buffer =>
 /** The names in a directory without subdirectories; empty if it does not exist. */
 export function listAssets(dir: string): readonly string[] {
   if (!isEmbedded(dir)) return existsSync(dir) ? readdirSync(dir) : [];
+
   const prefix = `${keyOf(dir)}/`;
   return embeddedKeys().flatMap((key) => (key.startsWith(prefix) ? [key.slice(prefix.length)] : []));
 }

@@ -60,6 +60,7 @@ export async function writeFilesAtomic(files: readonly AtomicFile[], { durable =
   // the same ending for all files saves time with many files
   const ending = temporaryEnding();
   const pending = files.map((file) => ({ ...file, temporary: temporaryPath(file.path, ending) }));
+
   let renamed = 0;
   try {
     await mapConcurrent(pending, (file) => writeTemporary(file, durable), OPEN_AT_ONCE);
@@ -71,6 +72,7 @@ export async function writeFilesAtomic(files: readonly AtomicFile[], { durable =
     const left = pending.slice(renamed).map(({ temporary }) => temporary);
     for (const temporary of left.filter((path) => existsSync(path))) rmSync(temporary, { force: true });
   }
+
   if (durable) await syncDirectories(files.map((file) => dirname(file.path)));
 }
 
@@ -90,9 +92,11 @@ export async function streamFileAtomic<T>(
   const temporary = temporaryPath(path);
   const failed = (error: unknown) => fail(path, error);
   const handle = await open(temporary, 'wx', mode).catch(failed);
+
   const remove = () => rmSync(temporary, { force: true });
   // the file can contain secrets and be large
   process.once('exit', remove);
+
   try {
     const result = await write((piece) => handle.appendFile(piece).catch(failed));
     await handle.chmod(mode).catch(failed);
@@ -120,6 +124,7 @@ export function removeStaleTemps(directory: string, idle = 0): void {
     if (systemErrorCode(error) === 'ENOENT') return;
     throw fileError(directory, 'read', error);
   }
+
   for (const path of names.filter(isTemporaryName).map((name) => join(directory, name))) {
     const written = idle && statSync(path, { throwIfNoEntry: false })?.mtimeMs;
     if (!written || Date.now() - written > idle * 1000) rmSync(path, { force: true });
@@ -144,6 +149,7 @@ export async function makeDirectory(path: string, mode: number): Promise<readonl
     }
     return found;
   });
+
   await syncDirectories(made.map((each) => dirname(each)));
   return made;
 }

@@ -82,12 +82,14 @@ class Reader {
     for (let line = this.#line; line?.indent === indent && isItem(line); line = this.#line) {
       const rest = line.text.slice(2);
       if (rest.startsWith(' ') || rest === '') throw new GiveUp();
+
       if (KEY.test(rest) || rest.startsWith('- ')) {
         // a block that starts on the line of its dash is parsed as if the dash were indentation
         this.#line = { indent: indent + 2, text: rest };
         items.push(this.#block(indent + 2));
       } else items.push(this.#scalar(rest, indent));
     }
+
     this.#mustEnd(indent);
     return items;
   }
@@ -100,6 +102,7 @@ class Reader {
       if (typeof key !== 'string' || entries.has(key) || (plain && WORD_WITH_MEANING.test(plain))) throw new GiveUp();
       entries.set(key, rest && !rest.startsWith('#') ? this.#scalar(rest, indent) : this.#belowKey(indent));
     }
+
     this.#mustEnd(indent);
     return mapOf(entries);
   }
@@ -122,20 +125,24 @@ class Reader {
   #scalar(source: string, parent: number): Json {
     const [, style, chomp = ''] = /^([|>])(-?)$/.exec(source) ?? [];
     if (style) return this.#literal(parent, style === '>', chomp === '-');
+
     if (source.startsWith("'")) {
       // quotes in the text are doubled, so the last line makes their number even
       const all = this.#folded(source, parent, (line, isOpen) => (line.split("'").length % 2 === 0) !== isOpen);
       if (!/^'(?:[^']|'')*'$/.test(all)) throw new GiveUp();
       return all.slice(1, -1).replaceAll("''", "'");
     }
+
     if (source.startsWith('"')) {
       const all = this.#folded(source, parent, (line, isOpen) => !CLOSED.test(isOpen ? `"${line}` : line));
       return json(all.replaceAll('\n', '\\n'));
     }
+
     if (/^[[{]/.test(source)) {
       this.#advance();
       return json(source);
     }
+
     if (/^[\]},#&*!|>%@`?]|^-(?: |$)/.test(source)) throw new GiveUp();
     const comment = source.search(/ +#/);
     if (comment > 0) this.#advance();
@@ -183,6 +190,7 @@ class Reader {
     // without a final line break, or with lines that are not folded, the rules are different
     if (!content || /\n +$/.test(all) || (this.#next === this.#lines.length && lines.at(-1))) throw new GiveUp();
     if (isFolded && /^[ \t]/m.test(content)) throw new GiveUp();
+
     this.#advance();
     return `${isFolded ? fold(content) : content}${isStripped ? '' : '\n'}`;
   }
@@ -214,6 +222,7 @@ function json(source: string): Json {
   } catch {
     throw new GiveUp();
   }
+
   if (typeof value === 'object' && flowValue(value) !== source && JSON.stringify(value) !== source) throw new GiveUp();
   return value;
 }

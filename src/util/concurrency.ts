@@ -2,6 +2,7 @@
 export function pause(ms: number, signal: AbortSignal | undefined): Promise<void> {
   return new Promise((resolve) => {
     if (signal?.aborted) return resolve();
+
     const done = () => {
       clearTimeout(timer);
       signal?.removeEventListener('abort', done);
@@ -24,6 +25,7 @@ export class Semaphore {
   async use<T>(work: () => Promise<T>): Promise<T> {
     if (this.#free > 0) this.#free--;
     else await new Promise<void>((resolve) => this.#waiting.push(resolve));
+
     try {
       return await work();
     } finally {
@@ -63,6 +65,7 @@ export async function mapConcurrent<T, R>(
       if (errors.length) return;
     }
   };
+
   await Promise.all(Array.from({ length: atOnce }, worker));
   if (errors.length) throw errors[0];
   return results;
@@ -85,6 +88,7 @@ export function batchRequests<T>(
     });
     return { all, answer };
   };
+
   return async (wanted) => {
     next ??= begin();
     for (const one of wanted) next.all.add(one);

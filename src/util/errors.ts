@@ -154,6 +154,7 @@ export function uniqueDiagnostics(diagnostics: readonly Diagnostic[]): readonly 
     const key = `${diagnostic.severity} ${describeDiagnostic(diagnostic)}`;
     if (!seen.has(key)) seen.set(key, diagnostic);
   }
+
   const place = (f: Diagnostic) => (f.at && 'place' in f.at.origin ? f.at.origin.place : undefined);
   return [...seen.values()].sort((a, b) => {
     const p = place(a);

@@ -30,6 +30,7 @@ export function convertFileError(error: unknown): unknown {
 function hintFor(path: string, code: string | undefined): string | undefined {
   if (code === 'EACCES' || code === 'EPERM') return ownerHint(path);
   if (code !== 'ENOTDIR' && code !== 'EEXIST') return undefined;
+
   const file = upwards(path).find(({ stat }) => !stat.isDirectory())?.path;
   return file && `this must be a directory: \`mv ${shellQuoted(file)} ${shellQuoted(`${file}.old`)}\` renames the file`;
 }
@@ -40,8 +41,10 @@ function ownerHint(path: string): string {
   const all = upwards(path);
   const mine = all.findIndex(({ stat }) => stat.uid === me);
   if (mine === 0) return `\`chmod u+rw ${shellQuoted(path)}\` gives you access`;
+
   const topmost = all[mine - 1]?.path;
   if (topmost === undefined) return 'run this as the user who owns the cluster directory';
+
   // other files of the cluster directory have the same owner
   const parent = dirname(topmost);
   const whole = existsSync(join(parent, 'pki')) ? parent : topmost;

@@ -64,6 +64,7 @@ export function sameJson(a: Json | undefined, b: Json | undefined): boolean {
   if (a === b) return true;
   if (isList(a) && isList(b)) return a.length === b.length && a.every((item, i) => sameJson(item, b[i]));
   if (!isMap(a) || !isMap(b)) return false;
+
   const keys = Object.keys(a);
   return (
     keys.length === Object.keys(b).length && keys.every((key) => Object.hasOwn(b, key) && sameJson(a[key], b[key]))
@@ -84,6 +85,7 @@ export function parseJson(text: string): Json | undefined {
   const quoted = quoteLongIntegers(text);
   const restored = (_: string, value: Json) =>
     typeof value === 'string' && /^\0-?\d+$/.test(value) ? exactInteger(BigInt(value.slice(1))) : value;
+
   try {
     return JSON.parse(quoted, quoted === text ? undefined : restored) as Json;
   } catch {

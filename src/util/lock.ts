@@ -89,6 +89,7 @@ function readHolder(path: string): Holder | undefined {
     // an unreadable lock of a different user, or a directory, must not be treated as an abandoned lock
     throw lockFileError(path, 'read', error);
   }
+
   try {
     const holder: unknown = JSON.parse(text);
     return holder !== null && typeof holder === 'object' && 'pid' in holder ? (holder as Holder) : undefined;
@@ -122,6 +123,7 @@ export function acquireLock(dir: string, command: string, now: Date): { release(
     command,
     since: now.toISOString(),
   };
+
   try {
     writeFileSync(own, `${JSON.stringify(holder)}\n`, { mode: 0o600 });
     for (let attempt = 0; attempt < 3; attempt++) {
@@ -179,6 +181,7 @@ export async function acquireLockInTurn(dir: string, command: string): Promise<{
       if (performance.now() - since > TURN_MS) throw error;
       awaited = holder;
     }
+
     await pause(POLLING_MS, undefined);
   }
 }
@@ -208,6 +211,7 @@ function renewByTimer(fd: number): () => void {
       // the next renewal may succeed
     }
   }, RENEWAL_MS).unref();
+
   return () => {
     clearInterval(timer);
     closeSync(fd);
@@ -241,6 +245,7 @@ function moveAway(path: string, dead: Holder | undefined): void {
     if (systemErrorCode(error) === 'ENOENT') return;
     throw error;
   }
+
   const found = readHolder(aside);
   if (found && (found.pid !== dead?.pid || found.since !== dead.since)) {
     try {
@@ -283,6 +288,7 @@ export function isRunning(pid: number, started = ''): boolean {
     // EPERM: it exists and belongs to a different user
     if (systemErrorCode(error) === 'ESRCH') return false;
   }
+
   const stat = readStat(pid);
   if (!stat) return true;
   return !hasEnded(stat) && (started === '' || started === stat[19]);

@@ -55,8 +55,10 @@ export function logFile(): string | undefined {
  */
 export function log(level: Exclude<LogLevel, 'off'>, text: string): void {
   if (!settings || LOG_LEVELS.indexOf(level) > LOG_LEVELS.indexOf(settings.level)) return;
+
   const line = `${`+${((performance.now() - began) / 1000).toFixed(3)}`.padStart(9)}  ${oneLine(text, MAX_LINE_LENGTH)}`;
   settings.live?.(line);
+
   try {
     file ??= settings.dir ? createFile(settings.dir, settings.command) : undefined;
     if (file) writeSync(file.descriptor, `${line}\n`);
@@ -85,6 +87,7 @@ export function timeline(): string {
   const column = (time: number) => Math.round(((time - began) / total) * BAR_COLUMNS);
   const shown = spans.filter(({ from, to }) => to - from >= Math.max(50, total / 100)).sort((a, b) => a.from - b.from);
   const seconds = (time: number) => (time / 1000).toFixed(1).padStart(6);
+
   const lines = shown.map(({ what, from, to }) => {
     const bar = ' '.repeat(column(from)) + '━'.repeat(Math.max(1, column(to) - column(from)));
     return `${seconds(from - began)} ${seconds(to - from)}  ${bar.padEnd(BAR_COLUMNS + 1)}  ${what}`;
@@ -99,6 +102,7 @@ export async function logAction<T>(what: string, act: () => Promise<T>, ended: (
     recordSpan(what, began);
     log('debug', `${what}: ${how} (${Math.round(performance.now() - began)} ms)`);
   };
+
   try {
     const result = await act();
     write(ended(result));
@@ -116,12 +120,14 @@ function createFile(dir: string, command: string): LogFile {
     // log files should not be committed if the cluster directory is in git
     appendFileSync(join(dir, '.gitignore'), '*\n');
   }
+
   const name = command.replaceAll(' ', '-');
   const own = new RegExp(`^\\d{8}T\\d{6}Z-\\d+-${name}\\.log$`);
   const old = readdirSync(dir)
     .filter((each) => own.test(each))
     .sort();
   for (const each of old.slice(0, Math.max(0, old.length - KEPT_FILES + 1))) rmSync(join(dir, each), { force: true });
+
   const now = new Date().toISOString();
   const path = join(dir, `${now.replaceAll(/[-:]|\.\d+/g, '')}-${process.pid}-${name}.log`);
   appendFileSync(path, `${now}  bootstrap ${command}\n`, { mode: 0o600 });

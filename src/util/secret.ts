@@ -65,8 +65,10 @@ export function withoutSecrets(text: string, secrets: readonly string[]): string
       for (const { index, 0: found } of text.matchAll(anyEscaping(line)))
         isHidden.fill(true, index, index + found.length);
   }
+
   for (let i = 0; i < text.length; i++)
     if (parts.has(text.slice(i, i + MIN_PART_LENGTH))) isHidden.fill(true, i, i + MIN_PART_LENGTH);
+
   return isHidden.map((hidden, i) => (hidden ? (isHidden[i - 1] ? '' : '[secret]') : text[i])).join('');
 }
 

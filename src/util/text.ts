@@ -104,6 +104,7 @@ function distance(a: string, b: string, limit: number): number {
       }
       row.push(cost);
     }
+
     if (Math.min(...row) >= limit) return limit;
     beforeLast = last;
     last = row;
@@ -118,6 +119,7 @@ export function nearest(name: string, candidates: Iterable<string>): string | un
   let bestDistance = Math.max(1, Math.floor(wanted.length / 3)) + 1;
   for (const candidate of candidates) {
     if (Math.abs(candidate.length - wanted.length) >= bestDistance) continue;
+
     const d = distance(wanted, candidate.toLowerCase(), bestDistance);
     if (d < bestDistance) [best, bestDistance] = [candidate, d];
   }

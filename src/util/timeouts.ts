@@ -17,6 +17,7 @@ export const timeoutFactor = (): number => givenFactor() ?? 1;
 /** @throws BootstrapError `usage` if the user has set an invalid factor */
 export function checkTimeoutFactor(): void {
   if (givenFactor() !== undefined) return;
+
   const given = `${FACTOR_VARIABLE}=${JSON.stringify(process.env[FACTOR_VARIABLE])}`;
   throw new BootstrapError('usage', `${given}: must be a whole number from 1 to ${LARGEST_FACTOR}`, {
     hint: 'for example, 5 makes all timeouts five times as long',

@@ -54,24 +54,29 @@ export async function waitFor<T extends Pending = string>(
 ): Promise<readonly T[]> {
   const { pauseMs, signal, watch } = options;
   const end = performance.now() + options.seconds * 1000;
+
   let said = '';
   let since = performance.now();
   const tell = (text: string) => {
     if (said) recordSpan(`waiting for ${said}`, since);
     [said, since] = [text, performance.now()];
   };
+
   const ended = new AbortController();
   let isWatching: (() => boolean) | undefined;
   let changed = new AbortController();
   const wake = () => changed.abort();
   signal.addEventListener('abort', wake);
+
   try {
     for (;;) {
       if (signal.aborted) throw new BootstrapError('failed', 'interrupted');
+
       changed = new AbortController();
       const began = performance.now();
       const seen = await look();
       if (seen.kind === 'good') return [];
+
       const texts = seen.pending.map(pendingText);
       const text = texts.join('\n');
       if (text !== said) {
@@ -82,12 +87,14 @@ export async function waitFor<T extends Pending = string>(
       }
       const now = performance.now();
       if (seen.kind === 'failed' || now >= end) return seen.pending;
+
       isWatching ??= watch?.(wake, ended.signal);
       const polling = Math.min(pauseMs ?? 1000, Math.max(FIRST_PAUSE_MS, (now - since) / 3));
       await pause(
         Math.min(pauseMs === undefined && isWatching?.() ? WATCHED_PAUSE_MS : polling, end - now),
         changed.signal,
       );
+
       // many changes must not keep the API server and the nodes busy with checks
       const rest = Math.min(polling, Math.max(SHORTEST_PAUSE_MS, now - began)) - (performance.now() - now);
       if (changed.signal.aborted && rest > 0) await pause(rest, signal);

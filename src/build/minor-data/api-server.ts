@@ -20,6 +20,7 @@ export async function askApiServer(programs: Programs, candidates: readonly stri
   const { privateKey } = generateKeyPairSync('ec', { namedCurve: 'P-256' });
   writeFileSync(join(work, 'sa.key'), privateKey.export({ type: 'sec1', format: 'pem' }));
   writeFileSync(join(work, 'tokens.csv'), `${token},admin,admin,system:masters\n`);
+
   const request = (path: string) =>
     new Promise<string>((resolve, reject) => {
       const ca = readFileSync(join(work, 'serving/apiserver.crt'));
@@ -39,6 +40,7 @@ export async function askApiServer(programs: Programs, candidates: readonly stri
     children.push(child);
     return run;
   }
+
   const etcd = start(
     existsSync(programs.path('etcd')) ? programs.path('etcd') : 'etcd',
     '--listen-client-urls=http://127.0.0.1:2379',
@@ -62,13 +64,16 @@ export async function askApiServer(programs: Programs, candidates: readonly stri
       '--feature-gates=AllAlpha=true,AllBeta=true',
       `--runtime-config=${['api/all', ...versions].map((version) => `${version}=true`).join()}`,
     );
+
     for (const end = Date.now() + 120_000; !server.hasExited && Date.now() < end; await delay(100)) {
       if (etcd.hasExited)
         throw new Error(`etcd does not run. Put it next to kube-apiserver or into PATH:\n${etcd.log.slice(-600)}`);
+
       // all groups are listed once this hook has finished
       const isReady = await request('/readyz/autoregister-completion').then(Boolean, () => false);
       if (isReady) return [...versions, ...expectAll(server.log, /Skipping API (\S+) because/g, 'empty APIs').flat()];
     }
+
     const [, version] = /group version (\S+) that has not been registered/.exec(server.log) ?? [];
     const groups = /unknown api groups ([\w.,-]+)/.exec(server.log)?.[1]?.split(',') ?? [];
     const rest = versions.filter((one) => one !== version && !groups.some((group) => one.startsWith(`${group}/`)));
@@ -81,6 +86,7 @@ export async function askApiServer(programs: Programs, candidates: readonly stri
     const served = listAt(parseJson(await request('/apis')), 'groups').flatMap((group) =>
       listAt(group, 'versions').map((version) => textAt(version, 'groupVersion')),
     );
+
     const apiVersions: Record<string, string> = { ...tableOf(decoded) };
     for (const version of ['v1', ...served]) {
       const list = parseJson(await request(version === 'v1' ? '/api/v1' : `/apis/${version}`));

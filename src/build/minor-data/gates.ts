@@ -23,11 +23,13 @@ export function featureGates(programs: Programs, help: string, metrics: string):
     /^kubernetes_feature_enabled\{name="(\w+)",stage="(\w*)"\} (\d)/gm,
     'the feature gates in the metrics',
   );
+
   const running = rows
     // gates of later versions
     .filter(([, stage]) => stage !== 'PRE_ALPHA')
     .map(([name, stage = '', on]) => [name, `${stage.toLowerCase() || 'GA'} ${on === '1' ? 'on' : 'off'}`]);
   const gates = Object.entries<string>({ ...Object.fromEntries(running), ...gatesInHelp(help) });
+
   const opposite = setting(gates.map(([name, state]) => [name, state.endsWith(' off')]));
   const errors = programs.validate('kube-apiserver', opposite);
   const locked = expectAll(errors, /cannot set feature gate (\w+) to \w+, feature is locked/g, 'locked gates').flat();
@@ -44,10 +46,12 @@ export function gateNeeds(programs: Programs, gates: Table, previous: Table) {
   const outputs = Array.from({ length: 2 * Math.ceil(Math.log2(free.length)) }, (_, run) =>
     programs.validate('kube-apiserver', setting(free.map((name, i) => [name, ((i >> (run >> 1)) & 1) === run % 2]))),
   );
+
   const pairsOf = (rows: readonly (readonly string[])[]) =>
     rows.flatMap(([gate = '', needs = '']) => needs.split(' ').map((need) => [gate, need] as const));
   const error = /(\w+) is enabled, but depends on features that are disabled: \[([\w ]+)\]/g;
   const found = pairsOf(expectAll(outputs.join('\n'), error, 'dependencies between gates'));
+
   const copied = pairsOf(Object.entries(previous)).filter(
     ([gate, need]) =>
       gates[gate] && gates[need] && (gates[gate].endsWith('off locked') || gates[need].endsWith('on locked')),

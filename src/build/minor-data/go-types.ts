@@ -36,11 +36,13 @@ export function goTypes(path: string) {
   for (let at = 0; at + 96 < memory.length; at += 8) {
     if (((memory[at + 23] ?? 0) & 31) === KIND.struct && [80, 96].includes(pointer(at + 56) - at)) structs.push(at);
   }
+
   // names are offsets from an address that stripped programs do not list: a type of the standard library reveals it
   const known = structs.find((struct) => fieldsOf(struct)[2]?.name === 'passwordSet');
   const knownName = memory.indexOf('\x0d*url.Userinfo') - 1;
   if (known === undefined || knownName < 0)
     throw new Error(`${path}: no Go types found. If Go has changed their format, update go-types.ts`);
+
   const names = knownName - memory.readInt32LE(known + 40);
   const nameOf = (type: number) => nameAt(memory, names + memory.readInt32LE(type + 40)).name.replace(/^\*/, '');
   const byName = groupByKey(structs.map((struct) => [nameOf(struct), struct] as const));
@@ -68,6 +70,7 @@ export function goTypes(path: string) {
     const type = target(declared);
     if (kindOf(type) === KIND.slice) return paths(elementOf(type), `${path}[]`, parents);
     if (kindOf(type) !== KIND.struct || MARSHALED[nameOf(type)] || parents.includes(type)) return [];
+
     return fieldsOf(type).flatMap((field) => {
       const key = /\bjson:"([^",]*)/.exec(field.tag)?.[1];
       if (field.isEmbedded && !key) return paths(field.type, path, [...parents, type]);
@@ -103,6 +106,7 @@ function nameAt(memory: Buffer, address: number) {
     at += length;
     return memory.toString('utf8', at - length, at);
   };
+
   return { name: text(), tag: flags & 2 ? text() : '', isExported: (flags & 1) > 0, isEmbedded: (flags & 8) > 0 };
 }
 
@@ -111,6 +115,7 @@ function memoryOf(path: string) {
   const file = readFileSync(path);
   if (file.toString('latin1', 0, 6) !== '\x7fELF\x02\x01')
     throw new Error(`${path} is not a 64-bit Linux program: use the programs for amd64 or arm64`);
+
   const sections = Array.from({ length: file.readUInt16LE(60) }, (_, i) => {
     const at = wordAt(file, 40) + 64 * i;
     const address = wordAt(file, at + 16);
@@ -118,12 +123,14 @@ function memoryOf(path: string) {
     const size = wordAt(file, at + 32);
     return { type: file.readUInt32LE(at + 4), address, bytes: file.subarray(offset, offset + size) };
   });
+
   const PROGBITS = 1;
   const RELA = 4;
   const loaded = sections.filter(({ type, address }) => type === PROGBITS && address > 0);
   const start = Math.floor(Math.min(...loaded.map(({ address }) => address)) / 8) * 8;
   const memory = Buffer.alloc(Math.max(...loaded.map(({ address, bytes }) => address + bytes.length)) - start);
   for (const { address, bytes } of loaded) bytes.copy(memory, address - start);
+
   // position-independent programs have their pointers in relocations without a symbol
   for (const { bytes } of sections.filter(({ type }) => type === RELA)) {
     for (let at = 0; at < bytes.length; at += 24) {

@@ -32,6 +32,7 @@ async function runInNamespaces() {
   });
   // the first process of a PID namespace ignores other signals
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => inside.kill('SIGKILL'));
+
   try {
     const [status] = await once(inside, 'close');
     return Number(status ?? 1);
@@ -48,6 +49,7 @@ function versionOf(programs: Programs) {
   );
   const [version = ''] = versions;
   if (new Set(versions).size === 1) return version;
+
   const each = PROGRAMS.map((program, i) => `${program} ${versions[i]}`);
   throw new Error(`the programs have different versions: ${each.join(', ')}. Use those of one release`);
 }
@@ -67,15 +69,18 @@ async function writeData(programs: Programs, directory: string) {
   const minor = Number(version.split('.')[1]);
   const fileOf = (one: number) => join(directory, `1.${one}.json`);
   const read = (one: number) => parseData(readFileSync(fileOf(one), 'utf8'));
+
   const minors = readdirSync(directory).flatMap((name) => /^1\.(\d+)\.json$/.exec(name)?.slice(1).map(Number) ?? []);
   minors.sort((a, b) => a - b);
   const nearest = minors.findLast((one) => one < minor) ?? minors.find((one) => one > minor);
   if (nearest === undefined) throw new Error(`${directory} has no file of another minor version: copy one there`);
   const other = read(nearest);
   const existing = minors.includes(minor) ? read(minor) : undefined;
+
   const { data: measured, toCheck } = await measure(programs, version, other, existing);
   const data = existing ? joinPatches(existing, measured) : measured;
   const decisions = toDecide(programs, data, nearest < minor ? other : undefined, directory);
+
   const isSame = existing !== undefined && readFileSync(fileOf(minor), 'utf8') === formatData(data);
   writeFileSync(fileOf(minor), formatData(data));
 
@@ -93,6 +98,7 @@ async function writeData(programs: Programs, directory: string) {
       differences(existing, measured).map((row) => describe(row, ['the file', 'the programs'])),
     );
   }
+
   print('To check by hand:', toCheck);
   console.log('\nTo decide by hand, in src/kubernetes:');
   for (const [file, lines] of Object.entries(decisions)) print(file, lines);
@@ -117,10 +123,13 @@ async function main() {
     console.error(USAGE);
     return 64;
   }
+
   const missing = PROGRAMS.filter((program) => !existsSync(join(given.bin, program)));
   if (missing.length) throw new Error(`${given.bin} has no ${missing.join(', ')}: add the programs of the release`);
+
   const work = process.env[WORK];
   if (!work) return runInNamespaces();
+
   execFileSync('ip', ['link', 'set', 'lo', 'up'], { env: { PATH: `${process.env['PATH']}:/usr/sbin:/sbin` } });
   await writeData(programsIn(given.bin, work), given.data);
   return 0;

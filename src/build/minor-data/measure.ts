@@ -28,6 +28,7 @@ export async function measure(programs: Programs, version: string, other: MinorD
       widened.push(name);
       return [name, wide];
     });
+
     if (widened.length)
       toCheck.push(`${program}: int64 instead of int is copied from ${other.version} for ${widened.join(', ')}`);
     return Object.fromEntries(rows);
@@ -43,6 +44,7 @@ export async function measure(programs: Programs, version: string, other: MinorD
         `featureGates ${gate}: only one of ${program} and kube-apiserver has it; see NOT_EVERYWHERE in gates.ts`,
       );
   }
+
   const hasNeeds = Number(version.split('.')[1]) >= FIRST_WITH_NEEDS;
   const source = existing ?? other;
   const { needs, copied } = hasNeeds ? gateNeeds(programs, gates, source.gateNeeds) : { needs: {}, copied: [] };
@@ -53,6 +55,7 @@ export async function measure(programs: Programs, version: string, other: MinorD
 
   const [fields] = programs.structs('kubelet', 'v1beta1.KubeletConfiguration');
   if (!fields) throw new Error('the kubelet has no type v1beta1.KubeletConfiguration: update measure.ts');
+
   const { apiVersion = '', kind = '', ...rest } = fields;
   const data: MinorData = {
     version,

@@ -17,12 +17,14 @@ export type Programs = ReturnType<typeof programsIn>;
 /** @param work an empty directory for the files that the programs write */
 export function programsIn(directory: string, work: string) {
   const path = (name: string) => join(directory, name);
+
   /** Returns stdout and stderr, whatever the exit status is. */
   const run = (name: string, ...args: readonly string[]) => {
     const done = spawnSync(path(name), args, { cwd: work, env: {}, encoding: 'utf8', timeout: 60_000 });
     if (done.error) throw new Error(`${path(name)} ${args.join(' ').slice(0, 100)}: ${done.error.message}`);
     return done.stdout + done.stderr;
   };
+
   const types = new Map<string, ReturnType<typeof goTypes>>();
   return {
     work,

@@ -39,6 +39,7 @@ export function formatData(data: MinorData): string {
     const rows = Object.entries(data[kind]);
     // fields stay in the order of their declaration, and the short names of controllers follow the full ones
     if (kind !== 'kubeletConfiguration' && kind !== 'controllers') rows.sort(([a], [b]) => compareTexts(a, b));
+
     const isList = LISTS.some((list) => list === kind);
     return rows.length ? [[kind, isList ? rows.map(([name]) => name) : Object.fromEntries(rows)]] : [];
   });
@@ -66,6 +67,7 @@ export function differences(before: MinorData, after: MinorData): readonly Diffe
  */
 export function joinPatches(existing: MinorData, measured: MinorData): MinorData {
   if (existing.version === measured.version) return measured;
+
   const patchOf = ({ version }: MinorData) => Number(version.split('.')[2]);
   const [older, newer] = patchOf(existing) < patchOf(measured) ? [existing, measured] : [measured, existing];
   return { version: newer.version, ...byKind((kind) => ({ ...newer[kind], ...older[kind], ...newer[kind] })) };

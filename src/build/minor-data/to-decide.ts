@@ -18,6 +18,7 @@ type Decisions = Readonly<Record<string, readonly string[]>>;
 export function toDecide(programs: Programs, data: MinorData, previous: MinorData | undefined, directory: string) {
   const read = <T>(name: string) => JSON.parse(readFileSync(join(directory, `${name}.json`), 'utf8')) as T;
   const minor = Number(data.version.split('.')[1]);
+
   const added = previous ? differences(previous, data).filter(({ before }) => before === undefined) : [];
   const flags = PROGRAMS.flatMap((program) =>
     Object.entries(data[program]).map(([name, text]) => ({
@@ -28,9 +29,11 @@ export function toDecide(programs: Programs, data: MinorData, previous: MinorDat
       isNew: added.some((row) => row.kind === program && row.name === name),
     })),
   );
+
   const instead = read<{ readonly kubelet: Table }>('instead').kubelet;
   const label = ({ program, name, type }: (typeof flags)[number]) => `${program} --${name} (${type})`;
   const hasNotes = previous !== undefined && minor in read<object>('release-notes');
+
   const decisions: Decisions = {
     'data/takes.json and rules/: which values of these new flags and fields does the program reject?': [
       ...flags.filter(({ isNew, type }) => isNew && type !== 'bool').map(label),
@@ -63,9 +66,11 @@ export function toDecide(programs: Programs, data: MinorData, previous: MinorDat
 function compareFields(title: string, known: readonly string[], structs: readonly Table[]): readonly string[] {
   // the type was added in a later minor version
   if (!known.length) return [];
+
   const shared = (struct: Table) => known.filter((path) => path in struct).length;
   const [struct] = structs.toSorted((a, b) => shared(b) - shared(a));
   if (!struct) return [`${title}: no Go type has this name; compare it with the source`];
+
   const topmost = (paths: readonly string[]) =>
     paths.filter((path) => !paths.includes(path.replace(/(\[\])?\.[^.]+$|^[^.]+$/, '')));
   return [
@@ -127,8 +132,10 @@ function checkedFields(struct: Table, known: ReadonlyMap<string, string>): Table
 
 function kubeProxyFields(programs: Programs) {
   if (!existsSync(programs.path('kube-proxy'))) return ['not compared, because kube-proxy is missing'];
+
   const [fields] = programs.structs('kube-proxy', 'v1alpha1.KubeProxyConfiguration');
   if (!fields) return ['not compared, because kube-proxy has no type v1alpha1.KubeProxyConfiguration'];
+
   // the table is the same for all minor versions
   return Object.entries(checkedFields(fields, KUBE_PROXY_FIELDS))
     .filter(([path]) => !KUBE_PROXY_FIELDS.has(path))

@@ -23,20 +23,24 @@ export async function compare(ours: DefaultVersions, upstream: Upstream, now: nu
     rows.push({ name, ours: current, theirs });
     return theirs;
   };
+
   const ask = (name: string, current: string, theirs: string, decision: string): void => {
     if (current !== theirs && !ours.declined.includes(`${name} ${theirs}`))
       rows.push({ name, ours: current, theirs, decision });
   };
+
   const newestPatch = (name: string, current: string, tags: readonly string[]): string => {
     const newest = releasesLike(current, tags).findLast((tag) => minorOf(tag) === minorOf(current)) ?? '';
     if (byVersion(newest, current) >= 0) return follow(name, current, newest);
     ask(name, current, newest || 'none', 'the registry does not list our tag');
     return current;
   };
+
   const askForMinor = (name: string, current: string, tags: readonly string[], decision: string): void => {
     const newest = minorOf(releasesLike(current, tags).at(-1) ?? '');
     if (byVersion(newest, minorOf(current)) > 0) ask(name, minorOf(current), newest, decision);
   };
+
   const followImage = async (name: string, repository: string, current: string): Promise<string> => {
     const tags = await upstream.tags(`${repository}/${name}`);
     const newest = newestPatch(name, current, tags);
@@ -50,6 +54,7 @@ export async function compare(ours: DefaultVersions, upstream: Upstream, now: nu
     const name = `kubernetes ${minor}`;
     const newest = newestPatch(name, each.newest, servers);
     const endOfLife = follow(`${name} end of life`, each.endOfLife, ends.get(minor) ?? each.endOfLife);
+
     const kubeadm = await kubeadmTags(upstream, newest);
     const decision = `kubeadm ${newest} uses it; compare with \`npm run conformance\``;
     ask(`${name} etcd`, each.etcd, minorOf(kubeadm.etcd), decision);
@@ -57,6 +62,7 @@ export async function compare(ours: DefaultVersions, upstream: Upstream, now: nu
     ask(`${name} pause`, each.pause, kubeadm.pause, decision);
     return { ...each, newest, endOfLife };
   });
+
   const newestKnown = Object.values(kubernetes).at(-1)?.newest ?? '';
   askForMinor('kubernetes', newestKnown, servers, 'add the minor version (docs/maintaining.md)');
   const defaultEnd = kubernetes[ours.default]?.endOfLife ?? '';
@@ -85,9 +91,11 @@ export async function compare(ours: DefaultVersions, upstream: Upstream, now: nu
     tag: await followImage(name, repository, tag),
   }));
   const cilium = await followImage('cilium', 'quay.io/cilium/charts', ours.cilium);
+
   const helm = await newestHelm(upstream, ours.helm);
   if (byVersion(helm, ours.helm) > 0)
     ask('helm', ours.helm, helm, "needs conda-forge's package, and its checksum in src/build/helm.ts");
+
   const updated: DefaultVersions = { ...ours, kubernetes, etcd, images, cilium };
   return { rows, updated };
 }

@@ -15,10 +15,12 @@ export function copiesOf(versions: DefaultVersions): readonly Copy[] {
   const previous = kubernetes[minors[minors.indexOf(minor) - 1] ?? ''];
   const etcdTag = new Map(Object.entries(etcd)).get(current?.etcd ?? '');
   const etcdVersion = etcdTag?.replace(/-.*/, '');
+
   const docs = (...pages: readonly string[]) => pages.map((page) => `docs/guides/${page}.md`);
   const runtimes = Object.entries(containerd).map(
     ([minor, firsts]) => `  | ${minor} | ${oneOf(firsts.split(' '))} |\n`,
   );
+
   return [
     [docs('preparation'), /(?:^ {2}\| 1\.\d+ \| \d.*\n)+/gm, runtimes.join('')],
     [docs('preparation'), /(?<=New nodes get containerd )\d+\.\d+/g, versions.defaultContainerd],
@@ -48,5 +50,6 @@ export function outdatedFiles(root: string, versions: DefaultVersions): Readonly
         file,
         (texts.get(file) ?? read(file)).replace(pattern, (old) => value ?? old),
       );
+
   return new Map([...texts].filter(([file, text]) => text !== read(file)));
 }

@@ -43,9 +43,11 @@ export async function runVersions(
 ): Promise<{ readonly status: number; readonly output: string }> {
   const { values } = parseArgs({ args: [...args], options: OPTIONS });
   if (values.help) return { status: 0, output: USAGE };
+
   const ours: DefaultVersions = JSON.parse(readFileSync(join(root, VERSIONS_FILE), 'utf8'));
   if (values.matrix) return { status: 0, output: JSON.stringify(matrixOf(ours)) };
   if (values.docs) return { status: 0, output: write(root, ours) };
+
   const upstream = open(values.server ? new URL(values.server) : undefined);
   const { rows, updated } = await compare(ours, upstream, now);
   // nodes fall back to the key of the newest minor version
@@ -53,10 +55,12 @@ export async function runVersions(
     `pkgs.k8s.io/core:/stable:/v${Object.keys(ours.kubernetes).at(-1)}/deb/Release.key`,
   );
   const isKeyEnding = isNearOrPast(keyEnd, now);
+
   const stateOf = ({ ours, theirs, decision }: Row) =>
     decision ? `decide: ${decision}` : ours === theirs ? 'current' : values.update ? 'updated' : 'behind';
   const isBehind = !values.update && rows.some((row) => stateOf(row) === 'behind');
   const decision = rows.find((row) => row.decision);
+
   const paragraphs = [
     table(
       ['NAME', 'OURS', 'UPSTREAM', 'STATE'],

@@ -29,9 +29,11 @@ export function openUpstream(server?: URL): Upstream {
       if (!response.ok) throw new Error(`cannot read ${url}: HTTP status ${response.status}`);
       return response.text();
     },
+
     async keyEnd(address) {
       return readKeyEnd(address, await this.text(address));
     },
+
     async tags(repository) {
       const name = server ? `${server.host}/${repository}` : repository;
       const args = ['list-tags', '--no-creds', `--tls-verify=${server?.protocol !== 'http:'}`, `docker://${name}`];
@@ -54,6 +56,7 @@ function readKeyEnd(address: string, input: string): string {
   });
   rmSync(home, { recursive: true, force: true });
   if (error) throw new Error(`cannot read the key in ${address}: install gpg`);
+
   const ends = [...stdout.matchAll(/^pub:(?:[^:]*:){5}(\d*):/gm)].map(([, seconds]) => Number(seconds) || Infinity);
   if (!ends.length) throw changed(address, 'a key');
   const last = Math.max(...ends);
@@ -78,6 +81,7 @@ export async function endsOfLife(upstream: Upstream): Promise<ReadonlyMap<string
     if (!dated.length) throw changed(address, 'endOfLifeDate');
     return dated;
   };
+
   return new Map([...(await read('schedule.yaml', 'schedules')), ...(await read('eol.yaml', 'branches'))]);
 }
 
@@ -101,6 +105,7 @@ export async function containerdSupport(upstream: Upstream) {
     ([, minor = '', cell = '']) => [minor, firstPatches(cell)] as const,
   );
   if (!rows.length) throw changed(address, 'the table "Kubernetes Support"');
+
   const minors = section.match(/\d+\.\d+(?=\.\d+\+)/g) ?? [];
   return { rows: new Map(rows), newest: minors.sort(byVersion).at(-1) ?? '' };
 }

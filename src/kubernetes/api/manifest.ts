@@ -12,10 +12,12 @@ const MAX_LENGTH = 1 << 20;
  */
 export function parseManifest(content: string | Buffer): JsonMap | string {
   if (content.length > MAX_LENGTH) return `is longer than ${MAX_LENGTH} bytes`;
+
   const text = content.toString();
   return parsed(text, () => {
     const own = readOwnYaml(text);
     if (isMap(own)) return own;
+
     const read = firstDocument(text, true);
     if ('problem' in read) return read.problem;
     return isMap(read.data) ? read.data : 'is not a map';
@@ -81,6 +83,7 @@ const ownContainers = (spec: Json) => [...listAt(spec, 'initContainers'), ...lis
 /** The images of all containers and image volumes below `value`: in a pod, a workload, or a custom resource with a pod template. */
 export function imagesIn(value: Json | undefined): readonly string[] {
   if (typeof value !== 'object' || value === null) return [];
+
   const own = [
     ...ownContainers(value).map((container) => textAt(container, 'image')),
     ...listAt(value, 'volumes').map((volume) => textAt(volume, 'image', 'reference')),

@@ -48,15 +48,18 @@ export function checkRuntimeConfig(
     if (diagnostic || value === '' || parseGoBool(value) !== undefined) return diagnostic ?? [];
     return error(`${quote(value)} is not a boolean`, `write ${key}=true or false`);
   });
+
   return found.map((diagnostic) => ({ ...diagnostic, message: `--runtime-config: ${diagnostic.message}` }));
 }
 
 function checkKey(program: Program, versions: Histories, key: string, emulated: number): Diagnostic | undefined {
   if (key === 'v1') return undefined;
+
   const [group = '', version, resource, ...more] = key.split('/');
   if (version === undefined || more.length) {
     return error(`${quote(key)} is not an API version`, 'write it like batch/v1=true or batch/v1/cronjobs=true');
   }
+
   const groupVersion = `${group}/${version}`;
   const minor = minorText(program);
   const own = Object.keys(versions).filter((name) => name.startsWith(`${group}/`));
@@ -64,13 +67,16 @@ function checkKey(program: Program, versions: Histories, key: string, emulated: 
   const isPlausible = own.length > 0 && /^v\d+(?:(?:alpha|beta)\d+)?$/.test(version);
   const absent = absence(program, versions, groupVersion, `API version ${groupVersion}`, isPlausible);
   if (absent) return { ...absent, hint: absent.hint ?? `its group has ${own.join(', ') || 'no versions'}` };
+
   if (resource !== undefined && resource !== resource.toLowerCase())
     return error(`${quote(resource)} is not a resource`, `write ${groupVersion}/${resource.toLowerCase()}`);
+
   const emulatedVersion = availabilityIn({ ...program, minor: emulated }, versions, groupVersion);
   if (emulatedVersion.kind === 'later') {
     const message = `${groupVersion} was added in ${emulatedVersion.from}, but kube-apiserver emulates 1.${emulated}`;
     return error(message, 'set it after `bootstrap upgrade --finish`');
   }
+
   const resources = availableIn(program, versions).get(groupVersion)?.split(' ') ?? [];
   // the release notes of a version do not list all resources that it adds
   if (resources[0] === '' && !isCompletelyKnown(program)) return undefined;

@@ -25,6 +25,7 @@ export function flagsIn(words: readonly Json[]): readonly Flag[] {
     const [, long, ofLong, short, ofShort] = (typeof word === 'string' && FLAG.exec(word)) || [];
     const name = long ?? short;
     if (name === undefined) return [];
+
     const next = words[i + 1];
     const isApart = typeof next === 'string' && !next.startsWith('-');
     return [{ name, value: ofLong ?? ofShort ?? (isApart ? next : undefined) }];

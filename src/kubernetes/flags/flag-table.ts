@@ -32,6 +32,7 @@ export function flagTable(program: Program, histories: Histories, takes: FlagNot
     const more = { ...(isDeprecated && { deprecated }), ...(replacedBy && { replacedBy }) };
     return [name, { name, type, takes: takes[program.name]?.[name] ?? type, ...more }];
   });
+
   return {
     program,
     flags: new Map(flags),

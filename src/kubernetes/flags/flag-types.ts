@@ -33,6 +33,7 @@ const duration: Check = (value) => {
   const milliseconds = parseDuration(value);
   if (milliseconds !== undefined) return milliseconds < 0 && NEGATIVE;
   if (/^\d+$/.test(value)) return `is not a duration: the unit is missing; write ${value}s, ${value}m or ${value}h`;
+
   const days = /^(\d{1,5})d$/.exec(value)?.[1];
   if (days) return `is not a duration: Go does not support days; write ${Number(days) * 24}h`;
   return 'is not a duration; write it like 1h30m, 45s or 500ms';
@@ -58,8 +59,10 @@ const GATE = /^(?:[^:=]*:)?[^=]+=\s*(?:1|t|T|TRUE|true|True|0|f|F|FALSE|false|Fa
 
 const portRange: Check = (value) => {
   if (value.trim() === '') return undefined;
+
   const [, first, sign, second] = /^\s*(\d{1,5})(?:([-+])(\d{1,5}))?\s*$/.exec(value) ?? [];
   if (first === undefined) return 'is not a port range; write it like 30000-32767';
+
   const high = second === undefined ? Number(first) : Number(second) + (sign === '+' ? Number(first) : 0);
   if (Math.max(Number(first), high) > 65535) return 'contains a port above 65535';
   return Number(first) > high && 'is a port range with the end before the start';
@@ -84,9 +87,11 @@ const reservedMemory: Check = (value) =>
 /** etcd's types.NewURLs, which also allows '' and `*`. */
 const urls: Check = (value) => {
   if (value === '' || value === '*') return undefined;
+
   const problems = value.split(',').map((text): ValueProblem => {
     const url = text.trim();
     if (/^unixs?:\/\//i.test(url)) return undefined;
+
     const [, host = '', port, rest = ''] =
       /^https?:\/\/(?:[^@/]*@)?(\[[^\]]*\]|[^:/?#[\]]*):(\d{1,5})(.*)$/i.exec(url) ?? [];
     if (port === undefined)

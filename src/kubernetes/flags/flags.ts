@@ -16,18 +16,22 @@ const SECRET = /password/;
 export function checkFlagValues(table: FlagTable, name: string, values: readonly string[]): readonly Diagnostic[] {
   const facts = table.flags.get(name);
   if (!facts) return [];
+
   const { name: program } = table.program;
   const findings: Diagnostic[] = [];
   const deprecation =
     values.length > 0 && !STILL_NEEDED.has(`${program} ${name}`) ? deprecated(table, facts) : undefined;
   if (deprecation) findings.push(deprecation);
+
   if (values.length > 1 && !REPEATABLE.has(facts.type)) {
     const joined = facts.type.endsWith('(comma)') ? 'join them with commas' : 'use one value';
     findings.push(warning(`--${name} is set ${values.length} times, but only the last value takes effect`, joined));
   }
+
   for (const value of values.flatMap((text) => (name === 'feature-gates' ? gatesOf(text) : [text]))) {
     const found = checkType(facts.takes, value) || portProblem(program, facts, value);
     if (!found) continue;
+
     const [part, problem] = typeof found === 'string' ? [value, found] : found;
     const shown = SECRET.test(name) ? 'the value' : quote(part);
     const { message, hint } = readProblem(`${shown} ${problem}`);
@@ -44,6 +48,7 @@ function gatesOf(text: string): readonly string[] {
 
 function deprecated(table: FlagTable, facts: FlagFacts): Diagnostic | undefined {
   if (facts.deprecated === undefined) return undefined;
+
   const text = facts.deprecated.replace(/\.$/, '');
   const instead = table.instead(facts.name);
   return warning(
@@ -62,11 +67,13 @@ const REPLACED: ReadonlyMap<string, string> = new Map([
 export function checkFlagName(table: FlagTable, name: string, all: () => readonly FlagTable[]): Diagnostic | undefined {
   const diagnostic = table.absence(name);
   if (!diagnostic) return undefined;
+
   // spellings from a shell or from Go code
   const spelled = name.replace(/^-+/, '').replace(/=.*$/s, '').replaceAll('_', '-').trim();
   const owner = all().find((other) => other !== table && other.flags.has(name));
   if (spelled !== name && table.flags.has(spelled)) return error(diagnostic.message, spellingHint(name, spelled));
   if (owner) return error(diagnostic.message, `it is a flag of ${owner.program.name}`);
+
   const hint = table.instead(name) ?? REPLACED.get(name);
   return hint ? { ...diagnostic, hint } : diagnostic;
 }
@@ -100,10 +107,12 @@ export function checkNames(
 ): readonly Diagnostic[] {
   const kind = kindOf(program.name, flag);
   if (!kind) return [];
+
   const isController = kind === 'controller';
   const given = values.flatMap((value) => parseCsvRecord(value) ?? []);
   return given.flatMap((text) => {
     if (isController && text === '*') return [];
+
     const name = isController ? text.replace(/^-/, '') : text;
     const histories = isController ? data.controllers : data.admissionPlugins;
     const found = absence(program, histories, name, `${kind} ${quote(name)}`);

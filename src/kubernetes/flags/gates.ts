@@ -37,6 +37,7 @@ export function checkGates(
   emulated = program.minor,
 ): readonly GateFinding[] {
   if (!gates.size) return [];
+
   const behavior = { ...program, minor: emulated };
   return [
     ...[...gates].flatMap(([gate, value]) => {
@@ -58,6 +59,7 @@ function checkGate(program: Program, behavior: Program, gates: Histories, gate: 
   if (NOT_EVERYWHERE.has(`${program.name} ${gate}`)) return error(`${text} has no feature gate ${gate}`);
   const absent = absence(program, gates, gate, `feature gate ${gate}`);
   if (absent) return absent;
+
   const minor = minorText(behavior);
   const emulated = availabilityIn(behavior, gates, gate);
   if (emulated.kind === 'later')
@@ -65,6 +67,7 @@ function checkGate(program: Program, behavior: Program, gates: Histories, gate: 
       `${text} emulates ${minor}, which does not have the feature gate ${gate} yet: it was added in ${emulated.from}`,
       'set it after `bootstrap upgrade --finish`',
     );
+
   const { on, locked } = stateOf(emulated.kind === 'there' ? emulated.is : '');
   if (!locked) return undefined;
   if (value !== on) {
@@ -85,6 +88,7 @@ export function isGateOn(
 ): boolean | undefined {
   const fate = availabilityIn(program, histories, name);
   if (fate.kind !== 'there') return undefined;
+
   const { stage, on, locked } = stateOf(fate.is);
   if (locked) return on;
   const byStage = stage === 'alpha' ? gates.get('AllAlpha') : stage === 'beta' ? gates.get('AllBeta') : undefined;
@@ -102,9 +106,11 @@ function checkNeeds(
   return [...needs].flatMap(([gate, others]) => {
     const missing = isOn(gate) && others.split(' ').find((need) => isOn(need) === false);
     if (!missing) return [];
+
     // the defaults have no missing dependencies
     const culprit = [gate, missing, 'AllAlpha', 'AllBeta'].find((name) => gates.has(name));
     if (culprit === undefined) return [];
+
     const message = `the feature gate ${gate} needs ${missing}, which is off: ${programText(program)} does not start`;
     const hint = culprit === gate ? `set ${missing}=true too` : `set ${gate}=false too`;
     return [{ ...error(message, hint), gate: culprit }];

@@ -38,6 +38,7 @@ function readMap({ config, flag }: KubeletSettings, field: string, name: string)
 
 function computeEvictionThreshold(settings: KubeletSettings, signal: string, capacity: number): number {
   if (settings.flag('experimental-allocatable-ignore-eviction') === 'true') return 0;
+
   const given = readMap(settings, 'evictionHard', 'eviction-hard');
   const defaults = !given || below(settings.config, 'mergeDefaultEvictionSettings') ? EVICTION_DEFAULTS : {};
   const threshold = String(below(given, signal) ?? defaults[signal] ?? 0);
@@ -59,14 +60,17 @@ export function computeAllocatable({ status }: Node, settings: KubeletSettings, 
   const { config, flag } = settings;
   // the files in that directory are unknown, and take precedence
   if (flag('config-dir')) return thousandthsOf(status?.allocatable?.[resource]) || Infinity;
+
   const capacities = status?.capacity ?? {};
   if (resource === 'pods') {
     const most = Number(flag('max-pods') ?? below(config, 'maxPods')) || DEFAULT_MAX_PODS;
     const forCores = Number(flag('pods-per-core') ?? below(config, 'podsPerCore')) * thousandthsOf(capacities['cpu']);
     return Math.min(most * 1000, forCores || Infinity);
   }
+
   const capacity = thousandthsOf(capacities[resource]);
   if (!capacity) return Infinity;
+
   const reservations = [
     readMap(settings, 'kubeReserved', 'kube-reserved'),
     readMap(settings, 'systemReserved', 'system-reserved'),
@@ -95,12 +99,14 @@ export function computeRequest({ spec, status }: Pod, resource: Resource): numbe
     const limit = own ? undefined : below(container, 'resources', 'limits', resource);
     return thousandthsOf(below(requests, resource) ?? limit);
   };
+
   let sidecars = 0;
   let atStart = 0;
   for (const container of spec?.initContainers ?? []) {
     atStart = Math.max(atStart, sidecars + requestOf(container));
     if (container.restartPolicy === 'Always') sidecars += requestOf(container);
   }
+
   const ofContainers = Math.max(atStart, sidecars + sum((spec?.containers ?? []).map(requestOf)));
   const ofPod = thousandthsOf(spec?.resources?.requests?.[resource]);
   const overhead = thousandthsOf(spec?.overhead?.[resource]);

@@ -30,6 +30,7 @@ export function checkKubeletConfig(
   config: Json,
 ): readonly FieldFinding[] {
   if (!isMap(config)) return isNot('a map', [], config);
+
   const { featureGates = null } = config;
   const set = Object.entries(isMap(featureGates) ? featureGates : {}).flatMap(([gate, on]) =>
     typeof on === 'boolean' ? [[gate, on] as const] : [],
@@ -45,17 +46,20 @@ export function checkKubeletFields(parent: KubeletField, minor: number, path: Pa
   const missing = [...parent.children].flatMap(([name, { isRequired }]) =>
     isRequired && isUnset(value[name]) ? [at([...path, name], error('is missing'))] : [],
   );
+
   const found = Object.entries(value).flatMap(([name, inner]) => {
     const here = [...path, name];
     const field = parent.children.get(name);
     if (!field || field.comesWith) return [{ ...at(here, absent(parent, minor, name, field)), isUnknown: true }];
     // null means the default, as for all Go fields
     if (inner === null || (field.isRequired && isUnset(inner))) return [];
+
     // kubeadm writes unset durations as 0s
     const idle = (IDLE_SINCE.get(field.path) ?? Infinity) <= minor && inner !== '0s';
     const warnings = idle ? [at(here, warning(`"${name}" is deprecated and does nothing in 1.${minor}`))] : [];
     return [...warnings, ...checkField(field, minor, here, inner)];
   });
+
   return [...missing, ...found];
 }
 
@@ -74,16 +78,19 @@ function checkField(field: KubeletField, minor: number, path: Path, value: Json,
   if (type === 'any' || field.path.endsWith('.timeAdded')) return [];
   if (type === 'object')
     return isMap(value) ? checkKubeletFields(field, minor, path, value) : isNot('a map', path, value);
+
   const item = /^array<(.*)>$/.exec(type)?.[1];
   if (item !== undefined) {
     if (!isList(value)) return isNot('a list', path, value);
     return value.flatMap((inner, i) => checkField(field, minor, [...path, i], inner, item));
   }
+
   const entry = /^map<string,(.*)>$/.exec(type)?.[1];
   if (entry !== undefined) {
     if (!isMap(value)) return isNot('a map', path, value);
     return Object.entries(value).flatMap(([key, inner]) => checkEntry(entry, field.limits, path, key, inner));
   }
+
   const problem = SCALARS[type]?.(value) || checkLimits(field.limits, value);
   return problem ? [told(path, value, problem)] : [];
 }
@@ -97,12 +104,14 @@ function checkEntry(type: string, limits: string, map: Path, key: string, value:
     const strings = isList(value) && value.every((inner) => typeof inner === 'string');
     return strings ? [] : [at(path, error('the value is not a list of strings'))];
   }
+
   const [names, form = ''] = limits.split(': ');
   const keys = form ? (names ?? '').split('|') : [key];
   if (!keys.includes(key)) {
     const hint = didYouMean(key, keys) ?? `use ${oneOf(keys)}`;
     return [at(path, error(`${quote(key)} is not allowed in ${map.join('.')}`, hint))];
   }
+
   const problem = SCALARS[type]?.(value) || (typeof value === 'string' && checkForm(form, value));
   return problem ? [told(path, value, problem)] : [];
 }
@@ -159,6 +168,7 @@ export function fieldTree(
     const parent = steps.reduce<KubeletField | undefined>((at, step) => at?.children.get(step), root);
     const fate = availabilityIn(version, histories, path);
     if (fate.kind === 'removed') continue;
+
     const limit = limits[path] ?? '';
     parent?.children.set(name, {
       kind,
@@ -205,10 +215,12 @@ function checkLimits(limits: string, value: Json | undefined): ValueProblem {
     const named = words.filter(Boolean);
     return `is not allowed; ${didYouMean(String(value), named) ?? `write ${oneOf(named)}`}`;
   }
+
   const [low, high] = limits.split('..');
   const size = typeof value === 'string' ? parseDuration(value) : value;
   if (high !== undefined && typeof size === 'number' && (size < boundOf(low) || size > boundOf(high || 'Infinity')))
     return `is out of range (${high ? `${low} to ${high}` : `at least ${low}`})`;
+
   return limits === 'ip' && typeof value === 'string' && value !== '' && !isAddress(value) && 'is not an IP address';
 }
 

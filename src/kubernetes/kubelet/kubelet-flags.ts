@@ -21,6 +21,7 @@ export function overrideFields(
     const path = facts?.replacedBy?.split('.') ?? [];
     if (!facts || !path.length || checkFlagValues(table, name, values).some(({ severity }) => severity === 'error'))
       continue;
+
     const field = path.reduce<KubeletField | undefined>((at, step) => at?.children.get(step), root);
     const value = field && readValue(facts, field.type, values);
     if (value !== undefined) merged = put(merged, path, value);
@@ -42,6 +43,7 @@ function readValue({ name, takes }: FlagFacts, type: string, values: readonly st
   // NewMapStringStringNoSplit
   const pairs = (separator: string, texts = name === 'cpu-manager-policy-options' ? values : parts(',')) =>
     texts.map((text) => halves(text, separator));
+
   switch (type) {
     case 'boolean':
       return parseGoBool(last);

@@ -24,6 +24,7 @@ export function unitFilesIn(files: Files): readonly string[] {
     paths.filter((path) => posix.dirname(path) === `${dir}/kubelet.service.d` && path.endsWith('.conf')),
   );
   const byName = new Map(dropIns.map((path) => [posix.basename(path), path]));
+
   const unit = UNIT_DIRS.map((dir) => `${dir}/kubelet.service`).find((path) => files.has(path));
   return [...(unit ? [unit] : []), ...[...byName.keys()].sort().flatMap((name) => byName.get(name) ?? [])];
 }
@@ -52,6 +53,7 @@ export function findIgnoredArgs(text: string, command: string) {
   return text.split('\n').flatMap((line, i) => {
     const match = /^\s*[#;]/.test(line) ? null : ARGS_ASSIGNMENT.exec(line);
     if (!match?.[1] || command.includes(match[1])) return [];
+
     const problem = `${match[1]} has no effect, because bootstrap's kubelet unit does not use it; move the flags to spec.kubelet.extraArgs`;
     return { line: i + 1, column: match.index + 1, problem };
   });
@@ -72,6 +74,7 @@ export function unitCommand(files: Files): readonly string[] {
       .map((word) => [word.replace(/=.*/s, ''), word.replace(/^[^=]*=/, '')] as const),
     ...environmentFilesOf(files).flatMap((path) => readEnvironmentFile(files.get(path) ?? '')),
   ]);
+
   return splitWords(execStartOf(files).replace(/^[-+!:]+/, '')).flatMap((word) =>
     /^\$\w+$/.test(word)
       ? splitWords(variables.get(word.slice(1)) ?? '')

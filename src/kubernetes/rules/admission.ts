@@ -165,8 +165,10 @@ const admissionIn = (directory: string): Reading => ({
       // the first entry of a plugin is used
       const isUsed = listAt(root, 'plugins').find((other) => textAt(other, 'name') === name) === plugin;
       if (!reading || settings.minor < since || !isUsed || !isEnabled(name, settings)) return undefined;
+
       const own = below(plugin, 'configuration');
       if (isMap(own)) return nested(['configuration'], checkData(reading, own, settings));
+
       if (!textAt(plugin, 'path')) return undefined;
       const path = resolve(directory, textAt(plugin, 'path'));
       const file = settings.file(path);
@@ -179,6 +181,7 @@ const admissionIn = (directory: string): Reading => ({
 export function checkAdmission(path: string, settings: Settings): Problems {
   const file = settings.file(path);
   if (!file) return [];
+
   const data = readDocument(file.text ?? '');
   // old files contain only the configuration of these plugins
   const isOld =

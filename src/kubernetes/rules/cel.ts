@@ -53,6 +53,7 @@ export function celProblem(text: string, variable: Variable, mustBeBool: boolean
   const rest = text.replace(TOKEN, '');
   const problem = rest ? `unexpected ${quote(rest)}` : syntaxProblem(tokens) || nameProblem(tokens, variable);
   if (problem) return `is not a valid CEL expression: ${problem}`;
+
   const hint = 'does not return true or false; compare it with a value, such as == true';
   return mustBeBool && !canBeBool(tokens, variable) && hint;
 }
@@ -85,6 +86,7 @@ function typeBefore(tokens: readonly string[], dot: number, variable: Variable):
   const name = tokens[dot - 1] === '?' ? '' : (tokens[dot - 1] ?? '');
   const outer = tokens[dot - 2] === '?' ? dot - 3 : dot - 2;
   if (tokens[outer] !== '.') return name === variable ? name : undefined;
+
   const type = typeBefore(tokens, outer, variable);
   if (type === 'claims' || type === 'any') return 'any';
   if (!FIELDS.get(type)?.has(name)) return undefined;
@@ -130,6 +132,7 @@ function canBeBool(tokens: readonly string[], variable: Variable): boolean {
     if (Object.values(CLOSING).includes(token)) return --depth === 0;
     return depth === 0;
   });
+
   if (outer.some((token) => COMPARISONS.has(token)) || ['!', '('].includes(outer[0] ?? '')) return true;
   const name = outer.findLast((token) => NAME.test(token)) ?? '';
   if (outer.at(-1) === ')') return name !== 'size' && !(variable === 'claims' && /^(?:value|orValue)$/.test(name));

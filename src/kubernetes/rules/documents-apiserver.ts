@@ -23,6 +23,7 @@ const cel = (variable: 'claims' | 'user' | 'request', mustBeBool = false) =>
 const mountedSocket: FieldCheck = (value, { isUnmounted }) => {
   const path = typeof value === 'string' ? value.replace(/^unix:(?:\/\/[^/]*)?/, '') : '';
   if (!/^\/[^@]/.test(path) || !isUnmounted?.(path)) return undefined;
+
   const directory = dirname(path);
   const volume = `{name: socket${directory.toLowerCase().replace(/[^a-z0-9]+/g, '-')}, hostPath: ${directory}, mountPath: ${directory}, pathType: DirectoryOrCreate}`;
   const problem = `${path} is not mounted in the pod; add to spec.apiServer.extraVolumes: ${volume}`;
@@ -42,6 +43,7 @@ const claimOrExpression =
   (isRequired: boolean): FieldCheck =>
   (value) => {
     if (!isMap(value)) return undefined;
+
     const hasPrefix = typeof value['prefix'] === 'string';
     const claim = isSet(value, 'claim');
     const expression = isSet(value, 'expression');
@@ -135,6 +137,7 @@ const AUTHORIZATION: FieldChecks = {
       return isObjectName(name)
         ? !isSet(authorizer, 'webhook') && 'has no webhook'
         : `has the name ${quote(name)}; use a lowercase DNS name`;
+
     if (isSet(authorizer, 'webhook')) return 'has a webhook, but not type: Webhook';
     if (name && name !== type.toLowerCase()) return `has the name ${quote(name)}; write name: ${type.toLowerCase()}`;
     return type === 'ABAC' && !settings.text('authorization-policy-file') && 'needs --authorization-policy-file';
@@ -229,6 +232,7 @@ const ENCRYPTION: FieldChecks = {
       if (!settings.gate('KMSv1')) return 'uses KMS v1, which is deprecated and disabled; write apiVersion: v2';
       return kms['cachesize'] === 0 && 'has cachesize: 0; remove it';
     }
+
     if (textAt(kms, 'name').includes(':')) return `has the name ${quote(textAt(kms, 'name'))}; use one without a colon`;
     return typeof kms['cachesize'] === 'number' && 'has a cachesize, which KMS v2 does not support; remove it';
   },
@@ -248,6 +252,7 @@ const EGRESS_SELECTOR: FieldChecks = {
     const transport = below(connection, 'transport');
     const tcp = isSet(transport, 'tcp');
     const uds = isSet(transport, 'uds');
+
     if (protocol === 'Direct') return isMap(transport) && 'has a transport for proxyProtocol: Direct; remove it';
     if (protocol === 'GRPC') return !uds && 'needs transport.uds for proxyProtocol: GRPC';
     return protocol === 'HTTPConnect' && tcp === uds && 'needs either transport.tcp or transport.uds';
@@ -259,6 +264,7 @@ const EGRESS_SELECTOR: FieldChecks = {
     // http:// passes the validation, but then the program crashes (egress_selector.go, getTLSConfig)
     if (!url.startsWith('https://')) return url !== '' && `${quote(url)} is not supported; write https://host:port`;
     if (!isMap(tls)) return 'needs a tlsConfig for https://';
+
     return ['caBundle', 'clientCert', 'clientKey'].map((name) => {
       const path = textAt(tls, name);
       if (!path) return name !== 'caBundle' && violation(['tlsConfig', name], 'is missing');

@@ -49,6 +49,7 @@ function versionsOf(kind: string, program: Program): readonly string[] {
 /** Checks a parsed document: version, fields, and the rules of its kind. */
 export function checkData(reading: Reading, data: Json | undefined, settings: Settings): readonly Violation[] {
   if (!isMap(data)) return [violation([], 'is not a map')];
+
   const program: Program = { name: 'kube-apiserver', major: 1, minor: settings.minor };
   const named = new Map(reading.kinds.map((kind) => [kind.split(' ').at(-1) ?? '', kind]));
   const [first = ''] = named.keys();
@@ -56,12 +57,14 @@ export function checkData(reading: Reading, data: Json | undefined, settings: Se
   const kind = named.get(given);
   if (kind === undefined)
     return [violation(['kind'], `${given ? `${quote(given)} is not allowed` : 'is missing'}; write kind: ${first}`)];
+
   const versions = versionsOf(kind, program);
   const version = textAt(data, 'apiVersion') || (reading.isUntyped ? (versions[0] ?? '') : '');
   if (!versions.includes(version)) {
     const message = version ? `${quote(version)} is not supported in 1.${settings.minor}` : 'is missing';
     return [violation(['apiVersion'], `${message}; write apiVersion: ${versions[0]}`)];
   }
+
   const key = `${kind} ${version} ${settings.minor}`;
   const { takes = {}, versions: fields = {} } = kindOf(kind) ?? {};
   const tree = trees(key, () => fieldTree(program, fields[version] ?? {}, takes, first));
@@ -93,6 +96,7 @@ export function checkFile(reading: Reading, file: KnownFile, settings: Settings)
   const { is, text } = file;
   if (is !== 'other') return [violation([], `is a ${is}; use a file with kind: ${reading.kinds[0]}`)];
   if (text === undefined) return file.data === undefined ? [] : checkData(reading, file.data, settings);
+
   const read = parseOnce(text, reading.isLenient === true);
   return 'problem' in read ? [violation([], read.problem)] : checkData(reading, read.data, settings);
 }

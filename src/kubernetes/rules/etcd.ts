@@ -115,8 +115,10 @@ export const ETCD_RULES: FlagRules = {
     'log-outputs': (_, settings) => {
       const outputs = outputsOf(settings);
       if (outputs.includes('')) return 'contains an empty item; remove it';
+
       const alone = outputs.length > 1 && outputs.find((output) => ['default', 'systemd/journal'].includes(output));
       if (alone) return `${alone} cannot be combined with other outputs; write only one of them, or stderr`;
+
       const url = outputs.find((output) => /^(?!file:)[a-z][a-z0-9+.-]*:/i.test(output));
       return url !== undefined && `${quote(url)} is not a file; write a path`;
     },
@@ -156,6 +158,7 @@ export const ETCD_RULES: FlagRules = {
       const heartbeat = settings.number(flag, 100);
       const election = settings.number('election-timeout', 1000);
       if (heartbeat === 0) return 'must be greater than 0; write milliseconds, such as 100';
+
       const problem = `--election-timeout (${election}) must be at least five times --${flag} (${heartbeat}); set election-timeout: ${heartbeat * 10}`;
       return 5 * heartbeat > election && atFlag(settings.has('election-timeout') ? 'election-timeout' : flag, problem);
     },
@@ -175,6 +178,7 @@ export const ETCD_RULES: FlagRules = {
     'cipher-suites': (suites, settings) => {
       if (suites !== '' && settings.text('tls-min-version') === 'TLS1.3')
         return 'is not supported with --tls-min-version=TLS1.3; remove it: cipher-suites: null';
+
       const isTls = /https:/i.test(settings.text('listen-client-urls'));
       return suites !== '' && isTls && http2Problem(suites.split(','), '');
     },
@@ -244,6 +248,7 @@ function rotationProblem(text: string): ValueProblem {
     return 'is not JSON';
   }
   if (!isMap(config)) return 'is not a JSON object';
+
   const wrong = Object.entries(config).find(([name, value]) => {
     const type = ROTATION[name.toLowerCase()];
     const isRight = typeof value === type && (type !== 'number' || Number.isInteger(value));
@@ -264,15 +269,19 @@ function tokenProblem(value: string): ValueProblem {
   const [type = '', ...pairs] = value.split(',');
   const options = new Map(pairs.map((pair) => pair.split('=') as [string, string]));
   if (!['', 'simple', 'jwt'].includes(type)) return `${quote(type)} is not a type of token; write simple or jwt`;
+
   const invalid = pairs.find((pair) => pair.split('=').length !== 2);
   if (invalid !== undefined) return `${quote(invalid)} is not key=value`;
   if (options.size < pairs.length) return 'contains an option twice; remove one of them';
   if (type !== 'jwt') return undefined;
+
   const ttl = options.get('ttl');
   if (ttl && parseDuration(ttl) === undefined) return `ttl=${ttl} is not a duration; write it like ttl=10m`;
+
   const method = options.get('sign-method') ?? '';
   if (!/^((RS|PS|ES|HS)(256|384|512)|EdDSA)$/.test(method))
     return 'needs a signing method; add one such as sign-method=RS256';
+
   const needed = method.startsWith('HS') ? ['priv-key'] : ['priv-key', 'pub-key'];
   return !needed.some((name) => options.get(name)) && `${method} needs a key; add priv-key=PATH`;
 }

@@ -16,6 +16,7 @@ const tokenAttributes: FieldCheck = (provider, settings) => {
   if (!attributes) return undefined;
   if (!settings.gate('KubeletServiceAccountTokenForCredentialProviders'))
     return 'has tokenAttributes without the feature gate KubeletServiceAccountTokenForCredentialProviders';
+
   const [required, optional] = ['required', 'optional'].map((name) =>
     listAt(attributes, `${name}ServiceAccountAnnotationKeys`),
   );
@@ -76,6 +77,7 @@ const ABAC: Reading = { kinds: ['abac.authorization.kubernetes.io Policy'], isLe
 const checkAbac: FileCheck = (path, settings) =>
   lines(settings, path).map((line, i) => {
     if (!line || line.startsWith('#')) return undefined;
+
     const isOld = !/\bapiVersion\b/.test(line);
     const [found] = checkFile({ ...ABAC, isUntyped: isOld }, { is: 'other', text: line }, settings);
     return (

@@ -39,6 +39,7 @@ const modesOf = (settings: Settings) =>
 const alwaysAllow: FlagCheck = (_, settings, flag) => {
   const isSet = settings.has(flag);
   if (isSet ? !modesOf(settings).includes('AlwaysAllow') : settings.has('authorization-config')) return undefined;
+
   const message = `${isSet ? `--${flag} with` : `without --${flag} kube-apiserver uses`} AlwaysAllow: every authenticated user has full access, and kube-apiserver rejects the anonymous probes of the kubelet, which restarts it again and again`;
   // an AuthenticationConfiguration can configure anonymous requests differently
   return { at: [], message, isHarmless: settings.has('authentication-config') };
@@ -159,6 +160,7 @@ export const API_SERVER_RULES: FlagRules = {
     'authentication-config': (path, settings, flag) => {
       const own = OIDC.split(/\s+/).filter(settings.has);
       if (!path || !own[0]) return undefined;
+
       // if the flags were only removed, all users of this issuer would be locked out
       return atFlag(
         own[0],
@@ -321,6 +323,7 @@ export const API_SERVER_RULES: FlagRules = {
       const ranges = parseCidrList(value);
       if ('error' in ranges || ['MultiCIDRServiceAllocator', 'DisableAllocatorDualWrite'].every(settings.gate))
         return undefined;
+
       return ranges.map(({ text, family, bits }) => {
         const least = family === 4 ? 12 : 108;
         return (

@@ -82,14 +82,17 @@ function nodeRangeViolations(settings: Settings): readonly Violation[] {
   const wrong = (flag: string, problem: string) => [atFlag(flag, problem)];
   if (!settings.text('cluster-cidr'))
     return wrong('allocate-node-cidrs', 'needs --cluster-cidr; set spec.networking.podSubnet');
+
   const [pods, services] = ['cluster-cidr', 'service-cluster-ip-range'].map((flag) => networks(settings.text(flag)));
   if (!pods || !services) return [];
+
   const isTwice = (ranges: readonly Cidr[]) => new Set(ranges.map(({ family }) => family)).size < ranges.length;
   if (isTwice(pods) || isTwice(services))
     return wrong(
       isTwice(pods) ? 'cluster-cidr' : 'service-cluster-ip-range',
       'contains two networks of one IP family; write at most one of each IP family',
     );
+
   const flag = 'node-cidr-mask-size';
   const common = settings.number(flag, 0);
   if (common && pods.length === 2)

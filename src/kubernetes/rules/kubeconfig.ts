@@ -30,13 +30,16 @@ function checkUse(root: Json | undefined, directory: string, settings: Settings)
   const context = textAt(root, 'current-context');
   const entry = (list: string, name: string) => listAt(root, list).findIndex((item) => textAt(item, 'name') === name);
   if (!context) return [violation(['current-context'], 'is missing')];
+
   const at = entry('contexts', context);
   if (at < 0) return [violation(['current-context'], `context ${quote(context)} does not exist`)];
+
   const used = below(root, 'contexts', at, 'context');
   const clusterName = textAt(used, 'cluster');
   const userName = textAt(used, 'user');
   const cluster = ['clusters', entry('clusters', clusterName), 'cluster'] as const;
   const user = ['users', entry('users', userName), 'user'] as const;
+
   return [
     cluster[1] < 0 && violation(['contexts', at, 'context', 'cluster'], `cluster ${quote(clusterName)} does not exist`),
     user[1] < 0 &&
@@ -72,6 +75,7 @@ const isEmbedded = (map: Json | undefined, name: string) => {
 
 function clusterProblems(cluster: Json | undefined): Problems {
   if (cluster === undefined) return [];
+
   const has = (name: string) => textAt(cluster, name) !== '';
   const file = has('certificate-authority');
   const data = has('certificate-authority-data');
@@ -109,6 +113,7 @@ function userProblems(user: Json | undefined): readonly ValueProblem[] {
 
 function execProblems(exec: Json | undefined): readonly ValueProblem[] {
   if (!exec) return [];
+
   const version = textAt(exec, 'apiVersion');
   const mode = textAt(exec, 'interactiveMode');
   const isOld = /v1(?:alpha|beta)1$/.test(version);

@@ -63,6 +63,7 @@ function cpuOptionViolations(
 ): ValueProblem | readonly Violation[] {
   const options = Object.entries(textsAt(value));
   if (textAt(config, 'cpuManagerPolicy') !== 'static') return options.length > 0 && 'needs cpuManagerPolicy: static';
+
   const chosen = options.flatMap(([name, on]) => (parseGoBool(on) ? [name] : []));
   return options.flatMap(([name, on]) => {
     const [beta = 0, stable = 0] = CPU_OPTIONS[name] ?? [];
@@ -71,6 +72,7 @@ function cpuOptionViolations(
       ([first, other]) => first === name && chosen.includes(name) && chosen.includes(other),
     );
     const isSocket = name === 'align-by-socket' && chosen.includes(name);
+
     const problems = [
       optionProblem(Object.keys(CPU_OPTIONS), name, on),
       settings.minor < stable && !settings.gate(gate) && `needs the feature gate ${gate}`,
@@ -86,6 +88,7 @@ function cpuOptionViolations(
 function topologyOptionViolations(value: Json | undefined, settings: Settings, config: JsonMap): readonly Violation[] {
   // the policy "none" ignores them
   if ((textAt(config, 'topologyManagerPolicy') || 'none') === 'none') return [];
+
   return Object.entries(textsAt(value)).flatMap(([name, on]) => {
     const isLimit = name === 'max-allowable-numa-nodes';
     const gate = 'TopologyManagerPolicyBetaOptions';
@@ -116,6 +119,7 @@ function reservationViolations(config: JsonMap): readonly Violation[] {
     if (!/^(memory$|hugepages-)/.test(resource))
       return violation(path, `${quote(resource)} cannot be reserved; use memory`);
     if (compareQuantities(amount, 0) === 0) return violation(path, 'must not be 0; remove it');
+
     const isRepeated = all.slice(0, i).some((other) => other.node === node && other.resource === resource);
     return isRepeated ? violation(path, `is already reserved for NUMA node ${node}`) : [];
   });
@@ -124,13 +128,16 @@ function reservationViolations(config: JsonMap): readonly Violation[] {
 /** The reservations of all NUMA nodes must add up to the memory that pods cannot use. */
 function memoryManagerViolation(settings: Settings, config: JsonMap): Violation | undefined {
   if (textAt(config, 'memoryManagerPolicy') !== 'Static') return undefined;
+
   const all = reservationsIn(config);
   const pages = all.find(({ resource }) => resource.startsWith('hugepages-'));
   // kubeReserved and systemReserved cannot contain huge pages
   if (pages) return violation(pages.path, 'cannot be reserved with memoryManagerPolicy: Static; remove it');
+
   const threshold = evictionThreshold(settings, config);
   // a percentage depends on the memory of the machine
   if (threshold.endsWith('%')) return undefined;
+
   const reserved = sumOfQuantities(all.map(({ amount }) => amount));
   const needed = sumOfQuantities([
     threshold,

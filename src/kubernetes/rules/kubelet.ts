@@ -238,12 +238,14 @@ function tlsViolations(_: Json | undefined, settings: Settings, config: JsonMap)
   const key = textAt(config, 'tlsPrivateKeyFile');
   const caField = ['authentication', 'x509', 'clientCAFile'];
   const ca = textAt(config, ...caField);
+
   const hasPair = !isOn(config, 'serverTLSBootstrap', false) && certificate !== '' && key !== '';
   const serves = isOn(config, 'enableServer', true);
   const files = [
     [caField, ca] as const,
     ...(hasPair ? [[['tlsCertFile'], certificate] as const, [['tlsPrivateKeyFile'], key] as const] : []),
   ];
+
   const at = (field: readonly string[], problem: ValueProblem) => problem && violation(field, problem);
   return [
     ...files.map(([field, path]) => missing(path, settings, field)),
@@ -271,6 +273,7 @@ function allowlistViolations(list: Json | undefined, settings: Settings, config:
   if (!patterns.length || !settings.gate('KubeletEnsureSecretPulledImages')) return undefined;
   if (config['imagePullCredentialsVerificationPolicy'] !== 'NeverVerifyAllowlistedImages')
     return 'needs imagePullCredentialsVerificationPolicy: NeverVerifyAllowlistedImages';
+
   return patterns.map((pattern, i) => {
     const isValid = pattern.endsWith('/*')
       ? /^[^\s*][^*]*\/\*$/.test(pattern) && pattern !== '/*'
@@ -290,6 +293,7 @@ function sysctlProblem(item: Json | undefined): ValueProblem {
   const name = String(item);
   if (!SYSCTL.test(name))
     return `${quote(name)} is not a sysctl name or prefix; write it like net.core.somaxconn or net.*`;
+
   const dotted = /^[^.]*\//.test(name) ? name.replaceAll('.', ' ').replaceAll('/', '.') : name;
   return (
     !NAMESPACED.test(dotted.replace(/\*.*$/, '')) &&

@@ -20,6 +20,7 @@ function timesProblem(settings: Settings): ValueProblem {
     const inFile = textAt(configOf(settings), field);
     return settings.duration(flag, parseDuration(inFile) ? inFile : otherwise) / 1000;
   });
+
   if (retry <= 0) return 'the retry period must be greater than 0; write a duration such as 2s';
   // the retry period varies by up to 20 %
   if (renew <= 1.2 * retry)
@@ -39,6 +40,7 @@ export const LEADER_ELECTION: FlagRules = {
       'leader-elect': (_, settings) => {
         if (!settings.isOn('leader-elect', below(configOf(settings), 'leaderElect') !== false))
           return warnOfSeveralLeaders(settings);
+
         const lock =
           settings.text('leader-elect-resource-lock') || textAt(configOf(settings), 'resourceLock') || 'leases';
         const problem =

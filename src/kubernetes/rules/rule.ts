@@ -121,6 +121,7 @@ export function valuesAt(
 ): readonly (readonly [Path, Json | undefined])[] {
   if (path === '') return [[at, value]];
   if (!isMap(value)) return [];
+
   const [, name = '', isList, rest = ''] = /^([^.[]+)(\[\])?\.?(.*)$/.exec(path) ?? [];
   if (!isList) return valuesAt(below(value, name), rest, [...at, name]);
   return listAt(value, name).flatMap((item, i) => valuesAt(item, rest, [...at, name, i]));

@@ -60,6 +60,7 @@ const namesIn = (plugins: Json | undefined, point: string, state: 'enabled' | 'd
 /** pkg/scheduler/framework/runtime/framework.go, NewFramework. */
 const pluginViolations: FieldCheck = (plugins, { minor }) => {
   if (!isMap(plugins)) return undefined;
+
   const known = Object.keys(PLUGINS).filter((name) => (SINCE.get(name) ?? 0) <= minor);
   const problemOf = (name: string, point: string): ValueProblem => {
     if (REMOVED.includes(name)) return 'was removed; use NodeVolumeLimits';
@@ -68,8 +69,10 @@ const pluginViolations: FieldCheck = (plugins, { minor }) => {
     const points = PLUGINS[name]?.replaceAll(' ', ', ');
     return !extendsPoint(name, point, minor) && `does not support this extension point; it supports ${points}`;
   };
+
   const isDisabled = (point: string, name: string) =>
     namesIn(plugins, point, 'disabled').some((each) => each === '*' || each === name);
+
   return [
     ...Object.keys(plugins).flatMap((point) =>
       namesIn(plugins, point, 'enabled').map((name, i, names) => {
@@ -154,6 +157,7 @@ function nodeRequirement(value: Json | undefined): ValueProblem {
   const operator = textAt(value, 'operator');
   const values = listAt(value, 'values').map(String);
   if (!isQualifiedName(key)) return `has the invalid key ${quote(key)}`;
+
   switch (operator) {
     case 'Exists':
     case 'DoesNotExist':
@@ -173,6 +177,7 @@ const pluginArgs: FieldCheck = (config, settings) => {
   const name = textAt(config, 'name');
   const args = below(config, 'args');
   if (REMOVED.includes(name)) return violation(['name'], `${quote(name)} was removed; use NodeVolumeLimits`);
+
   const checks = ARGS[`${name}Args`];
   // without arguments before 1.34
   if (!checks || !isMap(args) || (name === 'DynamicResources' && settings.minor < 34)) return undefined;

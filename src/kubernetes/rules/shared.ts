@@ -34,6 +34,7 @@ const versionIn =
     const low = Math.max(31, settings.minor - 3);
     const hint = `write 1.${high}${high > low ? `, or an older version down to 1.${low}` : ''}`;
     if (values.length > 1) return `is set more than once; ${hint}`;
+
     return values.map((value) => {
       const minor = emulatedMinor(value);
       if (minor === undefined) return `${quote(value)} is not a minor version; ${hint}`;
@@ -86,6 +87,7 @@ export const SHARED: FlagRules = {
       const curves = settings.list(flag).map((id) => id.trim());
       const wrong = curves.find((id, i) => !CURVES.includes(id) || curves.indexOf(id) < i);
       if (wrong === undefined) return undefined;
+
       const is = CURVES.includes(wrong) ? 'is listed twice' : 'is not a supported curve';
       return `${wrong} ${is}; use numbers of Go's CurveID: ${CURVES.join(', ')}`;
     }),

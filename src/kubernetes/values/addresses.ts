@@ -17,6 +17,7 @@ export function isAddress(text: string): boolean {
 export function canonicalAddress(text: string): string | undefined {
   if (isIPv4(text)) return text;
   if (!text.includes(':') || text.includes('%') || !ipaddr.IPv6.isValid(text)) return undefined;
+
   // ipaddr.js reads the deprecated form `::10.0.0.1` as `::ffff:10.0.0.1` instead of `::a00:1`
   const address = ipaddr.process(text.replace(/^::(?=[0-9]+\.)/, '0::'));
   return address instanceof ipaddr.IPv6 ? address.toRFC5952String() : address.toString();
@@ -65,10 +66,12 @@ export function parseCidr(text: string): Cidr | { readonly error: string } {
   const match = /^([^/]+)\/(0|[1-9]\d{0,2})$/.exec(text);
   const address = match?.[1] ?? '';
   if (!match || !isAddress(address)) return { error: `${shown} is not an IP network such as 10.96.0.0/12` };
+
   const family = familyOf(address);
   const width = family === 4 ? 32 : 128;
   const bits = Number(match[2]);
   if (bits > width) return { error: `${shown}: /${bits} is more than the ${width} bits of an IPv${family} address` };
+
   const size = 1n << BigInt(width - bits);
   const first = (addressNumber(address) / size) * size;
   return { text, family, bits, first, last: first + size - 1n };
@@ -82,6 +85,7 @@ export function parseCidrList(text: string): readonly Cidr[] | { readonly error:
     if ('error' in cidr) return cidr;
     out.push(cidr);
   }
+
   if (out.length > 2)
     return { error: `${JSON.stringify(text)} contains ${out.length} networks; at most one of each family is allowed` };
   if (out.length === 2 && out[0]?.family === out[1]?.family) {
@@ -143,13 +147,16 @@ export function parseEndpoint(text: string, defaultPort: number): HostPort | { r
   const shown = quote(text);
   if (/^[a-z]+:\/\//i.test(text)) return { error: `${shown} is a URL; write only host:port` };
   if (text.includes(':') && isAddress(text)) return { host: text, port: defaultPort };
+
   const match = /^(?:\[([^\]]*)\]|([^:[\]]*))(?::(.*))?$/.exec(text);
   if (!match) return { error: `${shown} does not have the form host:port (with an IPv6 address in brackets)` };
+
   const [, v6, plain, portText] = match;
   const host = v6 ?? plain ?? '';
   if (v6 !== undefined ? !(isIPv6(v6) && isAddress(v6)) : !isAddress(host) && !isDnsName(host)) {
     return { error: `${shown}: ${quote(host)} is neither a DNS name nor an IP address` };
   }
+
   if (portText === undefined) return { host, port: defaultPort };
   const port = /^\d{1,5}$/.test(portText) ? Number(portText) : 0;
   if (port < 1 || port > 65535) return { error: `${shown}: ${quote(portText)} is not a port (1 to 65535)` };

@@ -20,11 +20,13 @@ const MOST = 2n ** 63n - 1n;
 /** time.ParseDuration. */
 function nanosecondsIn(text: string): bigint | undefined {
   if (!DURATION.test(text)) return undefined;
+
   let total = 0n;
   for (const [, whole = '', fraction = '', unit = ''] of text.matchAll(PART)) {
     const factor = NANOSECONDS[unit] ?? 0n;
     total += BigInt(whole) * factor + (BigInt(fraction) * factor) / 10n ** BigInt(fraction.length);
   }
+
   if (total > MOST) return undefined;
   return text.startsWith('-') ? -total : total;
 }
@@ -48,6 +50,7 @@ function durationText(total: bigint): string {
   if (total < 1_000n) return `${total}ns`;
   if (total < 1_000_000n) return `${decimal(total, 3)}µs`;
   if (total < second) return `${decimal(total, 6)}ms`;
+
   const minutes = total / (60n * second);
   const seconds = `${decimal(total % (60n * second), 9)}s`;
   if (minutes === 0n) return seconds;

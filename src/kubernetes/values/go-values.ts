@@ -20,6 +20,7 @@ const prefixed = /^[+-]?0(?:[xX](_?[0-9a-fA-F])+|[oO](_?[0-7])+|[bB](_?[01])+)$/
 export function parseGoInt(text: string): bigint | undefined {
   const negative = text.startsWith('-');
   const digits = text.replace(/^[+-]/, '').replaceAll('_', '');
+
   let value: bigint;
   if (decimal.test(text) || prefixed.test(text)) value = BigInt(digits);
   else if (octal.test(text)) value = BigInt(`0o${digits.slice(1)}`);
@@ -56,9 +57,11 @@ export function parseYamlScalar(text: string): string | number | bigint | boolea
   const word = YAML_WORDS.get(text);
   if (word !== undefined) return word;
   if (!/^[-+.\d]/.test(text)) return text;
+
   const digits = text.replaceAll('_', '');
   const integer = digits.length > 100 ? undefined : parseGoInt(digits);
   if (integer !== undefined && integer >= -(2n ** 63n) && integer < 2n ** 64n) return exactInteger(integer);
+
   // after a leading dot, underscores must be between digits
   const float = /^\.(?:.*\D)?_|^\..*_(?!\d)/.test(text) ? undefined : parseGoDecimal(digits);
   return float !== undefined && Number.isFinite(float) ? float : text;
@@ -67,6 +70,7 @@ export function parseYamlScalar(text: string): string | number | bigint | boolea
 /** Parses a CSV record like encoding/csv, which pflag uses for comma-separated lists; undefined if it is invalid. */
 export function parseCsvRecord(text: string): readonly string[] | undefined {
   if (text === '') return [];
+
   const fields: string[] = [];
   const field = /(?:"((?:[^"]|"")*)"|([^",]*))(,|$)/y;
   let end = false;
@@ -97,6 +101,7 @@ export function isGoUrl(text: string): boolean {
 export function goRegexpProblem(text: string): string | undefined {
   const bare = text.replaceAll('\\\\', 'x').replace(/\\Q.*?(?:\\E|$)/gs, 'x');
   if (/\(\?<?[=!]|\\(?![aAbBdDfnpPrsStvwWxz])[A-Za-z1-9]/.test(bare)) return 'uses a group or an escape that Go lacks';
+
   try {
     new RegExp(bare.replaceAll('(?P<', '(?<').replace(/\(\?[imsU-]+(\)|:)/g, (_, end) => (end === ')' ? '' : '(?:')));
     return undefined;

@@ -34,9 +34,11 @@ function guessIn(value: Json, key: string): readonly string[] {
   // an argument may be the value of the flag before it
   if (isList(value)) return value.flatMap((item, i) => guessIn(item, textAt(value, i - 1)));
   if (!isMap(value)) return [];
+
   const [registry, repository, tag] = ['registry', 'repository', 'tag'].map((part) => textAt(value, part));
   // as in the values of Helm charts
   if (repository && tag) return guessInText(`${registry && `${registry}/`}${repository}:${tag}`, key);
+
   return Object.entries(value).flatMap(([name, item]) =>
     guessIn(item, name === 'value' ? textAt(value, 'name') : name),
   );
@@ -47,6 +49,7 @@ function guessInText(text: string, key: string): readonly string[] {
   const words = text.split(/:?["']?\s+|[="',[\]{}]/).filter((word) => word !== '' && word !== ':');
   return words.filter((word, i) => {
     if (!isImageReference(word)) return false;
+
     const name = words[i - 1] ?? key;
     // a bare word such as `busybox` counts only under the key `image`, and not in a sentence
     const isBare = name === 'image' && (words.length === 1 || new RegExp(`image: ["']?${word}["']?$`, 'm').test(text));

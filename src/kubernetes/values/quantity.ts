@@ -27,6 +27,7 @@ function parse(value: unknown): Quantity | undefined {
   const text = typeof value === 'number' ? String(value) : value;
   const found = typeof text === 'string' && text.length <= MAX_LENGTH ? QUANTITY.exec(text) : null;
   if (!found) return undefined;
+
   const [, sign, whole = '', fraction = '', suffix = '', exponent] = found;
   const isBinary = suffix.endsWith('i');
   const factor = isBinary ? 1024n ** BigInt(BINARY.indexOf(suffix)) : 1n;
@@ -83,6 +84,7 @@ export function canonicalQuantity(value: unknown): string | undefined {
   if (!quantity) return undefined;
   const { billionths, format } = quantity;
   if (billionths === 0n) return '0';
+
   const size = billionths < 0n ? -billionths : billionths;
   const isBinary = format === 'binary' && size >= 1024n * ONE && size % ONE === 0n;
   const [amount, steps] = isBinary ? shortened(size / ONE, 1024n) : shortened(size, 1000n);

@@ -20,9 +20,11 @@ export function unsupportedContainerd(version: string, kubernetes: Minor, hasBun
       what: `it is not known whether containerd ${version} supports Kubernetes 1.${kubernetes.minor}`,
       hint: 'see containerd.io/releases, or update bootstrap',
     };
+
   const firsts = supportedWith(kubernetes.minor).flatMap((text) => releaseOf(text) ?? []);
   const next = release && firsts.find((first) => minorsBetween(release, first) >= 0);
   if (!next || !isOlder(release, next)) return undefined;
+
   const needed = `${next.major}.${next.minor}.${next.patch}`;
   const losesImages = hasBundle && isOlder(release, FIRST_WITH_PINNING);
   const effect = losesImages ? ', and lets the kubelet delete the images of the bundle' : '';
@@ -64,9 +66,11 @@ export function unsupportedMove(from: string, to: string): string | undefined {
   const before = releaseIn(from);
   const after = releaseIn(to);
   if (!before || !after || minorText(before) === minorText(after)) return undefined;
+
   const now = minorText(before);
   const next = minorText(after);
   if (isOlder(after, before)) return `containerd does not support a downgrade from ${now} to ${next}`;
+
   const following = now === '1.7' ? '2.0' : `${before.major}.${before.minor + 1}`;
   if (next === following || (now === '1.6' && next === '2.0') || [now, next].every((each) => LONG_TERM.includes(each)))
     return undefined;

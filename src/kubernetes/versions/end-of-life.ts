@@ -21,6 +21,7 @@ export const isNearOrPast = (day: string, now: number): boolean => Date.parse(da
 export function endOfLifeNote(version: string, now: number): string | undefined {
   const day = endOfLife(version);
   if (day === undefined || !isNearOrPast(day, now)) return undefined;
+
   const state =
     now < Date.parse(day) + DAY_MS
       ? `reaches its end of life on ${day}, and then gets no more security fixes`

@@ -47,6 +47,7 @@ export function etcdStopsBetween(from: Release, to: Release): readonly string[] 
   return ETCD_MINORS.map(newestEtcdTag).filter((tag) => {
     const stop = releaseOf(tag);
     if (!stop || minorsBetween(stop, to) < 1) return false;
+
     const needed = etcdNeededBefore({ ...stop, minor: stop.minor + 1 });
     const isHere = minorsBetween(from, stop) === 0;
     return isHere ? needed !== undefined && isOlder(from, needed) : minorsBetween(from, stop) > 0;
@@ -64,10 +65,13 @@ export function etcdViolations(tag: string): readonly Diagnostic[] {
     const message = `etcd ${tag} never becomes ready: releases before ${FIRST_WITH_PROBES} have no /livez and /readyz`;
     return [error(message, `use ${newestEtcdTag('3.5')} or newer`)];
   }
+
   const minor = release && knownMinor(release);
   if (!minor) return unknownMinorViolations(tag);
+
   const fixed = releaseOf(RELEASES[minor].fixed);
   if (!fixed || !isOlder(release, fixed)) return [];
+
   const what = 'any client that can connect to its port can make it hang, without a certificate';
   const message = `etcd ${tag} has a known vulnerability: ${what} (GHSA-6vch-q96h-7gc3)`;
   return [warning(message, `use ${newestEtcdTag(minor)}`), ...restoreViolations(tag)];
@@ -79,6 +83,7 @@ function unknownMinorViolations(tag: string): readonly Diagnostic[] {
   const newest = Object.values(VERSIONS.etcd).at(-1) ?? '';
   const known = releaseOf(newest);
   if (!release || !known || minorsBetween(known, release) < 1) return [];
+
   const message = `etcd ${tag} is newer than this version of bootstrap, which cannot check its flags or the upgrade to it`;
   return [warning(message, `update bootstrap, or use ${newest}`)];
 }

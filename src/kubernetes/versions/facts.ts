@@ -8,6 +8,7 @@ export function minorFacts(minor: number) {
   const versions = VERSIONS.kubernetes[`1.${minor}`];
   const etcd = ETCD_MINORS.find((each) => each === versions?.etcd);
   if (!versions || !etcd) throw new BootstrapError('internal', `no facts about Kubernetes 1.${minor}`);
+
   return {
     minor,
     etcd,

@@ -33,10 +33,12 @@ export function availabilityIn(
   const history = Object.hasOwn(histories, name) ? histories[name] : undefined;
   if (history === undefined) return { kind: 'unknown' };
   if (typeof history === 'string') return { kind: 'there', is: history };
+
   // numeric keys are in ascending order
   const steps = Object.entries(history).map(([since, is]) => ({ since: Number(since), is }));
   const step = steps.findLast(({ since }) => since <= minor) ?? steps[0];
   if (!step) return { kind: 'unknown' };
+
   const since = minorText({ major, minor: step.since });
   if (step.since > minor) return { kind: 'later', from: since };
   return step.is === null ? { kind: 'removed', in: since } : { kind: 'there', is: step.is };
@@ -77,6 +79,7 @@ export function absence(
   if (found.kind === 'there') return undefined;
   if (found.kind === 'removed') return error(`${message}: it was removed in ${found.in}`, 'remove it');
   if (found.kind === 'later') return error(`${message} yet: it was added in ${found.from}`);
+
   const hint = name === '' ? undefined : didYouMean(name, availableIn(program, histories).keys());
   if ((hint && !isPlausible) || name === '' || isCompletelyKnown(program)) return error(message, hint);
   return warning(`unknown ${what} of ${programText(program)}`, 'if it does not exist, the program will not start');

@@ -37,9 +37,11 @@ export function parseVersion(text: string): KubernetesVersion | InvalidVersion {
     const hint = `write one such as ${DEFAULT_VERSION}; ${knownMinors}`;
     return { error: `${JSON.stringify(text)} is not a version`, hint };
   }
+
   const { major, minor, patch } = version;
   // an image tag cannot contain a plus sign
   if (version.build.length) return { error: `"${text}" contains build metadata`, hint: `write v${version.version}` };
+
   const newest = major === 1 ? newestPatch(minor) : undefined;
   if (newest === undefined) {
     const error = `Kubernetes ${major}.${minor} is not supported by this version of bootstrap`;
@@ -47,6 +49,7 @@ export function parseVersion(text: string): KubernetesVersion | InvalidVersion {
       ? { error, hint: `update bootstrap; ${knownMinors}`, isTooNew: true }
       : { error, hint: knownMinors };
   }
+
   if (isShort) {
     const hint = `write v1.${minor}.${newest}, the newest known; ${knownMinors}`;
     return { error: `"${text}" is not a full version: the patch number is missing`, hint };

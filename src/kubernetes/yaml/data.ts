@@ -41,6 +41,7 @@ export function* dataDocuments(text: string): Generator<DataDocument, undefined>
     spend(node, depth);
     if (isScalar(node)) return isInfinite(node) ? String(node.source) : (node.value as Json);
     if (isSeq(node)) return node.items.map((item) => dataOf(item, depth + 1));
+
     const entries = new Map<string, Json>();
     addEntries(entries, node, depth);
     return mapOf(entries);
@@ -141,9 +142,11 @@ export function firstDocument(content: string, isLenient: boolean): Parsed {
     const { line, col } = lineCounterOf(text).linePos(offset);
     return { problem: `is not valid YAML: ${message} at line ${line}, column ${col}` };
   };
+
   try {
     const document = dataDocuments(text).next().value;
     if (!document) return { problem: 'is empty' };
+
     const [duplicate] = isLenient ? [] : document.duplicates;
     if (duplicate) return problem(`the key ${quote(duplicate.key)} is not unique`, duplicate.offset);
     return { data: document.data };

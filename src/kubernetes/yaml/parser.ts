@@ -30,6 +30,7 @@ export function* parseKubernetesYaml(text: string): Generator<YamlDocument, unde
     do scanner.skip();
     while (scanner.take(DIRECTIVE_OR_END));
     if (!scanner.char) return;
+
     if (scanner.isAtDocumentEnd) scanner.take(/---/y);
     yield new Parser(scanner).document();
   }
@@ -74,10 +75,12 @@ class Parser {
     const scanner = this.#scanner;
     const contents = this.#block({ indent: -1 });
     scanner.skip();
+
     // JSON objects can follow each other without a separator
     const isJsonStream = !isScalar(contents) && contents.flow && scanner.char === '{';
     if (scanner.isAtDocumentEnd || isJsonStream) return { contents, ignored: undefined };
     if (isScalar(contents)) throw this.#unexpected(contents);
+
     const ignored = scanner.offset;
     while (!scanner.isAtDocumentEnd) scanner.take(/[^\n]*\n/y);
     return { contents, ignored };
@@ -88,15 +91,18 @@ class Parser {
     const scanner = this.#scanner;
     const start = scanner.offset;
     scanner.skip();
+
     const isBlockScalar = scanner.char === '|' || scanner.char === '>';
     const column = this.#lineIndent();
     const isInside = isBlockScalar || (parent.isMap && scanner.sees(DASH));
     const least = isInside ? parent.indent : parent.indent + 1;
     if (scanner.isAtDocumentEnd || (column !== undefined && column < least)) return empty(start);
+
     if (column !== undefined || parent.isCompact) {
       if (scanner.sees(DASH)) return this.#collection(() => this.#blockList());
       if (scanner.sees(QUESTION_MARK) || scanner.sees(KEY)) return this.#collection(() => this.#blockMap());
     }
+
     if (isBlockScalar) return this.#scalar(Scalar.BLOCK_LITERAL, () => scanner.blockScalar(parent.indent));
     return this.#withProperty(() => this.#block({ ...parent, isCompact: false })) ?? this.#inline(parent.indent);
   }
@@ -190,6 +196,7 @@ class Parser {
     const close = scanner.take(/[[{]/y) === '[' ? ']' : '}';
     const node = close === ']' ? new YAMLSeq<YamlNode>() : new YAMLMap<YamlNode, YamlNode>();
     node.flow = true;
+
     for (scanner.skip(); scanner.char !== close; scanner.skip()) {
       if (scanner.isAtDocumentEnd) throw scanner.error(`the closing ${close} is missing`, start + 1);
       if (scanner.char === ',') throw scanner.error('a value is missing before the comma');
@@ -204,6 +211,7 @@ class Parser {
       if (!scanner.take(/,/y) && scanner.char !== close && !scanner.isAtDocumentEnd)
         throw scanner.error(`expected a comma or ${close}`);
     }
+
     scanner.offset++;
     return node;
   }
@@ -240,10 +248,12 @@ class Parser {
     const scanner = this.#scanner;
     const start = scanner.offset;
     if (scanner.char !== '&' && scanner.char !== '!') return undefined;
+
     const property = scanner.take(scanner.char === '!' ? TAG : ANCHOR_OR_ALIAS);
     const node = this.#deeper(read);
     const isAlias = (node.range?.[0] ?? start) < start;
     if (isAlias) throw scanner.error('an alias cannot have an anchor or a tag', start);
+
     if (property.startsWith('&')) this.#setAnchor(property.slice(1), node, start);
     else if (isScalar(node) && !applyTag(node, property))
       throw scanner.error(`the value does not match its tag ${property}`, start);
@@ -290,6 +300,7 @@ function applyTag(node: Scalar, tag: string): boolean {
   const name = /^(?:!!|!<tag:yaml\.org,2002:)(\w+)>?$/.exec(tag)?.[1] ?? '';
   const { source = '' } = node;
   const accepts = TAG_ACCEPTS.get(name);
+
   node.type = name === 'merge' ? Scalar.PLAIN : Scalar.QUOTE_DOUBLE;
   if (accepts) node.value = parseYamlScalar(source);
   else node.value = name === 'binary' ? Buffer.from(source, 'base64').toString() : source;

@@ -119,6 +119,7 @@ export class Scanner {
     const start = this.offset;
     const quote = this.char;
     this.offset++;
+
     let text = '';
     for (;;) {
       if (this.isAtDocumentEnd) throw this.error(`the closing ${quote} is missing`, start);
@@ -136,8 +137,10 @@ export class Scanner {
   #escape(): string {
     this.offset++;
     if (this.char === '\n') return '\n'.repeat(lineBreaks(this.take(WHITE_SPACE)) - 1);
+
     const code = this.take(CODE_POINT);
     if (code) return String.fromCodePoint(Number.parseInt(code.slice(1), 16));
+
     const named = ESCAPES[this.char];
     if (named !== undefined) this.offset++;
     const char = named ?? this.take(ESCAPED_AS_ITSELF);
@@ -154,8 +157,10 @@ export class Scanner {
     this.take(BLANKS);
     this.take(COMMENT);
     if (!this.take(/\n/y)) throw this.error(`the text after ${header} must start on the next line`);
+
     const given = Number(/\d/.exec(header)?.[0] ?? 0);
     const indent = given ? Math.max(parent, 0) + given : Math.max(this.#firstIndentation(), parent + 1, 1);
+
     let text = '';
     let previous = '';
     let gap = '';
@@ -166,6 +171,7 @@ export class Scanner {
         this.offset = start;
         break;
       }
+
       this.offset = start + Math.min(spaces, indent);
       const line = this.take(REST_OF_LINE);
       if (line) {
@@ -176,6 +182,7 @@ export class Scanner {
       gap += '\n';
       this.offset++;
     }
+
     if (header.includes('+')) return text + gap;
     return header.includes('-') || !text ? text : `${text}\n`;
   }

@@ -70,9 +70,11 @@ export function writeBlock(block: Block, isLast: boolean, write: WriteBits): voi
       writeLiteral(token);
       continue;
     }
+
     const length = codedLength(token.length);
     writeLiteral(length.symbol);
     write(length.extra, length.bits);
+
     const distance = codedDistance(token.distance);
     writeDistance(distance.symbol);
     write(distance.extra, distance.bits);
