@@ -93,17 +93,21 @@ function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, made: Ma
       const unknown = checkFlagName(table, name, () => COMPONENTS.map(tableOf));
       if (unknown) return [unknown];
 
-      // those of the kubelet are checked together with the gates in its configuration; of older versions, the gates are unknown
-      const hasGates = name === 'feature-gates' && component !== 'kubelet' && emulatedMinor === emulated;
-      const gates = hasGates ? readGates(values) : new Map<string, boolean>();
-      return [
+      const findings = [
         ...checkFlagValues(table, name, values),
         ...checkNames(kubernetes, table.program, name, values),
-        ...(name === 'runtime-config'
-          ? checkRuntimeConfig(table.program, kubernetes.apiVersions, values, emulatedMinor)
-          : []),
-        ...checkGates(table.program, component === 'etcd' ? etcd : kubernetes, gates, emulatedMinor),
       ];
+      if (name === 'runtime-config')
+        findings.push(...checkRuntimeConfig(table.program, kubernetes.apiVersions, values, emulatedMinor));
+
+      // the kubelet's gates are checked together with those in its configuration
+      const hasOwnGates = name === 'feature-gates' && component !== 'kubelet';
+      const isKnownVersion = emulatedMinor === emulated;
+      if (hasOwnGates && isKnownVersion) {
+        const gateData = component === 'etcd' ? etcd : kubernetes;
+        findings.push(...checkGates(table.program, gateData, readGates(values), emulatedMinor));
+      }
+      return findings;
     },
 
     isGateOn(name, gate, gates, emulated = minor) {

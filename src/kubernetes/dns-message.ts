@@ -4,13 +4,19 @@ import { addressText, type Family } from './values/addresses.ts';
 const ADDRESS_TYPE = { 4: 1, 6: 28 } as const;
 
 const HEADER_BYTES = 12;
+/** After the name: type and class. */
+const QUESTION_BYTES = 4;
+/** Between the name and the data of a record: type, class, TTL and the length of the data. */
+const RECORD_BYTES = 10;
 
 /** A DNS query for the addresses of a name (RFC 1035, section 4.1). */
 export function dnsQuery(name: string, family: Family): Buffer {
   const labels = name.split('.').flatMap((label) => [Buffer.from([label.length]), Buffer.from(label)]);
   // ID, recursion desired, one question
   const header = Buffer.from([0x62, 0x73, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
-  return Buffer.concat([header, ...labels, Buffer.from([0, 0, ADDRESS_TYPE[family], 0, 1])]);
+  // the end of the name, the type, and the class IN
+  const end = Buffer.from([0, 0, ADDRESS_TYPE[family], 0, 1]);
+  return Buffer.concat([header, ...labels, end]);
 }
 
 const CODES = ['NOERROR', 'FORMERR', 'SERVFAIL', 'NXDOMAIN', 'NOTIMP', 'REFUSED'];
@@ -18,18 +24,22 @@ const CODES = ['NOERROR', 'FORMERR', 'SERVFAIL', 'NXDOMAIN', 'NOTIMP', 'REFUSED'
 /** The addresses in a DNS response, and its code; undefined if it is not a complete response. */
 export function readDnsResponse(message: Buffer) {
   try {
-    if (!(message.readUInt8(2) & 0x80)) return undefined;
-    const code = message.readUInt8(3) & 15;
+    const isResponse = message.readUInt8(2) & 0x80;
+    if (!isResponse) return undefined;
+
+    const code = message.readUInt8(3) & 0x0f;
+    const questions = message.readUInt16BE(4);
+    const answers = message.readUInt16BE(6);
 
     let at = HEADER_BYTES;
-    for (let left = message.readUInt16BE(4); left > 0; left--) at = afterName(message, at) + 4;
+    for (let i = 0; i < questions; i++) at = afterName(message, at) + QUESTION_BYTES;
 
     const addresses: string[] = [];
-    for (let left = message.readUInt16BE(6); left > 0; left--) {
+    for (let i = 0; i < answers; i++) {
       at = afterName(message, at);
       const type = message.readUInt16BE(at);
       const length = message.readUInt16BE(at + 8);
-      at += 10 + length;
+      at += RECORD_BYTES + length;
       if (at > message.length) return undefined;
 
       const value = message.subarray(at - length, at).toString('hex');

@@ -14,7 +14,11 @@ const AMOUNT = /\.(limits|requests)\.[^[]+$|\.sizeLimit$/;
 export function isStoredAs(live: Json | undefined, written: Json, path: string): boolean {
   if (sameJson(live, written)) return true;
   if (live !== undefined) return AMOUNT.test(path) && compareQuantities(live, written) === 0;
+
+  // the API has not stored the field
   if (written === '') return !FREE.test(path);
   if (written === false) return LEFT_OUT.test(path);
-  return written === null || (isList(written) && !written.length) || (isMap(written) && !Object.keys(written).length);
+  if (isList(written)) return written.length === 0;
+  if (isMap(written)) return Object.keys(written).length === 0;
+  return written === null;
 }

@@ -65,7 +65,8 @@ export function fullImageName(image: string): string {
   const [, name = image, tag = '', digest = ''] = /^(.*?)(:[\w.-]+)?(@\w+:\w+)?$/.exec(image) ?? [];
   const [first = '', ...path] = name.split('/');
   const isHost = path.length > 0 && /[.:]|^localhost$/.test(first);
-  const repository = isHost ? name : `docker.io/${path.length ? '' : 'library/'}${name}`;
+  const defaultPrefix = path.length ? 'docker.io/' : 'docker.io/library/';
+  const repository = isHost ? name : defaultPrefix + name;
   return repository + (digest || tag || ':latest');
 }
 

@@ -13,7 +13,10 @@ export interface PodField {
   readonly addedIn: number;
 }
 
-const TYPES: Readonly<Record<string, Readonly<Record<string, string | readonly (string | number)[]>>>> = data.types;
+/** The type of a field, with `!` at the end if it is required; for newer fields together with their first minor version. */
+type FieldEntry = string | readonly (string | number)[];
+
+const TYPES: Readonly<Record<string, Readonly<Record<string, FieldEntry>>>> = data.types;
 
 const parsed = newCache<ReadonlyMap<string, PodField>>();
 
@@ -21,11 +24,12 @@ const parsed = newCache<ReadonlyMap<string, PodField>>();
 export function fieldsOf(type: string): ReadonlyMap<string, PodField> {
   return parsed(type, () => {
     const entries = Object.hasOwn(TYPES, type) ? Object.entries(TYPES[type] ?? {}) : [];
-    const pairs = entries.map(([name, entry]): [string, PodField] => {
-      const [text, addedIn] = typeof entry === 'string' ? [entry, 0] : entry;
-      const [, own = '', required = ''] = /^(.*?)(!?)$/.exec(String(text)) ?? [];
-      return [name, { name, type: own, required: required !== '', addedIn: Number(addedIn) }];
-    });
-    return new Map(pairs);
+    return new Map(entries.map(([name, entry]) => [name, readField(name, entry)]));
   });
+}
+
+function readField(name: string, entry: FieldEntry): PodField {
+  const type = typeof entry === 'string' ? entry : String(entry[0]);
+  const addedIn = typeof entry === 'string' ? 0 : Number(entry[1]);
+  return { name, type: type.replace(/!$/, ''), required: type.endsWith('!'), addedIn };
 }

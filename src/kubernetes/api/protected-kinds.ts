@@ -25,8 +25,10 @@ export function deleteCommand(
 ): string {
   const { apiVersion, kind, namespace, name } = object;
   const isCustom = apiVersion.includes('.') && kind !== 'CustomResourceDefinition';
-  const resource = `${kind.toLowerCase()}${isCustom ? `.${apiVersion.split('/')[0]}` : ''}`;
-  return ['kubectl', 'delete', resource, name, ...(namespace ? ['--namespace', namespace] : [])]
-    .map(shellQuoted)
-    .join(' ');
+  const [group] = apiVersion.split('/');
+  const resource = isCustom ? `${kind.toLowerCase()}.${group}` : kind.toLowerCase();
+
+  const words = ['kubectl', 'delete', resource, name];
+  if (namespace) words.push('--namespace', namespace);
+  return words.map(shellQuoted).join(' ');
 }

@@ -40,12 +40,14 @@ export function checkRuntimeConfig(
 ): readonly Diagnostic[] {
   const found = [...readRuntimeConfig(values)].flatMap(([key, value]) => {
     if (key === 'api/legacy') return warning(`${quote(key)} has no effect`, 'remove it');
-    if (MATCHERS.includes(key))
-      return ['true', 'false'].includes(value)
-        ? []
-        : error(`${key}=${value} is not valid`, `write ${key}=true or false`);
-    const diagnostic = checkKey(program, versions, key, emulated);
-    if (diagnostic || value === '' || parseGoBool(value) !== undefined) return diagnostic ?? [];
+    if (MATCHERS.includes(key)) {
+      if (value === 'true' || value === 'false') return [];
+      return error(`${key}=${value} is not valid`, `write ${key}=true or false`);
+    }
+
+    const keyProblem = checkKey(program, versions, key, emulated);
+    if (keyProblem) return keyProblem;
+    if (value === '' || parseGoBool(value) !== undefined) return [];
     return error(`${quote(value)} is not a boolean`, `write ${key}=true or false`);
   });
 
@@ -61,7 +63,6 @@ function checkKey(program: Program, versions: Histories, key: string, emulated: 
   }
 
   const groupVersion = `${group}/${version}`;
-  const minor = minorText(program);
   const own = Object.keys(versions).filter((name) => name.startsWith(`${group}/`));
   // a similar name does not indicate a typo: consecutive versions differ by one character
   const isPlausible = own.length > 0 && /^v\d+(?:(?:alpha|beta)\d+)?$/.test(version);
@@ -77,13 +78,25 @@ function checkKey(program: Program, versions: Histories, key: string, emulated: 
     return error(message, 'set it after `bootstrap upgrade --finish`');
   }
 
+  return checkResource(program, versions, groupVersion, resource);
+}
+
+/** Warns if an API version serves nothing, or not this resource. */
+function checkResource(
+  program: Program,
+  versions: Histories,
+  groupVersion: string,
+  resource: string | undefined,
+): Diagnostic | undefined {
+  const minor = minorText(program);
   const resources = availableIn(program, versions).get(groupVersion)?.split(' ') ?? [];
+  const servesNothing = resources[0] === '';
   // the release notes of a version do not list all resources that it adds
-  if (resources[0] === '' && !isCompletelyKnown(program)) return undefined;
-  if (resources[0] === '') return warning(`${groupVersion} has no resources in ${minor}`, 'remove it');
-  return resource === undefined || resources.includes(resource)
-    ? undefined
-    : warning(`${groupVersion} has no ${resource} in ${minor}`, didYouMean(resource, resources));
+  if (servesNothing && !isCompletelyKnown(program)) return undefined;
+  if (servesNothing) return warning(`${groupVersion} has no resources in ${minor}`, 'remove it');
+
+  if (resource === undefined || resources.includes(resource)) return undefined;
+  return warning(`${groupVersion} has no ${resource} in ${minor}`, didYouMean(resource, resources));
 }
 
 /**
@@ -94,6 +107,7 @@ export function undecodableVersions(minor: number, versions: Histories): readonl
   const program = { name: 'kube-apiserver', major: 1, minor } as const;
   return Object.keys(versions).filter((name) => {
     const before = availabilityIn({ ...program, minor: minor - 1 }, versions, name);
-    return before.kind === 'there' && before.is !== '' && availabilityIn(program, versions, name).kind === 'removed';
+    const wasServed = before.kind === 'there' && before.is !== '';
+    return wasServed && availabilityIn(program, versions, name).kind === 'removed';
   });
 }

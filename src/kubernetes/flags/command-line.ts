@@ -22,13 +22,15 @@ export function wordsOf(container: Json | undefined): readonly Json[] {
  */
 export function flagsIn(words: readonly Json[]): readonly Flag[] {
   return words.flatMap((word, i) => {
-    const [, long, ofLong, short, ofShort] = (typeof word === 'string' && FLAG.exec(word)) || [];
-    const name = long ?? short;
+    if (typeof word !== 'string') return [];
+
+    const [, longName, longValue, shortName, shortValue] = FLAG.exec(word) ?? [];
+    const name = longName ?? shortName;
     if (name === undefined) return [];
 
     const next = words[i + 1];
-    const isApart = typeof next === 'string' && !next.startsWith('-');
-    return [{ name, value: ofLong ?? ofShort ?? (isApart ? next : undefined) }];
+    const separateValue = typeof next === 'string' && !next.startsWith('-') ? next : undefined;
+    return [{ name, value: longValue ?? shortValue ?? separateValue }];
   });
 }
 

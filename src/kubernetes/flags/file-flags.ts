@@ -19,6 +19,7 @@ export interface FileFlag {
 
 type Row = readonly [names: string, options?: Partial<FileFlag>];
 
+/** The process reloads the file. */
 const live = { isReadOnce: () => false };
 
 /** Flags that kube-apiserver, kube-controller-manager and kube-scheduler share (k8s.io/apiserver/pkg/server/options). */
@@ -152,5 +153,7 @@ export function readsFileOnlyAtStart(
  */
 export function reloadSeconds(component: Component, flag: string): number {
   if (component === 'etcd' || flag === 'etcd-certfile' || flag === 'etcd-keyfile') return 0;
-  return /^(kubelet-client-(certificate|key)|kubelet-certificate-authority|.*kubeconfig)$/.test(flag) ? 300 : 60;
+
+  const isReadByClientGo = /^(kubelet-client-(certificate|key)|kubelet-certificate-authority|.*kubeconfig)$/.test(flag);
+  return isReadByClientGo ? 300 : 60;
 }

@@ -27,6 +27,7 @@ export type FlagNotes = Readonly<{ [component in Component]?: Readonly<Record<st
 export function flagTable(program: Program, histories: Histories, takes: FlagNotes, replaced: FlagNotes) {
   const instead = new Map(Object.entries(replaced[program.name] ?? {}));
   const flags = [...availableIn(program, histories)].map(([name, text]): [string, FlagFacts] => {
+    // `bool`, `bool deprecated` or `bool deprecated: explanation`
     const [, type = '', isDeprecated, deprecated = ''] = /^(\S+)( deprecated(?:: (.*))?)?$/s.exec(text) ?? [];
     const replacedBy = instead.get(name);
     const more = { ...(isDeprecated && { deprecated }), ...(replacedBy && { replacedBy }) };
@@ -41,7 +42,8 @@ export function flagTable(program: Program, histories: Histories, takes: FlagNot
     /** What to use instead of a flag; undefined if it has no replacement. */
     instead(name: string) {
       const other = instead.get(name);
-      return other && (program.name === 'kubelet' ? `set spec.kubelet.config.${other}` : `use --${other}`);
+      if (!other) return undefined;
+      return program.name === 'kubelet' ? `set spec.kubelet.config.${other}` : `use --${other}`;
     },
   };
 }

@@ -22,8 +22,9 @@ const unsigned = (bits: bigint) => integer(0n, 2n ** bits - 1n);
 
 const bool: Check = (value) => {
   if (parseGoBool(value) !== undefined) return undefined;
-  const meant = /^(yes|on|y)$/i.test(value) ? 'true' : /^(no|off|n)$/i.test(value) ? 'false' : 'true or false';
-  return `is not a boolean; write ${meant}`;
+  if (/^(yes|on|y)$/i.test(value)) return 'is not a boolean; write true';
+  if (/^(no|off|n)$/i.test(value)) return 'is not a boolean; write false';
+  return 'is not a boolean; write true or false';
 };
 
 /** Programs accept it, but it is probably a mistake. */
@@ -41,8 +42,9 @@ const duration: Check = (value) => {
 
 const float: Check = (value) => parseGoFloat(value) === undefined && 'is not a number';
 const goawayChance: Check = (value) => {
-  const chance = parseGoFloat(value) ?? 0;
-  return float(value) || ((chance < 0 || chance > 0.02) && 'is not between 0 and 0.02');
+  const chance = parseGoFloat(value);
+  if (chance === undefined) return float(value);
+  return (chance < 0 || chance > 0.02) && 'is not between 0 and 0.02';
 };
 const csv: Check = (value) => !parseCsvRecord(value) && 'is not a comma-separated list: check its quotes';
 
@@ -63,9 +65,10 @@ const portRange: Check = (value) => {
   const [, first, sign, second] = /^\s*(\d{1,5})(?:([-+])(\d{1,5}))?\s*$/.exec(value) ?? [];
   if (first === undefined) return 'is not a port range; write it like 30000-32767';
 
-  const high = second === undefined ? Number(first) : Number(second) + (sign === '+' ? Number(first) : 0);
-  if (Math.max(Number(first), high) > 65535) return 'contains a port above 65535';
-  return Number(first) > high && 'is a port range with the end before the start';
+  const low = Number(first);
+  const high = sign === '+' ? low + Number(second) : Number(second ?? first);
+  if (Math.max(low, high) > 65535) return 'contains a port above 65535';
+  return low > high && 'is a port range with the end before the start';
 };
 
 /** cliflag.NamedCertKey: `certificate,key` or `certificate,key:name,name`. */
@@ -78,32 +81,35 @@ const version: Check = (value) =>
   !/^v\d+\.\d+\.\d+/.test(value) &&
   'makes the program print its version and exit; remove the flag';
 
-const reservedMemory: Check = (value) =>
-  !value.split(';').every((node) => {
+const reservedMemory: Check = (value) => {
+  const isValid = value.split(';').every((node) => {
     const [, limits = ''] = /^\d+:(.*)$/.exec(node) ?? [];
     return limits.split(',').every((limit) => isQuantity(/=(.*)$/.exec(limit)?.[1]));
-  }) && 'is not a list of reserved memory; write it like 0:memory=1Gi;1:memory=2Gi';
+  });
+  return !isValid && 'is not a list of reserved memory; write it like 0:memory=1Gi;1:memory=2Gi';
+};
 
 /** etcd's types.NewURLs, which also allows '' and `*`. */
 const urls: Check = (value) => {
   if (value === '' || value === '*') return undefined;
 
-  const problems = value.split(',').map((text): ValueProblem => {
-    const url = text.trim();
-    if (/^unixs?:\/\//i.test(url)) return undefined;
-
-    const [, host = '', port, rest = ''] =
-      /^https?:\/\/(?:[^@/]*@)?(\[[^\]]*\]|[^:/?#[\]]*):(\d{1,5})(.*)$/i.exec(url) ?? [];
-    if (port === undefined)
-      return `contains ${quote(url)}, which is not a URL with scheme, host and port; write it like https://10.0.0.11:2379`;
-    if (Number(port) > 65535) return `contains ${quote(url)}, whose port is above 65535`;
-    if (rest.startsWith('/')) return `contains ${quote(url)}, which has a path`;
-    return (
-      host.startsWith('[') && !isIP(host.slice(1, -1)) && `contains ${quote(url)}, whose host is not an IPv6 address`
-    );
-  });
-  return problems.find(Boolean);
+  return value.split(',').map(urlProblem).find(Boolean);
 };
+
+function urlProblem(text: string): ValueProblem {
+  const url = text.trim();
+  if (/^unixs?:\/\//i.test(url)) return undefined;
+
+  const [, host = '', port, rest = ''] =
+    /^https?:\/\/(?:[^@/]*@)?(\[[^\]]*\]|[^:/?#[\]]*):(\d{1,5})(.*)$/i.exec(url) ?? [];
+  if (port === undefined)
+    return `contains ${quote(url)}, which is not a URL with scheme, host and port; write it like https://10.0.0.11:2379`;
+  if (Number(port) > 65535) return `contains ${quote(url)}, whose port is above 65535`;
+  if (rest.startsWith('/')) return `contains ${quote(url)}, which has a path`;
+  return (
+    host.startsWith('[') && !isIP(host.slice(1, -1)) && `contains ${quote(url)}, whose host is not an IPv6 address`
+  );
+}
 
 /** etcd listens only on addresses, not on host names (embed.checkBindURLs). */
 const bindUrls: Check = (value) => {
@@ -143,7 +149,9 @@ const listOf =
     const part = value === '' ? undefined : split(value)?.find((item) => !words.includes(item));
     if (part === undefined) return csv(value);
     if (words.includes(part.trim())) return [part, 'has blanks; remove them'];
-    return [part, `is unknown; ${didYouMean(part.trim(), words) ?? `use ${oneOf(words)}`}`];
+
+    const hint = didYouMean(part.trim(), words) ?? `use ${oneOf(words)}`;
+    return [part, `is unknown; ${hint}`];
   };
 
 const anything: Check = () => undefined;

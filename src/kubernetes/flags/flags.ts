@@ -28,16 +28,19 @@ export function checkFlagValues(table: FlagTable, name: string, values: readonly
     findings.push(warning(`--${name} is set ${values.length} times, but only the last value takes effect`, joined));
   }
 
-  for (const value of values.flatMap((text) => (name === 'feature-gates' ? gatesOf(text) : [text]))) {
-    const found = checkType(facts.takes, value) || portProblem(program, facts, value);
-    if (!found) continue;
+  const items = name === 'feature-gates' ? values.flatMap(gatesOf) : values;
+  return [...findings, ...items.flatMap((value) => checkValue(program, facts, value) ?? [])];
+}
 
-    const [part, problem] = typeof found === 'string' ? [value, found] : found;
-    const shown = SECRET.test(name) ? 'the value' : quote(part);
-    const { message, hint } = readProblem(`${shown} ${problem}`);
-    findings.push((problem === NEGATIVE ? warning : error)(`--${name}: ${message}`, hint));
-  }
-  return findings;
+function checkValue(program: Component, facts: FlagFacts, value: string): Diagnostic | undefined {
+  const found = checkType(facts.takes, value) || portProblem(program, facts, value);
+  if (!found) return undefined;
+
+  const [part, problem] = typeof found === 'string' ? [value, found] : found;
+  const shown = SECRET.test(facts.name) ? 'the value' : quote(part);
+  const { message, hint } = readProblem(`${shown} ${problem}`);
+  const report = problem === NEGATIVE ? warning : error;
+  return report(`--${facts.name}: ${message}`, hint);
 }
 
 /** Splits the list, so that all invalid gates are reported together. */
@@ -88,7 +91,10 @@ function spellingHint(name: string, spelled: string): string {
  * deprecated ports of kubelets.
  */
 function portProblem(component: Component, { name, type }: FlagFacts, value: string): ValueProblem {
-  const number = /^u?int/.test(type) && /^(?!kubelet-)(.*-)?port$/.test(name) ? parseGoInt(value) : undefined;
+  const isPort = /^u?int/.test(type) && /^(?!kubelet-)(.*-)?port$/.test(name);
+  if (!isPort) return false;
+
+  const number = parseGoInt(value);
   // kube-apiserver needs a secure port; for others, 0 disables it
   const low = component === 'kube-apiserver' && name === 'secure-port' ? 1n : 0n;
   return number !== undefined && (number < low || number > 65535n) && `is not a port (${low} to 65535)`;

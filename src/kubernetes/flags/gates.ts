@@ -39,13 +39,14 @@ export function checkGates(
   if (!gates.size) return [];
 
   const behavior = { ...program, minor: emulated };
-  return [
-    ...[...gates].flatMap(([gate, value]) => {
-      const finding = checkGate(program, behavior, data.featureGates, gate, value);
-      return finding ? [{ ...finding, gate }] : [];
-    }),
-    ...(data.gateNeeds ? checkNeeds(behavior, data.featureGates, availableIn(program, data.gateNeeds), gates) : []),
-  ];
+  const findings = [...gates].flatMap(([gate, value]) => {
+    const finding = checkGate(program, behavior, data.featureGates, gate, value);
+    return finding ? [{ ...finding, gate }] : [];
+  });
+  if (!data.gateNeeds) return findings;
+
+  const needs = availableIn(program, data.gateNeeds);
+  return [...findings, ...checkNeeds(behavior, data.featureGates, needs, gates)];
 }
 
 /** If a gate is locked, the program exits unless it has its default. */
@@ -54,6 +55,7 @@ function stateOf(text: string) {
   return { stage, on: on === 'on', locked: locked !== undefined };
 }
 
+/** @param behavior the program in the version that it emulates */
 function checkGate(program: Program, behavior: Program, gates: Histories, gate: string, value: boolean) {
   const text = programText(program);
   if (NOT_EVERYWHERE.has(`${program.name} ${gate}`)) return error(`${text} has no feature gate ${gate}`);
@@ -91,8 +93,10 @@ export function isGateOn(
 
   const { stage, on, locked } = stateOf(fate.is);
   if (locked) return on;
-  const byStage = stage === 'alpha' ? gates.get('AllAlpha') : stage === 'beta' ? gates.get('AllBeta') : undefined;
-  return gates.get(name) ?? byStage ?? on;
+  if (gates.has(name)) return gates.get(name);
+  if (stage === 'alpha') return gates.get('AllAlpha') ?? on;
+  if (stage === 'beta') return gates.get('AllBeta') ?? on;
+  return on;
 }
 
 /** Since 1.35, a program does not start if an enabled gate depends on a disabled one (kubernetes/kubernetes#133697). */
@@ -104,7 +108,9 @@ function checkNeeds(
 ): readonly GateFinding[] {
   const isOn = (name: string) => isGateOn(program, histories, gates, name);
   return [...needs].flatMap(([gate, others]) => {
-    const missing = isOn(gate) && others.split(' ').find((need) => isOn(need) === false);
+    if (!isOn(gate)) return [];
+
+    const missing = others.split(' ').find((need) => isOn(need) === false);
     if (!missing) return [];
 
     // the defaults have no missing dependencies

@@ -57,31 +57,40 @@ const sum = (amounts: readonly number[]): number => amounts.reduce((total, each)
 
 /** What a Node will report as allocatable with these settings; infinite if its capacity is unknown. */
 export function computeAllocatable({ status }: Node, settings: KubeletSettings, resource: Resource): number {
-  const { config, flag } = settings;
   // the files in that directory are unknown, and take precedence
-  if (flag('config-dir')) return thousandthsOf(status?.allocatable?.[resource]) || Infinity;
+  if (settings.flag('config-dir')) return thousandthsOf(status?.allocatable?.[resource]) || Infinity;
 
   const capacities = status?.capacity ?? {};
-  if (resource === 'pods') {
-    const most = Number(flag('max-pods') ?? below(config, 'maxPods')) || DEFAULT_MAX_PODS;
-    const forCores = Number(flag('pods-per-core') ?? below(config, 'podsPerCore')) * thousandthsOf(capacities['cpu']);
-    return Math.min(most * 1000, forCores || Infinity);
-  }
+  if (resource === 'pods') return computePodLimit(settings, thousandthsOf(capacities['cpu']));
 
   const capacity = thousandthsOf(capacities[resource]);
   if (!capacity) return Infinity;
 
+  let reserved = computeReserved(settings, resource, capacity);
+  if (resource === 'memory') {
+    for (const [name, size] of Object.entries(capacities))
+      if (name.startsWith('hugepages-')) reserved += thousandthsOf(size);
+  }
+  return Math.max(0, capacity - reserved);
+}
+
+function computePodLimit({ config, flag }: KubeletSettings, cpuCapacity: number): number {
+  const most = Number(flag('max-pods') ?? below(config, 'maxPods')) || DEFAULT_MAX_PODS;
+  const forCores = Number(flag('pods-per-core') ?? below(config, 'podsPerCore')) * cpuCapacity;
+  return Math.min(most * 1000, forCores || Infinity);
+}
+
+/** What the settings keep from pods. A list of reserved CPUs replaces the reserved amounts. */
+function computeReserved(settings: KubeletSettings, resource: Exclude<Resource, 'pods'>, capacity: number): number {
   const reservations = [
     readMap(settings, 'kubeReserved', 'kube-reserved'),
     readMap(settings, 'systemReserved', 'system-reserved'),
   ];
-  let reserved = sum(reservations.map((each) => thousandthsOf(below(each, resource))));
-  const cpus = flag('reserved-cpus') ?? textAt(config, 'reservedSystemCPUs');
-  if (resource !== 'cpu') reserved += computeEvictionThreshold(settings, EVICTION_SIGNALS[resource], capacity);
-  else if (cpus) reserved = countCpus(cpus) * 1000;
-  for (const [name, size] of Object.entries(capacities))
-    if (resource === 'memory' && name.startsWith('hugepages-')) reserved += thousandthsOf(size);
-  return Math.max(0, capacity - reserved);
+  const reserved = sum(reservations.map((each) => thousandthsOf(below(each, resource))));
+  if (resource !== 'cpu') return reserved + computeEvictionThreshold(settings, EVICTION_SIGNALS[resource], capacity);
+
+  const cpus = settings.flag('reserved-cpus') ?? textAt(settings.config, 'reservedSystemCPUs');
+  return cpus ? countCpus(cpus) * 1000 : reserved;
 }
 
 /**
@@ -166,8 +175,8 @@ export function findShortages(
     const allocatable = computeAllocatable(node, settings, resource);
     const sumRequests = (some: readonly Pod[]) => sum(some.map((pod) => computeRequest(pod, resource)));
     const rejected = listRejectedPods(pods, resource, allocatable - sumRequests(added));
-    return rejected.length
-      ? [{ resource, allocatable, requested: sumRequests([...added, ...pods]), pods: rejected }]
-      : [];
+    if (!rejected.length) return [];
+
+    return [{ resource, allocatable, requested: sumRequests([...added, ...pods]), pods: rejected }];
   });
 }

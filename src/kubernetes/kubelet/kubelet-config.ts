@@ -32,20 +32,22 @@ export function checkKubeletConfig(
   if (!isMap(config)) return isNot('a map', [], config);
 
   const { featureGates = null } = config;
-  const set = Object.entries(isMap(featureGates) ? featureGates : {}).flatMap(([gate, on]) =>
-    typeof on === 'boolean' ? [[gate, on] as const] : [],
-  );
+  const given = new Map<string, boolean>();
+  for (const [gate, on] of Object.entries(isMap(featureGates) ? featureGates : {})) {
+    if (typeof on === 'boolean') given.set(gate, on);
+  }
+
   return [
     ...checkKubeletFields(root, kubelet.minor, [], config),
-    ...checkGates(kubelet, gates, new Map(set)).map(({ gate, ...finding }) => at(['featureGates', gate], finding)),
+    ...checkGates(kubelet, gates, given).map(({ gate, ...finding }) => at(['featureGates', gate], finding)),
   ];
 }
 
 /** Checks the names, types and allowed values of all fields of a document, and whether the required ones are set. */
 export function checkKubeletFields(parent: KubeletField, minor: number, path: Path, value: JsonMap): FieldFinding[] {
-  const missing = [...parent.children].flatMap(([name, { isRequired }]) =>
-    isRequired && isUnset(value[name]) ? [at([...path, name], error('is missing'))] : [],
-  );
+  const missing = [...parent.children]
+    .filter(([name, { isRequired }]) => isRequired && isUnset(value[name]))
+    .map(([name]) => at([...path, name], error('is missing')));
 
   const found = Object.entries(value).flatMap(([name, inner]) => {
     const here = [...path, name];
@@ -92,7 +94,7 @@ function checkField(field: KubeletField, minor: number, path: Path, value: Json,
   }
 
   const problem = SCALARS[type]?.(value) || checkLimits(field.limits, value);
-  return problem ? [told(path, value, problem)] : [];
+  return problem ? [invalidValue(path, value, problem)] : [];
 }
 
 const isNot = (what: string, path: Path, value: Json) => [at(path, error(`${showJson(value)} is not ${what}`))];
@@ -105,19 +107,20 @@ function checkEntry(type: string, limits: string, map: Path, key: string, value:
     return strings ? [] : [at(path, error('the value is not a list of strings'))];
   }
 
-  const [names, form = ''] = limits.split(': ');
-  const keys = form ? (names ?? '').split('|') : [key];
-  if (!keys.includes(key)) {
+  const [names = '', form = ''] = limits.split(': ');
+  const keys = names.split('|');
+  if (form && !keys.includes(key)) {
     const hint = didYouMean(key, keys) ?? `use ${oneOf(keys)}`;
     return [at(path, error(`${quote(key)} is not allowed in ${map.join('.')}`, hint))];
   }
 
   const problem = SCALARS[type]?.(value) || (typeof value === 'string' && checkForm(form, value));
-  return problem ? [told(path, value, problem)] : [];
+  return problem ? [invalidValue(path, value, problem)] : [];
 }
 
 const at = (path: Path, finding: Diagnostic): FieldFinding => ({ ...finding, path });
-function told(path: Path, value: Json | undefined, problem: string): FieldFinding {
+
+function invalidValue(path: Path, value: Json | undefined, problem: string): FieldFinding {
   const isSecret = SECRET.test(path.join('.'));
   const { message, hint } = readProblem(`${isSecret ? 'the value' : showJson(value)} ${problem}`);
   return at(path, error(message, isSecret ? undefined : hint));
@@ -210,18 +213,28 @@ export const isBase64 = (text: string) =>
 
 /** Checks the limits of the kubelet beyond the type (validation.ValidateKubeletConfiguration). */
 function checkLimits(limits: string, value: Json | undefined): ValueProblem {
-  const words = limits === 'cipherSuite' ? CIPHER_SUITES : limits.startsWith('=') && limits.slice(1).split('|');
-  if (words && !words.includes(String(value))) {
-    const named = words.filter(Boolean);
-    return `is not allowed; ${didYouMean(String(value), named) ?? `write ${oneOf(named)}`}`;
-  }
+  if (limits === 'cipherSuite') return checkWord(CIPHER_SUITES, String(value));
+  if (limits.startsWith('=')) return checkWord(limits.slice(1).split('|'), String(value));
+  if (limits === 'ip') return typeof value === 'string' && value !== '' && !isAddress(value) && 'is not an IP address';
+  return checkRange(limits, value);
+}
 
+function checkWord(allowed: readonly string[], word: string): ValueProblem {
+  if (allowed.includes(word)) return false;
+
+  const named = allowed.filter(Boolean);
+  const hint = didYouMean(word, named) ?? `write ${oneOf(named)}`;
+  return `is not allowed; ${hint}`;
+}
+
+function checkRange(limits: string, value: Json | undefined): ValueProblem {
   const [low, high] = limits.split('..');
   const size = typeof value === 'string' ? parseDuration(value) : value;
-  if (high !== undefined && typeof size === 'number' && (size < boundOf(low) || size > boundOf(high || 'Infinity')))
-    return `is out of range (${high ? `${low} to ${high}` : `at least ${low}`})`;
+  if (high === undefined || typeof size !== 'number') return false;
 
-  return limits === 'ip' && typeof value === 'string' && value !== '' && !isAddress(value) && 'is not an IP address';
+  const isOutside = size < boundOf(low) || size > boundOf(high || 'Infinity');
+  const range = high ? `${low} to ${high}` : `at least ${low}`;
+  return isOutside && `is out of range (${range})`;
 }
 
 const boundOf = (text = '') => parseDuration(text) ?? Number(text);

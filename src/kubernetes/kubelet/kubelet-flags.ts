@@ -19,8 +19,10 @@ export function overrideFields(
   for (const [name, values] of flags) {
     const facts = table.flags.get(name);
     const path = facts?.replacedBy?.split('.') ?? [];
-    if (!facts || !path.length || checkFlagValues(table, name, values).some(({ severity }) => severity === 'error'))
-      continue;
+    if (!facts || !path.length) continue;
+
+    const isInvalid = checkFlagValues(table, name, values).some(({ severity }) => severity === 'error');
+    if (isInvalid) continue;
 
     const field = path.reduce<KubeletField | undefined>((at, step) => at?.children.get(step), root);
     const value = field && readValue(facts, field.type, values);
@@ -32,17 +34,19 @@ export function overrideFields(
 function put(map: JsonMap, [key = '', ...rest]: readonly string[], value: Json): JsonMap {
   const { [key]: old = null } = map;
   const inner = isMap(old) ? old : {};
+  if (rest.length) return withEntries(map, { [key]: put(inner, rest, value) });
+
   // gates of the file that the flag does not set are kept
   const merged = key === 'featureGates' && isMap(value) ? { ...inner, ...value } : value;
-  return withEntries(map, { [key]: rest.length ? put(inner, rest, value) : merged });
+  return withEntries(map, { [key]: merged });
 }
 
 function readValue({ name, takes }: FlagFacts, type: string, values: readonly string[]): Json | undefined {
   const last = values.at(-1) ?? '';
   const parts = (separator: string) => values.flatMap((value) => value.split(separator)).filter((part) => part.trim());
-  // NewMapStringStringNoSplit
-  const pairs = (separator: string, texts = name === 'cpu-manager-policy-options' ? values : parts(',')) =>
-    texts.map((text) => halves(text, separator));
+  // this flag takes one pair each time, which can contain commas (NewMapStringStringNoSplit)
+  const pairTexts = name === 'cpu-manager-policy-options' ? values : parts(',');
+  const pairs = (separator: string) => pairTexts.map((text) => halves(text, separator));
 
   switch (type) {
     case 'boolean':

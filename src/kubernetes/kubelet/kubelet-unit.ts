@@ -26,14 +26,16 @@ export function unitFilesIn(files: Files): readonly string[] {
   const byName = new Map(dropIns.map((path) => [posix.basename(path), path]));
 
   const unit = UNIT_DIRS.map((dir) => `${dir}/kubelet.service`).find((path) => files.has(path));
-  return [...(unit ? [unit] : []), ...[...byName.keys()].sort().flatMap((name) => byName.get(name) ?? [])];
+  const sortedDropIns = [...byName.keys()].sort().flatMap((name) => byName.get(name) ?? []);
+  return unit ? [unit, ...sortedDropIns] : sortedDropIns;
 }
 
 /** The values of a setting since the last empty one, which resets it. */
 function valuesOf(files: Files, key: string): readonly string[] {
   const texts = unitFilesIn(files).map((path) => files.get(path) ?? '');
   const values = (texts.length ? texts : [KUBEADM_UNIT]).flatMap((text) => {
-    const joined = text.replace(/^[ \t]*[#;].*\n?/gm, '').replace(/\\\r?\n/g, ' ');
+    const withoutComments = text.replace(/^[ \t]*[#;].*\n?/gm, '');
+    const joined = withoutComments.replace(/\\\r?\n/g, ' ');
     return [...joined.matchAll(new RegExp(`^[ \\t]*${key}[ \\t]*=(.*)`, 'gm'))].map(([, value = '']) => value.trim());
   });
   return values.slice(values.lastIndexOf('') + 1).map((value) => value.replaceAll('%%', '%'));
@@ -51,7 +53,10 @@ const ARGS_ASSIGNMENT = /(KUBELET_(?:[A-Z]{1,20}_){0,3}ARGS) ?=[\\"' ]{0,9}(?:[-
  */
 export function findIgnoredArgs(text: string, command: string) {
   return text.split('\n').flatMap((line, i) => {
-    const match = /^\s*[#;]/.test(line) ? null : ARGS_ASSIGNMENT.exec(line);
+    const isComment = /^\s*[#;]/.test(line);
+    if (isComment) return [];
+
+    const match = ARGS_ASSIGNMENT.exec(line);
     if (!match?.[1] || command.includes(match[1])) return [];
 
     const problem = `${match[1]} has no effect, because bootstrap's kubelet unit does not use it; move the flags to spec.kubelet.extraArgs`;
@@ -75,11 +80,15 @@ export function unitCommand(files: Files): readonly string[] {
     ...environmentFilesOf(files).flatMap((path) => readEnvironmentFile(files.get(path) ?? '')),
   ]);
 
-  return splitWords(execStartOf(files).replace(/^[-+!:]+/, '')).flatMap((word) =>
-    /^\$\w+$/.test(word)
-      ? splitWords(variables.get(word.slice(1)) ?? '')
-      : word.replace(/\$\$|\$\{(\w+)\}/g, (_, name?: string) => (name ? (variables.get(name) ?? '') : '$')),
-  );
+  const withoutPrefixes = execStartOf(files).replace(/^[-+!:]+/, '');
+  return splitWords(withoutPrefixes).flatMap((word) => expandVariables(word, variables));
+}
+
+/** `$NAME` as a word becomes several words, `${NAME}` stays within its word, and `$$` is a dollar sign. */
+function expandVariables(word: string, variables: ReadonlyMap<string, string>): readonly string[] {
+  const read = (name: string) => variables.get(name) ?? '';
+  if (/^\$\w+$/.test(word)) return splitWords(read(word.slice(1)));
+  return [word.replace(/\$\$|\$\{(\w+)\}/g, (_, name?: string) => (name ? read(name) : '$'))];
 }
 
 /** The flags in the command line of a kubelet, which reads `_` in their names as `-`. Undefined if it is empty. */
@@ -88,14 +97,17 @@ export function kubeletFlagsOf(command: readonly string[]) {
   return valuesByName(flagsIn(command).map(({ name, value }) => ({ name: name.replaceAll('_', '-'), value })));
 }
 
-const splitWords = (text: string): readonly string[] =>
-  (text.match(/(?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|\S)+/gs) ?? []).map((word) =>
-    word.replace(
-      /"((?:\\.|[^"\\])*)"|'([^']*)'|\\(.)/gs,
-      (_, double?: string, single?: string, escaped?: string) =>
-        double?.replace(/\\(.)/gs, '$1') ?? single ?? escaped ?? '',
-    ),
-  );
+const WORD = /(?:"(?:\\.|[^"\\])*"|'[^']*'|\\.|\S)+/gs;
+const QUOTED_OR_ESCAPED = /"((?:\\.|[^"\\])*)"|'([^']*)'|\\(.)/gs;
+
+const splitWords = (text: string): readonly string[] => (text.match(WORD) ?? []).map(unquote);
+
+function unquote(word: string): string {
+  return word.replace(QUOTED_OR_ESCAPED, (_, double?: string, single?: string, escaped?: string) => {
+    if (double !== undefined) return double.replace(/\\(.)/gs, '$1');
+    return single ?? escaped ?? '';
+  });
+}
 
 /** Quotes count only at the start of a value, and a backslash continues a line (systemd.exec(5), `EnvironmentFile=`). */
 function readEnvironmentFile(text: string): readonly (readonly [string, string])[] {

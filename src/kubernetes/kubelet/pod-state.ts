@@ -114,9 +114,8 @@ export function listStateChanges(
   const managers = MANAGERS.filter((manager) => {
     const policy = recordedPolicy(manager.file).toLowerCase() || readSetting(before, manager);
     if (policy !== readSetting(after, manager)) return true;
-    return (
-      policy !== 'none' && manager.options.some((each) => !sameJson(readGiven(before, each), readGiven(after, each)))
-    );
+    if (policy === 'none') return false;
+    return manager.options.some((each) => !sameJson(readGiven(before, each), readGiven(after, each)));
   });
   return [...managers, ...OTHER_SETTINGS.filter((each) => readSetting(before, each) !== readSetting(after, each))];
 }

@@ -87,11 +87,10 @@ const TOLERATIONS: Reading = {
 /** 0 and -1 mean the default. */
 const range =
   (low: number, high: number, unit: string): FieldCheck =>
-  (value) =>
-    typeof value === 'number' &&
-    ![0, -1].includes(value) &&
-    (value < low || value > high) &&
-    `${value} is out of range (${low} to ${high} ${unit})`;
+  (value) => {
+    if (typeof value !== 'number' || value === 0 || value === -1) return false;
+    return (value < low || value > high) && `${value} is out of range (${low} to ${high} ${unit})`;
+  };
 
 /** plugin/pkg/admission/imagepolicy/config.go, normalizeWebhookConfig. */
 const IMAGE_POLICY: Reading = {
@@ -143,38 +142,39 @@ function isEnabled(name: string, settings: Settings): boolean {
   );
 }
 
+const unconfiguredPlugins: FieldCheck = (plugins, settings) => {
+  const configured = listAt(plugins)
+    .filter((plugin) => isSet(plugin, 'configuration') || isSet(plugin, 'path'))
+    .map((plugin) => textAt(plugin, 'name'));
+
+  return Object.keys(PLUGINS)
+    .filter((name) => PLUGINS[name]?.needsConfiguration && isEnabled(name, settings) && !configured.includes(name))
+    .map((name) => `${name} is enabled, but not configured; add it, or disable it`);
+};
+
+/** @param directory relative paths start there */
+const pluginConfiguration =
+  (directory: string): FieldCheck =>
+  (plugin, settings, root) => {
+    const name = textAt(plugin, 'name');
+    const { reading, since = 0 } = PLUGINS[name] ?? {};
+    // the first entry of a plugin is used
+    const isUsed = listAt(root, 'plugins').find((other) => textAt(other, 'name') === name) === plugin;
+    if (!reading || settings.minor < since || !isUsed || !isEnabled(name, settings)) return undefined;
+
+    const own = below(plugin, 'configuration');
+    if (isMap(own)) return nested(['configuration'], checkData(reading, own, settings));
+
+    if (!textAt(plugin, 'path')) return undefined;
+    const path = resolve(directory, textAt(plugin, 'path'));
+    const file = settings.file(path);
+    return file ? nested(['path'], checkFile(reading, file, settings)) : missing(path, settings, ['path']);
+  };
+
 /** staging/src/k8s.io/apiserver/pkg/admission/config.go, ReadAdmissionConfiguration: plugins that are not enabled do not read theirs. */
 const admissionIn = (directory: string): Reading => ({
   kinds: ['AdmissionConfiguration'],
-  checks: {
-    plugins: (plugins, settings) => {
-      const configured = listAt(plugins)
-        .filter((plugin) => isSet(plugin, 'configuration') || isSet(plugin, 'path'))
-        .map((plugin) => textAt(plugin, 'name'));
-      return Object.entries(PLUGINS).map(
-        ([name, { needsConfiguration }]) =>
-          needsConfiguration &&
-          isEnabled(name, settings) &&
-          !configured.includes(name) &&
-          `${name} is enabled, but not configured; add it, or disable it`,
-      );
-    },
-    'plugins[]': (plugin, settings, root) => {
-      const name = textAt(plugin, 'name');
-      const { reading, since = 0 } = PLUGINS[name] ?? {};
-      // the first entry of a plugin is used
-      const isUsed = listAt(root, 'plugins').find((other) => textAt(other, 'name') === name) === plugin;
-      if (!reading || settings.minor < since || !isUsed || !isEnabled(name, settings)) return undefined;
-
-      const own = below(plugin, 'configuration');
-      if (isMap(own)) return nested(['configuration'], checkData(reading, own, settings));
-
-      if (!textAt(plugin, 'path')) return undefined;
-      const path = resolve(directory, textAt(plugin, 'path'));
-      const file = settings.file(path);
-      return file ? nested(['path'], checkFile(reading, file, settings)) : missing(path, settings, ['path']);
-    },
-  },
+  checks: { plugins: unconfiguredPlugins, 'plugins[]': pluginConfiguration(directory) },
 });
 
 /** Checks the file of --admission-control-config-file. */

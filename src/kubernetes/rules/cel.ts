@@ -41,6 +41,7 @@ const TOKEN =
 const BINARY = words('|| && == != < <= > >= in + - * / % ? : ,');
 const COMPARISONS = words('|| && == != < <= > >= in');
 const CLOSING: Readonly<Record<string, string>> = { '(': ')', '[': ']', '{': '}' };
+const CLOSING_BRACKETS = words(') ] }');
 const NAME = /^(?:(?!(?:in|true|false|null)$)[A-Za-z_]\w*|`.*`)$/;
 
 /**
@@ -63,22 +64,30 @@ function syntaxProblem(tokens: readonly string[]): ValueProblem {
   const open: string[] = [];
   let needsValue = true;
   for (const [i, token] of tokens.entries()) {
-    const before = tokens[i - 1] ?? '';
-    const unexpected = `unexpected ${quote(token)}`;
-    if (CLOSING[token]) {
-      open.push(CLOSING[token]);
-      needsValue = true;
-    } else if (Object.values(CLOSING).includes(token)) {
-      // an empty list, or a comma after the last item
-      if (open.pop() !== token || (needsValue && !CLOSING[before] && before !== ',')) return unexpected;
-      needsValue = false;
-    } else if (token === '.' || (token === '?' && ['.', '[', '{', ','].includes(before))) {
-      if (token === '.' && !NAME.test(tokens[i + 1] ?? '') && tokens[i + 1] !== '?') return unexpected;
-      needsValue = true;
-    } else if (needsValue === BINARY.has(token) && !(needsValue && token === '-')) return unexpected;
-    else if (token !== '!') needsValue = BINARY.has(token);
+    if (CLOSING[token]) open.push(CLOSING[token]);
+    const isMismatched = CLOSING_BRACKETS.has(token) && open.pop() !== token;
+    if (isMismatched || !isAllowedAt(tokens, i, needsValue)) return `unexpected ${quote(token)}`;
+
+    if (token !== '!') needsValue = Boolean(CLOSING[token]) || token === '.' || BINARY.has(token);
   }
   return (needsValue || open.length > 0) && 'it is incomplete';
+}
+
+/** @param needsValue whether the tokens before it must be followed by a value */
+function isAllowedAt(tokens: readonly string[], i: number, needsValue: boolean): boolean {
+  const before = tokens[i - 1] ?? '';
+  const token = tokens[i] ?? '';
+  const after = tokens[i + 1] ?? '';
+
+  if (CLOSING[token]) return true;
+  // an empty list, or a comma after the last item
+  if (CLOSING_BRACKETS.has(token)) return !needsValue || Boolean(CLOSING[before]) || before === ',';
+  if (token === '.') return NAME.test(after) || after === '?';
+  // an optional field or item, as in `claims.?email`
+  if (token === '?' && ['.', '[', '{', ','].includes(before)) return true;
+  // either a sign or a subtraction
+  if (token === '-') return true;
+  return BINARY.has(token) ? !needsValue : needsValue;
 }
 
 /** The type of the value before a dot, `any` for claims, whose types are only known when the expression is evaluated. */
@@ -99,43 +108,74 @@ function nameProblem(tokens: readonly string[], variable: Variable): ValueProble
   const isCall = (i: number) => tokens[i + 1] === '(';
   const declared = tokens.filter((_, i) => MACROS.has(tokens[i - 2] ?? '') && isCall(i - 2) && tokens[i + 1] === ',');
   const variables = [variable, ...declared];
+
   const problems = tokens.map((name, i): ValueProblem => {
     if (!NAME.test(name)) return undefined;
+
     const dot = tokens[i - 1] === '?' && tokens[i - 2] === '.' ? i - 2 : i - 1;
-    const type = tokens[dot] === '.' ? typeBefore(tokens, dot, variable) : undefined;
-    if (isCall(i)) {
-      const all = [...TESTS, ...MACROS, ...OTHERS];
-      if (!all.includes(name))
-        return `function ${quote(name)} does not exist; ${didYouMean(name, all) ?? 'see the CEL documentation'}`;
-      const isList = MACROS.has(name) && !name.startsWith('opt') && type === 'any';
-      return isList && `${name}() needs a list or map, not a claim of any type; write dyn(…).${name}(…)`;
-    }
-    if (type === 'string' || type === 'list') {
-      const meant = name === 'username' || name === 'name' ? 'user' : name;
-      const hint = tokens[dot - 1] === 'user' && FIELDS.get(variable)?.has(meant) ? `; use ${variable}.${meant}` : '';
-      return `${quote(tokens[dot - 1] ?? '')} is a ${type}, and has no field ${quote(name)}${hint}`;
-    }
-    const fields = FIELDS.get(type);
-    if (fields && !fields.has(name)) return `field ${quote(name)} does not exist; use ${oneOf([...fields])}`;
+    const isAfterDot = tokens[dot] === '.';
+    const type = isAfterDot ? typeBefore(tokens, dot, variable) : undefined;
+    if (isCall(i)) return functionProblem(name, type);
+    if (isAfterDot) return fieldProblem(name, tokens[dot - 1] ?? '', type, variable);
+
     // field names of a message, such as `a.B{name: 1}`, are not variables
-    const isKnown = tokens[dot] === '.' || variables.includes(name) || NAMESPACES.has(name) || tokens[i + 1] === ':';
+    const isKnown = variables.includes(name) || NAMESPACES.has(name) || tokens[i + 1] === ':';
     return !isKnown && `variable ${quote(name)} does not exist; use ${oneOf(variables)}`;
   });
   return problems.find(Boolean);
 }
 
+/** @param type of the value that the function is called on */
+function functionProblem(name: string, type: string | undefined): ValueProblem {
+  const all = [...TESTS, ...MACROS, ...OTHERS];
+  if (!all.includes(name))
+    return `function ${quote(name)} does not exist; ${didYouMean(name, all) ?? 'see the CEL documentation'}`;
+
+  const needsList = MACROS.has(name) && !name.startsWith('opt');
+  return (
+    needsList && type === 'any' && `${name}() needs a list or map, not a claim of any type; write dyn(…).${name}(…)`
+  );
+}
+
+/** Checks `owner.name`, given the type of `owner`. */
+function fieldProblem(name: string, owner: string, type: string | undefined, variable: Variable): ValueProblem {
+  if (type === 'string' || type === 'list') {
+    const meant = name === 'username' || name === 'name' ? 'user' : name;
+    const hint = owner === 'user' && FIELDS.get(variable)?.has(meant) ? `; use ${variable}.${meant}` : '';
+    return `${quote(owner)} is a ${type}, and has no field ${quote(name)}${hint}`;
+  }
+
+  const fields = FIELDS.get(type);
+  if (!fields || fields.has(name)) return undefined;
+  return `field ${quote(name)} does not exist; use ${oneOf([...fields])}`;
+}
+
 /** False if the expression is a field, a claim or the result of a function with another type. */
 function canBeBool(tokens: readonly string[], variable: Variable): boolean {
-  let depth = 0;
-  const outer = tokens.filter((token) => {
-    if (CLOSING[token]) return depth++ === 0;
-    if (Object.values(CLOSING).includes(token)) return --depth === 0;
-    return depth === 0;
-  });
+  const outer = outerTokens(tokens);
+  const [first = ''] = outer;
+  if (outer.some((token) => COMPARISONS.has(token)) || first === '!' || first === '(') return true;
 
-  if (outer.some((token) => COMPARISONS.has(token)) || ['!', '('].includes(outer[0] ?? '')) return true;
-  const name = outer.findLast((token) => NAME.test(token)) ?? '';
-  if (outer.at(-1) === ')') return name !== 'size' && !(variable === 'claims' && /^(?:value|orValue)$/.test(name));
+  const endsWithCall = outer.at(-1) === ')';
+  if (endsWithCall) {
+    const name = outer.findLast((token) => NAME.test(token)) ?? '';
+    const unwrapsClaim = variable === 'claims' && /^(?:value|orValue)$/.test(name);
+    return name !== 'size' && !unwrapsClaim;
+  }
+
   if (outer.some((token) => BINARY.has(token)) || /^(?:true|false)$/.test(outer.join(''))) return true;
-  return outer[0] !== variable && !/^["'\d[{]/.test(outer[0] ?? '');
+  const isLiteral = /^["'\d[{]/.test(first);
+  return first !== variable && !isLiteral;
+}
+
+/** Removes everything between brackets: `f(a).b` becomes `f().b`. */
+function outerTokens(tokens: readonly string[]): readonly string[] {
+  const outer: string[] = [];
+  let depth = 0;
+  for (const token of tokens) {
+    if (CLOSING_BRACKETS.has(token)) depth--;
+    if (depth === 0) outer.push(token);
+    if (CLOSING[token]) depth++;
+  }
+  return outer;
 }

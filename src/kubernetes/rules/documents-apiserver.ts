@@ -59,11 +59,11 @@ const verifiedEmail: FieldCheck = (jwt) => {
   const others = ['claimMappings.extra[].valueExpression', 'claimValidationRules[].expression'].flatMap((path) =>
     valuesAt(jwt, path).map(([, value]) => String(value)),
   );
-  return (
-    /\bclaims\.\??email\b/.test(own) &&
-    ![own, ...others].some((one) => /\bclaims\.\??email_verified\b/.test(one)) &&
-    'uses claims.email without claims.email_verified; add it to claimValidationRules: claims.?email_verified.orValue(true) == true'
-  );
+
+  const usesEmail = /\bclaims\.\??email\b/.test(own);
+  const isVerified = [own, ...others].some((one) => /\bclaims\.\??email_verified\b/.test(one));
+  if (!usesEmail || isVerified) return undefined;
+  return 'uses claims.email without claims.email_verified; add it to claimValidationRules: claims.?email_verified.orValue(true) == true';
 };
 
 /** staging/src/k8s.io/apiserver/pkg/apis/apiserver/validation/validation.go, ValidateAuthenticationConfiguration. */
@@ -133,10 +133,10 @@ const AUTHORIZATION: FieldChecks = {
   'authorizers[]': (authorizer, settings) => {
     const type = textAt(authorizer, 'type');
     const name = textAt(authorizer, 'name');
-    if (type === 'Webhook')
-      return isObjectName(name)
-        ? !isSet(authorizer, 'webhook') && 'has no webhook'
-        : `has the name ${quote(name)}; use a lowercase DNS name`;
+    if (type === 'Webhook') {
+      if (!isObjectName(name)) return `has the name ${quote(name)}; use a lowercase DNS name`;
+      return !isSet(authorizer, 'webhook') && 'has no webhook';
+    }
 
     if (isSet(authorizer, 'webhook')) return 'has a webhook, but not type: Webhook';
     if (name && name !== type.toLowerCase()) return `has the name ${quote(name)}; write name: ${type.toLowerCase()}`;
@@ -195,26 +195,24 @@ const coveredResources: FieldCheck = (_, __, root) => {
   });
 };
 
+/** The names of KMS v1 providers must only be unique if the file is reloaded. */
+const duplicateKmsNames: FieldCheck = (_, settings, root) => {
+  const isReloaded = settings.isOn('encryption-provider-config-automatic-reload');
+  const providers = valuesAt(root, 'resources[].providers[].kms')
+    .filter(([, kms]) => isSet(kms, 'name') && (isReloaded || textAt(kms, 'apiVersion') === 'v2'))
+    .map(([at, kms]) => ({ at, name: textAt(kms, 'name') }));
+
+  const names = providers.map(({ name }) => name);
+  return providers
+    .filter(({ name }, i) => names.indexOf(name) < i)
+    .map(({ at, name }) => violation([...at, 'name'], `${quote(name)} is the name of two providers`));
+};
+
 /** validation_encryption.go, ValidateEncryptionConfiguration. */
 const ENCRYPTION: FieldChecks = {
   'resources[].resources': unique('', grouped),
   'resources[].resources[]': text(resourceProblem),
-  '': [
-    coveredResources,
-    (_, settings, root) => {
-      const all = valuesAt(root, 'resources[].providers[].kms').filter(
-        ([, kms]) =>
-          isSet(kms, 'name') &&
-          (textAt(kms, 'apiVersion') === 'v2' || settings.isOn('encryption-provider-config-automatic-reload')),
-      );
-      const names = all.map(([, kms]) => textAt(kms, 'name'));
-      return all.map(
-        ([at], i) =>
-          names.indexOf(names[i] ?? '') < i &&
-          violation([...at, 'name'], `${quote(names[i] ?? '')} is the name of two providers`),
-      );
-    },
-  ],
+  '': [coveredResources, duplicateKmsNames],
   'resources[].providers[]': (provider) => {
     const found = PROVIDERS.filter((name) => isSet(provider, name)).length;
     return found !== 1 && `has ${found || 'no'} providers; write one of ${PROVIDERS.join(', ')} in each entry`;

@@ -55,11 +55,14 @@ export function checkData(reading: Reading, data: Json | undefined, settings: Se
   const [first = ''] = named.keys();
   const given = textAt(data, 'kind') || (reading.isUntyped ? first : '');
   const kind = named.get(given);
-  if (kind === undefined)
-    return [violation(['kind'], `${given ? `${quote(given)} is not allowed` : 'is missing'}; write kind: ${first}`)];
+  if (kind === undefined) {
+    const message = given ? `${quote(given)} is not allowed` : 'is missing';
+    return [violation(['kind'], `${message}; write kind: ${first}`)];
+  }
 
   const versions = versionsOf(kind, program);
-  const version = textAt(data, 'apiVersion') || (reading.isUntyped ? (versions[0] ?? '') : '');
+  const defaultVersion = reading.isUntyped ? (versions[0] ?? '') : '';
+  const version = textAt(data, 'apiVersion') || defaultVersion;
   if (!versions.includes(version)) {
     const message = version ? `${quote(version)} is not supported in 1.${settings.minor}` : 'is missing';
     return [violation(['apiVersion'], `${message}; write apiVersion: ${versions[0]}`)];
@@ -133,5 +136,4 @@ export const gated =
   (value, settings) =>
     (value ?? '') !== '' && !gates.every(settings.gate) && `needs the feature gate ${gates.join(' and ')}`;
 
-export const isSet = (map: Json | undefined, ...path: readonly string[]) =>
-  ![undefined, null, ''].includes(below(map, ...path) as null);
+export const isSet = (map: Json | undefined, ...path: readonly string[]) => (below(map, ...path) ?? '') !== '';

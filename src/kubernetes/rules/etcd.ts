@@ -125,14 +125,14 @@ export const ETCD_RULES: FlagRules = {
     'enable-log-rotation': (_, settings, flag) => {
       const outputs = outputsOf(settings);
       const files = outputs.filter((output) => !['default', 'stderr', 'stdout'].includes(output));
+      const hasWrongCount = files.length > 1 || (outputs.length === 1 && !files.length);
       return (
-        settings.isOn(flag) &&
-        (files.length > 1 || (outputs.length === 1 && !files.length)) &&
-        'needs exactly one file in --log-outputs; add a path to log-outputs'
+        settings.isOn(flag) && hasWrongCount && 'needs exactly one file in --log-outputs; add a path to log-outputs'
       );
     },
     'log-rotation-config-json': (text, settings, flag) => {
-      const problem = settings.isOn('enable-log-rotation') && settings.has(flag) && rotationProblem(text);
+      if (!settings.isOn('enable-log-rotation') || !settings.has(flag)) return undefined;
+      const problem = rotationProblem(text);
       return problem && `${problem}; write it like {"maxsize": 100, "maxbackups": 5}`;
     },
     'log-level': (level, { minor }) =>
@@ -165,8 +165,9 @@ export const ETCD_RULES: FlagRules = {
     'election-timeout': (timeout, settings, flag) =>
       settings.number(flag, 1000) > 50_000 && `${timeout} is more than 50000 milliseconds`,
     'experimental-enable-lease-checkpoint-persist': (_, settings, flag) => {
-      const isOn = isGateOn(settings, flag) && !isGateOn(settings, 'experimental-enable-lease-checkpoint');
-      if (!isOn || settings.has(flag)) return isOn && 'needs --experimental-enable-lease-checkpoint=true';
+      const lacksCheckpoints = isGateOn(settings, flag) && !isGateOn(settings, 'experimental-enable-lease-checkpoint');
+      if (!lacksCheckpoints) return undefined;
+      if (settings.has(flag)) return 'needs --experimental-enable-lease-checkpoint=true';
       return atFlag('feature-gates', 'LeaseCheckpointPersist needs LeaseCheckpoint; add LeaseCheckpoint=true');
     },
     'compact-hash-check-time experimental-compact-hash-check-time': (_, settings, flag) =>

@@ -7,6 +7,7 @@ import { checkAdmission } from './admission.ts';
 import { checkFile, form, type Reading, unique } from './documents.ts';
 import { API_SERVER_FILES } from './documents-apiserver.ts';
 import { kubeconfigIn } from './kubeconfig.ts';
+import type { FlagCheck } from './rule.ts';
 import { type FieldCheck, type FlagRules, nested, type Path, type Problems } from './rule.ts';
 import { SCHEDULER } from './scheduler-config.ts';
 import type { Settings } from './settings.ts';
@@ -80,17 +81,16 @@ const checkAbac: FileCheck = (path, settings) =>
 
     const isOld = !/\bapiVersion\b/.test(line);
     const [found] = checkFile({ ...ABAC, isUntyped: isOld }, { is: 'other', text: line }, settings);
-    return (
-      found &&
-      !found.isHarmless &&
-      `policy ${i + 1} ${[pathText(found.at), found.message].filter(Boolean).join(' ')}; write each policy in one line`
-    );
+    if (!found || found.isHarmless) return undefined;
+
+    const problem = [pathText(found.at), found.message].filter(Boolean).join(' ');
+    return `policy ${i + 1} ${problem}; write each policy in one line`;
   });
 
-/** Rendered ones are valid. */
 const kubeconfig: FileCheck = (path, settings) => {
   const { is = 'other', text } = settings.file(path) ?? {};
-  return is === 'other' && text === undefined ? [] : reading(kubeconfigIn(dirname(path)))(path, settings);
+  const isRendered = is === 'other' && text === undefined;
+  return isRendered ? [] : reading(kubeconfigIn(dirname(path)))(path, settings);
 };
 const kubeconfigs = { 'authentication-kubeconfig authorization-kubeconfig kubeconfig': kubeconfig };
 
@@ -112,21 +112,29 @@ const FILES: Readonly<Partial<Record<Component, Readonly<Record<string, FileChec
 };
 
 const pathText = (path: Path) =>
-  path.map((step, i) => (typeof step === 'number' ? `[${step}]` : `${i ? '.' : ''}${step}`)).join('');
+  path
+    .map((step) => (typeof step === 'number' ? `[${step}]` : `.${step}`))
+    .join('')
+    .replace(/^\./, '');
+
+/** Reports the problems in a file at the flag with its path. */
+const asFlagCheck =
+  (check: FileCheck): FlagCheck =>
+  (file, settings) => {
+    if (file === '') return [];
+
+    return nested([], check(file, settings)).map(({ at, message, ...found }) => ({
+      ...found,
+      at: [],
+      file,
+      inFile: at,
+      message: [`${file}:`, pathText(at), message].filter(Boolean).join(' '),
+    }));
+  };
 
 /** Checks the documents of a component as it reads them when it starts. */
 export const contentsOfFlags = (component: Component): FlagRules => ({
   'the functions at the tables of each document': Object.fromEntries(
-    Object.entries(FILES[component] ?? {}).map(([flags, check]) => [
-      flags,
-      (file: string, settings: Settings) =>
-        nested([], file === '' ? [] : check(file, settings)).map(({ at, message, ...found }) => ({
-          ...found,
-          at: [],
-          file,
-          inFile: at,
-          message: [`${file}:`, pathText(at), message].filter(Boolean).join(' '),
-        })),
-    ]),
+    Object.entries(FILES[component] ?? {}).map(([flags, check]) => [flags, asFlagCheck(check)]),
   ),
 });

@@ -25,5 +25,5 @@ export const FLAG_RULES: Readonly<Record<Component, readonly FlagRules[]>> = {
   etcd: [ETCD_RULES],
 };
 
-/** The same for KubeletConfiguration. */
+/** What the kubelet checks in its KubeletConfiguration. */
 export const FIELD_RULES = [KUBELET_FIELDS, MANAGERS];

@@ -38,9 +38,11 @@ const modesOf = (settings: Settings) =>
  */
 const alwaysAllow: FlagCheck = (_, settings, flag) => {
   const isSet = settings.has(flag);
-  if (isSet ? !modesOf(settings).includes('AlwaysAllow') : settings.has('authorization-config')) return undefined;
+  const allowsAll = isSet ? modesOf(settings).includes('AlwaysAllow') : !settings.has('authorization-config');
+  if (!allowsAll) return undefined;
 
-  const message = `${isSet ? `--${flag} with` : `without --${flag} kube-apiserver uses`} AlwaysAllow: every authenticated user has full access, and kube-apiserver rejects the anonymous probes of the kubelet, which restarts it again and again`;
+  const cause = isSet ? `--${flag} with` : `without --${flag} kube-apiserver uses`;
+  const message = `${cause} AlwaysAllow: every authenticated user has full access, and kube-apiserver rejects the anonymous probes of the kubelet, which restarts it again and again`;
   // an AuthenticationConfiguration can configure anonymous requests differently
   return { at: [], message, isHarmless: settings.has('authentication-config') };
 };
@@ -72,12 +74,19 @@ const auditWord = (...allowed: readonly string[]) =>
     (value) => value !== '' && !allowed.includes(value) && `${quote(value)} is not allowed; write ${oneOf(allowed)}`,
   );
 
-const isBatch = (settings: Settings, isLog: boolean) =>
-  settings.text(`audit-${isLog ? 'log' : 'webhook'}-mode`, isLog ? 'blocking' : 'batch') === 'batch';
-const isThrottled = (settings: Settings, isLog: boolean) =>
-  isBatch(settings, isLog) && settings.isOn(`audit-${isLog ? 'log' : 'webhook'}-batch-throttle-enable`, !isLog);
+function isBatch(settings: Settings, isLog: boolean): boolean {
+  const mode = isLog ? settings.text('audit-log-mode', 'blocking') : settings.text('audit-webhook-mode', 'batch');
+  return mode === 'batch';
+}
 
-/** A number of which only the default for throttling the log is 0. */
+function isThrottled(settings: Settings, isLog: boolean): boolean {
+  if (!isBatch(settings, isLog)) return false;
+  return isLog
+    ? settings.isOn('audit-log-batch-throttle-enable')
+    : settings.isOn('audit-webhook-batch-throttle-enable', true);
+}
+
+/** A number that must be positive if it is used. All defaults are, except those for throttling the log. */
 const auditNumber = (isUsed: (settings: Settings, isLog: boolean) => boolean) =>
   ifAudited((_, settings, flag) => {
     const otherwise = flag.startsWith('audit-log-batch-throttle') ? 0 : 1;
@@ -88,7 +97,23 @@ const auditNumber = (isUsed: (settings: Settings, isLog: boolean) => boolean) =>
     );
   });
 
-const LEADERSHIP = ['lease-duration', 'renew-deadline', 'retry-period'].map((name) => `coordinated-leadership-${name}`);
+const leadershipTimes: FlagCheck = (_, settings) => {
+  const timeOf = (name: string, otherwise: string) => {
+    const flag = `coordinated-leadership-${name}`;
+    return { flag, duration: settings.duration(flag, otherwise) };
+  };
+  const lease = timeOf('lease-duration', '15s');
+  const renew = timeOf('renew-deadline', '10s');
+  const retry = timeOf('retry-period', '2s');
+
+  const compare = (longer: typeof lease, shorter: typeof lease) => {
+    if (longer.duration > shorter.duration) return undefined;
+    const flag = settings.has(longer.flag) ? longer.flag : shorter.flag;
+    return atFlag(flag, `--${longer.flag} must be greater than --${shorter.flag}`);
+  };
+  return [compare(lease, renew), compare(renew, retry)];
+};
+
 const ADDRESS_TYPES = ['Hostname', 'InternalDNS', 'InternalIP', 'ExternalDNS', 'ExternalIP'];
 
 export const API_SERVER_RULES: FlagRules = {
@@ -122,12 +147,16 @@ export const API_SERVER_RULES: FlagRules = {
         !/^(?:includeSubDomains|preload|max-age=[^=]*)$/.test(item) &&
         'is not a directive; use max-age=31536000, includeSubDomains and preload',
     ),
-    'cors-allowed-origins': eachItem(
-      (item) =>
-        goRegexpProblem(item) ??
-        (!(/\^|\/\//.test(item) && /[$:]/.test(item)) &&
-          String.raw`does not match the beginning and the end of the host; write it like //example\.com(:|$)`),
-    ),
+    'cors-allowed-origins': eachItem((item) => {
+      const problem = goRegexpProblem(item);
+      if (problem) return problem;
+
+      const isAnchored = /\^|\/\//.test(item) && /[$:]/.test(item);
+      return (
+        !isAnchored &&
+        String.raw`does not match the beginning and the end of the host; write it like //example\.com(:|$)`
+      );
+    }),
     'emulation-forward-compatible runtime-config-emulation-forward-compatible': (_, settings, flag) =>
       settings.isOn(flag) &&
       emulatedBy(settings) === settings.minor &&
@@ -284,15 +313,7 @@ export const API_SERVER_RULES: FlagRules = {
     'peer-ca-file peer-advertise-ip peer-advertise-port': needsGate('UnknownVersionInteroperabilityProxy'),
     'service-account-signing-endpoint': needsGate('ExternalServiceAccountTokenSigner'),
     'authentication-config': needsGate('StructuredAuthenticationConfiguration'),
-    'coordinated-leadership-lease-duration': since(34, (_, settings) => {
-      const times = LEADERSHIP.map((flag, i) => settings.duration(flag, ['15s', '10s', '2s'][i] ?? ''));
-      return LEADERSHIP.slice(1).map((shorter, i) => {
-        const longer = LEADERSHIP[i] ?? '';
-        const isRight = (times[i] ?? 0) > (times[i + 1] ?? 0);
-        const flag = settings.has(longer) ? longer : shorter;
-        return !isRight && atFlag(flag, `--${longer} must be greater than --${shorter}`);
-      });
-    }),
+    'coordinated-leadership-lease-duration': since(34, leadershipTimes),
   },
   'pkg/controlplane/apiserver/options/validation.go, validateAPIPriorityAndFairness': {
     'runtime-config': (_, settings, flag) => {
@@ -333,15 +354,12 @@ export const API_SERVER_RULES: FlagRules = {
     },
     'advertise-address': (value, settings) => {
       const address = value.trim();
+      const isSpecific = isIP(address) > 0 && !/^[0:.]+$/.test(address);
+      if (!isSpecific || settings.text('endpoint-reconciler-type') === 'none') return undefined;
+
       const family = cidrsIn(settings.text('service-cluster-ip-range', '10.0.0.0/24'))[0]?.family;
-      return (
-        isIP(address) > 0 &&
-        !/^[0:.]+$/.test(address) &&
-        family !== undefined &&
-        isIP(address) !== family &&
-        settings.text('endpoint-reconciler-type') !== 'none' &&
-        `${address} is not an IPv${family} address, but the first service subnet is IPv${family}`
-      );
+      if (family === undefined || isIP(address) === family) return undefined;
+      return `${address} is not an IPv${family} address, but the first service subnet is IPv${family}`;
     },
     'apiserver-count': within(1),
   },

@@ -1,4 +1,5 @@
 import { listed } from '../../util/text.ts';
+import type { Family } from '../values/addresses.ts';
 import { type Cidr, parseCidr } from '../values/addresses.ts';
 import { isControllerEnabled, listDisabledControllers } from './disabled-work.ts';
 import { holds, isKeyOf, keyPair } from './pem.ts';
@@ -77,9 +78,14 @@ const controllersOf = (settings: Settings) => (settings.has('controllers') ? set
 const isEnabled = (settings: Settings, ...names: readonly string[]): boolean =>
   isControllerEnabled(controllersOf(settings), names);
 
+/** For a single pod subnet of either IP family. Each family also has its own flag, with the suffix `-ipv4` or `-ipv6`. */
+const MASK_FLAG = 'node-cidr-mask-size';
+const DEFAULT_MASKS = { 4: 24, 6: 64 } as const;
+
+const wrong = (flag: string, problem: string) => [atFlag(flag, problem)];
+
 /** The range of each node must fit into the pod network of its IP family. */
 function nodeRangeViolations(settings: Settings): readonly Violation[] {
-  const wrong = (flag: string, problem: string) => [atFlag(flag, problem)];
   if (!settings.text('cluster-cidr'))
     return wrong('allocate-node-cidrs', 'needs --cluster-cidr; set spec.networking.podSubnet');
 
@@ -87,37 +93,38 @@ function nodeRangeViolations(settings: Settings): readonly Violation[] {
   if (!pods || !services) return [];
 
   const isTwice = (ranges: readonly Cidr[]) => new Set(ranges.map(({ family }) => family)).size < ranges.length;
-  if (isTwice(pods) || isTwice(services))
-    return wrong(
-      isTwice(pods) ? 'cluster-cidr' : 'service-cluster-ip-range',
-      'contains two networks of one IP family; write at most one of each IP family',
-    );
+  const twice = 'contains two networks of one IP family; write at most one of each IP family';
+  if (isTwice(pods)) return wrong('cluster-cidr', twice);
+  if (isTwice(services)) return wrong('service-cluster-ip-range', twice);
 
-  const flag = 'node-cidr-mask-size';
-  const common = settings.number(flag, 0);
-  if (common && pods.length === 2)
-    return wrong(flag, `cannot be used with two pod subnets; use ${flag}-ipv4 and ${flag}-ipv6`);
-  return ([4, 6] as const).flatMap((family) => {
-    const name = `${flag}-ipv${family}`;
-    const own = settings.number(name, 0);
-    const cidr = pods.find((pod) => pod.family === family);
-    if (own && pods.length === 1 && common) return wrong(name, `cannot be combined with --${flag}; remove one of them`);
-    if (!cidr) return own ? wrong(name, `the pod subnet has no IPv${family} network; remove it`) : [];
-    const mask = own || common || (family === 4 ? 24 : 64);
-    const chosen = own ? name : common ? flag : 'cluster-cidr';
-    if (cidr.bits > mask)
-      return wrong(
-        chosen,
-        `${cidr.text} is smaller than the /${mask} range that each node needs; set ${name} to more than ${cidr.bits}`,
-      );
-    // pkg/controller/nodeipam/ipam/cidrset/cidr_set.go, NewCIDRSet: one bit for each node
-    if (family === 6 && mask - cidr.bits > 16)
-      return wrong(
-        chosen,
-        `a node's /${mask} range can be at most 16 bits longer than ${cidr.text}; use a pod subnet of /${mask - 16} or longer, or set ${name} to ${cidr.bits + 16} or less`,
-      );
-    return [];
-  });
+  if (settings.number(MASK_FLAG, 0) && pods.length === 2)
+    return wrong(MASK_FLAG, `cannot be used with two pod subnets; use ${MASK_FLAG}-ipv4 and ${MASK_FLAG}-ipv6`);
+  return [...maskViolations(settings, pods, 4), ...maskViolations(settings, pods, 6)];
+}
+
+function maskViolations(settings: Settings, pods: readonly Cidr[], family: Family): readonly Violation[] {
+  const name = `${MASK_FLAG}-ipv${family}`;
+  const own = settings.number(name, 0);
+  const common = settings.number(MASK_FLAG, 0);
+  if (own && common) return wrong(name, `cannot be combined with --${MASK_FLAG}; remove one of them`);
+
+  const cidr = pods.find((pod) => pod.family === family);
+  if (!cidr) return own ? wrong(name, `the pod subnet has no IPv${family} network; remove it`) : [];
+
+  const mask = own || common || DEFAULT_MASKS[family];
+  const chosen = [name, MASK_FLAG].find((flag) => settings.number(flag, 0)) ?? 'cluster-cidr';
+  if (cidr.bits > mask)
+    return wrong(
+      chosen,
+      `${cidr.text} is smaller than the /${mask} range that each node needs; set ${name} to more than ${cidr.bits}`,
+    );
+  // pkg/controller/nodeipam/ipam/cidrset/cidr_set.go, NewCIDRSet: one bit for each node
+  if (family === 6 && mask - cidr.bits > 16)
+    return wrong(
+      chosen,
+      `a node's /${mask} range can be at most 16 bits longer than ${cidr.text}; use a pod subnet of /${mask - 16} or longer, or set ${name} to ${cidr.bits + 16} or less`,
+    );
+  return [];
 }
 
 /** Undefined if one of them is invalid, which has other findings. */

@@ -37,23 +37,28 @@ function checkUse(root: Json | undefined, directory: string, settings: Settings)
   const used = below(root, 'contexts', at, 'context');
   const clusterName = textAt(used, 'cluster');
   const userName = textAt(used, 'user');
-  const cluster = ['clusters', entry('clusters', clusterName), 'cluster'] as const;
-  const user = ['users', entry('users', userName), 'user'] as const;
+  const clusterIndex = entry('clusters', clusterName);
+  const userIndex = entry('users', userName);
+  const cluster = ['clusters', clusterIndex, 'cluster'];
+  const user = ['users', userIndex, 'user'];
+
+  const missingFile = (...place: Path) => {
+    const path = textAt(root, ...place);
+    return path !== '' && missing(resolve(directory, path), settings, place);
+  };
 
   return [
-    cluster[1] < 0 && violation(['contexts', at, 'context', 'cluster'], `cluster ${quote(clusterName)} does not exist`),
-    user[1] < 0 &&
+    clusterIndex < 0 &&
+      violation(['contexts', at, 'context', 'cluster'], `cluster ${quote(clusterName)} does not exist`),
+    userIndex < 0 &&
       userName !== '' &&
       violation(['contexts', at, 'context', 'user'], `user ${quote(userName)} does not exist`),
     ...nested(cluster, clusterProblems(below(root, ...cluster))),
     ...nested(user, userProblems(below(root, ...user))),
-    ...[
-      [...cluster, 'certificate-authority'],
-      ...['client-certificate', 'client-key', 'tokenFile'].map((field) => [...user, field]),
-    ].map((place) => {
-      const path = textAt(root, ...place);
-      return path !== '' && missing(resolve(directory, path), settings, place);
-    }),
+    missingFile(...cluster, 'certificate-authority'),
+    missingFile(...user, 'client-certificate'),
+    missingFile(...user, 'client-key'),
+    missingFile(...user, 'tokenFile'),
   ];
 }
 
@@ -67,7 +72,7 @@ export function hasCertificates(pem: string): boolean {
   }
 }
 
-/** Certificates in a field with base64. */
+/** Whether a field with base64 is empty or contains valid certificates. */
 const isEmbedded = (map: Json | undefined, name: string) => {
   const data = textAt(map, name);
   return data === '' || hasCertificates(Buffer.from(data, 'base64').toString());
@@ -95,13 +100,14 @@ function clusterProblems(cluster: Json | undefined): Problems {
 
 function userProblems(user: Json | undefined): readonly ValueProblem[] {
   const has = (name: string) => textAt(user, name) !== '';
+  const hasFileOrData = (name: string) => has(name) || has(`${name}-data`);
+
   return [
     ...['client-certificate', 'client-key'].map(
       (name) => has(name) && has(`${name}-data`) && `has both ${name} and ${name}-data; remove one of them`,
     ),
-    (has('client-certificate') || has('client-certificate-data')) &&
-      !has('client-key') &&
-      !has('client-key-data') &&
+    hasFileOrData('client-certificate') &&
+      !hasFileOrData('client-key') &&
       'has a client certificate without its key; add client-key',
     /^(?:gcp|azure)$/.test(textAt(user, 'auth-provider', 'name')) && 'has an auth-provider that was removed; use exec',
     !isEmbedded(user, 'client-certificate-data') && 'has client-certificate-data without valid certificates',
@@ -117,10 +123,10 @@ function execProblems(exec: Json | undefined): readonly ValueProblem[] {
   const version = textAt(exec, 'apiVersion');
   const mode = textAt(exec, 'interactiveMode');
   const isOld = /v1(?:alpha|beta)1$/.test(version);
+  const isValidMode = ['Never', 'IfAvailable', 'Always'].includes(mode) || (isOld && mode === '');
   return [
     !textAt(exec, 'command') && 'has exec without command',
     !version && 'has exec without apiVersion; write client.authentication.k8s.io/v1',
-    !['Never', 'IfAvailable', 'Always', ...(isOld ? [''] : [])].includes(mode) &&
-      'has exec without a valid interactiveMode; write interactiveMode: Never',
+    !isValidMode && 'has exec without a valid interactiveMode; write interactiveMode: Never',
   ];
 }

@@ -31,10 +31,7 @@ export const MANAGERS: FieldRules = {
   'pkg/kubelet/cm/cpumanager/cpu_manager.go, NewManager': {
     cpuManagerPolicy: (policy, _, config) =>
       policy === 'static' &&
-      !textAt(config, 'reservedSystemCPUs') &&
-      ['kubeReserved', 'systemReserved'].every(
-        (reserved) => compareQuantities(textAt(config, reserved, 'cpu') || '0', 0) === 0,
-      ) &&
+      !reservesCpus(config) &&
       'static needs reserved CPUs; set kubeReserved: {cpu: 500m}, or reservedSystemCPUs',
     cpuManagerPolicyOptions: cpuOptionViolations,
   },
@@ -44,6 +41,13 @@ export const MANAGERS: FieldRules = {
   'pkg/kubelet/apis/config/validation/validation_reserved_memory.go; pkg/kubelet/cm/memorymanager/memory_manager.go, validateReservedMemory':
     { '': (_, settings, config) => [...reservationViolations(config), memoryManagerViolation(settings, config)] },
 };
+
+function reservesCpus(config: JsonMap): boolean {
+  if (textAt(config, 'reservedSystemCPUs')) return true;
+  return ['kubeReserved', 'systemReserved'].some(
+    (field) => compareQuantities(textAt(config, field, 'cpu') || '0', 0) !== 0,
+  );
+}
 
 /** Most options are true or false. */
 function optionProblem(names: readonly string[], name: string, value: string): ValueProblem {
@@ -64,7 +68,7 @@ function cpuOptionViolations(
   const options = Object.entries(textsAt(value));
   if (textAt(config, 'cpuManagerPolicy') !== 'static') return options.length > 0 && 'needs cpuManagerPolicy: static';
 
-  const chosen = options.flatMap(([name, on]) => (parseGoBool(on) ? [name] : []));
+  const chosen = options.filter(([, on]) => parseGoBool(on)).map(([name]) => name);
   return options.flatMap(([name, on]) => {
     const [beta = 0, stable = 0] = CPU_OPTIONS[name] ?? [];
     const gate = `CPUManagerPolicy${settings.minor < beta ? 'Alpha' : 'Beta'}Options`;
@@ -102,16 +106,16 @@ function topologyOptionViolations(value: Json | undefined, settings: Settings, c
 }
 
 const reservationsIn = (config: JsonMap) =>
-  listAt(config, 'reservedMemory').flatMap((item, i) =>
-    isMap(item) && isMap(item['limits'])
-      ? Object.entries(item['limits']).map(([resource, amount]) => ({
-          path: ['reservedMemory', i, 'limits', resource],
-          node: String(item['numaNode'] ?? 0),
-          resource,
-          amount,
-        }))
-      : [],
-  );
+  listAt(config, 'reservedMemory').flatMap((item, i) => {
+    if (!isMap(item) || !isMap(item['limits'])) return [];
+
+    return Object.entries(item['limits']).map(([resource, amount]) => ({
+      path: ['reservedMemory', i, 'limits', resource],
+      node: String(item['numaNode'] ?? 0),
+      resource,
+      amount,
+    }));
+  });
 
 function reservationViolations(config: JsonMap): readonly Violation[] {
   const all = reservationsIn(config);

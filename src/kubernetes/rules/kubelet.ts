@@ -18,18 +18,18 @@ const VALIDATION = 'pkg/kubelet/apis/config/validation/validation.go, ValidateKu
 const gated =
   (gate: string, unless: Json, since = 0, before = Infinity): FieldCheck =>
   (value, settings) => {
-    const isDefault =
-      (value ?? null) === null ||
-      sameJson(value, unless) ||
-      ['', parseDuration(String(unless))].includes(parseDuration(String(value)) ?? String(value));
-    return (
-      !isDefault &&
-      settings.minor >= since &&
-      settings.minor < before &&
-      !settings.gate(gate) &&
-      `needs the feature gate ${gate}; set featureGates: {${gate}: true}, or remove it`
-    );
+    const hasGate = settings.minor >= since && settings.minor < before;
+    if (!hasGate || isUnsetOrEqual(value, unless) || settings.gate(gate)) return undefined;
+    return `needs the feature gate ${gate}; set featureGates: {${gate}: true}, or remove it`;
   };
+
+/** Durations are compared by value: `1m` equals `60s`. */
+function isUnsetOrEqual(value: Json | undefined, other: Json): boolean {
+  if (value === undefined || value === null || sameJson(value, other) || String(value) === '') return true;
+
+  const duration = parseDuration(String(value));
+  return duration !== undefined && duration === parseDuration(String(other));
+}
 
 /** In milliseconds; 0 means the default. */
 const durationAt = (config: JsonMap, field: string, otherwise = '0s') =>
@@ -199,13 +199,15 @@ export const KUBELET_FIELDS: FieldRules = {
   // both are errors of the client, which does not exist without a kubeconfig
   'cmd/kubelet/app/auth.go, BuildAuth': {
     '': (_, settings, config) => {
-      const isWebhook = (below(config, 'authentication', 'webhook', 'enabled') ?? true) === true;
-      const needs = [
-        ...(isWebhook ? [['authentication', 'webhook', 'enabled']] : []),
-        ...((textAt(config, 'authorization', 'mode') || 'Webhook') === 'Webhook' ? [['authorization', 'mode']] : []),
-      ];
+      if (settings.has('kubeconfig')) return [];
+
+      const authenticates = (below(config, 'authentication', 'webhook', 'enabled') ?? true) === true;
+      const authorizes = (textAt(config, 'authorization', 'mode') || 'Webhook') === 'Webhook';
       const message = 'the kubelet does not start: this setting needs an API server, but all nodes have "role: worker"';
-      return settings.has('kubeconfig') ? [] : needs.map((at) => ({ at, message }));
+      return [
+        authenticates && { at: ['authentication', 'webhook', 'enabled'], message },
+        authorizes && { at: ['authorization', 'mode'], message },
+      ];
     },
   },
 };
@@ -241,19 +243,18 @@ function tlsViolations(_: Json | undefined, settings: Settings, config: JsonMap)
 
   const hasPair = !isOn(config, 'serverTLSBootstrap', false) && certificate !== '' && key !== '';
   const serves = isOn(config, 'enableServer', true);
-  const files = [
-    [caField, ca] as const,
-    ...(hasPair ? [[['tlsCertFile'], certificate] as const, [['tlsPrivateKeyFile'], key] as const] : []),
-  ];
+  const hasOnlyOne = Boolean(certificate) !== Boolean(key);
 
   const at = (field: readonly string[], problem: ValueProblem) => problem && violation(field, problem);
   return [
-    ...files.map(([field, path]) => missing(path, settings, field)),
+    missing(ca, settings, caField),
+    hasPair && missing(certificate, settings, ['tlsCertFile']),
+    hasPair && missing(key, settings, ['tlsPrivateKeyFile']),
     at(caField, ca !== '' && contentProblem(settings, ca, 'certificate')),
     at(['tlsPrivateKeyFile'], hasPair && keyPairProblem(settings, certificate, key)),
     // since 1.36, the kubelet starts, but has no certificate
     serves &&
-      !certificate !== !key && {
+      hasOnlyOne && {
         ...between(config, ['tlsCertFile', 'tlsPrivateKeyFile'], 'needs both tlsCertFile and tlsPrivateKeyFile'),
         isHarmless: settings.minor >= 36,
       },

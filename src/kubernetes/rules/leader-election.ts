@@ -30,23 +30,25 @@ function timesProblem(settings: Settings): ValueProblem {
 
 function warnOfSeveralLeaders({ controlPlane, has }: Settings) {
   const problem = `leader election is off, so the instances on the ${controlPlane} control-plane nodes act at the same time, and conflict; turn it on`;
-  return controlPlane > 1 && { ...atFlag(has('leader-elect') ? 'leader-elect' : 'config', problem), isHarmless: true };
+  if (controlPlane <= 1) return undefined;
+  return { ...atFlag(has('leader-elect') ? 'leader-elect' : 'config', problem), isHarmless: true };
+}
+
+function checkLeaderElection(_: string, settings: Settings) {
+  const isOnInFile = below(configOf(settings), 'leaderElect') !== false;
+  if (!settings.isOn('leader-elect', isOnInFile)) return warnOfSeveralLeaders(settings);
+
+  const lock = settings.text('leader-elect-resource-lock') || textAt(configOf(settings), 'resourceLock') || 'leases';
+  const problem =
+    lock === 'leases' ? timesProblem(settings) : `the resource lock ${lock} is not supported; write leases`;
+  if (!problem) return undefined;
+
+  const flag = [...FLAGS, 'config'].find((name) => settings.has(name)) ?? 'leader-elect';
+  return atFlag(flag, problem);
 }
 
 /** For kube-controller-manager and kube-scheduler, whose flags take precedence over its configuration file. */
 export const LEADER_ELECTION: FlagRules = {
   'staging/src/k8s.io/client-go/tools/leaderelection: leaderelection.go, NewLeaderElector; resourcelock/interface.go, New':
-    {
-      'leader-elect': (_, settings) => {
-        if (!settings.isOn('leader-elect', below(configOf(settings), 'leaderElect') !== false))
-          return warnOfSeveralLeaders(settings);
-
-        const lock =
-          settings.text('leader-elect-resource-lock') || textAt(configOf(settings), 'resourceLock') || 'leases';
-        const problem =
-          lock === 'leases' ? timesProblem(settings) : `the resource lock ${lock} is not supported; write leases`;
-        const flag = [...FLAGS, 'config'].find((name) => settings.has(name)) ?? 'leader-elect';
-        return problem && atFlag(flag, problem);
-      },
-    },
+    { 'leader-elect': checkLeaderElection },
 };

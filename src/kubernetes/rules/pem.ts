@@ -22,7 +22,10 @@ function isParsed(text: string, content: Content): boolean {
 
 /** Reports a file without a certificate or key. Missing files have other findings. */
 export function contentProblem(settings: Settings, path: string, content: Content): ValueProblem {
-  const { is, text } = settings.file(path) ?? { is: content };
+  const file = settings.file(path);
+  if (!file) return false;
+
+  const { is, text } = file;
   if (is === 'other')
     return text !== undefined && !isParsed(text, content) && `${path} contains no valid ${content}; use PEM`;
   return is !== content && content !== 'public key' && `${path} contains a ${is}, not a ${content}`;
@@ -30,12 +33,11 @@ export function contentProblem(settings: Settings, path: string, content: Conten
 
 /** Reports files that are not a certificate and its private key. */
 export function keyPairProblem(settings: Settings, certificate: string, key: string): ValueProblem {
-  return (
-    contentProblem(settings, certificate, 'certificate') ||
-    contentProblem(settings, key, 'private key') ||
-    (!isPair(settings.file(certificate), settings.file(key)) &&
-      `${key} is not the private key of ${certificate}; use files that belong together`)
-  );
+  const problem = contentProblem(settings, certificate, 'certificate') || contentProblem(settings, key, 'private key');
+  if (problem) return problem;
+
+  if (isPair(settings.file(certificate), settings.file(key))) return false;
+  return `${key} is not the private key of ${certificate}; use files that belong together`;
 }
 
 function isPair(certificate: KnownFile | undefined, key: KnownFile | undefined): boolean {

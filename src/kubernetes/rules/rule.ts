@@ -10,7 +10,7 @@ import type { Settings } from './settings.ts';
  */
 export type FlagRules = Readonly<Record<string, Readonly<Record<string, FlagCheck | readonly FlagCheck[]>>>>;
 
-/** The same for fields of KubeletConfiguration, which also contains the values of flags. */
+/** Like `FlagRules`, for the fields of KubeletConfiguration, which also contains the values of flags. */
 export type FieldRules = Readonly<Record<string, FieldChecks>>;
 
 /** A problem at another place, or with more than a text. */
@@ -61,17 +61,20 @@ const diagnosticOf = ({ at, isHarmless, ...violation }: Violation): Diagnostic =
 export function checkFlagRules(tables: readonly FlagRules[], settings: Settings): readonly RuleFinding[] {
   const rules = tables.flatMap((table) => Object.values(table)).flatMap((checks) => Object.entries(checks));
   return rules.flatMap(([names, checks]) =>
-    names.split(/\s+/).flatMap((name) =>
-      violationsOf([checks].flat().flatMap((check) => check(settings.text(name), settings, name))).map((violation) => {
-        const { flag = name, message } = violation;
-        return {
-          ...diagnosticOf(violation),
-          flag,
-          message: message.startsWith('--') ? message : `--${flag}: ${message}`,
-        };
-      }),
-    ),
+    names.split(/\s+/).flatMap((name) => checkFlag(name, [checks].flat(), settings)),
   );
+}
+
+function checkFlag(name: string, checks: readonly FlagCheck[], settings: Settings): readonly RuleFinding[] {
+  const problems = checks.flatMap((check) => check(settings.text(name), settings, name));
+  return violationsOf(problems).map((violation) => {
+    const { flag = name, message } = violation;
+    return {
+      ...diagnosticOf(violation),
+      flag,
+      message: message.startsWith('--') ? message : `--${flag}: ${message}`,
+    };
+  });
 }
 
 /** Applies tables to the configuration of a kubelet. */
@@ -102,7 +105,10 @@ export function checkFields(checks: FieldChecks, root: JsonMap, settings: Settin
 }
 
 const violationsOf = (found: Problems): readonly Violation[] =>
-  found.flatMap((one) => (typeof one === 'string' ? (one ? violation([], one) : []) : one || []));
+  found.flatMap((problem) => {
+    if (!problem) return [];
+    return typeof problem === 'string' ? violation([], problem) : problem;
+  });
 
 export const violation = (at: Path, problem: string): Violation => ({ at, ...readProblem(problem) });
 

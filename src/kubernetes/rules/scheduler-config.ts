@@ -4,6 +4,7 @@ import type { ValueProblem } from '../problem.ts';
 import { isLabelValue, isQualifiedName } from '../values/names.ts';
 import { checkData, form, gated, isSet, type Reading, unique } from './documents.ts';
 import { checkKubeconfig, missing } from './kubeconfig.ts';
+import type { Problems } from './rule.ts';
 import { type FieldCheck, type FieldChecks, nested, valuesAt, violation } from './rule.ts';
 
 const FILTER = 'preFilter filter';
@@ -46,13 +47,16 @@ const SINCE = new Map([
 
 const REMOVED = ['AzureDiskLimits', 'CinderLimits', 'EBSLimits', 'GCEPDLimits'];
 
-/** At a later version, DynamicResources and GangScheduling lost or gained a point. */
-const extendsPoint = (name: string, point: string, minor: number): boolean =>
-  point === 'multiPoint' ||
-  (PLUGINS[name]?.split(' ').includes(point) === true &&
-    !(name === 'DynamicResources' && point === 'score' && minor < 35) &&
-    !(name === 'GangScheduling' && point === 'reserve' && minor > 35) &&
-    !(point === 'placementScore' && minor < 36));
+function extendsPoint(name: string, point: string, minor: number): boolean {
+  if (point === 'multiPoint') return true;
+  if (!PLUGINS[name]?.split(' ').includes(point)) return false;
+
+  // these points were added or removed later
+  if (name === 'DynamicResources' && point === 'score') return minor >= 35;
+  if (name === 'GangScheduling' && point === 'reserve') return minor <= 35;
+  if (point === 'placementScore') return minor >= 36;
+  return true;
+}
 
 const namesIn = (plugins: Json | undefined, point: string, state: 'enabled' | 'disabled') =>
   listAt(plugins, point, state).map((plugin) => textAt(plugin, 'name'));
@@ -61,32 +65,40 @@ const namesIn = (plugins: Json | undefined, point: string, state: 'enabled' | 'd
 const pluginViolations: FieldCheck = (plugins, { minor }) => {
   if (!isMap(plugins)) return undefined;
 
-  const known = Object.keys(PLUGINS).filter((name) => (SINCE.get(name) ?? 0) <= minor);
-  const problemOf = (name: string, point: string): ValueProblem => {
-    if (REMOVED.includes(name)) return 'was removed; use NodeVolumeLimits';
-    if (!known.includes(name))
-      return ['is not a plugin of the scheduler', didYouMean(name, known)].filter(Boolean).join('; ');
-    const points = PLUGINS[name]?.replaceAll(' ', ', ');
-    return !extendsPoint(name, point, minor) && `does not support this extension point; it supports ${points}`;
-  };
-
-  const isDisabled = (point: string, name: string) =>
-    namesIn(plugins, point, 'disabled').some((each) => each === '*' || each === name);
-
   return [
-    ...Object.keys(plugins).flatMap((point) =>
-      namesIn(plugins, point, 'enabled').map((name, i, names) => {
-        const problem = problemOf(name, point) || (names.indexOf(name) < i && 'is listed twice');
-        return problem && violation([point, 'enabled', i, 'name'], `${quote(name)} ${problem}`);
-      }),
-    ),
-    ...[['queueSort', 'PrioritySort'] as const, ['bind', 'DefaultBinder'] as const].map(([point, name]) => {
-      const isEnabledAgain = namesIn(plugins, 'multiPoint', 'enabled').includes(name);
-      const isOff = isDisabled(point, name) || (isDisabled('multiPoint', name) && !isEnabledAgain);
-      return isOff && !namesIn(plugins, point, 'enabled').length && violation([point], `has no plugin; enable ${name}`);
-    }),
+    ...Object.keys(plugins).flatMap((point) => checkEnabled(plugins, point, minor)),
+    checkRequiredPoint(plugins, 'queueSort', 'PrioritySort'),
+    checkRequiredPoint(plugins, 'bind', 'DefaultBinder'),
   ];
 };
+
+function checkEnabled(plugins: Json, point: string, minor: number): Problems {
+  return namesIn(plugins, point, 'enabled').map((name, i, names) => {
+    const isRepeated = names.indexOf(name) < i;
+    const problem = pluginProblem(name, point, minor) || (isRepeated && 'is listed twice');
+    return problem && violation([point, 'enabled', i, 'name'], `${quote(name)} ${problem}`);
+  });
+}
+
+function pluginProblem(name: string, point: string, minor: number): ValueProblem {
+  if (REMOVED.includes(name)) return 'was removed; use NodeVolumeLimits';
+
+  const known = Object.keys(PLUGINS).filter((each) => (SINCE.get(each) ?? 0) <= minor);
+  if (!known.includes(name))
+    return ['is not a plugin of the scheduler', didYouMean(name, known)].filter(Boolean).join('; ');
+
+  const points = PLUGINS[name]?.replaceAll(' ', ', ');
+  return !extendsPoint(name, point, minor) && `does not support this extension point; it supports ${points}`;
+}
+
+/** @param name the default plugin of this extension point */
+function checkRequiredPoint(plugins: Json, point: string, name: string) {
+  const isDisabledAt = (where: string) =>
+    namesIn(plugins, where, 'disabled').some((each) => each === '*' || each === name);
+  const isEnabledAgain = namesIn(plugins, 'multiPoint', 'enabled').includes(name);
+  const isOff = isDisabledAt(point) || (isDisabledAt('multiPoint') && !isEnabledAgain);
+  return isOff && !namesIn(plugins, point, 'enabled').length && violation([point], `has no plugin; enable ${name}`);
+}
 
 /** The plugins that sort the queue. */
 const queueSort = (profile: Json | undefined) =>
@@ -141,12 +153,14 @@ const ARGS: Readonly<Record<string, FieldChecks>> = {
       listAt(args, 'defaultConstraints').length > 0 &&
       textAt(args, 'defaultingType') !== 'List' &&
       'has defaultConstraints; add defaultingType: List',
-    'defaultConstraints[]': (one, _, args) =>
-      listAt(args, 'defaultConstraints').some(
-        (other, i, list) =>
-          i < list.indexOf(one ?? null) &&
-          ['topologyKey', 'whenUnsatisfiable'].every((key) => textAt(one, key) === textAt(other, key)),
-      ) && 'has the same topologyKey and whenUnsatisfiable as an earlier one',
+    'defaultConstraints[]': (constraint, _, args) => {
+      const all = listAt(args, 'defaultConstraints');
+      const index = all.indexOf(constraint ?? null);
+      const isAlike = (other: Json) =>
+        ['topologyKey', 'whenUnsatisfiable'].every((key) => textAt(constraint, key) === textAt(other, key));
+      const isRepeated = all.some((other, i) => i < index && isAlike(other));
+      return isRepeated && 'has the same topologyKey and whenUnsatisfiable as an earlier one';
+    },
   },
   VolumeBindingArgs: { shape: [isIncreasing, gated('StorageCapacityScoring')] },
 };
@@ -194,8 +208,11 @@ export const SCHEDULER: Reading = {
       return !settings.text('master') && 'has no kubeconfig; write kubeconfig: /etc/kubernetes/scheduler.conf';
     },
     profiles: unique('schedulerName'),
-    'profiles[].schedulerName': (name, _, root) =>
-      (name === '' || ((name ?? null) === null && listAt(root, 'profiles').length > 1)) && 'is missing',
+    'profiles[].schedulerName': (name, _, root) => {
+      const isUnset = name === undefined || name === null;
+      const isRequired = listAt(root, 'profiles').length > 1;
+      return (name === '' || (isUnset && isRequired)) && 'is missing';
+    },
     // the same plugin sorts the queue for all profiles (validation.go, validateCommonQueueSort)
     'profiles[]': (profile, _, root) =>
       !sameJson(queueSort(profile), queueSort(below(root, 'profiles', 0))) &&

@@ -32,7 +32,7 @@ const versionIn =
     const high = highest(settings);
     // emulation exists since 1.31, and goes back three minor versions
     const low = Math.max(31, settings.minor - 3);
-    const hint = `write 1.${high}${high > low ? `, or an older version down to 1.${low}` : ''}`;
+    const hint = high > low ? `write 1.${high}, or an older version down to 1.${low}` : `write 1.${high}`;
     if (values.length > 1) return `is set more than once; ${hint}`;
 
     return values.map((value) => {

@@ -28,11 +28,9 @@ export const unknownsOf = (component: Component): readonly FlagRules[] =>
     'the reader of each document in files.ts': {
       [flag]: (value, settings) => {
         const names = path ? valuesAt(settings.file(value)?.data, path).map(([, name]) => name) : [value];
-        return names.map(
-          (name) =>
-            typeof name === 'string' &&
-            name !== '' && { at: [], message: `whether the ${what} ${name} responds to requests`, file: value },
-        );
+        return names
+          .filter((name) => typeof name === 'string' && name !== '')
+          .map((name) => ({ at: [], message: `whether the ${what} ${name} responds to requests`, file: value }));
       },
     },
   }));

@@ -10,7 +10,8 @@ export function findUrlMistake(url: unknown): Violation | undefined {
   if (typeof url !== 'string') return undefined;
 
   const warning = (problem: string) => ({ ...violation([], problem), isHarmless: true });
-  const [variable] = VARIABLE.exec(url.replace(/\/\/[^/]*@|\?.*/g, '')) ?? [];
+  const withoutLoginAndQuery = url.replace(/\/\/[^/]*@|\?.*/g, '');
+  const [variable] = VARIABLE.exec(withoutLoginAndQuery) ?? [];
   const isRejected = URL.canParse(url) && !isGoUrl(url);
   const effect = isRejected ? ', so the component does not start' : '';
   if (variable)

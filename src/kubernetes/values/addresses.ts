@@ -153,7 +153,8 @@ export function parseEndpoint(text: string, defaultPort: number): HostPort | { r
 
   const [, v6, plain, portText] = match;
   const host = v6 ?? plain ?? '';
-  if (v6 !== undefined ? !(isIPv6(v6) && isAddress(v6)) : !isAddress(host) && !isDnsName(host)) {
+  const isValidHost = v6 === undefined ? isAddress(host) || isDnsName(host) : isIPv6(v6) && isAddress(v6);
+  if (!isValidHost) {
     return { error: `${shown}: ${quote(host)} is neither a DNS name nor an IP address` };
   }
 

@@ -77,16 +77,19 @@ export function parseCsvRecord(text: string): readonly string[] | undefined {
   while (!end) {
     const found = field.exec(text);
     if (!found) return undefined;
-    fields.push(found[1]?.replaceAll('""', '"') ?? found[2] ?? '');
-    end = found[3] === '';
+
+    const [, quoted, plain = '', comma] = found;
+    fields.push(quoted?.replaceAll('""', '"') ?? plain);
+    end = comma === '';
   }
   return fields;
 }
 
 /** pflag's stringToString: a single pair can contain commas, several pairs are a CSV record. Undefined if it is invalid. */
 export function parseStringMap(text: string): ReadonlyMap<string, string> | undefined {
-  const pairs = text.split('=').length === 2 ? [text.replace(/^"+|"+$/g, '')] : (parseCsvRecord(text) ?? ['']);
-  if (!pairs.length || !pairs.every((pair) => pair.includes('='))) return undefined;
+  const isSinglePair = text.split('=').length === 2;
+  const pairs = isSinglePair ? [text.replace(/^"+|"+$/g, '')] : parseCsvRecord(text);
+  if (!pairs?.length || !pairs.every((pair) => pair.includes('='))) return undefined;
   return new Map(pairs.map((pair) => [pair.replace(/=.*$/s, ''), pair.replace(/^[^=]*=/, '')]));
 }
 
@@ -94,7 +97,9 @@ export function parseStringMap(text: string): ReadonlyMap<string, string> | unde
 export function isGoUrl(text: string): boolean {
   const host = /^[^:]+:\/\/(?:[^/?#]*@)?([^/?#]*)/.exec(text)?.[1] ?? '';
   const hasWrongEscape = host !== '' && /%(?![0-9a-f]{2})/i.test(text.replace(/\?[^#]*/, ''));
-  return URL.canParse(text) && !/^ |[\t\r\n]/.test(text) && !/[ {}|^`\\]|%(?!25)[0-7]/.test(host) && !hasWrongEscape;
+  const hasBlanks = /^ |[\t\r\n]/.test(text);
+  const hasWrongHost = /[ {}|^`\\]|%(?!25)[0-7]/.test(host);
+  return URL.canParse(text) && !hasBlanks && !hasWrongHost && !hasWrongEscape;
 }
 
 /** Why Go's regexp rejects an expression. Both languages have the same syntax, except for a few groups and escapes. */
@@ -102,8 +107,12 @@ export function goRegexpProblem(text: string): string | undefined {
   const bare = text.replaceAll('\\\\', 'x').replace(/\\Q.*?(?:\\E|$)/gs, 'x');
   if (/\(\?<?[=!]|\\(?![aAbBdDfnpPrsStvwWxz])[A-Za-z1-9]/.test(bare)) return 'uses a group or an escape that Go lacks';
 
+  // JavaScript writes named groups differently, and has no flags such as `(?i)`
+  const translated = bare
+    .replaceAll('(?P<', '(?<')
+    .replace(/\(\?[imsU-]+(\)|:)/g, (_, end) => (end === ')' ? '' : '(?:'));
   try {
-    new RegExp(bare.replaceAll('(?P<', '(?<').replace(/\(\?[imsU-]+(\)|:)/g, (_, end) => (end === ')' ? '' : '(?:')));
+    new RegExp(translated);
     return undefined;
   } catch {
     return 'is not a regular expression';

@@ -37,7 +37,10 @@ function guessIn(value: Json, key: string): readonly string[] {
 
   const [registry, repository, tag] = ['registry', 'repository', 'tag'].map((part) => textAt(value, part));
   // as in the values of Helm charts
-  if (repository && tag) return guessInText(`${registry && `${registry}/`}${repository}:${tag}`, key);
+  if (repository && tag) {
+    const name = registry ? `${registry}/${repository}` : repository;
+    return guessInText(`${name}:${tag}`, key);
+  }
 
   return Object.entries(value).flatMap(([name, item]) =>
     guessIn(item, name === 'value' ? textAt(value, 'name') : name),

@@ -6,6 +6,9 @@
 const BINARY = ['', 'Ki', 'Mi', 'Gi', 'Ti', 'Pi', 'Ei'];
 const DECIMAL = ['n', 'u', 'm', '', 'k', 'M', 'G', 'T', 'P', 'E'];
 
+/** The power of ten of a decimal suffix: 3 for `k`, -3 for `m`. */
+const powerOf = (suffix: string): number => 3 * (DECIMAL.indexOf(suffix) - DECIMAL.indexOf(''));
+
 const QUANTITY = /^([+-]?)(?=\.?\d)(\d*)\.?(\d*)(?:([KMGTPE]i|[numkMGTPE])|[eE]([+-]?\d{1,3}))?$/;
 
 /** Longer than any useful quantity; limits the size of the numbers below. */
@@ -29,14 +32,19 @@ function parse(value: unknown): Quantity | undefined {
   if (!found) return undefined;
 
   const [, sign, whole = '', fraction = '', suffix = '', exponent] = found;
-  const isBinary = suffix.endsWith('i');
-  const factor = isBinary ? 1024n ** BigInt(BINARY.indexOf(suffix)) : 1n;
-  const power = isBinary ? 0 : exponent === undefined ? 3 * (DECIMAL.indexOf(suffix) - 3) : Number(exponent);
-  const given = timesPowerOfTen(BigInt(whole + fraction) * factor, power + 9 - fraction.length);
-  const size = isBinary && given > MOST ? MOST : given;
+  const digits = BigInt(whole + fraction);
+  const toBillionths = 9 - fraction.length;
+  const signed = (size: bigint) => (sign === '-' ? -size : size);
+
+  if (suffix.endsWith('i')) {
+    const size = timesPowerOfTen(digits * 1024n ** BigInt(BINARY.indexOf(suffix)), toBillionths);
+    return { billionths: signed(size > MOST ? MOST : size), format: 'binary' };
+  }
+
+  const power = exponent === undefined ? powerOf(suffix) : Number(exponent);
   return {
-    billionths: sign === '-' ? -size : size,
-    format: isBinary ? 'binary' : exponent === undefined ? 'decimal' : 'exponent',
+    billionths: signed(timesPowerOfTen(digits, power + toBillionths)),
+    format: exponent === undefined ? 'decimal' : 'exponent',
   };
 }
 
@@ -65,17 +73,21 @@ export const thousandthsOf = (value: unknown): number => Number(timesPowerOfTen(
 /** The sum as a canonical quantity; undefined if any value is not a quantity. */
 export function sumOfQuantities(values: readonly unknown[]): string | undefined {
   const all = values.flatMap((value) => parse(value) ?? []);
+  if (all.length < values.length) return undefined;
+
   const total = all.reduce((sum, { billionths }) => sum + billionths, 0n);
-  const kibibytes = total % (1024n * ONE) === 0n ? `${total / (1024n * ONE)}Ki` : `${total}n`;
-  return all.length === values.length ? canonicalQuantity(kibibytes) : undefined;
+  const kibi = 1024n * ONE;
+  return canonicalQuantity(total % kibi === 0n ? `${total / kibi}Ki` : `${total}n`);
 }
 
 /** Whether Quantity.AsInt64 can convert it: `1500M`, but neither `1.5Gi` nor `1500m`. */
 export function isWholeQuantity(value: string): boolean {
-  const [, , , fraction = '', suffix = '', exponent = ''] = QUANTITY.exec(value) ?? [undefined, '', '', '0'];
-  return !suffix.endsWith('i') && exponent === ''
-    ? fraction.length <= 3 * (DECIMAL.indexOf(suffix) - 3)
-    : fraction.length <= Number(exponent);
+  const found = QUANTITY.exec(value);
+  if (!found) return false;
+
+  const [, , , fraction = '', suffix = '', exponent] = found;
+  if (suffix.endsWith('i')) return fraction === '';
+  return fraction.length <= (exponent === undefined ? powerOf(suffix) : Number(exponent));
 }
 
 /** `0.5` → `500m`, `1024Mi` → `1Gi`, as the API returns it (Quantity.CanonicalizeBytes); undefined if it is not a quantity. */
@@ -85,18 +97,24 @@ export function canonicalQuantity(value: unknown): string | undefined {
   const { billionths, format } = quantity;
   if (billionths === 0n) return '0';
 
+  const sign = billionths < 0n ? '-' : '';
   const size = billionths < 0n ? -billionths : billionths;
   const isBinary = format === 'binary' && size >= 1024n * ONE && size % ONE === 0n;
   const [amount, steps] = isBinary ? shortened(size / ONE, 1024n) : shortened(size, 1000n);
   const exponent = steps === 3 ? '' : `e${3 * (steps - 3)}`;
-  const suffix = (isBinary ? BINARY : format === 'exponent' ? [] : DECIMAL)[steps] ?? exponent;
-  return `${billionths < 0n ? '-' : ''}${amount}${suffix}`;
+  if (format === 'exponent') return `${sign}${amount}${exponent}`;
+
+  const suffixes = isBinary ? BINARY : DECIMAL;
+  return `${sign}${amount}${suffixes[steps] ?? exponent}`;
 }
 
-/** How often a number is divisible, and the remaining number. */
+/** Divides a number as often as possible. Returns the remaining number, and the number of divisions. */
 function shortened(value: bigint, by: bigint): readonly [bigint, number] {
   let rest = value;
   let steps = 0;
-  while (rest % by === 0n) [rest, steps] = [rest / by, steps + 1];
+  while (rest % by === 0n) {
+    rest /= by;
+    steps++;
+  }
   return [rest, steps];
 }

@@ -6,6 +6,7 @@ const FIRST_WITH_PINNING: Release = { major: 1, minor: 6, patch: 22 };
 
 type Minor = Pick<KubernetesVersion, 'minor'>;
 
+/** A minor version such as `2.1` counts as its newest patch. */
 const releaseIn = (version: string) => releaseOf(version) ?? releaseOf(`${version}.9999`);
 
 /**
@@ -15,14 +16,15 @@ const releaseIn = (version: string) => releaseOf(version) ?? releaseOf(`${versio
  */
 export function unsupportedContainerd(version: string, kubernetes: Minor, hasBundle: boolean) {
   const release = releaseIn(version);
-  if (release && !supportedWith(kubernetes.minor).length)
+  if (!release) return undefined;
+  if (!supportedWith(kubernetes.minor).length)
     return {
       what: `it is not known whether containerd ${version} supports Kubernetes 1.${kubernetes.minor}`,
       hint: 'see containerd.io/releases, or update bootstrap',
     };
 
   const firsts = supportedWith(kubernetes.minor).flatMap((text) => releaseOf(text) ?? []);
-  const next = release && firsts.find((first) => minorsBetween(release, first) >= 0);
+  const next = firsts.find((first) => minorsBetween(release, first) >= 0);
   if (!next || !isOlder(release, next)) return undefined;
 
   const needed = `${next.major}.${next.minor}.${next.patch}`;
@@ -72,10 +74,10 @@ export function unsupportedMove(from: string, to: string): string | undefined {
   if (isOlder(after, before)) return `containerd does not support a downgrade from ${now} to ${next}`;
 
   const following = now === '1.7' ? '2.0' : `${before.major}.${before.minor + 1}`;
-  if (next === following || (now === '1.6' && next === '2.0') || [now, next].every((each) => LONG_TERM.includes(each)))
-    return undefined;
-  const step = LONG_TERM.includes(now)
-    ? (LONG_TERM.findLast((each) => each > now && each < next) ?? following)
-    : following;
+  const isBetweenLongTerm = LONG_TERM.includes(now) && LONG_TERM.includes(next);
+  if (next === following || isBetweenLongTerm || (now === '1.6' && next === '2.0')) return undefined;
+
+  const longTermStop = LONG_TERM.findLast((each) => each > now && each < next);
+  const step = LONG_TERM.includes(now) && longTermStop ? longTermStop : following;
   return `containerd does not support an upgrade from ${now} to ${next}: set spec.packages.containerd.version to "${step}" first`;
 }

@@ -48,9 +48,11 @@ export function etcdStopsBetween(from: Release, to: Release): readonly string[] 
     const stop = releaseOf(tag);
     if (!stop || minorsBetween(stop, to) < 1) return false;
 
+    const minorsAhead = minorsBetween(from, stop);
+    if (minorsAhead !== 0) return minorsAhead > 0;
+
     const needed = etcdNeededBefore({ ...stop, minor: stop.minor + 1 });
-    const isHere = minorsBetween(from, stop) === 0;
-    return isHere ? needed !== undefined && isOlder(from, needed) : minorsBetween(from, stop) > 0;
+    return needed !== undefined && isOlder(from, needed);
   });
 }
 

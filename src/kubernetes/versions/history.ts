@@ -46,12 +46,12 @@ export function availabilityIn(
 
 /** Everything that exists in this version of the program: name → type or state. */
 export function availableIn(program: Program, histories: Histories): ReadonlyMap<string, string> {
-  return new Map(
-    Object.keys(histories).flatMap((name) => {
-      const fate = availabilityIn(program, histories, name);
-      return fate.kind === 'there' ? [[name, fate.is] as const] : [];
-    }),
-  );
+  const available = new Map<string, string>();
+  for (const name of Object.keys(histories)) {
+    const found = availabilityIn(program, histories, name);
+    if (found.kind === 'there') available.set(name, found.is);
+  }
+  return available;
 }
 
 /**
@@ -81,7 +81,8 @@ export function absence(
   if (found.kind === 'later') return error(`${message} yet: it was added in ${found.from}`);
 
   const hint = name === '' ? undefined : didYouMean(name, availableIn(program, histories).keys());
-  if ((hint && !isPlausible) || name === '' || isCompletelyKnown(program)) return error(message, hint);
+  const isMistake = name === '' || (hint && !isPlausible);
+  if (isMistake || isCompletelyKnown(program)) return error(message, hint);
   return warning(`unknown ${what} of ${programText(program)}`, 'if it does not exist, the program will not start');
 }
 

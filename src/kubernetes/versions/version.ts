@@ -32,7 +32,8 @@ const knownMinors = `supported minor versions: ${KNOWN_MINORS.map((m) => `1.${m}
  */
 export function parseVersion(text: string): KubernetesVersion | InvalidVersion {
   const isShort = /^v?\d{1,4}\.\d{1,4}$/.test(text);
-  const version = /^v?\d.*(?<!\s)$/.test(text) ? parse(isShort ? `${text}.0` : text) : null;
+  const full = isShort ? `${text}.0` : text;
+  const version = /^v?\d.*(?<!\s)$/.test(text) ? parse(full) : null;
   if (!version) {
     const hint = `write one such as ${DEFAULT_VERSION}; ${knownMinors}`;
     return { error: `${JSON.stringify(text)} is not a version`, hint };
@@ -45,9 +46,9 @@ export function parseVersion(text: string): KubernetesVersion | InvalidVersion {
   const newest = major === 1 ? newestPatch(minor) : undefined;
   if (newest === undefined) {
     const error = `Kubernetes ${major}.${minor} is not supported by this version of bootstrap`;
-    return minorsBetween({ major: 1, minor: Math.max(...KNOWN_MINORS), patch: 0 }, version) > 0
-      ? { error, hint: `update bootstrap; ${knownMinors}`, isTooNew: true }
-      : { error, hint: knownMinors };
+    const isTooNew = minorsBetween({ major: 1, minor: Math.max(...KNOWN_MINORS), patch: 0 }, version) > 0;
+    if (isTooNew) return { error, hint: `update bootstrap; ${knownMinors}`, isTooNew };
+    return { error, hint: knownMinors };
   }
 
   if (isShort) {

@@ -29,6 +29,7 @@ export function* dataDocuments(text: string): Generator<DataDocument, undefined>
   /** By the key's node, so that aliases do not repeat them. */
   const duplicates = new Map<YamlNode, string>();
 
+  /** Counts a value against the limits. */
   function spend(node: YamlNode, depth: number): void {
     valuesLeft--;
     if (isScalar(node)) textLeft -= node.source?.length ?? 0;
@@ -47,20 +48,24 @@ export function* dataDocuments(text: string): Generator<DataDocument, undefined>
     return mapOf(entries);
   }
 
-  /** Unlike in the specification, a merge key (`<<`) replaces the keys before it (decode.go, merge). */
   function addEntries(entries: Map<string, Json>, map: YAMLMap<YamlNode, YamlNode>, depth: number): void {
     for (const { key, value } of map.items) {
       if (!isScalar(key)) throw invalid(key, 'a key must be a plain value, not a map or a list');
       spend(key, depth);
-      if (value && isMergeKey(key)) {
-        for (const merged of isSeq(value) ? value.items.toReversed() : [value]) {
-          if (!isMap(merged)) throw invalid(key, 'a merge key (<<) needs a map or a list of maps');
-          spend(merged, depth + 1);
-          addEntries(entries, merged, depth + 1);
-        }
-      } else entries.set(keyText(key), value && dataOf(value, depth + 1));
+      if (value && isMergeKey(key)) addMerged(entries, key, value, depth + 1);
+      else entries.set(keyText(key), value && dataOf(value, depth + 1));
     }
     if (map.items.length > 1) findDuplicates(map, duplicates);
+  }
+
+  /** Unlike in the specification, a merge key (`<<`) replaces the keys before it (decode.go, merge). */
+  function addMerged(entries: Map<string, Json>, key: Scalar, value: YamlNode, depth: number): void {
+    const maps = isSeq(value) ? value.items.toReversed() : [value];
+    for (const merged of maps) {
+      if (!isMap(merged)) throw invalid(key, 'a merge key (<<) needs a map or a list of maps');
+      spend(merged, depth);
+      addEntries(entries, merged, depth);
+    }
   }
 
   for (const { contents, ignored } of parseKubernetesYaml(text)) {
@@ -90,7 +95,8 @@ function findDuplicates(map: YAMLMap<YamlNode, YamlNode>, duplicates: Map<YamlNo
 
 function mergedKeys(value: YamlNode | null): readonly string[] {
   if (isSeq(value)) return value.items.flatMap(mergedKeys);
-  return isMap(value) ? value.items.flatMap(({ key }) => (isScalar(key) && !isMergeKey(key) ? keyText(key) : [])) : [];
+  if (!isMap(value)) return [];
+  return value.items.flatMap(({ key }) => (isScalar(key) && !isMergeKey(key) ? keyText(key) : []));
 }
 
 /** Keys are converted like values, and then to text: `on` is "true", and `1.10` is "1.1". */

@@ -94,17 +94,24 @@ class Parser {
 
     const isBlockScalar = scanner.char === '|' || scanner.char === '>';
     const column = this.#lineIndent();
-    const isInside = isBlockScalar || (parent.isMap && scanner.sees(DASH));
-    const least = isInside ? parent.indent : parent.indent + 1;
+    const mayAlignWithParent = isBlockScalar || (parent.isMap && scanner.sees(DASH));
+    const least = mayAlignWithParent ? parent.indent : parent.indent + 1;
     if (scanner.isAtDocumentEnd || (column !== undefined && column < least)) return empty(start);
 
-    if (column !== undefined || parent.isCompact) {
-      if (scanner.sees(DASH)) return this.#collection(() => this.#blockList());
-      if (scanner.sees(QUESTION_MARK) || scanner.sees(KEY)) return this.#collection(() => this.#blockMap());
-    }
+    const mayBeCollection = column !== undefined || parent.isCompact;
+    const collection = mayBeCollection ? this.#blockCollection() : undefined;
+    if (collection) return collection;
 
     if (isBlockScalar) return this.#scalar(Scalar.BLOCK_LITERAL, () => scanner.blockScalar(parent.indent));
     return this.#withProperty(() => this.#block({ ...parent, isCompact: false })) ?? this.#inline(parent.indent);
+  }
+
+  /** The list or map that starts here; undefined if none does. */
+  #blockCollection(): YamlNode | undefined {
+    const scanner = this.#scanner;
+    if (scanner.sees(DASH)) return this.#collection(() => this.#blockList());
+    if (scanner.sees(QUESTION_MARK) || scanner.sees(KEY)) return this.#collection(() => this.#blockMap());
+    return undefined;
   }
 
   /** The column, if the position is the first text of its line. */
@@ -200,13 +207,8 @@ class Parser {
     for (scanner.skip(); scanner.char !== close; scanner.skip()) {
       if (scanner.isAtDocumentEnd) throw scanner.error(`the closing ${close} is missing`, start + 1);
       if (scanner.char === ',') throw scanner.error('a value is missing before the comma');
-      const isExplicit = scanner.take(/\?/y);
-      const key = this.#inline(undefined);
-      scanner.skip();
-      const value = scanner.take(/:/y) ? this.#inline(undefined) : undefined;
-      const pair = new Pair(key, value ?? empty(scanner.offset));
-      if (node instanceof YAMLMap) node.items.push(pair);
-      else node.items.push(isExplicit || value ? mapWith(pair) : key);
+
+      this.#addBracketItem(node);
       scanner.skip();
       if (!scanner.take(/,/y) && scanner.char !== close && !scanner.isAtDocumentEnd)
         throw scanner.error(`expected a comma or ${close}`);
@@ -214,6 +216,18 @@ class Parser {
 
     scanner.offset++;
     return node;
+  }
+
+  #addBracketItem(node: YAMLSeq<YamlNode> | YAMLMap<YamlNode, YamlNode>): void {
+    const scanner = this.#scanner;
+    const isExplicit = scanner.take(/\?/y);
+    const key = this.#inline(undefined);
+    scanner.skip();
+    const value = scanner.take(/:/y) ? this.#inline(undefined) : undefined;
+
+    const pair = new Pair(key, value ?? empty(scanner.offset));
+    if (node instanceof YAMLMap) node.items.push(pair);
+    else node.items.push(isExplicit || value ? mapWith(pair) : key);
   }
 
   #collection(read: () => YamlNode): YamlNode {

@@ -161,6 +161,13 @@ export class Scanner {
     const given = Number(/\d/.exec(header)?.[0] ?? 0);
     const indent = given ? Math.max(parent, 0) + given : Math.max(this.#firstIndentation(), parent + 1, 1);
 
+    const { text, gap } = this.#blockLines(indent, header.startsWith('>'));
+    if (header.includes('+')) return text + gap;
+    return header.includes('-') || !text ? text : `${text}\n`;
+  }
+
+  /** The text of a block scalar, and the line breaks after its last line. */
+  #blockLines(indent: number, folds: boolean): { readonly text: string; readonly gap: string } {
     let text = '';
     let previous = '';
     let gap = '';
@@ -175,16 +182,16 @@ export class Scanner {
       this.offset = start + Math.min(spaces, indent);
       const line = this.take(REST_OF_LINE);
       if (line) {
-        const isFolded = header.startsWith('>') && previous !== '' && !isBlank(previous[0]) && !isBlank(line[0]);
+        const isFolded = folds && previous !== '' && !isBlank(previous[0]) && !isBlank(line[0]);
         text += (isFolded ? folded(gap) : gap) + line;
-        [previous, gap] = [line, ''];
+        previous = line;
+        gap = '';
       }
       gap += '\n';
       this.offset++;
     }
 
-    if (header.includes('+')) return text + gap;
-    return header.includes('-') || !text ? text : `${text}\n`;
+    return { text, gap };
   }
 
   /** The widest indentation up to the first line with text. */
@@ -204,5 +211,8 @@ const lineBreaks = (gap: string): number => gap.split('\n').length - 1;
 
 /** White space between words: one line break becomes a space, and each empty line a line break. */
 function folded(gap: string): string {
-  return gap.includes('\n') ? '\n'.repeat(lineBreaks(gap) - 1) || ' ' : gap;
+  if (!gap.includes('\n')) return gap;
+
+  const breaks = lineBreaks(gap);
+  return breaks === 1 ? ' ' : '\n'.repeat(breaks - 1);
 }
