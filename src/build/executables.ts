@@ -83,6 +83,17 @@ async function writeCompiled(root: string, node: string, out: string): Promise<v
   execFileSync(node, ['--predictable', '--random-seed=1', script, join(root, 'dist/main.cjs'), out], { stdio: 'pipe' });
 }
 
+/** The files that an executable contains, relative to the root. */
+function packageFiles(root: string): readonly string[] {
+  const folders = ['dist', 'profiles', 'templates'];
+  const files = folders.flatMap((folder) =>
+    readdirSync(join(root, folder), { recursive: true, withFileTypes: true })
+      .filter((entry) => entry.isFile() && !/\.cache$|^bootstrap\.cjs$/.test(entry.name))
+      .map((entry) => relative(root, join(entry.parentPath, entry.name))),
+  );
+  return ['package.json', ...files.sort()];
+}
+
 /**
  * Builds single executables with all files of the package inside.
  * @returns their paths by platform
@@ -98,13 +109,7 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
     define: { __dirname: 'packageDist' },
   });
 
-  const folders = ['dist', 'profiles', 'templates'];
-  const files = folders.flatMap((folder) =>
-    readdirSync(join(root, folder), { recursive: true, withFileTypes: true })
-      .filter((entry) => entry.isFile() && !/\.cache$|^bootstrap\.cjs$/.test(entry.name))
-      .map((entry) => relative(root, join(entry.parentPath, entry.name))),
-  );
-  const names = ['package.json', ...files.sort()];
+  const names = packageFiles(root);
   const list = join(cache, 'files.json');
   writeFileSync(list, JSON.stringify(names));
   const assets = { ...Object.fromEntries(names.map((name) => [name, join(root, name)])), 'files.json': list };

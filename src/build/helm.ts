@@ -28,7 +28,8 @@ export async function helmLayer(architecture: keyof typeof PACKAGES): Promise<Bu
     const args = ['create', '--yes', `--prefix=${dir}/env`, ...source, `kubernetes-helm=${HELM_VERSION}=*_0`];
     // an empty cache, so that the files come from the package that is checked
     const env = { ...process.env, CONDA_PKGS_DIRS: join(dir, 'cache') };
-    if (spawnSync('micromamba', args, { env, stdio: ['ignore', 'ignore', 'inherit'] }).status !== 0) return undefined;
+    const { status } = spawnSync('micromamba', args, { env, stdio: ['ignore', 'ignore', 'inherit'] });
+    if (status !== 0) return undefined;
 
     const records = join(dir, 'env/conda-meta');
     const record = readdirSync(records).find((name) => name.startsWith('kubernetes-helm-')) ?? '';

@@ -52,19 +52,29 @@ function historiesOf(steps: readonly Step[]): Readonly<Record<string, Readonly<R
   for (const { minor, tables, isWhole } of steps.toSorted((a, b) => a.minor - b.minor)) {
     for (const [kind, table] of Object.entries(tables)) {
       found[kind] ??= {};
-      const histories = found[kind];
-      const gone = isWhole ? Object.keys(histories).map((name) => [name, null]) : [];
-      const there = Array.isArray(table) ? table.map((name) => [name, '']) : Object.entries(table);
-      for (const [name, is] of Object.entries(Object.fromEntries([...gone, ...there]) as History)) {
-        const history = histories[name] ?? {};
-        if (Object.values(history).at(-1) !== is) histories[name] = { ...history, [minor]: is };
-      }
+      addChanges(found[kind], table, { minor, isWhole });
     }
   }
 
   const first = Math.min(...steps.filter(({ isWhole }) => isWhole).map(({ minor }) => minor));
   const shorten = (history: History) => (Object.keys(history).length === 1 ? (history[first] ?? history) : history);
   return mapValues(found, (histories) => mapValues(histories, shorten));
+}
+
+/** Records the names whose type or state differs from that in the previous minor version. */
+function addChanges(
+  histories: Record<string, History>,
+  table: Tables[string],
+  { minor, isWhole }: Omit<Step, 'tables'>,
+): void {
+  const removedUnlessListed = isWhole ? Object.keys(histories).map((name) => [name, null]) : [];
+  const listed = Array.isArray(table) ? table.map((name) => [name, '']) : Object.entries(table);
+  const states: Record<string, string | null> = Object.fromEntries([...removedUnlessListed, ...listed]);
+
+  for (const [name, state] of Object.entries(states)) {
+    const history = histories[name] ?? {};
+    if (Object.values(history).at(-1) !== state) histories[name] = { ...history, [minor]: state };
+  }
 }
 
 function mapValues<A, B>(map: Readonly<Record<string, A>>, change: (value: A) => B): Readonly<Record<string, B>> {

@@ -13,19 +13,23 @@ export function writeLicences(root: string, outdir: string, metafiles: readonly 
   ];
 
   const names = inputs.flatMap((path) => /.*node_modules\/((?:@[^/]+\/)?[^/]+)\//.exec(path)?.[1] ?? []);
-  const texts = [...new Set(names)].sort().map((name) => {
-    const dir = join(root, 'node_modules', name);
-    const { version, license } = JSON.parse(readFileSync(join(dir, 'package.json'), 'utf8')) as {
-      readonly version: string;
-      readonly license?: string;
-    };
-
-    const file = readdirSync(dir).find((each) => /^licen[cs]e/i.test(each));
-    // zx bundles other packages
-    const within = join(dir, 'build/3rd-party-licenses');
-    const files = [...(file ? [join(dir, file)] : []), ...(existsSync(within) ? [within] : [])];
-    return `${name} ${version} (${license})\n\n${files.map((each) => readFileSync(each, 'utf8').trim()).join('\n\n')}\n`;
-  });
-
+  const texts = [...new Set(names)].sort().map((name) => licenceOf(root, name));
   writeFileSync(join(outdir, 'LICENCES.txt'), texts.join(`\n${'-'.repeat(72)}\n\n`));
+}
+
+function licenceOf(root: string, name: string): string {
+  const dir = join(root, 'node_modules', name);
+  const { version, license } = JSON.parse(readFileSync(join(dir, 'package.json'), 'utf8')) as {
+    readonly version: string;
+    readonly license?: string;
+  };
+
+  const file = readdirSync(dir).find((each) => /^licen[cs]e/i.test(each));
+  const files = file ? [join(dir, file)] : [];
+  // zx bundles other packages
+  const within = join(dir, 'build/3rd-party-licenses');
+  if (existsSync(within)) files.push(within);
+
+  const text = files.map((each) => readFileSync(each, 'utf8').trim()).join('\n\n');
+  return `${name} ${version} (${license})\n\n${text}\n`;
 }

@@ -12,12 +12,24 @@ const HEADER_BYTES = 32;
 const COMMAND_BYTES = 16;
 const PAGE_BYTES = 4096;
 
+/** Offsets of fields in the header, and in the load command of a segment. */
+const IN_HEADER = { commandCount: 16, commandBytes: 20 };
+const IN_SEGMENT = { memorySize: 32, fileOffset: 40, fileSize: 48 };
+
+/** A signature is a list with one part, the code directory: its fixed fields, the identifier, and a hash of each page. */
+const LIST_MAGIC = 0xfade0cc0;
+const LIST_BYTES = 20;
+const DIRECTORY_MAGIC = 0xfade0c02;
+const DIRECTORY_VERSION = 0x20400;
+const DIRECTORY_BYTES = 88;
+const HASH_BYTES = 32;
+
 /** Offsets of the segment's load commands, and of the signature's. */
 function loadCommands(program: Buffer) {
   const segments = new Map<string, number>();
   let at = HEADER_BYTES;
   let signature: number | undefined;
-  for (let left = program.readUInt32LE(16); left > 0; left--) {
+  for (let left = program.readUInt32LE(IN_HEADER.commandCount); left > 0; left--) {
     const command = program.readUInt32LE(at);
     if (command === SEGMENT) segments.set(program.toString('latin1', at + 8, at + 24).replace(/\0+$/, ''), at);
     if (command === CODE_SIGNATURE) signature = at;
@@ -34,11 +46,14 @@ function loadCommands(program: Buffer) {
 
 /** Changes the header for one load command more or less, and lets the last segment end at `end`. */
 function resize(program: Buffer, link: number, commands: 1 | -1, end: number): void {
-  program.writeUInt32LE(program.readUInt32LE(16) + commands, 16);
-  program.writeUInt32LE(program.readUInt32LE(20) + commands * COMMAND_BYTES, 20);
-  const size = BigInt(end) - program.readBigUInt64LE(link + 40);
-  program.writeBigUInt64LE(size, link + 48);
-  program.writeBigUInt64LE((size + 0x3fffn) & ~0x3fffn, link + 32);
+  const add = (offset: number, amount: number) => program.writeUInt32LE(program.readUInt32LE(offset) + amount, offset);
+  add(IN_HEADER.commandCount, commands);
+  add(IN_HEADER.commandBytes, commands * COMMAND_BYTES);
+
+  const size = BigInt(end) - program.readBigUInt64LE(link + IN_SEGMENT.fileOffset);
+  const roundedTo16KiB = (size + 0x3fffn) & ~0x3fffn;
+  program.writeBigUInt64LE(size, link + IN_SEGMENT.fileSize);
+  program.writeBigUInt64LE(roundedTo16KiB, link + IN_SEGMENT.memorySize);
 }
 
 /** @returns the program without its signature, which is always last */
@@ -61,9 +76,9 @@ export function signProgram(unsigned: Buffer, identifier: string): Buffer {
   const { text, link, end } = loadCommands(program);
   const pages = Math.ceil(size / PAGE_BYTES);
   const name = Buffer.from(`${identifier}\0`);
-  const hashes = 88 + name.length;
-  const directory = Buffer.alloc(hashes + 32 * pages);
-  const signature = Buffer.alloc(20 + directory.length);
+  const hashes = DIRECTORY_BYTES + name.length;
+  const directory = Buffer.alloc(hashes + HASH_BYTES * pages);
+  const signature = Buffer.alloc(LIST_BYTES + directory.length);
 
   if (program.subarray(end, end + COMMAND_BYTES).some((byte) => byte !== 0))
     throw new Error('no space for a load command');
@@ -73,29 +88,38 @@ export function signProgram(unsigned: Buffer, identifier: string): Buffer {
   program.writeUInt32LE(signature.length, end + 12);
   resize(program, link, 1, size + signature.length);
 
-  const ad_hoc = 2;
+  const adHoc = 2;
   const sha256 = 2;
   const pageBits = 12;
   const mainProgram = 1n;
-  const fields = [0xfade0c02, directory.length, 0x20400, ad_hoc, hashes, 88, 0, pages, size];
-  fields.forEach((value, index) => {
-    directory.writeUInt32BE(value, 4 * index);
-  });
-  directory.set([32, sha256, 0, pageBits], 36);
-  directory.writeBigUInt64BE(program.readBigUInt64LE(text + 40), 64);
-  directory.writeBigUInt64BE(program.readBigUInt64LE(text + 48), 72);
+  writeWords(directory, [
+    DIRECTORY_MAGIC,
+    directory.length,
+    DIRECTORY_VERSION,
+    adHoc,
+    hashes,
+    DIRECTORY_BYTES,
+    0,
+    pages,
+    size,
+  ]);
+  directory.set([HASH_BYTES, sha256, 0, pageBits], 36);
+  directory.writeBigUInt64BE(program.readBigUInt64LE(text + IN_SEGMENT.fileOffset), 64);
+  directory.writeBigUInt64BE(program.readBigUInt64LE(text + IN_SEGMENT.fileSize), 72);
   directory.writeBigUInt64BE(mainProgram, 80);
-  directory.set(name, 88);
-  for (let page = 0; page < pages; page++)
-    directory.set(
-      hash('sha256', program.subarray(page * PAGE_BYTES, (page + 1) * PAGE_BYTES), 'buffer'),
-      hashes + 32 * page,
-    );
+  directory.set(name, DIRECTORY_BYTES);
 
-  // a list with one part: type 0, after the 20 bytes of the list
-  [0xfade0cc0, signature.length, 1, 0, 20].forEach((value, index) => {
-    signature.writeUInt32BE(value, 4 * index);
-  });
-  signature.set(directory, 20);
+  for (let page = 0; page < pages; page++) {
+    const bytes = program.subarray(page * PAGE_BYTES, (page + 1) * PAGE_BYTES);
+    directory.set(hash('sha256', bytes, 'buffer'), hashes + HASH_BYTES * page);
+  }
+
+  // one part, of type 0, directly after the list
+  writeWords(signature, [LIST_MAGIC, signature.length, 1, 0, LIST_BYTES]);
+  signature.set(directory, LIST_BYTES);
   return Buffer.concat([program, signature]);
+}
+
+function writeWords(target: Buffer, words: readonly number[]): void {
+  for (const [index, word] of words.entries()) target.writeUInt32BE(word, 4 * index);
 }

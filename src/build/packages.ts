@@ -10,21 +10,27 @@ export async function installedLayer(files: Installed): Promise<Buffer> {
   const above = (path: string): readonly string[] => (path === '.' ? [] : [...above(dirname(path)), path]);
   const folders = new Set(Object.keys(files).flatMap((path) => above(dirname(path))));
 
-  const owner = { uid: 0, gid: 0 };
-  const entries: readonly TarEntry[] = [
-    ...[...folders].map((path) => ({
-      header: { ...owner, name: `./${path}/`, type: 'directory', size: 0, mode: 0o755 } as const,
-    })),
-    ...Object.entries(files).map(([path, content]): TarEntry => {
-      const name = `./${path}`;
-      if (typeof content === 'object' && 'link' in content)
-        return { header: { ...owner, name, type: 'symlink', size: 0, mode: 0o777, linkname: content.link } };
-
-      const body = Buffer.from(content);
-      return { header: { ...owner, name, size: body.length, mode: path.startsWith('usr/bin/') ? 0o755 : 0o644 }, body };
-    }),
+  const entries = [
+    ...[...folders].map(folderEntry),
+    ...Object.entries(files).map(([path, content]) => fileEntry(path, content)),
   ];
   return gzipSync(await packEntries(entries));
+}
+
+const OWNER = { uid: 0, gid: 0 };
+
+function folderEntry(path: string): TarEntry {
+  return { header: { ...OWNER, name: `./${path}/`, type: 'directory', size: 0, mode: 0o755 } };
+}
+
+function fileEntry(path: string, content: Installed[string]): TarEntry {
+  const name = `./${path}`;
+  if (typeof content === 'object' && 'link' in content)
+    return { header: { ...OWNER, name, type: 'symlink', size: 0, mode: 0o777, linkname: content.link } };
+
+  const body = Buffer.from(content);
+  const mode = path.startsWith('usr/bin/') ? 0o755 : 0o644;
+  return { header: { ...OWNER, name, size: body.length, mode }, body };
 }
 
 /** A Debian package: an `ar` archive of two tars. deb(5) */
@@ -39,6 +45,7 @@ export async function debianPackage(control: Readonly<Record<string, string>>, f
     'data.tar.gz': await installedLayer(files),
   };
 
+  // a header with name, time, owner, group, mode and size; then the content, padded to an even length
   const parts = Object.entries(members).flatMap(([name, content]) => [
     Buffer.from(`${name.padEnd(16)}0           0     0     100644  ${String(content.length).padEnd(10)}\`\n`),
     content,

@@ -44,7 +44,7 @@ interface Included {
 }
 
 /** An SPDX document with the packages of the lock file that are part of the program, those inside of them, Node.js, Helm, and Debian's. */
-export function billOfMaterials(root: string, { nodes, debian, helm }: Included, created: string): string {
+export function billOfMaterials(root: string, included: Included, created: string): string {
   const type = ['--sbom-format=spdx', '--sbom-type=application'];
   const all = execFileSync('npm', ['sbom', '--package-lock-only', ...type], { cwd: root, encoding: 'utf8' });
   const sbom = JSON.parse(all) as Sbom;
@@ -56,44 +56,8 @@ export function billOfMaterials(root: string, { nodes, debian, helm }: Included,
   // `node_modules/a/node_modules/b` is only bundled if a is
   const isBundled = ({ packageFileName }: Sbom['packages'][number]) =>
     packageFileName.split(/\/?node_modules\//).every((name) => name === '' || names.has(name));
-  const entry = (name: string, version: string, purl: string, license = 'NOASSERTION', cpe?: string) => ({
-    name,
-    SPDXID: `SPDXRef-Package-${purl.replace(/[^A-Za-z0-9.]+/g, '-')}`,
-    versionInfo: version,
-    downloadLocation: 'NOASSERTION',
-    filesAnalyzed: false,
-    licenseDeclared: license,
-    externalRefs: [
-      { referenceCategory: 'PACKAGE-MANAGER', referenceType: 'purl', referenceLocator: purl },
-      ...(cpe ? [{ referenceCategory: 'SECURITY', referenceType: 'cpe23Type', referenceLocator: cpe }] : []),
-    ],
-  });
 
-  // zx lists them with their author, repository and license
-  const within = [...licences.matchAll(/^(\S+)@(\d\S*)\n {2}.*\n {2}.*\n {2}(\S+)$/gm)];
-  const packages = [
-    ...[own ?? [], others.filter(isBundled)].flat(),
-    ...within.map(([, name = '', version = '', license]) =>
-      entry(name, version, `pkg:npm/${name.replace('@', '%40')}@${version}`, license),
-    ),
-    ...nodes.map((version) =>
-      entry('node', version, `pkg:generic/node@${version}`, 'MIT', `cpe:2.3:a:nodejs:node.js:${version}:*:*:*:*:*:*:*`),
-    ),
-    ...(helm
-      ? [
-          entry(
-            'helm',
-            helm,
-            `pkg:golang/helm.sh/helm/v4@v${helm}`,
-            'Apache-2.0',
-            `cpe:2.3:a:helm:helm:${helm}:*:*:*:*:*:*:*`,
-          ),
-        ]
-      : []),
-    ...debian.map(([name, version]) =>
-      entry(name, version, `pkg:deb/debian/${name}@${encodeURIComponent(version)}?distro=debian-13`),
-    ),
-  ];
+  const packages = [...(own ? [own] : []), ...others.filter(isBundled), ...packagesOutsideLockFile(licences, included)];
 
   const relationships = packages.slice(1).map(({ SPDXID }) => ({
     spdxElementId: own?.SPDXID,
@@ -111,3 +75,36 @@ export function billOfMaterials(root: string, { nodes, debian, helm }: Included,
   };
   return `${JSON.stringify(document, null, 2)}\n`;
 }
+
+function packagesOutsideLockFile(licences: string, { nodes, debian, helm }: Included) {
+  // zx lists the packages that it bundles with their author, repository and license
+  const within = [...licences.matchAll(/^(\S+)@(\d\S*)\n {2}.*\n {2}.*\n {2}(\S+)$/gm)];
+  const entries = within.map(([, name = '', version = '', license]) =>
+    entry(name, version, `pkg:npm/${name.replace('@', '%40')}@${version}`, license),
+  );
+
+  for (const version of nodes) {
+    const cpe = `cpe:2.3:a:nodejs:node.js:${version}:*:*:*:*:*:*:*`;
+    entries.push(entry('node', version, `pkg:generic/node@${version}`, 'MIT', cpe));
+  }
+  if (helm) {
+    const cpe = `cpe:2.3:a:helm:helm:${helm}:*:*:*:*:*:*:*`;
+    entries.push(entry('helm', helm, `pkg:golang/helm.sh/helm/v4@v${helm}`, 'Apache-2.0', cpe));
+  }
+  for (const [name, version] of debian)
+    entries.push(entry(name, version, `pkg:deb/debian/${name}@${encodeURIComponent(version)}?distro=debian-13`));
+  return entries;
+}
+
+const entry = (name: string, version: string, purl: string, license = 'NOASSERTION', cpe?: string) => ({
+  name,
+  SPDXID: `SPDXRef-Package-${purl.replace(/[^A-Za-z0-9.]+/g, '-')}`,
+  versionInfo: version,
+  downloadLocation: 'NOASSERTION',
+  filesAnalyzed: false,
+  licenseDeclared: license,
+  externalRefs: [
+    { referenceCategory: 'PACKAGE-MANAGER', referenceType: 'purl', referenceLocator: purl },
+    ...(cpe ? [{ referenceCategory: 'SECURITY', referenceType: 'cpe23Type', referenceLocator: cpe }] : []),
+  ],
+});

@@ -27,7 +27,9 @@ export function listAssets(dir: string): readonly string[] {
   if (!isEmbedded(dir)) return existsSync(dir) ? readdirSync(dir) : [];
 
   const prefix = `${keyOf(dir)}/`;
-  return embeddedKeys().flatMap((key) => (key.startsWith(prefix) ? [key.slice(prefix.length)] : []));
+  return embeddedKeys()
+    .filter((key) => key.startsWith(prefix))
+    .map((key) => key.slice(prefix.length));
 }
 
 /** Whether a file or directory exists. */

@@ -126,8 +126,9 @@ export function removeStaleTemps(directory: string, idle = 0): void {
   }
 
   for (const path of names.filter(isTemporaryName).map((name) => join(directory, name))) {
-    const written = idle && statSync(path, { throwIfNoEntry: false })?.mtimeMs;
-    if (!written || Date.now() - written > idle * 1000) rmSync(path, { force: true });
+    const written = idle ? statSync(path, { throwIfNoEntry: false })?.mtimeMs : undefined;
+    const isStale = !written || Date.now() - written > idle * 1000;
+    if (isStale) rmSync(path, { force: true });
   }
 }
 
@@ -142,8 +143,10 @@ export async function makeDirectory(path: string, mode: number): Promise<readonl
   const directory = resolve(path);
   const made = withFileError(path, () => {
     const first = mkdirSync(directory, { recursive: true, mode });
+    if (first === undefined) return [];
+
     const found: string[] = [];
-    for (let next = directory; first !== undefined && next.length >= first.length; next = dirname(next)) {
+    for (let next = directory; next.length >= first.length; next = dirname(next)) {
       chmodSync(next, mode);
       found.unshift(next);
     }

@@ -20,7 +20,10 @@ export function readBlockYaml(text: string): Json | undefined {
  * deep nesting, which parsers limit.
  */
 export function readOwnYaml(text: string): Json | undefined {
-  const data = /^[ -]{100}|[[{][^\n]{200}/m.test(text) ? undefined : readBlockYaml(text);
+  const mayBeDeep = /^[ -]{100}|[[{][^\n]{200}/m.test(text);
+  if (mayBeDeep) return undefined;
+
+  const data = readBlockYaml(text);
   return data !== undefined && emitYaml(data) === text ? data : undefined;
 }
 
@@ -128,13 +131,13 @@ class Reader {
 
     if (source.startsWith("'")) {
       // quotes in the text are doubled, so the last line makes their number even
-      const all = this.#folded(source, parent, (line, isOpen) => (line.split("'").length % 2 === 0) !== isOpen);
+      const all = this.#quoted(source, parent, (line, isOpen) => (line.split("'").length % 2 === 0) !== isOpen);
       if (!/^'(?:[^']|'')*'$/.test(all)) throw new GiveUp();
       return all.slice(1, -1).replaceAll("''", "'");
     }
 
     if (source.startsWith('"')) {
-      const all = this.#folded(source, parent, (line, isOpen) => !CLOSED.test(isOpen ? `"${line}` : line));
+      const all = this.#quoted(source, parent, (line, isOpen) => !CLOSED.test(isOpen ? `"${line}` : line));
       return json(all.replaceAll('\n', '\\n'));
     }
 
@@ -146,59 +149,93 @@ class Reader {
     if (/^[\]},#&*!|>%@`?]|^-(?: |$)/.test(source)) throw new GiveUp();
     const comment = source.search(/ +#/);
     if (comment > 0) this.#advance();
-    const all = comment > 0 ? source.slice(0, comment) : this.#folded(source, parent);
+    const all = comment > 0 ? source.slice(0, comment) : this.#plain(source, parent);
     if (/:(?:\s|$)|\s#/.test(all)) throw new GiveUp();
     return unambiguous(all);
   }
 
-  /**
-   * Joins the lines of a scalar: a line break is a space, and empty lines are line breaks.
-   * @param staysOpen whether the quotes are still open after this line, given whether they were before it
-   */
-  #folded(first: string, parent: number, staysOpen?: (line: string, isOpen: boolean) => boolean): string {
+  /** Reads all lines of a scalar without quotes. */
+  #plain(first: string, parent: number): string {
     const lines = [first];
-    let isOpen = staysOpen?.(first, false);
-    while (isOpen ?? true) {
-      const line = this.#lines[this.#next];
-      const content = line?.trim() ?? '';
-      const isInside = content ? (line?.search(/[^ ]/) ?? 0) > parent : line !== undefined;
-      // the escaped line breaks of double quotes
-      if (line?.includes('\t') || (staysOpen && (!isInside || lines.at(-1)?.endsWith('\\')))) throw new GiveUp();
-      if (!isInside || (!staysOpen && content.startsWith('#'))) break;
+    for (;;) {
+      const content = this.#continuation(parent);
+      if (content === undefined || content.startsWith('#')) break;
       lines.push(content);
       this.#next++;
-      isOpen = staysOpen?.(content, true);
     }
+
     this.#advance();
     return lines.length === 1 ? first : fold(lines.join('\n').trimEnd());
   }
 
-  /** A block scalar. Its first line sets the indentation. */
+  /**
+   * Reads all lines of a scalar in quotes.
+   * @param staysOpen whether the quotes are still open after this line, given whether they were before it
+   */
+  #quoted(first: string, parent: number, staysOpen: (line: string, isOpen: boolean) => boolean): string {
+    const lines = [first];
+    let isOpen = staysOpen(first, false);
+    while (isOpen) {
+      const content = this.#continuation(parent);
+      const isBreakEscaped = lines.at(-1)?.endsWith('\\');
+      if (content === undefined || isBreakEscaped) throw new GiveUp();
+
+      lines.push(content);
+      this.#next++;
+      isOpen = staysOpen(content, true);
+    }
+
+    this.#advance();
+    return lines.length === 1 ? first : fold(lines.join('\n').trimEnd());
+  }
+
+  /** The text of the next line, if it can continue a scalar: it is empty, or indented more than the parent. */
+  #continuation(parent: number): string | undefined {
+    const line = this.#lines[this.#next];
+    if (line === undefined) return undefined;
+    if (line.includes('\t')) throw new GiveUp();
+
+    const content = line.trim();
+    return content === '' || line.search(/[^ ]/) > parent ? content : undefined;
+  }
+
+  /** A block scalar. */
   #literal(parent: number, isFolded: boolean, isStripped: boolean): string {
+    const lines = this.#literalLines(parent);
+    const all = lines.join('\n');
+    const content = all.replace(/\n+$/, '');
+    // without a final line break, or with lines that are not folded, the rules are different
+    const lacksFinalBreak = this.#next === this.#lines.length && lines.at(-1);
+    if (!content || /\n +$/.test(all) || lacksFinalBreak) throw new GiveUp();
+    if (isFolded && /^[ \t]/m.test(content)) throw new GiveUp();
+
+    this.#advance();
+    const text = isFolded ? fold(content) : content;
+    return isStripped ? text : `${text}\n`;
+  }
+
+  /** The lines of a block scalar, without the indentation of the first one. */
+  #literalLines(parent: number): readonly string[] {
     const lines: string[] = [];
     let indent: number | undefined;
     for (; this.#next < this.#lines.length; this.#next++) {
       const line = this.#lines[this.#next] ?? '';
       const own = line.search(/[^ ]/);
-      indent ??= own < 0 ? undefined : own;
-      if (own >= 0 && own <= parent) break;
-      if (indent === undefined || (own >= 0 && own < indent)) throw new GiveUp();
+      const hasText = own >= 0;
+      if (hasText && own <= parent) break;
+
+      if (hasText) indent ??= own;
+      if (indent === undefined || (hasText && own < indent)) throw new GiveUp();
       lines.push(line.slice(indent));
     }
-    const all = lines.join('\n');
-    const content = all.replace(/\n+$/, '');
-    // without a final line break, or with lines that are not folded, the rules are different
-    if (!content || /\n +$/.test(all) || (this.#next === this.#lines.length && lines.at(-1))) throw new GiveUp();
-    if (isFolded && /^[ \t]/m.test(content)) throw new GiveUp();
-
-    this.#advance();
-    return `${isFolded ? fold(content) : content}${isStripped ? '' : '\n'}`;
+    return lines;
   }
 }
 
 /** Double quotes with their end. */
 const CLOSED = /^"[^"\\]*(?:\\.[^"\\]*)*"/;
 
+/** Joins the lines of a scalar: a line break is a space, and empty lines are line breaks. */
 const fold = (lines: string): string => lines.replace(/\n(\n*)/g, (_, more: string) => more || ' ');
 
 function isItem(line: Line): boolean {

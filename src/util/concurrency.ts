@@ -93,6 +93,6 @@ export function batchRequests<T>(
     next ??= begin();
     for (const one of wanted) next.all.add(one);
     const found = await next.answer;
-    return new Map(wanted.flatMap((one) => (found.has(one) ? [[one, found.get(one) as T] as const] : [])));
+    return new Map(wanted.filter((one) => found.has(one)).map((one) => [one, found.get(one) as T]));
   };
 }

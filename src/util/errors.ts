@@ -140,11 +140,10 @@ export function describeOrigin(origin: Origin): string {
 
 /** Formats a diagnostic: `cluster.yaml:12:9: spec.nodes[1].addresses[0]: "10.0.0.999" is not an IP address`. */
 export function describeDiagnostic(diagnostic: Diagnostic): string {
-  const where = diagnostic.at
-    ? [describeOrigin(diagnostic.at.origin), diagnostic.at.path].filter(Boolean).join(': ')
-    : '';
-  const hint = diagnostic.hint ? `; ${diagnostic.hint}` : '';
-  return `${where ? `${where}: ` : ''}${diagnostic.message}${hint}`;
+  const { at, message, hint } = diagnostic;
+  const place = at ? [describeOrigin(at.origin), at.path].filter(Boolean) : [];
+  const text = [...place, message].join(': ');
+  return hint ? `${text}; ${hint}` : text;
 }
 
 /** Removes duplicates (a cluster-wide value is checked once for every node) and sorts by position. */
@@ -155,14 +154,18 @@ export function uniqueDiagnostics(diagnostics: readonly Diagnostic[]): readonly 
     if (!seen.has(key)) seen.set(key, diagnostic);
   }
 
-  const place = (f: Diagnostic) => (f.at && 'place' in f.at.origin ? f.at.origin.place : undefined);
-  return [...seen.values()].sort((a, b) => {
-    const p = place(a);
-    const q = place(b);
-    if (!p || !q) return Number(!p) - Number(!q);
-    // the first call of localeCompare takes 5 ms
-    return (p.file === q.file ? 0 : p.file.localeCompare(q.file)) || p.line - q.line || p.column - q.column;
-  });
+  return [...seen.values()].sort((a, b) => comparePlaces(placeOf(a), placeOf(b)));
+}
+
+const placeOf = ({ at }: Diagnostic): Place | undefined => (at && 'place' in at.origin ? at.origin.place : undefined);
+
+/** Diagnostics without a place come last. */
+function comparePlaces(a: Place | undefined, b: Place | undefined): number {
+  if (!a || !b) return Number(!a) - Number(!b);
+
+  // the first call of localeCompare takes 5 ms
+  const byFile = a.file === b.file ? 0 : a.file.localeCompare(b.file);
+  return byFile || a.line - b.line || a.column - b.column;
 }
 
 /** The code of a failed system call (`ENOENT`); undefined for other errors. */

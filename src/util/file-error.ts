@@ -21,8 +21,9 @@ const ENVIRONMENT_ERRORS: ReadonlySet<string> = new Set(
 
 /** Converts an unexpected file error; other errors are unchanged. */
 export function convertFileError(error: unknown): unknown {
-  if (!ENVIRONMENT_ERRORS.has(systemErrorCode(error) ?? '') || !(error instanceof Error) || !('path' in error))
-    return error;
+  if (!ENVIRONMENT_ERRORS.has(systemErrorCode(error) ?? '')) return error;
+  if (!(error instanceof Error) || !('path' in error)) return error;
+
   const { path } = error;
   return typeof path === 'string' && isAbsolute(path) ? fileError(path, 'used', error) : error;
 }
@@ -51,7 +52,7 @@ function ownerHint(path: string): string {
   return `it belongs to a different user: \`sudo chown -R ${me} ${shellQuoted(whole)}\` makes it yours`;
 }
 
-/** The first existing component of a path, from its end to the root. */
+/** The path and the directories above it that exist, ending with the root. */
 function upwards(path: string): readonly { readonly path: string; readonly stat: Stats }[] {
   const above = path === dirname(path) ? [] : upwards(dirname(path));
   try {

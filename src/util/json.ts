@@ -56,7 +56,7 @@ export function textsAt(
   const found = below(value, ...keys);
   if (!isMap(found)) return {};
   return Object.fromEntries(
-    Object.entries(found).flatMap(([key, one]) => (typeof one === 'string' ? [[key, one]] : [])),
+    Object.entries(found).filter((entry): entry is [string, string] => typeof entry[1] === 'string'),
   );
 }
 

@@ -75,8 +75,10 @@ export function processState({ pid, started, host, boot, namespace }: ProcessId)
 function remainingMs(holder: Holder, age: number): number {
   const state = processState(holder);
   if (state === 'exited') return 0;
+  if (state === 'running') return Number.POSITIVE_INFINITY;
   // earlier versions do not renew their lock
-  return state === 'running' || holder.boot === undefined ? Number.POSITIVE_INFINITY : Math.max(0, LEASE_MS - age);
+  if (holder.boot === undefined) return Number.POSITIVE_INFINITY;
+  return Math.max(0, LEASE_MS - age);
 }
 
 /** Undefined if the lock does not exist or has invalid content. */
@@ -99,15 +101,15 @@ function readHolder(path: string): Holder | undefined {
 }
 
 function lockFileError(path: string, what: 'read' | 'written', cause: unknown): BootstrapError {
-  const code = systemErrorCode(cause);
-  const hint =
-    code === 'EISDIR'
-      ? `remove this directory: ${basename(path)} is the name of the lock file`
-      : code === 'EPERM' || code === 'ENOTSUP'
-        ? 'the directory must be yours, on a file system with hard links'
-        : undefined;
+  const hint = lockFileHint(path, systemErrorCode(cause));
   if (!hint) return fileError(path, what, cause);
   return new BootstrapError('failed', `${path}: cannot be ${what}: ${systemErrorReason(cause)}`, { hint, cause });
+}
+
+function lockFileHint(path: string, code: string | undefined): string | undefined {
+  if (code === 'EISDIR') return `remove this directory: ${basename(path)} is the name of the lock file`;
+  if (code === 'EPERM' || code === 'ENOTSUP') return 'the directory must be yours, on a file system with hard links';
+  return undefined;
 }
 
 /**
@@ -127,28 +129,8 @@ export function acquireLock(dir: string, command: string, now: Date): { release(
   try {
     writeFileSync(own, `${JSON.stringify(holder)}\n`, { mode: 0o600 });
     for (let attempt = 0; attempt < 3; attempt++) {
-      try {
-        // a link is created with its content, unlike a file that is created and then written
-        linkSync(own, path);
-        let stop: (() => void) | undefined = (mayBlock ? renewByThread : renewByTimer)(openSync(own, 'a'));
-        removeStaleTemps(dir, STALE_TEMP_SECONDS);
-        return {
-          release: () => {
-            stop?.();
-            stop = undefined;
-            discard(path);
-          },
-        };
-      } catch (error) {
-        if (systemErrorCode(error) !== 'EEXIST') throw error;
-      }
-      const other = readHolder(path);
-      // both times are from the clock of the file system
-      const left = other ? remainingMs(other, modifiedMs(own) - modifiedMs(path)) : 0;
-      if (other && left) throw lockedError(path, other, left);
-      // its holder may have just released it, and the next one must not lose it
-      const isAbandoned = lstatSync(path, { throwIfNoEntry: false }) && isDeepStrictEqual(readHolder(path), other);
-      if (isAbandoned) moveAway(path, other);
+      if (tryLink(own, path)) return holdLock(dir, own);
+      removeAbandonedLock(path, own);
     }
     throw new BootstrapError('locked', `${path}: other commands keep acquiring the lock`);
   } catch (error) {
@@ -156,6 +138,47 @@ export function acquireLock(dir: string, command: string, now: Date): { release(
   } finally {
     discard(own);
   }
+}
+
+/** False if the lock exists. A link is created with its content, unlike a file that is created and then written. */
+function tryLink(own: string, path: string): boolean {
+  try {
+    linkSync(own, path);
+    return true;
+  } catch (error) {
+    if (systemErrorCode(error) !== 'EEXIST') throw error;
+    return false;
+  }
+}
+
+/** Renews the lock until it is released. */
+function holdLock(dir: string, own: string): { release(): void } {
+  const renew = mayBlock ? renewByThread : renewByTimer;
+  let stop: (() => void) | undefined = renew(openSync(own, 'a'));
+  removeStaleTemps(dir, STALE_TEMP_SECONDS);
+
+  return {
+    release: () => {
+      stop?.();
+      stop = undefined;
+      discard(join(dir, LOCK));
+    },
+  };
+}
+
+/**
+ * @param own a file that was just written, for the current time
+ * @throws BootstrapError `locked` if the lock is still valid
+ */
+function removeAbandonedLock(path: string, own: string): void {
+  const other = readHolder(path);
+  // both times are from the clock of the file system
+  const left = other ? remainingMs(other, modifiedMs(own) - modifiedMs(path)) : 0;
+  if (other && left) throw lockedError(path, other, left);
+
+  // its holder may have just released it, and the next one must not lose it
+  const isAbandoned = lstatSync(path, { throwIfNoEntry: false }) && isDeepStrictEqual(readHolder(path), other);
+  if (isAbandoned) moveAway(path, other);
 }
 
 /** How long one run may keep the others waiting. The lock of a killed run expires earlier. */
@@ -173,9 +196,7 @@ export async function acquireLockInTurn(dir: string, command: string): Promise<{
     try {
       return acquireLock(dir, command, new Date());
     } catch (error) {
-      if (!(error instanceof BootstrapError) || error.code !== 'locked') throw error;
-      const holder = readHolder(join(dir, LOCK));
-      if (holder && holder.command !== command) throw error;
+      const holder = holderToWaitFor(dir, command, error);
 
       if (!isDeepStrictEqual(holder, awaited)) since = performance.now();
       if (performance.now() - since > TURN_MS) throw error;
@@ -184,6 +205,15 @@ export async function acquireLockInTurn(dir: string, command: string): Promise<{
 
     await pause(POLLING_MS, undefined);
   }
+}
+
+/** @throws the error, unless it means that another run of this command has the lock, or has just had it */
+function holderToWaitFor(dir: string, command: string, error: unknown): Holder | undefined {
+  if (!(error instanceof BootstrapError) || error.code !== 'locked') throw error;
+
+  const holder = readHolder(join(dir, LOCK));
+  if (holder && holder.command !== command) throw error;
+  return holder;
 }
 
 /** Milliseconds; 0 if the file does not exist. */
@@ -259,13 +289,18 @@ function moveAway(path: string, dead: Holder | undefined): void {
 
 function lockedError(path: string, { pid, host, command, since }: Holder, left: number): BootstrapError {
   const message = `another command is using this directory: \`${command}\` (process ${pid} on ${host}, since ${since})`;
-  const hint = Number.isFinite(left)
-    ? `wait for it to finish; if it was killed, its lock expires in ${Math.ceil(left / 1000)} s`
-    : host === hostname()
-      ? 'wait for it to finish'
-      : `wait for it to finish; if that machine no longer exists, remove ${basename(path)}`;
-  return new BootstrapError('locked', message, { hint });
+  return new BootstrapError('locked', message, { hint: lockedHint(path, host, left) });
 }
+
+function lockedHint(path: string, host: string, left: number): string {
+  if (Number.isFinite(left))
+    return `wait for it to finish; if it was killed, its lock expires in ${Math.ceil(left / 1000)} s`;
+  if (host === hostname()) return 'wait for it to finish';
+  return `wait for it to finish; if that machine no longer exists, remove ${basename(path)}`;
+}
+
+/** The index of the start time in the result of `readStat`. */
+const START_TIME = 19;
 
 /**
  * The start time of a local process in clock ticks since boot (field 22 of /proc/PID/stat), to detect a reused PID; '' if the process
@@ -273,7 +308,7 @@ function lockedError(path: string, { pid, host, command, since }: Holder, left: 
  */
 export function startTime(pid: number): string {
   const stat = readStat(pid);
-  return stat && !hasEnded(stat) ? (stat[19] ?? '') : '';
+  return stat && !hasEnded(stat) ? (stat[START_TIME] ?? '') : '';
 }
 
 /**
@@ -291,7 +326,7 @@ export function isRunning(pid: number, started = ''): boolean {
 
   const stat = readStat(pid);
   if (!stat) return true;
-  return !hasEnded(stat) && (started === '' || started === stat[19]);
+  return !hasEnded(stat) && (started === '' || started === stat[START_TIME]);
 }
 
 /** The fields from the third one on; undefined if the process cannot be inspected. */

@@ -37,12 +37,17 @@ let began = 0;
 /** Enables logging. The file is created with the first line, so a command without any has none. */
 export function startLog(wanted: LogSettings): void {
   if (file) closeSync(file.descriptor);
-  [settings, file, began] = [wanted, undefined, performance.now()];
+  settings = wanted;
+  file = undefined;
+  began = performance.now();
   spans.length = 0;
 }
 
 /** The current command with its arguments: `nodes remove w1`. */
-export const loggedCommand = (): string => [settings?.command ?? [], ...(settings?.args ?? [])].flat().join(' ');
+export function loggedCommand(): string {
+  if (!settings) return '';
+  return [settings.command, ...(settings.args ?? [])].join(' ');
+}
 
 /** The current log file, to be mentioned in error messages. */
 export function logFile(): string | undefined {
@@ -56,11 +61,12 @@ export function logFile(): string | undefined {
 export function log(level: Exclude<LogLevel, 'off'>, text: string): void {
   if (!settings || LOG_LEVELS.indexOf(level) > LOG_LEVELS.indexOf(settings.level)) return;
 
-  const line = `${`+${((performance.now() - began) / 1000).toFixed(3)}`.padStart(9)}  ${oneLine(text, MAX_LINE_LENGTH)}`;
+  const elapsed = `+${((performance.now() - began) / 1000).toFixed(3)}`;
+  const line = `${elapsed.padStart(9)}  ${oneLine(text, MAX_LINE_LENGTH)}`;
   settings.live?.(line);
 
   try {
-    file ??= settings.dir ? createFile(settings.dir, settings.command) : undefined;
+    if (!file && settings.dir) file = createFile(settings.dir, settings.command);
     if (file) writeSync(file.descriptor, `${line}\n`);
   } catch {
     // users who may only read the cluster directory get no log file

@@ -10,6 +10,7 @@ export function posixQuoted(word: string): string {
 
 /** Quotes a word in a command that is shown to the user; a leading `~/` keeps its meaning. */
 export function shellQuoted(word: string): string {
-  const [home, rest] = word.startsWith('~/') ? ['~/', word.slice(2)] : ['', word];
-  return rest === '' ? home || "''" : `${home}${posixQuoted(rest)}`;
+  if (word === '~/') return word;
+  if (word.startsWith('~/')) return `~/${posixQuoted(word.slice(2))}`;
+  return posixQuoted(word);
 }

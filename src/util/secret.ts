@@ -56,20 +56,36 @@ const MIN_PART_LENGTH = 8;
 
 /** Replaces secrets in the output of another program, also if they are escaped, in base64, or incomplete. */
 export function withoutSecrets(text: string, secrets: readonly string[]): string {
+  const isLongEnough = ({ length }: string) => length >= MIN_SECRET_LENGTH;
+  const relevant = secrets.filter(isLongEnough);
   const isHidden = new Array<boolean>(text.length).fill(false);
-  const parts = new Set<string>();
-  for (const secret of secrets.filter(({ length }) => length >= MIN_SECRET_LENGTH)) {
-    for (const form of [secret, Buffer.from(secret).toString('base64')])
-      for (let i = 0; i + MIN_PART_LENGTH <= form.length; i++) parts.add(form.slice(i, i + MIN_PART_LENGTH));
-    for (const line of secret.split('\n').filter(({ length }) => length >= MIN_SECRET_LENGTH))
-      for (const { index, 0: found } of text.matchAll(anyEscaping(line)))
-        isHidden.fill(true, index, index + found.length);
+
+  const lines = relevant.flatMap((secret) => secret.split('\n')).filter(isLongEnough);
+  for (const line of lines) {
+    for (const match of text.matchAll(anyEscaping(line)))
+      isHidden.fill(true, match.index, match.index + match[0].length);
   }
 
+  const parts = partsOf(relevant);
   for (let i = 0; i < text.length; i++)
     if (parts.has(text.slice(i, i + MIN_PART_LENGTH))) isHidden.fill(true, i, i + MIN_PART_LENGTH);
 
-  return isHidden.map((hidden, i) => (hidden ? (isHidden[i - 1] ? '' : '[secret]') : text[i])).join('');
+  const shown = isHidden.map((hidden, i) => {
+    if (!hidden) return text[i];
+    const continuesSecret = isHidden[i - 1];
+    return continuesSecret ? '' : '[secret]';
+  });
+  return shown.join('');
+}
+
+/** All pieces of `MIN_PART_LENGTH` characters of the secrets, and of their base64. */
+function partsOf(secrets: readonly string[]): ReadonlySet<string> {
+  const parts = new Set<string>();
+  for (const secret of secrets) {
+    for (const form of [secret, Buffer.from(secret).toString('base64')])
+      for (let i = 0; i + MIN_PART_LENGTH <= form.length; i++) parts.add(form.slice(i, i + MIN_PART_LENGTH));
+  }
+  return parts;
 }
 
 /** Matches the beginning of a text as Go, JSON, YAML, URLs and HTML write it, also if it was escaped more than once. */

@@ -2,11 +2,17 @@ const UNITS = ['KiB', 'MiB', 'GiB', 'TiB'] as const;
 
 /** `24 MiB`, `1.5 GiB`. */
 export function bytesInWords(bytes: number): string {
+  if (bytes < 1024) return `${Math.max(0, Math.round(bytes))} bytes`;
+
   let value = bytes / 1024;
   let unit = 0;
-  while (value >= 1024 && unit < UNITS.length - 1) [value, unit] = [value / 1024, unit + 1];
-  if (bytes < 1024) return `${Math.max(0, Math.round(bytes))} bytes`;
-  return `${value < 10 ? Number(value.toFixed(1)) : Math.round(value)} ${UNITS[unit]}`;
+  while (value >= 1024 && unit < UNITS.length - 1) {
+    value /= 1024;
+    unit++;
+  }
+
+  const rounded = value < 10 ? Number(value.toFixed(1)) : Math.round(value);
+  return `${rounded} ${UNITS[unit]}`;
 }
 
 /** `1 file`, `3 files`. */
@@ -27,7 +33,10 @@ export function oneOf(names: readonly string[]): string {
 }
 
 /** Sorts by UTF-16 code units, so that the order does not depend on the locale. */
-export const compareTexts = (a: string, b: string): number => (a === b ? 0 : a < b ? -1 : 1);
+export function compareTexts(a: string, b: string): number {
+  if (a === b) return 0;
+  return a < b ? -1 : 1;
+}
 
 /** Values by their key, in the order in which the keys first occur. */
 export function groupByKey<K, V>(entries: Iterable<readonly [key: K, value: V]>): ReadonlyMap<K, readonly V[]> {
@@ -97,12 +106,12 @@ function distance(a: string, b: string, limit: number): number {
   for (let i = 1; i <= a.length; i++) {
     const row = [i];
     for (let j = 1; j <= b.length; j++) {
-      const same = a[i - 1] === b[j - 1] ? 0 : 1;
-      let cost = Math.min((last[j] ?? 0) + 1, (row[j - 1] ?? 0) + 1, (last[j - 1] ?? 0) + same);
-      if (i > 1 && j > 1 && a[i - 1] === b[j - 2] && a[i - 2] === b[j - 1]) {
-        cost = Math.min(cost, (beforeLast[j - 2] ?? 0) + 1);
-      }
-      row.push(cost);
+      const deletion = (last[j] ?? 0) + 1;
+      const insertion = (row[j - 1] ?? 0) + 1;
+      const substitution = (last[j - 1] ?? 0) + Number(a[i - 1] !== b[j - 1]);
+      const isSwapped = i > 1 && j > 1 && a[i - 1] === b[j - 2] && a[i - 2] === b[j - 1];
+      const transposition = isSwapped ? (beforeLast[j - 2] ?? 0) + 1 : Infinity;
+      row.push(Math.min(deletion, insertion, substitution, transposition));
     }
 
     if (Math.min(...row) >= limit) return limit;
@@ -120,8 +129,11 @@ export function nearest(name: string, candidates: Iterable<string>): string | un
   for (const candidate of candidates) {
     if (Math.abs(candidate.length - wanted.length) >= bestDistance) continue;
 
-    const d = distance(wanted, candidate.toLowerCase(), bestDistance);
-    if (d < bestDistance) [best, bestDistance] = [candidate, d];
+    const found = distance(wanted, candidate.toLowerCase(), bestDistance);
+    if (found < bestDistance) {
+      best = candidate;
+      bestDistance = found;
+    }
   }
   return best;
 }

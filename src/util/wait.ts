@@ -55,12 +55,7 @@ export async function waitFor<T extends Pending = string>(
   const { pauseMs, signal, watch } = options;
   const end = performance.now() + options.seconds * 1000;
 
-  let said = '';
-  let since = performance.now();
-  const tell = (text: string) => {
-    if (said) recordSpan(`waiting for ${said}`, since);
-    [said, since] = [text, performance.now()];
-  };
+  const progress = trackProgress(end, options);
 
   const ended = new AbortController();
   let isWatching: (() => boolean) | undefined;
@@ -77,33 +72,53 @@ export async function waitFor<T extends Pending = string>(
       const seen = await look();
       if (seen.kind === 'good') return [];
 
-      const texts = seen.pending.map(pendingText);
-      const text = texts.join('\n');
-      if (text !== said) {
-        const left = Number.isFinite(end) ? `, ${Math.round((end - performance.now()) / 1000)} s left` : '';
-        log('debug', `waiting${left}: ${texts.join('; ')}`);
-        options.onPending?.(texts);
-        tell(text);
-      }
+      progress.report(seen.pending.map(pendingText));
       const now = performance.now();
       if (seen.kind === 'failed' || now >= end) return seen.pending;
 
       isWatching ??= watch?.(wake, ended.signal);
-      const polling = Math.min(pauseMs ?? 1000, Math.max(FIRST_PAUSE_MS, (now - since) / 3));
-      await pause(
-        Math.min(pauseMs === undefined && isWatching?.() ? WATCHED_PAUSE_MS : polling, end - now),
-        changed.signal,
-      );
+      const polling = pollingPause(now - progress.lastChange(), pauseMs);
+      const reliesOnWatch = pauseMs === undefined && isWatching?.();
+      await pause(Math.min(reliesOnWatch ? WATCHED_PAUSE_MS : polling, end - now), changed.signal);
 
       // many changes must not keep the API server and the nodes busy with checks
       const rest = Math.min(polling, Math.max(SHORTEST_PAUSE_MS, now - began)) - (performance.now() - now);
       if (changed.signal.aborted && rest > 0) await pause(rest, signal);
     }
   } finally {
-    tell('');
+    progress.endSpan();
     ended.abort();
     signal.removeEventListener('abort', wake);
   }
+}
+
+/** The pause grows with the time since the result of the check last changed. */
+const pollingPause = (unchangedMs: number, longestMs = 1000): number =>
+  Math.min(longestMs, Math.max(FIRST_PAUSE_MS, unchangedMs / 3));
+
+/** Reports the pending items when they change, and adds each state to the timeline. */
+function trackProgress(end: number, options: WaitOptions) {
+  let reported = '';
+  let since = performance.now();
+
+  function endSpan(): void {
+    if (reported) recordSpan(`waiting for ${reported}`, since);
+  }
+
+  function report(texts: readonly string[]): void {
+    const text = texts.join('\n');
+    if (text === reported) return;
+
+    const left = Number.isFinite(end) ? `, ${Math.round((end - performance.now()) / 1000)} s left` : '';
+    log('debug', `waiting${left}: ${texts.join('; ')}`);
+    options.onPending?.(texts);
+
+    endSpan();
+    reported = text;
+    since = performance.now();
+  }
+
+  return { report, endSpan, lastChange: () => since };
 }
 
 /** Runs a check on a node; a temporary error makes it pending. */

@@ -1,12 +1,7 @@
 /** Data that YAML and JSON can represent. Keys with the value `undefined` are omitted. */
-export type YamlValue =
-  | string
-  | number
-  | bigint
-  | boolean
-  | null
-  | readonly YamlValue[]
-  | { readonly [key: string]: YamlValue | undefined };
+export type YamlValue = string | number | bigint | boolean | null | readonly YamlValue[] | YamlMap;
+
+type YamlMap = { readonly [key: string]: YamlValue | undefined };
 
 /** Starts with a letter, `/` or `--`; contains no syntax of YAML in block context; no trailing colon. */
 const PLAIN = /^(?:[A-Za-z]|\/|--[A-Za-z])[A-Za-z0-9_./@+=,*-]*(?::[A-Za-z0-9_./@+=,*-]+)*$/;
@@ -50,9 +45,9 @@ export function flowValue(value: YamlValue): string {
   if (typeof value === 'number') return numberScalar(value);
   if (value === null || typeof value === 'boolean' || typeof value === 'bigint') return String(value);
   if (isList(value)) return `[${value.map(flowValue).join(', ')}]`;
-  return `{${entriesOf(value)
-    .map(([key, item]) => `${quotedScalar(key)}: ${flowValue(item)}`)
-    .join(', ')}}`;
+
+  const fields = entriesOf(value).map(([key, item]) => `${quotedScalar(key)}: ${flowValue(item)}`);
+  return `{${fields.join(', ')}}`;
 }
 
 /**
@@ -69,19 +64,26 @@ export function emitYaml(value: YamlValue): string {
 
 /** @param first start of the first line: the indentation, or the `- ` of the list item that contains the block */
 function block(value: YamlValue, first: string, indent: string, lines: string[]): void {
+  if (isList(value)) blockList(value, first, indent, lines);
+  else blockMap(value as YamlMap, first, indent, lines);
+}
+
+function blockList(list: readonly YamlValue[], first: string, indent: string, lines: string[]): void {
   let start = first;
-  if (isList(value)) {
-    for (const item of value) {
-      if (isInline(item)) lines.push(`${start}- ${inline(item)}`);
-      else block(item, `${start}- `, `${indent}  `, lines);
-      start = indent;
-    }
-    return;
+  for (const item of list) {
+    if (isInline(item)) lines.push(`${start}- ${inline(item)}`);
+    else block(item, `${start}- `, `${indent}  `, lines);
+    start = indent;
   }
-  for (const [key, item] of entriesOf(value as { readonly [key: string]: YamlValue })) {
+}
+
+function blockMap(map: YamlMap, first: string, indent: string, lines: string[]): void {
+  let start = first;
+  for (const [key, item] of entriesOf(map)) {
     const name = scalar(key);
     const explicit = name.length > MAX_IMPLICIT_KEY_LENGTH;
     if (explicit) lines.push(`${start}? ${name}`);
+
     const head = explicit ? `${indent}:` : `${start}${name}:`;
     if (isInline(item)) {
       lines.push(`${head} ${inline(item)}`);
@@ -98,7 +100,7 @@ function isList(value: YamlValue): value is readonly YamlValue[] {
   return Array.isArray(value);
 }
 
-function entriesOf(map: { readonly [key: string]: YamlValue | undefined }): readonly (readonly [string, YamlValue])[] {
+function entriesOf(map: YamlMap): readonly (readonly [string, YamlValue])[] {
   return Object.keys(map)
     .sort()
     .flatMap((key) => {

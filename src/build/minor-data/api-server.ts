@@ -35,8 +35,15 @@ export async function askApiServer(programs: Programs, candidates: readonly stri
   function start(program: string, ...args: readonly string[]) {
     const child = spawn(program, args, { cwd: work, env: { PATH: process.env['PATH'] }, stdio: 'pipe' });
     const run = { log: '', hasExited: false };
-    for (const stream of [child.stdout, child.stderr]) stream.on('data', (data) => (run.log += data));
-    child.on('error', ({ message }) => (run.log += message)).on('close', () => (run.hasExited = true));
+    const append = (data: Buffer | string) => {
+      run.log += data;
+    };
+    for (const stream of [child.stdout, child.stderr]) stream.on('data', append);
+    child.on('error', ({ message }) => append(message));
+    child.on('close', () => {
+      run.hasExited = true;
+    });
+
     children.push(child);
     return run;
   }
@@ -65,13 +72,15 @@ export async function askApiServer(programs: Programs, candidates: readonly stri
       `--runtime-config=${['api/all', ...versions].map((version) => `${version}=true`).join()}`,
     );
 
-    for (const end = Date.now() + 120_000; !server.hasExited && Date.now() < end; await delay(100)) {
+    const deadline = Date.now() + 120_000;
+    while (!server.hasExited && Date.now() < deadline) {
       if (etcd.hasExited)
         throw new Error(`etcd does not run. Put it next to kube-apiserver or into PATH:\n${etcd.log.slice(-600)}`);
 
       // all groups are listed once this hook has finished
       const isReady = await request('/readyz/autoregister-completion').then(Boolean, () => false);
       if (isReady) return [...versions, ...expectAll(server.log, /Skipping API (\S+) because/g, 'empty APIs').flat()];
+      await delay(100);
     }
 
     const [, version] = /group version (\S+) that has not been registered/.exec(server.log) ?? [];

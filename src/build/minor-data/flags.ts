@@ -19,13 +19,13 @@ const PROBES = [
   ['"', /invalid argument/, 'unknown'],
 ] as const;
 
+/** The name of a flag, its type if it has one, and its description up to the next flag or empty line. */
+const HELP_ROW =
+  /^ {2}(?:-\w, | {4})--([\w.-]+)(?: ([^\s[]*(?:\[\]\S+)?))?(?:\[=\S*\])? {2,}(.*(?:\n(?! {2}(?:-\w, | {4})--| *$).*)*)/gm;
+
 /** Flag → type, and whether it is deprecated. Includes the flags that the help hides. */
 export function flagsOf(programs: Programs, program: ProgramName, help: string): Table {
-  const rows = expectAll(
-    help,
-    /^ {2}(?:-\w, | {4})--([\w.-]+)(?: ([^\s[]*(?:\[\]\S+)?))?(?:\[=\S*\])? {2,}(.*(?:\n(?! {2}(?:-\w, | {4})--| *$).*)*)/gm,
-    `the flags in the help of ${program}`,
-  );
+  const rows = expectAll(help, HELP_ROW, `the flags in the help of ${program}`);
   const shown = new Map(rows.map(([name = '', word = '', usage = '']) => [name, { word, usage }]));
   const all = expectAll(programs.validate(program, '--v=1'), /FLAG: --([\w.-]+)=(".*")$/gm, `the flags of ${program}`);
   const tried = (name: string, value: string) => programs.run(program, `--${name}=${value}`, '--version');
@@ -41,10 +41,9 @@ export function flagsOf(programs: Programs, program: ProgramName, help: string):
     // a word of the description in backquotes replaces the type in the help
     const isType = printed !== undefined && (isKnownType(printed) || !usage?.includes(printed));
     const type = isType ? printed : probedType(name);
-    const [, reason] =
-      usage === undefined
-        ? (new RegExp(`^Flag --${name} has been deprecated, (.*)`, 'm').exec(tried(name, defaultValue)) ?? [])
-        : (/\(DEPRECATED: (.*)\)\s*$/s.exec(usage) ?? /^DEPRECATED: (.*?)(?: \(default .*\))?\s*$/s.exec(usage) ?? []);
+
+    const reason =
+      usage === undefined ? deprecationInOutput(name, tried(name, defaultValue)) : deprecationInHelp(usage);
     return reason === undefined ? type : `${type} deprecated${shortReason(reason)}`;
   }
 
@@ -53,6 +52,16 @@ export function flagsOf(programs: Programs, program: ProgramName, help: string):
       .filter(([name]) => name !== 'help')
       .map(([name = '', value = '']) => [name, describe(name, value.slice(1, -1))]),
   );
+}
+
+function deprecationInHelp(usage: string): string | undefined {
+  const found = /\(DEPRECATED: (.*)\)\s*$/s.exec(usage) ?? /^DEPRECATED: (.*?)(?: \(default .*\))?\s*$/s.exec(usage);
+  return found?.[1];
+}
+
+/** For a flag that the help hides: the program prints the reason when the flag is used. */
+function deprecationInOutput(name: string, output: string): string | undefined {
+  return new RegExp(`^Flag --${name} has been deprecated, (.*)`, 'm').exec(output)?.[1];
 }
 
 function shortReason(reason: string) {

@@ -43,9 +43,13 @@ export function featureGates(programs: Programs, help: string, metrics: string):
  */
 export function gateNeeds(programs: Programs, gates: Table, previous: Table) {
   const free = Object.keys(gates).filter((name) => !gates[name]?.endsWith('locked') && !/^All(Alpha|Beta)$/.test(name));
-  const outputs = Array.from({ length: 2 * Math.ceil(Math.log2(free.length)) }, (_, run) =>
-    programs.validate('kube-apiserver', setting(free.map((name, i) => [name, ((i >> (run >> 1)) & 1) === run % 2]))),
-  );
+  const outputs: string[] = [];
+  for (let bit = 0; 2 ** bit < free.length; bit++) {
+    for (const onValue of [0, 1]) {
+      const flag = setting(free.map((name, i) => [name, ((i >> bit) & 1) === onValue]));
+      outputs.push(programs.validate('kube-apiserver', flag));
+    }
+  }
 
   const pairsOf = (rows: readonly (readonly string[])[]) =>
     rows.flatMap(([gate = '', needs = '']) => needs.split(' ').map((need) => [gate, need] as const));

@@ -8,6 +8,11 @@ import type { Table } from './tables.ts';
  */
 
 const KIND = { bool: 1, uint8: 8, uintptr: 12, float64: 14, map: 21, pointer: 22, slice: 23, string: 24, struct: 25 };
+const KIND_MASK = 31;
+
+/** Offsets in a type. The elements of pointers and slices are at `element`. */
+const IN_TYPE = { kind: 23, name: 40, element: 48, mapElement: 56, fields: 56, fieldCount: 64 };
+const FIELD_BYTES = 24;
 
 /** Types whose JSON form is not that of their Go fields. */
 const MARSHALED: Table = {
@@ -20,21 +25,40 @@ const MARSHALED: Table = {
   'runtime.RawExtension': 'any',
 };
 
+type TypeReader = ReturnType<typeof typeReader>;
+
 export function goTypes(path: string) {
+  const types = typeReader(path);
+  const byName = groupByKey(types.structs.map((struct) => [types.nameOf(struct), struct] as const));
+
+  return {
+    /**
+     * Field path → type, for each struct with this name. A name such as `v1.Policy` has only the last part of the package, so
+     * several structs can have it.
+     */
+    fields: (name: string): readonly Table[] =>
+      (byName.get(name) ?? []).map((struct) => Object.fromEntries(paths(types, struct, '', []))),
+  };
+}
+
+/** Finds all structs of a program. A type is identified by its offset in the program's memory. */
+function typeReader(path: string) {
   const { memory, start } = memoryOf(path);
   const pointer = (at: number) => wordAt(memory, at) - start;
-  const kindOf = (type: number) => memory.readUInt8(type + 23) & 31;
-  const elementOf = (type: number) => pointer(type + (kindOf(type) === KIND.map ? 56 : 48));
+  const kindOf = (type: number) => memory.readUInt8(type + IN_TYPE.kind) & KIND_MASK;
+  const elementOf = (type: number) =>
+    pointer(type + (kindOf(type) === KIND.map ? IN_TYPE.mapElement : IN_TYPE.element));
+  const target = (type: number): number => (kindOf(type) === KIND.pointer ? target(elementOf(type)) : type);
   const fieldsOf = (struct: number) =>
-    Array.from({ length: wordAt(memory, struct + 64) }, (_, i) => {
-      const field = pointer(struct + 56) + 24 * i;
+    Array.from({ length: wordAt(memory, struct + IN_TYPE.fieldCount) }, (_, i) => {
+      const field = pointer(struct + IN_TYPE.fields) + FIELD_BYTES * i;
       return { ...nameAt(memory, pointer(field)), type: pointer(field + 8) };
     });
 
   // the fields of a struct directly follow its type, or its 16 bytes about methods
   const structs: number[] = [];
   for (let at = 0; at + 96 < memory.length; at += 8) {
-    if (((memory[at + 23] ?? 0) & 31) === KIND.struct && [80, 96].includes(pointer(at + 56) - at)) structs.push(at);
+    if (kindOf(at) === KIND.struct && [80, 96].includes(pointer(at + IN_TYPE.fields) - at)) structs.push(at);
   }
 
   // names are offsets from an address that stripped programs do not list: a type of the standard library reveals it
@@ -43,51 +67,52 @@ export function goTypes(path: string) {
   if (known === undefined || knownName < 0)
     throw new Error(`${path}: no Go types found. If Go has changed their format, update go-types.ts`);
 
-  const names = knownName - memory.readInt32LE(known + 40);
-  const nameOf = (type: number) => nameAt(memory, names + memory.readInt32LE(type + 40)).name.replace(/^\*/, '');
-  const byName = groupByKey(structs.map((struct) => [nameOf(struct), struct] as const));
+  const names = knownName - memory.readInt32LE(known + IN_TYPE.name);
+  const nameOf = (type: number) =>
+    nameAt(memory, names + memory.readInt32LE(type + IN_TYPE.name)).name.replace(/^\*/, '');
 
-  const target = (type: number): number => (kindOf(type) === KIND.pointer ? target(elementOf(type)) : type);
+  return { structs, kindOf, elementOf, target, fieldsOf, nameOf };
+}
 
-  function typeText(declared: number): string {
-    const type = target(declared);
-    const kind = kindOf(type);
-    if (kind === KIND.struct) return MARSHALED[nameOf(type)] ?? 'object';
-    if (kind === KIND.map) return `map<string,${typeText(elementOf(type))}>`;
-    if (kind === KIND.slice)
-      return kindOf(elementOf(type)) === KIND.uint8 ? 'bytes' : `array<${typeText(elementOf(type))}>`;
-    if (kind === KIND.bool) return 'boolean';
-    if (kind <= KIND.uintptr) return 'integer';
-    if (kind <= KIND.float64) return 'number';
-    return kind === KIND.string ? 'string' : 'any';
-  }
+function typeText(types: TypeReader, declared: number): string {
+  const { kindOf, elementOf, target, nameOf } = types;
+  const type = target(declared);
+  const kind = kindOf(type);
 
-  /**
-   * The fields as encoding/json names them.
-   * @param parents ends the recursion of types that contain themselves
-   */
-  function paths(declared: number, path: string, parents: readonly number[]): readonly (readonly [string, string])[] {
-    const type = target(declared);
-    if (kindOf(type) === KIND.slice) return paths(elementOf(type), `${path}[]`, parents);
-    if (kindOf(type) !== KIND.struct || MARSHALED[nameOf(type)] || parents.includes(type)) return [];
+  if (kind === KIND.struct) return MARSHALED[nameOf(type)] ?? 'object';
+  if (kind === KIND.map) return `map<string,${typeText(types, elementOf(type))}>`;
+  if (kind === KIND.slice && kindOf(elementOf(type)) === KIND.uint8) return 'bytes';
+  if (kind === KIND.slice) return `array<${typeText(types, elementOf(type))}>`;
+  if (kind === KIND.bool) return 'boolean';
+  if (kind <= KIND.uintptr) return 'integer';
+  if (kind <= KIND.float64) return 'number';
+  return kind === KIND.string ? 'string' : 'any';
+}
 
-    return fieldsOf(type).flatMap((field) => {
-      const key = /\bjson:"([^",]*)/.exec(field.tag)?.[1];
-      if (field.isEmbedded && !key) return paths(field.type, path, [...parents, type]);
-      if (!field.isExported || key === '-') return [];
-      const own = `${path}${path && '.'}${key || field.name}`;
-      return [[own, typeText(field.type)] as const, ...paths(field.type, own, [...parents, type])];
-    });
-  }
+/**
+ * The fields as encoding/json names them.
+ * @param parents ends the recursion of types that contain themselves
+ */
+function paths(
+  types: TypeReader,
+  declared: number,
+  path: string,
+  parents: readonly number[],
+): readonly (readonly [string, string])[] {
+  const { kindOf, elementOf, target, fieldsOf, nameOf } = types;
+  const type = target(declared);
+  if (kindOf(type) === KIND.slice) return paths(types, elementOf(type), `${path}[]`, parents);
+  if (kindOf(type) !== KIND.struct || MARSHALED[nameOf(type)] || parents.includes(type)) return [];
 
-  return {
-    /**
-     * Field path → type, for each struct with this name. A name such as `v1.Policy` has only the last part of the package, so
-     * several structs can have it.
-     */
-    fields: (name: string): readonly Table[] =>
-      (byName.get(name) ?? []).map((struct) => Object.fromEntries(paths(struct, '', []))),
-  };
+  return fieldsOf(type).flatMap((field) => {
+    const key = /\bjson:"([^",]*)/.exec(field.tag)?.[1];
+    if (field.isEmbedded && !key) return paths(types, field.type, path, [...parents, type]);
+    if (!field.isExported || key === '-') return [];
+
+    const name = key || field.name;
+    const own = path ? `${path}.${name}` : name;
+    return [[own, typeText(types, field.type)] as const, ...paths(types, field.type, own, [...parents, type])];
+  });
 }
 
 const wordAt = (bytes: Buffer, at: number) => bytes.readUInt32LE(at) + bytes.readUInt32LE(at + 4) * 2 ** 32;

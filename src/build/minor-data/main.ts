@@ -58,10 +58,10 @@ function print(title: string, lines: readonly string[]) {
   if (lines.length) console.log(`\n${title}\n${lines.map((line) => `  ${line}`).join('\n')}`);
 }
 
-function describe({ kind, name, before, after }: Difference, [first, second]: readonly [string, string]) {
-  if (before === undefined || after === undefined)
-    return `${kind} ${name}: only in ${before === undefined ? second : first}`;
-  return `${kind} ${name}: "${before}" in ${first}, "${after}" in ${second}`;
+function describe({ kind, name, before, after }: Difference) {
+  if (before === undefined) return `${kind} ${name}: only in the programs`;
+  if (after === undefined) return `${kind} ${name}: only in the file`;
+  return `${kind} ${name}: "${before}" in the file, "${after}" in the programs`;
 }
 
 async function writeData(programs: Programs, directory: string) {
@@ -95,7 +95,7 @@ async function writeData(programs: Programs, directory: string) {
         : `it keeps the names of both, and the values of ${data.version}`;
     print(
       `Differences from the file, which was made from ${existing.version}; ${kept}:`,
-      differences(existing, measured).map((row) => describe(row, ['the file', 'the programs'])),
+      differences(existing, measured).map(describe),
     );
   }
 

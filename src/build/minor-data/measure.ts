@@ -24,7 +24,9 @@ export async function measure(programs: Programs, version: string, other: MinorD
     const rows = Object.entries(flagsOf(programs, program, help(program))).map(([name, text]) => {
       // the programs print and parse int64 like int, and `config validate` treats both the same
       const wide = text.replace(/^u?int\b/, '$&64');
-      if (wide === text || other[program][name]?.split(' ')[0] !== wide.split(' ')[0]) return [name, text];
+      const isWideInOther = other[program][name]?.split(' ')[0] === wide.split(' ')[0];
+      if (wide === text || !isWideInOther) return [name, text];
+
       widened.push(name);
       return [name, wide];
     });

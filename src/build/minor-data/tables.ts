@@ -69,6 +69,9 @@ export function joinPatches(existing: MinorData, measured: MinorData): MinorData
   if (existing.version === measured.version) return measured;
 
   const patchOf = ({ version }: MinorData) => Number(version.split('.')[2]);
-  const [older, newer] = patchOf(existing) < patchOf(measured) ? [existing, measured] : [measured, existing];
+  const isMeasuredNewer = patchOf(existing) < patchOf(measured);
+  const newer = isMeasuredNewer ? measured : existing;
+  const older = isMeasuredNewer ? existing : measured;
+  // the first spread decides the order of the names, the last one their values
   return { version: newer.version, ...byKind((kind) => ({ ...newer[kind], ...older[kind], ...newer[kind] })) };
 }

@@ -71,13 +71,13 @@ function compareFields(title: string, known: readonly string[], structs: readonl
   const [struct] = structs.toSorted((a, b) => shared(b) - shared(a));
   if (!struct) return [`${title}: no Go type has this name; compare it with the source`];
 
-  const topmost = (paths: readonly string[]) =>
-    paths.filter((path) => !paths.includes(path.replace(/(\[\])?\.[^.]+$|^[^.]+$/, '')));
+  const parentOf = (path: string) => path.replace(/(\[\])?\.[^.]+$|^[^.]+$/, '');
+  const topmost = (paths: readonly string[]) => paths.filter((path) => !paths.includes(parentOf(path)));
+  const added = topmost(Object.keys(struct).filter((path) => !known.includes(path)));
+  const removed = topmost(known.filter((path) => !(path in struct)));
   return [
-    ...topmost(Object.keys(struct).filter((path) => !known.includes(path))).map(
-      (path) => `${title}: add ${path} (${struct[path]})`,
-    ),
-    ...topmost(known.filter((path) => !(path in struct))).map((path) => `${title}: the program has no ${path}`),
+    ...added.map((path) => `${title}: add ${path} (${struct[path]})`),
+    ...removed.map((path) => `${title}: the program has no ${path}`),
   ];
 }
 
@@ -112,15 +112,17 @@ function documents(kinds: Documents, minor: number, programs: Programs) {
     Object.entries(versions).flatMap(([apiVersion, fields]) => {
       const known = availableIn({ name: 'kube-apiserver', major: 1, minor }, fields);
       const goName = GO_NAMES[kind] ?? `${apiVersion.split('/').at(-1)}.${kind.split(' ').at(-1)}`;
-      const reader = apiVersion.startsWith('kubescheduler.')
-        ? 'kube-scheduler'
-        : apiVersion.startsWith('kubelet.')
-          ? 'kubelet'
-          : 'kube-apiserver';
-      const structs = programs.structs(reader, goName).map((struct) => checkedFields(struct, known));
+      const structs = programs.structs(readerOf(apiVersion), goName).map((struct) => checkedFields(struct, known));
       return compareFields(`${kind} ${apiVersion}`, [...known.keys()], structs);
     }),
   );
+}
+
+/** The program that reads documents of this version. */
+function readerOf(apiVersion: string): string {
+  if (apiVersion.startsWith('kubescheduler.')) return 'kube-scheduler';
+  if (apiVersion.startsWith('kubelet.')) return 'kubelet';
+  return 'kube-apiserver';
 }
 
 /** The tables list nothing below fields of the type `any`. */

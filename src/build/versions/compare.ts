@@ -19,11 +19,14 @@ const minorOf = (tag: string): string => /\d+\.\d+/.exec(tag)?.[0] ?? '';
  */
 export async function compare(ours: DefaultVersions, upstream: Upstream, now: number) {
   const rows: Row[] = [];
+
+  /** Takes upstream's value. */
   const follow = (name: string, current: string, theirs: string): string => {
     rows.push({ name, ours: current, theirs });
     return theirs;
   };
 
+  /** Leaves a difference to a person, unless that version was declined before. */
   const ask = (name: string, current: string, theirs: string, decision: string): void => {
     if (current !== theirs && !ours.declined.includes(`${name} ${theirs}`))
       rows.push({ name, ours: current, theirs, decision });

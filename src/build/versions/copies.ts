@@ -44,12 +44,13 @@ export function copiesOf(versions: DefaultVersions): readonly Copy[] {
 export function outdatedFiles(root: string, versions: DefaultVersions): ReadonlyMap<string, string> {
   const read = (file: string) => readFileSync(join(root, file), 'utf8');
   const texts = new Map([[VERSIONS_FILE, `${JSON.stringify(versions, null, 2)}\n`]]);
-  for (const [files, pattern, value] of copiesOf(versions))
-    for (const file of files)
-      texts.set(
-        file,
-        (texts.get(file) ?? read(file)).replace(pattern, (old) => value ?? old),
-      );
+  for (const [files, pattern, value] of copiesOf(versions)) {
+    for (const file of files) {
+      const text = texts.get(file) ?? read(file);
+      const updated = text.replace(pattern, (old) => value ?? old);
+      texts.set(file, updated);
+    }
+  }
 
   return new Map([...texts].filter(([file, text]) => text !== read(file)));
 }

@@ -56,23 +56,31 @@ export async function runVersions(
   );
   const isKeyEnding = isNearOrPast(keyEnd, now);
 
-  const stateOf = ({ ours, theirs, decision }: Row) =>
-    decision ? `decide: ${decision}` : ours === theirs ? 'current' : values.update ? 'updated' : 'behind';
+  const stateOf = (row: Row) => {
+    if (row.decision) return `decide: ${row.decision}`;
+    if (row.ours === row.theirs) return 'current';
+    return values.update ? 'updated' : 'behind';
+  };
   const isBehind = !values.update && rows.some((row) => stateOf(row) === 'behind');
   const decision = rows.find((row) => row.decision);
 
+  const keyWarning = isKeyEnding ? ' Unless upstream extends it, nodes cannot install the kubelet after that day.' : '';
   const paragraphs = [
     table(
       ['NAME', 'OURS', 'UPSTREAM', 'STATE'],
       rows.map((row) => [row.name, row.ours, row.theirs, stateOf(row)]),
     ),
-    `The signing key of pkgs.k8s.io expires: ${keyEnd}.${isKeyEnding ? ' Unless upstream extends it, nodes cannot install the kubelet after that day.' : ''}`,
-    isBehind && 'Run `npm run versions -- --update` to update what is behind.',
-    decision &&
-      `To accept a version, change ${VERSIONS_FILE} and run \`npm run versions -- --docs\`.\nTo keep ours, add it to "declined" in that file, such as "${decision.name} ${decision.theirs}".`,
-    values.update && write(root, updated),
+    `The signing key of pkgs.k8s.io expires: ${keyEnd}.${keyWarning}`,
   ];
-  return { status: isBehind || decision || isKeyEnding ? 2 : 0, output: paragraphs.filter(Boolean).join('\n\n') };
+  if (isBehind) paragraphs.push('Run `npm run versions -- --update` to update what is behind.');
+  if (decision)
+    paragraphs.push(
+      `To accept a version, change ${VERSIONS_FILE} and run \`npm run versions -- --docs\`.\nTo keep ours, add it to "declined" in that file, such as "${decision.name} ${decision.theirs}".`,
+    );
+  if (values.update) paragraphs.push(write(root, updated));
+
+  const needsAttention = isBehind || decision || isKeyEnding;
+  return { status: needsAttention ? 2 : 0, output: paragraphs.join('\n\n') };
 }
 
 /** An upgrade to each minor version from the previous one; for the oldest, from its previous patch. */

@@ -22,7 +22,7 @@ const TIMEOUT_MS = 120_000;
 export function openUpstream(server?: URL): Upstream {
   return {
     async text(address) {
-      const url = `${server ? `${server.origin}/` : 'https://'}${address}`;
+      const url = server ? `${server.origin}/${address}` : `https://${address}`;
       const response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) }).catch((error: Error) => {
         throw new Error(`cannot read ${url}: ${error.cause instanceof Error ? error.cause.message : error.message}`);
       });

@@ -104,10 +104,7 @@ function writeCodes({ literals, distances }: Block, write: WriteBits): void {
 function* runsOf(lengths: CodeLengths): Generator<Coded> {
   for (let i = 0; i < lengths.length; ) {
     const length = lengths[i] ?? 0;
-    const most = length === 0 ? 138 : 6;
-    let run = 1;
-    while (run < most && lengths[i + run] === length) run++;
-    if (run < 3 || (length > 0 && lengths[i - 1] !== length)) run = 1;
+    const run = runAt(lengths, i);
 
     if (run === 1) yield { symbol: length, extra: 0, bits: 0 };
     else if (length > 0) yield { symbol: 16, extra: run - 3, bits: 2 };
@@ -115,4 +112,16 @@ function* runsOf(lengths: CodeLengths): Generator<Coded> {
     else yield { symbol: 18, extra: run - 11, bits: 7 };
     i += run;
   }
+}
+
+/** How many equal lengths from this position on can be written as one symbol. */
+function runAt(lengths: CodeLengths, i: number): number {
+  const length = lengths[i] ?? 0;
+  const isRepeatable = length === 0 || lengths[i - 1] === length;
+  if (!isRepeatable) return 1;
+
+  const most = length === 0 ? 138 : 6;
+  let run = 1;
+  while (run < most && lengths[i + run] === length) run++;
+  return run < 3 ? 1 : run;
 }

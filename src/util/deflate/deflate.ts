@@ -72,24 +72,37 @@ function cheapestTokens(data: Buffer, matches: readonly (readonly Match[])[], co
   const lengths = new Uint16Array(data.length).fill(1);
   const distances = new Uint16Array(data.length);
 
-  for (let position = data.length - 1; position >= 0; position--) {
-    let least = (codes.literals[data[position] ?? 0] || UNUSED_BITS) + (bitsToEnd[position + 1] ?? 0);
-    let length = MIN_LENGTH;
-    for (const match of matches[position] ?? []) {
-      const distanceCost = costOf(codes.distances, codedDistance(match.distance));
-      const longest = Math.min(match.length, data.length - position);
-      for (; length <= longest; length++) {
-        if (length > SHORT_MATCH) length = longest;
-        const bits = (lengthCosts[length - MIN_LENGTH] ?? 0) + distanceCost + (bitsToEnd[position + length] ?? 0);
-        if (bits > least) continue;
-        least = bits;
-        lengths[position] = length;
-        distances[position] = match.distance;
-      }
+  /** Chooses a match at a position, if one of these lengths is at least as cheap as the best choice so far. */
+  function tryLengths(position: number, distance: number, shortest: number, longest: number): void {
+    const distanceCost = costOf(codes.distances, codedDistance(distance));
+    for (let length = shortest; length <= longest; length++) {
+      if (length > SHORT_MATCH) length = longest;
+      const bits = (lengthCosts[length - MIN_LENGTH] ?? 0) + distanceCost + (bitsToEnd[position + length] ?? 0);
+      if (bits > (bitsToEnd[position] ?? 0)) continue;
+
+      bitsToEnd[position] = bits;
+      lengths[position] = length;
+      distances[position] = distance;
     }
-    bitsToEnd[position] = least;
   }
 
+  for (let position = data.length - 1; position >= 0; position--) {
+    const literalCost = codes.literals[data[position] ?? 0] || UNUSED_BITS;
+    bitsToEnd[position] = literalCost + (bitsToEnd[position + 1] ?? 0);
+
+    let shortest = MIN_LENGTH;
+    for (const match of matches[position] ?? []) {
+      const longest = Math.min(match.length, data.length - position);
+      tryLengths(position, match.distance, shortest, longest);
+      shortest = Math.max(shortest, longest + 1);
+    }
+  }
+
+  return chosenTokens(data, lengths, distances);
+}
+
+/** Follows the choices from the first position on. The length 1 means a literal. */
+function chosenTokens(data: Buffer, lengths: Uint16Array, distances: Uint16Array): readonly Token[] {
   const tokens: Token[] = [];
   for (let position = 0; position < data.length; ) {
     const length = lengths[position] ?? 1;
