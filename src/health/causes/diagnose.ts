@@ -54,12 +54,14 @@ function rowOf(found: Finding, isWorker: boolean) {
   const place = { component: found.component ?? '' };
   const value = <T>(given: T | ((evidence: unknown, at: typeof place) => T)): T =>
     given instanceof Function ? given(found.evidence, place) : given;
+
   const breaks = value<readonly Part[]>(row.breaks ?? []).filter((part) => !isWorker || !NOT_ON_WORKERS.includes(part));
   const code = value(row.code);
   const action = value<RepairAction | undefined>(row.action);
   const isInBackOff = row.hasExited !== undefined && found.component !== 'kubelet';
   const own = action && action !== 'plan' && row.needs ? { ...row.needs, action } : undefined;
   const repair: RepairKind | undefined = isInBackOff ? { ...IN_BACK_OFF, action: 'restart-kubelet' } : own;
+
   return {
     ...{ found, row, code, action, isInBackOff, repair },
     key: [code, (found.node ?? '').toLowerCase(), place.component, row.identity?.(found.evidence)].join(),
@@ -81,6 +83,7 @@ const ORDER = Object.keys(CAUSES);
 
 function explains(cause: Row, effect: Row): boolean {
   if (cause === effect || (cause.isTransient && !effect.isTransient && effect.found.severity === 'error')) return false;
+
   const a = cause.found.node?.toLowerCase();
   const b = effect.found.node?.toLowerCase();
   const isNear = a === undefined || b === undefined || a === b;
@@ -99,6 +102,7 @@ function rootsOf(rows: readonly Row[]): ReadonlyMap<Row, Row> {
     const parent = parents.get(row);
     return parent ? rootOf(parent) : row;
   };
+
   // from the end: if two explain each other, the earlier one is the cause
   for (const row of rows.toReversed()) {
     const isOwn = ({ found }: Row) => found.node === row.found.node;
@@ -176,6 +180,7 @@ export function diagnose(
     .toSorted((a, b) => ORDER.indexOf(a.found.cause) - ORDER.indexOf(b.found.cause));
   const roots = withCommonCauses(rootsOf(sorted), [controlPlane, workers]);
   const rows = [...roots.keys()];
+
   const problemOf = (own: Row, causedBy?: Problem): Problem => {
     const { found, row, code, key, isTransient, isCertain, mayBeCausedBySettings, isInBackOff, isSlow } = own;
     const place = { ...advice(found.node), node: found.node ?? '', component: found.component ?? '' };
@@ -196,6 +201,7 @@ export function diagnose(
       ...{ code, key, causedBy, what: row.what(found.evidence, place), hint },
     };
   };
+
   const groups = rows
     .filter((row) => roots.get(row) === row)
     .flatMap((root) => {

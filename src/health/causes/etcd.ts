@@ -47,6 +47,7 @@ export const ETCD_CAUSES = {
       const kept = 'the damaged data is moved aside';
       if (source === 'best-copy')
         return `${first}\`bootstrap recover\` restores etcd from the newest intact database or snapshot; ${kept}`;
+
       const command = source === 'members' ? `nodes replace ${node}` : 'recover';
       return `${first}\`bootstrap ${command}\` rebuilds the member from the others, while the pods of ${node} keep running; ${kept}`;
     },

@@ -49,6 +49,7 @@ const CLUSTER_CA_FILES = [`${PKI}/ca.crt`, `${PKI}/ca-bundle.crt`];
 
 export function externalEtcdFiles({ etcd, controlPlaneNodes }: Cluster): readonly ExternalEtcdFile[] {
   if (etcd.kind !== 'external') return [];
+
   const paths = { ca: etcd.caFile, client: etcd.certFile };
   return (['ca', 'client'] as const).flatMap((role) => {
     const path = normalPath(paths[role]);
@@ -106,6 +107,7 @@ function certificatesOf(
     const select = (all: readonly Certificate[]) => (role === 'ca' ? authorityOf(chain, all) : byExpiry(all)[0]);
     const certificate = select(read(file));
     if (!certificate) return [];
+
     const renewal = renewalOf(certificate, select(file.desired.get(node) ?? []));
     return { node, role, name: `external-etcd/${role}`, path, certificate, renewal };
   });

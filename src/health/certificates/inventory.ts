@@ -58,17 +58,21 @@ export function certificateInventory(
   const plans = draftCluster(cluster, context, signs);
   const placement = placementOf(cluster, inventory, context, signs);
   const uses = new Map(plans.map((plan) => [nameOf(plan), fileUses(plan)]));
+
   // the same on all control-plane nodes; workers do not have it
   const anyControlPlaneNode = cluster.controlPlaneNodes[0]?.name ?? '';
   const keyFiles = placement.get(anyControlPlaneNode)?.get(SERVICE_ACCOUNT_PLACE) ?? [];
   const keys = { ...listed.serviceAccount, change: onChange(keyFiles, uses.get(anyControlPlaneNode) ?? []) };
+
   const selfRotating = selfRotatingKubelets(plans);
   const rows = listed.certificates.map((certificate): CertificateRow => {
     const { kind, name, node } = certificate;
     if (kind === 'leaf' && node === undefined) return { ...certificate, ...ofDirectory(name, cluster), places: [] };
+
     const nodes = node === undefined ? plans.map(nameOf) : [node];
     const held = nodes.flatMap((each) => placesOf(certificate, placement.get(each)));
     const places = [...new Map(held.map((place) => [place.path, place])).values()];
+
     const all = nodes.flatMap((each) => uses.get(each) ?? []);
     const isOwn = kind === 'leaf' && name === 'kubelet' && selfRotating.has(node ?? '');
     const change = held.length ? onChange(held, all, isOwn) : undefined;
@@ -85,6 +89,7 @@ export function externalEtcdRows(
 ): readonly CertificateRow[] {
   const desired = desiredExternalCertificates(cluster).filter(({ node }) => nodes.has(node));
   const unique = new Map(desired.map((each) => [each.certificate.fingerprint, each]));
+
   return [...unique.values()].map(({ role, name, path, certificate }) => {
     const time = lifeState(certificate, now.getTime(), within);
     const isCa = role === 'ca';
@@ -152,6 +157,7 @@ function usesOf(
     const unique = new Map([...found, ...people].map((use) => [`${use.component} ${use.by}`, use]));
     return [...unique.values()];
   }
+
   return name === 'etcd/healthcheck-client' ? [{ component: 'bootstrap', by: 'etcd health checks' }] : [];
 }
 
@@ -195,6 +201,7 @@ function placementOf(cluster: Cluster, inventory: PkiInventory, context: RenderC
     marks.set(Buffer.from(text).toString('base64'), what);
     return text;
   };
+
   const { fileSets } = renderCluster(cluster, markedPki(inventory, mark, signs), context);
   for (const { node, files } of fileSets) {
     const own = places.get(node);
@@ -213,16 +220,19 @@ function markedPki(inventory: PkiInventory, mark: (what: string, part: string) =
     certificate: mark(what, 'certificate') as Pem,
     key: new SecretPem(mark(what, 'key')),
   });
+
   const leaves = inventory.leaves.map((entry) => {
     const { use } = entry;
     return { entry, pair: pair(use.kind === 'node' ? leafPlace(use.leaf) : `${use.kind} of the directory`) };
   });
+
   const authorities = inventory.authorities.map(({ name }): readonly [typeof name, Authority] => {
     const own = pair(authorityPlace(name, 'signer'));
     const key = signs || name !== 'kubernetes' ? own.key : undefined;
     const bundle = mark(authorityPlace(name, 'bundle'), 'certificates') as Pem;
     return [name, { certificate: own.certificate, key, bundle }];
   });
+
   const { key, certificate } = pair(SERVICE_ACCOUNT_PLACE);
   const serviceAccount = { key, publicKeys: certificate };
   const tokens = new Map(inventory.tokens.map(({ node }) => [node, new SecretText('token')]));

@@ -55,6 +55,7 @@ export function liveView(input: LiveInput): LiveView {
     const path = uses.get(node)?.find(isIt)?.path;
     return rows.find((row) => row.node === node && row.places.some((place) => place.path === path));
   };
+
   const servers = nodes.flatMap(({ node, served }) =>
     served.map((each) => ({ ...each, node, row: rowOf(node, each.server) })),
   );
@@ -98,12 +99,14 @@ function compareLeaf(row: CertificateRow, { nodes, digests }: LiveInput, shown: 
   if (state.contact.kind === 'api')
     return typeof shown === 'object' ? agreement('unseen', compare(facts, shown)) : undefined;
   if (!isReached(state)) return agreement('unreachable');
+
   const onNode = certificateOn(state, row);
   const kubeconfig = places.find(({ path }) => path.endsWith('.conf'))?.path ?? '';
   const digest = state.contact.facts.files.get(kubeconfig)?.sha256;
   const byDigest =
     digest === undefined ? 'absent' : digest === digests.get(state.node)?.get(kubeconfig) ? 'same' : 'other';
   const file = places.some(isCertificate) ? compare(facts, onNode) : byDigest;
+
   if (shown === undefined) return agreement(file);
   if (typeof shown === 'string') return agreement(file, 'silent');
   return agreement(file, compare(facts, shown), onNode?.fingerprint === shown.fingerprint);
@@ -137,9 +140,11 @@ function compareAuthority(row: CertificateRow, input: LiveInput): Agreement | un
     return paths.length ? [{ state, paths }] : [];
   });
   if (!wanted.length || !facts) return undefined;
+
   const looked = wanted.filter(({ state }) => isReached(state));
   if (wanted.some(({ state }) => state.contact.kind === 'api')) return undefined;
   if (!looked.length) return agreement('unreachable');
+
   const missing = looked.flatMap(({ state, paths }) =>
     paths.filter((path) => !hasCertificate(certificatesAt(state, path), facts)).map((path) => `${state.node} ${path}`),
   );
@@ -147,6 +152,7 @@ function compareAuthority(row: CertificateRow, input: LiveInput): Agreement | un
     const more = missing.length > 1 ? ` and ${missing.length - 1} more` : '';
     return { node: 'absent', process: undefined, text: `not in ${missing[0]}${more}` };
   }
+
   const names = looked.map(({ state }) => state.node).join(', ');
   const text = looked.length < wanted.length ? `same on ${names}` : 'same';
   return { node: 'same', process: undefined, text };
@@ -166,6 +172,7 @@ function foreignOn(state: NodeState, input: LiveInput): LiveView['foreign'] {
     .filter((path) => bundles.includes(path))
     .flatMap((path) => certificatesAt(state, path).map((each) => ({ ...each, path, kind: 'trusted' as const })))
     .filter((each) => !hasCertificate(known, each));
+
   const own = certificatesIn(kubeletIdentity).map((each) => ({ ...each, path: KUBELET_OWN, kind: 'own' as const }));
   // the same CA is usually in several files
   const found = [...uniqueCertificates(trusted), ...own.slice(0, 1)];
@@ -207,6 +214,7 @@ function agreementText(node: Agreement['node'], process: Agreement['process'], i
   if (process === undefined) return file || 'same';
   if (process === 'silent') return `${file || 'same on the node'}, the process serves none`;
   if (process === 'same' || process === 'absent') return file ? `${file}, the process serves this one` : 'same';
+
   // the process uses the file of the node, so one statement is enough
   if (isOfFile) return file;
   const shown = process === 'older' ? 'still serves an older one' : `serves ${WORDS[process]}`;

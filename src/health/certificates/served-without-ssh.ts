@@ -44,6 +44,7 @@ async function readServed(access: NodeAccess, server: Server, port: number): Pro
   const { node, identities, api, atEndpoint, signal } = access;
   const isOwn = (leaf: Certificate) =>
     [...identities.authorities.values()].some(({ bundle }) => comesFrom(leaf, bundle));
+
   // with TLS 1.2, the handshake with etcd fails without a client certificate
   const client = server.startsWith('etcd')
     ? identities.nodes.get(node.name)?.get('etcd/healthcheck-client')

@@ -27,6 +27,7 @@ export function fileUses({ pods, kubelet, kubeconfigs }: NodeDraft): readonly Fi
   const ofKubelet = kubelet
     ? [...ofFlags('kubelet', kubelet.flags, kubeconfigs, (path) => path), ...ofConfig(kubelet.config)]
     : [];
+
   // it has no flag for its kubeconfig, and uses client-go like the scheduler
   const ofKubeVip = kubeconfigs
     .filter(({ path }) => path === KUBE_VIP_KUBECONFIG)
@@ -39,6 +40,7 @@ export function fileUses({ pods, kubelet, kubeconfigs }: NodeDraft): readonly Fi
         reloadSeconds: reloadSeconds('kube-scheduler', 'kubeconfig'),
       }),
     );
+
   const uses = [...ofPods, ...ofKubelet, ...ofKubeVip].map(
     (use) => [[use.component, use.by, use.path].join('\n'), use] as const,
   );
@@ -53,6 +55,7 @@ function ofFlags(
 ): readonly FileUse[] {
   return flags.flatMap(({ name, value }) => {
     if (value === undefined || fileFlag(component, name)?.access !== 'read') return [];
+
     return pathsInFlag(component, name, value).flatMap((path): readonly FileUse[] => {
       const own = { component, by: `--${name}`, path: place(path), reloadSeconds: reloadSeconds(component, name) };
       const kubeconfig = kubeconfigs.find((each) => each.path === place(path));
@@ -107,9 +110,11 @@ export function onChange(files: readonly PlacedFile[], uses: readonly FileUse[],
   const restarts = [...new Set(files.flatMap(restartsBy))].sort();
   if (restarts.length) return { kind: 'restart', restarts, seconds: undefined, text: `restart ${restarts.join(', ')}` };
   if (rotatesItself) return { kind: 'own', restarts, seconds: undefined, text: 'the kubelet renews its own' };
+
   const paths = new Set(files.map(({ path }) => path));
   const seconds = uses.filter(({ path }) => paths.has(path)).map((use) => use.reloadSeconds);
   if (!seconds.length) return { kind: 'nothing', restarts, seconds: undefined, text: 'nothing: no process uses it' };
+
   const most = Math.max(...seconds);
   const text = most ? `reload within ${Math.ceil(most / 60)} min` : 'reload with the next connection';
   return { kind: 'reload', restarts, seconds: most, text };

@@ -101,6 +101,7 @@ export async function addonFindings(api: ReadingApi, { charts }: Cluster): Promi
   const records = (await readAddonInventory(api).catch(unlessRejected))?.records ?? [];
   const found = await mapConcurrent([...records], async ([name, record]): Promise<readonly Finding[]> => {
     if (record.helm && !charts.map(releaseName).includes(name)) return [];
+
     const why = record.isUnfinished ? ['Helm did not finish'] : await unreadyIn(api, record);
     return why.length ? [finding('warning', 'addon', { name: oneLine(name), why: oneLine(listed(why), 450) })] : [];
   });
@@ -116,6 +117,7 @@ export async function warningEvents(api: ReadingApi, objects: readonly ObjectRef
   const lists = await mapConcurrent([...namespaces], (each) =>
     api.list(PATHS.events.in(each), { query }).catch(() => []),
   );
+
   const lines = lists
     .flat()
     // the names of events, pods and ReplicaSets start with the name of their owner

@@ -73,6 +73,7 @@ export async function checkWrites(api: ApiClient, node: string, signal: AbortSig
     );
     return answer && !isSuccess(answer) ? [{ ...write, answer }] : [];
   };
+
   const [webhooks, ...sent] = await Promise.all([listWebhooks(api, signal), ...writesOn(node).map(send)]);
   const rejected = sent.flat().map((each) => ({ ...each, by: admissionIn(each.answer, webhooks) }));
   const groups = [
@@ -136,6 +137,7 @@ function admissionIn(answer: ApiAnswer, webhooks: readonly FoundWebhook[]): Admi
       object: binding,
       name: policy,
     };
+
   const found = webhooks.find(({ name }) => message.includes(`webhook "${name}"`));
   return found && { kind: found.kind, object: found.object, name: found.name };
 }
@@ -151,11 +153,13 @@ async function withoutServer(
   const distinct = new Map(
     required.map((each) => [JSON.stringify([each.kind, each.object, each.webhook.clientConfig?.service?.name]), each]),
   );
+
   const found = await mapConcurrent(
     [...distinct.values()],
     async ({ webhook, ...admission }): Promise<readonly Finding[]> => {
       const { namespace, name } = webhook.clientConfig?.service ?? {};
       if (!namespace || !name) return [];
+
       const query = { labelSelector: `kubernetes.io/service-name=${name}` };
       const slices = await api.list(PATHS.endpointSlices.in(namespace), { query, signal });
       if (slices.some(({ endpoints }) => endpoints?.some(({ conditions }) => conditions?.ready !== false))) return [];
@@ -181,6 +185,7 @@ export async function checkAggregatedApis(api: ReadingApi, signal: AbortSignal):
   return all.flatMap((each) => {
     const [{ service } = {}, available] = [each.spec, conditionOf(each, 'Available')];
     if (!service || available?.status !== 'False') return [];
+
     const evidence = {
       name: oneLine(nameOf(each), 253),
       service: oneLine(`${service.namespace}/${service.name}`),

@@ -9,6 +9,7 @@ import { sha256 } from '../../util/sha256.ts';
  */
 export function driftOf({ index, files, transaction, shutOut }: PlanFacts): readonly Drift[] {
   if (transaction && transaction.state !== 'preparing') return [];
+
   const drifted = index.flatMap(({ path, sha256, mode, owner }): readonly Drift[] => {
     const now = files.get(path);
     if (!now) return [{ path, what: 'missing', detail: 'is missing' }];
@@ -20,6 +21,7 @@ export function driftOf({ index, files, transaction, shutOut }: PlanFacts): read
     ];
     return differences.flatMap(([isDifferent, what, detail]) => (isDifferent ? [{ path, what, detail }] : []));
   });
+
   if (!shutOut) return drifted;
   const { path, owner, wanted } = shutOut;
   return [...drifted, { path, what: 'owner', detail: `belongs to ${owner}, but etcd runs as ${wanted}` }];
@@ -49,6 +51,7 @@ export function findUnwantedDrift(
 export function isRecorded({ files }: NodeFiles, { current, index }: PlanFacts): boolean {
   const recorded = new Map(index.map((entry) => [entry.path, entry]));
   if (current === undefined || recorded.size !== files.length) return false;
+
   return files.every((file) => {
     const entry = recorded.get(file.path);
     return (

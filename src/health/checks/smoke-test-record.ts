@@ -46,6 +46,7 @@ export interface TestRecord {
 export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | undefined {
   const text = configMap?.metadata?.annotations?.[`bootstrap/${RECORD_ANNOTATION}`];
   if (text === undefined) return undefined;
+
   const data = parseJson(text);
   const readTexts = (field: string) => listAt(data, field).map(String);
   const readFailure = (each: Json) => ({
@@ -53,6 +54,7 @@ export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | 
     text: oneLine(textAt(each, 'text'), 600),
     change: textAt(each, 'change'),
   });
+
   const sights = below(data, 'firstSights');
   return {
     ...(isMap(sights) && Object.values(sights).every(isMap) && { firstSights: sights as Record<string, NodeBaseline> }),

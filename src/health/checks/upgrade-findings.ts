@@ -44,6 +44,7 @@ export async function unreadableObjects(api: ApiClient, minor: number): Promise<
     const known = bodyOf<ApiResourceList>(await api.request('GET', `/apis/${groupVersion}`));
     // without subresources such as `status`
     const resources = (known?.resources ?? []).flatMap(({ name }) => name?.match(/^[^/]+$/) ?? []);
+
     const stored = resources.map(async (resource) => {
       const answer = await api.request('GET', `/apis/${groupVersion}/${resource}`, { query: { limit: 1 } });
       return bodyOf<List<ApiObject>>(answer)?.items?.length ? [`${resource}.${version}.${group}`] : [];
@@ -66,6 +67,7 @@ export async function deadWebhooks(api: ApiClient): Promise<readonly string[]> {
     (configuration.webhooks ?? []).filter(blocksOwnWrites).map(async ({ name = '', clientConfig }) => {
       // webhooks outside of the cluster cannot be checked
       if (!clientConfig?.service) return [];
+
       const { namespace = '', name: service = '' } = clientConfig.service;
       const query = { labelSelector: `kubernetes.io/service-name=${service}` };
       const slices = await api.list(PATHS.endpointSlices.in(namespace), { query });

@@ -36,6 +36,7 @@ export async function readyz(
     const { status, text } = await api.request('GET', '/readyz', request);
     const health = healthOf(status, text, 'not ready');
     if (!health.ok) return health;
+
     // 403 and 404 are responses too
     const read = await api.request('GET', OBJECT_IN_ETCD, { seconds: 5, ...options }).catch(failureIn);
     if ('problem' in read) return notOk(`reports ready, but cannot read from etcd: ${read.seen}`, read.problem);
@@ -52,6 +53,7 @@ const MAX_LISTED_CHECKS = 4;
 /** Parses the response of a health endpoint: lines `[+]ping ok` and `[-]etcd failed: reason withheld`. */
 export function healthOf(status: number, text: string, word = 'unhealthy'): Health {
   if (status === 200) return { ok: true, failing: [], seen: 'ok' };
+
   const failing = [...text.matchAll(/^\[-\](\S+)/gm)].map(([, name = '']) => name);
   // 401 and 403 come from a process that works but does not accept our credentials
   const rest = failing.length > MAX_LISTED_CHECKS ? ` and ${failing.length - MAX_LISTED_CHECKS} more` : '';
@@ -119,6 +121,7 @@ export async function kubeletProblem(
 ): Promise<FailedCheck | undefined> {
   const health = port === undefined ? undefined : await kubeletHealth(port);
   if (health?.ok) return undefined;
+
   const active = await agent.kubelet();
   return active === 'active'
     ? health && healthFailure(health)

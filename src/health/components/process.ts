@@ -38,9 +38,11 @@ export function processOf(text: string, component: PodComponent): Process | stri
   if (typeof pod === 'string') return `the manifest ${pod}`;
   const container = containerOf(pod, component);
   if (!container) return 'the manifest has no container';
+
   const words = wordsOf(container);
   const isStarted = words.some((word) => typeof word === 'string' && posix.basename(word) === component);
   if (listAt(container, 'command').length && !isStarted) return `its command does not start ${component}`;
+
   const env = listAt(container, 'env').map((entry) => [textAt(entry, 'name'), textAt(entry, 'value')] as const);
   return {
     image: textAt(container, 'image'),
@@ -116,12 +118,14 @@ export function nodeEndpoints(manifests: readonly ManifestText[]): NodeEndpoints
   const look = <T extends Endpoint>(component: PodComponent, find: (process: Process) => Found<T>): T | undefined => {
     const manifest = manifestFor(manifests, component);
     if (!manifest) return undefined;
+
     const process = processOf(manifest.text, component);
     const found = typeof process === 'string' ? process : find(process);
     if (typeof found !== 'string') return found;
     reasons.set(component, found);
     return undefined;
   };
+
   return {
     apiServer: look('kube-apiserver', apiServerEndpoint),
     etcd: look('etcd', etcdEndpoint),
@@ -141,6 +145,7 @@ function secureEndpoint({ flags }: Process, fallback: number): Endpoint | undefi
 function apiServerEndpoint(process: Process): ServerEndpoint | undefined {
   const endpoint = secureEndpoint(process, PORTS.apiServer);
   if (!endpoint) return undefined;
+
   const bound = lastFlag(process.flags, 'bind-address')?.value ?? '';
   const advertised = lastFlag(process.flags, 'advertise-address')?.value ?? '';
   const known = [advertised, bound].find((address) => !isWildcard(address));
@@ -153,6 +158,7 @@ function etcdEndpoint(process: Process): Found<EtcdEndpoint> {
   if (setting('config-file')) return 'its settings are in a file (--config-file)';
   if (setting('enable-grpc-gateway') === 'false')
     return 'its JSON gateway is switched off (--enable-grpc-gateway=false)';
+
   // with separate URLs for HTTP, the others only support gRPC (etcd 3.5.10 and later)
   const name = setting('listen-client-http-urls') ? 'listen-client-http-urls' : 'listen-client-urls';
   const text = setting(name) ?? 'http://localhost:2379';
@@ -165,6 +171,7 @@ function etcdEndpoint(process: Process): Found<EtcdEndpoint> {
     urls.find(({ host }) => isWildcard(host)) ??
     urls.find(({ host }) => host);
   if (!url) return `--${name}=${text} contains no URL with an address and a port`;
+
   const address = localAddress(url.host);
   return {
     address,

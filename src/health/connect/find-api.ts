@@ -44,6 +44,7 @@ export function apiAddresses({ endpoint, controlPlaneNodes: nodes }: Cluster): r
       return { ...at, identity, name: `${formatHostPort(at)} (${node.name})` };
     }),
   ];
+
   const where = all.map(formatHostPort);
   return all.filter((each, i) => where.indexOf(formatHostPort(each)) === i);
 }
@@ -63,10 +64,12 @@ export async function findApi(
 ): Promise<ApiClient> {
   const us = superAdmin(pki);
   if (!us) throw new Error('the PKI has no super-admin');
+
   const open = apiAddresses(cluster).map(({ host, port, identity, name }) => ({
     name,
     api: openApi({ reach: { host, port }, identity, ...us, what: `the apiserver at ${name}` }),
   }));
+
   const { signal, now, pause } = retry;
   const done = new AbortController();
   const looking = signal ? AbortSignal.any([signal, done.signal]) : done.signal;
@@ -105,6 +108,7 @@ export async function findApi(
 export async function findRunningApi(cluster: Cluster, pki: Pki): Promise<string | undefined> {
   const us = superAdmin(pki);
   if (!us) return undefined;
+
   const looks = apiAddresses(cluster).map(async ({ host, port, name }) => {
     const api = openApi({ reach: { host, port }, identity: 'kubernetes', ...us, what: `the apiserver at ${name}` });
     await api.request('GET', '/livez', { seconds: CHECK_SECONDS }).finally(() => api.close());
@@ -128,12 +132,14 @@ export async function rejectUnknownEndpoint(cluster: Cluster, signal: AbortSigna
       hint: 'if only the control-plane nodes can connect to it, run `bootstrap apply` without --objects, which checks it from there',
     });
   }
+
   const looks = apiAddresses({ ...cluster, endpoint: undefined }).map(async ({ name, ...reach }) => {
     const leaf = await leafAt(name, reach);
     return leaf && !isFor(namesOf(leaf.sans), host) ? [name] : [];
   });
   const lacking = (await Promise.all(looks)).flat();
   if (!lacking.length) return;
+
   const what = `clients cannot be switched to ${host}: the certificate of ${lacking.join(', ')} is not valid for it`;
   throw new BootstrapError('refused', what, {
     hint: 'run `bootstrap apply` without --objects first, to install new certificates',

@@ -74,6 +74,7 @@ export async function readReachable<N extends Pick<ManagedNode, 'agent'>, T>(
       return [];
     }
   };
+
   const found = (await mapConcurrent(nodes, one, MACHINES_AT_ONCE)).flat(1) as readonly T[];
   const names = nodes.map(({ agent }) => agent.node);
   return { found, unreachable: mapInOrderOf(names, unreachable) };

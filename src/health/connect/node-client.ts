@@ -75,28 +75,33 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
   const { node } = transport;
   const us = superAdmin(pki);
   const etcdClient = credentials(pki, 'etcd', pki.nodes.get(node)?.get('etcd/healthcheck-client'));
+
   const apis = new Map<string, ApiClient>();
   const etcds = new Map<string, HttpClient>();
   let wasApiReady = false;
   let known: readonly ManifestText[] = [];
   let endpoints = nodeEndpoints(known);
+
   const options = { seconds: TIMEOUT_SECONDS, signal };
   const reach = ({ address, port }: Endpoint): Promise<Reach> => transport.forward(address, port);
 
   const api = async (): Promise<ApiClient> => {
     const { apiServer } = endpoints;
     if (!apiServer || !us) throw new ProbeError(`the apiserver of ${node}`, 'refused', 'it has no manifest');
+
     const { identity } = apiServer;
     const way = await reach(apiServer);
     return getOrCreate(apis, `${connectionKey(way)} ${identity}`, () =>
       openApi({ reach: way, identity, ...us, what: `the apiserver of ${node}` }),
     );
   };
+
   const etcdThrough = async (at: Endpoint, identity: string, isTls: boolean, what: string): Promise<HttpClient> => {
     const way = await reach(at);
     const tls = isTls && etcdClient ? { ...etcdClient, identity } : undefined;
     return getOrCreate(etcds, `${connectionKey(way)} ${identity}`, () => openEtcd({ what, reach: way, tls }));
   };
+
   const etcd = async (): Promise<HttpClient | undefined> => {
     const at = endpoints.etcd;
     if (!at || (at.scheme === 'https' && !etcdClient)) return undefined;
@@ -113,10 +118,12 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
     endpoints: () => endpoints,
     reach,
     api,
+
     health: async (component, seconds = TIMEOUT_SECONDS) => {
       const options = { seconds, signal };
       const at = tlsEndpoint(endpoints, component);
       if (!at) return notOk(endpoints.reasons.get(component) ?? 'does not exist');
+
       try {
         if (component !== 'kube-apiserver')
           return await componentHealth(`the ${component.replace('kube-', '')} of ${node}`, await reach(at), options);
@@ -127,12 +134,15 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
         return uncheckedHealth(error);
       }
     },
+
     controllerMetrics: async (lines) => {
       const at = endpoints.controllerManager;
       const way = at && (await reach(at).catch(() => undefined));
       return way && us && componentMetrics(`the controller-manager of ${node}`, way, us, lines, signal);
     },
+
     wasApiReady: () => wasApiReady,
+
     etcd: async (how) => {
       const at = endpoints.etcd;
       try {
@@ -147,20 +157,24 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
         return unreachableMember(node, errorText(error), at?.member ?? node, isTimeout(error));
       }
     },
+
     etcdClient: async (clientUrl) => {
       if (clientUrl === undefined) {
         const client = await etcd();
         if (client) return client;
         throw new BootstrapError('failed', `etcd ${endpoints.reasons.get('etcd') ?? 'has no manifest'}`, { node });
       }
+
       const { scheme, host = '', port } = parseEtcdUrl(clientUrl) ?? {};
       if (port === undefined || !etcdClient)
         throw new BootstrapError('failed', `cannot connect to etcd at ${clientUrl}`, { node });
       return etcdThrough({ address: host, port }, host, scheme === 'https', `etcd at ${clientUrl}`);
     },
+
     certificate: async (server, kubeletPort) => {
       const at = tlsEndpoint(endpoints, server, kubeletPort);
       if (!at) return undefined;
+
       // with TLS 1.2, etcd requests the client certificate before it presents its own
       const client = server.startsWith('etcd') &&
         etcdClient && { client: { certificate: etcdClient.cert, key: etcdClient.key } };
@@ -169,6 +183,7 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
         .catch((error: unknown) => (error instanceof ProbeError ? error.seen : errorTextOn(node, error)));
       return { server, port: at.port, certificate };
     },
+
     close: () => {
       for (const client of [...apis.values(), ...etcds.values()]) client.close();
     },

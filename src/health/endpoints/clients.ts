@@ -59,11 +59,13 @@ export async function findApiClients(api: ApiClient, input: ClientsInput): Promi
     hasProxy ? api.get(PATHS.configMaps.named('kube-system', 'kube-proxy'), { signal }) : undefined,
     hasProxy ? api.get(PATHS.daemonSets.named('kube-system', 'kube-proxy'), { signal }) : undefined,
   ]);
+
   const workers = nodes.filter((node) => !controlPlane.includes(nameOf(node))).sort(byAge);
   const sends = (object: string, kubeconfig: string) => {
     const server = serverIn(kubeconfig);
     return server ? [{ object, server }] : [];
   };
+
   return {
     workers: await mapConcurrent(workers.slice(0, most), (node) => observeWorker(api, node, now, signal)),
     skippedWorkers: Math.max(0, workers.length - most),
@@ -85,6 +87,7 @@ async function observeWorker(api: ApiClient, object: Node, now: number, signal?:
   const look = await askKubelet(api, node, now, { signal, ...(isAway && { seconds: 2 }) });
   const servers = look.servers.flatMap(parseServer);
   if (servers.length) return { node, servers, problem: undefined };
+
   const noted = object.metadata?.annotations?.[ENDPOINT_ANNOTATION];
   const isCutOff = look.problem === CUT_OFF;
   const problem = isAway && !isCutOff ? 'it is not ready' : (look.problem ?? 'it does not report its API endpoint');

@@ -87,6 +87,7 @@ export async function probeConnection(
     hasResponded = true;
     return response;
   };
+
   const health = await readyz({ request }, { seconds: 5, signal }, isNew);
   return health.ok ? undefined : { ...health, hasResponded };
 }
@@ -150,6 +151,7 @@ export async function rejectUnreachableEndpoint(
 ): Promise<void> {
   const pending = await endpointFailure(place, nodeClients, pki, signal, seconds);
   if (!pending.length) return;
+
   const what = `no control-plane node can connect to the API at ${formatHostPort(place)}, so clients are not switched to it:`;
   throw new BootstrapError('refused', [what, ...pending].join('\n  '), {
     hint: 'their certificates are already valid for this endpoint. When it leads to the control-plane nodes, run `bootstrap apply` again; until then, clients keep the old endpoint',

@@ -115,6 +115,7 @@ export function endpointReport(
       objects: [...objects.filter(({ server }) => isThis(server)).map(({ object }) => object), ...lagging],
     };
   });
+
   return {
     current: formatHostPort(known.current),
     former,
@@ -197,6 +198,7 @@ export function dropEndpoint(known: Endpoints, report: EndpointReport, text: str
       hint: names.length ? `old endpoints: ${names.join(', ')}` : 'the certificates contain no old endpoints',
     });
   }
+
   const users = usersOf(report, new Set(meant.map(formatHostPort)));
   if (!users.length) return withoutFormer(known, meant, now);
   throw new BootstrapError('refused', [`${text} may still be in use:`, ...users].join('\n  '), {

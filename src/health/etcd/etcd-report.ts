@@ -73,6 +73,7 @@ export async function etcdReport(
     const silent = unreachableMember(node, seenIn(error), member, isTimeout(error));
     return { ...silent, isDead: await isSurelyDead(error, listens) };
   }
+
   // without a leader, a request to the quorum would only time out
   const hasLeader = status.leaderId !== '0';
   // a learner does not serve reads through the quorum
@@ -87,6 +88,7 @@ export async function etcdReport(
       ? etcdAlarms(etcd, options).catch((error) => (seenIn(error) ? alarmsIn(status) : []))
       : alarmsIn(status),
   ]);
+
   const problem = hasLeader ? read?.seen : 'it has no leader';
   const timedOut = read?.problem === 'timeout';
   return {
@@ -129,12 +131,14 @@ export async function etcdReports(
       async (node) => (await nodeClients.get(node)?.etcd(how)) ?? unreachableMember(node, 'its node cannot be reached'),
     ),
   );
+
   const teller = reports.find(({ serves }) => serves) ?? reports.find(({ members }) => members?.length);
   const others = teller?.members?.filter(
     ({ id, name }) =>
       name !== '' && !reports.some(({ status, member }) => (status ? status.memberId === id : member === name)),
   );
   if (!teller || !others?.length) return reports;
+
   const through = nodeClients.get(teller.node);
   return [...reports, ...(await Promise.all(others.map((member) => reportThrough(through, member))))];
 }

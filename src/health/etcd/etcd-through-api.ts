@@ -47,6 +47,7 @@ export async function withEtcdThroughApi<T>(
     if (found.status) return found;
     return { ...found, problem: `the port-forward to its pod fails: ${forward.lastError() ?? found.problem}` };
   };
+
   try {
     for (const fileSet of fileSets) {
       const { node } = fileSet;
@@ -54,6 +55,7 @@ export async function withEtcdThroughApi<T>(
       if (!own) continue;
       const { etcd, reasons } = nodeEndpoints(manifestsOf(fileSet));
       if (!etcd) throw new BootstrapError('usage', `cannot connect to etcd: ${reasons.get('etcd')}`, { node });
+
       const path = join(runDir, `etcd-${members.size}`);
       const tls = etcd.scheme === 'https' ? { ...own, identity: etcd.identity } : undefined;
       const client = openEtcd({ what: `etcd of ${node}`, reach: { path }, tls });
@@ -62,6 +64,7 @@ export async function withEtcdThroughApi<T>(
       const handshake = { reach: { path }, client: { certificate: own.cert, key: own.key }, signal };
       members.set(node, { member: etcd.member, handshake, client, forward: await forwardToPod(api, target, path) });
     }
+
     return await work({
       reports: () => Promise.all([...members].map(report)),
       servedFingerprint: async (node) => {

@@ -34,6 +34,7 @@ async function observeEndpoint(url: string, clients: readonly Client[]): Promise
   const results = await Promise.all(
     clients.map(async (client) => ({ node: client.node, result: await handshake(url, client) })),
   );
+
   const served = new Map<string, Certificate>();
   for (const { node, result } of results) if (typeof result === 'object') served.set(node, result);
   return { url, served, isSilent: results.length > 0 && results.every(({ result }) => result === 'timeout') };
@@ -42,6 +43,7 @@ async function observeEndpoint(url: string, clients: readonly Client[]): Promise
 async function handshake(url: string, client: Client): Promise<Certificate | 'timeout' | 'unknown'> {
   const { scheme, host = '', port } = parseEtcdUrl(url) ?? {};
   if (scheme !== 'https' || port === undefined) return 'unknown';
+
   try {
     const reach = await client.reach({ address: host, port });
     return await servedCertificate(url, { reach, name: isAddress(host) ? '' : host });

@@ -63,11 +63,13 @@ export function etcdView(reports: readonly MemberReport[]): EtcdView {
     list.map((member) => memberView(member, reports)),
     ({ endpointNode, name }) => endpointNode ?? name,
   );
+
   const voters = views.filter(({ voter }) => voter);
   const needed = list.length ? quorumOf(voters.length) : 0;
   const healthyVoters = voters.filter(({ healthy }) => healthy).length;
   const hasQuorum = needed > 0 && healthyVoters >= needed;
   const leader = hasQuorum ? list.find(({ id }) => id === best?.status?.leaderId)?.name : undefined;
+
   return {
     members: views.map((view) => ({ ...view, leader: leader !== undefined && view.name === leader && view.voter })),
     needed,
@@ -105,6 +107,7 @@ function memberView(member: EtcdMember, reports: readonly MemberReport[]): Omit<
   const follows = status !== undefined && status.leaderId !== '0';
   // 0: the members differ, and none of them has a majority (etcd, etcdserver/corrupt.go)
   const alarms = reports.flatMap((one) => one.alarms.filter(({ memberId }) => [member.id, '0'].includes(memberId)));
+
   return {
     name: member.name,
     id: member.id,
@@ -138,6 +141,7 @@ function disagreementsOf(reports: readonly MemberReport[], list: readonly EtcdMe
     )
       .map(({ id, name, isLearner }) => `${name || id}${isLearner ? ' (learner)' : ''}`)
       .join(' ');
+
   const answering = reports.flatMap(({ node, status, members }) => (status ? [{ node, status, members }] : []));
   const differ = (what: string, textOf: (report: (typeof answering)[number]) => string | undefined) => {
     const said = answering.map((report) => [report.node, textOf(report)]).filter(([, value]) => value !== undefined);
@@ -145,6 +149,7 @@ function disagreementsOf(reports: readonly MemberReport[], list: readonly EtcdMe
     const isSame = new Set(said.map(([, value]) => value)).size < 2;
     return isSame ? [] : [`the etcd members disagree on ${what}: ${texts.join(', ')}`];
   };
+
   const outsiders = answering.filter(({ status }) => list.length && !names.has(status.memberId));
   return [
     ...differ('the cluster ID', ({ status }) => status.clusterId),
@@ -229,6 +234,7 @@ function reasonsNotToStopHealthy(
 
 function reasonsNotToStopUnhealthy({ members, needed }: EtcdView, member: EtcdMemberView): readonly string[] {
   if (member.out) return [];
+
   const voters = members.filter(({ voter }) => voter);
   const left = voters.filter(({ healthy }) => healthy).length;
   const perhaps = voters.filter(({ healthy, out }) => healthy || !out).length;
@@ -284,6 +290,7 @@ export function etcdClusterVersion({ members }: EtcdView): Release | undefined {
   const isDowngrading = members.some((member) => member.isDowngrading);
   // when all members are newer, the cluster version follows within seconds
   if (!isDowngrading && members.every(({ version }) => version !== undefined)) return undefined;
+
   const [newest] = members.flatMap(({ storageVersion = '' }) => releaseOf(storageVersion) ?? []).sort(minorsBetween);
   const isOlderThan = (release: Release) => newest !== undefined && minorsBetween(newest, release) > 0;
   return members.flatMap(({ version = '' }) => releaseOf(version) ?? []).some(isOlderThan) ? newest : undefined;

@@ -32,6 +32,7 @@ export async function storedWith(
       const text = value?.toString('latin1', 0, 256) ?? '';
       const [beginning] = PREFIX.exec(text) ?? [];
       const provider = providerOf(text);
+
       // unencrypted: custom resources in JSON, all others in the protobuf of Kubernetes (apimachinery, serializer/protobuf)
       const plain = text.startsWith('{') ? '{' : 'k8s\0';
       const same = new Set(await keysHolding(etcd, rest, beginning ?? plain, options));
@@ -62,6 +63,7 @@ const PLACES: Readonly<Record<string, string>> = {
 function placesOf(resource: string): readonly string[] {
   const known = PLACES[resource];
   if (known !== undefined) return [known];
+
   const [name = '', ...group] = resource.split('.');
   const own = `${group.join('.')}/${name}`;
   if (!group.length) return [name];

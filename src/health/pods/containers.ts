@@ -35,6 +35,7 @@ export async function readContainers({ agent, fileSet }: Pick<ManagedNode, 'agen
     if (pod === 'etcd' && !path.startsWith('/etc/')) return false;
     return how === 'deleted' || mountsSamePath(fileSet, pod, path);
   });
+
   return {
     running: new Set(records('process').map(([pod = '']) => pod)),
     frozen: new Set(records('process').flatMap(([pod = '', state]) => (state === 'frozen' ? [pod] : []))),

@@ -41,8 +41,10 @@ export function kubeletHealthPort(fileSet: NodeFiles): number | undefined {
   // a flag takes precedence over the file
   if (!config || fileSet.files.some(({ path, content }) => path === KUBELET_DROP_IN && content.includes('--healthz')))
     return;
+
   const address = below(config, 'healthzBindAddress');
   if (address !== undefined && !['', '127.0.0.1', '0.0.0.0', '::'].includes(String(address))) return;
+
   const port = below(config, 'healthzPort') ?? PORTS.kubeletHealth;
   return typeof port === 'number' && port > 0 ? port : undefined;
 }

@@ -45,6 +45,7 @@ export async function mirrorPods(
   const objects = await Promise.all(podNames.map((name) => api.get(podPath(name), options)));
   const found = new Map(podNames.flatMap((name, i) => (objects[i] ? [[name, mirrorPodOf(objects[i])] as const] : [])));
   if (onlyApi) return found;
+
   const isLate = ({ ready, isDeleted }: MirrorPod) => !ready && !isDeleted;
   const others = (wanted?.pods ?? []).filter(
     ({ name, digest }) => digest !== undefined && digestIn(found.get(name)?.annotations) !== digest,
@@ -54,6 +55,7 @@ export async function mirrorPods(
     ...(wanted && others.length ? [wanted.node.toLowerCase()] : []),
   ]);
   const own = (await Promise.all([...nodes].map((node) => podsOfKubelet(api, node, options)))).flat();
+
   for (const [name, pod] of found) {
     const [, now] = own.find(([, { configHash }]) => configHash && configHash === pod.configHash) ?? [];
     if (now && isLate(pod)) found.set(name, now);
@@ -88,6 +90,7 @@ export function mirrorPodOf(pod: Pod): MirrorPod {
   const last = [...states, ...containers.map(({ lastState }) => lastState)].find(
     (state) => state?.terminated,
   )?.terminated;
+
   return {
     labels,
     annotations,

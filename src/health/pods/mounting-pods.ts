@@ -28,6 +28,7 @@ export function findMountingPods(node: ClusterNode, paths: readonly string[]): r
         .map(({ path }) => normalPath(path))
         .filter((mount) => paths.some((path) => isWithin(path, mount)));
       if (!mounts.length) continue;
+
       found.push({
         node: node.name,
         name: podNameOf(pod.namespace, pod.name),
@@ -49,6 +50,7 @@ export function restartCommandOf(pod: MountingPod): string {
     const labels = `--label io.kubernetes.pod.namespace=${namespace} --label io.kubernetes.pod.name=${name}`;
     return `crictl stop --timeout 30 $(crictl ps -q ${labels})`;
   }
+
   const file = pod.manifest.slice(MANIFESTS.length + 1);
   // the kubelet ignores dot files, and reads the directory at least every 20 s (fileCheckFrequency)
   return `cd ${MANIFESTS} && mv ${file} .${file} && sleep 20; mv .${file} ${file}`;

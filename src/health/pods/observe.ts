@@ -135,6 +135,7 @@ export async function observePods(look: ObservePodsInput): Promise<ObservedPods>
       });
     }),
   ]);
+
   const said = await Promise.all(
     seen.map(async (state) => {
       const agent = reached.find(({ name }) => name === state.node)?.agent;
@@ -165,6 +166,7 @@ async function readLogs(agent: NodeAgent, state: ReachedNode, wanted: DesiredPod
     ...[...mine.values()].filter(({ isStopped }) => !isStopped).map(({ podName }) => podName),
     ...manifests.flatMap(({ pod }) => (pod !== undefined && !ours.has(pod) ? [pod] : [])),
   ]);
+
   const runs = [...pods].map((pod) => {
     const manifest = manifests.find((each) => each.pod === pod) ?? manifestPod(mine.get(pod)?.manifest);
     return { pod, state: runOf(pod, state, manifest).state };
@@ -172,6 +174,7 @@ async function readLogs(agent: NodeAgent, state: ReachedNode, wanted: DesiredPod
   const lacksMirror = (pod: string) => mirrors.kind === 'seen' && !mirrors.pods.has(nameOnNode(pod, node));
   if (runs.every((run) => ['running', 'unknown'].includes(run.state) && !lacksMirror(run.pod)))
     return new Map<string, string>();
+
   const ended = runs.filter((run) => run.state === 'exited').map(({ pod }) => pod);
   const read = async (name: string, lines: number) => [name, await agent.logs(name, lines)] as const;
   const logs = Promise.all([read('kubelet', KUBELET_LINES), ...ended.map((pod) => read(pod, POD_LINES))]);

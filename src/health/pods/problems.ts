@@ -27,8 +27,10 @@ export async function podStartErrors(
   const seen = pods.map((pod) => ({ name: pod.name, verdict: judgePod(pod, { runtime }), digest: pod.digest }));
   const lacking = seen.filter(({ verdict }) => verdict.isOld || verdict.state !== 'running' || verdict.restarts > 0);
   if (!lacking.length) return new Map();
+
   const started = lacking.flatMap(({ verdict: { pod, isOld } }) => (pod?.containers.length && !isOld ? [pod.uid] : []));
   const [log, ends] = await Promise.all([agent.logs('kubelet', KUBELET_LINES), agent.ends(started)]);
+
   return new Map(
     lacking.flatMap(({ name, verdict, digest }) => {
       const current = verdict.isOld ? undefined : verdict.pod?.uid;
@@ -80,10 +82,12 @@ export function isOfStart(line: string): boolean {
 export function lastKubeletError(log: string, podName: string, isMeant = (_line: string) => true): string {
   const { namespace, name } = parsePodName(podName);
   const mark = ` pod="${namespace}/${name}"`;
+
   const lines = log.split('\n');
   const now = lines.map(timeIn).findLast(Number.isFinite) ?? 0;
   // a line that seems to be months ahead is from last year
   const ageOf = (each: string) => now - timeIn(each) + (timeIn(each) - now > YEAR_MS / 2 ? YEAR_MS : 0);
+
   const line = lines.findLast(
     (each) => /^[EW]/.test(each) && each.includes(mark) && ageOf(each) <= RECENT_MS && isMeant(each),
   );
@@ -173,10 +177,13 @@ function parseLine(line: string): Line {
     const isFatal = letter === 'F' || message.startsWith('"command failed"');
     return { text: structuredMessage(message), level: isFatal ? 'fatal' : letter === 'E' ? 'error' : 'other' };
   }
+
   const entry = etcdEntry(line);
   if (entry) return entry;
+
   const [, level = '', text = ''] = COREDNS.exec(line) ?? GO_LOG.exec(line) ?? [];
   if (text) return { text, level: level === 'FATAL' ? 'fatal' : level === 'ERROR' ? 'error' : 'other' };
+
   if (/^(Error|panic|fatal error|flag provided but not defined): /.test(line)) return { text: line, level: 'fatal' };
   return { text: line, level: /^(Error|error|panic|fatal|F\d{4})\b/.test(line.trimStart()) ? 'error' : 'other' };
 }
@@ -198,6 +205,7 @@ function etcdEntry(line: string): Line | undefined {
   const message = textAt(entry, 'msg');
   const error = textAt(entry, 'error');
   if (!message) return undefined;
+
   const given = textAt(entry, 'level');
   const level = ['fatal', 'panic', 'dpanic'].includes(given) ? 'fatal' : given === 'error' ? 'error' : 'other';
   return { text: error ? `${message}: ${error}` : message, level };

@@ -28,6 +28,7 @@ export function comparePods(wanted: DesiredPods, seen: ObservedPods): PodCompari
       : compareUnreachable(declared, state, seen.mirrors);
     return pods.map((pod) => ({ ...pod, node: state.node }));
   });
+
   const rows = found.flatMap(({ row }) => row ?? []);
   return {
     rows,
@@ -62,6 +63,7 @@ function notesOnUnknown({ nodes, mirrors }: ObservedPods): readonly string[] {
   const known = groupByKey(without.map((state) => [howKnown(state), state.node]));
   const why = without.flatMap(({ runtime }) => runtime?.problem ?? [])[0];
   const reason = why === undefined ? 'crictl is not installed' : `crictl reports "${why}"`;
+
   return [
     ...[...known].map(([how, names]) => `running pods of ${listed(names)} are ${how}: ${reason}`),
     ...(mirrors.kind === 'silent' ? [`mirror pods are unknown: ${mirrors.why}`] : []),
@@ -77,6 +79,7 @@ function compareUnreachable(
   const { why, hint = 'its pods continue to run; try again later' } =
     contact.kind === 'unreachable' ? contact : { why: 'only the API was queried', hint: undefined };
   const failure = problem('unreachable', `cannot connect: ${oneLine(why)}`, hint);
+
   const pods = declared.map((each): Compared => {
     const { podName: pod, file } = each;
     const run = runOf(pod, seen);
@@ -106,6 +109,7 @@ function compareDeclaredPod(declared: DeclaredPod, seen: PodsOnNode): Compared {
   const files = seen.manifests.filter(({ pod }) => pod === podName);
   const containers = files[0]?.containers.length ? files[0].containers : manifestPod(declared.manifest).containers;
   const run = runOf(podName, seen, { digest: source.digest, containers }, isOwn ? via : undefined);
+
   const others = files
     .map(({ path }) => path)
     .filter((path) => path !== declared.file?.path && fileDigestsOn(seen, path).applied === undefined)
@@ -116,6 +120,7 @@ function compareDeclaredPod(declared: DeclaredPod, seen: PodsOnNode): Compared {
     : sources.has('file') && sources.has('http')
       ? [problem('two-sources', 'runs twice, from a file and from the URL', applyCommand(seen.node))]
       : [];
+
   const path = source.state === 'by URL' ? undefined : (files[0]?.path ?? declared.file?.path);
   const problems = [...sourceProblem(declared, source, seen.node), ...twice];
   return comparePod({ pod: podName, declared, source, path, run, problems }, seen);
@@ -127,6 +132,7 @@ function sourceByFile(pod: DeclaredPod, seen: ReachedNode): Source {
   const digest = seen.manifests.find(({ path }) => path === active)?.digest;
   if (pod.isStopped && isActive)
     return { state: fileDigestsOn(seen, active).applied === undefined ? 'edited' : 'left', isGiven: true, digest };
+
   const { there, applied } = fileDigestsOn(seen, pod.file?.path ?? active);
   const given = { isGiven: isActive, digest };
   if (there === undefined) {
@@ -142,6 +148,7 @@ function sourceByUrl(pod: DeclaredPod, seen: PodsOnNode): Source {
   const digest = seen.published?.get(seen.node)?.get(pod.podName);
   const isServed = digest !== undefined && polls(seen);
   if (pod.isStopped) return isServed ? { state: 'left', isGiven: true, digest } : { state: 'stopped', isGiven: false };
+
   const file = manifestFile(pod);
   if (fileDigestsOn(seen, file).applied !== undefined)
     return { state: 'older', isGiven: true, digest: seen.manifests.find(({ path }) => path === file)?.digest };
@@ -161,6 +168,7 @@ function sourceProblem({ isStopped }: DeclaredPod, { state }: Source, node: stri
     const change = isStopped ? 'stopped' : 'started';
     return [notApplied(`is ${change} in the cluster file, but that is not applied yet`, node)];
   }
+
   if (state !== 'edited' && state !== 'missing') return [];
   const what = `its file on the node was ${state === 'edited' ? 'changed' : 'removed'} manually`;
   return [problem('edited', what, `${applyCommand(node)} restores it; to keep the change, edit the cluster file`)];
@@ -181,6 +189,7 @@ function compareReached(
   const taken = new Set([...own, ...wanted.values()]);
   const files = seen.manifests.filter(({ path, pod }) => !known.has(path) && !(pod !== undefined && own.has(pod)));
   const removed = notApplied('is no longer in the cluster file, but that is not applied yet', node);
+
   const strays = files.map((file): Compared => {
     const { path, pod, digest, containers } = file;
     if (pod === undefined) {
@@ -190,6 +199,7 @@ function compareReached(
     // of several files with the same pod, the kubelet uses the last one
     if (taken.has(pod) || files.findLast((each) => each.pod === pod) !== file)
       return { pod, problems: [otherFile(path, node)] };
+
     const isOurs = fileDigestsOn(seen, path).applied !== undefined;
     const what = `is not in the cluster file: unmanaged file ${path}`;
     const hint = `remove it on ${node}; to keep the pod, run \`bootstrap pods add\` with its manifest first`;
@@ -197,6 +207,7 @@ function compareReached(
     const problems = [isOurs ? removed : problem('undeclared', what, hint)];
     return comparePod({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen);
   });
+
   for (const { pod } of files) if (pod !== undefined) taken.add(pod);
   const isNew = (pod: string) => !taken.has(pod) && taken.add(pod);
   const stopped = seen.contact.facts.index
@@ -207,15 +218,18 @@ function compareReached(
       const source: Source = { state: 'left', isGiven: false };
       return comparePod({ pod, source, path, run: runOf(pod, seen), problems: [removed] }, seen);
     });
+
   const withoutFile = (seen.runtime?.pods ?? [])
     .filter((pod) => isStatic(pod) && pod.ready)
     .flatMap(({ namespace, name, configSource, annotations }) => {
       const pod = withoutNodeSuffix(podNameOf(namespace, name), node);
       if (pod === undefined || !isNew(pod)) return [];
+
       const digest = digestIn(annotations);
       const run = runOf(pod, seen, { digest, containers: [] });
       if (configSource !== 'http')
         return comparePod({ pod, source: { state: 'missing', isGiven: false }, run, problems: [] }, seen);
+
       const isServed = seen.published?.get(node)?.has(pod) === true && polls(seen);
       const what = 'runs from a URL, but is not in the cluster file';
       const hint = `check staticPodURL of the kubelet on ${node}, and what that server returns`;
@@ -290,6 +304,7 @@ function runProblem({ pod: podName, declared, source, run }: Comparison, seen: P
 function mirrorOf(podName: string, run: PodVerdict, node: string, mirrors: MirrorsSeen): MirrorState {
   if (mirrors.kind === 'none') return { kind: 'none' };
   if (mirrors.kind === 'silent') return { kind: 'unknown' };
+
   const pod = mirrors.pods.get(nameOnNode(podName, node));
   if (!pod) return run.pod?.ready ? { kind: 'missing' } : { kind: 'none' };
   // the kubelet uses its hash of the manifest as the UID of the pod
@@ -317,6 +332,7 @@ function mirrorProblem(
     const what = run.pod ? 'its mirror pod has an older manifest' : 'has a mirror pod, but does not run';
     return problem('stale-mirror', what, `the kubelet updates it within a minute; after that ${journalHint(node)}`);
   }
+
   if (mirror.kind !== 'seen' || mirror.pod.ready || isExplained) return undefined;
   const { waitingReason, waitingMessage, phase } = mirror.pod;
   if (run.state === 'unknown' && phase === 'Pending' && !waitingReason) return undefined;

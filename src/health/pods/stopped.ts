@@ -65,6 +65,7 @@ function findRecreation(before: RunningPod, pod: Pod, events: readonly ApiEvent[
   const newExits = exits.filter(({ finishedAt = '' }) => !(Date.parse(finishedAt) <= before.startedAt));
   const hasOwnCause = [...events, ...newExits].some(({ reason = '' }) => OWN_REASONS.includes(reason));
   if (isTerminating(pod) || status.reason || hasOwnCause || now.images !== before.images) return undefined;
+
   // a failed probe has a different message, and sidecars are also stopped when a pod finishes
   const kills = (spec.containers ?? []).flatMap(({ name }) => [
     `Stopping container ${name}`,
@@ -72,6 +73,7 @@ function findRecreation(before: RunningPod, pod: Pod, events: readonly ApiEvent[
   ]);
   const kill = events.find(({ message = '' }) => kills.includes(message));
   if (kill || isFinished(pod)) return kill?.message;
+
   if (before.address && now.address && now.address !== before.address) return 'it has a new address';
   return events.find(({ reason }) => reason === 'SandboxChanged')?.message;
 }
@@ -91,6 +93,7 @@ export function judgePodStop(
     const kind = STOP_PATTERNS.find(([pattern]) => pattern.test(evidence))?.[1];
     if (kind) return { kind, evidence };
   }
+
   const evidence = pod && findRecreation(before, pod, recent);
   return evidence ? { kind: 'recreated', evidence } : undefined;
 }

@@ -119,6 +119,7 @@ function judgeMirror({ name, digest }: WantedPod, { mirrors, now, crashes }: ByA
   const mirror = mirrors?.get(name);
   const count = crashVerdict(crashes?.get(name) ?? 0);
   if (!mirror) return { ...UNKNOWN, ...count, state: mirrors ? 'absent' : 'unknown' };
+
   const state = mirrorState(mirror, now);
   const isOld = digestIn(mirror.annotations) !== digest;
   return { ...UNKNOWN, ...(state === 'running' && !isOld ? {} : count), state, isOld };
@@ -146,6 +147,7 @@ function judgeRuntime({ name, digest, containers }: WantedPod, by: ByRuntime, ru
     instances.find((each) => digest !== undefined && isNew(each));
   const hasOther = instances.some((each) => each !== pod && hasRunningContainer(each));
   if (!pod) return { ...UNKNOWN, state: 'absent', hasOther };
+
   const names = containers.length ? containers : pod.containers.map((container) => container.name);
   const lacking = lackingOf(pod, names, before?.pods.find(({ uid }) => uid === pod.uid)?.containers ?? []);
   const isYoung = isWithin(CREATION_MS, pod.createdAt, now) === true;
@@ -155,6 +157,7 @@ function judgeRuntime({ name, digest, containers }: WantedPod, by: ByRuntime, ru
     if (lacking.some((each) => each.state !== 'unknown')) return isYoung ? 'starting' : 'waiting';
     return lacking.length || !names.length ? 'unknown' : 'running';
   })();
+
   const started = pod.containers.flatMap((each) => (names.includes(each.name) && each.startedAt) || []).sort();
   const since = state === 'running' ? started.at(-1) : undefined;
   const isOld = !isNew(pod);
@@ -183,6 +186,7 @@ function lackingOf({ containers }: RuntimePod, names: readonly string[], earlier
     return state === 'running' ? [] : [{ name, state, restarts: restartsOf(container) }];
   });
   if (!lacking.some(({ state }) => state === 'missing' || state === 'created')) return lacking;
+
   // they may be waiting for an init container that was restarted and has exited again
   const failing = containers.filter(
     ({ name, state, restarts }) => !names.includes(name) && state === 'exited' && restarts > 0,

@@ -10,9 +10,11 @@ export type WorkloadObject = Deployment & DaemonSet & StatefulSet;
  */
 export function rolloutOf(kind: Workload['kind'], object: WorkloadObject | undefined): CheckResult {
   if (!object) return { kind: 'good' };
+
   const reason = blockedReason(kind, object);
   if (reason !== undefined) return { kind: 'failed', pending: [reason] };
   if (!isObserved(object)) return { kind: 'pending', pending: ['has not been processed by its controller yet'] };
+
   const { wanted, updated, available, all } = countPods(kind, object);
   if (updated < wanted) return { kind: 'pending', pending: [`has ${updated} of ${wanted} new pods`] };
   if (all > updated) return { kind: 'pending', pending: [`still has ${all - updated} old pods`] };
@@ -29,6 +31,7 @@ function countPods(kind: Workload['kind'], { spec, status = {} }: WorkloadObject
     const { desiredNumberScheduled = 0, updatedNumberScheduled: updated = 0, numberAvailable = 0 } = status;
     return { wanted: desiredNumberScheduled, updated, available: numberAvailable, all: updated };
   }
+
   const wanted = spec?.replicas ?? 1;
   const { updatedReplicas: updated = 0, availableReplicas = 0, readyReplicas = 0, replicas = 0 } = status;
   if (kind === 'Deployment') return { wanted, updated, available: availableReplicas, all: replicas };

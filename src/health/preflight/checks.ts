@@ -77,6 +77,7 @@ function machinesOf(cluster: Cluster, looks: readonly MachineReport[]): readonly
 export function preflightFindings(cluster: Cluster, looks: readonly MachineReport[]): readonly PreflightFinding[] {
   const machines = machinesOf(cluster, looks);
   const opening = new Set(machines.filter(opensFirewalld).flatMap(({ node }) => node.addresses));
+
   const found: PreflightFinding[] = [];
   for (const machine of machines) {
     const say: ReportWithSeverity = (severity, what, hint, fix) =>
@@ -85,6 +86,7 @@ export function preflightFindings(cluster: Cluster, looks: readonly MachineRepor
     const warn: Report = (...finding) => say('warning', ...finding);
     for (const check of CHECKS) check({ ...machine, opening, say, error, warn });
   }
+
   found.push(...findDuplicates(looks, 'machine-id'), ...findDuplicates(looks, 'mac'));
   return found.toSorted((a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'));
 }
@@ -101,6 +103,7 @@ export function upgradeProblems(cluster: Cluster, looks: readonly MachineReport[
     const say: ReportWithSeverity = (severity, what, hint) => {
       if (severity === 'error') failing.push({ ...about, what, hint });
     };
+
     checkCgroupVersion({ ...machine, say });
     if (!cluster.packages) checkKubeletVersion({ ...machine, say });
     const runtime = unsupportedRuntime(machine);
@@ -159,6 +162,7 @@ export function unavailableImages(
 ): readonly PreflightFinding[] {
   const images = missing.filter((image) => !bundle?.has(image, architecture) && unreachable.has(registryOf(image)));
   if (!images.length) return [];
+
   const what = `it cannot connect to ${listed([...new Set(images.map(registryOf))])}, and lacks ${images.join(', ')}`;
   const hint = `copy the images for ${architecture} with a bundle, or to your own registry: docs/guides/offline.md`;
   return [{ node, severity: 'error', what, hint, fix: undefined }];

@@ -40,6 +40,7 @@ export async function inspectAll(
       return [];
     }
   };
+
   const seen = await mapConcurrent(machines, inspect, MACHINES_AT_ONCE);
   const names = machines.map(({ node }) => node.name);
   return { failed: inOrderOf(names, failed, ({ node }) => node), reports: seen.flat() };

@@ -33,10 +33,12 @@ const DEFAULT_LEASE_SECONDS = 40;
 /** Pure. */
 export function judgeKubelet({ lease, earlierRenewal, clock, maxAgeMs = Infinity }: HeartbeatFacts): KubeletVerdict {
   if (!lease.isKnown) return { kind: 'unknown', reason: lease.error.message };
+
   const { renewTime, leaseDurationSeconds = DEFAULT_LEASE_SECONDS } = lease.value?.spec ?? {};
   if (!renewTime) return { kind: 'no-lease' };
   if (earlierRenewal !== undefined && renewTime !== earlierRenewal) return { kind: 'reporting' };
   if (clock === undefined) return { kind: 'awaited' };
+
   const ageMs = clock - Date.parse(renewTime);
   if (ageMs > leaseDurationSeconds * 1000) return { kind: 'silent', ageMs };
   if (ageMs > maxAgeMs) return { kind: 'awaited' };

@@ -34,6 +34,7 @@ export function judgeNode(evidence: NodeHealthFacts): CheckResult<FailedCheck> {
     return checkResult([{ code: 'starting', text: 'the machine has not restarted yet' }]);
   if (failures.length && isCrashLoop) return { kind: 'failed', pending: failures };
   if (isBlamed('kubelet', failures)) return checkResult(failures);
+
   const pending = [...checkHeartbeat(heartbeat), ...failures];
   if (pending.length) return checkResult(pending);
   return checkResult([...checkMinimumUptime(stability), ...checkNodeReadySinceBoot(registration)]);
@@ -48,6 +49,7 @@ function checkHeartbeat(heartbeat: KubeletVerdict | undefined): readonly FailedC
 
 function checkMinimumUptime(stability: ComponentUptime | undefined): readonly FailedCheck[] {
   if (!stability || stability.ms >= stability.requiredMs) return [];
+
   const seconds = Math.ceil(stability.requiredMs / 1000);
   return stability.components.flatMap((component) => {
     const state = component === 'kubelet' ? 'is healthy' : 'runs';
@@ -59,6 +61,7 @@ function checkNodeReadySinceBoot(registration: NodeHealthFacts['registration']):
   if (!registration) return [];
   const { object, bootId } = registration;
   if (!object.isKnown) return [{ code: 'unchecked', text: object.error.message, timedOut: object.error.timedOut }];
+
   // after a quick reboot, the Node is still ready from before
   const isCurrent = (object.value?.status?.nodeInfo?.bootID ?? '') === bootId;
   if (isCurrent && isReady(object.value)) return [];

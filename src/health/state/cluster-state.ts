@@ -63,6 +63,7 @@ export async function readLeaseHolderClock(
   const holder = lease?.spec?.holderIdentity?.replace(/_.*/, '').toLowerCase();
   // a leader that exits removes its name
   const named = !holder && nodes.length === 1 ? nodes : nodes.filter(({ nodeName }) => nodeName === holder);
+
   const machines = await Promise.all((named.length ? named : nodes).map((node) => state.readMachine(node)));
   const machine = machines
     .flatMap((each) => (each.isKnown ? [each.value] : []))
@@ -83,6 +84,7 @@ export function createClusterState(
   const memory = createReadCache();
   const failures = new Map<string, string>();
   const shareApi = (api: ApiClient) => cacheApiReads(api, memory, failures);
+
   const shareClient = (client: NodeClient): NodeClient => ({
     ...client,
     api: async () => shareApi(await client.api()),
@@ -103,6 +105,7 @@ export function createClusterState(
     nodeClients: new Map([...sources.nodeClients].map(([name, client]) => [name, shareClient(client)])),
     apiThroughWorker: async () => shareApi(await sources.apiThroughWorker()),
   };
+
   let apiErrors: readonly string[] = [];
   return {
     nodeClients: shared.nodeClients,
@@ -140,14 +143,17 @@ function createReadCache(): ReadCache {
       const key = JSON.stringify(parts);
       const earlier = results?.get(key);
       if (earlier) return earlier as Promise<T>;
+
       const pending = read();
       results?.set(key, pending);
       if (!(await pending.then(isResult, () => false))) results?.delete(key);
       return pending;
     },
+
     forget(part) {
       for (const key of results?.keys() ?? []) if (key.includes(JSON.stringify(part))) results?.delete(key);
     },
+
     end() {
       results = undefined;
     },
@@ -174,18 +180,22 @@ function cacheApiReads(api: ApiClient, memory: ReadCache, failures: Map<string, 
       throw error;
     }
   };
+
   // an error status comes from a user's webhook or policy, which must not block a change
   const reviewAccess: ApiClient['request'] = (method, path, options) =>
     api.request(method, path, options).catch((error: unknown) => {
       if (error instanceof ProbeError) failures.set(path, error.message);
       throw error;
     });
+
   const request: ApiClient['request'] = (method, path, options = {}) => {
     if (path.endsWith('/subjectaccessreviews')) return reviewAccess(method, path, options);
+
     const { query = {}, metadataOnly = false, lines, fresh, readAgain } = options;
     // taking the lock of the API objects is a write too, and its previous holder may have changed objects
     if (method !== 'GET' && !query['dryRun']) memory.forget(api.what);
     if (method !== 'GET' || lines || fresh) return api.request(method, path, options);
+
     const send = path.startsWith('/api') && !KUBELET_PROXY_PATTERN.test(path) ? readAndRecord : api.request;
     if (readAgain) return send(method, path, options);
     return memory.read([api.what, path, query, metadataOnly], () => send(method, path, options), isCacheableResponse);

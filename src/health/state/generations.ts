@@ -103,6 +103,7 @@ export async function annotateRecord(api: ObjectApi, name: string, value: string
     contentType: 'application/apply-patch+yaml',
     query: { fieldManager: `bootstrap-${name}` },
   };
+
   const answer = await requestWithRetry(api, 'PATCH', GENERATIONS_PATH, request, retry);
   if (!isSuccess(answer)) throw apiFailure(api.what, `PATCH ${GENERATIONS_PATH}`, answer);
   return bodyOf<ConfigMap>(answer);
@@ -156,6 +157,7 @@ export function findOutdatedDirectory(
   const unrelated = seen.filter(({ comparison: { kind } }) => kind === 'unrelated');
   const [first] = unrelated;
   if (first) return { kind: 'unrelated', who: namesOf(unrelated), last: first.generations.at(-1) };
+
   const behind = seen.flatMap(({ name, comparison: each }) => (each.kind === 'behind' ? [{ name, by: each.by }] : []));
   const [most] = [...behind].sort((a, b) => b.by.length - a.by.length);
   return most && { kind: 'behind', who: namesOf(behind), by: most.by };
@@ -199,6 +201,7 @@ export function outdatedDirectoryLines(outdated: OutdatedDirectory): readonly st
       `this cluster directory is out of date: ${who} ${isOne ? 'has' : 'have'} newer records`,
       ...outdated.by.map(generationText),
     ];
+
   const { last } = outdated;
   if (!last) return [`this cluster directory does not belong to ${who}: it has none of the CAs there`];
   return [
@@ -257,6 +260,7 @@ function trustIn(contentOf: (path: string) => Buffer | undefined): Trust {
       throw error;
     }
   };
+
   return new Set([
     ...BUNDLES.flatMap(([name, path]) => read(path, (text) => authoritiesIn(text, name))),
     ...read(TOKEN_KEYS, tokenKeysIn),

@@ -136,6 +136,7 @@ export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): P
     ? requireFact(await parts.state.readMachine(node))
     : await readMachineFacts(node, parts.paths);
   const { facts } = machine;
+
   const paths = [...new Set(parts.contents?.(facts))];
   const { nodeClient } = parts.processes ?? {};
   // one after the other: each further script that runs in parallel needs a new root shell
@@ -150,6 +151,7 @@ export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): P
     readFiles(),
     parts.processes && ofMachine ? checkProcesses(node, facts, parts.processes, ofMachine) : undefined,
   ]);
+
   const manifests = [...contents]
     .filter(([path]) => path.startsWith(`${MANIFESTS}/`))
     .map(([path, content]): ManifestSeen => {
@@ -272,6 +274,7 @@ async function checkProcesses(
     api && toFact(readLease(api, name)),
     ofMachine.then((found) => (isNode ? found : NOTHING_SEEN)),
   ]);
+
   const health: NodeState['health'] = { kubelet, ...Object.fromEntries(ofPods.filter(([, each]) => each)) };
   const components: readonly NodeComponent[] = nodeClient ? ['kubelet', ...POD_COMPONENTS] : ['kubelet'];
   // the kubelet cannot report the state of etcd while its API server is down
@@ -279,11 +282,13 @@ async function checkProcesses(
     !health[component === 'etcd' ? 'kube-apiserver' : component]?.ok ||
     (component !== 'kubelet' && !pods?.get(component)?.ready);
   const unhealthy = components.filter(isUnhealthy);
+
   const object = registration?.isKnown ? (registration.value ?? ('missing' as const)) : undefined;
   const heartbeat = lease && judgeKubelet({ lease, clock: facts.clock });
   const hasExited = keepsExiting(facts.kubeletProcess);
   const logged = new Set([...unhealthy, ...(hasExited || heartbeat?.kind === 'silent' ? ['kubelet'] : [])]);
   const logs = await Promise.all([...(isNode ? logged : [])].map((each) => readLog(node, each, hasExited)));
+
   const kubeletVersion = (object !== 'missing' && object?.status?.nodeInfo?.kubeletVersion) || undefined;
   const state = {
     health,
@@ -320,12 +325,14 @@ async function explainUnhealthyPods(
     (each) => isBalancer(each.pod) && !['running', 'unknown'].includes(judgePod(each, { runtime }).state),
   );
   const pods = [...all.filter(({ pod }) => unhealthy.some((component) => component === pod)), ...balancers];
+
   const isSuspect = machine.size > 0 && (unhealthy.length + balancers.length > 0 || runtime.problem !== undefined);
   const [found, more, diagnosis] = await Promise.all([
     podStartErrors(agent, pods, runtime).catch(() => new Map<string, string>()),
     Promise.all(balancers.map(({ pod }) => readLog(node, pod))),
     isSuspect ? node.recheck('diagnose', questions).catch(() => []) : [],
   ]);
+
   const silent = new Set(pods.flatMap((each) => (hasOwnLog(judgePod(each, { runtime })) ? [] : [each.pod])));
   const errors = pods.map((each) => [each.pod, found.get(each.name) ?? ''] as const).filter(([, why]) => why);
   return {
@@ -342,6 +349,7 @@ async function readComponentPods(api: ApiClient, fileSet: NodeFiles): Promise<No
   });
   const names = wanted.map(({ name }) => name);
   const found = await mirrorPods(api, names, { node: fileSet.node, pods: wanted }).catch(() => undefined);
+
   const pods = wanted.flatMap(({ component, name }) => {
     const pod = found?.get(name);
     return pod ? [[component, pod] as const] : [];

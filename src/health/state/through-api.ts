@@ -39,6 +39,7 @@ export async function lookThroughApi(api: Pick<ApiClient, 'list'>, options: Call
       query: { labelSelector: 'tier=control-plane', limit: 100 },
     }),
   ]);
+
   const byName = <T extends ApiObject>(objects: readonly T[]) =>
     new Map(objects.map((object) => [nameOf(object), object]));
   return { nodes: byName(nodes), pods: byName(pods) };
@@ -59,6 +60,7 @@ export const hasStoppedReporting = (node: Node): boolean => conditionOf(node, 'R
 function kubeletThroughApi({ nodes }: ApiView, node: string): Health {
   const object = nodes.get(node.toLowerCase());
   if (!object) return notOk('the API has no Node with this name');
+
   const ready = conditionOf(object, 'Ready');
   if (hasStoppedReporting(object))
     return notOk(`it has not reported to the API since ${ready?.lastHeartbeatTime || 'an unknown time'}`);
@@ -77,6 +79,7 @@ export function nodeThroughApi(view: ApiView, fileSet: NodeFiles): NodeState {
   });
   const pods = new Map(mirrors);
   const apiServer = pods.get('kube-apiserver');
+
   return {
     ...NOTHING_SEEN,
     node,
@@ -107,12 +110,14 @@ function manifestsThroughApi({ pods }: ApiView, { node, files }: NodeFiles): Rea
     const manifest = file.effect.kind === 'manifest' ? readManifest(file.content) : undefined;
     return manifest ? [{ file, manifest, name: nameOnNode(podNameIn(manifest) ?? file.path, node) }] : [];
   });
+
   const found = wanted.flatMap(({ file, manifest, name }): readonly (readonly [string, Buffer])[] => {
     const pod = pods.get(name);
     if (!pod) return [];
     const seen = reduceToShape(manifest, toManifest(pod)) as JsonMap;
     return [[file.path, sameJson(seen, manifest) ? file.content : Buffer.from(emitYaml(seen))]];
   });
+
   const known = new Set(wanted.map(({ name }) => name));
   // pods that bootstrap installed, but that are no longer in the cluster file
   const others = [...pods].flatMap(([name, pod]): readonly (readonly [string, Buffer])[] => {

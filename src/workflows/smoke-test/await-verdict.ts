@@ -48,6 +48,7 @@ export async function awaitVerdicts(judge: VerdictOptions, read: () => Promise<r
   const judged = await pollChecksUntilVerdict(judge, read);
   const suspects = judged.filter(({ verdict, peers }) => verdict === 'roll-back' && peers?.length);
   if (!suspects.length || !judge.readFailedPeers) return judged;
+
   const failedPeers = await judge.readFailedPeers();
   const block = (check: CheckOutcome) => markBlockedIfAllPeersFailed(check, failedPeers);
   if (suspects.some((check) => block(check).state !== 'blocked')) return judged;
@@ -61,20 +62,24 @@ async function pollChecksUntilVerdict(
   /** By check: since when it has been in each state. */
   const clocks = new Map<string, Map<string, number>>();
   let judged: readonly CheckWithVerdict[] = [];
+
   const judge = (check: CheckOutcome): CheckWithVerdict => {
     const { key, state, waitsFor } = check;
     // once is not enough: a container runs for a moment between two crashes
     if (state === 'passed' && judged.some((last) => last.key === key && last.state === 'passed')) clocks.delete(key);
+
     const now = performance.now();
     const clock = getOrCreate(clocks, key, () => new Map<string, number>());
     const since = getOrCreate(clock, `${state} ${waitsFor}`, () => now);
     const hasLasted = now - since >= (check.seconds ?? limitFor(check)) * 1000;
     return { ...check, verdict: judgeCheck({ ...describe(check), state, hasLasted }) };
   };
+
   let reportedAt = performance.now();
   const look = async () => {
     judged = (await read()).map(judge);
     if (judged.some(({ verdict }) => verdict === 'roll-back')) return checkResult([]);
+
     const pending = describeChecks(judged.filter(({ verdict }) => verdict === 'wait'));
     if (pending.length && performance.now() - reportedAt > PROGRESS_INTERVAL_MS) {
       reportedAt = performance.now();

@@ -99,6 +99,7 @@ function buildBaselineVerdictOptions(run: Run, problems: readonly Problem[], sec
     workedBefore: shouldRetryCheck(check),
     ...{ isOnChangedNode: false, isPostponed: false, mustPass: false },
   });
+
   const limitFor = ({ isUnread, state, hasOldPolicy }: CheckOutcome) => {
     if (hasOldPolicy) return Math.min(seconds, POLICY_GRACE_SECONDS);
     return isUnread && state === 'failed' ? readSeconds : seconds;
@@ -117,12 +118,14 @@ async function runBaselineChecks(
     for (const node of nodes)
       if (canBeCanary(await getOrCreate(tests, node, () => runSmokeTest(tester, judge, node)), earlier)) return;
   };
+
   const others = changing.filter((node) => !candidates.some(([first]) => first === node));
   const [endpoint, withoutPod] = await Promise.all([
     awaitVerdicts(judge, () => testEndpoint(tester)),
     runChecksWithoutPod(tester, judge, others),
     ...candidates.map(findCanary),
   ]);
+
   const checks = [...endpoint, ...withoutPod, ...(await Promise.all(tests.values())).flat()];
   // a later candidate has run some steps twice
   return { nodes: [...tests.keys()], checks: [...new Map(checks.map((check) => [check.key, check])).values()] };
@@ -144,9 +147,11 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
   const { space, loaded, rendered, connections, change, postponed, unconfirmed, untouched, hasUnknown } = request;
   const ready = await readyApi(connections, READ_RETRY_TIMEOUT_SECONDS);
   const api = { ...ready, ...retryingApi(ready, retryFor(READ_RETRY_TIMEOUT_SECONDS, run.signal)) };
+
   const [found, program] = await Promise.all([readTestRecord(api), chooseTestImage(api, loaded.cluster)]);
   // the record tells the next run to look for objects
   await (found ? deleteTestObjects(api) : writeTestRecord(api, EMPTY_TEST_RECORD)).catch(ignoreProbeError);
+
   const { earlier, elsewhere } = splitRecordByReachability(found ?? EMPTY_TEST_RECORD, request);
   const firstSights = new Map(Object.entries(earlier.firstSights ?? {}));
   const tester: SmokeTestContext = {
@@ -161,6 +166,7 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
     requiredPeers: new Set(),
     existingToken: {},
   };
+
   const seconds = Math.min(FAILURE_GRACE_SECONDS, request.readySeconds);
   const candidates = [...request.candidates, ...earlier.nodes.map((node) => [node])];
   const changing = [
@@ -170,6 +176,7 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
   const { nodes, checks } = await runBaselineChecks(tester, baselineJudge, { candidates, changing }, earlier);
   // it may come from a revision that is about to be undone
   if (unconfirmed.length) tester.existingToken.issued = undefined;
+
   const broken = [...listBaselineFailureKeys(request.problems), ...(hasUnknown ? [FAILED_READS_CHECK_KEY] : [])];
   const now = { change, nodes, broken, firstSights: Object.fromEntries(firstSights) };
   const components = findFailuresSinceUnfinishedRun(earlier, request.problems);
@@ -178,6 +185,7 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
     ...components,
   ]);
   await writeTestRecord(api, mergeTestRecords(baseline, elsewhere)).catch(ignoreProbeError);
+
   const changed = {
     nodes: new Set<string>(),
     thresholds: new Set<string>(),
@@ -201,6 +209,7 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
     settling: new Map(),
     reported: new Set(),
   };
+
   const unrecorded = checks.filter(({ key }) => !baseline.failures.some((each) => each.key === key));
   reportUntested(test, unrecorded);
   return test;
@@ -236,7 +245,9 @@ export async function endTestSession(
     return { key: each.key, text: describeCheck(each), change };
   };
   const failures = [...new Map(remaining.map((each) => [each.key, toFailure(each)])).values()];
+
   for (const name of undeleted) await cleanUpTestObjects(test, name);
+
   const nodes = [...new Set(failures.flatMap(({ key }) => parseNodeFromStepKey(key) ?? []))];
   try {
     const record = mergeTestRecords({ ...EMPTY_TEST_RECORD, nodes, failures }, test.elsewhere);
@@ -251,6 +262,7 @@ export async function endTestSession(
 export async function discardTestRecord(run: Run, api: ApiClient): Promise<void> {
   const record = await readTestRecord(api).catch(unlessRejected);
   if (!record) return;
+
   await deleteTestObjects(api).catch(unlessRejected);
   await writeTestRecord(api, undefined);
   for (const text of new Set(record.failures.map((each) => each.text))) run.warn(`this failure is accepted: ${text}`);
@@ -263,6 +275,7 @@ export async function discardTestRecord(run: Run, api: ApiClient): Promise<void>
 export async function rejectStillFailingChange(test: TestSession, hint: string, options: ResumeOptions): Promise<void> {
   const own = listBlockingFailures(test, options);
   if (!own.length) return;
+
   await endTestSession(test, test.baseline.failures);
   const lines = [
     'this change has not passed its test, so no further node gets it:',

@@ -100,6 +100,7 @@ function hasWorkedBefore({ passed, broken }: TestRecord, { key, step, component 
 
 function buildVerdictOptions(test: TestSession, moment: RolloutStage): VerdictOptions {
   const { run, seconds, baseline, postponed, changed } = test;
+
   const describe: VerdictOptions['describe'] = (check) => {
     const { key, step, node, component, isUnread = false } = check;
     const workedBefore = hasWorkedBefore(baseline, check);
@@ -115,8 +116,10 @@ function buildVerdictOptions(test: TestSession, moment: RolloutStage): VerdictOp
       mustPass: moment === 'end' && (isRecorded || mayHideFailure),
     };
   };
+
   const limitFor: VerdictOptions['limitFor'] = ({ step, waitsFor = step, isCrashing }) =>
     changed.hasApiServer && !isCrashing && WATCH_DEPENDENT_STEPS.includes(waitsFor) ? WATCH_RECONNECT_SECONDS : seconds;
+
   const readFailedPeers = async () => {
     // a new kube-proxy, flannel or CoreDNS may have reached any node
     const problems = changed.hasNetwork ? [] : await findClusterProblems(test, 'thorough').catch(unlessRejected);
@@ -138,6 +141,7 @@ const buildFailedRead = (text: string): CheckOutcome => ({
 export function reportUntested({ run, reported }: TestSession, checks: readonly CheckWithVerdict[]): void {
   const untested = checks.filter(({ verdict, key }) => verdict === 'not-tested' && !reported.has(key));
   for (const { key } of untested) reported.add(key);
+
   for (const [text, same] of groupByKey(untested.map((check) => [check.text, check]))) {
     const titles = [...new Set(same.flatMap(({ step }) => (step ? STEP_TITLES[step] : [])))];
     const nodes = [...new Set(same.flatMap(({ key }) => parseNodeFromStepKey(key) ?? []))];
@@ -198,10 +202,12 @@ async function testCanary(
   const isLost = hasNoPod && test.baseline.passed.includes(`${node} start`);
   const substitute = isLost && findSubstitute(test.candidates, test.baseline.nodes, node);
   if (!substitute) return checks;
+
   test.baseline = { ...test.baseline, nodes: [...test.baseline.nodes, substitute] };
   test.run.note(`takes the place of ${node} in the smoke test`, substitute);
   if (isInChangeScope(test.changed, substitute))
     return [...checks, ...(await testChangedSubstitute(test, judge, substitute))];
+
   const before = await runSmokeTest(test, test.baselineJudge, substitute);
   const passed = before.filter(({ state }) => state === 'passed').map(({ key }) => key);
   test.baseline = { ...test.baseline, passed: [...test.baseline.passed, ...passed] };
@@ -233,6 +239,7 @@ async function readNodeProblems(test: TestSession, { machine, restarted }: NodeC
   );
   // the steps of the smoke test fail without it
   if (!api) return [];
+
   const input = { ...connections, state, cluster: loaded.cluster, api };
   const found = await Promise.all([
     checkKubeletWork(input, machine),
@@ -257,6 +264,7 @@ export async function recordRunningPods(
     if (pods.isKnown) runningPods.set(node, pods.value);
     return checkResult(pods.isKnown ? [] : [pods.error.message]);
   };
+
   // only one retry: the result of the quorum gates must still be current at the restart
   const [error] = await waitFor(look, { seconds: 1, signal: run.signal });
   if (error) run.warn(`not checked: whether the pods on ${node} keep running: ${error}`);
@@ -295,6 +303,7 @@ export async function testEarlierNodes(test: TestSession, next: string): Promise
   );
   for (const [node, settledAt] of test.settling) if (settledAt <= performance.now()) test.settling.delete(node);
   if (!nodes.length) return [];
+
   const read = async (state: ClusterState) => {
     const api = valueIfKnown(await state.readyApi(0));
     const machines = nodes.flatMap((name) => findMachine(connections, name) ?? []);
@@ -324,10 +333,12 @@ export async function testNode(
   const isCanary = test.baseline.nodes.includes(machine.name);
   const { run, changed } = test;
   const isControlPlane = machine.node.role !== 'worker';
+
   changed.nodes.add(machine.nodeName);
   if (hasNewThresholds) changed.thresholds.add(machine.nodeName);
   changed.hasControlPlane ||= isControlPlane;
   changed.hasApiServer ||= restarted.includes('kube-apiserver');
+
   const judge = buildVerdictOptions(test, moment);
   const began = performance.now();
   const checkComponents = () =>
@@ -344,11 +355,13 @@ export async function testNode(
     await pause(Math.max(0, began + NODE_PRESSURE_DELAY_MS - performance.now()), run.signal);
     return checkComponents();
   };
+
   const parts = [checkComponents];
   if (isControlPlane) parts.push(() => awaitVerdicts(judge, () => testEndpoint(test)));
   if (isCanary) parts.push(() => testCanary(test, judge, machine.name));
   else if (restarted.includes('kube-apiserver')) parts.push(() => runApiServerChecks(test, judge, machine));
   if (isCanary) parts.push(hasNewThresholds ? watchPressure : checkPods);
+
   const failures = await runTestsUntilRegression(test, parts);
   endPodComparison(test, machine.name);
   if (!failures.length) test.settling.set(machine.name, began + (hasNewThresholds ? NODE_PRESSURE_DELAY_MS : 0));
@@ -390,6 +403,7 @@ function runAllTests(test: TestSession, judge: VerdictOptions, nodes: readonly s
         awaited.some((key) => isCheckKeyForAnyNode(key, [node])),
     );
     const hidden = unreachable.map((each) => buildFailedRead(withSubject(each)));
+
     const old = problems
       .filter(({ key, node }) => awaited.includes(key) && !unreachable.some((each) => each.node === node))
       .map((each) => ({ ...convertProblemToCheck(each), seconds: undefined }));
@@ -401,6 +415,7 @@ function runAllTests(test: TestSession, judge: VerdictOptions, nodes: readonly s
       ...stopped,
     ];
   };
+
   return runTestsUntilRegression(test, [
     () => awaitVerdicts(judge, () => testEndpoint(test)),
     () => testNodesInParallel(test, judge, nodes),
@@ -437,10 +452,12 @@ export function failIfTestUnfinished(failures: Failures): void {
 export async function retestAfterRollback(test: TestSession, failures: Failures): Promise<Failures> {
   // no rollback brings these pods back
   for (const { node = '' } of failures) test.runningPods.delete(node);
+
   const keys = failures.map(({ key }) => key);
   const ofComponents = failures.filter(({ step }) => !step);
   // a failed read would look as if their problems were gone
   if (ofComponents.length) keys.push(FAILED_READS_CHECK_KEY);
+
   const describe: VerdictOptions['describe'] = ({ key }) => ({
     mustPass: keys.includes(key),
     isPostponed: !keys.includes(key),
@@ -448,6 +465,7 @@ export async function retestAfterRollback(test: TestSession, failures: Failures)
   });
   const nodes = new Set(keys.flatMap((key) => parseNodeFromStepKey(key) ?? []));
   const remaining = await runAllTests(test, { ...buildVerdictOptions(test, 'end'), describe }, [...nodes], keys);
+
   if (!remaining.some(({ key }) => key === FAILED_READS_CHECK_KEY)) return remaining;
   return [...remaining, ...ofComponents.map((check) => ({ ...check, ...delayedOutcome(check.text) }))];
 }
@@ -456,10 +474,12 @@ export async function retestAfterRollback(test: TestSession, failures: Failures)
 export async function explainFailures(test: TestSession, failures: Failures): Promise<readonly string[]> {
   const { connections, baseline } = test;
   if (!failures.some(({ step }) => step)) return describeChecks(failures);
+
   const problems = (await findClusterProblems(test, 'thorough').catch(unlessRejected)) ?? [];
   const causes = problems.filter(
     ({ causedBy, severity, key }) => !causedBy && severity === 'error' && !baseline.broken.includes(key),
   );
+
   const exits = [...new Set(failures.flatMap(({ component }) => component ?? []))].map(async (component) => {
     const logs = connections.controlPlane.map(({ agent }) => agent.logs(component, 5, 'fatal').catch(() => ''));
     const error = (await Promise.all(logs)).map(fatalMessage).find(Boolean);

@@ -70,10 +70,12 @@ export function mergeBaselineWithEarlierRun(
   // a resumed change is compared with the cluster before its first attempt, and so is a node whose revision is undone
   const usesEarlierBaseline = (key: string) =>
     isResumed ? !isUntouched(key) : earlier.change !== '' && isCheckKeyForAnyNode(key, unconfirmed);
+
   const passedEarlier = earlier.passed.filter((key) => !isUntouched(key));
   const passed = checks.filter(({ state }) => state === 'passed').map(({ key }) => key);
   const stillFails = ({ key }: RecordedFailure) =>
     checks.some((check) => check.key === key) ? !passed.includes(key) : hasUnknown || now.broken.includes(key);
+
   // a run was killed before it could notice these
   const unnoticed = checks
     .filter(({ state, isUnread }) => state === 'failed' || isUnread)
@@ -84,6 +86,7 @@ export function mergeBaselineWithEarlierRun(
     ...earlier.failures.filter(stillFails),
     ...unnoticed.map((check) => ({ key: check.key, text: describeCheck(check), change: blameChange(check) })),
   ];
+
   const undone = unnoticed.filter(({ node, step }) => step && node !== undefined && unconfirmed.includes(node));
   const passedBefore = isResumed ? passedEarlier : undone.map(({ key }) => key);
   const broken = now.broken.filter((key) => !usesEarlierBaseline(key) || earlier.broken.includes(key));

@@ -28,6 +28,7 @@ export async function readRunningPods(
   const pods = (await listPodsOn(api, node, signal))
     .filter((pod) => isServing(pod) && !isMirrorPod(pod))
     .map(summarizePod);
+
   const object = kinds.includes('evicted') ? await readNode(api, node, { signal }) : undefined;
   const isEvicting = object?.status?.conditions?.some(
     ({ type, status }) => type?.endsWith('Pressure') && status === 'True',
@@ -57,12 +58,14 @@ export async function findStoppedPods(
   signal: AbortSignal,
 ): Promise<readonly CheckOutcome[]> {
   if (!pods.length) return [];
+
   const now = new Map((await listPodsOn(api, node, signal)).map((pod) => [uidOf(pod), pod]));
   const judge = async (before: RunningPod) => {
     const { uid, namespace, name, containerIds } = before;
     const pod = now.get(uid);
     const looksSame = pod && isServing(pod) && summarizePod(pod).containerIds === containerIds;
     const isSample = kinds.includes('recreated') && pods.indexOf(before) < SAMPLE_SIZE;
+
     let stop = judgePodStop(before, pod, []);
     if (!stop && (!looksSame || isSample)) {
       const query = { fieldSelector: `involvedObject.uid=${uid}` };
@@ -70,9 +73,11 @@ export async function findStoppedPods(
     }
     return stop && kinds.includes(stop.kind) ? [{ ...stop, name: `${namespace}/${name}` }] : [];
   };
+
   const stopped = (await mapConcurrent(pods, judge)).flat();
   const [first] = stopped;
   if (!first) return [];
+
   const names = listed(
     stopped.map(({ name }) => name),
     10,

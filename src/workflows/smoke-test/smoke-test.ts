@@ -80,6 +80,7 @@ async function buildWorkloadTestInput(
   const otherApis = await Promise.all(others.map((client) => client.api().catch(unlessRejected)));
   const api = await openNodeApiClient(state, machine.name);
   const own = nodeClients.get(machine.name)?.endpoints().apiServer;
+
   return {
     ...{ cluster: loaded.cluster, machine, name, api, signal },
     program,
@@ -144,6 +145,7 @@ async function readStage(
   const stop = (outcome: TestOutcome) =>
     convertResultsToChecks(node, buildResultsStuckAtStep(steps, steps[0] as Step, outcome));
   if (typeof machine === 'string') return stop(blockedOutcome(machine));
+
   try {
     return convertResultsToChecks(node, await test(await buildWorkloadTestInput(tester, machine, name, state), tester));
   } catch (error) {
@@ -177,6 +179,7 @@ export function runChecksWithoutPod(
     if (checks.every((check) => check.state === 'passed' || check.state === 'blocked')) settled.set(node, checks);
     return checks;
   };
+
   return awaitVerdicts(judge, async () => {
     const state = newClusterState(connections);
     const read = async (node: string) => settled.get(node) ?? checkNode(node, state);
@@ -205,6 +208,7 @@ async function readMachineWithInstalledFiles(
 ): Promise<ManagedNode | string> {
   const machine = findMachine(connections, node);
   if (!machine) return 'this run is not connected to the node';
+
   let result: ManagedNode | string = '';
   const look = async () => {
     result = await connections.observer.asFound(machine).catch((error: unknown) => errorTextOn(node, error));
@@ -227,6 +231,7 @@ export async function runSmokeTest(
   const machine = await readMachineWithInstalledFiles(tester, node);
   const program = await chooseTestImageAgain(tester);
   const admission = tester.connections.nodeClients.has(node) ? API_SERVER_STAGE : ADMISSION_STAGE;
+
   const checks: CheckWithVerdict[] = [];
   try {
     // the last stage connects from the pod of the one before
@@ -238,6 +243,7 @@ export async function runSmokeTest(
   } finally {
     await cleanUpTestObjects(tester, name);
   }
+
   const afterwards = checks.some(isFailure) && (await readMachineWithInstalledFiles(tester, node));
   if (typeof afterwards !== 'string') return checks;
   // the machine has failed, which no setting explains
@@ -262,11 +268,13 @@ export async function testEndpoint({
 }: ClusterUnderTest): Promise<readonly CheckOutcome[]> {
   const { endpoint } = loaded.cluster;
   if (!endpoint || !connections.nodeClients.size) return [];
+
   const nodes = [...connections.nodeClients].map(([name, client]) => ({
     name,
     forward: (address: string, port: number) => client.reach({ address, port }),
   }));
   const here = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
+
   const check = { key: 'endpoint', step: 'endpoint', node: undefined } as const;
   let error = '';
   for (const machines of [nodes.slice(0, 1), [...nodes.slice(1), here]]) {

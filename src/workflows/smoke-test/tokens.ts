@@ -32,8 +32,10 @@ export async function testTokenVolume({ api, signal }: AdmissionInput): Promise<
   const answer = await api.request('POST', PATHS.pods.in(NAMESPACE), request);
   // other steps judge a rejection
   if (!isSuccess(answer)) return blockedOutcome(judgeAdmissionRejection(messageOf(answer)).text);
+
   const sources = bodyOf<Pod>(answer)?.spec?.volumes?.flatMap(({ projected }) => projected?.sources ?? []);
   if (sources?.some(({ serviceAccountToken }) => serviceAccountToken)) return PASSED;
+
   const text = `${api.what} admits pods without a token; check its admission plugin ServiceAccount`;
   return { ...failedOutcome(text), seconds: ANSWER_GRACE_SECONDS };
 }
@@ -60,6 +62,7 @@ export async function testExistingToken(
     if (error instanceof ProbeError || !(error instanceof BootstrapError)) throw error;
     return blockedOutcome(error.message);
   }
+
   const text = `${api.what} rejects them; its flags api-audiences and service-account-issuer must keep their previous values. \`bootstrap apply --retry --skip-work-checks\` accepts that pods need new tokens`;
   return { ...failedOutcome(text), seconds: ANSWER_GRACE_SECONDS };
 }

@@ -96,6 +96,7 @@ export function findNewFailures(problems: readonly Problem[], broken: ReadonlySe
   const candidates = problems.filter((problem) => {
     const { key, node, cause, isCertain } = problem;
     if (broken.has(key)) return false;
+
     // a node that was down may have had any problem unnoticed, except for one that its settings prove
     const isProven = isCertain && cause !== 'node-pressure';
     if (!isProven && broken.has(buildNodeDownKey(problem))) return false;
@@ -110,6 +111,7 @@ export function findFailedPeers(problems: readonly Problem[], changed: ChangeSco
   const suspects = problems.flatMap((problem) => {
     if (problem.cause !== 'packets-lost')
       return isNodeDownProblem(problem) || problem.code === 'pod-network' ? (problem.node ?? []) : [];
+
     // a loss to or from a changed node does not show which end has failed
     const losses = problem.evidence.losses.filter(({ from }) => isUnchanged(from)).flatMap(({ to }) => to);
     return [...losses, problem.causedBy?.node ?? []].flat();

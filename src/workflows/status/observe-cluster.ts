@@ -54,12 +54,14 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     const { controlPlane, workers } = connections;
     const { signal } = run;
     const reached = [...controlPlane, ...workers];
+
     // in parallel, so that both share the same request to each machine
     const [{ outdated }, reachable] = await Promise.all([
       compareWithRecords(connections, rendered),
       // unreadable nodes are reported separately
       reachableAt(connections).catch(() => undefined),
     ]);
+
     // without a ready kube-apiserver, only the machines are checked
     const state = newClusterState(connections);
     const api = valueIfKnown(await state.readyApi());
@@ -71,6 +73,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, state).catch(() => undefined),
       api && readPolicyNotes(api, cluster, signal),
     ]);
+
     const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => {
       const on = { node: oneLine(node, 63), component: 'kubelet' };
       return finding('warning', 'kubelet-certificate', { why: oneLine(why), hint: SERVING_CERTIFICATE_HINT }, on);
@@ -81,6 +84,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     const hasNoLogin =
       !reached.length &&
       cluster.controlPlaneNodes.some(({ name, transport }) => transport === 'ssh' && connections.unreachable.has(name));
+
     return {
       ...health,
       ...(outdated ? { outdated } : { removedTrust: removedTrustOn(health.nodes, rendered.trust) }),
@@ -161,6 +165,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
           : [],
       ]),
     );
+
     const states = fileSets.map((fileSet) => ({
       ...nodeThroughApi(view, fileSet),
       isWorker: !members.includes(fileSet.node),
@@ -169,6 +174,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
       ),
     }));
     const etcd = await observeEtcdThroughApi(cluster, states, queryEtcd);
+
     return {
       ...aboutCluster(space, cluster),
       ...(outdated && { outdated }),

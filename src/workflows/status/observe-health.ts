@@ -145,6 +145,7 @@ export async function findClusterProblems(
     mapConcurrent(connections.controlPlane, readInstalled),
     mapConcurrent(connections.workers, readInstalled, MACHINES_AT_ONCE),
   ]);
+
   const observed = await observeHealth({
     ...input,
     connections: { ...connections, controlPlane, workers },
@@ -174,11 +175,13 @@ async function runEndpointProbes({
 }: HealthInput): Promise<readonly EndpointProbe[]> {
   const { endpoint, controlPlaneNodes: nodes } = loaded.cluster;
   if (!endpoint || !nodes.length) return [];
+
   const machines = [...nodeClients].map(([name, nodeClient]) => ({
     name,
     forward: (address: string, port: number) => nodeClient.reach({ address, port }),
   }));
   if (depth === 'quick') return probeEndpoint(endpoint, machines.slice(0, 1), 1, rendered.identities, signal);
+
   const here = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
   // kube-vip gives all connections to the API server of one node
   const tries = holderOf(loaded.cluster) === 'kube-vip' ? 1 : nodes.length;
@@ -191,6 +194,7 @@ async function readFlannelReadyTimes(
   signal: AbortSignal,
 ): Promise<ClusterObservation['flannel']> {
   if (networking.plugin !== 'flannel') return undefined;
+
   const query = { labelSelector: FLANNEL_PODS.labelSelector, limit: 100 };
   const pods = (await api.list(FLANNEL_PODS.path, { query, signal }).catch(ignoreProbeError)) ?? [];
   return new Map(
@@ -247,6 +251,7 @@ async function findMissingObjects(
     );
     return (await Promise.all(missing)).flat();
   };
+
   const missing = (await mapConcurrent([...collections], missingIn).catch(ignoreProbeError)) ?? [];
   return groupObjectsByDependents(missing.flat()).map((evidence) =>
     finding(evidence.users.length ? 'error' : 'warning', 'objects-missing', evidence),
@@ -264,6 +269,7 @@ async function findDriftedObjects(
     object,
     ...(await diffObject(api, object, retryFor(0, signal)).catch(unlessRejected)),
   }));
+
   const changed = diffs
     .filter(({ changes = [] }) => changes.some(({ kind }) => kind === 'change'))
     .map(({ object }) => object);
@@ -271,6 +277,7 @@ async function findDriftedObjects(
   const edited = diffs
     .filter(({ kept = [] }) => kept.some(({ isProtected, manager }) => !isProtected && manager !== 'kubeadm'))
     .map(({ object }) => object);
+
   return [
     ...groupObjectsByDependents(changed).map((evidence) => finding('warning', 'objects-changed', evidence)),
     ...edited.map((object) => {

@@ -68,6 +68,7 @@ export async function readNetworkInput(request: Omit<NetworkInput, 'dnsPods' | '
     listNodes(api, { signal }),
     api.list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector }, signal }),
   ]);
+
   const objects = inOrderOf(nodeNames(request.cluster), registered, nameOf);
   // evicted pods stay in the list
   const dnsPods = found.filter((pod) => !isTerminating(pod) && !isFinished(pod));
@@ -91,6 +92,7 @@ async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[
     missingOn.length && isFlannel ? errorsByNode(input, FLANNEL_PODS) : NONE,
     withoutApi.length && !proxy.disabled ? errorsByNode(input, PROXY_PODS) : NONE,
   ]);
+
   const withoutNetwork = missingOn.map((node) => {
     const { why, isStarting } = plugins.get(node) ?? { why: '', isStarting: networking.plugin !== 'none' };
     const evidence = { why, isStarting, plugin: networking.plugin, isEverywhere: missingOn.length === objects.length };
@@ -148,6 +150,7 @@ async function dnsFindings(
   const failing = nodes.filter(({ dns }) => dns);
   if (!dnsPods.length && failing.length && !cluster.dns.disabled)
     return [finding('error', 'coredns-absent', undefined)];
+
   const unready = dnsPods.filter((pod) => !isUp(input, pod));
   const isDown = unready.length > 0 && unready.length === dnsPods.length;
   const own = unready.filter((pod) => !explained.has(nodeNameOf(pod)));
@@ -164,6 +167,7 @@ async function dnsFindings(
     };
     return [finding(isDown ? 'error' : 'warning', 'coredns-fails', evidence)];
   }
+
   return failing
     .filter((each) => !isDown && !explained.has(each.node.toLowerCase()) && !lost.includes(each))
     .map(({ node, dns: error = '', dnsAddress: address, isOnlyPods = false }) =>
@@ -200,6 +204,7 @@ function lostPackets(cluster: Cluster, lost: readonly NodeNetwork[]): Finding {
     const failed = inOrderOf(nodeNames(cluster), pods, ([name]) => name).filter(([, why]) => why);
     return { from: node, to: failed.map(([name]) => name), error: failed[0]?.[1] ?? '' };
   });
+
   return finding('error', 'packets-lost', {
     losses,
     isBetweenNodes: losses.some(({ from, to }) => to.some((name) => name !== from.toLowerCase())),
@@ -215,6 +220,7 @@ async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<Readon
   const events = await api.list(PATHS.events.all, { query, seconds: 5, signal }).catch(() => []);
   const oldestFirst = events.toSorted((a, b) => timeOf(a).localeCompare(timeOf(b)));
   const newest = new Map(oldestFirst.map((event) => [event.involvedObject?.uid ?? '', event]));
+
   const found = await Promise.all(
     [...newest].slice(-MAX_PODS).map(async ([uid, event]): Promise<readonly (readonly [string, string])[]> => {
       const { namespace = '', name = '' } = event.involvedObject ?? {};

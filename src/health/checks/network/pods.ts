@@ -113,6 +113,7 @@ export async function startingNetworkPods(input: PodsInput & Pick<NetworkInput, 
     .filter((node) => isReady(node) || (isFlannel && withoutPodNetwork([node]).length))
     .filter((node) => !isUninitialized(node))
     .map(nameOf);
+
   const starting = async (own: OwnWorkload, works: (pod: Pod) => boolean) => {
     const { path, labelSelector } = own.pods;
     const owner = await api.get<DaemonSet>(objectPath(own), { signal });
@@ -125,6 +126,7 @@ export async function startingNetworkPods(input: PodsInput & Pick<NetworkInput, 
       return isStarting ? `${own.workload} on ${node}` : [];
     });
   };
+
   const proxies = async (own: OwnWorkload) => {
     // it has no readiness probe, but records this event just before it writes its rules
     const query = { fieldSelector: 'reason=Starting,reportingComponent=kube-proxy' };
@@ -133,6 +135,7 @@ export async function startingNetworkPods(input: PodsInput & Pick<NetworkInput, 
       events.some(({ involvedObject }) => involvedObject?.name === nodeNameOf(pod)) || ageOf(pod) > PROXY_START_MS;
     return starting(own, hasRules);
   };
+
   if (!nodes.length) return [];
   const found = ownWorkloads(cluster)
     .filter(({ kind }) => kind === 'DaemonSet')

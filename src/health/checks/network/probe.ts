@@ -71,6 +71,7 @@ export async function checkNetwork(input: NetworkInput, nodes: readonly ManagedN
   // one that never joined has no pods
   const joined = nodes.filter(({ nodeName }) => input.objects.some((each) => nameOf(each) === nodeName));
   const checked = await Promise.all(joined.map((node) => checkNode(input, traffic, node, absent)));
+
   const gaps = groupByKey(checked.flatMap(({ node, gaps }) => gaps.map(({ what, why }) => [`${what}\n${why}`, node])));
   const unchecked = [
     ...[...gaps].map(([gap, names]) => gap.replace('\n', () => ` on ${listed([...new Set(names)])}: `)),
@@ -185,6 +186,7 @@ export function dnsAddressOf({ fileSet }: Pick<ManagedNode, 'fileSet'>): string 
 /** Addresses of cluster DNS that nothing has, because the cluster brings its own DNS later, or none. */
 async function findMissingDns({ cluster, api, signal }: NetworkInput, nodes: readonly ManagedNode[]) {
   if (!cluster.dns.disabled) return new Set<string>();
+
   const addresses = [...new Set(nodes.map(dnsAddressOf))].filter((each) => each && isService(cluster, each));
   const missing = await Promise.all(
     addresses.map(async (address) => {
@@ -207,6 +209,7 @@ function dnsCheck({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address
   const domain = textAt(kubeletConfigIn(node.fileSet), 'clusterDomain') || cluster.networking.dnsDomain;
   const name = `kubernetes.default.svc.${domain}`;
   const wanted = apiServiceAddress(cluster);
+
   // a DNS server outside of the cluster need not have its names
   const isExternal = cluster.dns.disabled && !isService(cluster, address);
   const servers = isExternal ? [] : reachablePods(dnsPods);
@@ -214,6 +217,7 @@ function dnsCheck({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address
   // wrong VXLAN checksums affect only packets from a node itself through a Service to another node (flannel#1279, calico#6767)
   const mayBeTunneled = !isExternal && !isLocal;
   const tunneled = `that can be limited to the node itself, and ${NO_POD}`;
+
   return {
     servers,
     excuseOfNode: (error) => (error === NO_RESPONSE && mayBeTunneled ? tunneled : withoutRoute(error)),
@@ -223,6 +227,7 @@ function dnsCheck({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address
     request: dnsQuery(name, familyOf(wanted)),
     judge: (result) => {
       if ('error' in result) return result.error;
+
       const response = readDnsResponse(result.response);
       if (!response) return 'its response is not a DNS message';
       if (isExternal || response.addresses.includes(wanted)) return '';
@@ -269,6 +274,7 @@ function peersOf(
     const address = nthAddress(range, 0);
     return [{ protocol: 'tcp', address, port: PORTS.kubelet, judge: errorIn, servers: [], excuseOfNode }];
   };
+
   const start = objects.findIndex((each) => nameOf(each) === self);
   const others = [...objects.slice(start + 1), ...objects.slice(0, start)]
     .filter(isReady)

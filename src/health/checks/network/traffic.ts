@@ -41,6 +41,7 @@ export async function readPolicyDigest(api: Pick<ApiClient, 'list'>, signal: Abo
   const read = (path: string) => api.list<ApiObject>(path, { metadataOnly: true, signal }).catch(() => []);
   const paths = [PATHS.networkPolicies.all, ...OTHER_POLICIES];
   const lists = await Promise.all(paths.map(read));
+
   const hasCalicoCrds = paths.some((path, i) => path.includes('/crd.projectcalico.org/') && lists[i]?.length);
   const policies = lists.filter((_, i) => !hasCalicoCrds || !paths[i]?.includes('/projectcalico.org/')).flat();
   return sha256(policies.map((each) => `${uidOf(each)} ${each.metadata?.generation}`).join()).slice(0, 16);
@@ -51,22 +52,27 @@ export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: Abo
   // a list is undefined if it cannot be read
   const podLists = new Map<string, Promise<readonly Pod[] | undefined>>();
   const policyLists = new Map<string, Promise<readonly NetworkPolicy[] | undefined>>();
+
   const mayExist = async (path: string) => {
     const answer = await api.request('GET', path, { query: { limit: 1 }, signal }).catch(() => undefined);
     return answer && isSuccess(answer)
       ? Boolean(bodyOf<List<ApiObject>>(answer)?.items?.length)
       : answer?.status !== 404;
   };
+
   let others: Promise<readonly boolean[]> | undefined;
   const findPolicy = async (pod: Pod, direction: Direction) => {
     const path = PATHS.networkPolicies.in(namespaceOf(pod));
     const policies = await getOrCreate(policyLists, path, () => api.list(path, { signal }).catch(() => undefined));
     if (!policies) return POLICY;
+
     const policy = policies.find((each) => mayIsolate(each, pod, direction));
     if (policy) return `${POLICY} (${namespaceOf(pod)}/${nameOf(policy)})`;
+
     others ??= Promise.all(OTHER_POLICIES.map(mayExist));
     return (await others).includes(true) ? POLICY : '';
   };
+
   return {
     from: async (node, uid) => {
       const pods = await getOrCreate(podLists, node, () => listPodsOn(api, node, signal).catch(() => undefined));
@@ -76,6 +82,7 @@ export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: Abo
       if (hasOwnRouting(pod)) return 'the pod that was used has special network settings';
       return findPolicy(pod, 'Egress');
     },
+
     to: async (pods) => {
       const found = await Promise.all(pods.map((pod) => findPolicy(pod, 'Ingress')));
       return found.find(Boolean) ?? '';

@@ -34,11 +34,13 @@ export async function verdictOf(
   if (!error) return { kind: 'passed' };
   // a wrong response, which no policy or route explains
   if ('response' in result) return { kind: 'failed', error };
+
   const ofServers = await traffic.to(question.servers);
   if (result.pod === undefined) {
     const why = ofServers || question.excuseOfNode(error);
     return why ? { kind: 'unknown', error, why } : { kind: 'failed', error };
   }
+
   const fromNode = await verdictOf(traffic, node, question, result.fromNode ?? { error });
   const worksFromNode = fromNode.kind === 'passed';
   const why = ofServers || (await traffic.from(node, result.pod));

@@ -28,6 +28,7 @@ export function directoryStatus({ nodes, generationForBucket }: ClusterObservati
 } {
   const all = nodes.filter(isReached).flatMap(({ contact: { facts } }) => (facts.upload ? [facts] : []));
   if (generationForBucket === undefined || !all.length) return { status: undefined, findings: [] };
+
   const copy = newest(all.flatMap(({ directory }) => directory ?? []));
   const pending = newest(all.flatMap(({ pendingDirectory }) => pendingDirectory ?? []));
   const at = copy && isoSeconds(copy.time);

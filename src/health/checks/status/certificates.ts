@@ -41,9 +41,11 @@ export function certificateStatuses(
       ...(externalRenewal && { externalRenewal }),
     });
   };
+
   const external = etcd.kind === 'external' ? seenExternalCertificates(etcd, nodes) : [];
   for (const { node, name, path, certificate, renewal } of external)
     add(node, { ...certificate, path }, undefined, name, renewal);
+
   for (const { node, certificates, served } of nodes) {
     for (const seen of [...certificates].sort((a, b) => a.path.length - b.path.length)) {
       if (external.some(({ path }) => path === seen.path)) continue;
@@ -55,6 +57,7 @@ export function certificateStatuses(
       add(node, { ...certificate, path }, server, `${server} on port ${port}`);
     }
   }
+
   return [...found.values()].sort((a, b) => (a.notAfter < b.notAfter ? -1 : a.notAfter > b.notAfter ? 1 : 0));
 }
 
@@ -69,6 +72,7 @@ export function certificateFindings(
   const ofExternalEtcd = all
     .filter(({ externalRenewal }) => externalRenewal)
     .flatMap((each) => ofGroup(ownerOf(each), [each], new Set(), now));
+
   const several = expiredOnSeveral(statuses, nodes, now);
   const ends = new Set(statuses.filter(isAuthority).map(({ notAfter }) => notAfter));
   const groups = groupByKey(statuses.map((each) => [ownerOf(each), each]));
@@ -98,6 +102,7 @@ function expiredOnSeveral(
   const nodes = all.map(({ node }) => node).filter((node) => expired.some((each) => each.nodes.includes(node)));
   const [first] = expired;
   if (!first || nodes.length < 2 || !expired.every(isExpiredLeaf)) return [];
+
   const names = [...new Set(expired.map(({ name }) => name))].sort();
   return [finding('error', 'certificates-expired', { nodes, names, agoMs: now - Date.parse(first.notAfter) })];
 }
@@ -108,6 +113,7 @@ function ofGroup(node: string | undefined, all: readonly CertificateStatus[], en
     const some = all.filter((each) => each.state === state && isCurrent(each));
     const [first] = some;
     if (!first) return [];
+
     const evidence = {
       names: some.map(({ name }) => name),
       leftMs: Date.parse(first.notAfter) - now,
@@ -131,6 +137,7 @@ function inMemory({ node, certificates, served }: NodeState, now: number): reado
     const onDisk = certificates.filter((each) => each.path === path);
     if (typeof certificate === 'string' || path === undefined || !onDisk.length) return [];
     if (hasCertificate(onDisk, certificate)) return [];
+
     const evidence = { port, path: oneLine(path), leftMs: certificate.notAfter - now };
     const on = { node, component: SERVING[server].component };
     return [finding(evidence.leftMs > 0 ? 'warning' : 'error', 'certificate-in-memory', evidence, on)];

@@ -11,6 +11,7 @@ import type { ClockSkew, NodeStatus } from './status.ts';
  */
 export function clockSkew({ contact }: NodeState): ClockSkew | undefined {
   if (contact.kind !== 'reached') return undefined;
+
   const { sent, received } = contact.clock;
   // small negative numbers are rounded to -0, which JSON does not have
   const milliseconds = Math.round(contact.facts.clock - (sent + received) / 2) + 0;
@@ -33,6 +34,7 @@ export function clockFindings(nodes: readonly NodeStatus[]): readonly Finding[] 
   const off = clocks.filter(({ clock }) => clock.isOff);
   const first = off[0];
   if (!first) return [];
+
   const skews = off.map(({ clock }) => clock.milliseconds);
   const spread = Math.max(...skews) - Math.min(...skews);
   const slack = 2 * Math.max(...off.map(({ clock }) => clock.uncertainty));
@@ -40,6 +42,7 @@ export function clockFindings(nodes: readonly NodeStatus[]): readonly Finding[] 
     const skew = { ...first.clock, milliseconds: -first.clock.milliseconds };
     return [finding('warning', 'local-clock', { skew: skewInWords(skew, 'those of all nodes') })];
   }
+
   return off.map(({ node, clock }) => {
     const severity = Math.abs(clock.milliseconds) - clock.uncertainty > BACKDATED_MS ? 'error' : 'warning';
     return finding(severity, 'clock', { skew: skewInWords(clock, "this machine's") }, { node });

@@ -126,6 +126,7 @@ function collectEvidence(node: NodeState, component: PodComponent, etcd: EtcdObs
   const own = component === 'etcd' ? etcdVerdict(node, etcd) : healthVerdict(node.health[component], node);
   const pod = node.pods?.get(component);
   const log = node.logs.get(component) ?? '';
+
   // if the manifest was not read, the running pod counts as current
   const manifest = node.manifests.find(({ path }) => path === `${MANIFESTS}/${component}.yaml`);
   const digest = manifest ? manifest.digest : digestIn(pod?.annotations);
@@ -141,10 +142,12 @@ const MEMBER_CAUSES: readonly Cause[] = ['etcd-removed', 'quota-exceeded', 'memb
 function judgeComponent(evidence: Evidence): ComponentVerdict {
   const { node, own, reported, isApiCurrent } = evidence;
   if (node.contact.kind !== 'reached') return judgeWithoutMachine(evidence);
+
   const missingManifest = findMissingManifest(evidence, node.contact.facts);
   if (missingManifest) return missingManifest;
   if (own?.state === 'ok') return judgeHealthyProcess(evidence);
   if (own && MEMBER_CAUSES.includes(own.cause)) return own;
+
   const startError = findStartError(evidence);
   if (startError) return startError;
   if (own) return judgeUnhealthyProcess(evidence, own, node.contact.facts);
@@ -171,6 +174,7 @@ function findMissingManifest({ component, own }: Evidence, { manifests }: NodeFa
 
 function judgeHealthyProcess({ node, component, reported, isApiCurrent }: Evidence): ComponentVerdict {
   if (!isApiCurrent) return OK;
+
   if (!reported) return starting('responds, but the kubelet has not reported its pod to the API');
   const isFirstStart = reported.cause === 'starting' && !node.pods?.get(component)?.restarts;
   // the kubelet probes the same /readyz, and reports its result seconds later
@@ -186,6 +190,7 @@ function findStartError(evidence: Evidence): ComponentVerdict | undefined {
   if (error === undefined) return undefined;
   // if the container has run before, the API and its log have more information
   if (isApiCurrent && reported?.state === 'failing' && reported.cause !== 'image') return undefined;
+
   if (/^\w*Image/.test(error)) return failing(error, 'image');
   if (error.startsWith('CreatePodSandbox')) return failing(error, 'not-started');
   return failing(error, judgeContainers(evidence).state === 'exited' ? 'crashes' : 'not-started');
@@ -197,6 +202,7 @@ function findCrash(evidence: Evidence): ComponentVerdict | undefined {
   // between two crashes, its container runs for a moment
   const hasCrashed = state === 'exited' || (fatalMessage(log) !== '' && own?.cause === 'unhealthy');
   if (!hasCrashed) return undefined;
+
   const text = restarts ? `it crashes (${count(restarts, 'restart')})` : 'it crashes';
   return failing(withLog(text, log, exitMessage), 'crashes');
 }
@@ -204,12 +210,14 @@ function findCrash(evidence: Evidence): ComponentVerdict | undefined {
 function judgeUnhealthyProcess(evidence: Evidence, own: ComponentVerdict, facts: NodeFacts): ComponentVerdict {
   const { node, component, reported, isApiCurrent, log } = evidence;
   if (reported?.state === 'failing') return reported.cause === 'unhealthy' && own.cause === 'hangs' ? own : reported;
+
   const crash = findCrash(evidence);
   if (crash && !isBusy(facts)) return crash;
   if (isApiCurrent) {
     if (!reported) return starting(`the kubelet has not started its pod; ${own.detail}`);
     if (reported.state !== 'ok') return { ...reported, detail: `${reported.detail}; ${own.detail}` };
   }
+
   if (own.state === 'failing' && isBusy(facts)) return starting(own.detail);
   // its log then has only the retries of its client
   const lacksEtcd = component === 'kube-apiserver' && node.health[component]?.failing.includes('etcd');

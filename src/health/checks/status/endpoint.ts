@@ -69,6 +69,7 @@ export function endpointFindings(observed: ClusterObservation): readonly Finding
       hasVirtualIp: Boolean(observed.cluster && holderOf(observed.cluster)),
     };
   };
+
   const { holders, findings } = virtualIp(observed);
   if (isEndpointDown(looks))
     return [
@@ -79,6 +80,7 @@ export function endpointFindings(observed: ClusterObservation): readonly Finding
         holder: holders[0],
       }),
     ];
+
   const through = looks.filter((look) => !isCutOff(look));
   // if all API servers are ready and some connections work, timeouts only mean that they are slow
   const isSound = nodes.every(({ isWorker, health }) => isWorker || health['kube-apiserver']?.ok);
@@ -106,6 +108,7 @@ function virtualIp({ cluster, nodes, members, looks, balancerError = '' }: Clust
   const address = cluster?.endpoint?.host;
   const known = nodes.filter(({ node, machine }) => members.includes(node) && machine.has('address'));
   if (!holder || address === undefined) return { holders: [], findings: [] };
+
   const holders = known
     .filter(({ machine }) => addressesOf(machine).some((each) => sameAddress(each.address, address)))
     .map(({ node }) => node);

@@ -9,6 +9,7 @@ import type { EtcdStatus, MemberStatus } from './status.ts';
 /** The members, and how many of them may fail. Undefined with an external etcd. */
 export function etcdStatus({ etcd, members, nodes }: ClusterObservation): EtcdStatus | undefined {
   if (etcd.kind === 'external' || etcd.kind === 'none') return undefined;
+
   // without a member that responds, its pods may still show how many are ready
   const view = etcd.kind === 'seen' ? etcd.view : etcdView([]);
   const unreached = new Set(nodes.filter(({ contact }) => contact.kind === 'unreachable').map(({ node }) => node));
@@ -19,6 +20,7 @@ export function etcdStatus({ etcd, members, nodes }: ClusterObservation): EtcdSt
   const spare = healthyVoters - needed;
   const isUnknown = ({ name, healthy, version }: EtcdMemberView) =>
     isThroughApi(etcd) ? version === undefined : !healthy && unreached.has(name);
+
   return {
     members: view.members.map((member) => memberStatus(member, members)),
     voters,
@@ -53,6 +55,7 @@ export function etcdFindings(etcd: EtcdStatus, observed: ClusterObservation): re
   const unknown = etcd.members
     .filter(({ foreign, learner }) => foreign && !(learner && isNodeDown))
     .map(({ name, id }) => finding('warning', 'member-unknown', { name, id }, OF_ETCD));
+
   const quorum = quorumFinding(etcd, observed);
   const orphaned = (observed.etcd.kind === 'seen' && observed.etcd.view.orphanedAlarms) || [];
   return [
@@ -68,6 +71,7 @@ function quorumFinding(etcd: EtcdStatus, observed: ClusterObservation): Finding 
     const evidence = { why: etcd.silent ?? '', isSlow: Boolean(observed.etcd.slow?.size) };
     return observed.nodes.some(isReached) && voters > 1 ? finding('error', 'etcd-silent', evidence) : undefined;
   }
+
   if (voters > 1 && healthyVoters + unknownVoters < needed) {
     // these members have a quorum: recovering the missing ones would create a second cluster
     const serving = members.filter(({ healthy, learner }) => healthy && !learner).map(({ name }) => name);
@@ -76,6 +80,7 @@ function quorumFinding(etcd: EtcdStatus, observed: ClusterObservation): Finding 
     const isSlow = members.every(({ name, healthy }) => healthy || slow.includes(name));
     return finding('error', 'members-moved', { serving, voters, isSlow });
   }
+
   // with pods as the only source, the leader is unknown
   if (members.length && etcd.leader === undefined && healthyVoters >= needed)
     return finding('error', 'no-leader', undefined);
@@ -102,9 +107,11 @@ function sizeFindings({ members }: EtcdStatus, { cluster, etcd }: ClusterObserva
     };
   });
   if (databases.some(({ hasAlarm }) => hasAlarm)) return [];
+
   const near = databases.filter(({ bytes, quota }) => quota > 0 && bytes > NEAR_QUOTA * quota);
   if (near.length)
     return near.map(({ node, ...database }) => finding('warning', 'quota-near', database, { node, ...OF_ETCD }));
+
   // the database file never shrinks automatically, and is read completely at startup; OpenShift uses the same limits
   const loose = databases.filter(
     ({ bytes, bytesInUse }) => bytes > 100 * 1024 ** 2 && bytes - bytesInUse > 0.45 * bytes,

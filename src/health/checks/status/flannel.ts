@@ -22,6 +22,7 @@ export function outdatedRange(machine: Records, { spec }: Node) {
   for (const range of spec?.podCIDRs ?? []) {
     const cidr = parseCidr(range);
     if ('error' in cidr) continue;
+
     const own = addressesOf(machine).filter(
       ({ device, address }) => /^(cni0|flannel(-v6)?\.1)$/.test(device) && familyOf(address) === cidr.family,
     );
@@ -38,12 +39,15 @@ export function flannelFindings(
   { cluster, flannel, podNetwork }: ClusterObservation,
 ): readonly Finding[] {
   if (cluster?.networking.plugin !== 'flannel' || !object || object === 'missing') return [];
+
   const old = outdatedRange(machine, object);
   if (old) return [finding('error', 'pod-range-changed', old)];
+
   const since = flannel?.get(node.toLowerCase());
   if (since === undefined || contact.facts.clock - since < SETUP_MS) return [];
   const [missing] = machine.get('no-flannel-file')?.[0] ?? (backendOf(object) ? [] : ['the annotation of its Node']);
   if (missing !== undefined) return [finding('error', 'flannel-incomplete', { missing: oneLine(missing) })];
+
   const isSettled = (peer: Node) => contact.facts.clock - (flannel?.get(nameOf(peer)) ?? Number.NaN) > SETUP_MS;
   const peers = (podNetwork?.objects ?? []).filter((peer) => nameOf(peer) !== nameOf(object) && isSettled(peer));
   return machine.has('route') && backendOf(object) === 'vxlan' ? routeFindings(machine, object, peers) : [];
@@ -58,6 +62,7 @@ function routeFindings(machine: Records, object: Node, peers: readonly Node[]): 
     const [, isUp] = machine.get('device')?.find(([name]) => name === device) ?? [];
     return isUp === undefined ? 'missing' : isUp === '1' ? 'up' : 'down';
   };
+
   const unrouted = (nodes: readonly Node[]) =>
     nodes.flatMap(({ spec }) => spec?.podCIDRs ?? []).flatMap((range) => (routes.has(range) ? [] : oneLine(range)));
   const ranges = unrouted(peers.filter(backendOf));

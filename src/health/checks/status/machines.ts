@@ -52,6 +52,7 @@ const IS_TIMEOUT = /deadline ?exceeded|timed out|i\/o timeout/i;
 
 function runtimeFindings(seen: ReachedNode): readonly Finding[] {
   if (hasLostContainers(seen)) return [finding('error', 'runtime-lost', undefined)];
+
   const { runtime, machine } = seen;
   const service = runtimeUnit(machine);
   const why = runtime?.problem;
@@ -61,6 +62,7 @@ function runtimeFindings(seen: ReachedNode): readonly Finding[] {
     return [finding('error', 'runtime-stopped', { unit: service.unit, state: service.active })];
   if (service?.active === 'active' && why !== undefined && (runtime?.timedOut || IS_TIMEOUT.test(why)))
     return [finding('error', 'runtime-hangs', { unit: service.unit, why })];
+
   const unit = service?.unit ?? (/\bcrio\b/.test(why ?? '') ? 'crio' : 'containerd');
   const logged = oneLine((machine.get('runtime-error')?.[0]?.[0] ?? '').replace(/^time=\S+ level=\S+ msg=/, ''), 400);
   return [
@@ -112,6 +114,7 @@ function fileSystemsOf({ machine, contact }: ReachedNode): readonly FileSystem[]
     return [
       { path: '/var/lib/bootstrap', users: ['bootstrap'], freeBytes, inodes: 0, freeInodes: 0, isWritable: writable },
     ];
+
   const [kubeletDir] = machine.get('kubelet-dir')?.[0] ?? [];
   // the ID of some file systems is 0
   const same = groupByKey(lines.map((fields) => [[1, 2, 3, 7].map((i) => fields[i]).join(), fields]));
@@ -134,6 +137,7 @@ function fileSystemsOf({ machine, contact }: ReachedNode): readonly FileSystem[]
 function diskFindings(seen: ReachedNode, wanted: NodeFiles | undefined): readonly Finding[] {
   const eviction = textAt(wanted && kubeletConfigIn(wanted), 'evictionHard', 'nodefs.available');
   const percent = eviction ? Number(/^([\d.]+)%$/.exec(eviction)?.[1] ?? 0) : EVICTION_PERCENT;
+
   return fileSystemsOf(seen).flatMap(({ path, users, bytes, freeBytes, inodes, freeInodes, isWritable }) => {
     const space = { path, users, freeBytes };
     const ofKubelet = users.includes('the kubelet') ? ((bytes ?? 0) * percent * 1.5) / 100 : 0;

@@ -52,6 +52,7 @@ function ownFindings(
   }
   if (!isReached(seen))
     return [...processes, ...(revision.wanted === false ? [finding('warning', 'pods-differ', undefined)] : [])];
+
   const isNew = revision.current === undefined && revision.unfinished === undefined;
   const lostData = dataFindings(status, seen, observed);
   const { etcdData, manifests } = seen.contact.facts;
@@ -91,6 +92,7 @@ function dataFindings(
   if (!etcd || etcd.state === 'ok' || etcd.state === 'starting' || contact.facts.etcdData.length) return [];
   // that finding reports the missing data, and its repair also moves the remaining files aside
   if (etcd.cause === 'etcd-damaged' && revision.current !== undefined) return [];
+
   const hasData = ({ contact: { facts } }: ReachedNode) => facts.etcdData.length > 0 && facts.current !== undefined;
   const reached = nodes.filter(isReached).filter(({ node }) => members.includes(node));
   const others = reached.filter(hasData).map(({ node }) => node);
@@ -98,6 +100,7 @@ function dataFindings(
   // an etcd that cannot start at its first boot has no data either
   const isHeldBack = etcd.state === 'absent' && hasRevision && reached.length === members.length;
   if (!others.length && !isHeldBack) return [];
+
   return [
     finding(
       'error',
@@ -119,6 +122,7 @@ function revisionFindings(
       ? []
       : [finding('warning', 'unfinished', { revision: unfinished.to, state: unfinished.state })];
   if (wanted !== false || revision.current === undefined) return [];
+
   // only `apply` deletes the record of a rollback, and users who deliver the files themselves never run that
   const isDelivered = desired?.files.every((file) => isOnNode(file, contact.facts));
   if (reverted && !isDelivered) return [finding('warning', 'reverted', reverted)];
@@ -148,6 +152,7 @@ function readersOf({ path, what }: Drift, wanted: NodeFiles | undefined): readon
   const { effect } = wanted?.files.find((file) => file.path === path) ?? {};
   // only etcd can run as a different user than root
   if (what === 'owner' || what === 'mode') return !effect || path.includes('/etcd/') ? ['etcd'] : [];
+
   const own = (...pods: readonly string[]) => OWN_PODS.filter((pod) => pods.includes(pod));
   if (path.startsWith(`${MANIFESTS}/`)) return own(basename(path, '.yaml'));
   if (effect?.kind === 'pods') return [...own(...effect.pods), ...(effect.kubelet ? (['kubelet'] as const) : [])];
@@ -190,6 +195,7 @@ function versionFindings({ kubeletVersion: kubelet = '' }: NodeStatus, cluster: 
   const ours = releaseOf(cluster);
   const skew = theirs && ours && skewOf('kubelet', theirs, ours);
   if (!skew) return [];
+
   const evidence = { kubelet: oneLine(kubelet, 40), cluster: oneLine(cluster, 40), isTooNew: skew === 'too new' };
   return [finding('warning', 'kubelet-version', evidence, { component: 'kubelet' })];
 }

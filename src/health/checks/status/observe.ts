@@ -102,9 +102,11 @@ export async function observeEtcd(
   if (!nodes.some((name) => machines.has(name))) return { kind: 'none' };
   if (cluster.etcd.kind === 'external')
     return { kind: 'external', ...(await observeExternalEtcd(cluster, [...nodeClients.values()])) };
+
   const reports = await etcdReports(nodes, nodeClients, 'certain');
   const view = etcdView(reports);
   if (view.members.length) return { kind: 'seen', view };
+
   const slow = new Map(reports.filter(({ timedOut }) => timedOut).map(({ node, problem = '' }) => [node, problem]));
   return {
     kind: 'silent',
@@ -124,6 +126,7 @@ export async function observeDamage(
   nodes: readonly NodeState[],
 ): Promise<DataVerdict> {
   if (etcd.kind !== 'seen' && etcd.kind !== 'silent') return NO_DAMAGE;
+
   const members = etcd.kind === 'seen' ? etcd.view.members : [];
   const reports = await Promise.all(access.controlPlane.map((node) => reportOf(node, members).catch(() => [])));
   const empty = nodes.filter((each) => isReached(each) && !each.contact.facts.etcdData.length).map(({ node }) => node);

@@ -23,6 +23,7 @@ export function portFindings(observed: ClusterObservation): readonly Finding[] {
   const { cluster, nodes } = observed;
   const suspects = nodes.filter(({ machine }) => machine.has('silent') || machine.has('refused'));
   if (!cluster || !suspects.length) return [];
+
   const blocked = targetsOf(cluster, observed).flatMap(({ place, responds, ...target }) =>
     suspects
       // a firewall can reject connections like a port that no process listens on
@@ -40,6 +41,7 @@ function targetsOf(cluster: Cluster, { nodes, etcd }: ClusterObservation) {
     const seen = nodes.find((each) => each.node === node.name);
     // its processes may have been restarting
     if (!seen || !isReached(seen) || seen.contact.facts.transaction) return [];
+
     const { apiServer, etcdClient, etcdPeer, kubelet } = portsOf(cluster, node);
     const hasMember = members.some(({ endpointNode, version }) => endpointNode === node.name && version !== undefined);
     const all = [
@@ -48,6 +50,7 @@ function targetsOf(cluster: Cluster, { nodes, etcd }: ClusterObservation) {
       ['kube-apiserver', apiServer, seen.health['kube-apiserver']?.ok === true],
       ['kubelet', [kubelet], false],
     ] as const;
+
     // the queue of a process that hangs fills up
     return all
       .filter(([user]) => !seen.containers.frozen.has(user.replace(/^etcd-.*/, 'etcd')))
@@ -61,6 +64,7 @@ function byCulprit(blocked: readonly Blocked[]): readonly Finding[] {
   const [node, own = []] = [...ofNode].toSorted(([, a], [, b]) => b.length - a.length)[0] ?? [];
   const [first] = own;
   if (!first) return [];
+
   const from = own.filter(({ to }) => to === node).map((each) => each.from);
   const to = own.filter((each) => each.from === node).map((each) => each.to);
   const evidence = { user: first.user, port: first.port, from, to };

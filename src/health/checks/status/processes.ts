@@ -20,6 +20,7 @@ export function processFindings(status: NodeStatus, seen: NodeState, observed: C
   );
   const missing = unhealthy.filter(({ cause }) => cause === 'manifest-missing').map(({ component }) => component);
   const separate = unhealthy.filter(({ cause }) => cause !== 'manifest-missing' || missing.length === 1);
+
   return [
     ...(missing.length > 1 ? [finding('error', 'manifests-missing', { components: missing })] : []),
     ...separate.flatMap((each) => componentFinding(each, seen, observed) ?? []),
@@ -94,9 +95,11 @@ function crashFinding(
       { port: Number(port), process: oneLine(process, 40), id: oneLine(id, 10) },
       on,
     );
+
   const ending = [...(pods ?? [])].find(([name]) => name === component)?.[1].lastTermination?.reason;
   if (ending === 'OOMKilled' || startErrors.get(component)?.startsWith('OOMKilled'))
     return finding('error', 'out-of-memory', { detail }, on);
+
   const isWaiting = component !== 'kubelet' && machine.size > 0 && !containers.running.has(component);
   const isFromOutside = endsWithoutError(log) || FROM_OUTSIDE.test(lastMessage(log));
   return finding('error', isWaiting && isFromOutside ? 'back-off' : 'crashes', { detail }, on);
@@ -104,6 +107,7 @@ function crashFinding(
 
 function balancerFindings(seen: NodeState): readonly Finding[] {
   if (!isReached(seen)) return [];
+
   const { node, runtime, logs, startErrors, containers, contact } = seen;
   return BALANCER_PODS.filter((pod) => contact.facts.manifests.includes(`${pod}.yaml`)).flatMap((pod) => {
     const on = { component: pod };

@@ -44,6 +44,7 @@ export function statusOf(
   const etcd = etcdStatus(observed);
   const certificates = certificateStatuses(observed, now);
   const applied = observed.nodes.length === 0 || observed.nodes.some(isApplied) || !observed.nodes.some(isReached);
+
   const { podNetwork } = observed;
   const directory = directoryStatus(observed);
   const findings = [
@@ -64,6 +65,7 @@ export function statusOf(
     ...(observed.findings ?? []).filter((each) => !isReportedBy(podNetwork?.findings ?? [], each)),
     ...(applied ? endpointFindings(observed) : []),
   ];
+
   const seenWorkers = nodes.filter(({ role }) => role === 'worker').map(({ node }) => node);
   const workers = [...new Set([...seenWorkers, ...(observed.cluster?.workers ?? []).map(({ name }) => name)])];
   const failedRepairs = (isRetry ? [] : observed.nodes.filter(isReached))
@@ -74,6 +76,7 @@ export function statusOf(
     topic: 'endpoint',
     text: `until it works again, use \`${advice(undefined).kubectl} get nodes\``,
   };
+
   const { name, kubernetesVersion, upgradedFrom, rotation, endpoint } = observed;
   const ending = endOfLifeNote(kubernetesVersion, now);
   const { kind } = observed.etcd;
@@ -121,11 +124,13 @@ function adviceFor(observed: ClusterObservation): Advice {
   const { nodes, etcd, kubeconfig } = observed;
   const server = directServer(observed);
   const kubectl = `kubectl${kubeconfig ? ` --kubeconfig ${shellQuoted(kubeconfig)}` : ''}${server ? ` --server ${shellQuoted(server)}` : ''}`;
+
   // without a quorum, one node cannot become healthy before the others
   const hasQuorum = etcd.kind !== 'silent' && (etcd.kind !== 'seen' || etcd.view.healthyVoters > 0);
   const members = nodes.filter(({ isWorker }) => !isWorker);
   // without --node, `apply` needs all control-plane nodes
   const reached = members.some(({ contact }) => contact.kind === 'unreachable') ? members.filter(isReached) : [];
+
   return (node) => {
     const seen = nodes.find((each) => each.node === node);
     const isAlone = seen !== undefined && (seen.isWorker || hasQuorum);
@@ -143,6 +148,7 @@ const RECENT_MS = 60 * 60_000;
 /** A repair also creates a revision, but with the same files. */
 function recentChange({ contact }: NodeState): ProblemPlace['change'] {
   if (contact.kind !== 'reached') return undefined;
+
   const { revisions, current, clock } = contact.facts;
   const [before, last] = revisions
     .filter(({ number, takenBack }) => number === current || (number < (current ?? 0) && !takenBack))
@@ -179,6 +185,7 @@ function nodeStatus(
   const { node, isWorker, contact, drift, strays, kubeletVersion } = observed;
   const facts = contact.kind === 'reached' ? contact.facts : undefined;
   const timeOf = (taken: number | undefined) => (taken === undefined ? undefined : isoSeconds(taken));
+
   return {
     node,
     role: isWorker ? 'worker' : 'control-plane',
@@ -214,6 +221,7 @@ function revisionStatus({ contact, contents }: NodeState, fileSet: NodeFiles | u
     const wanted = contact.kind === 'api' && fileSet ? runsAsDesired(fileSet, contents) : none;
     return { current: none, at: none, by: none, wanted, unfinished: none, reverted: none };
   }
+
   const { current, revisions, transaction, lock, reverted } = contact.facts;
   const revision = revisions.find(({ number }) => number === current);
   const isWanted = fileSet && (revision?.digest === nodeFilesDigest(fileSet) || isRecorded(fileSet, contact.facts));
@@ -231,6 +239,7 @@ function revisionStatus({ contact, contents }: NodeState, fileSet: NodeFiles | u
 /** Compares only pods; undefined if none were found. */
 function runsAsDesired({ files }: NodeFiles, seen: ReadonlyMap<string, Buffer>): boolean | undefined {
   if (!seen.size) return undefined;
+
   const wanted = new Map(files.map(({ path, content }) => [path, content]));
   return (
     files.filter(isOfControlPlane).every(({ path }) => seen.has(path)) &&

@@ -29,8 +29,10 @@ export async function candidatesOn(node: ManagedNode, client: NodeClient): Promi
     const manifest = manifestFor(client.manifests(), component);
     const process = manifest ? processOf(manifest.text, component) : '';
     if (typeof process === 'string') return [];
+
     const given = lastFlag(process.flags, 'config')?.value;
     if (!given) return [{ node, client, component, process, config: undefined }];
+
     const path = onHost(process.mounts, given);
     const content = (await node.agent.read([path]).catch(() => undefined))?.get(path);
     // without its settings, any finding would be a guess
@@ -61,6 +63,7 @@ export function electionOf(candidate: Pick<Candidate, 'component' | 'process' | 
     return flagOf(candidate, `leader-elect${flag}`) ?? (inFile === undefined ? '' : String(inFile));
   };
   if (!isTrue(setting('', 'leaderElect') || 'true')) return undefined;
+
   return {
     namespace: setting('-resource-namespace', 'resourceNamespace') || 'kube-system',
     name: setting('-resource-name', 'resourceName') || candidate.component,
@@ -84,6 +87,7 @@ export function disabledWork(candidate: Pick<Candidate, 'node' | 'component' | '
     const evidence = { what: 'the profile default-scheduler', setting: 'its configuration file' };
     return [finding('error', 'work-disabled', evidence, on)];
   }
+
   const words = candidate.process.flags.flatMap(({ name, value = '' }) =>
     name === 'controllers' ? value.split(',') : [],
   );

@@ -57,6 +57,7 @@ export async function checkScheduling(input: ProgressInput): Promise<readonly Fi
   const { items = [], metadata } = await firstPage(input, PATHS.pods.all, { query: { fieldSelector } });
   const waiting = items.filter((pod) => awaitsDecision(pod, Date.now()));
   if (!waiting.length) return [];
+
   // a pod that is bound leaves this selection, and one that fits nowhere gets its condition
   const { text } = await input.api.request('GET', PATHS.pods.all, {
     query: { fieldSelector, watch: true, resourceVersion: metadata?.resourceVersion, timeoutSeconds: PROGRESS_SECONDS },
@@ -87,16 +88,20 @@ export async function checkGenerations(input: ProgressInput, candidates: readonl
       ((await firstPage<WorkloadObject>(input, path as string, options)).items ?? []).filter((each) =>
         isBehind(each, Date.now()),
       );
+
     const objects = await behind();
     if (!objects.length) return [];
+
     const before = (await leaderQueues(candidates))?.get(controller);
     if (before && !before.waiting) return [];
+
     await pause(PROGRESS_SECONDS * 1000, input.signal);
     const after = (await leaderQueues(candidates))?.get(controller);
     const lasting = (await behind({ readAgain: true })).filter((each) =>
       objects.some((old) => uidOf(old) === uidOf(each)),
     );
     if (!lasting.length || (after && after.done !== before?.done)) return [];
+
     const evidence = { controller, objects: lasting.map((each) => oneLine(`${kind} ${fullName(each)}`)) };
     return [finding('error', 'controller-behind', evidence, { component: 'kube-controller-manager' })];
   });

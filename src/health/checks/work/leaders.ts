@@ -49,6 +49,7 @@ export async function checkLeaders(
     const key = `${candidate.component} ${election?.namespace}/${election?.name}`;
     return election ? [[key, { candidate, election }] as const] : [];
   });
+
   const found = [...groupByKey(elections).values()].map(async (members): Promise<readonly Finding[]> => {
     const [longest] = members.toSorted((a, b) => b.election.durationMs - a.election.durationMs);
     if (!longest) return [];
@@ -101,6 +102,7 @@ async function withoutLeader(
   };
   const seconds = scaled(Math.min(10, (2.5 * election.retryMs) / 1000));
   if (!(await waitFor(look, { seconds, signal: input.signal })).length) return [];
+
   const health = await Promise.all(candidates.map(({ client, component }) => client.health(component)));
   const standby = candidates.find((_, i) => health[i]?.ok);
   const { holderIdentity = '', leaseDurationSeconds = 0 } = lease?.spec ?? {};

@@ -33,6 +33,7 @@ export function authorizerOf(api: Pick<ApiClient, 'request'>, signal: AbortSigna
     const resourceAttributes = { ...attributes, group, resource, ...(subresource && { subresource }) };
     const spec = { user, groups: [...groups, 'system:authenticated'], resourceAttributes };
     const body = { apiVersion: 'authorization.k8s.io/v1', kind: 'SubjectAccessReview', spec };
+
     const answer = await api
       .request('POST', '/apis/authorization.k8s.io/v1/subjectaccessreviews', { body, query: { dryRun: 'All' }, signal })
       .catch(ignoreProbeError);
@@ -58,8 +59,10 @@ function neededBy(candidate: Candidate): readonly Needed[] {
   const { component } = candidate;
   const user = userOf(candidate);
   if (user === undefined) return [];
+
   const own = { user, component, role: user, verb: 'create' };
   if (component === 'kube-scheduler') return [{ ...own, resource: '/pods/binding' }];
+
   const hasAccounts = isTrue(flagOf(candidate, 'use-service-account-credentials'));
   return [
     ...(hasAccounts ? [{ ...own, resource: '/serviceaccounts/token' }] : []),
@@ -120,9 +123,11 @@ export async function checkDefaultBindings(api: Pick<ApiClient, 'list'>, signal:
     api.list(PATHS.clusterRoles.all, { ...options, query }),
     api.list(PATHS.clusterRoleBindings.all, { signal, query }),
   ]);
+
   const byName = new Map(bindings.map((binding) => [nameOf(binding), binding]));
   const unbound = roles.map(nameOf).filter((name) => defaultSubject(name) && !byName.get(name)?.subjects?.length);
   if (!unbound.length) return [];
+
   // one that was created manually has no label
   const all = await api.list(PATHS.clusterRoleBindings.all, { signal });
   return unbound

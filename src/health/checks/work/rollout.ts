@@ -38,6 +38,7 @@ export async function readRollout(
   // first: the revision of an observed generation exists
   const live = await api.get<WorkloadObject>(objectPath(own));
   if (!live) return undefined;
+
   const { plural, label } = HISTORIES[own.kind];
   const query = { labelSelector: own.pods.labelSelector };
   const [revisions, all, nodes] = await Promise.all([
@@ -45,9 +46,11 @@ export async function readRollout(
     api.list(own.pods.path, { query }),
     listNodes(api),
   ]);
+
   const owned = revisions.filter((each) => controllerOf(each)?.uid === uidOf(live));
   const [newest] = owned.toSorted((a, b) => readRevisionNumber(b) - readRevisionNumber(a));
   const readHash = (object: JsonMap | undefined) => textAt(object, 'metadata', 'labels', label);
+
   // other workloads may use the same label, such as a kube-proxy for Windows
   const owners = new Set([undefined, ...[live, ...owned].map(uidOf)]);
   const pods = all.filter((pod) => !isFinished(pod) && owners.has(controllerOf(pod)?.uid));

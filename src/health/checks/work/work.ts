@@ -45,6 +45,7 @@ export async function checkClusterWork(input: WorkInput): Promise<readonly Findi
   const { api, cluster, signal } = input;
   const candidates = await candidatesOf(input);
   const denial = authorizerOf(api, signal);
+
   const found = await findingsOf([
     checkServedVersions(input),
     checkDefaultBindings(api, signal),
@@ -86,11 +87,13 @@ export async function checkKubeletWork(
   ]);
   const { kubeletProcess: process, clock } = requireFact(machine).facts;
   const readLog = () => agent.logs('kubelet', KUBELET_LINES);
+
   if (process && hasJustExited(process)) {
     const evidence = { detail: exitText(process, await readLog()) };
     const isLoop = keepsExiting(process) && process.restarts > 0;
     return [finding('error', isLoop ? 'crashes' : 'starting', evidence, { node: name, component: 'kubelet' })];
   }
+
   if (!object.isKnown || !object.value) return [];
   const heartbeat = judgeKubelet({ lease, clock });
   const error = heartbeat.kind === 'silent' ? lastError(await readLog()) : '';
@@ -103,6 +106,7 @@ export async function checkStandbys(input: WorkInput, node: string, components: 
   const own = (await candidatesOf(input)).filter(
     (each) => each.node.name === node && components.includes(each.component) && electionOf(each),
   );
+
   const found = own.map(async (candidate) => {
     const error = await electionError(candidate);
     const on = { node, component: candidate.component };

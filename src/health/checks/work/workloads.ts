@@ -107,9 +107,11 @@ function changedPlacement({ objects = [] }: WorkloadInput, own: OwnWorkload, liv
 async function findStall({ api }: WorkloadInput, own: OwnWorkload, live: WorkloadObject): Promise<readonly Finding[]> {
   const { desiredNumberScheduled: desired = 0, updatedNumberScheduled: updated = 0 } = live.status ?? {};
   if (updated >= desired || live.spec?.updateStrategy?.type === 'OnDelete') return [];
+
   // readers may not list the revisions
   const rollout = await readRollout(api, own).catch(ignoreProbeError);
   if (!rollout) return [];
+
   const limit = String(live.spec?.updateStrategy?.rollingUpdate?.maxUnavailable || 1);
   const allowed = limit.endsWith('%') ? Math.ceil((Number.parseFloat(limit) * desired) / 100) : Number(limit);
   const running = new Set(rollout.nodes.filter(runsPods).map(nameOf));

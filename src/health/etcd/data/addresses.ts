@@ -51,6 +51,7 @@ export function findMove(seen: readonly MemberAddresses[], nodes: number): Move 
     return from === to ? [] : [{ node, from, to }];
   });
   if (!members.length) return undefined;
+
   const known = seen.flatMap(({ stored, confirmed }) => [...stored, ...(confirmed ? [confirmed] : [])]);
   return {
     members,
@@ -113,8 +114,10 @@ export async function readAddresses(node: ManagedNode, facts: Facts | undefined)
   if (!facts?.etcdData.length) return [];
   const desired = desiredMember(node);
   if (!desired) return [];
+
   const path = `${REVISIONS}/${facts.current}/files${ETCD_MANIFEST}`;
   const confirmed = facts.current === undefined ? undefined : memberIn((await agent.read([path])).get(path));
+
   const readPart: ReadPart = (offset, bytes) => agent.readPart(databaseOf(node), offset, bytes);
   const stored = await readVoters(readPart);
   // a first boot that has failed leaves nothing to restore
@@ -125,6 +128,7 @@ export async function readAddresses(node: ManagedNode, facts: Facts | undefined)
 function memberIn(manifest: Buffer | undefined): Member | undefined {
   const etcd = manifest && processOf(manifest.toString(), 'etcd');
   if (!etcd || typeof etcd === 'string') return undefined;
+
   const urls = (flag: string) => etcdSetting(etcd, flag)?.match(/[^,\s]+/g) ?? [];
   return {
     name: etcdSetting(etcd, 'name') ?? 'default',
@@ -141,6 +145,7 @@ export async function readVoters(readPart: ReadPart): Promise<readonly Member[]>
       throw error;
     },
   );
+
   return entries
     .filter((each) => below(each, 'isLearner') !== true)
     .map((each) => ({

@@ -41,6 +41,7 @@ function metaIn(head: Buffer) {
     if (!isValid || (offset && offset !== pageSize) || pageSize < 1024) return [];
     return { pageSize, root: numberAt(meta, 16), transaction: numberAt(meta, 48) };
   });
+
   const [last] = valid.sort((a, b) => b.transaction - a.transaction);
   if (!last) throw new DamagedDatabase('it has no valid header');
   return last;
@@ -69,6 +70,7 @@ function parsePage<T>(page: Buffer, readEntry: ReadEntry<T>): Page<T> | undefine
   const kind = page.readUInt16LE(8);
   const end = HEADER_BYTES + page.readUInt16LE(10) * ELEMENT_BYTES;
   if (end > page.length) return undefined;
+
   const children: number[] = [];
   const entries: T[] = [];
   const buckets: Page<T>['buckets'][number][] = [];
@@ -77,16 +79,19 @@ function parsePage<T>(page: Buffer, readEntry: ReadEntry<T>): Page<T> | undefine
       children.push(numberAt(page, at + 8));
       continue;
     }
+
     const keyAt = at + page.readUInt32LE(at + 4);
     const valueAt = keyAt + page.readUInt32LE(at + 8);
     const valueEnd = valueAt + page.readUInt32LE(at + 12);
     if (keyAt < end || valueEnd > page.length) return undefined;
+
     const key = page.subarray(keyAt, valueAt);
     const value = page.subarray(valueAt, valueEnd);
     if (!page.readUInt32LE(at)) {
       entries.push(readEntry(key, value));
       continue;
     }
+
     if (value.length < BUCKET_HEADER_BYTES) return undefined;
     const root = numberAt(value, 0) || parsePage(value.subarray(BUCKET_HEADER_BYTES), readEntry);
     if (!root) return undefined;
@@ -113,10 +118,12 @@ export async function readBuckets<T>(
   let needed = HEAD_BYTES;
   let number = 0;
   let meta: ReturnType<typeof metaIn> | undefined;
+
   const parseHeld = (isEnd: boolean) => {
     let rest = Buffer.concat(held);
     meta ??= metaIn(rest);
     const { pageSize } = meta;
+
     // one page at a time: a free page can claim to continue over pages that are in use
     for (needed = pageSize; rest.length >= pageSize; rest = rest.subarray(pageSize), number++) {
       const length = lengthOf(rest, number, pageSize);
@@ -129,11 +136,13 @@ export async function readBuckets<T>(
     [held, heldBytes] = [[rest], rest.length];
     return meta;
   };
+
   await produce(async (piece) => {
     held.push(piece);
     heldBytes += piece.length;
     if (heldBytes >= needed) parseHeld(false);
   });
+
   const leavesOf = (root: number | Page<T>): readonly Page<T>[] => {
     const page = typeof root === 'number' ? pages.get(root) : root;
     if (!page) throw invalidPage(Number(root));
@@ -173,6 +182,7 @@ async function readEntries<T>(
   follow: (children: readonly number[]) => readonly number[],
 ): Promise<readonly T[]> {
   const { pageSize, root } = metaIn(await readPart(0, HEAD_BYTES));
+
   const pageAt = async (number: number, depth: number): Promise<Page<T>> => {
     const offset = number * pageSize;
     const first = depth < MAX_DEPTH && Number.isSafeInteger(offset) ? await readPart(offset, pageSize) : undefined;
@@ -181,18 +191,21 @@ async function readEntries<T>(
     if (!page) throw invalidPage(number);
     return page;
   };
+
   const findBucket = async (number: number, depth: number): Promise<number | Page<T> | undefined> => {
     const { children, buckets } = await pageAt(number, depth);
     let found = buckets.find(([name]) => name === bucket)?.[1];
     for (const child of children) found ??= await findBucket(child, depth + 1);
     return found;
   };
+
   const entriesBelow = async (at: number | Page<T>, depth: number): Promise<readonly T[]> => {
     const { children, entries } = typeof at === 'number' ? await pageAt(at, depth) : at;
     const all = [...entries];
     for (const child of follow(children)) all.push(...(await entriesBelow(child, depth + 1)));
     return all;
   };
+
   const found = await findBucket(root, 0);
   return found === undefined ? [] : entriesBelow(found, 0);
 }

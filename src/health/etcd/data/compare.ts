@@ -54,9 +54,11 @@ export function withHashes<T extends Copy<ReadData>>(copies: readonly T[]): read
     const having = intact.filter(({ oldestRevision, revision }) => oldestRevision <= to && to <= revision);
     return { to, having, from: Math.max(...having.map(({ oldestRevision }) => oldestRevision)) };
   });
+
   return copies.map((copy) => {
     const data: ReadData = copy.data;
     if (data.kind !== 'intact') return { ...copy, data };
+
     const own = points.filter(({ having }) => having.includes(data));
     const hashes = new Map(own.map(({ from, to }) => [to, data.hash(from, to)]));
     return { ...copy, data: { kind: 'intact', revision: data.revision, time: data.time, nodes: data.nodes, hashes } };
@@ -87,6 +89,7 @@ export function findMinority<T extends Copy>(copies: readonly T[]): ReadonlyMap<
   const minority = new Map<T, Majority>();
   const unread = copies.filter(({ member, data }) => member !== undefined && data.kind === 'unreadable').length;
   const intact = copies.filter(isIntact);
+
   // the oldest first: most members have it, and those that lose there do not vote again
   for (const revision of intact.map(({ data }) => data.revision).sort((a, b) => a - b)) {
     const having = intact.filter((copy) => copy.data.hashes.has(revision) && !minority.has(copy));

@@ -66,10 +66,12 @@ export async function readContents(produce: Parameters<typeof readBuckets>[0]): 
     if (key.toString('latin1') === 'scheduledCompactRev') return revisionIn(value);
     return writeIn(key, value, shared);
   });
+
   const entries = buckets.get('key') ?? [];
   const writes = entries.filter((entry) => typeof entry === 'object');
   if (writes.length < entries.length || writes.some(({ revision }, i) => revision < (writes[i - 1]?.revision ?? 0)))
     throw new DamagedDatabase('one of its records is invalid');
+
   const oldestRevision = buckets.get('meta')?.find((entry) => typeof entry === 'number') ?? 0;
   const last = [...new Map(writes.map((write) => [write.key, write])).values()];
   const values = new Map(last.flatMap(({ key, value }) => (value === undefined ? [] : [[key, value] as const])));
@@ -96,6 +98,7 @@ export function nodesIn(keys: readonly string[]): readonly string[] {
 function hasherOf(writes: readonly Write[]): SnapshotContents['hash'] {
   const revisions = Float64Array.from(writes, ({ revision }) => revision);
   const checksums = Uint32Array.from(writes, ({ checksum }) => checksum);
+
   // for each write, the revision that overwrites or deletes its key
   const ends = Float64Array.from(writes, ({ revision, value }) => (value === undefined ? revision : Infinity));
   const previous = new Map<string, number>();
@@ -134,6 +137,7 @@ function writeIn(at: Buffer, record: Buffer, shared: (text: string) => string): 
   if (revision === undefined || !fields) return undefined;
   const isDeletion = at.length === 18 || !record.length;
   if (!isDeletion && fields.get(3) !== revision) return undefined;
+
   const key = shared(bytesAt(fields, 1).toString());
   const bytes = bytesAt(fields, 5);
   const prefix = () => shared(ENCRYPTED.exec(bytes.toString('latin1', 0, 256))?.[0] ?? '');

@@ -49,12 +49,14 @@ export async function readDatabase<T>(
     const etcd = await client.etcdClient();
     return consume((take) => readSnapshot(etcd, take, { seconds: PIECE_SECONDS, signal }), true);
   }
+
   const copy = async (take: Take) => {
     for await (const piece of agent.giveSnapshot(path)) await take(piece);
   };
   for (let attempt = 0; attempt < ATTEMPTS; attempt++) {
     const before = await agent.readPart(path, 0, HEAD_BYTES);
     if (!before.length) throw new DamagedDatabase('it is missing or empty');
+
     const [result] = await Promise.allSettled([consume(copy, false)]);
     if (!before.equals(await agent.readPart(path, 0, HEAD_BYTES))) continue;
     if (result.status === 'rejected') throw result.reason;
@@ -115,6 +117,7 @@ export async function findDamage(
     if (node) return readMember(access, node);
     return { source: name, member: name, data: { kind: 'unreadable', why: 'its node is not connected' } };
   };
+
   const copies = needsComparison(reports) ? withHashes(await Promise.all(holders.map(read))) : [];
   const isOneGone = access.controlPlane.some(({ name }) => !holders.includes(name));
   return judgeMembers(reports, copies, isOneGone);

@@ -29,6 +29,7 @@ function readFields(bytes: Buffer): readonly Field[] | undefined {
       if (byte < 128) return number;
     }
   };
+
   const fields: Field[] = [];
   while (at < bytes.length) {
     const tag = varint();

@@ -53,6 +53,7 @@ const KINDS: readonly Kind[] = [
 export function readStoredObject(key: string, value: Buffer): StoredObject | undefined {
   const kind = KINDS.find((each) => each.key.test(key));
   if (!kind) return undefined;
+
   const [, namespace = '', name = ''] = kind.key.exec(key) ?? [];
   const fields = kind.decode ? readValue(value, kind.decode) : {};
   return fields && { path: kind.path(namespace, name), data: { metadata: { name }, ...fields } };

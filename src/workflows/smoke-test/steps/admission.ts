@@ -45,8 +45,10 @@ export async function tryCreateObject(
   const request = { body, seconds: WRITE_SECONDS, signal };
   const answer = await api.request('POST', path, { ...request, query });
   if (isSuccess(answer) || answer.status === 409) return PASSED;
+
   const outcome = judgeAdmissionRejection(messageOf(answer));
   if (outcome.state !== 'failed') return outcome;
+
   const others = await Promise.all(
     otherApis.map((other) => other.request('POST', path, { ...request, query: DRY_RUN }).catch(ignoreProbeError)),
   );
@@ -55,6 +57,7 @@ export async function tryCreateObject(
   const isOverloaded = (answer.status === 429 || answer.status >= 500) && !messageOf(answer).includes('webhook');
   if (isEverywhere)
     return isOverloaded ? { ...delayedOutcome(outcome.text), isUnread: true } : blockedOutcome(outcome.text);
+
   const stopped = await findWebhooksWithoutServer(api, signal);
   return stopped.some((name) => messageOf(answer).includes(`webhook "${name}"`))
     ? blockedOutcome(outcome.text)

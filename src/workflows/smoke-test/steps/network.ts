@@ -60,6 +60,7 @@ function judgeDnsFailure(
   const ready = new Set(objects.filter(isReady).map(nameOf));
   const peers = dnsPods.map(nodeNameOf).filter((node) => ready.has(node));
   if (!cluster.dns.disabled && !peers.length) return blockedOutcome('CoreDNS has no pod on a node that is ready');
+
   // the user's own DNS may have any labels, so its pods may be unknown
   const isCordoned = objects.some((each) => nameOf(each) === nodeName && each.spec?.unschedulable);
   if (!peers.length && isCordoned) return blockedOutcome(`${text}; its pods may need this node, which is cordoned`);
@@ -75,6 +76,7 @@ export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service:
   const address = service.spec?.clusterIP ?? '';
   const domain = textAt(kubeletConfigIn(machine.fileSet), 'clusterDomain') || cluster.networking.dnsDomain;
   const buildQuery = (zone: string) => dnsQuery(`${nameOf(service)}.${NAMESPACE}.svc.${zone}`, familyOf(address));
+
   const toPod = { protocol: 'udp', address: pod.status?.podIP ?? '', port: POD_PORT } as const;
   const ownQuery = buildQuery(TEST_DNS_DOMAIN);
   const overTcp = Buffer.concat([Buffer.from([0, ownQuery.length]), ownQuery]);
@@ -83,9 +85,11 @@ export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service:
     { ...toPod, request: buildQuery(domain) },
     { protocol: 'tcp', address, port: SERVICE_PORT, request: overTcp },
   ] as const;
+
   const [fromApi, fromDns, viaService] = (await machine.probe(targets, [uidOf(pod)])) ?? [];
   if (!fromApi || !fromDns || !viaService)
     return buildResultsStuckAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome('the node has no bash'));
+
   const tokenError = findDnsError(fromApi, address);
   const dnsError = findDnsError(fromDns, address);
   const dnsText = `cluster DNS does not work at ${dnsAddressOf(machine)} for ${domain}: ${dnsError}`;
@@ -105,6 +109,7 @@ function judgePeerConnections({ node, pods, onlySmall = [] }: NodeNetwork, untes
   const peers = [...pods].filter(([name]) => name !== node.toLowerCase());
   if (!peers.length) return untested;
   if (peers.some(([name, error]) => !error && !onlySmall.includes(name))) return PASSED;
+
   const names = peers.map(([name]) => name);
   const error = peers[0]?.[1] || 'only small packets pass';
   return { ...failedOutcome(`packets between nodes are lost: ${listed(names)} (${error})`), peers: names };
@@ -132,9 +137,11 @@ async function testPeerConnections(
   first.lostPeers ??= lost.map(([name]) => name);
   const required = lost.filter(([name]) => input.requiredPeers?.has(name) && !first.lostPeers?.includes(name));
   if (required.length) return judgePeerConnections({ ...network, pods: new Map(required) }, untested);
+
   const outcome = judgePeerConnections(network, untested);
   // with flannel, each node has an address to which no policy applies
   if (cluster.networking.plugin === 'flannel') return outcome;
+
   const source = testPods.has(uid) ? TEST_POD_SOURCE : uid;
   if (outcome.state === 'passed') first.connection ??= { source, policies: await readPolicyDigest(api, signal) };
   if (outcome.state !== 'blocked' || !excusedByPolicy?.size || first.connection?.source !== source) return outcome;
@@ -152,11 +159,13 @@ export async function testNodeNetwork(input: NetworkTestInput): Promise<readonly
   const [network] = nodes;
   const unknown = blockedOutcome(unchecked.join('; ') || 'the node has not registered');
   if (!network) return buildResultsStuckAtStep(NODE_NETWORK_STEPS, 'dns-service', unknown);
+
   const { dns, dnsAddress, api } = network;
   const judge = (error: string | undefined, failure: TestOutcome) => {
     if (error === undefined) return unknown;
     return error ? failure : PASSED;
   };
+
   const withoutPeers = network.excusedByPolicy?.size ? unknown : blockedOutcome('no other node has an address to test');
   const toPeers = cluster.objects.length > 1 ? await testPeerConnections(input, network, withoutPeers) : PASSED;
   return [

@@ -67,6 +67,7 @@ export function buildPodTemplate(workload: TestWorkload) {
   const taints = (node.spec?.taints ?? []).filter((taint) => !isConditionTaint(taint));
   const tolerated = new Set([CORDON_TAINT_KEY, ...taints.map(({ key = '' }) => key)]);
   const nodeSelectorTerms = [{ matchFields: [{ key: 'metadata.name', operator: 'In', values: [nameOf(node)] }] }];
+
   const spec = {
     containers: [buildContainer(workload)],
     volumes: [{ name: 'config', configMap: { name } }],
@@ -101,6 +102,7 @@ export function buildSmokeTestObjects(workload: TestWorkload): readonly (readonl
     ...{ apiVersion, kind, metadata: { name, labels } },
     ...fields,
   });
+
   const service = { selector: labels, ports: [{ port: SERVICE_PORT, targetPort: POD_PORT }] };
   const template = { ...pod, spec: { ...pod.spec, priorityClassName: name } };
   return [

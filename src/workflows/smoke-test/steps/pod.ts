@@ -16,6 +16,7 @@ export function judgeDeploymentWithoutPod({ status }: Deployment): TestOutcome {
     ({ type, reason }) => type === 'ReplicaFailure' || reason === 'ReplicaSetCreateError',
   );
   if (rejection) return { ...judgeAdmissionRejection(rejection.message ?? ''), component: 'kube-controller-manager' };
+
   const controller = status?.observedGeneration ? 'replicaset' : 'deployment';
   return { ...failedOutcome(`the ${controller} controller has not acted`), component: 'kube-controller-manager' };
 }
@@ -28,13 +29,16 @@ const NOT_READY_TAINT = /^node\.kubernetes\.io\/(not-ready|unreachable|network-u
  */
 export function judgeScheduling(pod: Pod, node: Node, before: NodeBaseline): TestOutcome {
   if (nodeNameOf(pod)) return PASSED;
+
   const decision = conditionOf(pod, 'PodScheduled');
   if (!decision) return { ...failedOutcome('the scheduler has made no decision'), component: 'kube-scheduler' };
+
   const text = oneLine((decision.message ?? '').replace(/ (no new claims|preemption:).*/, ''), 400);
   const taints = (node.spec?.taints ?? []).filter(
     ({ key, effect }) => effect !== 'PreferNoSchedule' && !pod.spec?.tolerations?.some((each) => each.key === key),
   );
   if (taints.some(({ key = '' }) => !NOT_READY_TAINT.test(key))) return blockedOutcome(text);
+
   const lacking = [...text.matchAll(/(?:Insufficient|Too many) (cpu|memory|pods)/g)].map(
     ([, resource = '']) => resource,
   );
@@ -47,8 +51,10 @@ export function judgeScheduling(pod: Pod, node: Node, before: NodeBaseline): Tes
 export async function testPodStart(input: AdmissionInput, pod: Pod): Promise<TestOutcome> {
   if (isReady(pod) && pod.status?.podIP) return PASSED;
   if (isFinished(pod)) return failedOutcome(`the kubelet has rejected it: ${oneLine(pod.status?.message ?? '', 400)}`);
+
   const error = await errorOf(input, pod);
   if (error && !error.isStarting) return { ...failedOutcome(error.why), isCrashing: mirrorPodOf(pod).restarts > 1 };
+
   const warning = await newestWarning(input, pod);
   return failedOutcome(warning.replaceAll(nameOf(pod), 'test') || 'its container is not running');
 }

@@ -49,6 +49,7 @@ export const WORKLOAD_STEPS: readonly Step[] = [...POD_START_STEPS, 'log', ...PO
 export async function chooseTestImage(api: ApiClient, cluster: Cluster): Promise<TestPodImage> {
   const pause = { kind: 'pause', image: pauseImage(cluster) } as const;
   if (cluster.dns.disabled) return pause;
+
   const pods = await api
     .list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector } })
     .catch(ignoreProbeError);
@@ -72,6 +73,7 @@ async function createWorkload(input: WorkloadTestInput, node: Node): Promise<Tes
   // the controller that creates the real pod may use a different API server
   const admission = await testPodAdmission(input, NAMESPACE, buildPodTemplate({ ...input, node }));
   if (admission.state !== 'passed') return admission;
+
   input.onCreate();
   for (const [path, object] of buildSmokeTestObjects({ ...input, node })) {
     const outcome = await tryCreateObject(input, path, object);
@@ -87,6 +89,7 @@ async function createWorkload(input: WorkloadTestInput, node: Node): Promise<Tes
 export async function testWorkload(input: WorkloadTestInput): Promise<readonly StepResult[]> {
   const { api, name, machine, first, signal } = input;
   const stop = (step: Step, outcome: TestOutcome) => buildResultsStuckAtStep(WORKLOAD_STEPS, step, outcome);
+
   const [node, deployment, pods] = await Promise.all([
     readNode(api, machine.nodeName, { signal }),
     api.get(PATHS.deployments.named(NAMESPACE, name), { signal }),
@@ -95,11 +98,14 @@ export async function testWorkload(input: WorkloadTestInput): Promise<readonly S
   if (!node) return stop('admission', blockedOutcome('the node has not registered'));
   first.isReady ??= isReady(node);
   first.allocatable ??= node.status?.allocatable ?? {};
+
   const admission = deployment ? PASSED : await createWorkload(input, node);
   if (admission.state !== 'passed') return stop('admission', { ...admission, component: 'kube-apiserver' });
+
   const pod = pods.find((each) => !isFinished(each)) ?? pods[0];
   if (!pod) return stop('creation', judgeDeploymentWithoutPod(deployment ?? {}));
   input.testPods.add(uidOf(pod));
+
   if (!first.isReady && !isReady(node))
     return stop(
       'scheduling',
@@ -107,6 +113,7 @@ export async function testWorkload(input: WorkloadTestInput): Promise<readonly S
     );
   const scheduling = judgeScheduling(pod, node, first);
   if (scheduling.state !== 'passed') return stop('scheduling', scheduling);
+
   const start = await testPodStart(input, pod);
   if (start.state !== 'passed') return stop('start', start);
   return [...POD_START_STEPS.map((step) => ({ step, ...PASSED })), ...(await testRunningPod(input, pod))];
@@ -133,6 +140,7 @@ async function testPodConnections(input: WorkloadTestInput, pod: Pod): Promise<r
   const { api, name, machine, program, first, signal } = input;
   if (program.kind === 'pause')
     return buildResultsStuckAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome('no built-in CoreDNS runs'));
+
   const service = await api.get(PATHS.services.named(NAMESPACE, name), { signal });
   if (!service)
     return buildResultsStuckAtStep(
@@ -140,12 +148,15 @@ async function testPodConnections(input: WorkloadTestInput, pod: Pod): Promise<r
       'token',
       blockedOutcome('another client has deleted the Service'),
     );
+
   const results = await testPodNetwork(input, pod, service);
   if (first.hasNetworkPolicy !== undefined && results.every(({ state }) => state !== 'failed')) return results;
+
   const traffic = podTraffic(api, signal);
   const policy = (await traffic.to([pod])) || (await traffic.from(machine.name, uidOf(pod)));
   first.hasNetworkPolicy ??= policy !== '';
   if (!policy) return results;
+
   return results.map((each) => {
     if (each.state !== 'failed') return each;
     // an earlier success proves nothing: kube-router isolates a new pod only after a moment, and this run may have installed it
