@@ -9,7 +9,7 @@ import {
   etcdRead,
 } from '../../clients/etcd-client.ts';
 import type { HttpClient } from '../../clients/https-client.ts';
-import { failureIn, ProbeError, seenIn } from '../../clients/probe-error.ts';
+import { failureIn, ignoreProbeError, ProbeError, seenIn } from '../../clients/probe-error.ts';
 import { BootstrapError, isTimeout } from '../../util/errors.ts';
 import type { EtcdLook, NodeClient } from '../connect/node-client.ts';
 
@@ -78,35 +78,48 @@ export async function etcdReport(
   const hasLeader = status.leaderId !== '0';
   // a learner does not serve reads through the quorum
   const mayServe = hasLeader && !status.isLearner;
-  const [read, members, alarms] = await Promise.all([
+  const [readFailure, members, alarms] = await Promise.all([
     mayServe ? etcdRead(etcd, options).then(() => undefined, failureIn) : undefined,
-    etcdMembers(etcd, hasLeader ? 'linearizable' : 'local', options)
-      .catch((error) => (hasLeader && seenIn(error) ? etcdMembers(etcd, 'local', options) : undefined))
-      .catch((error) => void seenIn(error)),
-    // members list alarms in their errors, so without errors there are no alarms
-    status.errors.length && hasLeader
-      ? etcdAlarms(etcd, options).catch((error) => (seenIn(error) ? alarmsIn(status) : []))
-      : alarmsIn(status),
+    readMemberList(etcd, hasLeader, options).catch(ignoreProbeError),
+    hasLeader ? readAlarms(etcd, status, options) : alarmsIn(status),
   ]);
 
-  const problem = hasLeader ? read?.seen : 'it has no leader';
-  const timedOut = read?.problem === 'timeout';
+  const problem = hasLeader ? readFailure?.seen : 'it has no leader';
+  const timedOut = readFailure?.problem === 'timeout';
   return {
     node,
     member,
     status,
     members,
     alarms,
-    serves: mayServe && read === undefined,
+    serves: mayServe && readFailure === undefined,
     isDead: false,
     problem,
     timedOut,
   };
 }
 
+/** The list of the quorum if possible, otherwise the member's own copy. */
+function readMemberList(etcd: HttpClient, hasLeader: boolean, options: CallOptions) {
+  const readLocal = () => etcdMembers(etcd, 'local', options);
+  if (!hasLeader) return readLocal();
+  return etcdMembers(etcd, 'linearizable', options).catch((error) => (seenIn(error) ? readLocal() : undefined));
+}
+
+async function readAlarms(
+  etcd: HttpClient,
+  status: EndpointStatus,
+  options: CallOptions,
+): Promise<readonly EtcdAlarm[]> {
+  // members list alarms in their errors, so without errors there are no alarms
+  if (!status.errors.length) return [];
+  return etcdAlarms(etcd, options).catch((error) => (seenIn(error) ? alarmsIn(status) : []));
+}
+
 async function isSurelyDead(error: unknown, listens: ReportOptions['listens']): Promise<boolean> {
   if (!(error instanceof ProbeError)) return false;
-  return error.problem === 'refused' || (error.problem === 'hung-up' && (await listens?.()) === false);
+  if (error.problem === 'refused') return true;
+  return error.problem === 'hung-up' && (await listens?.()) === false;
 }
 
 /** `memberID:10276657743932975437 alarm:NOSPACE` */
@@ -132,15 +145,15 @@ export async function etcdReports(
     ),
   );
 
-  const teller = reports.find(({ serves }) => serves) ?? reports.find(({ members }) => members?.length);
-  const others = teller?.members?.filter(
-    ({ id, name }) =>
-      name !== '' && !reports.some(({ status, member }) => (status ? status.memberId === id : member === name)),
-  );
-  if (!teller || !others?.length) return reports;
+  const source = reports.find(({ serves }) => serves) ?? reports.find(({ members }) => members?.length);
+  const hasReport = ({ id, name }: EtcdMember) =>
+    reports.some(({ status, member }) => (status ? status.memberId === id : member === name));
+  const others = source?.members?.filter((member) => member.name !== '' && !hasReport(member));
+  if (!source || !others?.length) return reports;
 
-  const through = nodeClients.get(teller.node);
-  return [...reports, ...(await Promise.all(others.map((member) => reportThrough(through, member))))];
+  const through = nodeClients.get(source.node);
+  const ofOthers = await Promise.all(others.map((member) => reportThrough(through, member)));
+  return [...reports, ...ofOthers];
 }
 
 async function reportThrough(through: NodeClient | undefined, { name, clientUrls }: EtcdMember): Promise<MemberReport> {

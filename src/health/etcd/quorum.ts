@@ -124,23 +124,27 @@ function memberView(member: EtcdMember, reports: readonly MemberReport[]): Omit<
     isDowngrading: status?.isDowngrading === true,
     alarms: [...new Set(alarms.map(({ alarm }) => alarm))],
     endpointNode: report?.node,
-    problem: member.name === '' ? 'it has never started' : report ? report.problem : 'it was not checked',
+    problem: problemOf(member, report),
     peerUrls: member.peerUrls,
     clientUrls: member.clientUrls,
   };
 }
 
+function problemOf(member: EtcdMember, report: MemberReport | undefined): string | undefined {
+  if (member.name === '') return 'it has never started';
+  return report ? report.problem : 'it was not checked';
+}
+
 function disagreementsOf(reports: readonly MemberReport[], list: readonly EtcdMember[]): readonly string[] {
   const names = new Map(list.map(({ id, name }) => [id, name]));
   const leaderName = (id: string) => (id === '0' ? 'none' : (names.get(id) ?? `the unknown member ${id}`));
-  const membersText = (members: readonly EtcdMember[]) =>
-    inOrderOf(
-      reports.map(({ member }) => member),
-      members.toSorted((a, b) => (a.id < b.id ? -1 : 1)),
-      ({ name }) => name,
-    )
+  const membersText = (members: readonly EtcdMember[]) => {
+    const order = reports.map(({ member }) => member);
+    const byId = members.toSorted((a, b) => (a.id < b.id ? -1 : 1));
+    return inOrderOf(order, byId, ({ name }) => name)
       .map(({ id, name, isLearner }) => `${name || id}${isLearner ? ' (learner)' : ''}`)
       .join(' ');
+  };
 
   const answering = reports.flatMap(({ node, status, members }) => (status ? [{ node, status, members }] : []));
   const differ = (what: string, textOf: (report: (typeof answering)[number]) => string | undefined) => {
@@ -217,19 +221,19 @@ function reasonsNotToStopHealthy(
   const others = voters.filter((one) => one.id !== member.id);
   const left = others.filter(({ healthy }) => healthy).length;
   const isOutageMeant = acceptOutage && voters.length < 3;
-  return [
-    ...others.filter(({ healthy }) => !healthy).map(unhealthyReason),
-    ...members.filter(({ learner }) => learner).map((one) => `${memberLabel(one)} is still a learner`),
-    ...members
-      .filter(({ lag }) => lag !== undefined && lag > maxLag)
-      .map((one) => `${memberLabel(one)} is ${one.lag} entries behind (maximum: ${maxLag})`),
-    ...members.flatMap((one) => one.alarms.map((alarm) => `${memberLabel(one)} has raised the alarm ${alarm}`)),
-    ...(view.leader === undefined ? [NO_LEADER] : []),
+  const losesQuorum = left < needed && !isOutageMeant;
+
+  const reasons = [
+    ...unhealthyVoters(others),
+    ...unfinishedLearners(members),
+    ...laggingMembers(members, maxLag),
+    ...activeAlarms(members),
+    ...missingLeader(view),
     ...view.disagreements,
-    ...(left < needed && !isOutageMeant
-      ? [`without ${memberLabel(member)} there are ${left} healthy members, but ${needed} are needed`]
-      : []),
   ];
+  if (losesQuorum)
+    reasons.push(`without ${memberLabel(member)} there are ${left} healthy members, but ${needed} are needed`);
+  return reasons;
 }
 
 function reasonsNotToStopUnhealthy({ members, needed }: EtcdView, member: EtcdMemberView): readonly string[] {
@@ -237,8 +241,11 @@ function reasonsNotToStopUnhealthy({ members, needed }: EtcdView, member: EtcdMe
 
   const voters = members.filter(({ voter }) => voter);
   const left = voters.filter(({ healthy }) => healthy).length;
-  const perhaps = voters.filter(({ healthy, out }) => healthy || !out).length;
-  if (left >= needed || perhaps < needed) return [];
+  const possiblyHealthy = voters.filter(({ healthy, out }) => healthy || !out).length;
+  const hasQuorumWithoutIt = left >= needed;
+  const isQuorumLostAnyway = possiblyHealthy < needed;
+  if (hasQuorumWithoutIt || isQuorumLostAnyway) return [];
+
   return [
     `${unhealthyReason(member)}; it may still be part of the quorum, because only ${left} of ${needed} needed members are known to be healthy`,
   ];
@@ -251,27 +258,39 @@ function reasonsNotToStopUnhealthy({ members, needed }: EtcdView, member: EtcdMe
  */
 export function reasonsNotToAdd(view: EtcdView, peerUrls: readonly string[]): readonly string[] {
   const others = view.members.filter((one) => !one.peerUrls.some((url) => peerUrls.includes(url)));
-  return [
-    ...others.filter(({ voter, healthy }) => voter && !healthy).map(unhealthyReason),
-    ...others.filter(({ learner }) => learner).map((one) => `${memberLabel(one)} is still a learner`),
-    ...(view.leader === undefined ? [NO_LEADER] : []),
-    ...view.disagreements,
-  ];
+  return [...unhealthyVoters(others), ...unfinishedLearners(others), ...missingLeader(view), ...view.disagreements];
 }
 
 /**
  * The reasons against removing a member permanently; empty if it can be removed.
  * @param id in decimal
  */
-export function reasonsNotToRemove({ members, leader }: EtcdView, id: string): readonly string[] {
-  const voters = members.filter((one) => one.voter && one.id !== id);
+export function reasonsNotToRemove(view: EtcdView, id: string): readonly string[] {
+  const voters = view.members.filter((one) => one.voter && one.id !== id);
   const up = voters.filter(({ healthy }) => healthy).length;
   const needed = quorumOf(voters.length);
-  return [
-    ...(leader === undefined ? [NO_LEADER] : []),
-    ...(up < needed ? [`only ${up} of the ${voters.length} other members are healthy, but ${needed} are needed`] : []),
-  ];
+
+  const reasons = missingLeader(view);
+  if (up < needed)
+    reasons.push(`only ${up} of the ${voters.length} other members are healthy, but ${needed} are needed`);
+  return reasons;
 }
+
+const unhealthyVoters = (members: readonly EtcdMemberView[]) =>
+  members.filter(({ voter, healthy }) => voter && !healthy).map(unhealthyReason);
+
+const unfinishedLearners = (members: readonly EtcdMemberView[]) =>
+  members.filter(({ learner }) => learner).map((one) => `${memberLabel(one)} is still a learner`);
+
+const laggingMembers = (members: readonly EtcdMemberView[], maxLag: number) =>
+  members
+    .filter(({ lag }) => lag !== undefined && lag > maxLag)
+    .map((one) => `${memberLabel(one)} is ${one.lag} entries behind (maximum: ${maxLag})`);
+
+const activeAlarms = (members: readonly EtcdMemberView[]) =>
+  members.flatMap((one) => one.alarms.map((alarm) => `${memberLabel(one)} has raised the alarm ${alarm}`));
+
+const missingLeader = ({ leader }: EtcdView): string[] => (leader === undefined ? [NO_LEADER] : []);
 
 function memberLabel({ name, peerUrls, id }: EtcdMemberView): string {
   return `etcd member ${name || peerUrls[0] || id}`;

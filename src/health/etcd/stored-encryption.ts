@@ -27,7 +27,8 @@ export async function storedWith(
   const found = new Map<Provider, readonly string[]>();
   for (const place of placesOf(resource)) {
     let rest = await keysBelow(etcd, `${root}/${place}/`, options);
-    for (let [first] = rest; first !== undefined; [first] = rest) {
+    while (rest[0] !== undefined) {
+      const first = rest[0];
       const value = await contentOf(etcd, first, options);
       const text = value?.toString('latin1', 0, 256) ?? '';
       const [beginning] = PREFIX.exec(text) ?? [];
@@ -47,7 +48,8 @@ export async function storedWith(
 /** Whether a provider can read objects that are stored like this. A KMS plugin is only identified by its name. */
 export function isStoredBy(stored: Provider, provider: Provider): boolean {
   const [kind, name] = provider.split(':');
-  return stored === (keyNameOf(provider) !== undefined || kind === 'kms' ? `${kind}:${name}` : provider);
+  const isStoredByName = keyNameOf(provider) !== undefined || kind === 'kms';
+  return stored === (isStoredByName ? `${kind}:${name}` : provider);
 }
 
 /** Resources with a different name in etcd (kube-apiserver, pkg/kubeapiserver/default_storage_factory_builder.go). */

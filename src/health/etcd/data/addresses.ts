@@ -37,7 +37,7 @@ const peerText = ({ peerUrls }: Member): string => peerUrls.toSorted().join();
 const storedMember = ({ stored, desired }: MemberAddresses) => stored.find(({ name }) => name === desired.name);
 
 /**
- * Pure.
+ * The members whose desired address differs from the one in their data. Pure.
  * @param seen the members that do not work.
  * @param nodes the number of control-plane nodes in the cluster file
  */
@@ -64,8 +64,10 @@ export function findMove(seen: readonly MemberAddresses[], nodes: number): Move 
  * Only a quorum can change the peer URL of a member.
  * @param usable the nodes whose data counts for a quorum
  */
-export const needsRestore = ({ members, voters }: Move, usable: readonly string[]): boolean =>
-  usable.filter((name) => !members.some(({ node }) => node === name)).length < quorumOf(voters);
+export function needsRestore({ members, voters }: Move, usable: readonly string[]): boolean {
+  const unmoved = usable.filter((name) => !members.some(({ node }) => node === name));
+  return unmoved.length < quorumOf(voters);
+}
 
 /** The members whose data an interrupted move has replaced, while their revision still has the old address. Pure. */
 export function findBegunMove(seen: readonly MemberAddresses[]): Move | undefined {
@@ -73,10 +75,9 @@ export function findBegunMove(seen: readonly MemberAddresses[]): Move | undefine
     const own = storedMember(each);
     return own !== undefined && peerText(own) === peerText(each.desired);
   });
-  return findMove(
-    replaced.map((each) => ({ ...each, stored: [] })),
-    seen.length,
-  );
+  // without the stored members, the revision is compared
+  const byRevision = replaced.map((each) => ({ ...each, stored: [] }));
+  return findMove(byRevision, seen.length);
 }
 
 /** Undefined with an external etcd. */
@@ -105,7 +106,9 @@ export async function observeMove(
   const hasLeader = members.some(({ leader }) => leader);
   const working = members.filter(({ healthy, version }) => healthy || (hasLeader && version !== undefined));
   const others = controlPlane.filter(({ name }) => !working.some(({ endpointNode }) => endpointNode === name));
-  return findMove((await Promise.all(others.map((node) => readAddresses(node, facts(node.name))))).flat(), nodes);
+
+  const addresses = await Promise.all(others.map((node) => readAddresses(node, facts(node.name))));
+  return findMove(addresses.flat(), nodes);
 }
 
 /** Empty if the node has no etcd data. */

@@ -22,6 +22,15 @@ export const HEAD_BYTES = 2 * 65536;
 /** Far more than etcd accepts in a request. Anything longer only looks like a page. */
 const MAX_PAGE_BYTES = 256 * 1024 * 1024;
 
+/** The offsets of the fields in each structure. */
+const HEADER = { number: 0, kind: 8, elements: 10, furtherPages: 12 };
+const META = { magic: 0, pageSize: 8, root: 16, transaction: 48 };
+const BRANCH_ELEMENT = { child: 8 };
+const LEAF_ELEMENT = { isBucket: 0, keyOffset: 4, keyBytes: 8, valueBytes: 12 };
+
+const CHECKSUM_BYTES = 8;
+const MIN_PAGE_SIZE = 1024;
+
 const numberAt = (bytes: Buffer, at: number): number => Number(bytes.readBigUInt64LE(at));
 
 function fnv64a(bytes: Buffer): bigint {
@@ -34,12 +43,14 @@ function fnv64a(bytes: Buffer): bigint {
  */
 function metaIn(head: Buffer) {
   const valid = [0, ...PAGE_SIZES].flatMap((offset) => {
-    const meta = head.subarray(offset + HEADER_BYTES, offset + HEADER_BYTES + META_BYTES + 8);
-    if (meta.length < META_BYTES + 8 || meta.readUInt32LE(0) !== MAGIC) return [];
-    const pageSize = meta.readUInt32LE(8);
+    const meta = head.subarray(offset + HEADER_BYTES, offset + HEADER_BYTES + META_BYTES + CHECKSUM_BYTES);
+    if (meta.length < META_BYTES + CHECKSUM_BYTES || meta.readUInt32LE(META.magic) !== MAGIC) return [];
+
+    const pageSize = meta.readUInt32LE(META.pageSize);
     const isValid = fnv64a(meta.subarray(0, META_BYTES)) === meta.readBigUInt64LE(META_BYTES);
-    if (!isValid || (offset && offset !== pageSize) || pageSize < 1024) return [];
-    return { pageSize, root: numberAt(meta, 16), transaction: numberAt(meta, 48) };
+    const isFirstOrSecondPage = offset === 0 || offset === pageSize;
+    if (!isValid || !isFirstOrSecondPage || pageSize < MIN_PAGE_SIZE) return [];
+    return { pageSize, root: numberAt(meta, META.root), transaction: numberAt(meta, META.transaction) };
   });
 
   const [last] = valid.sort((a, b) => b.transaction - a.transaction);
@@ -59,16 +70,16 @@ interface Page<T> {
 
 /** The length of a page with the pages that belong to it; 0 if it is not the page of a tree with this number. */
 function lengthOf(page: Buffer, number: number, pageSize: number): number {
-  const length = (1 + page.readUInt32LE(12)) * pageSize;
-  const isOfTree = numberAt(page, 0) === number && [BRANCH, LEAF].includes(page.readUInt16LE(8));
+  const length = (1 + page.readUInt32LE(HEADER.furtherPages)) * pageSize;
+  const isOfTree = numberAt(page, HEADER.number) === number && [BRANCH, LEAF].includes(page.readUInt16LE(HEADER.kind));
   return isOfTree && length <= MAX_PAGE_BYTES ? length : 0;
 }
 
 /** @returns undefined if an element is not within the page */
 function parsePage<T>(page: Buffer, readEntry: ReadEntry<T>): Page<T> | undefined {
   if (page.length < HEADER_BYTES) return undefined;
-  const kind = page.readUInt16LE(8);
-  const end = HEADER_BYTES + page.readUInt16LE(10) * ELEMENT_BYTES;
+  const kind = page.readUInt16LE(HEADER.kind);
+  const end = HEADER_BYTES + page.readUInt16LE(HEADER.elements) * ELEMENT_BYTES;
   if (end > page.length) return undefined;
 
   const children: number[] = [];
@@ -76,23 +87,24 @@ function parsePage<T>(page: Buffer, readEntry: ReadEntry<T>): Page<T> | undefine
   const buckets: Page<T>['buckets'][number][] = [];
   for (let at = HEADER_BYTES; at < end; at += ELEMENT_BYTES) {
     if (kind === BRANCH) {
-      children.push(numberAt(page, at + 8));
+      children.push(numberAt(page, at + BRANCH_ELEMENT.child));
       continue;
     }
 
-    const keyAt = at + page.readUInt32LE(at + 4);
-    const valueAt = keyAt + page.readUInt32LE(at + 8);
-    const valueEnd = valueAt + page.readUInt32LE(at + 12);
+    const keyAt = at + page.readUInt32LE(at + LEAF_ELEMENT.keyOffset);
+    const valueAt = keyAt + page.readUInt32LE(at + LEAF_ELEMENT.keyBytes);
+    const valueEnd = valueAt + page.readUInt32LE(at + LEAF_ELEMENT.valueBytes);
     if (keyAt < end || valueEnd > page.length) return undefined;
 
     const key = page.subarray(keyAt, valueAt);
     const value = page.subarray(valueAt, valueEnd);
-    if (!page.readUInt32LE(at)) {
+    if (!page.readUInt32LE(at + LEAF_ELEMENT.isBucket)) {
       entries.push(readEntry(key, value));
       continue;
     }
 
     if (value.length < BUCKET_HEADER_BYTES) return undefined;
+    // a root of 0 means that the only page of the bucket follows its header
     const root = numberAt(value, 0) || parsePage(value.subarray(BUCKET_HEADER_BYTES), readEntry);
     if (!root) return undefined;
     buckets.push([key.toString('latin1'), root]);
@@ -125,15 +137,20 @@ export async function readBuckets<T>(
     const { pageSize } = meta;
 
     // one page at a time: a free page can claim to continue over pages that are in use
-    for (needed = pageSize; rest.length >= pageSize; rest = rest.subarray(pageSize), number++) {
+    needed = pageSize;
+    while (rest.length >= pageSize) {
       const length = lengthOf(rest, number, pageSize);
       if (length > rest.length && !isEnd) {
         needed = length;
         break;
       }
       if (length && length <= rest.length) pages.set(number, parsePage(rest.subarray(0, length), readEntry));
+      rest = rest.subarray(pageSize);
+      number++;
     }
-    [held, heldBytes] = [[rest], rest.length];
+
+    held = [rest];
+    heldBytes = rest.length;
     return meta;
   };
 
@@ -185,9 +202,14 @@ async function readEntries<T>(
 
   const pageAt = async (number: number, depth: number): Promise<Page<T>> => {
     const offset = number * pageSize;
-    const first = depth < MAX_DEPTH && Number.isSafeInteger(offset) ? await readPart(offset, pageSize) : undefined;
-    const length = first?.length === pageSize ? lengthOf(first, number, pageSize) : 0;
-    const page = first && length && parsePage(length > pageSize ? await readPart(offset, length) : first, readEntry);
+    if (depth >= MAX_DEPTH || !Number.isSafeInteger(offset)) throw invalidPage(number);
+
+    const first = await readPart(offset, pageSize);
+    const length = first.length === pageSize ? lengthOf(first, number, pageSize) : 0;
+    if (!length) throw invalidPage(number);
+
+    const bytes = length > pageSize ? await readPart(offset, length) : first;
+    const page = parsePage(bytes, readEntry);
     if (!page) throw invalidPage(number);
     return page;
   };

@@ -13,13 +13,16 @@ export interface IntactData {
   readonly hashes: ReadonlyMap<number, number>;
 }
 
-/** `damaged`: it can never be used. `unreadable`: it may be intact, and of any revision up to `atMost`. `isDenied`: no key can read its bucket. */
 type UnusableData =
+  /** It can never be used. */
   | { readonly kind: 'damaged'; readonly why: string }
+  /** It may be intact. */
   | {
       readonly kind: 'unreadable';
       readonly why: string;
+      /** The highest revision that it can have. */
       readonly atMost?: number | undefined;
+      /** No key can read its bucket. */
       readonly isDenied?: boolean;
     };
 
@@ -50,7 +53,9 @@ export const readDataOf = ({ revision, oldestRevision, time, hash, nodes }: Hist
 /** Computes the hashes that make these copies comparable. */
 export function withHashes<T extends Copy<ReadData>>(copies: readonly T[]): readonly (Omit<T, 'data'> & Copy)[] {
   const intact = copies.flatMap(({ data }) => (data.kind === 'intact' ? data : []));
-  const points = [...new Set(intact.map(({ revision }) => revision))].map((to) => {
+  const revisions = [...new Set(intact.map(({ revision }) => revision))];
+  // all copies that have a revision hash the same range, which none of them has compacted
+  const ranges = revisions.map((to) => {
     const having = intact.filter(({ oldestRevision, revision }) => oldestRevision <= to && to <= revision);
     return { to, having, from: Math.max(...having.map(({ oldestRevision }) => oldestRevision)) };
   });
@@ -59,7 +64,7 @@ export function withHashes<T extends Copy<ReadData>>(copies: readonly T[]): read
     const data: ReadData = copy.data;
     if (data.kind !== 'intact') return { ...copy, data };
 
-    const own = points.filter(({ having }) => having.includes(data));
+    const own = ranges.filter(({ having }) => having.includes(data));
     const hashes = new Map(own.map(({ from, to }) => [to, data.hash(from, to)]));
     return { ...copy, data: { kind: 'intact', revision: data.revision, time: data.time, nodes: data.nodes, hashes } };
   });
@@ -81,6 +86,9 @@ export interface Majority {
   readonly members: readonly string[];
 }
 
+/** A single member cannot outvote a snapshot. */
+const isMajority = (agreeing: number, voters: number): boolean => agreeing >= 2 && agreeing > voters / 2;
+
 /**
  * Finds the copies that differ from the majority of the members. Only members vote: a snapshot has the faults of the member that it was
  * taken from. Pure.
@@ -91,15 +99,17 @@ export function findMinority<T extends Copy>(copies: readonly T[]): ReadonlyMap<
   const intact = copies.filter(isIntact);
 
   // the oldest first: most members have it, and those that lose there do not vote again
-  for (const revision of intact.map(({ data }) => data.revision).sort((a, b) => a - b)) {
+  const revisions = intact.map(({ data }) => data.revision).sort((a, b) => a - b);
+  for (const revision of revisions) {
     const having = intact.filter((copy) => copy.data.hashes.has(revision) && !minority.has(copy));
     const votes = having.flatMap(({ member, data }) =>
       member === undefined ? [] : [[data.hashes.get(revision), member] as const],
     );
+
     for (const [hash, members] of groupByKey(votes)) {
-      // a single member cannot outvote a snapshot
-      if (members.length < 2 || members.length <= (votes.length + unread) / 2) continue;
-      for (const copy of having) if (copy.data.hashes.get(revision) !== hash) minority.set(copy, { revision, members });
+      if (!isMajority(members.length, votes.length + unread)) continue;
+      const outvoted = having.filter(({ data }) => data.hashes.get(revision) !== hash);
+      for (const copy of outvoted) minority.set(copy, { revision, members });
     }
   }
   return minority;

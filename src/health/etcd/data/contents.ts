@@ -69,12 +69,14 @@ export async function readContents(produce: Parameters<typeof readBuckets>[0]): 
 
   const entries = buckets.get('key') ?? [];
   const writes = entries.filter((entry) => typeof entry === 'object');
-  if (writes.length < entries.length || writes.some(({ revision }, i) => revision < (writes[i - 1]?.revision ?? 0)))
-    throw new DamagedDatabase('one of its records is invalid');
+  const isOutOfOrder = writes.some(({ revision }, i) => revision < (writes[i - 1]?.revision ?? 0));
+  if (writes.length < entries.length || isOutOfOrder) throw new DamagedDatabase('one of its records is invalid');
 
   const oldestRevision = buckets.get('meta')?.find((entry) => typeof entry === 'number') ?? 0;
   const last = [...new Map(writes.map((write) => [write.key, write])).values()];
-  const values = new Map(last.flatMap(({ key, value }) => (value === undefined ? [] : [[key, value] as const])));
+  const values = new Map<string, string>();
+  for (const { key, value } of last) if (value !== undefined) values.set(key, value);
+
   return {
     revision: Math.max(writes.at(-1)?.revision ?? 0, oldestRevision),
     oldestRevision,
@@ -91,10 +93,10 @@ export async function readContents(produce: Parameters<typeof readBuckets>[0]): 
 export function nodesIn(keys: readonly string[]): readonly string[] {
   const paths = keys.filter((key) => key.includes('/minions/')).map((key) => key.split('/'));
   const depth = paths.reduce((least, { length }) => Math.min(least, length), Infinity);
-  return paths.flatMap((path) => (path.length === depth ? path.slice(-1) : []));
+  return paths.filter(({ length }) => length === depth).flatMap((path) => path.slice(-1));
 }
 
-/** Keeps only numbers. */
+/** The hash function keeps only numbers, so that the memory of the writes can be freed. */
 function hasherOf(writes: readonly Write[]): SnapshotContents['hash'] {
   const revisions = Float64Array.from(writes, ({ revision }) => revision);
   const checksums = Uint32Array.from(writes, ({ checksum }) => checksum);
@@ -110,11 +112,14 @@ function hasherOf(writes: readonly Write[]): SnapshotContents['hash'] {
   return sumOf(revisions, ends, checksums);
 }
 
-const sumOf = (revisions: Float64Array, ends: Float64Array, checksums: Uint32Array) => (from: number, to: number) =>
-  checksums.reduce(
-    (sum, each, i) => ((revisions[i] ?? 0) <= to && (ends[i] ?? 0) > from ? (sum + each) >>> 0 : sum),
-    0,
-  );
+/** Adds the checksums of the writes that were current at any time between two revisions. */
+function sumOf(revisions: Float64Array, ends: Float64Array, checksums: Uint32Array): SnapshotContents['hash'] {
+  return (from, to) =>
+    checksums.reduce((sum, checksum, i) => {
+      const wasCurrent = (revisions[i] ?? 0) <= to && (ends[i] ?? 0) > from;
+      return wasCurrent ? (sum + checksum) >>> 0 : sum;
+    }, 0);
+}
 
 /** The revision of the last write, from a few pages; undefined if they are damaged. */
 export const lastRevision = (readPart: ReadPart): Promise<number | undefined> =>
@@ -123,9 +128,18 @@ export const lastRevision = (readPart: ReadPart): Promise<number | undefined> =>
     return undefined;
   });
 
-/** Two numbers with `_` between them, and `t` after them for a deletion. */
-const revisionIn = (bytes: Buffer): number | undefined =>
-  (bytes.length === 17 || bytes.length === 18) && bytes[8] === 0x5f ? Number(bytes.readBigUInt64BE(0)) : undefined;
+/** A revision is stored as two numbers of 8 bytes with `_` between them, and `t` after them for a deletion. */
+const REVISION_BYTES = 17;
+const DELETION_BYTES = 18;
+const UNDERSCORE = 0x5f;
+
+function revisionIn(bytes: Buffer): number | undefined {
+  if (bytes.length !== REVISION_BYTES && bytes.length !== DELETION_BYTES) return undefined;
+  return bytes[8] === UNDERSCORE ? Number(bytes.readBigUInt64BE(0)) : undefined;
+}
+
+/** The numbers of the fields of an mvccpb.KeyValue. */
+const FIELD = { key: 1, modRevision: 3, value: 5 };
 
 /**
  * @param record an mvccpb.KeyValue. A restore adds an empty one.
@@ -133,18 +147,23 @@ const revisionIn = (bytes: Buffer): number | undefined =>
  */
 function writeIn(at: Buffer, record: Buffer, shared: (text: string) => string): Write | undefined {
   const revision = revisionIn(at);
-  const fields = revision === undefined ? undefined : fieldsIn(record);
-  if (revision === undefined || !fields) return undefined;
-  const isDeletion = at.length === 18 || !record.length;
-  if (!isDeletion && fields.get(3) !== revision) return undefined;
+  if (revision === undefined) return undefined;
+  const fields = fieldsIn(record);
+  if (!fields) return undefined;
+  const isDeletion = at.length === DELETION_BYTES || !record.length;
+  if (!isDeletion && fields.get(FIELD.modRevision) !== revision) return undefined;
 
-  const key = shared(bytesAt(fields, 1).toString());
-  const bytes = bytesAt(fields, 5);
-  const prefix = () => shared(ENCRYPTED.exec(bytes.toString('latin1', 0, 256))?.[0] ?? '');
+  const key = shared(bytesAt(fields, FIELD.key).toString());
+  const bytes = bytesAt(fields, FIELD.value);
+  const keptPart = () => {
+    if (key.endsWith(IDENTITY)) return bytes.toString('latin1');
+    return shared(ENCRYPTED.exec(bytes.toString('latin1', 0, 256))?.[0] ?? '');
+  };
+
   return {
     revision,
     key,
-    value: isDeletion ? undefined : key.endsWith(IDENTITY) ? bytes.toString('latin1') : prefix(),
+    value: isDeletion ? undefined : keptPart(),
     object: isDeletion ? undefined : readStoredObject(key, bytes),
     checksum: crc32(record, crc32(at)),
     time: key.includes('/leases/') ? renewalIn(bytes) : undefined,
@@ -155,6 +174,10 @@ function writeIn(at: Buffer, record: Buffer, shared: (text: string) => string): 
 function renewalIn(lease: Buffer): number | undefined {
   if (lease.toString('latin1', 0, 4) !== 'k8s\0')
     return Date.parse(/"renewTime":"([^"]+)"/.exec(lease.toString('latin1'))?.[1] ?? '') || undefined;
-  const time = [2, 2, 4].reduce((bytes, field) => bytesAt(fieldsIn(bytes), field), lease.subarray(4));
-  return Number(fieldsIn(time)?.get(1)) * 1000 || undefined;
+
+  const object = bytesAt(fieldsIn(lease.subarray(4)), 2);
+  const spec = bytesAt(fieldsIn(object), 2);
+  const renewTime = bytesAt(fieldsIn(spec), 4);
+  const seconds = Number(fieldsIn(renewTime)?.get(1));
+  return seconds * 1000 || undefined;
 }

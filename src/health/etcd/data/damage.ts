@@ -47,21 +47,29 @@ const OF_MACHINE =
 
 /** Finds signs of damage in the output of the node script's verb `damage`. Any other reason for a crash does not count. */
 export function reportIn(records: (word: string) => readonly (readonly string[])[]): Report | undefined {
-  const lines = records('log').map(([line = '']) => line);
-  const fatal = lines.filter((line) => !line.startsWith('go.etcd.io/'));
-  const quoted = (line: string) => `"${oneLine(lastMessage(line.replace(/^.* C \| /, '')), 160)}"`;
-  if (!fatal.some((line) => OF_MACHINE.test(line))) {
-    for (const line of fatal) {
-      const [kind] = FATAL_WORDS.find(([, words]) => words.test(line)) ?? [];
-      if (kind) return { kind, evidence: quoted(line) };
-    }
-    // the file is shorter than its pages say, or they point to nowhere
-    const fault = fatal.find((line) => /^fatal error: fault|^panic: runtime error: (?:index|slice)/.test(line));
-    if (fault && lines.some((line) => /^go\.etcd\.io\/bbolt\S*\.(?:Open|\(\*DB\)\.freepages)\b/.test(line)))
-      return { kind: 'database', evidence: `${quoted(fault)} while opening it` };
-  }
+  const logged = reportInLog(records('log').map(([line = '']) => line));
+  if (logged) return logged;
   if (records('no-header').length) return { kind: 'database', evidence: 'member/snap/db has no valid header' };
-  const [[recorded = ''] = []] = records('recorded');
+
+  const recorded = records('recorded')[0]?.[0];
   const kind = Object.keys(DAMAGE_TEXTS).find((each): each is Damage['kind'] => each === recorded);
   return kind && { kind, evidence: 'found by an earlier run' };
+}
+
+/** @param lines the fatal errors of etcd, and the functions in their stack traces */
+function reportInLog(lines: readonly string[]): Report | undefined {
+  const fatal = lines.filter((line) => !line.startsWith('go.etcd.io/'));
+  if (fatal.some((line) => OF_MACHINE.test(line))) return undefined;
+
+  const quoted = (line: string) => `"${oneLine(lastMessage(line.replace(/^.* C \| /, '')), 160)}"`;
+  for (const line of fatal) {
+    const [kind] = FATAL_WORDS.find(([, words]) => words.test(line)) ?? [];
+    if (kind) return { kind, evidence: quoted(line) };
+  }
+
+  // the file is shorter than its pages say, or they point to nowhere
+  const fault = fatal.find((line) => /^fatal error: fault|^panic: runtime error: (?:index|slice)/.test(line));
+  const wasOpening = lines.some((line) => /^go\.etcd\.io\/bbolt\S*\.(?:Open|\(\*DB\)\.freepages)\b/.test(line));
+  if (fault && wasOpening) return { kind: 'database', evidence: `${quoted(fault)} while opening it` };
+  return undefined;
 }

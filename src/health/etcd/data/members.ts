@@ -58,7 +58,9 @@ export async function readDatabase<T>(
     if (!before.length) throw new DamagedDatabase('it is missing or empty');
 
     const [result] = await Promise.allSettled([consume(copy, false)]);
-    if (!before.equals(await agent.readPart(path, 0, HEAD_BYTES))) continue;
+    // each transaction changes the head of the file
+    const after = await agent.readPart(path, 0, HEAD_BYTES);
+    if (!before.equals(after)) continue;
     if (result.status === 'rejected') throw result.reason;
     return result.value;
   }
@@ -95,12 +97,14 @@ export async function reportOf(
   members: readonly EtcdMemberView[],
 ): Promise<readonly (readonly [string, Report])[]> {
   const member = members.find(({ endpointNode }) => endpointNode === name);
-  const found = member?.version === undefined ? reportIn(await agent.damage(node.etcd.dataDir)) : undefined;
-  const alarm: Report | undefined = member?.alarms.includes(CORRUPT)
-    ? { kind: 'different', evidence: `alarm ${CORRUPT}` }
-    : undefined;
-  const report = found ?? alarm;
-  return report ? [[name, report]] : [];
+  const hasResponded = member?.version !== undefined;
+  if (!hasResponded) {
+    const report = reportIn(await agent.damage(node.etcd.dataDir));
+    if (report) return [[name, report]];
+  }
+
+  if (member?.alarms.includes(CORRUPT)) return [[name, { kind: 'different', evidence: `alarm ${CORRUPT}` }]];
+  return [];
 }
 
 /**

@@ -20,10 +20,17 @@ export function valuesAt(message: Buffer, ...[first, ...rest]: readonly number[]
   );
 }
 
+/** The wire types, which are the lowest three bits of a tag. */
+const VARINT = 0;
+const LENGTH_DELIMITED = 2;
+
 function readFields(bytes: Buffer): readonly Field[] | undefined {
   let at = 0;
+
+  // seven bits in each byte, the lowest first; the eighth bit is set if more follow
   const varint = (): number => {
-    for (let [number, scale] = [0, 1]; ; scale *= 128) {
+    let number = 0;
+    for (let scale = 1; ; scale *= 128) {
       const byte = bytes[at++] ?? 0;
       number += (byte & 127) * scale;
       if (byte < 128) return number;
@@ -33,10 +40,18 @@ function readFields(bytes: Buffer): readonly Field[] | undefined {
   const fields: Field[] = [];
   while (at < bytes.length) {
     const tag = varint();
-    const number = varint();
-    if (tag % 8 !== 0 && tag % 8 !== 2) return undefined;
-    fields.push([tag >> 3, tag % 8 ? bytes.subarray(at, at + number) : number]);
-    if (tag % 8) at += number;
+    const field = tag >> 3;
+    const wireType = tag % 8;
+
+    if (wireType === VARINT) {
+      fields.push([field, varint()]);
+    } else if (wireType === LENGTH_DELIMITED) {
+      const length = varint();
+      fields.push([field, bytes.subarray(at, at + length)]);
+      at += length;
+    } else {
+      return undefined;
+    }
   }
   return at === bytes.length ? fields : undefined;
 }

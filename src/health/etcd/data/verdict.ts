@@ -1,6 +1,6 @@
 import { listed } from '../../../util/text.ts';
 import { type EtcdMemberView, quorumOf } from '../quorum.ts';
-import { areComparable, type Copy, differ, findMinority, isIntact } from './compare.ts';
+import { areComparable, type Copy, differ, findMinority, type IntactData, isIntact } from './compare.ts';
 import type { Damage, DamagedMembers, Report } from './damage.ts';
 
 /** What the reports of the members and the comparison of their data have shown. */
@@ -33,37 +33,60 @@ export function judgeMembers(
   copies: readonly Copy[],
   isOneGone: boolean,
 ): DataVerdict {
-  const nameOf = ({ member = '' }: Copy) => member;
-  const damaged = new Map<string, Damage>();
-  for (const copy of copies)
-    if (copy.data.kind === 'damaged') damaged.set(nameOf(copy), { kind: 'database', evidence: copy.data.why });
-  const minority = findMinority(copies);
-  for (const [copy, { revision, members }] of minority)
-    damaged.set(nameOf(copy), { kind: 'different', evidence: `${listed(members, 5)} agree at revision ${revision}` });
-  const others = copies.filter(isIntact).filter((copy) => !minority.has(copy));
-  const disputed = others.filter((copy) => others.some((other) => differ(copy, other))).map(nameOf);
-  const agreeing = others.filter(
-    (copy) => !disputed.includes(nameOf(copy)) && others.some((other) => other !== copy && areComparable(copy, other)),
-  );
+  const { damaged, disputed, remaining, agreeing } = compareCopies(copies);
+
   // if the difference was not found, it has been compacted, or is in a member that could not be read
   const isExplained = damaged.size > 0 || disputed.length > 0 || isOneGone;
   for (const [name, report] of reports) {
-    if (report.kind === 'disagreement' || (report.kind === 'different' && isExplained)) continue;
-    const isUnsure = copies.some(({ member, data }) => member !== name && data.kind === 'unreadable');
-    if (report.kind === 'different' && isUnsure) disputed.push(name);
+    const blamesNoMember = report.kind === 'disagreement' || (report.kind === 'different' && isExplained);
+    if (blamesNoMember) continue;
+    if (mayBeFalseAlarm(report, name, copies)) disputed.push(name);
     else damaged.set(name, report);
   }
-  // a member that has exited cannot be compared once the others have compacted its revision; etcd would then skip its own check
-  for (const copy of others) {
+
+  for (const copy of remaining) {
     const report = reports.get(nameOf(copy));
-    const newer = agreeing.filter(({ data }) => data.revision > copy.data.revision);
-    if (report?.kind === 'disagreement' && !agreeing.includes(copy) && newer.length >= quorumOf(copies.length))
+    if (report?.kind === 'disagreement' && isLeftBehindByQuorum(copy, agreeing, copies.length))
       damaged.set(nameOf(copy), { ...report, kind: 'different' });
   }
+
   const isCleared = (name: string) => !damaged.has(name) && !disputed.includes(name);
   const confirmed = agreeing.map(nameOf).filter(isCleared);
   const blocked = [...reports.keys()].filter(isCleared);
   return { damaged, confirmed, blocked, disputed };
+}
+
+const nameOf = ({ member = '' }: Copy) => member;
+
+/** What the data shows without the reports. `remaining` are the intact copies that no majority contradicts. */
+function compareCopies(copies: readonly Copy[]) {
+  const damaged = new Map<string, Damage>();
+  for (const copy of copies)
+    if (copy.data.kind === 'damaged') damaged.set(nameOf(copy), { kind: 'database', evidence: copy.data.why });
+
+  const minority = findMinority(copies);
+  for (const [copy, { revision, members }] of minority)
+    damaged.set(nameOf(copy), { kind: 'different', evidence: `${listed(members, 5)} agree at revision ${revision}` });
+
+  const remaining = copies.filter(isIntact).filter((copy) => !minority.has(copy));
+  const disputed = remaining.filter((copy) => remaining.some((other) => differ(copy, other))).map(nameOf);
+  const wasCompared = (copy: Copy<IntactData>) =>
+    remaining.some((other) => other !== copy && areComparable(copy, other));
+  const agreeing = remaining.filter((copy) => !disputed.includes(nameOf(copy)) && wasCompared(copy));
+  return { damaged, disputed, remaining, agreeing };
+}
+
+/** Another member that could not be read may be the wrong one. */
+function mayBeFalseAlarm(report: Report, name: string, copies: readonly Copy[]): boolean {
+  return (
+    report.kind === 'different' && copies.some(({ member, data }) => member !== name && data.kind === 'unreadable')
+  );
+}
+
+/** A member that has exited cannot be compared once the others have compacted its revision; etcd would then skip its own check. */
+function isLeftBehindByQuorum(copy: Copy<IntactData>, agreeing: readonly Copy<IntactData>[], members: number): boolean {
+  const newer = agreeing.filter(({ data }) => data.revision > copy.data.revision);
+  return !agreeing.includes(copy) && newer.length >= quorumOf(members);
 }
 
 /** Whether the undamaged members have a quorum now. */
@@ -84,9 +107,8 @@ export function canRebuild(
 ): boolean {
   if (disputed.length) return false;
   if (!members.length) return confirmed.length >= quorumOf(nodes);
+
   const isRight = ({ healthy, endpointNode = '' }: EtcdMemberView) => healthy || confirmed.includes(endpointNode);
-  return haveQuorumWithout(
-    damaged,
-    members.map((member) => ({ ...member, healthy: isRight(member) })),
-  );
+  const afterwards = members.map((member) => ({ ...member, healthy: isRight(member) }));
+  return haveQuorumWithout(damaged, afterwards);
 }
