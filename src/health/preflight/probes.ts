@@ -14,24 +14,28 @@ export function questionsFor(
   among: readonly ClusterNode[] = allNodes(cluster),
 ): PreflightQuestions {
   const { isControlPlane, hasMember, own } = portsOf(cluster, node);
+  const hasServices = !cluster.proxy.disabled && cluster.controlPlaneNodes.length > 0;
+
+  const externalEtcd = isControlPlane && cluster.etcd.kind === 'external' ? placesIn(cluster.etcd.endpoints) : [];
+  const otherNodes = among
+    .filter(({ name }) => name !== node.name)
+    .flatMap((other) => {
+      const { apiServer, etcd, kubelet } = portsOf(cluster, other);
+      return isControlPlane ? [...apiServer, ...etcd, kubelet] : apiServer;
+    });
+
   return {
     etcdDataDir: hasMember ? node.etcd.dataDir : undefined,
     criSocket: node.kubelet.criSocket,
-    // nodes with a local load balancer do not use the endpoint
-    name:
-      cluster.loadBalancer.type !== 'local' && cluster.endpoint && !isAddress(cluster.endpoint.host)
-        ? cluster.endpoint.host
-        : undefined,
-    service: cluster.proxy.disabled || !cluster.controlPlaneNodes.length ? undefined : apiServiceAddress(cluster),
+    name: nameToResolve(cluster),
+    service: hasServices ? apiServiceAddress(cluster) : undefined,
     ports: own,
-    peers: [
-      ...(isControlPlane && cluster.etcd.kind === 'external' ? placesIn(cluster.etcd.endpoints) : []),
-      ...among
-        .filter(({ name }) => name !== node.name)
-        .flatMap((other) => {
-          const { apiServer, etcd, kubelet } = portsOf(cluster, other);
-          return [...apiServer, ...(isControlPlane ? [...etcd, kubelet] : [])];
-        }),
-    ],
+    peers: [...externalEtcd, ...otherNodes],
   };
+}
+
+/** The DNS name of the API endpoint. Nodes with a local load balancer do not use it. */
+function nameToResolve({ loadBalancer, endpoint }: Cluster): string | undefined {
+  if (loadBalancer.type === 'local' || !endpoint || isAddress(endpoint.host)) return undefined;
+  return endpoint.host;
 }

@@ -1,7 +1,7 @@
 import { BACKDATED_MS } from '../../../pki/x509/x509.ts';
 import { timeInWords } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
-import { CLOCK_WARNING_MS } from '../../preflight/checks.ts';
+import { CLOCK_WARNING_MS } from '../../preflight/hardware.ts';
 import type { NodeState } from '../../state/node-state.ts';
 import type { ClockSkew, NodeStatus } from './status.ts';
 
@@ -20,12 +20,19 @@ export function clockSkew({ contact }: NodeState): ClockSkew | undefined {
   return { milliseconds, uncertainty, isOff };
 }
 
+/** Smaller differences and uncertainties are not shown. */
+const MIN_SHOWN_SKEW_MS = 50;
+const MIN_SHOWN_UNCERTAINTY_MS = 100;
+
 /** `1.4 s ahead (± 0.2 s)`, `3 s behind this machine's`. */
 export function skewInWords({ milliseconds, uncertainty }: ClockSkew, whose?: string): string {
-  if (Math.abs(milliseconds) < 50 && uncertainty < 100 && whose === undefined) return 'right';
-  const side = milliseconds < 0 ? 'behind' : whose === undefined ? 'ahead' : 'ahead of';
-  const words = [timeInWords(milliseconds), side, ...(whose === undefined ? [] : [whose])].join(' ');
-  return uncertainty >= 100 ? `${words} (± ${timeInWords(uncertainty)})` : words;
+  const isPrecise = uncertainty < MIN_SHOWN_UNCERTAINTY_MS;
+  if (Math.abs(milliseconds) < MIN_SHOWN_SKEW_MS && isPrecise && whose === undefined) return 'right';
+
+  const behind = whose === undefined ? 'behind' : `behind ${whose}`;
+  const ahead = whose === undefined ? 'ahead' : `ahead of ${whose}`;
+  const words = `${timeInWords(milliseconds)} ${milliseconds < 0 ? behind : ahead}`;
+  return isPrecise ? words : `${words} (± ${timeInWords(uncertainty)})`;
 }
 
 /** Clocks that are certainly wrong. If all nodes agree, it is the clock of this machine. */
@@ -38,7 +45,9 @@ export function clockFindings(nodes: readonly NodeStatus[]): readonly Finding[] 
   const skews = off.map(({ clock }) => clock.milliseconds);
   const spread = Math.max(...skews) - Math.min(...skews);
   const slack = 2 * Math.max(...off.map(({ clock }) => clock.uncertainty));
-  if (off.length > 1 && off.length === clocks.length && spread - slack <= CLOCK_WARNING_MS) {
+  const areAllOff = off.length > 1 && off.length === clocks.length;
+  const doNodesAgree = spread - slack <= CLOCK_WARNING_MS;
+  if (areAllOff && doNodesAgree) {
     const skew = { ...first.clock, milliseconds: -first.clock.milliseconds };
     return [finding('warning', 'local-clock', { skew: skewInWords(skew, 'those of all nodes') })];
   }

@@ -1,4 +1,4 @@
-import { allNodes } from '../../../config/cluster.ts';
+import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { sameAddress } from '../../../kubernetes/values/addresses.ts';
 import { startsAtBoot } from '../../../machines/node-facts.ts';
 import type { Records } from '../../../machines/node-script.ts';
@@ -10,7 +10,8 @@ import type { DiskUser } from '../../causes/machines.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { kubeletConfigIn } from '../../pods/desired.ts';
 import { hasRunningContainer } from '../../pods/verdict.ts';
-import { brokenRequirements, MIN_FREE_BYTES } from '../../preflight/checks.ts';
+import { brokenRequirements } from '../../preflight/checks.ts';
+import { MIN_FREE_BYTES } from '../../preflight/hardware.ts';
 import type { ReachedNode } from '../../state/node-state.ts';
 import { addressesOf, flannelFindings } from './flannel.ts';
 import type { ClusterObservation } from './observe.ts';
@@ -33,9 +34,8 @@ export function machineFindings(
 
 /** The systemd unit of the container runtime; undefined if it has none that is known. */
 function runtimeUnit(machine: Records) {
-  const [unit = '', load = '', active = '', enabled = ''] = (machine.get('runtime-unit')?.[0] ?? []).map((each) =>
-    oneLine(each, 40),
-  );
+  const fields = machine.get('runtime-unit')?.[0] ?? [];
+  const [unit = '', load = '', active = '', enabled = ''] = fields.map((each) => oneLine(each, 40));
   // it was turned off on purpose
   const off = (['masked', 'disabled'] as const).find((state) => state === load || state === enabled);
   return load === 'loaded' || load === 'masked' ? { unit, off, active } : undefined;
@@ -58,21 +58,32 @@ function runtimeFindings(seen: ReachedNode): readonly Finding[] {
   const why = runtime?.problem;
   const isStopped = service !== undefined && service.active !== 'active' && runtime?.source !== 'crictl';
   if (why === undefined && !isStopped) return [];
+
   if (service && !service.off && ['inactive', 'failed'].includes(service.active))
     return [finding('error', 'runtime-stopped', { unit: service.unit, state: service.active })];
   if (service?.active === 'active' && why !== undefined && (runtime?.timedOut || IS_TIMEOUT.test(why)))
     return [finding('error', 'runtime-hangs', { unit: service.unit, why })];
 
+  return [runtimeFailure(machine, why)];
+}
+
+/**
+ * A runtime that `apply` cannot simply start or restart.
+ * @param why the error of crictl
+ */
+function runtimeFailure(machine: Records, why: string | undefined): Finding {
+  const service = runtimeUnit(machine);
   const unit = service?.unit ?? (/\bcrio\b/.test(why ?? '') ? 'crio' : 'containerd');
-  const logged = oneLine((machine.get('runtime-error')?.[0]?.[0] ?? '').replace(/^time=\S+ level=\S+ msg=/, ''), 400);
-  return [
-    finding('error', 'runtime-fails', {
-      unit,
-      ...(logged && { logged }),
-      why: why ?? `${unit}.service is ${service?.active}${service?.off ? ` and ${service.off}` : ''}`,
-      ...(service?.off && { state: service.off }),
-    }),
-  ];
+  const unitState = service?.off ? `${service.active} and ${service.off}` : service?.active;
+  const logLine = machine.get('runtime-error')?.[0]?.[0] ?? '';
+  const logged = oneLine(logLine.replace(/^time=\S+ level=\S+ msg=/, ''), 400);
+
+  return finding('error', 'runtime-fails', {
+    unit,
+    ...(logged && { logged }),
+    why: why ?? `${unit}.service is ${unitState}`,
+    ...(service?.off && { state: service.off }),
+  });
 }
 
 function bootFindings({ components }: NodeStatus, { contact }: ReachedNode): readonly Finding[] {
@@ -87,6 +98,11 @@ const GIB = 1024 ** 3;
 
 /** The percentage of free space below which the kubelet evicts pods by default. */
 const EVICTION_PERCENT = 10;
+
+/** The warning comes at 1.5 times the kubelet's limit, which is 5 % for inodes. */
+const WARNING_FACTOR = 1.5;
+const LOW_INODES_PART = 0.075;
+const MIN_FREE_INODES = 100;
 
 const USERS: Readonly<Record<string, DiskUser>> = {
   '/var/lib/kubelet': 'the kubelet',
@@ -117,7 +133,9 @@ function fileSystemsOf({ machine, contact }: ReachedNode): readonly FileSystem[]
 
   const [kubeletDir] = machine.get('kubelet-dir')?.[0] ?? [];
   // the ID of some file systems is 0
-  const same = groupByKey(lines.map((fields) => [[1, 2, 3, 7].map((i) => fields[i]).join(), fields]));
+  const identityOf = ([_path, id, size, blocks, _free, _inodes, _freeInodes, isWritable]: readonly string[]) =>
+    [id, size, blocks, isWritable].join();
+  const same = groupByKey(lines.map((fields) => [identityOf(fields), fields]));
   return [...same.values()].map((all) => {
     const [path = '', , size, blocks, free, inodes, freeInodes, isWritable] = all[0] ?? [];
     const users = all.map(([each = '']) => (each === kubeletDir ? 'the kubelet' : (USERS[each] ?? 'etcd')));
@@ -133,49 +151,65 @@ function fileSystemsOf({ machine, contact }: ReachedNode): readonly FileSystem[]
   });
 }
 
-/** etcd allocates its log in files of 64 MB, and a revision needs as much. The warning comes at half as much again as the kubelet's limit. */
+/** etcd allocates its log in files of 64 MB, and a revision needs as much. */
 function diskFindings(seen: ReachedNode, wanted: NodeFiles | undefined): readonly Finding[] {
   const eviction = textAt(wanted && kubeletConfigIn(wanted), 'evictionHard', 'nodefs.available');
   const percent = eviction ? Number(/^([\d.]+)%$/.exec(eviction)?.[1] ?? 0) : EVICTION_PERCENT;
 
-  return fileSystemsOf(seen).flatMap(({ path, users, bytes, freeBytes, inodes, freeInodes, isWritable }) => {
-    const space = { path, users, freeBytes };
-    const ofKubelet = users.includes('the kubelet') ? ((bytes ?? 0) * percent * 1.5) / 100 : 0;
-    if (!isWritable) return [finding('error', 'disk-read-only', { path, users })];
-    if (freeBytes < MIN_FREE_BYTES) return [finding('error', 'disk-full', space)];
-    if (inodes && freeInodes < 100) return [finding('error', 'disk-full', { ...space, freeInodes })];
-    if (freeBytes < Math.max(ofKubelet, Math.min(GIB, (bytes ?? Number.POSITIVE_INFINITY) / 4)))
-      return [finding('warning', 'disk-low', space)];
-    return freeInodes < inodes * 0.075 ? [finding('warning', 'disk-low', { ...space, freeInodes })] : [];
-  });
+  return fileSystemsOf(seen).flatMap((fileSystem) => judgeFileSystem(fileSystem, percent));
+}
+
+/** @param percent of free space below which the kubelet evicts pods */
+function judgeFileSystem(fileSystem: FileSystem, percent: number): readonly Finding[] {
+  const { path, users, bytes, freeBytes, inodes, freeInodes, isWritable } = fileSystem;
+  const space = { path, users, freeBytes };
+  if (!isWritable) return [finding('error', 'disk-read-only', { path, users })];
+  if (freeBytes < MIN_FREE_BYTES) return [finding('error', 'disk-full', space)];
+  if (inodes && freeInodes < MIN_FREE_INODES) return [finding('error', 'disk-full', { ...space, freeInodes })];
+
+  const kubeletReserve = users.includes('the kubelet') ? ((bytes ?? 0) * percent * WARNING_FACTOR) / 100 : 0;
+  const generalReserve = bytes === undefined ? GIB : Math.min(GIB, bytes / 4);
+  if (freeBytes < Math.max(kubeletReserve, generalReserve)) return [finding('warning', 'disk-low', space)];
+  if (freeInodes < inodes * LOW_INODES_PART) return [finding('warning', 'disk-low', { ...space, freeInodes })];
+  return [];
 }
 
 function settingFindings(seen: ReachedNode, observed: ClusterObservation): readonly Finding[] {
-  const { machine, contact } = seen;
+  const { machine } = seen;
   const { cluster } = observed;
   const node = cluster && allNodes(cluster).find(({ name }) => name === seen.node);
   if (!node || !machine.size) return [];
+
   const address = advertiseAddress(node);
-  const has = addressesOf(machine);
-  const lacksAddress = has.length > 0 && !has.some((each) => sameAddress(each.address, address));
-  const others = has.filter(({ device }) => device === has[0]?.device).map((each) => each.address);
+  const found = [
+    ...addressFindings(machine, address),
+    ...brokenRequirements(cluster, node, machine),
+    ...forwardingFindings(seen, cluster),
+    ...flannelFindings(seen, observed),
+  ];
+  if (lacksServiceRoute(machine, observed))
+    found.push(finding('warning', 'no-service-route', { range: cluster.networking.serviceSubnets[0] ?? '', address }));
+  return found;
+}
+
+function addressFindings(machine: Records, address: string): readonly Finding[] {
+  const actual = addressesOf(machine);
+  const [first] = actual;
+  if (!first || actual.some((each) => sameAddress(each.address, address))) return [];
+
+  const others = actual.filter(({ device }) => device === first.device).map((each) => each.address);
+  return [finding('warning', 'address-missing', { address, others })];
+}
+
+function forwardingFindings({ machine, contact }: ReachedNode, cluster: Cluster): readonly Finding[] {
+  if (contact.facts.kubelet.active !== 'active') return [];
+
   // the kubelet's unit sets both for flannel (templates/kubelet/20-bootstrap.conf.hbs)
   const isSetByKubelet = cluster.networking.plugin === 'flannel' && cluster.controlPlaneNodes.length > 0;
-  const settings = [
-    ...(machine.get('forward')?.[0]?.[0] === '0' ? (['ip_forward'] as const) : []),
-    ...(isSetByKubelet && machine.get('no-bridge-filter')?.[0]?.[0] === '' ? (['br_netfilter'] as const) : []),
-  ];
-  return [
-    ...(lacksAddress ? [finding('warning', 'address-missing', { address, others })] : []),
-    ...brokenRequirements(cluster, node, machine),
-    ...(contact.facts.kubelet.active === 'active' ? settings : []).map((setting) =>
-      finding('warning', 'forwarding-off', { setting, isSetByKubelet }),
-    ),
-    ...flannelFindings(seen, observed),
-    ...(lacksServiceRoute(machine, observed)
-      ? [finding('warning', 'no-service-route', { range: cluster.networking.serviceSubnets[0] ?? '', address })]
-      : []),
-  ];
+  const disabled: ('ip_forward' | 'br_netfilter')[] = [];
+  if (machine.get('forward')?.[0]?.[0] === '0') disabled.push('ip_forward');
+  if (isSetByKubelet && machine.get('no-bridge-filter')?.[0]?.[0] === '') disabled.push('br_netfilter');
+  return disabled.map((setting) => finding('warning', 'forwarding-off', { setting, isSetByKubelet }));
 }
 
 /** Machines without internet access may have been set up without a default route, so only a difference between nodes counts. */

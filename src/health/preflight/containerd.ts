@@ -1,0 +1,111 @@
+import { cgroupDriver, hasOwnPause, managesContainerd, pauseImage } from '../../render/machine/machine-options.ts';
+import type { PreflightFinding } from './checks.ts';
+import { type CheckContext, willInstallPackages } from './context.ts';
+
+/** On a new machine, installing packages can replace the file. */
+export function checkContainerdFile({ all, say, isRunning }: CheckContext): void {
+  for (const [file, problem] of all('containerd-invalid'))
+    say(
+      isRunning ? 'error' : 'warning',
+      `containerd cannot start with ${file}: ${problem}`,
+      'correct the file, or move it away',
+    );
+}
+
+/** Settings that do not suit the kubelet or the pod network; installing packages adapts them as well. */
+export function checkContainerd(context: CheckContext): void {
+  if (!context.has('containerd') || willInstallPackages(context)) return;
+
+  checkCriPlugin(context);
+  checkCgroupDriver(context);
+  checkPluginDirectory(context);
+  if (!managesContainerd(context.cluster, context.node)) {
+    checkRegistryMirrors(context);
+    checkSandboxImage(context);
+  }
+  checkFlannelPlugins(context);
+}
+
+/** What the machine has reported about the configuration of containerd. */
+function settingsOf({ all }: CheckContext) {
+  const [file = '', access, cri, systemdCgroup, findsPlugins, plugins, runtime = 'runc'] = all('containerd')[0] ?? [];
+  const [readsHosts = 'yes', sandboxImage = ''] = all('containerd-images')[0] ?? [];
+  return { file, access, cri, systemdCgroup, findsPlugins, plugins, runtime, readsHosts, sandboxImage };
+}
+
+/** Reports a problem that an edit of the configuration file fixes. */
+function adviseEdit(context: CheckContext, severity: PreflightFinding['severity'], what: string, edit: string): void {
+  const { file, access } = settingsOf(context);
+  if (access === 'read-only') {
+    const hint = `${file} is read-only: ${edit} in a copy, and start containerd with \`--config\` and its path`;
+    context.say(severity, what, hint);
+    return;
+  }
+
+  const create = access === 'missing' ? `\`containerd config default >${file}\`, ` : '';
+  context.say(severity, what, `${create}${edit} in ${file}, then \`systemctl restart containerd\``, 'settings');
+}
+
+function checkCriPlugin(context: CheckContext): void {
+  if (settingsOf(context).cri !== 'off') return;
+
+  const what = 'the CRI plugin of containerd is disabled, and the kubelet needs it';
+  adviseEdit(context, 'error', what, 'remove cri from disabled_plugins');
+}
+
+function checkCgroupDriver(context: CheckContext): void {
+  const { systemdCgroup, runtime } = settingsOf(context);
+  const isSystemd = cgroupDriver(context.node) !== 'cgroupfs';
+  if (!systemdCgroup || systemdCgroup === String(isSystemd)) return;
+
+  const edit = `set SystemdCgroup = ${isSystemd} for ${runtime}`;
+  // containerd 2 tells the kubelet its driver (KEP 4033)
+  if (context.value('runtime').startsWith('1.')) {
+    const what = 'containerd and the kubelet use different cgroup drivers, so pods would be restarted again and again';
+    adviseEdit(context, 'error', what, edit);
+  } else if (isSystemd) {
+    const what = 'containerd manages cgroups without systemd, which makes a node unstable if memory runs out';
+    adviseEdit(context, 'warning', what, edit);
+  }
+}
+
+function checkPluginDirectory(context: CheckContext): void {
+  if (settingsOf(context).findsPlugins !== 'no') return;
+
+  const severity = context.cluster.networking.plugin === 'none' ? 'warning' : 'error';
+  const what = 'containerd does not look for CNI plugins in /opt/cni/bin, where pod networks install them';
+  adviseEdit(context, severity, what, 'add /opt/cni/bin to bin_dirs (bin_dir before containerd 2.1)');
+}
+
+function checkRegistryMirrors(context: CheckContext): void {
+  const { file, readsHosts } = settingsOf(context);
+  if (!context.cluster.registries.mirrors.size || readsHosts === 'yes') return;
+
+  const what = 'containerd does not read /etc/containerd/certs.d, so spec.registryMirrors has no effect';
+  const edit = 'set config_path = "/etc/containerd/certs.d" for the registries';
+  if (readsHosts === 'no') adviseEdit(context, 'warning', what, edit);
+  else context.warn(what, `move the settings for registries from ${file} to that directory, and ${edit}`);
+}
+
+function checkSandboxImage(context: CheckContext): void {
+  const { sandboxImage } = settingsOf(context);
+  const isFromUpstream = /^(registry\.k8s\.io|k8s\.gcr\.io)\//.test(sandboxImage);
+  if (!hasOwnPause(context.cluster) || !isFromUpstream) return;
+
+  const what = `containerd pulls ${sandboxImage}, not from spec.imageRepository`;
+  adviseEdit(context, 'warning', what, `set the sandbox image to ${pauseImage(context.cluster)}`);
+}
+
+function checkFlannelPlugins(context: CheckContext): void {
+  const { cluster, error } = context;
+  if (cluster.networking.plugin !== 'flannel') return;
+
+  const { plugins } = settingsOf(context);
+  if (plugins === 'elsewhere')
+    error('its CNI plugins are in a directory that containerd does not read', 'copy them to /opt/cni/bin', 'settings');
+  if (plugins === 'none')
+    error(
+      'it has no CNI plugins, and flannel needs bridge and portmap',
+      'install kubernetes-cni or containernetworking-plugins',
+    );
+}

@@ -1,0 +1,44 @@
+import type { Cluster, ClusterNode } from '../../config/cluster.ts';
+import type { MachineReport } from '../../machines/preflight.ts';
+import type { PreflightFinding } from './checks.ts';
+
+export type Report = (what: string, hint: string, fix?: PreflightFinding['fix']) => void;
+export type ReportWithSeverity = (severity: PreflightFinding['severity'], ...finding: Parameters<Report>) => void;
+
+/** A machine with its report, which templates/node/preflight.sh prints as lines of a keyword and values. */
+export interface Machine extends Omit<MachineReport, 'node'>, ReturnType<typeof reportReader> {
+  readonly cluster: Cluster;
+  readonly node: ClusterNode;
+  /** It is a node of a running cluster. */
+  readonly isRunning?: boolean;
+}
+
+/** What a check reads, and where it reports its findings. */
+export interface CheckContext extends Machine {
+  /** Addresses of the machines whose firewall will be opened. */
+  readonly opening: ReadonlySet<string>;
+  readonly say: ReportWithSeverity;
+  readonly error: Report;
+  readonly warn: Report;
+}
+
+export type VersionContext = Machine & Pick<CheckContext, 'say'>;
+
+/** The values in a machine's report, by keyword; '' if missing. */
+export function reportReader({ lines }: MachineReport) {
+  const all = (word: string) => lines.get(word) ?? [];
+  return {
+    has: (word: string) => lines.has(word),
+    all,
+    value: (word: string, at = 0): string => all(word)[0]?.[at] ?? '',
+  };
+}
+
+/** Whether spec.packages will still install the kubelet or containerd, so that missing parts are not a problem. */
+export function willInstallPackages({ cluster: { packages }, node, value, isRunning }: Machine): boolean {
+  if (!packages || isRunning) return false;
+
+  const lacksKubelet = value('kubelet', 2) === '';
+  const lacksContainerd = node.kubelet.criSocket.includes('containerd') && value('runtime') === '';
+  return lacksKubelet || lacksContainerd;
+}

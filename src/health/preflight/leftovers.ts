@@ -1,0 +1,45 @@
+import { kubeletPort } from '../../render/machine/node-ports.ts';
+import { listed } from '../../util/text.ts';
+import type { CheckContext } from './context.ts';
+
+/** The configuration file of our flannel in the container runtime (templates/cluster/flannel.yaml.hbs). */
+const FLANNEL = '10-flannel.conflist';
+
+/** Conflicts with earlier installations and other processes. */
+export function checkLeftovers(context: CheckContext): void {
+  checkTakenPorts(context);
+  checkEtcdData(context);
+  if (context.cluster.networking.plugin === 'flannel') checkEarlierPodNetwork(context);
+}
+
+function checkTakenPorts({ node, value, all, error }: CheckContext): void {
+  // a kubelet that was just installed may already be running
+  const isOwn = (port: string) => Number(port) === kubeletPort(node) && value('kubelet', 1) === 'active';
+  const taken = all('taken')
+    .map(([port = '']) => port)
+    .filter((port) => !isOwn(port));
+  if (taken.length) error(`port ${listed(taken, 9)} is already in use`, '`ss -ltnp` there shows by which process');
+}
+
+function checkEtcdData({ node, has, warn }: CheckContext): void {
+  const { dataDir } = node.etcd;
+  if (has('etcd-data'))
+    warn(
+      `${dataDir} already contains data, which etcd will use`,
+      `keep it if it belongs to this cluster; if it belongs to a different one, run \`mv ${dataDir} ${dataDir}.old\``,
+    );
+}
+
+function checkEarlierPodNetwork({ has, all, warn }: CheckContext): void {
+  // the container runtime uses the first file in alphabetical order
+  const [first = ''] = all('network')
+    .map(([name = '']) => name)
+    .toSorted();
+  if (first && first < FLANNEL)
+    warn(
+      `pods would get the network of /etc/cni/net.d/${first}, which takes precedence over ${FLANNEL}`,
+      `\`rm /etc/cni/net.d/${first}\``,
+    );
+
+  if (has('bridge')) warn('there is a bridge cni0 of an earlier pod network', '`ip link delete cni0`');
+}

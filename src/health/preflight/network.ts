@@ -1,0 +1,84 @@
+import { allNodes } from '../../config/cluster.ts';
+import { inboundTraffic, kubeletPort } from '../../render/machine/node-ports.ts';
+import { groupByKey, listed } from '../../util/text.ts';
+import { type CheckContext, type Machine, willInstallPackages } from './context.ts';
+
+export function checkEndpointName({ all, error }: CheckContext): void {
+  for (const [name = ''] of all('unknown-name'))
+    error(`it cannot resolve ${name}, the name of the API endpoint`, 'add it to DNS or /etc/hosts');
+}
+
+/** The ports of other machines that do not respond to this one. */
+export function checkConnections({ cluster, all, say, opening }: CheckContext): void {
+  const silent = groupByKey(all('silent').map(([host = '', port = '']) => [host, port]));
+  const kubelets = new Set(allNodes(cluster).map((each) => String(kubeletPort(each))));
+
+  for (const [host, unsorted] of silent) {
+    if (opening.has(host)) continue;
+
+    const ports = unsorted.toSorted((a, b) => Number(a) - Number(b));
+    const isForLogs = ports.every((port) => kubelets.has(port));
+    say(
+      isForLogs ? 'warning' : 'error',
+      `it cannot connect to ${host}, port ${listed(ports, 9)}${isForLogs ? ', which is needed for pod logs' : ''}: packets are dropped`,
+      'allow the connection in the firewall or security group',
+    );
+  }
+}
+
+/** Whether firewalld was never opened for this cluster, and `apply` will do that. */
+export function opensFirewalld(machine: Machine): boolean {
+  const { packages, networking } = machine.cluster;
+  const [name, trusted = ''] = machine.all('firewall').find(([each]) => each === 'firewalld') ?? [];
+  if (!name || !packages?.openFirewalld) return false;
+  return willInstallPackages(machine) || networking.podSubnets.some((subnet) => !trusted.split(' ').includes(subnet));
+}
+
+const ALLOW_PORTS = 'allow the ports in docs/guides/network.md';
+
+/** Open ports are not enough: both firewalls also reject the packets that a node forwards for pods (flannel-io/flannel#2055). */
+export function checkFirewalls(context: CheckContext): void {
+  const { podSubnets } = context.cluster.networking;
+  const subnets = podSubnets.length ? podSubnets : ['POD_SUBNET'];
+
+  for (const [name, trusted = ''] of context.all('firewall')) {
+    const untrusted = subnets.filter((subnet) => !trusted.split(' ').includes(subnet));
+    if (name === 'ufw') warnOfUfw(context, subnets);
+    else warnOfFirewalld(context, untrusted);
+  }
+}
+
+function warnOfUfw({ warn }: CheckContext, subnets: readonly string[]): void {
+  const rules = subnets.flatMap((subnet) => [
+    `ufw allow from ${subnet}`,
+    `ufw route allow from ${subnet}`,
+    `ufw route allow to ${subnet}`,
+  ]);
+  warn(
+    'ufw is active, and may block pods',
+    `run \`ufw disable\`; or ${ALLOW_PORTS}, and run \`${rules.join(' && ')}\``,
+  );
+}
+
+/** @param untrusted the pod subnets that are not in its trusted zone */
+function warnOfFirewalld(context: CheckContext, untrusted: readonly string[]): void {
+  const { cluster, node, warn } = context;
+  const isManaged = cluster.packages?.openFirewalld;
+
+  if (opensFirewalld(context)) {
+    const opened = inboundTraffic(cluster, node).map((each) => each.replace(/.*=/, ''));
+    const hint = 'to write the rules yourself, remove spec.packages.openFirewalld';
+    const fix = willInstallPackages(context) ? undefined : 'settings';
+    warn(`firewalld will trust the pods, and open ${listed(opened, 20)}`, hint, fix);
+  } else if (untrusted.length) {
+    const sources = untrusted.map((subnet) => `--add-source=${subnet}`).join(' ');
+    const trust = `firewall-cmd --permanent --zone=trusted ${sources} && firewall-cmd --reload`;
+    warn(
+      'firewalld is active, and may block traffic between pods even if all ports are open',
+      `run \`${trust}\`, and ${ALLOW_PORTS}; or run \`systemctl disable --now firewalld\``,
+      isManaged ? 'settings' : undefined,
+    );
+  } else if (!isManaged) {
+    warn('firewalld is active', `it trusts the pods; also ${ALLOW_PORTS}`);
+  }
+}
