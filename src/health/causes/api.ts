@@ -227,8 +227,9 @@ export const API_CAUSES = {
   }>({
     code: 'endpoint',
     what: ({ endpoint, workers, controlPlane }) => {
-      const [use, they] = workers.length > 1 ? ['use', 'they lose'] : ['uses', 'it loses'];
-      return `${listed(workers, 5)} ${use} the API endpoint ${endpoint}, which is missing in the certificate of ${listed(controlPlane, 5)}: ${they} access when the kubelet restarts`;
+      const use = workers.length > 1 ? 'use' : 'uses';
+      const theyLose = workers.length > 1 ? 'they lose' : 'it loses';
+      return `${listed(workers, 5)} ${use} the API endpoint ${endpoint}, which is missing in the certificate of ${listed(controlPlane, 5)}: ${theyLose} access when the kubelet restarts`;
     },
     repair: () => '`bootstrap apply` adds that name to the certificates again',
     action: 'plan',

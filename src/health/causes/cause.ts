@@ -73,8 +73,11 @@ export const OWN_PODS = [
 ] as const;
 
 /**
- * What a problem can break, and another one can follow from. `node` is the Node object, `space` the kubelet's file system, `api-service` the Service `kubernetes`,
- * `agreement` that all etcd members have the same data.
+ * What a problem can break, and another one can follow from.
+ * - `node`: the Node object
+ * - `space`: the kubelet's file system
+ * - `api-service`: the Service `kubernetes`
+ * - `agreement`: that all etcd members have the same data
  */
 export type Part =
   | (typeof OWN_PODS)[number]
@@ -113,8 +116,8 @@ export type RepairAction =
 /** What the repair of a cause needs. */
 export interface RepairNeeds {
   /**
-   * Of what would restart. `silent`: it may only be slow, so it gets more time to respond. That and `working` need the gates of a planned
-   * change, and take one node at a time.
+   * The state of the process that would restart. A `silent` one may only be slow, so it gets more time to respond. `silent` and `working`
+   * processes restart on one node at a time, after the same checks as for a planned change.
    */
   readonly state: 'stopped' | 'frozen' | 'silent' | 'working';
   /** Words for the plan, after "restarts". */
@@ -154,6 +157,7 @@ export interface ProblemPlace {
   readonly change?: { readonly revision: number; readonly ageMs: number } | undefined;
 }
 
+/** A fixed value, or one that depends on the evidence. */
 type ByEvidence<Evidence, T> = T | ((evidence: Evidence, place: Pick<ProblemPlace, 'component'>) => T);
 
 /** Set if `apply` repairs it. Only then may `repair` advise `apply` first. */
@@ -198,6 +202,7 @@ interface Traits<Evidence> {
   readonly identity?: (evidence: Evidence) => string;
 }
 
+/** Declares a row with the type of its evidence. */
 export const cause = <Evidence = undefined>(row: Cause<Evidence>): Cause<Evidence> => row;
 
 /** `journalctl -u kubelet` on cp1, for the kubelet or a static pod. */

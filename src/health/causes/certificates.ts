@@ -69,10 +69,11 @@ export const CERTIFICATE_CAUSES = {
   'certificate-ending': cause<Certificates>({
     code: 'certificate-ending',
     what: (all) => `${subject(all)} ${all.names.length === 1 ? 'expires' : 'expire'} in ${lifeInWords(all.leftMs)}`,
-    repair: (all, { node }) =>
-      all.areOfKubelet && !all.expireWithCa
-        ? `the kubelet should have renewed it: \`journalctl -u kubelet -g certificate\` on ${node} shows why it has not`
-        : (externalAdvice(all) ?? renewal(all)),
+    repair: (all, { node }) => {
+      if (all.areOfKubelet && !all.expireWithCa)
+        return `the kubelet should have renewed it: \`journalctl -u kubelet -g certificate\` on ${node} shows why it has not`;
+      return externalAdvice(all) ?? renewal(all);
+    },
     action: (all) => (all.expireWithCa || all.areOfKubelet || needsExternalCa(all) ? undefined : 'plan'),
   }),
   'certificate-in-memory': cause<{ readonly port: number; readonly path: string; readonly leftMs: number }>({

@@ -31,15 +31,17 @@ const NEEDS: Readonly<Record<string, readonly Part[]>> = {
 
 const LEADER_NEEDS: readonly Part[] = ['runtime', 'kubelet', 'etcd', 'quorum', 'kube-apiserver', 'writes'];
 
-const itself = (_: unknown, { component }: Pick<ProblemPlace, 'component'>): readonly Part[] =>
-  component === 'kubelet'
-    ? WHOLE_NODE.filter((part) => part !== 'runtime')
-    : OWN_PODS.filter((pod) => pod === component);
+/** The parts that fail with a component. The kubelet takes everything with it that it starts. */
+function itself(_: unknown, { component }: Pick<ProblemPlace, 'component'>): readonly Part[] {
+  if (component === 'kubelet') return WHOLE_NODE.filter((part) => part !== 'runtime');
+  return OWN_PODS.filter((pod) => pod === component);
+}
 
-const itselfOrItsNeeds = (_: unknown, place: Pick<ProblemPlace, 'component'>): readonly Part[] => [
-  ...(place.component === 'kubelet' ? (['kubelet'] as const) : itself(_, place)),
-  ...(NEEDS[place.component] ?? LEADER_NEEDS),
-];
+function itselfOrItsNeeds(evidence: unknown, place: Pick<ProblemPlace, 'component'>): readonly Part[] {
+  const own: readonly Part[] = place.component === 'kubelet' ? ['kubelet'] : itself(evidence, place);
+  const needs = NEEDS[place.component] ?? LEADER_NEEDS;
+  return [...own, ...needs];
+}
 
 /** A symptom, which can have any cause in the component or in what it needs. */
 const SYMPTOM = { code: 'component', what: detail, breaks: itself, follows: itselfOrItsNeeds } as const;
@@ -156,13 +158,14 @@ export const COMPONENT_CAUSES = {
   }),
   'not-started': cause<Detail>({
     ...SYMPTOM,
-    repair: (evidence, place) =>
-      hasOtherCgroupDriver(evidence)
-        ? `the kubelet reads the cgroup driver of the container runtime only when it starts: ${place.apply} restarts it`
-        : rollbackOr(
-            place,
-            `correct what the runtime reports; \`journalctl -u kubelet -u containerd -u crio\` on ${place.node} shows more`,
-          ),
+    repair: (evidence, place) => {
+      if (hasOtherCgroupDriver(evidence))
+        return `the kubelet reads the cgroup driver of the container runtime only when it starts: ${place.apply} restarts it`;
+      return rollbackOr(
+        place,
+        `correct what the runtime reports; \`journalctl -u kubelet -u containerd -u crio\` on ${place.node} shows more`,
+      );
+    },
     action: (evidence) => (hasOtherCgroupDriver(evidence) ? 'restart-kubelet' : undefined),
     needs: {
       state: 'working',

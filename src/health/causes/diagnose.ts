@@ -59,11 +59,16 @@ function rowOf(found: Finding, isWorker: boolean) {
   const code = value(row.code);
   const action = value<RepairAction | undefined>(row.action);
   const isInBackOff = row.hasExited !== undefined && found.component !== 'kubelet';
-  const own = action && action !== 'plan' && row.needs ? { ...row.needs, action } : undefined;
-  const repair: RepairKind | undefined = isInBackOff ? { ...IN_BACK_OFF, action: 'restart-kubelet' } : own;
+  const ownRepair = action && action !== 'plan' && row.needs ? { ...row.needs, action } : undefined;
+  const repair: RepairKind | undefined = isInBackOff ? { ...IN_BACK_OFF, action: 'restart-kubelet' } : ownRepair;
 
   return {
-    ...{ found, row, code, action, isInBackOff, repair },
+    found,
+    row,
+    code,
+    action,
+    isInBackOff,
+    repair,
     key: [code, (found.node ?? '').toLowerCase(), place.component, row.identity?.(found.evidence)].join(),
     isSlow: row.symptom === 'slow',
     isTurnedOff: value(row.isTurnedOff ?? false),
@@ -82,14 +87,15 @@ type Row = ReturnType<typeof rowOf>;
 const ORDER = Object.keys(CAUSES);
 
 function explains(cause: Row, effect: Row): boolean {
-  if (cause === effect || (cause.isTransient && !effect.isTransient && effect.found.severity === 'error')) return false;
+  if (cause === effect) return false;
+  const isLastingError = !effect.isTransient && effect.found.severity === 'error';
+  if (cause.isTransient && isLastingError) return false;
 
-  const a = cause.found.node?.toLowerCase();
-  const b = effect.found.node?.toLowerCase();
-  const isNear = a === undefined || b === undefined || a === b;
-  return effect.follows.some(
-    (part) => cause.breaks.includes(part) && (isNear || CLUSTER_PARTS.some((each) => each === part)),
-  );
+  const causeNode = cause.found.node?.toLowerCase();
+  const effectNode = effect.found.node?.toLowerCase();
+  const mayShareNode = causeNode === undefined || effectNode === undefined || causeNode === effectNode;
+  const isShared = (part: Part) => mayShareNode || CLUSTER_PARTS.some((each) => each === part);
+  return effect.follows.some((part) => cause.breaks.includes(part) && isShared(part));
 }
 
 /**
@@ -105,10 +111,11 @@ function rootsOf(rows: readonly Row[]): ReadonlyMap<Row, Row> {
 
   // from the end: if two explain each other, the earlier one is the cause
   for (const row of rows.toReversed()) {
-    const isOwn = ({ found }: Row) => found.node === row.found.node;
+    const { node } = row.found;
     const candidates = rows.filter((each) => explains(each, row) && rootOf(each) !== row);
     // on its own node, the deepest one; elsewhere the most direct one, because a cause need not have broken all that it can
-    const parent = (row.found.node === undefined ? undefined : candidates.find(isOwn)) ?? candidates.at(-1);
+    const onOwnNode = candidates.find(({ found }) => node !== undefined && found.node === node);
+    const parent = onOwnNode ?? candidates.at(-1);
     if (parent) parents.set(row, parent);
   }
   return new Map(rows.map((row) => [row, rootOf(row)]));
@@ -123,47 +130,116 @@ export interface Surroundings {
 
 /** Gives the causes that are the same symptom on all control-plane nodes, or on all workers, one common cause. */
 function withCommonCauses(roots: ReadonlyMap<Row, Row>, roles: readonly (readonly string[])[]): ReadonlyMap<Row, Row> {
-  const symptoms = [...roots.keys()].flatMap((each) =>
-    each.row.symptom ? [[`${each.row.symptom} ${each.found.component}`, each] as const] : [],
-  );
-  const down = [...roots.keys()].flatMap(({ found }) => (found.cause === 'unreachable' ? [found.node] : []));
+  const rows = [...roots.keys()];
+  const symptoms = rows.filter(({ row }) => row.symptom);
+  const bySymptom = groupByKey(symptoms.map((each) => [`${each.row.symptom} ${each.found.component}`, each]));
+  const unreachable = rows.filter(({ found }) => found.cause === 'unreachable').map(({ found }) => found.node);
+  const reachedByRole = roles.map((all) => all.filter((node) => !unreachable.includes(node)));
+
   let result = roots;
-  for (const same of groupByKey(symptoms).values())
-    for (const nodes of roles.map((all) => all.filter((node) => !down.includes(node)))) {
-      const own = same.filter((each) => nodes.includes(each.found.node ?? '') && roots.get(each) === each);
-      const [first, second] = own;
-      if (!first?.row.symptom || !second || !nodes.every((node) => same.some(({ found }) => found.node === node)))
-        continue;
-      const { node = '', component, evidence } = first.found;
-      const what = first.row.what(evidence, { ...PLAIN_ADVICE(node), node, component: component ?? '' });
-      const found = finding(
-        'error',
-        'common-cause',
-        { symptom: first.row.symptom, nodes, code: first.code, what },
-        { component },
-      );
-      const common = { ...rowOf(found, false), isSlow: first.isSlow };
-      // it takes the place of the first one
-      result = new Map(
-        [...result].flatMap(([row, root]) => [
-          ...(row === first ? [[common, common] as const] : []),
-          [row, own.includes(root) ? common : root] as const,
-        ]),
-      );
+  for (const same of bySymptom.values()) {
+    for (const nodes of reachedByRole) {
+      const isOnAllNodes = nodes.every((node) => same.some(({ found }) => found.node === node));
+      const unexplained = same.filter((each) => nodes.includes(each.found.node ?? '') && roots.get(each) === each);
+      if (isOnAllNodes && unexplained.length > 1) result = withCommonCause(result, unexplained, nodes);
     }
+  }
   return result;
 }
 
-/** The repair of a row that has not helped: on its own node, or on another one that still has the problem, unless it only starts something. */
-function failedRepairOf(own: Row, rows: readonly Row[], failed: readonly FailedRepair[]) {
+/** Makes these symptoms and their consequences follow from a new row, which takes the place of the first symptom. */
+function withCommonCause(roots: ReadonlyMap<Row, Row>, symptoms: readonly Row[], nodes: readonly string[]) {
+  const [first] = symptoms;
+  if (!first?.row.symptom) return roots;
+
+  const { node = '', component, evidence } = first.found;
+  const what = first.row.what(evidence, { ...PLAIN_ADVICE(node), node, component: component ?? '' });
+  const found = finding(
+    'error',
+    'common-cause',
+    { symptom: first.row.symptom, nodes, code: first.code, what },
+    { component },
+  );
+  const common = { ...rowOf(found, false), isSlow: first.isSlow };
+
+  const result = new Map<Row, Row>();
+  for (const [row, root] of roots) {
+    if (row === first) result.set(common, common);
+    result.set(row, symptoms.includes(root) ? common : root);
+  }
+  return result;
+}
+
+/** What is needed to turn a row into a problem. */
+interface Diagnosis {
+  readonly rows: readonly Row[];
+  readonly advice: Advice;
+  readonly failedRepairs: readonly FailedRepair[];
+}
+
+/** When and where the repair of a row has not helped. If it restarts a running process, other nodes with the same problem count too. */
+function failedRepairOf(own: Row, { rows, failedRepairs }: Diagnosis) {
   const { repair, found } = own;
   const isSame = (other: Row) => other.found.cause === found.cause && other.found.component === found.component;
   const others = repair?.state === 'silent' || repair?.state === 'working' ? rows.filter(isSame) : [];
-  return [own, ...others].flatMap(({ key, found: { node } }) =>
-    failed
-      .filter(({ action, problem }) => action === repair?.action && problem === key)
-      .map(({ at }) => ({ at, node })),
-  )[0];
+
+  for (const row of [own, ...others]) {
+    const failed = failedRepairs.find(({ action, problem }) => action === repair?.action && problem === row.key);
+    if (failed) return { at: failed.at, node: row.found.node };
+  }
+  return undefined;
+}
+
+function problemOf(own: Row, diagnosis: Diagnosis, causedBy?: Problem): Problem {
+  const { found, row } = own;
+  const place = { ...diagnosis.advice(found.node), node: found.node ?? '', component: found.component ?? '' };
+
+  const failed = failedRepairOf(own, diagnosis);
+  const turnedOff = own.repair && diagnosis.rows.find((each) => each.isTurnedOff && each.found.node === found.node);
+  const mayRepair = !failed && !turnedOff;
+  const action = mayRepair ? own.action : undefined;
+  const repair = mayRepair ? own.repair : undefined;
+
+  const nextStep = (): string => {
+    if (causedBy) return causedBy.hint;
+    if (turnedOff) return turnedOff.row.repair(turnedOff.found.evidence, place);
+    if (failed && row.needs)
+      return `a restart on ${failed.node} at ${failed.at} has not helped: ${row.needs.otherwise(place)}`;
+    return row.repair(found.evidence, place);
+  };
+
+  return {
+    ...found,
+    isTransient: own.isTransient,
+    isCertain: own.isCertain,
+    mayBeCausedBySettings: own.mayBeCausedBySettings,
+    isInBackOff: own.isInBackOff,
+    isSlow: own.isSlow,
+    crashedWorkload: row.crashedWorkload,
+    action,
+    repair,
+    isAttempted: action !== undefined || (repair !== undefined && row.hasExited === 'retried'),
+    hasFailedRepair: failed !== undefined,
+    code: own.code,
+    key: own.key,
+    causedBy,
+    what: row.what(found.evidence, place),
+    hint: nextStep(),
+  };
+}
+
+/** The problem of a root cause. Its severity and its hint also cover its effects. */
+function rootProblemOf(root: Row, effects: readonly Row[], diagnosis: Diagnosis): Problem {
+  const all = [root, ...effects];
+  const hasError = all.some(({ found }) => found.severity === 'error');
+  const problem: Problem = { ...problemOf(root, diagnosis), severity: hasError ? 'error' : 'warning' };
+
+  const waiting = all.filter((row) => row.isInBackOff && !failedRepairOf(row, diagnosis));
+  if (!root.row.leavesBackOff || !waiting.length) return problem;
+
+  const crashed = [...new Set(waiting.map(({ found }) => found.component ?? ''))];
+  const hint = `${problem.hint}. Afterwards, \`bootstrap apply\` restarts ${listed(crashed, 5)} without the kubelet's back-off`;
+  return { ...problem, hint };
 }
 
 /**
@@ -180,53 +256,31 @@ export function diagnose(
     .toSorted((a, b) => ORDER.indexOf(a.found.cause) - ORDER.indexOf(b.found.cause));
   const roots = withCommonCauses(rootsOf(sorted), [controlPlane, workers]);
   const rows = [...roots.keys()];
+  const diagnosis = { rows, advice, failedRepairs };
 
-  const problemOf = (own: Row, causedBy?: Problem): Problem => {
-    const { found, row, code, key, isTransient, isCertain, mayBeCausedBySettings, isInBackOff, isSlow } = own;
-    const place = { ...advice(found.node), node: found.node ?? '', component: found.component ?? '' };
-    const failed = failedRepairOf(own, rows, failedRepairs);
-    const instead =
-      failed &&
-      row.needs &&
-      `a restart on ${failed.node} at ${failed.at} has not helped: ${row.needs.otherwise(place)}`;
-    const off = own.repair && rows.find((each) => each.isTurnedOff && each.found.node === found.node);
-    const hint =
-      causedBy?.hint ?? off?.row.repair(off.found.evidence, place) ?? instead ?? row.repair(found.evidence, place);
-    const { action, repair } = failed || off ? { action: undefined, repair: undefined } : own;
-    const isAttempted = action !== undefined || (repair !== undefined && row.hasExited === 'retried');
-    return {
-      ...found,
-      ...{ isTransient, isCertain, mayBeCausedBySettings, isInBackOff, isSlow, crashedWorkload: row.crashedWorkload },
-      ...{ action, repair, isAttempted, hasFailedRepair: failed !== undefined },
-      ...{ code, key, causedBy, what: row.what(found.evidence, place), hint },
-    };
-  };
+  const errors: Problem[] = [];
+  const warnings: Problem[] = [];
+  for (const root of rows.filter((row) => roots.get(row) === row)) {
+    const effects = rows.filter((row) => row !== root && roots.get(row) === root && !row.isOnlyCause);
+    if (root.isOnlyCause && !effects.length) continue;
 
-  const groups = rows
-    .filter((row) => roots.get(row) === row)
-    .flatMap((root) => {
-      const effects = rows.filter((row) => row !== root && roots.get(row) === root && !row.isOnlyCause);
-      if (root.isOnlyCause && !effects.length) return [];
-      const all = [root, ...effects].map(({ found }) => found);
-      const waiting = [root, ...effects].filter((row) => row.isInBackOff && !failedRepairOf(row, rows, failedRepairs));
-      const crashed = root.row.leavesBackOff ? [...new Set(waiting.map(({ found }) => found.component ?? ''))] : [];
-      const own = problemOf(root);
-      const cause: Problem = {
-        ...own,
-        severity: all.some(({ severity }) => severity === 'error') ? 'error' : 'warning',
-        hint: crashed.length
-          ? `${own.hint}. Afterwards, \`bootstrap apply\` restarts ${listed(crashed, 5)} without the kubelet's back-off`
-          : own.hint,
-      };
-      return [[cause, ...effects.map((row) => problemOf(row, cause))] as const];
-    });
-  return groups.toSorted(([a], [b]) => Number(b.severity === 'error') - Number(a.severity === 'error')).flat();
+    const cause = rootProblemOf(root, effects, diagnosis);
+    const list = cause.severity === 'error' ? errors : warnings;
+    list.push(cause, ...effects.map((row) => problemOf(row, diagnosis, cause)));
+  }
+  return [...errors, ...warnings];
 }
 
 /** Problems for `-o json`. `causedBy` is the index of the cause in this list. */
 export const problemsData = (problems: readonly Problem[]) =>
   problems.map(({ severity, code, cause, node = null, component = null, what, hint, causedBy }) => ({
-    ...{ severity, code, cause, node, component, what, hint },
+    severity,
+    code,
+    cause,
+    node,
+    component,
+    what,
+    hint,
     causedBy: causedBy ? problems.indexOf(causedBy) : null,
   }));
 

@@ -1,7 +1,7 @@
 import { bytesInWords, listed } from '../../util/text.ts';
 import { slowHint } from '../../util/timeouts.ts';
 import { type Move, moveText } from '../etcd/data/addresses.ts';
-import { CLUSTER_PARTS, cause, WHOLE_NODE } from './cause.ts';
+import { CLUSTER_PARTS, cause, type Part, WHOLE_NODE } from './cause.ts';
 
 interface Database {
   readonly bytes: number;
@@ -73,7 +73,8 @@ export const ETCD_CAUSES = {
   }>({
     code: ({ hasRevision }) => (hasRevision ? 'component' : 'never-applied'),
     what: ({ others, hasRevision }) => {
-      const but = others.length ? `, but ${listed(others)} ${others.length > 1 ? 'do' : 'does'}` : '';
+      const verb = others.length > 1 ? 'do' : 'does';
+      const but = others.length ? `, but ${listed(others)} ${verb}` : '';
       return `${hasRevision ? '' : 'it has no revision, and '}it has no etcd data${but}`;
     },
     repair: ({ others, needsRecovery }, { node }) => {
@@ -83,11 +84,12 @@ export const ETCD_CAUSES = {
       return `check whether its disk is mounted: \`findmnt\` on ${node}. If the data is lost, run ${lost}`;
     },
     action: ({ others, needsRecovery }) => (others.length && !needsRecovery ? 'plan' : undefined),
-    breaks: ({ hasRevision }) => [
-      ...(['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kube-vip', 'node'] as const),
+    breaks: ({ hasRevision }) => {
+      const parts: Part[] = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kube-vip', 'node'];
       // a new machine runs none of the pods that the API still lists for its Node
-      ...(hasRevision ? [] : (['pod-network', 'services', 'workloads'] as const)),
-    ],
+      if (!hasRevision) parts.push('pod-network', 'services', 'workloads');
+      return parts;
+    },
   }),
   'etcd-data-left': cause<{ readonly path: string }>({
     code: 'nothing-applied',
@@ -148,8 +150,11 @@ export const ETCD_CAUSES = {
   }),
   'members-moved': cause<{ readonly serving: readonly string[]; readonly voters: number; readonly isSlow: boolean }>({
     code: 'etcd-quorum',
-    what: ({ serving, voters, isSlow }) =>
-      `${listed(serving)} ${serving.length === 1 ? 'has' : 'have'} a quorum, but ${voters - serving.length} of ${voters} members ${isSlow ? 'are slow or hang' : 'cannot be found at their addresses in the cluster file'}`,
+    what: ({ serving, voters, isSlow }) => {
+      const have = serving.length === 1 ? 'has' : 'have';
+      const state = isSlow ? 'are slow or hang' : 'cannot be found at their addresses in the cluster file';
+      return `${listed(serving)} ${have} a quorum, but ${voters - serving.length} of ${voters} members ${state}`;
+    },
     repair: ({ isSlow }) =>
       isSlow
         ? `${slowHint()}; never delete their data`

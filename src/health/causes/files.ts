@@ -69,9 +69,8 @@ export const FILE_CAUSES = {
   }>({
     code: 'drift',
     what: ({ revision, files }) => {
-      const all = [...groupByKey(files.map(({ path, detail }) => [path, detail]))].map(
-        ([path, details]) => `${path} (${details.join(', ')})`,
-      );
+      const detailsByPath = groupByKey(files.map(({ path, detail }) => [path, detail]));
+      const all = [...detailsByPath].map(([path, details]) => `${path} (${details.join(', ')})`);
       return `${count(all.length, 'file')} changed since revision ${revision ?? '?'}: ${listed(all)}`;
     },
     repair: (_, { apply }) => `${apply} restores the files; ${apply.replace('apply', 'plan')} shows the changes first`,

@@ -30,8 +30,12 @@ interface LoginFailure {
   readonly timedOut: boolean;
 }
 
-const loginHint = ({ hint, timedOut }: LoginFailure, node: string): string =>
-  `${hint ?? `check that ${node} is running and has its address, and that \`ssh\` works with the settings in spec.nodes[].ssh`}${timedOut ? `; ${slowHint()}` : ''}`;
+function loginHint({ hint, timedOut }: LoginFailure, node: string): string {
+  const advice =
+    hint ??
+    `check that ${node} is running and has its address, and that \`ssh\` works with the settings in spec.nodes[].ssh`;
+  return timedOut ? `${advice}; ${slowHint()}` : advice;
+}
 
 export type DiskUser = 'etcd' | 'the kubelet' | 'the container runtime' | 'bootstrap';
 
@@ -52,18 +56,19 @@ const freeText = ({ freeBytes, freeInodes }: Space): string =>
   freeInodes === undefined ? `${bytesInWords(freeBytes)} free` : `${freeInodes} free inodes`;
 
 function freeSpaceHint({ path, users, freeInodes }: Space, node: string): string {
-  const du = `\`du -x${freeInodes === undefined ? 'h' : ' --inodes'} -d 2 $(findmnt -no TARGET -T ${path})\` shows what uses it`;
+  const flags = freeInodes === undefined ? '-xh' : '-x --inodes';
+  const du = `\`du ${flags} -d 2 $(findmnt -no TARGET -T ${path})\` shows what uses it`;
   const images = users.includes('the container runtime') ? ', `crictl rmi --prune` deletes unused images' : '';
   const keep = users.includes('etcd') ? `. Do not delete anything in ${path}/member` : '';
   return `free space on ${node}, or enlarge the file system: ${du}${images}${keep}`;
 }
 
-const brokenByDisk = ({ users }: FileSystem): readonly Part[] => [
-  ...(users.includes('etcd') ? (['etcd'] as const) : []),
-  ...(users.includes('the kubelet') || users.includes('the container runtime')
-    ? (['space', ...WHOLE_NODE] as const)
-    : []),
-];
+function brokenByDisk({ users }: FileSystem): readonly Part[] {
+  const parts: Part[] = [];
+  if (users.includes('etcd')) parts.push('etcd');
+  if (users.includes('the kubelet') || users.includes('the container runtime')) parts.push('space', ...WHOLE_NODE);
+  return parts;
+}
 
 const PORT_USERS = {
   'etcd-peer': { name: 'etcd peers', breaks: ['etcd'] },
@@ -183,10 +188,12 @@ export const MACHINE_CAUSES = {
     code: 'runtime',
     what: ({ why, logged }) =>
       `its container runtime does not respond, so no pod can start there: ${why}${logged ? `. Its log has: ${logged}` : ''}`,
-    repair: ({ unit, state }, { node }) =>
-      state
-        ? `unless that is intended, run \`${state === 'masked' ? `systemctl unmask ${unit} && ` : ''}systemctl enable --now ${unit}\` on ${node}`
-        : `\`journalctl -u ${unit}\` on ${node} shows why; correct that, then run \`systemctl restart ${unit}\` there`,
+    repair: ({ unit, state }, { node }) => {
+      if (!state)
+        return `\`journalctl -u ${unit}\` on ${node} shows why; correct that, then run \`systemctl restart ${unit}\` there`;
+      const unmask = state === 'masked' ? `systemctl unmask ${unit} && ` : '';
+      return `unless that is intended, run \`${unmask}systemctl enable --now ${unit}\` on ${node}`;
+    },
     isTurnedOff: ({ state }) => state !== undefined,
     breaks: WHOLE_NODE,
     follows: ['runtime'],
@@ -207,10 +214,9 @@ export const MACHINE_CAUSES = {
   }>({
     code: 'port',
     what: ({ user, port, from, to }) => {
-      const ways = [
-        ...(from.length ? [`${listed(from)} cannot connect to it`] : []),
-        ...(to.length ? [`it cannot connect to ${listed(to)}`] : []),
-      ];
+      const ways: string[] = [];
+      if (from.length) ways.push(`${listed(from)} cannot connect to it`);
+      if (to.length) ways.push(`it cannot connect to ${listed(to)}`);
       return `port ${port} (${PORT_USERS[user].name}) is blocked: ${ways.join(', and ')}`;
     },
     repair: ({ port }, { node }) =>
@@ -248,7 +254,7 @@ export const MACHINE_CAUSES = {
     repair: ({ setting, isSetByKubelet }, { node, apply }) => {
       const command = setting === 'ip_forward' ? 'sysctl -w net.ipv4.ip_forward=1' : 'modprobe br_netfilter';
       const check = setting === 'ip_forward' ? `. If it returns, a file in /etc/sysctl.d on ${node} disables it` : '';
-      return `${isSetByKubelet ? `${apply} enables it` : `run \`${command}\` on ${node}`}${check}`;
+      return isSetByKubelet ? `${apply} enables it${check}` : `run \`${command}\` on ${node}${check}`;
     },
     action: ({ isSetByKubelet }) => (isSetByKubelet ? 'restart-kubelet' : undefined),
     needs: {

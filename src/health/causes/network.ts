@@ -149,7 +149,8 @@ export const NETWORK_CAUSES = {
         : `cni0, the network device of its pods, is ${state}`,
     repair: ({ state, range }, { node }) => {
       if (state === 'missing') return `\`bootstrap nodes reboot ${node}\` connects its pods again`;
-      return `run \`${state === 'down' ? 'ip link set cni0 up' : `ip route add ${range} dev cni0`}\` on ${node}`;
+      const command = state === 'down' ? 'ip link set cni0 up' : `ip route add ${range} dev cni0`;
+      return `run \`${command}\` on ${node}`;
     },
     breaks: USERS,
     // it is created for the first pod
@@ -187,7 +188,7 @@ export const NETWORK_CAUSES = {
     what: ({ why, noApi }) => `kube-proxy: ${[noApi && noApiText(noApi), why].filter(Boolean).join(': ')}`,
     repair: (all, place) => podHint(all, place, 'kube-system', selector('kube-proxy')),
     breaks: ['services'],
-    follows: ({ why }) => [...OF_NODE, 'services', ...(why ? [] : (['api-service'] as const))],
+    follows: ({ why }) => (why ? [...OF_NODE, 'services'] : [...OF_NODE, 'services', 'api-service']),
     isTransient,
   }),
   'proxy-replacement': cause<NoApi>({
@@ -228,8 +229,8 @@ export const NETWORK_CAUSES = {
     crashedWorkload: 'flannel',
     what: ({ losses, isBetweenNodes }) => {
       const pairs = losses.map(({ from, to, error }) => `${from} cannot connect to pods on ${listed(to)} (${error})`);
-      const more = pairs.length > 3 ? `; and ${pairs.length - 2} more nodes` : '';
-      return `packets between ${isBetweenNodes ? 'nodes' : 'pods'} are lost: ${pairs.slice(0, more ? 2 : 3).join('; ')}${more}`;
+      const shown = pairs.length > 3 ? [...pairs.slice(0, 2), `and ${pairs.length - 2} more nodes`] : pairs;
+      return `packets between ${isBetweenNodes ? 'nodes' : 'pods'} are lost: ${shown.join('; ')}`;
     },
     repair: (all) => {
       if (!all.isBetweenNodes || all.isOnlyPods) return forwardingHint(all);
@@ -248,13 +249,17 @@ export const NETWORK_CAUSES = {
     readonly isFlannel: boolean;
   }>({
     code: 'pod-network',
-    what: ({ pairs }) =>
-      `small packets pass between nodes, but large ones are lost: ${listed(
-        pairs.map(([from, to]) => `${from} to ${to}`),
-        4,
-      )}`,
-    repair: ({ common, isFlannel }) =>
-      `the MTU of the pod network is too large for the network between the nodes${common && `, probably at ${common}`}: compare the MTUs in \`ip link\` there${isFlannel ? '. flannel needs 50 bytes more than its pods, and reads the MTU when its pod starts' : ''}`,
+    what: ({ pairs }) => {
+      const routes = pairs.map(([from, to]) => `${from} to ${to}`);
+      return `small packets pass between nodes, but large ones are lost: ${listed(routes, 4)}`;
+    },
+    repair: ({ common, isFlannel }) => {
+      const suspect = common ? `, probably at ${common}` : '';
+      const overhead = isFlannel
+        ? '. flannel needs 50 bytes more than its pods, and reads the MTU when its pod starts'
+        : '';
+      return `the MTU of the pod network is too large for the network between the nodes${suspect}: compare the MTUs in \`ip link\` there${overhead}`;
+    },
     follows: ['pod-network'],
     identity: () => 'large',
   }),

@@ -9,33 +9,40 @@ import { MACHINE_CAUSES } from './machines.ts';
 import { NETWORK_CAUSES } from './network.ts';
 import { WORK_CAUSES } from './work.ts';
 
-const { 'nothing-applied': nothingApplied, outdated } = FILE_CAUSES;
-const { 'etcd-damaged': damaged, 'etcd-data-missing': dataMissing, 'etcd-removed': removed } = ETCD_CAUSES;
+const OF_WHOLE_CLUSTER = {
+  'nothing-applied': FILE_CAUSES['nothing-applied'],
+  outdated: FILE_CAUSES.outdated,
+  'cluster-moved': ETCD_CAUSES['cluster-moved'],
+  'node-moved': ETCD_CAUSES['node-moved'],
+};
+
+/** It explains the outdated states that the API has for the node's pods. */
+const BEFORE_POD_STATES = { 'kubelet-http-proxy': API_CAUSES['kubelet-http-proxy'] };
+
+/** `apply` cannot repair anything else on a node until these are resolved. */
+const BEFORE_NODE_REPAIRS = {
+  'members-moved': ETCD_CAUSES['members-moved'],
+  'restore-interrupted': FILE_CAUSES['restore-interrupted'],
+  // no member can be added during an alarm
+  'quota-exceeded': ETCD_CAUSES['quota-exceeded'],
+  'alarm-orphaned': ETCD_CAUSES['alarm-orphaned'],
+  'etcd-damaged': ETCD_CAUSES['etcd-damaged'],
+  'etcd-disputed': ETCD_CAUSES['etcd-disputed'],
+  'etcd-blocked': ETCD_CAUSES['etcd-blocked'],
+  'etcd-data-missing': ETCD_CAUSES['etcd-data-missing'],
+  'etcd-removed': ETCD_CAUSES['etcd-removed'],
+};
 
 /**
  * Everything that `status` can find, with its repair; docs/reference/troubleshooting.md lists the same. If several findings explain a problem, the
  * first one in this order is its cause. A key keeps the place where it appears first.
  */
 export const CAUSES = {
-  ...{ 'nothing-applied': nothingApplied, outdated },
-  ...{ 'cluster-moved': ETCD_CAUSES['cluster-moved'], 'node-moved': ETCD_CAUSES['node-moved'] },
+  ...OF_WHOLE_CLUSTER,
   ...CERTIFICATE_CAUSES,
   ...MACHINE_CAUSES,
-  // it explains the outdated states that the API has for the node's pods
-  ...{ 'kubelet-http-proxy': API_CAUSES['kubelet-http-proxy'] },
-  // `apply` cannot repair their nodes before them
-  ...{
-    'members-moved': ETCD_CAUSES['members-moved'],
-    'restore-interrupted': FILE_CAUSES['restore-interrupted'],
-    // no member can be added during an alarm
-    'quota-exceeded': ETCD_CAUSES['quota-exceeded'],
-    'alarm-orphaned': ETCD_CAUSES['alarm-orphaned'],
-    'etcd-damaged': damaged,
-    'etcd-disputed': ETCD_CAUSES['etcd-disputed'],
-    'etcd-blocked': ETCD_CAUSES['etcd-blocked'],
-    'etcd-data-missing': dataMissing,
-    'etcd-removed': removed,
-  },
+  ...BEFORE_POD_STATES,
+  ...BEFORE_NODE_REPAIRS,
   ...FILE_CAUSES,
   ...COMPONENT_CAUSES,
   ...ETCD_CAUSES,

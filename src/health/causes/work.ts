@@ -24,6 +24,9 @@ const BROKEN_BY: Readonly<Record<OfWorkload['workload'], readonly Part[]>> = {
   CoreDNS: ['dns'],
 };
 
+/** The part that a workload provides itself. The other parts only depend on it. */
+const providedBy = (workload: OfWorkload['workload']): readonly Part[] => BROKEN_BY[workload].slice(0, 1);
+
 const workloadCode = ({ workload }: OfWorkload) => WORKLOAD_CODES[workload];
 
 const workOf = ({ component }: Pick<ProblemPlace, 'component'>): Part =>
@@ -119,9 +122,12 @@ export const WORK_CAUSES = {
     breaks: stopsWork,
     follows: ({ standby, heldForMs, isHolderUnreachable, error }, place) => {
       if (heldForMs !== undefined) return [];
-      const process = place.component === 'kube-scheduler' ? 'kube-scheduler' : 'kube-controller-manager';
+
+      const parts: Part[] = [workOf(place), 'quorum', 'writes'];
       const isProcessDown = standby === undefined || (isHolderUnreachable && !error);
-      return [workOf(place), 'quorum', 'writes', ...(isProcessDown ? ([process] as const) : [])];
+      if (isProcessDown)
+        parts.push(place.component === 'kube-scheduler' ? 'kube-scheduler' : 'kube-controller-manager');
+      return parts;
     },
     isTransient: ({ isExpiring }) => isExpiring,
     mayBeCausedBySettings: true,
@@ -160,7 +166,7 @@ export const WORK_CAUSES = {
     follows: ({ workload, why }) => [
       'writes',
       'rights',
-      ...(why.includes('serviceaccount') ? BROKEN_BY[workload].slice(0, 1) : []),
+      ...(why.includes('serviceaccount') ? providedBy(workload) : []),
     ],
     identity: ({ workload }) => workload,
   }),
@@ -192,8 +198,13 @@ export const WORK_CAUSES = {
     repair: (all, place) => podHint(all, place, all.namespace, all.pod),
     breaks: ({ workload }) => BROKEN_BY[workload],
     follows: ({ workload }) => [
-      ...(['runtime', 'kubelet', 'node', 'writes', 'endpoint', 'scheduling'] as const),
-      ...BROKEN_BY[workload].slice(0, 1),
+      'runtime',
+      'kubelet',
+      'node',
+      'writes',
+      'endpoint',
+      'scheduling',
+      ...providedBy(workload),
     ],
     mayBeCausedBySettings: true,
   }),

@@ -66,7 +66,9 @@ export function externalEtcdFiles({ etcd, controlPlaneNodes }: Cluster): readonl
 
 /** The files that can be read from a node without reading a key. */
 export function externalEtcdPaths(cluster: Cluster): readonly string[] {
-  return externalEtcdFiles(cluster).flatMap(({ path, hasKey }) => (hasKey ? [] : path));
+  return externalEtcdFiles(cluster)
+    .filter(({ hasKey }) => !hasKey)
+    .map(({ path }) => path);
 }
 
 /** The certificates in `spec.files`. */
@@ -80,9 +82,8 @@ export function seenExternalCertificates(
   { files, endpoints }: ExternalEtcd,
   nodes: readonly NodeState[],
 ): readonly ExternalEtcdCertificate[] {
-  const found = nodes.flatMap(({ node, contents, isWorker }) =>
-    isWorker ? [] : certificatesOf(node, files, contents),
-  );
+  const controlPlane = nodes.filter(({ isWorker }) => !isWorker);
+  const found = controlPlane.flatMap(({ node, contents }) => certificatesOf(node, files, contents));
   for (const { url, served } of endpoints) {
     for (const [node, certificate] of served)
       found.push({ node, role: 'server', name: 'external-etcd/server', path: url, certificate, renewal: 'member' });

@@ -70,13 +70,13 @@ export function certificateInventory(
     if (kind === 'leaf' && node === undefined) return { ...certificate, ...ofDirectory(name, cluster), places: [] };
 
     const nodes = node === undefined ? plans.map(nameOf) : [node];
-    const held = nodes.flatMap((each) => placesOf(certificate, placement.get(each)));
-    const places = [...new Map(held.map((place) => [place.path, place])).values()];
+    const files = nodes.flatMap((each) => placesOf(certificate, placement.get(each)));
+    const places = [...new Map(files.map((file) => [file.path, file])).values()];
 
-    const all = nodes.flatMap((each) => uses.get(each) ?? []);
-    const isOwn = kind === 'leaf' && name === 'kubelet' && selfRotating.has(node ?? '');
-    const change = held.length ? onChange(held, all, isOwn) : undefined;
-    return { ...certificate, uses: usesOf(certificate, places, all), places, change };
+    const usesOnNodes = nodes.flatMap((each) => uses.get(each) ?? []);
+    const rotatesItself = kind === 'leaf' && name === 'kubelet' && selfRotating.has(node ?? '');
+    const change = files.length ? onChange(files, usesOnNodes, rotatesItself) : undefined;
+    return { ...certificate, uses: usesOf(certificate, places, usesOnNodes), places, change };
   });
   return { rows, keys, plans, placement, uses, issuerOf: listed.issuerOf };
 }
@@ -148,8 +148,8 @@ function usesOf(
   all: readonly FileUse[],
 ): readonly CertificateUse[] {
   // the flag for the key would add no information
-  const open = new Set(places.filter(({ sensitive }) => !sensitive).map(({ path }) => path));
-  const found = all.filter(({ path }) => open.has(path)).map(({ component, by }) => ({ component, by }));
+  const certificatePaths = new Set(places.filter(({ sensitive }) => !sensitive).map(({ path }) => path));
+  const found = all.filter(({ path }) => certificatePaths.has(path)).map(({ component, by }) => ({ component, by }));
   const people = places
     .filter(({ path }) => path.endsWith('.conf'))
     .map(({ path }) => ({ component: 'person', by: path }) as const);
@@ -196,7 +196,8 @@ function placementOf(cluster: Cluster, inventory: PkiInventory, context: RenderC
   const marks = new Map<string, string>();
   const mark = (what: string, part: string): string => {
     // no marker may be a prefix of another one, and its base64 must have no padding, because kubeconfigs contain base64
-    const text = `{${what} ${part}}`.padEnd(Math.ceil((what.length + part.length + 3) / 3) * 3, '}');
+    const unpadded = `{${what} ${part}}`;
+    const text = unpadded.padEnd(Math.ceil(unpadded.length / 3) * 3, '}');
     marks.set(text, what);
     marks.set(Buffer.from(text).toString('base64'), what);
     return text;

@@ -1,7 +1,7 @@
 import { type LifeState, lifeState, renewalWindow } from '../../pki/checks/life.ts';
 import { type Certificate, certificatesIn, hasCertificate, uniqueCertificates } from '../../pki/x509/certificate.ts';
 import { type CertificateFacts, factsOf } from '../../pki/x509/facts.ts';
-import { isReached, type NodeState } from '../state/node-state.ts';
+import { isReached, type NodeState, type ReachedNode } from '../state/node-state.ts';
 import type { ExternalEtcdCertificate } from './external-etcd.ts';
 import { type CertificateInventory, type CertificateRow, KUBELET_OWN, type PlacedFile, placesOf } from './inventory.ts';
 import { SERVING, type ServedCertificate, type Server } from './served.ts';
@@ -48,40 +48,46 @@ export interface LiveInput extends Pick<CertificateInventory, 'rows' | 'uses' | 
 }
 
 export function liveView(input: LiveInput): LiveView {
-  const { nodes, rows, uses, externalEtcd = [] } = input;
-  const rowOf = (node: string, server: Server) => {
-    const { component, flag, field } = SERVING[server];
-    const isIt = (use: FileUse) => use.component === component && (use.by === `--${flag}` || use.by === field);
-    const path = uses.get(node)?.find(isIt)?.path;
-    return rows.find((row) => row.node === node && row.places.some((place) => place.path === path));
-  };
-
+  const { nodes, rows, externalEtcd = [] } = input;
   const servers = nodes.flatMap(({ node, served }) =>
-    served.map((each) => ({ ...each, node, row: rowOf(node, each.server) })),
+    served.map((each) => ({ ...each, node, row: rowOfServer(node, each.server, input) })),
   );
+
+  const agreements = new Map<CertificateRow, Agreement>();
+  for (const row of rows) {
+    const shown = servers.find((each) => each.row === row)?.certificate;
+    const found = row.kind === 'leaf' ? compareLeaf(row, input, shown) : compareAuthority(row, input);
+    if (found) agreements.set(row, found);
+  }
+
+  const served: (FoundCertificate & Port)[] = [];
+  const silent: LiveView['silent'][number][] = [];
+  for (const { node, server, port, certificate, row } of servers) {
+    if (typeof certificate === 'string') silent.push({ node, server, port, why: certificate });
+    else served.push({ server, port, ...foundCertificate(node, certificate, input, row) });
+  }
+
   return {
     nodes: nodes
       .filter(({ contact }) => contact.kind !== 'api')
       .map(({ node, contact }) => ({ name: node, why: contact.kind === 'unreachable' ? contact.why : undefined })),
-    agreements: new Map(
-      rows.flatMap((row) => {
-        const shown = servers.find((each) => each.row === row)?.certificate;
-        const found = row.kind === 'leaf' ? compareLeaf(row, input, shown) : compareAuthority(row, input);
-        return found ? [[row, found] as const] : [];
-      }),
-    ),
-    served: servers.flatMap(({ node, server, port, certificate, row }) =>
-      typeof certificate === 'string' ? [] : [{ server, port, ...foundCertificate(node, certificate, input, row) }],
-    ),
+    agreements,
+    served,
     differing: rows.flatMap((row) => differing(row, input)),
     foreign: nodes.filter(isReached).flatMap((state) => foreignOn(state, input)),
     externalEtcd: externalEtcd
       .filter(({ certificate }) => !rows.some(({ facts }) => facts?.fingerprint === certificate.fingerprint))
       .map(({ certificate, ...each }) => ({ ...each, ...foundCertificate(each.node, certificate, input) })),
-    silent: servers.flatMap(({ node, server, port, certificate }) =>
-      typeof certificate === 'string' ? [{ node, server, port, why: certificate }] : [],
-    ),
+    silent,
   };
+}
+
+/** The certificate of the cluster directory that a server is configured to present. */
+function rowOfServer(node: string, server: Server, { rows, uses }: LiveInput): CertificateRow | undefined {
+  const { component, flag, field } = SERVING[server];
+  const isServing = (use: FileUse) => use.component === component && (use.by === `--${flag}` || use.by === field);
+  const path = uses.get(node)?.find(isServing)?.path;
+  return rows.find((row) => row.node === node && row.places.some((place) => place.path === path));
 }
 
 /** @param row its counterpart in the cluster directory: both expire at the same time wherever they are found */
@@ -101,15 +107,19 @@ function compareLeaf(row: CertificateRow, { nodes, digests }: LiveInput, shown: 
   if (!isReached(state)) return agreement('unreachable');
 
   const onNode = certificateOn(state, row);
-  const kubeconfig = places.find(({ path }) => path.endsWith('.conf'))?.path ?? '';
-  const digest = state.contact.facts.files.get(kubeconfig)?.sha256;
-  const byDigest =
-    digest === undefined ? 'absent' : digest === digests.get(state.node)?.get(kubeconfig) ? 'same' : 'other';
-  const file = places.some(isCertificate) ? compare(facts, onNode) : byDigest;
+  const file = places.some(isCertificate) ? compare(facts, onNode) : compareKubeconfig(row, state, digests);
 
   if (shown === undefined) return agreement(file);
   if (typeof shown === 'string') return agreement(file, 'silent');
   return agreement(file, compare(facts, shown), onNode?.fingerprint === shown.fingerprint);
+}
+
+/** A kubeconfig contains its key, so only its digest is read. */
+function compareKubeconfig({ places }: CertificateRow, state: ReachedNode, digests: LiveInput['digests']): Found {
+  const kubeconfig = places.find(({ path }) => path.endsWith('.conf'))?.path ?? '';
+  const digest = state.contact.facts.files.get(kubeconfig)?.sha256;
+  if (digest === undefined) return 'absent';
+  return digest === digests.get(state.node)?.get(kubeconfig) ? 'same' : 'other';
 }
 
 function differing(row: CertificateRow, input: LiveInput) {
@@ -135,10 +145,9 @@ function certificatesAt({ contents }: NodeState, path: string): readonly Certifi
 /** Checks that a CA is in all files of all nodes that should contain it. */
 function compareAuthority(row: CertificateRow, input: LiveInput): Agreement | undefined {
   const { facts } = row;
-  const wanted = input.nodes.flatMap((state) => {
-    const paths = certificatePaths(row, state.node, input);
-    return paths.length ? [{ state, paths }] : [];
-  });
+  const wanted = input.nodes
+    .map((state) => ({ state, paths: certificatePaths(row, state.node, input) }))
+    .filter(({ paths }) => paths.length);
   if (!wanted.length || !facts) return undefined;
 
   const looked = wanted.filter(({ state }) => isReached(state));
@@ -196,11 +205,13 @@ function compare(known: CertificateFacts | undefined, found: Certificate | undef
   if (!found) return 'absent';
   if (!known) return 'other';
   if (found.fingerprint === known.fingerprint) return 'same';
-  const age = found.notBefore - known.notBefore || found.notAfter - known.notAfter;
-  return age < 0 ? 'older' : age > 0 ? 'newer' : 'other';
+
+  const newerByMs = found.notBefore - known.notBefore || found.notAfter - known.notAfter;
+  if (newerByMs < 0) return 'older';
+  return newerByMs > 0 ? 'newer' : 'other';
 }
 
-const WORDS = { older: 'an older one', newer: 'a newer one', other: 'a different one' } as const;
+const WORDS = { older: 'an older one', newer: 'a newer one', other: 'a different one', absent: 'none' } as const;
 
 /** @param isOfFile whether the process serves the certificate in the node's file */
 function agreement(node: Agreement['node'], process?: Agreement['process'], isOfFile = false): Agreement {
@@ -209,8 +220,8 @@ function agreement(node: Agreement['node'], process?: Agreement['process'], isOf
 
 function agreementText(node: Agreement['node'], process: Agreement['process'], isOfFile: boolean): string {
   if (node === 'unreachable') return 'the node is unreachable';
-  const file =
-    node === 'same' || node === 'unseen' ? '' : node === 'absent' ? 'the node has none' : `the node has ${WORDS[node]}`;
+
+  const file = node === 'same' || node === 'unseen' ? '' : `the node has ${WORDS[node]}`;
   if (process === undefined) return file || 'same';
   if (process === 'silent') return `${file || 'same on the node'}, the process serves none`;
   if (process === 'same' || process === 'absent') return file ? `${file}, the process serves this one` : 'same';

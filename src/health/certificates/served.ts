@@ -39,7 +39,7 @@ export async function allServed(
 ): Promise<readonly ServedCertificate[]> {
   const servers = Object.keys(SERVING) as readonly Server[];
   const served = await Promise.all(servers.map((server) => nodeClient.certificate(server, kubeletPort)));
-  return served.flatMap((each) => each ?? []);
+  return served.filter((each) => each !== undefined);
 }
 
 /** The certificates that clients verify: of the API server and etcd, if their manifests contain a file. */
@@ -52,9 +52,11 @@ export async function servedToClients(
       const manifest = files.find(({ effect }) => effect.kind === 'manifest' && effect.pod === server);
       const container = manifest && containerOf(readManifest(manifest.content) ?? {}, server);
       const path = lastFlag(flagsIn(wordsOf(container)), SERVING[server].flag)?.value;
-      const shown = path ? await nodeClient.certificate(server) : undefined;
+      if (!path) return undefined;
+
+      const shown = await nodeClient.certificate(server);
       return shown && { ...shown, path };
     }),
   );
-  return served.flatMap((each) => each ?? []);
+  return served.filter((each) => each !== undefined);
 }

@@ -41,29 +41,32 @@ export function fileUses({ pods, kubelet, kubeconfigs }: NodeDraft): readonly Fi
       }),
     );
 
-  const uses = [...ofPods, ...ofKubelet, ...ofKubeVip].map(
-    (use) => [[use.component, use.by, use.path].join('\n'), use] as const,
-  );
-  return [...new Map(uses).values()];
+  const uses = [...ofPods, ...ofKubelet, ...ofKubeVip];
+  const unique = new Map(uses.map((use) => [[use.component, use.by, use.path].join('\n'), use]));
+  return [...unique.values()];
 }
 
 function ofFlags(
   component: Component,
   flags: readonly FlagUse[],
   kubeconfigs: readonly ProcessKubeconfig[],
-  place: (path: string) => string,
+  toHostPath: (path: string) => string,
 ): readonly FileUse[] {
-  return flags.flatMap(({ name, value }) => {
-    if (value === undefined || fileFlag(component, name)?.access !== 'read') return [];
+  const uses: FileUse[] = [];
+  for (const { name, value } of flags) {
+    if (value === undefined || fileFlag(component, name)?.access !== 'read') continue;
 
-    return pathsInFlag(component, name, value).flatMap((path): readonly FileUse[] => {
-      const own = { component, by: `--${name}`, path: place(path), reloadSeconds: reloadSeconds(component, name) };
-      const kubeconfig = kubeconfigs.find((each) => each.path === place(path));
-      const named = kubeconfig ? filesIn(kubeconfig) : [];
+    for (const path of pathsInFlag(component, name, value).map(toHostPath)) {
+      uses.push({ component, by: `--${name}`, path, reloadSeconds: reloadSeconds(component, name) });
+
+      const kubeconfig = kubeconfigs.find((each) => each.path === path);
+      if (!kubeconfig) continue;
       const seconds = reloadSeconds(component, 'kubeconfig');
-      return [own, ...named.map((file) => ({ component, by: place(path), path: place(file), reloadSeconds: seconds }))];
-    });
-  });
+      for (const file of filesIn(kubeconfig))
+        uses.push({ component, by: path, path: toHostPath(file), reloadSeconds: seconds });
+    }
+  }
+  return uses;
 }
 
 function filesIn({ path, data }: ProcessKubeconfig): readonly string[] {

@@ -76,19 +76,32 @@ const hasNode = (workload: WorkloadObject | undefined, nodes: readonly Node[]): 
 export async function unready(api: ReadingApi, objects: readonly ObjectRef[], retry: RetryOptions) {
   const needsNode = objects.some(({ kind }) => kind === 'Deployment' || kind === 'StatefulSet');
   const nodes = needsNode ? await listNodes(api) : [];
+
   const pending = await mapConcurrent(objects, async (object): Promise<readonly string[]> => {
-    const workload = workloadKind(object);
-    const now = await readObject<WorkloadObject>(api, objectPath(object), objectName(object), retry);
-    if (workload) {
-      if (workload !== 'DaemonSet' && !hasNode(now, nodes)) return [];
-      const state = rolloutOf(workload, now);
-      // not expected to progress: a paused Deployment, or the update strategy `OnDelete`
-      if (state.kind === 'failed' && (workload !== 'Deployment' || now?.spec?.paused === true)) return [];
-      return state.kind === 'good' ? [] : state.pending.map((what) => `${objectName(object)} ${what}`);
-    }
-    return conditionOf(now, 'Established')?.status === 'True' ? [] : [`${objectName(object)} is not established yet`];
+    const kind = workloadKind(object);
+    const live = await readObject<WorkloadObject>(api, objectPath(object), objectName(object), retry);
+    if (kind) return whyUnready(kind, live, nodes).map((what) => `${objectName(object)} ${what}`);
+
+    const isEstablished = conditionOf(live, 'Established')?.status === 'True';
+    return isEstablished ? [] : [`${objectName(object)} is not established yet`];
   });
   return pending.flat();
+}
+
+/** Empty if the workload is ready, or is not expected to become ready. */
+function whyUnready(
+  kind: (typeof WORKLOADS)[number],
+  live: WorkloadObject | undefined,
+  nodes: readonly Node[],
+): readonly string[] {
+  if (kind !== 'DaemonSet' && !hasNode(live, nodes)) return [];
+
+  const state = rolloutOf(kind, live);
+  if (state.kind === 'good') return [];
+
+  // a paused Deployment, or the update strategy `OnDelete`
+  const isHeldByUser = state.kind === 'failed' && (kind !== 'Deployment' || live?.spec?.paused === true);
+  return isHeldByUser ? [] : state.pending;
 }
 
 /** Why the workloads that an addon waits for are not ready; empty if they are, or if reading them is not allowed. */

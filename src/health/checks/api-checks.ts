@@ -64,46 +64,66 @@ export const WRITE_SECONDS = 35;
  * @param node a control-plane node
  */
 export async function checkWrites(api: ApiClient, node: string, signal: AbortSignal): Promise<WriteChecks> {
-  const send = async (write: Write) => {
-    const { path, object } = write;
-    const request = { query: { dryRun: 'All' }, body: object ?? {}, seconds: WRITE_SECONDS, signal };
-    const patch = { ...request, contentType: 'application/merge-patch+json' };
-    const answer = await (object ? api.request('POST', path, request) : api.request('PATCH', path, patch)).catch(
-      ignoreProbeError,
-    );
-    return answer && !isSuccess(answer) ? [{ ...write, answer }] : [];
-  };
+  const [webhooks, ...sent] = await Promise.all([
+    listWebhooks(api, signal),
+    ...writesOn(node).map((write) => tryWrite(api, write, signal)),
+  ]);
+  const rejected = sent
+    .filter((each) => each !== undefined)
+    .map((each) => ({ ...each, by: admissionIn(each.answer, webhooks) }));
+  const { findings, denials } = judgeRejections(rejected);
 
-  const [webhooks, ...sent] = await Promise.all([listWebhooks(api, signal), ...writesOn(node).map(send)]);
-  const rejected = sent.flat().map((each) => ({ ...each, by: admissionIn(each.answer, webhooks) }));
-  const groups = [
-    ...groupByKey(rejected.map((each) => [`${each.by?.name} ${each.answer.status === 500}`, each])).values(),
-  ];
+  const untested = webhooks.filter(({ name }) => !rejected.some(({ by }) => by?.name === name));
+  return { findings: [...findings, ...(await withoutServer(api, untested, signal))], denials };
+}
+
+interface RejectedWrite extends Write {
+  readonly answer: ApiAnswer;
+  /** Undefined if the response names no webhook or policy. */
+  readonly by: Admission | undefined;
+}
+
+/** @returns undefined if the API accepts the dry run, or does not respond */
+async function tryWrite(api: ApiClient, write: Write, signal: AbortSignal) {
+  const { path, object } = write;
+  const request = { query: { dryRun: 'All' }, body: object ?? {}, seconds: WRITE_SECONDS, signal };
+  const patch = { ...request, contentType: 'application/merge-patch+json' };
+
+  const sending = object ? api.request('POST', path, request) : api.request('PATCH', path, patch);
+  const answer = await sending.catch(ignoreProbeError);
+  return answer && !isSuccess(answer) ? { ...write, answer } : undefined;
+}
+
+/** A webhook that cannot be called causes this status. */
+const isInternalError = ({ status }: ApiAnswer): boolean => status === 500;
+
+/** The start of a message, with the name of the webhook or policy. */
+const REJECTION_PREFIX = /^.*?(failed to call webhook|denied (the )?request): /s;
+
+/** Reports each webhook or policy once, with all resources that it rejects. */
+function judgeRejections(rejected: readonly RejectedWrite[]): WriteChecks {
+  const groups = groupByKey(rejected.map((each) => [`${each.by?.name} ${isInternalError(each.answer)}`, each]));
+
   const findings: Finding[] = [];
   const denials: string[] = [];
-  for (const all of groups) {
+  for (const all of groups.values()) {
     const [first] = all;
     if (!first) continue;
     const { by, answer } = first;
     const resources = [...new Set(all.map(({ resource }) => resource))];
-    // after the name of the webhook or policy
-    const message = oneLine(
-      messageOf(answer).replace(/^.*?(failed to call webhook|denied (the )?request): /s, ''),
-      300,
-    );
-    if (answer.status === 500)
-      findings.push(
-        by
-          ? finding('error', 'webhook-fails', { ...by, resources, message })
-          : finding('error', 'writes-fail', { resources, message }),
-      );
-    else if (by && resources.includes('leases'))
+    const message = oneLine(messageOf(answer).replace(REJECTION_PREFIX, ''), 300);
+
+    if (!by) {
+      if (isInternalError(answer)) findings.push(finding('error', 'writes-fail', { resources, message }));
+    } else if (isInternalError(answer)) {
+      findings.push(finding('error', 'webhook-fails', { ...by, resources, message }));
+    } else if (resources.includes('leases')) {
       findings.push(finding('error', 'writes-denied', { ...by, resources, message }));
-    else if (by && resources.includes('configmaps'))
+    } else if (resources.includes('configmaps')) {
       denials.push(`${admissionText(by)} denies test writes of ${listed(resources)}: ${message}`);
+    }
   }
-  const untested = webhooks.filter(({ name }) => !rejected.some(({ by }) => by?.name === name));
-  return { findings: [...findings, ...(await withoutServer(api, untested, signal))], denials };
+  return { findings, denials };
 }
 
 type FoundWebhook = Admission & { readonly webhook: Webhook };
@@ -113,16 +133,17 @@ async function listWebhooks(api: ReadingApi, signal: AbortSignal): Promise<reado
     ['MutatingWebhookConfiguration', PATHS.mutatingWebhooks.all],
     ['ValidatingWebhookConfiguration', PATHS.validatingWebhooks.all],
   ] as const;
-  const lists = kinds.map(async ([kind, path]) =>
-    ((await api.list(path, { signal }).catch(ignoreProbeError)) ?? []).flatMap((configuration) =>
+  const lists = kinds.map(async ([kind, path]) => {
+    const configurations = (await api.list(path, { signal }).catch(ignoreProbeError)) ?? [];
+    return configurations.flatMap((configuration) =>
       (configuration.webhooks ?? []).map((webhook) => ({
         kind,
         object: oneLine(nameOf(configuration), 253),
         name: oneLine(webhook.name ?? '', 253),
         webhook,
       })),
-    ),
-  );
+    );
+  });
   return (await Promise.all(lists)).flat();
 }
 
@@ -162,8 +183,13 @@ async function withoutServer(
 
       const query = { labelSelector: `kubernetes.io/service-name=${name}` };
       const slices = await api.list(PATHS.endpointSlices.in(namespace), { query, signal });
-      if (slices.some(({ endpoints }) => endpoints?.some(({ conditions }) => conditions?.ready !== false))) return [];
-      if ((await api.get(PATHS.services.named(namespace, name), { signal }))?.spec?.type === 'ExternalName') return [];
+      const hasReadyPod = slices.some(({ endpoints }) =>
+        endpoints?.some(({ conditions }) => conditions?.ready !== false),
+      );
+      if (hasReadyPod) return [];
+
+      const service = await api.get(PATHS.services.named(namespace, name), { signal });
+      if (service?.spec?.type === 'ExternalName') return [];
       return [finding('warning', 'webhook-without-server', { ...admission, service: oneLine(`${namespace}/${name}`) })];
     },
   ).catch(ignoreProbeError);
@@ -183,7 +209,8 @@ export async function checkAggregatedApis(api: ReadingApi, signal: AbortSignal):
   const query = { labelSelector: '!kube-aggregator.kubernetes.io/automanaged' };
   const all = (await api.list(PATHS.apiServices.all, { query, signal }).catch(ignoreProbeError)) ?? [];
   return all.flatMap((each) => {
-    const [{ service } = {}, available] = [each.spec, conditionOf(each, 'Available')];
+    const service = each.spec?.service;
+    const available = conditionOf(each, 'Available');
     if (!service || available?.status !== 'False') return [];
 
     const evidence = {

@@ -14,12 +14,13 @@ export function driftOf({ index, files, transaction, shutOut }: PlanFacts): read
     const now = files.get(path);
     if (!now) return [{ path, what: 'missing', detail: 'is missing' }];
     if (now.type === 'other') return [{ path, what: 'changed', detail: 'is no longer a file' }];
-    const differences: readonly (readonly [boolean, Drift['what'], string])[] = [
-      [now.sha256 !== sha256, 'changed', 'has different content'],
-      [now.mode !== mode, 'mode', `mode ${octal(now.mode)} instead of ${octal(mode)}`],
-      [now.owner !== owner, 'owner', `owner ${now.owner} instead of ${owner}`],
-    ];
-    return differences.flatMap(([isDifferent, what, detail]) => (isDifferent ? [{ path, what, detail }] : []));
+
+    const found: Drift[] = [];
+    if (now.sha256 !== sha256) found.push({ path, what: 'changed', detail: 'has different content' });
+    if (now.mode !== mode)
+      found.push({ path, what: 'mode', detail: `mode ${octal(now.mode)} instead of ${octal(mode)}` });
+    if (now.owner !== owner) found.push({ path, what: 'owner', detail: `owner ${now.owner} instead of ${owner}` });
+    return found;
   });
 
   if (!shutOut) return drifted;
@@ -37,7 +38,10 @@ export function findUnwantedDrift(
   facts: PlanFacts & Pick<NodeFacts, 'reverted'>,
 ): readonly Drift[] {
   const isKept = ({ path, what }: Drift) => {
-    if (what !== 'changed' || !(facts.reverted || /(\.crt|\.key|\/admin\.conf)$/.test(path))) return false;
+    if (what !== 'changed') return false;
+    const isCredential = /(\.crt|\.key|\/admin\.conf)$/.test(path);
+    if (!facts.reverted && !isCredential) return false;
+
     const file = desired.files.find((each) => each.path === path);
     return file !== undefined && isOnNode(file, facts);
   };

@@ -56,8 +56,9 @@ export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | 
   });
 
   const sights = below(data, 'firstSights');
+  const hasValidSights = isMap(sights) && Object.values(sights).every(isMap);
   return {
-    ...(isMap(sights) && Object.values(sights).every(isMap) && { firstSights: sights as Record<string, NodeBaseline> }),
+    ...(hasValidSights && { firstSights: sights as Record<string, NodeBaseline> }),
     change: textAt(data, 'change'),
     nodes: readTexts('nodes'),
     passed: readTexts('passed'),

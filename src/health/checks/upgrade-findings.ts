@@ -26,14 +26,17 @@ export async function removedApis(api: ApiClient, minor: number): Promise<readon
 /** Parses `apiserver_requested_deprecated_apis` (k8s.io/apiserver, pkg/endpoints/metrics). */
 export function removedIn(metrics: string, minor: number): readonly string[] {
   const asked = metrics.matchAll(/^apiserver_requested_deprecated_apis\{([^}]*)\} [1-9]/gm);
-  const found = [...asked].flatMap(([, labels = '']) => {
+  const found = new Set<string>();
+  for (const [, labels = ''] of asked) {
     const label = (name: string) => new RegExp(`\\b${name}="([^"]*)"`).exec(labels)?.[1] ?? '';
-    const [, removed] = /^1\.(\d+)$/.exec(label('removed_release')) ?? [];
+    const [, removedInMinor] = /^1\.(\d+)$/.exec(label('removed_release')) ?? [];
+    if (removedInMinor === undefined || Number(removedInMinor) > minor) continue;
+
+    const api = `${label('resource')} ${label('version')}`;
     const group = label('group');
-    const what = `${label('resource')} ${label('version')}${group ? ` (${group})` : ''}`;
-    return removed !== undefined && Number(removed) <= minor ? [what] : [];
-  });
-  return [...new Set(found)].sort();
+    found.add(group ? `${api} (${group})` : api);
+  }
+  return [...found].sort();
 }
 
 /** Existing kinds of objects that API servers of this minor version cannot read: `workloads.v1alpha2.scheduling.k8s.io`. */

@@ -56,10 +56,11 @@ export function healthOf(status: number, text: string, word = 'unhealthy'): Heal
 
   const failing = [...text.matchAll(/^\[-\](\S+)/gm)].map(([, name = '']) => name);
   // 401 and 403 come from a process that works but does not accept our credentials
+  if (!failing.length) return { ok: false, failing, seen: `${word} (status ${status})` };
+
   const rest = failing.length > MAX_LISTED_CHECKS ? ` and ${failing.length - MAX_LISTED_CHECKS} more` : '';
   const named = failing.slice(0, MAX_LISTED_CHECKS).join(', ');
-  const seen = named ? `${word}: ${named}${rest}` : `${word} (status ${status})`;
-  return { ok: false, failing, seen };
+  return { ok: false, failing, seen: `${word}: ${named}${rest}` };
 }
 
 /**
@@ -123,9 +124,8 @@ export async function kubeletProblem(
   if (health?.ok) return undefined;
 
   const active = await agent.kubelet();
-  return active === 'active'
-    ? health && healthFailure(health)
-    : { code: 'unhealthy', text: `its service is ${active}` };
+  if (active !== 'active') return { code: 'unhealthy', text: `its service is ${active}` };
+  return health && healthFailure(health);
 }
 
 async function healthz(

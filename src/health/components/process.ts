@@ -59,8 +59,11 @@ export function processOf(text: string, component: PodComponent): Process | stri
  */
 export function shutdownDelay(manifests: readonly ManifestText[]): number {
   const manifest = manifestFor(manifests, 'kube-apiserver');
-  const process = manifest ? processOf(manifest.text, 'kube-apiserver') : '';
-  const flag = typeof process === 'string' ? undefined : lastFlag(process.flags, 'shutdown-delay-duration');
+  if (!manifest) return 0;
+  const process = processOf(manifest.text, 'kube-apiserver');
+  if (typeof process === 'string') return 0;
+
+  const flag = lastFlag(process.flags, 'shutdown-delay-duration');
   return Math.max(0, parseDuration(flag?.value ?? '') ?? 0) / 1000;
 }
 

@@ -77,18 +77,12 @@ export async function findApi(
   let found: ApiClient | undefined;
   try {
     for (;;) {
-      const looks = open.map(({ name, api }) => ({ name, api, health: checkReady(api, looking) }));
-      const seen: SeenApi[] = [];
-      // all are checked in parallel; the endpoint is preferred, because it does not depend on a single node
-      for (const { name, api, health } of looks) {
-        const { ok, seen: what, problem } = await health;
-        if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
-        if (ok) {
-          found = api;
-          return api;
-        }
-        seen.push({ name, seen: what, timedOut: problem === 'timeout' });
+      const { ready, seen } = await firstReady(open, looking, signal);
+      if (ready) {
+        found = ready;
+        return ready;
       }
+
       const left = end - now();
       if (left <= 0) throw noneReadyError(cluster, seen, retry.seconds);
       onWaiting(seen, Math.ceil(left / 1000));
@@ -99,6 +93,28 @@ export async function findApi(
     done.abort();
     for (const { api } of open) if (api !== found) api.close();
   }
+}
+
+/**
+ * Checks all addresses in parallel, and prefers them in their order: the endpoint does not depend on a single node.
+ * @param looking ends the checks
+ * @param interruption the user's signal
+ */
+async function firstReady(
+  open: readonly { readonly name: string; readonly api: ApiClient }[],
+  looking: AbortSignal,
+  interruption: AbortSignal | undefined,
+) {
+  const looks = open.map(({ name, api }) => ({ name, api, health: checkReady(api, looking) }));
+
+  const seen: SeenApi[] = [];
+  for (const { name, api, health } of looks) {
+    const { ok, seen: what, problem } = await health;
+    if (interruption?.aborted) throw new BootstrapError('failed', 'interrupted');
+    if (ok) return { ready: api, seen };
+    seen.push({ name, seen: what, timedOut: problem === 'timeout' });
+  }
+  return { ready: undefined, seen };
 }
 
 /**

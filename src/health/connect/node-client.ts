@@ -137,8 +137,10 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
 
     controllerMetrics: async (lines) => {
       const at = endpoints.controllerManager;
-      const way = at && (await reach(at).catch(() => undefined));
-      return way && us && componentMetrics(`the controller-manager of ${node}`, way, us, lines, signal);
+      if (!at) return undefined;
+      const way = await reach(at).catch(() => undefined);
+      if (!way || !us) return undefined;
+      return componentMetrics(`the controller-manager of ${node}`, way, us, lines, signal);
     },
 
     wasApiReady: () => wasApiReady,
@@ -176,8 +178,8 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
       if (!at) return undefined;
 
       // with TLS 1.2, etcd requests the client certificate before it presents its own
-      const client = server.startsWith('etcd') &&
-        etcdClient && { client: { certificate: etcdClient.cert, key: etcdClient.key } };
+      const pair = server.startsWith('etcd') ? etcdClient : undefined;
+      const client = pair && { client: { certificate: pair.cert, key: pair.key } };
       const certificate = await reach(at)
         .then((way) => servedCertificate(`${server} of ${node}`, { reach: way, ...options, ...client }))
         .catch((error: unknown) => (error instanceof ProbeError ? error.seen : errorTextOn(node, error)));

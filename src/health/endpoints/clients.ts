@@ -61,7 +61,7 @@ export async function findApiClients(api: ApiClient, input: ClientsInput): Promi
   ]);
 
   const workers = nodes.filter((node) => !controlPlane.includes(nameOf(node))).sort(byAge);
-  const sends = (object: string, kubeconfig: string) => {
+  const referenceIn = (object: string, kubeconfig: string) => {
     const server = serverIn(kubeconfig);
     return server ? [{ object, server }] : [];
   };
@@ -70,8 +70,8 @@ export async function findApiClients(api: ApiClient, input: ClientsInput): Promi
     workers: await mapConcurrent(workers.slice(0, most), (node) => observeWorker(api, node, now, signal)),
     skippedWorkers: Math.max(0, workers.length - most),
     objects: [
-      ...sends(CLUSTER_INFO, clusterInfo?.data?.['kubeconfig'] ?? ''),
-      ...sends(PROXY_CONFIG, proxyConfig?.data?.['kubeconfig.conf'] ?? ''),
+      ...referenceIn(CLUSTER_INFO, clusterInfo?.data?.['kubeconfig'] ?? ''),
+      ...referenceIn(PROXY_CONFIG, proxyConfig?.data?.['kubeconfig.conf'] ?? ''),
     ],
     isProxyLagging: proxy !== undefined && isLagging(proxy),
   };

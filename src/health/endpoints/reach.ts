@@ -109,7 +109,8 @@ export function probeEndpoint(
   return Promise.all(
     machines.map(async ({ name, forward }) => {
       const all = Array.from({ length: tries }, () => checkThroughEndpoint(place, forward, pki, signal, look));
-      return { from: name, tries, failed: (await Promise.all(all)).flatMap((why) => why ?? []) };
+      const failed = (await Promise.all(all)).filter((why) => why !== undefined);
+      return { from: name, tries, failed };
     }),
   );
 }
@@ -130,8 +131,9 @@ export function endpointFailure(
       const why = await reachApi(place, (address, port) => nodeClient.reach({ address, port }), pki, signal);
       return why === undefined ? undefined : `${node}: ${why}`;
     });
-    const pending = (await Promise.all(tries)).flatMap((why) => why ?? []);
-    return checkResult(pending.length < nodeClients.size ? [] : pending);
+    const failures = (await Promise.all(tries)).filter((why) => why !== undefined);
+    const hasOneConnected = failures.length < nodeClients.size;
+    return checkResult(hasOneConnected ? [] : failures);
   };
   return waitFor(look, { seconds, pauseMs: 2000, signal });
 }

@@ -19,7 +19,7 @@ import { factsIn, hostIn } from '../../pki/x509/facts.ts';
 import { API_SERVER_CERTIFICATE, ENDPOINTS_FILE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
-import { ENDPOINT_ANNOTATION, KUBE_PROXY, type ObservedClients } from './clients.ts';
+import { ENDPOINT_ANNOTATION, KUBE_PROXY, type ObservedClients, type ObservedWorker } from './clients.ts';
 
 /** Old API endpoints and their clients. Endpoints are `host:port`. */
 export interface EndpointReport {
@@ -62,10 +62,11 @@ export interface EndpointsSeen {
 
 /** Merges the endpoints recorded in the cluster directory and on the control-plane nodes. */
 export function endpointsRecorded(known: Endpoints, controlPlane: EndpointsSeen['controlPlane'], now: Date): Endpoints {
-  return [...controlPlane.values()].reduce(
-    (so, { endpoints }) => (endpoints ? mergeEndpoints(so, endpoints, now) : so),
-    known,
-  );
+  let merged = known;
+  for (const { endpoints } of controlPlane.values()) {
+    if (endpoints) merged = mergeEndpoints(merged, endpoints, now);
+  }
+  return merged;
 }
 
 /**
@@ -85,11 +86,10 @@ export function endpointsFound(
     ...(clients?.objects ?? []).map(({ server }) => server),
     ...(clients?.workers ?? []).flatMap(({ servers }) => servers),
   ];
-  return withFormer(
-    endpointsRecorded(known, controlPlane, now),
-    used.filter(({ host }) => nodesBehind(controlPlane, host).some((name) => !isFor(wanted.get(name) ?? [], host))),
-    now,
-  );
+
+  const wouldBeMissing = ({ host }: HostPort) =>
+    nodesBehind(controlPlane, host).some((name) => !isFor(wanted.get(name) ?? [], host));
+  return withFormer(endpointsRecorded(known, controlPlane, now), used.filter(wouldBeMissing), now);
 }
 
 /** The control-plane nodes that a host may lead to: its owner, or any of them. */
@@ -124,24 +124,39 @@ export function endpointReport(
     ),
     skippedWorkers,
     isApiDown: !clients,
-    gone: [...new Set([...controlPlane.values()].flatMap(({ names }) => names))].flatMap((name) => {
-      const losing = [...controlPlane].filter(([node, { names }]) => {
-        const next = wanted.get(node);
-        return next && names.includes(name) && !isFor(next, name);
-      });
-      return losing.length ? [{ name, controlPlane: losing.map(([node]) => node) }] : [];
-    }),
+    gone: namesToRemove(controlPlane, wanted),
     lost: workers.filter(({ problem }) => problem === CUT_OFF).map(({ node }) => node),
-    cutOff: workers.flatMap(({ node, servers }) =>
-      servers.flatMap((server) => {
-        const lacking = nodesBehind(controlPlane, server.host).filter((name) => {
-          const { names = [] } = controlPlane.get(name) ?? {};
-          return names.length && !isFor(names, server.host);
-        });
-        return lacking.length ? [{ node, endpoint: formatHostPort(server), controlPlane: lacking }] : [];
-      }),
-    ),
+    cutOff: workers.flatMap((worker) => uncertifiedEndpointsOf(worker, controlPlane)),
   };
+}
+
+/** The names in the current certificates that the desired ones lack. */
+function namesToRemove(
+  controlPlane: EndpointsSeen['controlPlane'],
+  wanted: ReadonlyMap<string, readonly string[]>,
+): EndpointReport['gone'] {
+  const current = new Set([...controlPlane.values()].flatMap(({ names }) => names));
+  return [...current].flatMap((name) => {
+    const losing = [...controlPlane].filter(([node, { names }]) => {
+      const next = wanted.get(node);
+      return next && names.includes(name) && !isFor(next, name);
+    });
+    return losing.length ? [{ name, controlPlane: losing.map(([node]) => node) }] : [];
+  });
+}
+
+/** The endpoints of a worker that lead to an API server whose certificate is not valid for them. */
+function uncertifiedEndpointsOf(
+  { node, servers }: ObservedWorker,
+  controlPlane: EndpointsSeen['controlPlane'],
+): EndpointReport['cutOff'] {
+  return servers.flatMap((server) => {
+    const lacking = nodesBehind(controlPlane, server.host).filter((name) => {
+      const { names = [] } = controlPlane.get(name) ?? {};
+      return names.length && !isFor(names, server.host);
+    });
+    return lacking.length ? [{ node, endpoint: formatHostPort(server), controlPlane: lacking }] : [];
+  });
 }
 
 /** The report for `-o json`; its keys are stable. */
@@ -176,10 +191,14 @@ export function namesOf(sans: readonly string[]): readonly string[] {
   return sans.map((san) => canonicalHost(hostIn(san)));
 }
 
+/** Whether a certificate with these names is valid for a host. */
 export function isFor(names: readonly string[], host: string): boolean {
   const name = canonicalHost(host);
+  if (names.includes(name)) return true;
+
+  const isDnsName = canonicalAddress(host) === undefined;
   // a wildcard matches exactly one label (RFC 6125 section 6.4.3)
-  return names.includes(name) || (canonicalAddress(host) === undefined && names.includes(name.replace(/^[^.]+/, '*')));
+  return isDnsName && names.includes(name.replace(/^[^.]+/, '*'));
 }
 
 /**
@@ -189,9 +208,10 @@ export function isFor(names: readonly string[], host: string): boolean {
  */
 export function dropEndpoint(known: Endpoints, report: EndpointReport, text: string, now: Date): Endpoints {
   const place = parseEndpoint(text.toLowerCase(), 0);
-  const meant = keptEndpoints(known).filter(
-    (each) => !('error' in place) && sameEndpoint(each, place.port ? place : { ...place, port: each.port }),
-  );
+  // without a port, any port matches
+  const isMeant = (each: HostPort) =>
+    !('error' in place) && sameEndpoint(each, { ...place, port: place.port || each.port });
+  const meant = keptEndpoints(known).filter(isMeant);
   if (!meant.length) {
     const names = report.former.map(({ endpoint }) => endpoint);
     throw new BootstrapError('usage', `--drop-endpoint ${text}: is not an old endpoint of this cluster`, {

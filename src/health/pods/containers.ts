@@ -36,9 +36,11 @@ export async function readContainers({ agent, fileSet }: Pick<ManagedNode, 'agen
     return how === 'deleted' || mountsSamePath(fileSet, pod, path);
   });
 
+  const processes = records('process').map(([pod = '', state]) => ({ pod, state }));
   return {
-    running: new Set(records('process').map(([pod = '']) => pod)),
-    frozen: new Set(records('process').flatMap(([pod = '', state]) => (state === 'frozen' ? [pod] : []))),
+    running: new Set(processes.map(({ pod }) => pod)),
+    frozen: new Set(processes.filter(({ state }) => state === 'frozen').map(({ pod }) => pod)),
+    // reversed, so that the first stale mount of a pod is kept
     staleMounts: new Map(stale.toReversed().map(([pod = '', path = '']) => [pod, path])),
     isIdentityDamaged: records('identity-damaged').length > 0,
   };

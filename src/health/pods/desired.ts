@@ -8,9 +8,9 @@ import type { ManifestText } from '../components/process.ts';
 import { type ManifestPod, manifestPod, nameOnNode } from './manifest.ts';
 
 export function manifestsOf({ files }: NodeFiles): readonly ManifestText[] {
-  return files.flatMap(({ path, content, effect }) =>
-    effect.kind === 'manifest' ? [{ path, text: content.toString() }] : [],
-  );
+  return files
+    .filter(({ effect }) => effect.kind === 'manifest')
+    .map(({ path, content }) => ({ path, text: content.toString() }));
 }
 
 /** The pods declared in a file set's manifests. */
@@ -38,12 +38,15 @@ export const kubeletSetupIn = (fileSet: NodeFiles): KubeletSetup => ({
 /** The loopback port of the kubelet's health endpoint; undefined if the file set does not set it, or it is disabled. */
 export function kubeletHealthPort(fileSet: NodeFiles): number | undefined {
   const config = kubeletConfigIn(fileSet);
+  if (!config) return undefined;
+
   // a flag takes precedence over the file
-  if (!config || fileSet.files.some(({ path, content }) => path === KUBELET_DROP_IN && content.includes('--healthz')))
-    return;
+  const hasFlag = fileSet.files.some(({ path, content }) => path === KUBELET_DROP_IN && content.includes('--healthz'));
+  if (hasFlag) return undefined;
 
   const address = below(config, 'healthzBindAddress');
-  if (address !== undefined && !['', '127.0.0.1', '0.0.0.0', '::'].includes(String(address))) return;
+  const isOnLoopback = address === undefined || ['', '127.0.0.1', '0.0.0.0', '::'].includes(String(address));
+  if (!isOnLoopback) return undefined;
 
   const port = below(config, 'healthzPort') ?? PORTS.kubeletHealth;
   return typeof port === 'number' && port > 0 ? port : undefined;

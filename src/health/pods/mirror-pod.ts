@@ -43,28 +43,38 @@ export async function mirrorPods(
   { onlyApi, ...options }: CallOptions & { readonly onlyApi?: boolean | undefined } = {},
 ): Promise<ReadonlyMap<string, MirrorPod>> {
   const objects = await Promise.all(podNames.map((name) => api.get(podPath(name), options)));
-  const found = new Map(podNames.flatMap((name, i) => (objects[i] ? [[name, mirrorPodOf(objects[i])] as const] : [])));
+  const found = new Map<string, MirrorPod>();
+  for (const [i, name] of podNames.entries()) if (objects[i]) found.set(name, mirrorPodOf(objects[i]));
   if (onlyApi) return found;
 
-  const isLate = ({ ready, isDeleted }: MirrorPod) => !ready && !isDeleted;
-  const others = (wanted?.pods ?? []).filter(
+  const outdated = (wanted?.pods ?? []).filter(
     ({ name, digest }) => digest !== undefined && digestIn(found.get(name)?.annotations) !== digest,
   );
-  const nodes = new Set([
-    ...objects.filter((object) => object && isLate(mirrorPodOf(object))).map(nodeNameOf),
-    ...(wanted && others.length ? [wanted.node.toLowerCase()] : []),
-  ]);
-  const own = (await Promise.all([...nodes].map((node) => podsOfKubelet(api, node, options)))).flat();
+  const nodes = new Set(objects.filter((object) => object && isLate(mirrorPodOf(object))).map(nodeNameOf));
+  if (wanted && outdated.length) nodes.add(wanted.node.toLowerCase());
 
-  for (const [name, pod] of found) {
-    const [, now] = own.find(([, { configHash }]) => configHash && configHash === pod.configHash) ?? [];
-    if (now && isLate(pod)) found.set(name, now);
-  }
-  for (const { name, digest } of others) {
-    const [, now] = own.find(([each, pod]) => each === name && digestIn(pod.annotations) === digest) ?? [];
-    if (now) found.set(name, now);
-  }
+  const ofKubelets = await Promise.all([...nodes].map((node) => podsOfKubelet(api, node, options)));
+  updateFromKubelets(found, outdated, ofKubelets.flat());
   return found;
+}
+
+const isLate = ({ ready, isDeleted }: MirrorPod) => !ready && !isDeleted;
+
+/** Replaces the mirror pods that are not ready or are outdated with the current state from their kubelets. */
+function updateFromKubelets(
+  found: Map<string, MirrorPod>,
+  outdated: readonly Pick<DesiredPod, 'name' | 'digest'>[],
+  ofKubelets: readonly (readonly [name: string, pod: MirrorPod])[],
+): void {
+  for (const [name, pod] of found) {
+    const [, current] = ofKubelets.find(([, { configHash }]) => configHash && configHash === pod.configHash) ?? [];
+    if (current && isLate(pod)) found.set(name, current);
+  }
+
+  for (const { name, digest } of outdated) {
+    const [, current] = ofKubelets.find(([each, pod]) => each === name && digestIn(pod.annotations) === digest) ?? [];
+    if (current) found.set(name, current);
+  }
 }
 
 function podPath(podName: string): ApiPath<Pod> {
@@ -87,9 +97,8 @@ export function mirrorPodOf(pod: Pod): MirrorPod {
   const states = containers.map(({ state }) => state);
   const waiting = states.find((state) => state?.waiting)?.waiting;
   // the termination is in `state` until the container is restarted, and in `lastState` afterwards
-  const last = [...states, ...containers.map(({ lastState }) => lastState)].find(
-    (state) => state?.terminated,
-  )?.terminated;
+  const lastStates = containers.map(({ lastState }) => lastState);
+  const last = [...states, ...lastStates].find((state) => state?.terminated)?.terminated;
 
   return {
     labels,

@@ -1,6 +1,6 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { listPodsOn } from '../../clients/api-client.ts';
-import { allNodes, type Cluster, type StaticPodSource } from '../../config/cluster.ts';
+import { allNodes, type Cluster, type ClusterNode, type StaticPodSource } from '../../config/cluster.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { isMirrorPod } from '../../kubernetes/api/objects.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
@@ -77,28 +77,37 @@ export function declaredPods(
   return allNodes(cluster).flatMap((node) => {
     const fileSet = fileSets.find((each) => each.node === node.name);
     const byUrl = served.find((each) => each.node === node.name)?.pods ?? [];
-    return node.staticPods.flatMap(({ source, isStopped }) =>
-      podsOfSource(source).map((pod): DeclaredPod => {
-        const { namespace, name } = pod;
-        const path = isStopped ? stoppedFile(pod) : manifestFile(pod);
-        const content = source.via === 'file' ? fileSet?.files.find((file) => file.path === path)?.content : undefined;
-        const podName = podNameOf(namespace, name);
-        const given = content ? readManifest(content) : byUrl.find((one) => podNameIn(one) === podName);
-        return {
-          node: node.name,
-          namespace,
-          name,
-          podName,
-          via: source.via,
-          isStopped,
-          at: source.at,
-          source: source.from.kind === 'file' ? source.from.file : undefined,
-          manifest: given ?? pod.manifest,
-          digest: given && manifestPod(given).digest,
-          file: source.via === 'file' ? { path, sha256: content ? sha256(content) : '' } : undefined,
-        };
-      }),
-    );
+    return node.staticPods.flatMap((entry) => podsOfEntry(node, entry, fileSet, byUrl));
+  });
+}
+
+/** The pods of one entry in `spec.staticPods`. */
+function podsOfEntry(
+  node: ClusterNode,
+  { source, isStopped }: ClusterNode['staticPods'][number],
+  fileSet: NodeFiles | undefined,
+  byUrl: ServedNode['pods'],
+): readonly DeclaredPod[] {
+  return podsOfSource(source).map((pod) => {
+    const { namespace, name } = pod;
+    const path = isStopped ? stoppedFile(pod) : manifestFile(pod);
+    const content = source.via === 'file' ? fileSet?.files.find((file) => file.path === path)?.content : undefined;
+    const podName = podNameOf(namespace, name);
+    const given = content ? readManifest(content) : byUrl.find((one) => podNameIn(one) === podName);
+
+    return {
+      node: node.name,
+      namespace,
+      name,
+      podName,
+      via: source.via,
+      isStopped,
+      at: source.at,
+      source: source.from.kind === 'file' ? source.from.file : undefined,
+      manifest: given ?? pod.manifest,
+      digest: given && manifestPod(given).digest,
+      file: source.via === 'file' ? { path, sha256: content ? sha256(content) : '' } : undefined,
+    };
   });
 }
 
@@ -136,13 +145,13 @@ export async function observePods(look: ObservePodsInput): Promise<ObservedPods>
     }),
   ]);
 
-  const said = await Promise.all(
+  const withLogs = await Promise.all(
     seen.map(async (state) => {
       const agent = reached.find(({ name }) => name === state.node)?.agent;
       return agent && isReached(state) ? { ...state, logs: await readLogs(agent, state, wanted, mirrors) } : state;
     }),
   );
-  return { nodes: said, mirrors, published };
+  return { nodes: withLogs, mirrors, published };
 }
 
 async function readMirrors({ api, nodes, signal }: ObservePodsInput): Promise<MirrorsSeen> {
@@ -160,20 +169,20 @@ async function readMirrors({ api, nodes, signal }: ObservePodsInput): Promise<Mi
 /** Errors and log lines of pods that do not run correctly; empty if all do, or if the node cannot be read. */
 async function readLogs(agent: NodeAgent, state: ReachedNode, wanted: DesiredPods, mirrors: MirrorsSeen) {
   const { node, manifests } = state;
-  const ours = new Set(wanted.manifests.get(node)?.values());
-  const mine = new Map(wanted.declared.filter((pod) => pod.node === node).map((pod) => [pod.podName, pod]));
+  const managed = new Set(wanted.manifests.get(node)?.values());
+  const declared = new Map(wanted.declared.filter((pod) => pod.node === node).map((pod) => [pod.podName, pod]));
   const pods = new Set([
-    ...[...mine.values()].filter(({ isStopped }) => !isStopped).map(({ podName }) => podName),
-    ...manifests.flatMap(({ pod }) => (pod !== undefined && !ours.has(pod) ? [pod] : [])),
+    ...[...declared.values()].filter(({ isStopped }) => !isStopped).map(({ podName }) => podName),
+    ...manifests.flatMap(({ pod }) => pod ?? []).filter((pod) => !managed.has(pod)),
   ]);
 
   const runs = [...pods].map((pod) => {
-    const manifest = manifests.find((each) => each.pod === pod) ?? manifestPod(mine.get(pod)?.manifest);
+    const manifest = manifests.find((each) => each.pod === pod) ?? manifestPod(declared.get(pod)?.manifest);
     return { pod, state: runOf(pod, state, manifest).state };
   });
   const lacksMirror = (pod: string) => mirrors.kind === 'seen' && !mirrors.pods.has(nameOnNode(pod, node));
-  if (runs.every((run) => ['running', 'unknown'].includes(run.state) && !lacksMirror(run.pod)))
-    return new Map<string, string>();
+  const areAllHealthy = runs.every((run) => ['running', 'unknown'].includes(run.state) && !lacksMirror(run.pod));
+  if (areAllHealthy) return new Map<string, string>();
 
   const ended = runs.filter((run) => run.state === 'exited').map(({ pod }) => pod);
   const read = async (name: string, lines: number) => [name, await agent.logs(name, lines)] as const;

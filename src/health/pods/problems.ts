@@ -31,20 +31,34 @@ export async function podStartErrors(
   const started = lacking.flatMap(({ verdict: { pod, isOld } }) => (pod?.containers.length && !isOld ? [pod.uid] : []));
   const [log, ends] = await Promise.all([agent.logs('kubelet', KUBELET_LINES), agent.ends(started)]);
 
-  return new Map(
-    lacking.flatMap(({ name, verdict, digest }) => {
-      const current = verdict.isOld ? undefined : verdict.pod?.uid;
-      const others = instancesOf(runtime, name).filter(({ annotations }) => digestIn(annotations) !== digest);
-      const isOwn = (uid: string | undefined) =>
-        current === undefined ? !others.some((other) => other.uid === uid) : uid === current;
-      const isMeant = (line: string) => isOfStart(line) && isOwn(/ podUID="([^"]*)"/.exec(line)?.[1]);
-      const end = ends.find(({ uid }) => uid === current);
-      const said =
-        (end && terminationText(end)) ||
-        (verdict.state === 'running' && !verdict.isOld ? '' : lastKubeletError(log, name, isMeant));
-      return said ? [[name, said] as const] : [];
-    }),
-  );
+  const errors = new Map<string, string>();
+  for (const pod of lacking) {
+    const uid = currentUid(pod.verdict);
+    const end = ends.find((each) => each.uid === uid);
+    const termination = end ? terminationText(end) : '';
+    const error = termination || startErrorIn(log, pod, runtime);
+    if (error) errors.set(pod.name, error);
+  }
+  return errors;
+}
+
+/** Undefined if the desired pod has no sandbox yet. */
+const currentUid = ({ isOld, pod }: PodVerdict): string | undefined => (isOld ? undefined : pod?.uid);
+
+/** The kubelet's error about the desired pod, not about an older one of the same name; '' if the desired pod runs. */
+function startErrorIn(
+  log: string,
+  { name, digest, verdict }: Pick<DesiredPod, 'name' | 'digest'> & { readonly verdict: PodVerdict },
+  runtime: RuntimePods,
+): string {
+  if (verdict.state === 'running' && !verdict.isOld) return '';
+
+  const current = currentUid(verdict);
+  const others = instancesOf(runtime, name).filter(({ annotations }) => digestIn(annotations) !== digest);
+  const isOwn = (uid: string | undefined) =>
+    current === undefined ? !others.some((other) => other.uid === uid) : uid === current;
+  const isMeant = (line: string) => isOfStart(line) && isOwn(/ podUID="([^"]*)"/.exec(line)?.[1]);
+  return lastKubeletError(log, name, isMeant);
 }
 
 /**
@@ -99,9 +113,10 @@ const YEAR_MS = 366 * 864e5;
 /** Only for comparisons, in a leap year: klog prints no year. */
 function timeIn(line: string): number {
   const time = TIME.exec(line);
-  const [month = 0, day = 0, ...clock] = (time ?? []).slice(1).map(Number);
-  const [hours = 0, minutes = 0, seconds = 0] = clock;
-  return time ? Date.UTC(2000, month - 1, day, hours, minutes, seconds) : Number.NEGATIVE_INFINITY;
+  if (!time) return Number.NEGATIVE_INFINITY;
+
+  const [month = 0, day = 0, hours = 0, minutes = 0, seconds = 0] = time.slice(1).map(Number);
+  return Date.UTC(2000, month - 1, day, hours, minutes, seconds);
 }
 
 /** `failed to "StartContainer" for "etcd" with ErrImagePull: "rpc error: …"` (pkg/kubelet/container, SyncError). */
@@ -141,7 +156,8 @@ export const fatalMessage = (log: string): string =>
 export function lastMessage(log: string): string {
   // any check of a port causes these, also ours
   const lines = linesIn(log).filter(({ text }) => !/TLS handshake error.*EOF|^rejected connection.*EOF/.test(text));
-  return fatalMessage(log) || oneLine((lines.findLast(({ level }) => level === 'error') ?? lines.at(-1))?.text ?? '');
+  const best = lines.findLast(({ level }) => level === 'error') ?? lines.at(-1);
+  return fatalMessage(log) || oneLine(best?.text ?? '');
 }
 
 /** The last error in a log; '' if it has none. */
@@ -172,18 +188,27 @@ const GO_LOG = /^\d{4}\/\d\d\/\d\d [\d:.]+ ([A-Z]+) (.*)$/;
 
 /** The message in a line of a log, without time, source and other fields. */
 function parseLine(line: string): Line {
+  return klogEntry(line) ?? etcdEntry(line) ?? entryWithLevel(line) ?? plainEntry(line);
+}
+
+function klogEntry(line: string): Line | undefined {
   const [, letter, message = ''] = KLOG.exec(line) ?? [];
-  if (letter) {
-    const isFatal = letter === 'F' || message.startsWith('"command failed"');
-    return { text: structuredMessage(message), level: isFatal ? 'fatal' : letter === 'E' ? 'error' : 'other' };
-  }
+  if (!letter) return undefined;
 
-  const entry = etcdEntry(line);
-  if (entry) return entry;
+  const text = structuredMessage(message);
+  if (letter === 'F' || message.startsWith('"command failed"')) return { text, level: 'fatal' };
+  return { text, level: letter === 'E' ? 'error' : 'other' };
+}
 
+function entryWithLevel(line: string): Line | undefined {
   const [, level = '', text = ''] = COREDNS.exec(line) ?? GO_LOG.exec(line) ?? [];
-  if (text) return { text, level: level === 'FATAL' ? 'fatal' : level === 'ERROR' ? 'error' : 'other' };
+  if (!text) return undefined;
 
+  if (level === 'FATAL') return { text, level: 'fatal' };
+  return { text, level: level === 'ERROR' ? 'error' : 'other' };
+}
+
+function plainEntry(line: string): Line {
   if (/^(Error|panic|fatal error|flag provided but not defined): /.test(line)) return { text: line, level: 'fatal' };
   return { text: line, level: /^(Error|error|panic|fatal|F\d{4})\b/.test(line.trimStart()) ? 'error' : 'other' };
 }
@@ -193,7 +218,7 @@ function structuredMessage(text: string): string {
   const [, message] = /^("(?:[^"\\]|\\.)*")(?= \w+=|$)/.exec(text) ?? [];
   if (message === undefined) return text;
   const [, error] = / err=("(?:[^"\\]|\\.)*")/.exec(text) ?? [];
-  return [message, ...(error === undefined ? [] : [error])].map(unquote).join(': ');
+  return error === undefined ? unquote(message) : `${unquote(message)}: ${unquote(error)}`;
 }
 
 /** Go's quoting is similar to JSON; if it differs, the text is not changed. */
@@ -206,7 +231,8 @@ function etcdEntry(line: string): Line | undefined {
   const error = textAt(entry, 'error');
   if (!message) return undefined;
 
-  const given = textAt(entry, 'level');
-  const level = ['fatal', 'panic', 'dpanic'].includes(given) ? 'fatal' : given === 'error' ? 'error' : 'other';
-  return { text: error ? `${message}: ${error}` : message, level };
+  const text = error ? `${message}: ${error}` : message;
+  const level = textAt(entry, 'level');
+  if (['fatal', 'panic', 'dpanic'].includes(level)) return { text, level: 'fatal' };
+  return { text, level: level === 'error' ? 'error' : 'other' };
 }

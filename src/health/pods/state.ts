@@ -1,13 +1,21 @@
 import type { RuntimePod } from '../../machines/runtime-pods.ts';
 import { MANIFESTS, POD_SERVER_CA, STOPPED_PODS } from '../../render/layout.ts';
 import { manifestFile, podNameOf, podOfFile, stoppedFile } from '../../render/static-pods/static-pod.ts';
-import { count, groupByKey, listed, oneLine } from '../../util/text.ts';
+import { groupByKey, listed, oneLine } from '../../util/text.ts';
 import type { ClusterProblem } from '../causes/problem.ts';
-import { isReached, type NodeState, type ReachedNode } from '../state/node-state.ts';
+import { isReached, type ManifestSeen, type NodeState, type ReachedNode } from '../state/node-state.ts';
+import {
+  type Compared,
+  comparePod,
+  mirrorOf,
+  type PodsOnNode,
+  type Problem,
+  problem,
+  type Source,
+} from './compare-pod.ts';
 import { digestIn, manifestPod, nameOnNode, withoutNodeSuffix } from './manifest.ts';
 import type { MirrorPod } from './mirror-pod.ts';
 import { type DeclaredPod, fileDigestsOn, type MirrorsSeen, type ObservedPods, runOf } from './observe.ts';
-import { isOfStart, lastKubeletError, lastMessage } from './problems.ts';
 import { instancesOf, type PodVerdict } from './verdict.ts';
 
 export interface DesiredPods {
@@ -41,20 +49,6 @@ export function comparePods(wanted: DesiredPods, seen: ObservedPods): PodCompari
     ],
   };
 }
-
-/** A pod of a node, or a file that is not the pod's own, with its problems. */
-interface Compared {
-  readonly row?: PodRow;
-  readonly pod: string | undefined;
-  readonly problems: readonly Problem[];
-}
-
-/** Everything that was observed about the pods of one node. */
-type PodsOnNode = ReachedNode & Omit<ObservedPods, 'nodes'>;
-
-type Problem = Omit<PodProblem, 'node' | 'pod'>;
-
-const problem = (code: PodProblemCode, what: string, hint: string): Problem => ({ code, what, hint });
 
 function notesOnUnknown({ nodes, mirrors }: ObservedPods): readonly string[] {
   const without = nodes.filter((node) => isReached(node) && node.runtime?.source !== 'crictl');
@@ -91,15 +85,6 @@ function compareUnreachable(
 
 const applyCommand = (node: string) => `\`bootstrap apply --node ${node}\``;
 const notApplied = (what: string, node: string): Problem => problem('not-applied', what, applyCommand(node));
-const journalHint = (node: string) => `see \`journalctl -u kubelet\` on ${node}`;
-
-interface Source {
-  readonly state: SourceState;
-  /** The kubelet has the manifest, from its directory or the URL. */
-  readonly isGiven: boolean;
-  /** Of that manifest. */
-  readonly digest?: string | undefined;
-}
 
 function compareDeclaredPod(declared: DeclaredPod, seen: PodsOnNode): Compared {
   const { podName, via } = declared;
@@ -110,20 +95,30 @@ function compareDeclaredPod(declared: DeclaredPod, seen: PodsOnNode): Compared {
   const containers = files[0]?.containers.length ? files[0].containers : manifestPod(declared.manifest).containers;
   const run = runOf(podName, seen, { digest: source.digest, containers }, isOwn ? via : undefined);
 
-  const others = files
-    .map(({ path }) => path)
-    .filter((path) => path !== declared.file?.path && fileDigestsOn(seen, path).applied === undefined)
-    .filter(() => files.length > 1 || via === 'http');
-  const sources = new Set(instances.filter(({ ready }) => ready).map(({ configSource }) => configSource));
-  const twice: readonly Problem[] = others.length
-    ? others.map((path) => otherFile(path, seen.node))
-    : sources.has('file') && sources.has('http')
-      ? [problem('two-sources', 'runs twice, from a file and from the URL', applyCommand(seen.node))]
-      : [];
-
   const path = source.state === 'by URL' ? undefined : (files[0]?.path ?? declared.file?.path);
-  const problems = [...sourceProblem(declared, source, seen.node), ...twice];
+  const problems = [
+    ...sourceProblem(declared, source, seen.node),
+    ...secondSourceProblems(declared, files, instances, seen),
+  ];
   return comparePod({ pod: podName, declared, source, path, run, problems }, seen);
+}
+
+/** @param files all manifests on the node that declare this pod */
+function secondSourceProblems(
+  declared: DeclaredPod,
+  files: readonly ManifestSeen[],
+  instances: readonly RuntimePod[],
+  seen: PodsOnNode,
+): readonly Problem[] {
+  const unmanaged = files
+    .map(({ path }) => path)
+    .filter((path) => path !== declared.file?.path && fileDigestsOn(seen, path).applied === undefined);
+  const hasSeveralSources = files.length > 1 || declared.via === 'http';
+  if (hasSeveralSources && unmanaged.length) return unmanaged.map((path) => otherFile(path, seen.node));
+
+  const sources = new Set(instances.filter(({ ready }) => ready).map(({ configSource }) => configSource));
+  if (!sources.has('file') || !sources.has('http')) return [];
+  return [problem('two-sources', 'runs twice, from a file and from the URL', applyCommand(seen.node))];
 }
 
 function sourceByFile(pod: DeclaredPod, seen: ReachedNode): Source {
@@ -183,166 +178,91 @@ function compareReached(
   wanted: ReadonlyMap<string, string>,
   seen: PodsOnNode,
 ): readonly Compared[] {
-  const { node } = seen;
   const own = new Set(declared.map(({ podName }) => podName));
   const known = new Set([...wanted.keys(), ...declared.map(manifestFile)]);
   const taken = new Set([...own, ...wanted.values()]);
   const files = seen.manifests.filter(({ path, pod }) => !known.has(path) && !(pod !== undefined && own.has(pod)));
-  const removed = notApplied('is no longer in the cluster file, but that is not applied yet', node);
-
-  const strays = files.map((file): Compared => {
-    const { path, pod, digest, containers } = file;
-    if (pod === undefined) {
-      const what = `${path} is not a valid pod; the kubelet tries to run every file in ${MANIFESTS}`;
-      return { pod, problems: [problem('undeclared', what, `remove it on ${node}`)] };
-    }
+  const strays = files.map((file) => {
     // of several files with the same pod, the kubelet uses the last one
-    if (taken.has(pod) || files.findLast((each) => each.pod === pod) !== file)
-      return { pod, problems: [otherFile(path, node)] };
-
-    const isOurs = fileDigestsOn(seen, path).applied !== undefined;
-    const what = `is not in the cluster file: unmanaged file ${path}`;
-    const hint = `remove it on ${node}; to keep the pod, run \`bootstrap pods add\` with its manifest first`;
-    const source: Source = { state: isOurs ? 'left' : 'stray', isGiven: true, digest };
-    const problems = [isOurs ? removed : problem('undeclared', what, hint)];
-    return comparePod({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen);
+    const isLast = files.findLast(({ pod }) => pod === file.pod) === file;
+    const isDuplicate = file.pod !== undefined && (taken.has(file.pod) || !isLast);
+    if (isDuplicate) return { pod: file.pod, problems: [otherFile(file.path, seen.node)] };
+    return compareUndeclaredFile(file, seen);
   });
-
   for (const { pod } of files) if (pod !== undefined) taken.add(pod);
-  const isNew = (pod: string) => !taken.has(pod) && taken.add(pod);
-  const stopped = seen.contact.facts.index
-    .map(({ path }) => path)
-    .filter((path) => path.startsWith(`${STOPPED_PODS}/`) && fileDigestsOn(seen, path).there && isNew(podOfFile(path)))
-    .map((path) => {
-      const pod = podOfFile(path);
-      const source: Source = { state: 'left', isGiven: false };
-      return comparePod({ pod, source, path, run: runOf(pod, seen), problems: [removed] }, seen);
-    });
 
-  const withoutFile = (seen.runtime?.pods ?? [])
-    .filter((pod) => isStatic(pod) && pod.ready)
-    .flatMap(({ namespace, name, configSource, annotations }) => {
-      const pod = withoutNodeSuffix(podNameOf(namespace, name), node);
-      if (pod === undefined || !isNew(pod)) return [];
-
-      const digest = digestIn(annotations);
-      const run = runOf(pod, seen, { digest, containers: [] });
-      if (configSource !== 'http')
-        return comparePod({ pod, source: { state: 'missing', isGiven: false }, run, problems: [] }, seen);
-
-      const isServed = seen.published?.get(node)?.has(pod) === true && polls(seen);
-      const what = 'runs from a URL, but is not in the cluster file';
-      const hint = `check staticPodURL of the kubelet on ${node}, and what that server returns`;
-      const problems = [isServed ? removed : problem('undeclared', what, hint)];
-      const source: Source = { state: isServed ? 'left' : 'stray', isGiven: true, digest };
-      return comparePod({ pod, source, run, problems }, seen);
-    });
+  const stopped = compareUndeclaredStopped(seen, taken);
+  const withoutFile = compareRunningWithoutFile(seen, taken);
   return [...declared.map((pod) => compareDeclaredPod(pod, seen)), ...strays, ...stopped, ...withoutFile];
+}
+
+const removalNotApplied = (node: string): Problem =>
+  notApplied('is no longer in the cluster file, but that is not applied yet', node);
+
+function compareUndeclaredFile({ path, pod, digest, containers }: ManifestSeen, seen: PodsOnNode): Compared {
+  const { node } = seen;
+  if (pod === undefined) {
+    const what = `${path} is not a valid pod; the kubelet tries to run every file in ${MANIFESTS}`;
+    return { pod, problems: [problem('undeclared', what, `remove it on ${node}`)] };
+  }
+
+  const isOurs = fileDigestsOn(seen, path).applied !== undefined;
+  const what = `is not in the cluster file: unmanaged file ${path}`;
+  const hint = `remove it on ${node}; to keep the pod, run \`bootstrap pods add\` with its manifest first`;
+  const source: Source = { state: isOurs ? 'left' : 'stray', isGiven: true, digest };
+  const problems = [isOurs ? removalNotApplied(node) : problem('undeclared', what, hint)];
+  return comparePod({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen);
+}
+
+/** @param taken the pods that are listed already; those found here are added */
+function compareUndeclaredStopped(seen: PodsOnNode, taken: Set<string>): readonly Compared[] {
+  const found: Compared[] = [];
+  for (const { path } of seen.contact.facts.index) {
+    if (!path.startsWith(`${STOPPED_PODS}/`) || !fileDigestsOn(seen, path).there) continue;
+    const pod = podOfFile(path);
+    if (taken.has(pod)) continue;
+
+    taken.add(pod);
+    const source: Source = { state: 'left', isGiven: false };
+    found.push(
+      comparePod({ pod, source, path, run: runOf(pod, seen), problems: [removalNotApplied(seen.node)] }, seen),
+    );
+  }
+  return found;
+}
+
+/** @param taken the pods that are listed already; those found here are added */
+function compareRunningWithoutFile(seen: PodsOnNode, taken: Set<string>): readonly Compared[] {
+  const running = (seen.runtime?.pods ?? []).filter((pod) => isStatic(pod) && pod.ready);
+  const found: Compared[] = [];
+  for (const instance of running) {
+    const pod = withoutNodeSuffix(podNameOf(instance.namespace, instance.name), seen.node);
+    if (pod === undefined || taken.has(pod)) continue;
+
+    taken.add(pod);
+    found.push(compareUndeclaredInstance(pod, instance, seen));
+  }
+  return found;
+}
+
+function compareUndeclaredInstance(pod: string, { configSource, annotations }: RuntimePod, seen: PodsOnNode): Compared {
+  const { node } = seen;
+  const digest = digestIn(annotations);
+  const run = runOf(pod, seen, { digest, containers: [] });
+  if (configSource !== 'http')
+    return comparePod({ pod, source: { state: 'missing', isGiven: false }, run, problems: [] }, seen);
+
+  const isServed = seen.published?.get(node)?.has(pod) === true && polls(seen);
+  const what = 'runs from a URL, but is not in the cluster file';
+  const hint = `check staticPodURL of the kubelet on ${node}, and what that server returns`;
+  const problems = [isServed ? removalNotApplied(node) : problem('undeclared', what, hint)];
+  const source: Source = { state: isServed ? 'left' : 'stray', isGiven: true, digest };
+  return comparePod({ pod, source, run, problems }, seen);
 }
 
 /** The UID of a static pod is a hash of its manifest; UIDs of the API contain dashes. */
 function isStatic({ configSource, uid }: RuntimePod): boolean {
   return configSource === undefined ? /^[0-9a-f]{32}$/.test(uid) : configSource !== 'api';
-}
-
-function comparePod(comparison: Comparison, seen: PodsOnNode): Compared {
-  const { pod, declared, source, path, run, problems } = comparison;
-  const mirror = mirrorOf(pod, run, seen.node, seen.mirrors);
-  const running = runProblem(comparison, seen);
-  const shown = declared && mirrorProblem(comparison, mirror, seen, running !== undefined);
-  return {
-    row: { node: seen.node, pod, declared, source: source.state, path, run, mirror },
-    pod,
-    problems: [...problems, ...(running ? [running] : []), ...(shown ? [shown] : [])],
-  };
-}
-
-interface Comparison extends Pick<PodRow, 'pod' | 'run'> {
-  readonly declared?: DeclaredPod;
-  readonly source: Source;
-  readonly path?: string | undefined;
-  readonly problems: readonly Problem[];
-}
-
-/** Why the running pod is not what the kubelet is given. */
-function runProblem({ pod: podName, declared, source, run }: Comparison, seen: PodsOnNode): Problem | undefined {
-  const { node, logs, mirrors } = seen;
-  const { active } = seen.contact.facts.kubelet;
-  const isStopped = active !== 'active' && active !== 'unknown';
-  const reason = isStopped ? `: the kubelet is ${active}` : '';
-  // measured with 1.36.2: a kubelet removes no pod before it has connected to all of its sources, the API too
-  const hint = isStopped
-    ? `\`systemctl status kubelet\` on ${node} shows why; start it there`
-    : mirrors.kind === 'silent' && run.state !== 'absent'
-      ? 'a kubelet removes pods only after it has connected to the API once; restore that first'
-      : declared?.via === 'http'
-        ? `check that \`bootstrap serve\` runs with this directory, and that ${node} can connect to it`
-        : `the kubelet needs up to 20 s; after that ${journalHint(node)}`;
-  if (!source.isGiven) return run.pod?.ready ? problem('still-running', `still runs${reason}`, hint) : undefined;
-  const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node), isOfStart);
-  const quoted = (text: string | undefined) => (text ? `: "${text}"` : '');
-  if (run.state === 'absent')
-    return problem('not-running', `does not run${reason || quoted(error)}`, error ? journalHint(node) : hint);
-  if (run.isOld) {
-    const short = (digest: string | undefined) => digest?.slice(0, 8) ?? 'unknown';
-    const what = `runs revision ${short(digestIn(run.pod?.annotations))}, but should run ${short(source.digest)}`;
-    return problem('older', `${what}${reason}`, hint);
-  }
-  if (run.state === 'exited') {
-    const container = run.lacking.find(({ state }) => state === 'exited');
-    const restarts = container?.restarts ? ` (${count(container.restarts, 'restart')})` : '';
-    const what = `its container ${container?.name ?? '?'} has exited${restarts}${quoted(lastMessage(logs.get(podName) ?? ''))}`;
-    return problem('not-running', what, `see \`bootstrap pods logs ${podName} --node ${node}\``);
-  }
-  if (run.state !== 'waiting' && run.state !== 'down') return undefined;
-  const names = run.lacking.filter(({ state }) => state !== 'unknown').map(({ name }) => name);
-  const what =
-    run.state === 'down' ? 'its sandbox is not ready' : `these containers have not started: ${listed(names)}`;
-  return problem('not-running', `${what}${quoted(error)}`, journalHint(node));
-}
-
-function mirrorOf(podName: string, run: PodVerdict, node: string, mirrors: MirrorsSeen): MirrorState {
-  if (mirrors.kind === 'none') return { kind: 'none' };
-  if (mirrors.kind === 'silent') return { kind: 'unknown' };
-
-  const pod = mirrors.pods.get(nameOnNode(podName, node));
-  if (!pod) return run.pod?.ready ? { kind: 'missing' } : { kind: 'none' };
-  // the kubelet uses its hash of the manifest as the UID of the pod
-  const isStale =
-    run.state !== 'unknown' && (!run.pod || (pod.configHash !== undefined && pod.configHash !== run.pod.uid));
-  return { kind: isStale ? 'stale' : 'seen', pod };
-}
-
-/** @param isExplained the running pod has a problem, so it cannot be Ready */
-function mirrorProblem(
-  { pod: podName, run }: Comparison,
-  mirror: MirrorState,
-  { node, logs }: ReachedNode,
-  isExplained: boolean,
-): Problem | undefined {
-  // the kubelet updates the API some seconds later
-  if (run.isYoung) return undefined;
-  if (mirror.kind === 'missing') {
-    const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node));
-    return problem('no-mirror', `runs, but has no mirror pod${error && `: "${error}"`}`, journalHint(node));
-  }
-  if (mirror.kind === 'stale') {
-    // the mirror pod is kept until the old pod has terminated
-    if (mirror.pod.isDeleted) return undefined;
-    const what = run.pod ? 'its mirror pod has an older manifest' : 'has a mirror pod, but does not run';
-    return problem('stale-mirror', what, `the kubelet updates it within a minute; after that ${journalHint(node)}`);
-  }
-
-  if (mirror.kind !== 'seen' || mirror.pod.ready || isExplained) return undefined;
-  const { waitingReason, waitingMessage, phase } = mirror.pod;
-  if (run.state === 'unknown' && phase === 'Pending' && !waitingReason) return undefined;
-  const why = waitingReason
-    ? `: ${oneLine([waitingReason, waitingMessage].filter(Boolean).join(': '))}`
-    : run.state === 'running'
-      ? ': its containers run, but a readiness probe fails'
-      : '';
-  const hint = `see \`bootstrap pods logs ${podName} --node ${node}\` and \`kubectl describe pod\``;
-  return problem('not-ready', `is not Ready${why}`, hint);
 }
 
 /** The state of the user's pods, and the differences from the cluster file. */
@@ -387,7 +307,7 @@ type SourceState =
   | 'stray'
   | 'unknown';
 
-type MirrorState =
+export type MirrorState =
   /** There is no API, or no mirror pod is expected. */
   | { readonly kind: 'none' }
   | { readonly kind: 'unknown' }

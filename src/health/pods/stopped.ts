@@ -56,24 +56,32 @@ const STOP_PATTERNS: readonly (readonly [RegExp, StopKind])[] = [
 /** The pod has exceeded its own limits. */
 const OWN_REASONS = ['Evicted', 'DeadlineExceeded', 'OOMKilled'];
 
-function findRecreation(before: RunningPod, pod: Pod, events: readonly ApiEvent[]): string | undefined {
-  const { spec = {}, status = {} } = pod;
-  const now = summarizePod(pod);
+/** Whether the pod was deleted, has got other images, or has exceeded its own limits. */
+function hasOwnCause(before: RunningPod, pod: Pod, events: readonly ApiEvent[]): boolean {
+  const { status = {} } = pod;
+  if (isTerminating(pod) || status.reason || summarizePod(pod).images !== before.images) return true;
+
   const exits = (status.containerStatuses ?? []).flatMap(
     ({ state, lastState }) => state?.terminated ?? lastState?.terminated ?? [],
   );
+  // an exit without a time counts as new
   const newExits = exits.filter(({ finishedAt = '' }) => !(Date.parse(finishedAt) <= before.startedAt));
-  const hasOwnCause = [...events, ...newExits].some(({ reason = '' }) => OWN_REASONS.includes(reason));
-  if (isTerminating(pod) || status.reason || hasOwnCause || now.images !== before.images) return undefined;
+  return [...events, ...newExits].some(({ reason = '' }) => OWN_REASONS.includes(reason));
+}
+
+/** The evidence that the kubelet has recreated the containers of a pod. */
+function findRecreation(before: RunningPod, pod: Pod, events: readonly ApiEvent[]): string | undefined {
+  if (hasOwnCause(before, pod, events)) return undefined;
 
   // a failed probe has a different message, and sidecars are also stopped when a pod finishes
-  const kills = (spec.containers ?? []).flatMap(({ name }) => [
+  const kills = (pod.spec?.containers ?? []).flatMap(({ name }) => [
     `Stopping container ${name}`,
     `Container ${name} definition changed, will be restarted`,
   ]);
   const kill = events.find(({ message = '' }) => kills.includes(message));
   if (kill || isFinished(pod)) return kill?.message;
 
+  const now = summarizePod(pod);
   if (before.address && now.address && now.address !== before.address) return 'it has a new address';
   return events.find(({ reason }) => reason === 'SandboxChanged')?.message;
 }

@@ -122,7 +122,8 @@ function judgeMirror({ name, digest }: WantedPod, { mirrors, now, crashes }: ByA
 
   const state = mirrorState(mirror, now);
   const isOld = digestIn(mirror.annotations) !== digest;
-  return { ...UNKNOWN, ...(state === 'running' && !isOld ? {} : count), state, isOld };
+  if (state === 'running' && !isOld) return { ...UNKNOWN, state, isOld };
+  return { ...UNKNOWN, ...count, state, isOld };
 }
 
 /** @param now milliseconds since the epoch by the node's clock; without it, no time limit applies */
@@ -149,17 +150,12 @@ function judgeRuntime({ name, digest, containers }: WantedPod, by: ByRuntime, ru
   if (!pod) return { ...UNKNOWN, state: 'absent', hasOther };
 
   const names = containers.length ? containers : pod.containers.map((container) => container.name);
-  const lacking = lackingOf(pod, names, before?.pods.find(({ uid }) => uid === pod.uid)?.containers ?? []);
+  const earlier = before?.pods.find(({ uid }) => uid === pod.uid)?.containers ?? [];
+  const lacking = lackingOf(pod, names, earlier);
   const isYoung = isWithin(CREATION_MS, pod.createdAt, now) === true;
-  const state = ((): PodState => {
-    if (!pod.ready) return 'down';
-    if (lacking.some((each) => each.state === 'exited')) return 'exited';
-    if (lacking.some((each) => each.state !== 'unknown')) return isYoung ? 'starting' : 'waiting';
-    return lacking.length || !names.length ? 'unknown' : 'running';
-  })();
+  const state = pod.ready ? stateOfContainers(names, lacking, isYoung) : 'down';
+  const since = state === 'running' ? lastStart(pod, names) : undefined;
 
-  const started = pod.containers.flatMap((each) => (names.includes(each.name) && each.startedAt) || []).sort();
-  const since = state === 'running' ? started.at(-1) : undefined;
   const isOld = !isNew(pod);
   // restarts of the old pod do not count for the new one, and an init container may succeed after some attempts
   const counted = isOld ? [] : lacking.filter((each) => each.state !== 'unknown' && names.includes(each.name));
@@ -174,6 +170,17 @@ function judgeRuntime({ name, digest, containers }: WantedPod, by: ByRuntime, ru
     hasOther,
     isYoung: isYoung || isWithin(CREATION_MS, since, now) === true,
   };
+}
+
+function stateOfContainers(names: readonly string[], lacking: readonly LackingContainer[], isYoung: boolean): PodState {
+  if (lacking.some((each) => each.state === 'exited')) return 'exited';
+  if (lacking.some((each) => each.state !== 'unknown')) return isYoung ? 'starting' : 'waiting';
+  return lacking.length || !names.length ? 'unknown' : 'running';
+}
+
+function lastStart({ containers }: RuntimePod, names: readonly string[]): string | undefined {
+  const times = containers.filter(({ name }) => names.includes(name)).map(({ startedAt }) => startedAt);
+  return times.filter(Boolean).sort().at(-1);
 }
 
 function lackingOf({ containers }: RuntimePod, names: readonly string[], earlier: readonly RuntimeContainer[]) {

@@ -64,10 +64,11 @@ export async function readLeaseHolderClock(
   // a leader that exits removes its name
   const named = !holder && nodes.length === 1 ? nodes : nodes.filter(({ nodeName }) => nodeName === holder);
 
-  const machines = await Promise.all((named.length ? named : nodes).map((node) => state.readMachine(node)));
-  const machine = machines
-    .flatMap((each) => (each.isKnown ? [each.value] : []))
-    .find(({ facts }) => named.length > 0 || facts.hostname.toLowerCase() === holder);
+  // a hostname can differ from the name of its node
+  const candidates = named.length ? named : nodes;
+  const machines = await Promise.all(candidates.map((node) => state.readMachine(node)));
+  const known = machines.filter((each) => each.isKnown).map(({ value }) => value);
+  const machine = named.length ? known[0] : known.find(({ facts }) => facts.hostname.toLowerCase() === holder);
   return machine && estimateMachineClock(machine);
 }
 
@@ -123,9 +124,8 @@ export function createClusterState(
 
 function describeFailedReads(failures: ReadonlyMap<string, string>): readonly string[] {
   const [first] = failures.values();
-  return first === undefined
-    ? []
-    : [`whatever depends on ${listed([...failures.keys()].sort(), 3)}: ${oneLine(first)}`];
+  if (first === undefined) return [];
+  return [`whatever depends on ${listed([...failures.keys()].sort(), 3)}: ${oneLine(first)}`];
 }
 
 interface ReadCache {
@@ -146,7 +146,8 @@ function createReadCache(): ReadCache {
 
       const pending = read();
       results?.set(key, pending);
-      if (!(await pending.then(isResult, () => false))) results?.delete(key);
+      const hasSucceeded = await pending.then(isResult, () => false);
+      if (!hasSucceeded) results?.delete(key);
       return pending;
     },
 

@@ -179,12 +179,14 @@ const namesOf = (records: readonly { readonly name: string }[]) => [...new Set(r
 
 function compareRecord({ generations, trust }: DirectoryTrust, record: GenerationRecord) {
   if (record.generations.length) return compareGenerations(generations, record.generations);
+
   // without recorded generations, the directory must know at least one trusted CA for each purpose
-  const names = new Set([...record.trust].map((line) => line.slice(0, line.indexOf(' '))));
-  const isKnown = (name: string) =>
-    [...record.trust].some((line) => line.startsWith(`${name} trusts `) && trust.has(line)) ||
-    ![...trust].some((line) => line.startsWith(`${name} trusts `));
-  return { kind: [...names].every(isKnown) ? 'ahead' : 'unrelated' } as const;
+  const purposes = new Set([...record.trust].map((line) => line.slice(0, line.indexOf(' '))));
+  const isKnown = (purpose: string) => {
+    const own = [...trust].filter((line) => line.startsWith(`${purpose} trusts `));
+    return !own.length || own.some((line) => record.trust.has(line));
+  };
+  return { kind: [...purposes].every(isKnown) ? 'ahead' : 'unrelated' } as const;
 }
 
 /** Whether a record matches the generations of this directory. */
@@ -275,7 +277,8 @@ export async function trustBundlesOn(agent: Pick<NodeAgent, 'read'>): Promise<Re
     ...BUNDLES.filter(([, path]) => path.endsWith('-bundle.crt')),
     ['service-account', TOKEN_KEYS] as const,
   ];
-  return new Map(paths.flatMap(([name, path]) => (files.has(path) ? [[name, String(files.get(path))] as const] : [])));
+  const existing = paths.filter(([, path]) => files.has(path));
+  return new Map(existing.map(([name, path]) => [name, String(files.get(path))]));
 }
 
 const revisionPath = (revision: number, path: string): string => `${REVISIONS}/${revision}/${path}`;

@@ -130,7 +130,7 @@ interface Processes {
  * @throws BootstrapError if it cannot be read
  */
 export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): Promise<ReachedNode> {
-  const { agent, fileSet, name } = node;
+  const { fileSet, name } = node;
   const ofMachine = parts.processes && readMachine(node, parts.processes);
   const machine = parts.state
     ? requireFact(await parts.state.readMachine(node))
@@ -139,29 +139,17 @@ export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): P
 
   const paths = [...new Set(parts.contents?.(facts))];
   const { nodeClient } = parts.processes ?? {};
-  // one after the other: each further script that runs in parallel needs a new root shell
-  const readFiles = async () =>
-    [
-      paths.length ? await agent.read(paths) : new Map<string, Buffer>(),
-      parts.identity ? await agent.kubeletIdentity() : '',
-    ] as const;
-  const [served, runtime, [contents, kubeletIdentity], processes] = await Promise.all([
+  const [served, runtime, { contents, kubeletIdentity }, processes] = await Promise.all([
     nodeClient && parts.identity ? servedToClients(fileSet, nodeClient) : [],
     parts.runtime ? runtimeOf(node) : undefined,
-    readFiles(),
+    readFiles(node, paths, parts),
     parts.processes && ofMachine ? checkProcesses(node, facts, parts.processes, ofMachine) : undefined,
   ]);
 
-  const manifests = [...contents]
-    .filter(([path]) => path.startsWith(`${MANIFESTS}/`))
-    .map(([path, content]): ManifestSeen => {
-      const manifest = readManifest(content);
-      return { path, ...manifestPod(below(manifest, 'kind') === 'Pod' ? manifest : undefined) };
-    })
-    .sort((a, b) => (a.path < b.path ? -1 : 1));
+  const manifests = manifestsIn(contents);
   // no process uses files in stored revisions
   const used = [...contents].filter(([path]) => !path.startsWith(`${REVISIONS}/`));
-  return {
+  const state: ReachedNode = {
     ...NOTHING_SEEN,
     node: name,
     contact: { kind: 'reached', ...machine },
@@ -174,8 +162,27 @@ export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): P
     drift: findUnwantedDrift(fileSet, facts),
     strays: unmanagedManifests(fileSet, facts),
     ...processes?.state,
-    ...(processes && runtime && (await explainUnhealthyPods(node, processes, manifests, runtime))),
   };
+  if (!processes || !runtime) return state;
+
+  return { ...state, ...(await explainUnhealthyPods(node, processes, manifests, runtime)) };
+}
+
+/** One read at a time: each further script that runs in parallel needs a new root shell. */
+async function readFiles({ agent }: ManagedNode, paths: readonly string[], { identity }: NodeParts) {
+  const contents = paths.length ? await agent.read(paths) : new Map<string, Buffer>();
+  const kubeletIdentity = identity ? await agent.kubeletIdentity() : '';
+  return { contents, kubeletIdentity };
+}
+
+function manifestsIn(contents: ReadonlyMap<string, Buffer>): readonly ManifestSeen[] {
+  return [...contents]
+    .filter(([path]) => path.startsWith(`${MANIFESTS}/`))
+    .map(([path, content]): ManifestSeen => {
+      const manifest = readManifest(content);
+      return { path, ...manifestPod(below(manifest, 'kind') === 'Pod' ? manifest : undefined) };
+    })
+    .sort((a, b) => (a.path < b.path ? -1 : 1));
 }
 
 export const NOTHING_SEEN = {
@@ -277,19 +284,23 @@ async function checkProcesses(
 
   const health: NodeState['health'] = { kubelet, ...Object.fromEntries(ofPods.filter(([, each]) => each)) };
   const components: readonly NodeComponent[] = nodeClient ? ['kubelet', ...POD_COMPONENTS] : ['kubelet'];
-  // the kubelet cannot report the state of etcd while its API server is down
-  const isUnhealthy = (component: NodeComponent) =>
-    !health[component === 'etcd' ? 'kube-apiserver' : component]?.ok ||
-    (component !== 'kubelet' && !pods?.get(component)?.ready);
+  const isUnhealthy = (component: NodeComponent) => {
+    if (component === 'kubelet') return !kubelet.ok;
+    // the kubelet cannot report the state of etcd while its API server is down
+    const own = health[component === 'etcd' ? 'kube-apiserver' : component];
+    return !own?.ok || !pods?.get(component)?.ready;
+  };
   const unhealthy = components.filter(isUnhealthy);
 
-  const object = registration?.isKnown ? (registration.value ?? ('missing' as const)) : undefined;
   const heartbeat = lease && judgeKubelet({ lease, clock: facts.clock });
   const hasExited = keepsExiting(facts.kubeletProcess);
-  const logged = new Set([...unhealthy, ...(hasExited || heartbeat?.kind === 'silent' ? ['kubelet'] : [])]);
-  const logs = await Promise.all([...(isNode ? logged : [])].map((each) => readLog(node, each, hasExited)));
+  const logged = new Set(unhealthy);
+  if (hasExited || heartbeat?.kind === 'silent') logged.add('kubelet');
+  const logs = isNode ? await Promise.all([...logged].map((each) => readLog(node, each, hasExited))) : [];
 
-  const kubeletVersion = (object !== 'missing' && object?.status?.nodeInfo?.kubeletVersion) || undefined;
+  const object = registration?.isKnown ? (registration.value ?? ('missing' as const)) : undefined;
+  const nodeInfo = object === 'missing' ? undefined : object?.status?.nodeInfo;
+  const kubeletVersion = nodeInfo?.kubeletVersion || undefined;
   const state = {
     health,
     pods,
@@ -307,8 +318,11 @@ async function checkProcesses(
  * The kubelet's log also has the lines of systemd.
  * @param hasExited the lines of a new kubelet may follow those that matter
  */
-const readLog = async ({ agent }: ManagedNode, name: string, hasExited = false) =>
-  [name, await agent.logs(name, name !== 'kubelet' ? 5 : hasExited ? KUBELET_LINES : 30, 'fatal')] as const;
+async function readLog({ agent }: ManagedNode, name: string, hasExited = false) {
+  const kubeletLines = hasExited ? KUBELET_LINES : 30;
+  const lines = name === 'kubelet' ? kubeletLines : 5;
+  return [name, await agent.logs(name, lines, 'fatal')] as const;
+}
 
 /** Why unhealthy pods do not start; removes the logs of earlier pods. */
 async function explainUnhealthyPods(
@@ -327,16 +341,16 @@ async function explainUnhealthyPods(
   const pods = [...all.filter(({ pod }) => unhealthy.some((component) => component === pod)), ...balancers];
 
   const isSuspect = machine.size > 0 && (unhealthy.length + balancers.length > 0 || runtime.problem !== undefined);
-  const [found, more, diagnosis] = await Promise.all([
+  const [startErrors, balancerLogs, diagnosis] = await Promise.all([
     podStartErrors(agent, pods, runtime).catch(() => new Map<string, string>()),
     Promise.all(balancers.map(({ pod }) => readLog(node, pod))),
     isSuspect ? node.recheck('diagnose', questions).catch(() => []) : [],
   ]);
 
-  const silent = new Set(pods.flatMap((each) => (hasOwnLog(judgePod(each, { runtime })) ? [] : [each.pod])));
-  const errors = pods.map((each) => [each.pod, found.get(each.name) ?? ''] as const).filter(([, why]) => why);
+  const withOldLog = new Set(pods.filter((each) => !hasOwnLog(judgePod(each, { runtime }))).map(({ pod }) => pod));
+  const errors = pods.map((each) => [each.pod, startErrors.get(each.name) ?? ''] as const).filter(([, why]) => why);
   return {
-    logs: new Map([...logs, ...more].filter(([pod]) => !silent.has(pod))),
+    logs: new Map([...logs, ...balancerLogs].filter(([pod]) => !withOldLog.has(pod))),
     startErrors: new Map(errors),
     machine: new Map([...machine, ...diagnosis]),
   };
@@ -349,10 +363,12 @@ async function readComponentPods(api: ApiClient, fileSet: NodeFiles): Promise<No
   });
   const names = wanted.map(({ name }) => name);
   const found = await mirrorPods(api, names, { node: fileSet.node, pods: wanted }).catch(() => undefined);
+  if (!found) return undefined;
 
-  const pods = wanted.flatMap(({ component, name }) => {
-    const pod = found?.get(name);
-    return pod ? [[component, pod] as const] : [];
-  });
-  return found && new Map(pods);
+  const pods = new Map<PodComponent, MirrorPod>();
+  for (const { component, name } of wanted) {
+    const pod = found.get(name);
+    if (pod) pods.set(component, pod);
+  }
+  return pods;
 }

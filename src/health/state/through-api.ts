@@ -111,22 +111,23 @@ function manifestsThroughApi({ pods }: ApiView, { node, files }: NodeFiles): Rea
     return manifest ? [{ file, manifest, name: nameOnNode(podNameIn(manifest) ?? file.path, node) }] : [];
   });
 
-  const found = wanted.flatMap(({ file, manifest, name }): readonly (readonly [string, Buffer])[] => {
+  const found = new Map<string, Buffer>();
+  for (const { file, manifest, name } of wanted) {
     const pod = pods.get(name);
-    if (!pod) return [];
+    if (!pod) continue;
     const seen = reduceToShape(manifest, toManifest(pod)) as JsonMap;
-    return [[file.path, sameJson(seen, manifest) ? file.content : Buffer.from(emitYaml(seen))]];
-  });
+    found.set(file.path, sameJson(seen, manifest) ? file.content : Buffer.from(emitYaml(seen)));
+  }
 
-  const known = new Set(wanted.map(({ name }) => name));
   // pods that bootstrap installed, but that are no longer in the cluster file
-  const others = [...pods].flatMap(([name, pod]): readonly (readonly [string, Buffer])[] => {
+  const known = new Set(wanted.map(({ name }) => name));
+  for (const [name, pod] of pods) {
     const isOurs = Boolean(pod.metadata?.annotations?.[INPUTS_DIGEST]);
+    if (known.has(name) || !isOurs || nodeNameOf(pod) !== node.toLowerCase()) continue;
     const component = pod.metadata?.labels?.['component'] ?? '';
-    if (known.has(name) || !isOurs || nodeNameOf(pod) !== node.toLowerCase()) return [];
-    return [[`${MANIFESTS}/${component}.yaml`, Buffer.from(emitYaml(toManifest(pod)))]];
-  });
-  return new Map([...found, ...others]);
+    found.set(`${MANIFESTS}/${component}.yaml`, Buffer.from(emitYaml(toManifest(pod))));
+  }
+  return found;
 }
 
 /** Converts a mirror pod back to the form of its manifest. */
@@ -178,7 +179,9 @@ function reduceToShape(wanted: Json | undefined, live: Json | undefined, path = 
 
 /** Items with a name are compared with the item of the same name, independent of the order. */
 function findCounterpart(wanted: readonly Json[], item: Json, index: number): Json | undefined {
-  const keys = ['name', 'mountPath', 'key', 'containerPort'].filter((key) => isMap(item) && key in item);
-  if (!keys.length || !isMap(item)) return wanted[index];
+  if (!isMap(item)) return wanted[index];
+
+  const keys = ['name', 'mountPath', 'key', 'containerPort'].filter((key) => key in item);
+  if (!keys.length) return wanted[index];
   return wanted.find((each) => isMap(each) && keys.every((key) => each[key] === undefined || each[key] === item[key]));
 }

@@ -104,22 +104,18 @@ async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[
   const withoutServices = withoutApi.flatMap((each) =>
     serviceFindings(cluster, each, proxies.get(each.node.toLowerCase())),
   );
-  const lost = nodes.filter(({ pods }) => [...pods.values()].some(Boolean));
-  const waiting = objects.filter(isUninitialized).map(nameOf);
   const found = [...withoutNetwork, ...withoutSandbox, ...withoutServices];
   const explained = new Set(found.map(({ node = '' }) => node.toLowerCase()));
-  return [
-    ...found,
-    ...(waiting.length
-      ? [finding('error', 'cloud-provider', { nodes: waiting.map((node) => oneLine(node, 63)) })]
-      : []),
-    // no pod of cluster DNS starts on these nodes
-    ...(new Set([...missingOn, ...waiting]).size < objects.length
-      ? await dnsFindings(input, nodes, explained, lost)
-      : []),
-    ...(lost.length ? [lostPackets(cluster, lost)] : []),
-    ...lostLargePackets(cluster, nodes),
-  ];
+
+  const uninitialized = objects.filter(isUninitialized).map(nameOf);
+  if (uninitialized.length)
+    found.push(finding('error', 'cloud-provider', { nodes: uninitialized.map((node) => oneLine(node, 63)) }));
+
+  const lost = nodes.filter(({ pods }) => [...pods.values()].some(Boolean));
+  const canAnyNodeRunDns = new Set([...missingOn, ...uninitialized]).size < objects.length;
+  if (canAnyNodeRunDns) found.push(...(await dnsFindings(input, nodes, explained, lost)));
+  if (lost.length) found.push(lostPackets(cluster, lost));
+  return [...found, ...lostLargePackets(cluster, nodes)];
 }
 
 /** @param ofProxy what keeps kube-proxy on that node from being ready */
@@ -153,30 +149,31 @@ async function dnsFindings(
 
   const unready = dnsPods.filter((pod) => !isUp(input, pod));
   const isDown = unready.length > 0 && unready.length === dnsPods.length;
-  const own = unready.filter((pod) => !explained.has(nodeNameOf(pod)));
-  const errors = (await Promise.all(own.map((pod) => errorOf(input, pod)))).flatMap((error) => error ?? []);
+  const unexplained = unready.filter((pod) => !explained.has(nodeNameOf(pod)));
+  const errors = (await Promise.all(unexplained.map((pod) => errorOf(input, pod)))).filter(
+    (each) => each !== undefined,
+  );
   const error = errors.find(({ isStarting }) => !isStarting) ?? errors[0];
   if (error && (isDown || !error.isStarting)) {
-    const cordoned = own.some((pod) => !nodeNameOf(pod)) ? cordonedNodes(input.objects, own[0]) : [];
+    const [first] = unexplained;
+    const hasUnscheduled = unexplained.some((pod) => !nodeNameOf(pod));
     const evidence = {
       ...error,
-      cordoned,
-      on: oneLine(nodeNameOf(own[0]), 63),
+      cordoned: hasUnscheduled ? cordonedNodes(input.objects, first) : [],
+      on: oneLine(nodeNameOf(first), 63),
       unready: unready.length,
       all: dnsPods.length,
     };
     return [finding(isDown ? 'error' : 'warning', 'coredns-fails', evidence)];
   }
 
+  if (isDown) return [];
+
+  const { podSubnets } = cluster.networking;
   return failing
-    .filter((each) => !isDown && !explained.has(each.node.toLowerCase()) && !lost.includes(each))
+    .filter((each) => !explained.has(each.node.toLowerCase()) && !lost.includes(each))
     .map(({ node, dns: error = '', dnsAddress: address, isOnlyPods = false }) =>
-      finding(
-        'error',
-        'dns-fails',
-        { address, error, isOnlyPods, podSubnets: cluster.networking.podSubnets },
-        { node },
-      ),
+      finding('error', 'dns-fails', { address, error, isOnlyPods, podSubnets }, { node }),
     );
 }
 

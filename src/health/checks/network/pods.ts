@@ -89,8 +89,11 @@ export async function errorsByNode(input: NetworkInput, { path, labelSelector }:
   const { api, signal } = input;
   const pods = await api.list(path, { query: { labelSelector, limit: 100 }, signal }).catch(() => []);
   const unready = pods.filter((pod) => !isUp(input, pod)).slice(0, MAX_PODS);
-  const errors = await Promise.all(unready.map(async (pod) => [nodeNameOf(pod), await errorOf(input, pod)] as const));
-  return new Map(errors.flatMap(([node, error]) => (error ? [[node, error] as const] : [])));
+  const errors = await Promise.all(unready.map(async (pod) => ({ pod, error: await errorOf(input, pod) })));
+
+  const byNode = new Map<string, PodError>();
+  for (const { pod, error } of errors) if (error) byNode.set(nodeNameOf(pod), error);
+  return byNode;
 }
 
 /** Infinite until its controller has seen it. */
@@ -113,34 +116,36 @@ export async function startingNetworkPods(input: PodsInput & Pick<NetworkInput, 
     .filter((node) => isReady(node) || (isFlannel && withoutPodNetwork([node]).length))
     .filter((node) => !isUninitialized(node))
     .map(nameOf);
-
-  const starting = async (own: OwnWorkload, works: (pod: Pod) => boolean) => {
-    const { path, labelSelector } = own.pods;
-    const owner = await api.get<DaemonSet>(objectPath(own), { signal });
-    const pods = owner ? await api.list(path, { query: { labelSelector }, signal }) : [];
-    // it need not run on every node
-    const lacksPods = owner && pods.filter(nodeNameOf).length < desiredPodsOf(owner);
-    return nodes.flatMap((node) => {
-      const pod = pods.find((each) => nodeNameOf(each) === node);
-      const isStarting = pod ? !hasFailed(pod) && !(isUp(input, pod) && works(pod)) : lacksPods;
-      return isStarting ? `${own.workload} on ${node}` : [];
-    });
-  };
-
-  const proxies = async (own: OwnWorkload) => {
-    // it has no readiness probe, but records this event just before it writes its rules
-    const query = { fieldSelector: 'reason=Starting,reportingComponent=kube-proxy' };
-    const events = await api.list(PATHS.events.in('default'), { query, signal });
-    const hasRules = (pod: Pod) =>
-      events.some(({ involvedObject }) => involvedObject?.name === nodeNameOf(pod)) || ageOf(pod) > PROXY_START_MS;
-    return starting(own, hasRules);
-  };
-
   if (!nodes.length) return [];
-  const found = ownWorkloads(cluster)
-    .filter(({ kind }) => kind === 'DaemonSet')
-    .map((own) => (own.workload === 'kube-proxy' ? proxies(own) : starting(own, () => true)));
-  return (await Promise.all(found)).flat();
+
+  const daemonSets = ownWorkloads(cluster).filter(({ kind }) => kind === 'DaemonSet');
+  const found = await Promise.all(daemonSets.map((own) => startingPodsOf(input, own, nodes)));
+  return found.flat();
+}
+
+/** kube-proxy has no readiness probe, but records this event just before it writes its rules. */
+const PROXY_STARTED = { fieldSelector: 'reason=Starting,reportingComponent=kube-proxy' };
+
+async function startingPodsOf(input: PodsInput, own: OwnWorkload, nodes: readonly string[]) {
+  const { api, signal } = input;
+  const isProxy = own.workload === 'kube-proxy';
+  const events = isProxy ? await api.list(PATHS.events.in('default'), { query: PROXY_STARTED, signal }) : [];
+  const hasRules = (pod: Pod) =>
+    events.some(({ involvedObject }) => involvedObject?.name === nodeNameOf(pod)) || ageOf(pod) > PROXY_START_MS;
+
+  const { path, labelSelector } = own.pods;
+  const owner = await api.get<DaemonSet>(objectPath(own), { signal });
+  const pods = owner ? await api.list(path, { query: { labelSelector }, signal }) : [];
+  // it need not run on every node
+  const lacksPods = owner && pods.filter(nodeNameOf).length < desiredPodsOf(owner);
+
+  const isStartingOn = (node: string) => {
+    const pod = pods.find((each) => nodeNameOf(each) === node);
+    if (!pod) return lacksPods;
+    if (hasFailed(pod)) return false;
+    return !isUp(input, pod) || (isProxy && !hasRules(pod));
+  };
+  return nodes.filter(isStartingOn).map((node) => `${own.workload} on ${node}`);
 }
 
 export const isUninitialized = ({ spec }: Node): boolean =>
@@ -167,11 +172,15 @@ export const lacksImage = (pod: Pod): boolean => IMAGE_ERRORS.includes(blockedCo
 /** Milliseconds since its container has started; NaN if it has not. */
 const ageOf = (pod: Pod): number => Date.now() - Date.parse(mirrorPodOf(pod).startedAt ?? '');
 
+const SETTLE_AFTER_RESTART_MS = 30_000;
+
 /** Whether it is ready, and has been for a while: a container that crashes soon after each start is ready in between. */
 export function isUp({ settleMs = 0 }: PodsInput, pod: Pod): boolean {
   const { ready, restarts } = mirrorPodOf(pod);
   const age = ageOf(pod);
-  return ready && !(age >= 0 && age < (restarts ? 30_000 : settleMs));
+  const requiredMs = restarts ? SETTLE_AFTER_RESTART_MS : settleMs;
+  const isSettling = age >= 0 && age < requiredMs;
+  return ready && !isSettling;
 }
 
 /** kube-proxy logs this as an error with its default configuration. */
@@ -185,7 +194,8 @@ export async function newestWarning({ api, signal }: PodsInput, object: ApiObjec
   const fieldSelector = `involvedObject.uid=${uidOf(object)},type=Warning${reason ? `,reason=${reason}` : ''}`;
   const path = PATHS.events.in(namespaceOf(object));
   const events = await api.list(path, { query: { fieldSelector }, seconds: 5, signal }).catch(() => []);
-  return oneLine(events.toSorted((a, b) => timeOf(a).localeCompare(timeOf(b))).at(-1)?.message ?? '', 400);
+  const newest = events.toSorted((a, b) => timeOf(a).localeCompare(timeOf(b))).at(-1);
+  return oneLine(newest?.message ?? '', 400);
 }
 
 /** Milliseconds for which a pod may be not ready without a reason. */
@@ -195,39 +205,61 @@ const isLongAgo = (time: string | undefined): boolean => Date.now() - Date.parse
 
 /** What keeps a pod from being ready; undefined if it is. */
 export async function errorOf(input: PodsInput, pod: Pod): Promise<PodError | undefined> {
-  const { api, signal } = input;
-  const { restarts } = mirrorPodOf(pod);
   if (isUp(input, pod)) return undefined;
-  if (mirrorPodOf(pod).ready && !restarts)
+
+  const { ready, restarts } = mirrorPodOf(pod);
+  if (ready && !restarts)
     return { why: `its container is ready; that must last ${(input.settleMs ?? 0) / 1000} s`, isStarting: true };
-  const started =
-    containersOf(pod).findLast(
-      ({ ready, state, lastState }) => !ready && (lastState?.terminated ?? state?.terminated ?? state?.running),
-    ) ?? pod.status?.containerStatuses?.find(({ state }) => state?.running);
+
+  const started = startedContainer(pod);
   const waiting = blockedContainer(pod);
   if (waiting) {
     const message = runtimeWords(waiting.message ?? '');
     return { why: `${waiting.reason}${message && `: ${message}`}`, isStarting: false, hasNoLog: !started };
   }
+
   const scheduled = conditionOf(pod, 'PodScheduled');
   if (scheduled?.status === 'False')
     return { why: `not scheduled: ${oneLine(scheduled.message ?? '')}`, isStarting: false, hasNoLog: true };
-  const isLate = isLongAgo(conditionOf(pod, 'Ready')?.lastTransitionTime);
-  if (!started) {
-    // pulling an image can take long, but causes no warning
-    const warning = isLate ? await newestWarning(input, pod) : '';
-    const why = warning ? `its containers do not start: ${warning}` : 'its containers are starting';
-    return { why, isStarting: !warning, hasNoLog: true };
-  }
+
+  return started ? errorAfterStart(input, pod, started) : errorBeforeStart(input, pod);
+}
+
+type ContainerStatus = ReturnType<typeof containersOf>[number];
+
+/** The container whose log can explain a failure: the last one that has run and is not ready, or any that runs. */
+function startedContainer(pod: Pod): ContainerStatus | undefined {
+  const hasRun = ({ state, lastState }: ContainerStatus) =>
+    lastState?.terminated ?? state?.terminated ?? state?.running;
+  const unready = containersOf(pod).findLast((each) => !each.ready && hasRun(each));
+  return unready ?? pod.status?.containerStatuses?.find(({ state }) => state?.running);
+}
+
+const isOverdue = (pod: Pod): boolean => isLongAgo(conditionOf(pod, 'Ready')?.lastTransitionTime);
+
+async function errorBeforeStart(input: PodsInput, pod: Pod): Promise<PodError> {
+  // pulling an image can take long, but causes no warning
+  const warning = isOverdue(pod) ? await newestWarning(input, pod) : '';
+  const why = warning ? `its containers do not start: ${warning}` : 'its containers are starting';
+  return { why, isStarting: !warning, hasNoLog: true };
+}
+
+async function errorAfterStart(input: PodsInput, pod: Pod, container: ContainerStatus): Promise<PodError> {
+  const { api, signal } = input;
+  const { restarts } = mirrorPodOf(pod);
+  const running = container.state?.running;
   // a restarted kubelet reports running containers as not ready until it has probed them
-  const isCrashing = restarts > 0 && !(started.state?.running && isLongAgo(started.state.running.startedAt));
+  const isCrashing = restarts > 0 && !isLongAgo(running?.startedAt);
+  const isStarting = !isCrashing && !isOverdue(pod);
+
   const path = `${PATHS.pods.named(namespaceOf(pod), nameOf(pod))}/log`;
   // one that has just been restarted has not failed again yet
-  const previous = isCrashing && started.state?.running !== undefined;
-  const query = { container: started.name ?? '', tailLines: 20, previous };
+  const previous = isCrashing && running !== undefined;
+  const query = { container: container.name ?? '', tailLines: 20, previous };
   const log = await api.request('GET', path, { query, seconds: 5, signal }).catch(() => undefined);
   const message = log && isSuccess(log) ? lastMessage(log.text.replace(AT_EVERY_START, '')) : '';
+
   const state = isCrashing ? `crashes (${count(restarts, 'restart')})` : 'is not ready';
   const evidence = message ? `"${message}"` : await newestWarning(input, pod);
-  return { why: `its container ${state}${evidence && `: ${evidence}`}`, isStarting: !isCrashing && !isLate };
+  return { why: `its container ${state}${evidence && `: ${evidence}`}`, isStarting };
 }

@@ -13,14 +13,19 @@ export async function unenforcedPolicies(
   cluster: Cluster,
   signal: AbortSignal,
 ): Promise<readonly Diagnostic[]> {
-  const read = async (kind: string, path: string) =>
-    (await api.list(path, { signal })).map((data) => ({
-      ...{ kind, data },
+  const read = async (kind: string, path: string) => {
+    const objects = await api.list(path, { signal });
+    return objects.map((data) => ({
+      kind,
+      data,
       name: nameOf(data),
       namespace: textAt(data, 'metadata', 'namespace'),
     }));
+  };
+
   const policies = await read('NetworkPolicy', PATHS.networkPolicies.all).catch(ignoreProbeError);
   if (!policies?.length) return [];
+
   const daemonSets = await read('DaemonSet', PATHS.daemonSets.all).catch(ignoreProbeError);
   return daemonSets ? policiesWithoutEffect(cluster, [...policies, ...daemonSets]) : [];
 }

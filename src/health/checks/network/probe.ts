@@ -72,12 +72,19 @@ export async function checkNetwork(input: NetworkInput, nodes: readonly ManagedN
   const joined = nodes.filter(({ nodeName }) => input.objects.some((each) => nameOf(each) === nodeName));
   const checked = await Promise.all(joined.map((node) => checkNode(input, traffic, node, absent)));
 
-  const gaps = groupByKey(checked.flatMap(({ node, gaps }) => gaps.map(({ what, why }) => [`${what}\n${why}`, node])));
-  const unchecked = [
-    ...[...gaps].map(([gap, names]) => gap.replace('\n', () => ` on ${listed([...new Set(names)])}: `)),
-    ...[...absent].map((address) => `cluster DNS: spec.dns.disabled, and no Service has ${address}`),
-  ];
-  return { nodes: checked.flatMap(({ network }) => network ?? []), unchecked };
+  const withoutDns = [...absent].map((address) => `cluster DNS: spec.dns.disabled, and no Service has ${address}`);
+  return {
+    nodes: checked.flatMap(({ network }) => network ?? []),
+    unchecked: [...describeGaps(checked), ...withoutDns],
+  };
+}
+
+/** One line for all nodes with the same gap: `cluster DNS on NODES: REASON`. */
+function describeGaps(checked: readonly NodeChecks[]): readonly string[] {
+  const nodesByGap = groupByKey(
+    checked.flatMap(({ node, gaps }) => gaps.map(({ what, why }) => [`${what}\n${why}`, node])),
+  );
+  return [...nodesByGap].map(([gap, names]) => gap.replace('\n', () => ` on ${listed([...new Set(names)])}: `));
 }
 
 interface NodeChecks {
@@ -102,6 +109,7 @@ async function checkNode(
   const peers = peersOf(input, self);
   const large = [...peers].flatMap(([name, [first]]) => (first && name !== self ? [largeTarget(name, first)] : []));
   const questions = [...(toDns ? [toDns] : []), toApi, ...[...peers.values()].flat(), ...large];
+
   // cluster DNS needs the API and has no sidecars, so a failure there means more than in an arbitrary pod
   const preferred = input.sources ?? podsOn(input.dnsPods, self).map(uidOf);
   const results = await node
@@ -109,41 +117,60 @@ async function checkNode(
     .catch((error: unknown) => oneLine(errorTextOn(node.name, error)));
   if (results === undefined || typeof results === 'string')
     return { node: node.name, gaps: [{ what: 'DNS, Services and the pod network', why: results ?? 'it has no bash' }] };
-  const verdictFor = (question: NetworkCheck) =>
-    verdictOf(traffic, self, question, results[questions.indexOf(question)] ?? { error: 'no result' });
 
+  const resultOf = (question: (typeof questions)[number]) =>
+    results[questions.indexOf(question)] ?? { error: 'no result' };
+  const verdictFor = (question: NetworkCheck) => verdictOf(traffic, self, question, resultOf(question));
   const api = await verdictFor(toApi);
   const dns = toDns && confirmDns(input, await verdictFor(toDns), api);
   const pods = new Map<string, NetworkVerdict>();
   for (const [name, asked] of peers)
     pods.set(name, peerVerdict(await Promise.all(asked.map(verdictFor)), name === self));
+
+  const onlySmall = large.filter((target) => errorIn(resultOf(target)) === ONLY_SMALL).map(({ peer }) => peer);
+  return summarizeVerdicts({ node: node.name, dnsAddress, source: results[0]?.pod, onlySmall }, { api, dns, pods });
+}
+
+interface NodeVerdicts {
+  readonly api: NetworkVerdict;
+  /** Undefined if it is not checked. */
+  readonly dns: NetworkVerdict | undefined;
+  /** By the node at the other end. */
+  readonly pods: ReadonlyMap<string, NetworkVerdict>;
+}
+
+function summarizeVerdicts(
+  { node, dnsAddress, source, onlySmall = [] }: Pick<NodeNetwork, 'node' | 'dnsAddress' | 'source' | 'onlySmall'>,
+  { api, dns, pods }: NodeVerdicts,
+): NodeChecks {
   const all = [
-    ...(dns ? [['cluster DNS', dns] as const] : []),
-    ['the Service address of the API', api] as const,
-    ...[...pods.values()].map((verdict) => ['connections to other pods', verdict] as const),
+    ...(dns ? [{ what: 'cluster DNS', verdict: dns }] : []),
+    { what: 'the Service address of the API', verdict: api },
+    ...[...pods.values()].map((verdict) => ({ what: 'connections to other pods', verdict })),
   ];
-  const onlySmall = large.filter((target) => {
-    const result = results[questions.indexOf(target)];
-    return result && 'error' in result && result.error === ONLY_SMALL;
-  });
+  const gaps = all.flatMap(({ what, verdict }) =>
+    verdict.kind === 'unknown' ? [{ what, why: `${verdict.error}, but ${verdict.why}` }] : [],
+  );
+
+  const errorsByPeer = new Map<string, string>();
   const excusedByPolicy = new Map<string, string>();
-  for (const [name, verdict] of pods)
-    if (verdict.kind === 'unknown' && isPolicyExcuse(verdict.why)) excusedByPolicy.set(name, verdict.error);
+  for (const [name, verdict] of pods) {
+    if (verdict.kind !== 'unknown') errorsByPeer.set(name, errorOf(verdict) ?? '');
+    else if (isPolicyExcuse(verdict.why)) excusedByPolicy.set(name, verdict.error);
+  }
+
   const network = {
     excusedByPolicy,
-    source: results[0]?.pod,
-    ...(onlySmall.length > 0 && { onlySmall: onlySmall.map(({ peer }) => peer) }),
-    node: node.name,
+    source,
+    ...(onlySmall.length > 0 && { onlySmall }),
+    node,
     dns: dns && errorOf(dns),
     dnsAddress,
     api: errorOf(api),
-    pods: new Map([...pods].flatMap(([name, each]) => (each.kind === 'unknown' ? [] : [[name, errorOf(each) ?? '']]))),
-    isOnlyPods: all.every(([, verdict]) => verdict.kind !== 'failed' || verdict.worksFromNode),
+    pods: errorsByPeer,
+    isOnlyPods: all.every(({ verdict }) => verdict.kind !== 'failed' || verdict.worksFromNode),
   };
-  const gaps = all.flatMap(([what, verdict]) =>
-    verdict.kind === 'unknown' ? [{ what, why: `${verdict.error}, but ${verdict.why}` }] : [],
-  );
-  return { node: node.name, network, gaps };
+  return { node, network, gaps };
 }
 
 function errorOf(verdict: NetworkVerdict): string | undefined {
@@ -275,13 +302,18 @@ function peersOf(
     return [{ protocol: 'tcp', address, port: PORTS.kubelet, judge: errorIn, servers: [], excuseOfNode }];
   };
 
+  // each node begins with the one after it, so that all are checked equally often
   const start = objects.findIndex((each) => nameOf(each) === self);
-  const others = [...objects.slice(start + 1), ...objects.slice(0, start)]
-    .filter(isReady)
-    .slice(0, MAX_PEERS)
-    .map((node) => [nameOf(node), [...toPods(nameOf(node)).slice(0, 1), ...toFlannel(node)]] as const);
+  const others = [...objects.slice(start + 1), ...objects.slice(0, start)].filter(isReady).slice(0, MAX_PEERS);
+  const peers = new Map<string, readonly NetworkCheck[]>();
+  for (const node of others) {
+    const checks = [...toPods(nameOf(node)).slice(0, 1), ...toFlannel(node)];
+    if (checks.length) peers.set(nameOf(node), checks);
+  }
+
   const own = toPods(self).slice(0, 2);
-  return new Map([...others.filter(([, asked]) => asked.length), ...(own.length > 1 ? [[self, own] as const] : [])]);
+  if (own.length > 1) peers.set(self, own);
+  return peers;
 }
 
 /** The port of CoreDNS's metrics, which are larger than any MTU. */

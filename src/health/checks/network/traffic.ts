@@ -40,10 +40,11 @@ export const isPolicyExcuse = (why: string): boolean => why.startsWith(POLICY);
 export async function readPolicyDigest(api: Pick<ApiClient, 'list'>, signal: AbortSignal): Promise<string> {
   const read = (path: string) => api.list<ApiObject>(path, { metadataOnly: true, signal }).catch(() => []);
   const paths = [PATHS.networkPolicies.all, ...OTHER_POLICIES];
-  const lists = await Promise.all(paths.map(read));
+  const lists = await Promise.all(paths.map(async (path) => ({ path, items: await read(path) })));
 
-  const hasCalicoCrds = paths.some((path, i) => path.includes('/crd.projectcalico.org/') && lists[i]?.length);
-  const policies = lists.filter((_, i) => !hasCalicoCrds || !paths[i]?.includes('/projectcalico.org/')).flat();
+  const hasCalicoCrds = lists.some(({ path, items }) => path.includes('/crd.projectcalico.org/') && items.length);
+  const isDuplicate = (path: string) => hasCalicoCrds && path.includes('/projectcalico.org/');
+  const policies = lists.filter(({ path }) => !isDuplicate(path)).flatMap(({ items }) => items);
   return sha256(policies.map((each) => `${uidOf(each)} ${each.metadata?.generation}`).join()).slice(0, 16);
 }
 
@@ -55,9 +56,9 @@ export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: Abo
 
   const mayExist = async (path: string) => {
     const answer = await api.request('GET', path, { query: { limit: 1 }, signal }).catch(() => undefined);
-    return answer && isSuccess(answer)
-      ? Boolean(bodyOf<List<ApiObject>>(answer)?.items?.length)
-      : answer?.status !== 404;
+    if (!answer) return true;
+    if (!isSuccess(answer)) return answer.status !== 404;
+    return Boolean(bodyOf<List<ApiObject>>(answer)?.items?.length);
   };
 
   let others: Promise<readonly boolean[]> | undefined;
@@ -109,7 +110,6 @@ function hasOwnRouting({ metadata, spec }: Pod): boolean {
   const mayChangeRoutes = [...(spec?.initContainers ?? []), ...(spec?.containers ?? [])].some(
     ({ securityContext }) => securityContext?.privileged || securityContext?.capabilities?.add?.includes('NET_ADMIN'),
   );
-  return (
-    mayChangeRoutes || Boolean(spec?.hostNetwork || spec?.runtimeClassName) || keys.some((key) => REDIRECTING.test(key))
-  );
+  const isRedirected = keys.some((key) => REDIRECTING.test(key));
+  return mayChangeRoutes || isRedirected || Boolean(spec?.hostNetwork || spec?.runtimeClassName);
 }

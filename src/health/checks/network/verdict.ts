@@ -35,22 +35,25 @@ export async function verdictOf(
   // a wrong response, which no policy or route explains
   if ('response' in result) return { kind: 'failed', error };
 
-  const ofServers = await traffic.to(question.servers);
+  const excuseOfServers = await traffic.to(question.servers);
+  // the probe has run on the node itself
   if (result.pod === undefined) {
-    const why = ofServers || question.excuseOfNode(error);
+    const why = excuseOfServers || question.excuseOfNode(error);
     return why ? { kind: 'unknown', error, why } : { kind: 'failed', error };
   }
 
+  // a pod has failed to connect; if that can be normal, the result of its node counts instead
   const fromNode = await verdictOf(traffic, node, question, result.fromNode ?? { error });
-  const worksFromNode = fromNode.kind === 'passed';
-  const why = ofServers || (await traffic.from(node, result.pod));
+  const why = excuseOfServers || (await traffic.from(node, result.pod));
   if (why) return fromNode.kind === 'unknown' ? { kind: 'unknown', error, why } : fromNode;
-  if (error === NO_RESPONSE && isOwnService(question, result.pod)) {
-    if (worksFromNode) return fromNode;
-    if (fromNode.kind === 'unknown' && question.servers.length === 1) return fromNode;
-  }
-  return { kind: 'failed', error, worksFromNode };
+  if (error === NO_RESPONSE && mayOnlyLackHairpin(question, result.pod, fromNode)) return fromNode;
+
+  return { kind: 'failed', error, worksFromNode: fromNode.kind === 'passed' };
 }
 
 /** A pod can connect to itself through a Service only in hairpin mode, which other pods do not need. */
-const isOwnService = ({ servers }: NetworkCheck, uid: string): boolean => servers.some((pod) => uidOf(pod) === uid);
+function mayOnlyLackHairpin({ servers }: NetworkCheck, uid: string, fromNode: NetworkVerdict): boolean {
+  const isOwnService = servers.some((pod) => uidOf(pod) === uid);
+  if (!isOwnService) return false;
+  return fromNode.kind === 'passed' || (fromNode.kind === 'unknown' && servers.length === 1);
+}

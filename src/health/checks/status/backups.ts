@@ -1,3 +1,4 @@
+import type { NodeFacts } from '../../../machines/node-facts.ts';
 import { isoSeconds, oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { isReached, type ReachedNode } from '../../state/node-state.ts';
@@ -8,14 +9,14 @@ import type { NodeStatus, Status } from './status.ts';
 export function backupFindings({ backup }: NodeStatus, { contact }: ReachedNode): readonly Finding[] {
   const { unrestorable } = contact.facts;
   const upload = backup?.upload;
-  return [
-    ...(backup?.problem ? [finding('warning', 'snapshot-failed', { why: backup.problem })] : []),
-    ...(backup?.late && !backup.problem ? [finding('warning', 'snapshot-late', { at: backup.at })] : []),
-    ...(unrestorable === undefined
-      ? []
-      : [finding('warning', 'snapshot-unrestorable', { why: oneLine(unrestorable, 600) })]),
-    ...(upload?.problem ? [finding('warning', 'upload-failed', { at: upload.at, why: upload.problem })] : []),
-  ];
+
+  const found: Finding[] = [];
+  if (backup?.problem) found.push(finding('warning', 'snapshot-failed', { why: backup.problem }));
+  else if (backup?.late) found.push(finding('warning', 'snapshot-late', { at: backup.at }));
+  if (unrestorable !== undefined)
+    found.push(finding('warning', 'snapshot-unrestorable', { why: oneLine(unrestorable, 600) }));
+  if (upload?.problem) found.push(finding('warning', 'upload-failed', { at: upload.at, why: upload.problem }));
+  return found;
 }
 
 const newest = <T extends { readonly time: number }>(copies: readonly T[]): T | undefined =>
@@ -26,21 +27,30 @@ export function directoryStatus({ nodes, generationForBucket }: ClusterObservati
   readonly status: Status['uploadedDirectory'];
   readonly findings: readonly Finding[];
 } {
-  const all = nodes.filter(isReached).flatMap(({ contact: { facts } }) => (facts.upload ? [facts] : []));
-  if (generationForBucket === undefined || !all.length) return { status: undefined, findings: [] };
+  const uploaders = nodes
+    .filter(isReached)
+    .map(({ contact }) => contact.facts)
+    .filter(({ upload }) => upload);
+  if (generationForBucket === undefined || !uploaders.length) return { status: undefined, findings: [] };
 
-  const copy = newest(all.flatMap(({ directory }) => directory ?? []));
-  const pending = newest(all.flatMap(({ pendingDirectory }) => pendingDirectory ?? []));
-  const at = copy && isoSeconds(copy.time);
-  const result = (found?: Finding) => ({ status: { at, current: !found }, findings: found ? [found] : [] });
+  const copy = newest(uploaders.flatMap(({ directory }) => directory ?? []));
+  const pending = newest(uploaders.flatMap(({ pendingDirectory }) => pendingDirectory ?? []));
+  const found = directoryFinding(copy, pending, generationForBucket);
+  return { status: { at: copy && isoSeconds(copy.time), current: !found }, findings: found ? [found] : [] };
+}
+
+function directoryFinding(
+  copy: NodeFacts['directory'],
+  pending: NodeFacts['pendingDirectory'],
+  generation: string,
+): Finding | undefined {
   if (pending && pending.time > (copy?.time ?? 0))
-    return result(
-      finding('warning', 'directory-pending', { at: isoSeconds(pending.time), why: oneLine(pending.problem, 400) }),
-    );
-  if (!copy) return result(finding('warning', 'directory-missing', undefined));
-  if (copy.generation !== generationForBucket)
-    return result(finding('warning', 'directory-outdated', { at: isoSeconds(copy.time) }));
-  return result(
-    copy.missing ? finding('warning', 'directory-incomplete', { files: oneLine(copy.missing, 400) }) : undefined,
-  );
+    return finding('warning', 'directory-pending', {
+      at: isoSeconds(pending.time),
+      why: oneLine(pending.problem, 400),
+    });
+  if (!copy) return finding('warning', 'directory-missing', undefined);
+  if (copy.generation !== generation) return finding('warning', 'directory-outdated', { at: isoSeconds(copy.time) });
+  if (copy.missing) return finding('warning', 'directory-incomplete', { files: oneLine(copy.missing, 400) });
+  return undefined;
 }

@@ -2,7 +2,7 @@ import { daysLeft, lifeState, renewalWindow } from '../../../pki/checks/life.ts'
 import { CHAIN } from '../../../pki/trust/chain.ts';
 import { hasCertificate } from '../../../pki/x509/certificate.ts';
 import { PKI } from '../../../render/layout.ts';
-import { groupByKey, isoTime, oneLine } from '../../../util/text.ts';
+import { compareTexts, groupByKey, isoTime, oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { seenExternalCertificates } from '../../certificates/external-etcd.ts';
 import { certificateName, KUBELET_OWN } from '../../certificates/inventory.ts';
@@ -16,14 +16,20 @@ export function certificateStatuses(
   { nodes, etcd, certValidity }: Pick<ClusterObservation, 'nodes' | 'etcd' | 'certValidity'>,
   now: number,
 ): readonly CertificateStatus[] {
+  const external = etcd.kind === 'external' ? seenExternalCertificates(etcd, nodes) : [];
+  const externalPaths = external.map(({ path }) => path);
+  const sightings: readonly Sighting[] = [
+    ...external.map(({ node, name, path, certificate, renewal }) => ({
+      node,
+      name,
+      seen: { ...certificate, path },
+      externalRenewal: renewal,
+    })),
+    ...nodes.flatMap((node) => sightingsOn(node, externalPaths)),
+  ];
+
   const found = new Map<string, CertificateStatus>();
-  const add = (
-    node: string,
-    seen: CertificateSeen,
-    servedBy: CertificateStatus['servedBy'],
-    name: string,
-    externalRenewal?: CertificateStatus['externalRenewal'],
-  ) => {
+  for (const { node, name, seen, servedBy, externalRenewal } of sightings) {
     // the same certificate may also be in a bundle
     const key = `${seen.fingerprint} ${servedBy ?? ''}`;
     const before = found.get(key);
@@ -33,32 +39,38 @@ export function certificateStatuses(
     found.set(key, {
       name: before?.name ?? name,
       path: before?.path ?? oneLine(seen.path),
-      nodes: before?.nodes.includes(node) ? before.nodes : [...(before?.nodes ?? []), node],
+      nodes: [...new Set(before?.nodes).add(node)],
       notAfter: isoTime(seen.notAfter),
       daysLeft: daysLeft(seen.notAfter, now),
       state: lifeState(seen, now, isIssuedHere && certValidity ? renewalWindow(certValidity) : undefined),
       servedBy,
       ...(externalRenewal && { externalRenewal }),
     });
-  };
-
-  const external = etcd.kind === 'external' ? seenExternalCertificates(etcd, nodes) : [];
-  for (const { node, name, path, certificate, renewal } of external)
-    add(node, { ...certificate, path }, undefined, name, renewal);
-
-  for (const { node, certificates, served } of nodes) {
-    for (const seen of [...certificates].sort((a, b) => a.path.length - b.path.length)) {
-      if (external.some(({ path }) => path === seen.path)) continue;
-      // no component needs the issuers of the CA; `certs check` reports when they expire
-      if (!seen.path.endsWith(`/${CHAIN}`)) add(node, seen, undefined, oneLine(certificateName(seen.path)));
-    }
-    for (const { server, port, path = '', certificate } of served) {
-      if (typeof certificate === 'string' || hasCertificate(certificates, certificate)) continue;
-      add(node, { ...certificate, path }, server, `${server} on port ${port}`);
-    }
   }
+  return [...found.values()].sort((a, b) => compareTexts(a.notAfter, b.notAfter));
+}
 
-  return [...found.values()].sort((a, b) => (a.notAfter < b.notAfter ? -1 : a.notAfter > b.notAfter ? 1 : 0));
+/** A certificate in one file or at one port of a node. */
+interface Sighting extends Partial<Pick<CertificateStatus, 'servedBy' | 'externalRenewal'>> {
+  readonly node: string;
+  readonly name: string;
+  readonly seen: CertificateSeen;
+}
+
+/** The certificates in the files of a node, shortest path first, and then those that only its processes have. */
+function sightingsOn({ node, certificates, served }: NodeState, externalPaths: readonly string[]): readonly Sighting[] {
+  const sightings: Sighting[] = certificates
+    .filter(({ path }) => !externalPaths.includes(path))
+    // no component needs the issuers of the CA; `certs check` reports when they expire
+    .filter(({ path }) => !path.endsWith(`/${CHAIN}`))
+    .sort((a, b) => a.path.length - b.path.length)
+    .map((seen) => ({ node, name: oneLine(certificateName(seen.path)), seen }));
+
+  for (const { server, port, path = '', certificate } of served) {
+    if (typeof certificate === 'string' || hasCertificate(certificates, certificate)) continue;
+    sightings.push({ node, name: `${server} on port ${port}`, seen: { ...certificate, path }, servedBy: server });
+  }
+  return sightings;
 }
 
 /** The certificate problems of one node, or of several with a shared certificate. */

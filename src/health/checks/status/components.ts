@@ -4,7 +4,7 @@ import { count, listed, oneLine } from '../../../util/text.ts';
 import type { Health } from '../../components/component-health.ts';
 import { damageText } from '../../etcd/data/damage.ts';
 import { type DataVerdict, NO_DAMAGE } from '../../etcd/data/verdict.ts';
-import { MAX_LAG_ENTRIES } from '../../etcd/quorum.ts';
+import { type EtcdMemberView, type EtcdView, MAX_LAG_ENTRIES } from '../../etcd/quorum.ts';
 import { digestIn, nameOnNode } from '../../pods/manifest.ts';
 import type { MirrorPod } from '../../pods/mirror-pod.ts';
 import { exitMessage, fatalMessage, lastMessage } from '../../pods/problems.ts';
@@ -62,18 +62,16 @@ export function componentsOf(
   now: number,
   data: DataVerdict = NO_DAMAGE,
 ): readonly ComponentStatus[] {
-  const pods = node.isWorker
-    ? []
-    : POD_COMPONENTS.filter((component) => component !== 'etcd' || etcd.kind !== 'external');
-  return [
-    { component: 'kubelet', ...kubeletVerdict(node), restarts: undefined },
-    ...pods.map((component) => ({
-      component,
-      ...((component === 'etcd' && dataVerdict(node.node, data)) ||
-        judgeComponent(collectEvidence(node, component, etcd, now))),
-      restarts: node.pods?.get(component)?.restarts,
-    })),
-  ];
+  const kubelet: ComponentStatus = { component: 'kubelet', ...kubeletVerdict(node), restarts: undefined };
+  if (node.isWorker) return [kubelet];
+
+  const components = POD_COMPONENTS.filter((component) => component !== 'etcd' || etcd.kind !== 'external');
+  const pods = components.map((component) => {
+    const damage = component === 'etcd' ? dataVerdict(node.node, data) : undefined;
+    const verdict = damage ?? judgeComponent(collectEvidence(node, component, etcd, now));
+    return { component, ...verdict, restarts: node.pods?.get(component)?.restarts };
+  });
+  return [kubelet, ...pods];
 }
 
 function dataVerdict(node: string, { damaged, blocked, disputed }: DataVerdict): ComponentVerdict | undefined {
@@ -85,27 +83,39 @@ function dataVerdict(node: string, { damaged, blocked, disputed }: DataVerdict):
 
 function kubeletVerdict(node: NodeState): ComponentVerdict {
   const { contact, health, logs } = node;
-  const asked = health.kubelet;
-  const own = healthVerdict(asked, node);
+  const own = healthVerdict(health.kubelet, node);
   if (contact.kind === 'api' && own) return own;
   if (contact.kind !== 'reached') return unknown('');
-  const { active } = contact.facts.kubelet;
+
+  const log = logs.get('kubelet') ?? '';
+  const ofService = findServiceProblem(contact.facts, health.kubelet, log);
+  if (ofService) return ofService;
+
+  if (own?.cause === 'unhealthy') return failing(withLog(own.detail, log));
+  if (own) return own;
+  return contact.facts.kubelet.active === 'active' ? OK : unknown('systemd does not report its state');
+}
+
+/** What systemd and the log show about a kubelet; undefined if its service runs, or its state is unknown. */
+function findServiceProblem(
+  { kubelet: { active }, kubeletProcess }: NodeFacts,
+  health: Health | undefined,
+  log: string,
+): ComponentVerdict | undefined {
   if (active === 'absent')
     return { state: 'absent', detail: 'kubelet.service does not exist', cause: 'kubelet-missing' };
   const service = `kubelet.service is ${oneLine(active, 40)}`;
-  const fatal = fatalMessage(logs.get('kubelet') ?? '');
   if (active === 'inactive' || active === 'deactivating') return failing(service, 'kubelet-stopped');
-  const { kubeletProcess: process } = contact.facts;
-  if (process && keepsExiting(process)) return failing(exitText(process, logs.get('kubelet') ?? ''), 'crashes');
+  if (kubeletProcess && keepsExiting(kubeletProcess)) return failing(exitText(kubeletProcess, log), 'crashes');
+
   // systemd restarts it every ten seconds, so it is active in between
-  if (fatal && (active === 'failed' || (!asked?.ok && asked?.problem !== 'timeout')))
-    return failing(`it crashes: "${fatal}"`, 'crashes');
+  const isDown = active === 'failed' || (!health?.ok && health?.problem !== 'timeout');
+  const fatal = fatalMessage(log);
+  if (fatal && isDown) return failing(`it crashes: "${fatal}"`, 'crashes');
+
   if (active === 'activating' || active === 'reloading') return starting(service);
   if (active !== 'active' && active !== 'unknown') return failing(service, 'kubelet-stopped');
-  if (own && own.state !== 'ok')
-    return own.cause === 'unhealthy' ? failing(withLog(own.detail, logs.get('kubelet'))) : own;
-  if (active === 'active' || asked) return OK;
-  return unknown('systemd does not report its state');
+  return undefined;
 }
 
 /** What is known about a static pod of the control plane. */
@@ -208,18 +218,23 @@ function findCrash(evidence: Evidence): ComponentVerdict | undefined {
 }
 
 function judgeUnhealthyProcess(evidence: Evidence, own: ComponentVerdict, facts: NodeFacts): ComponentVerdict {
-  const { node, component, reported, isApiCurrent, log } = evidence;
+  const { reported, isApiCurrent } = evidence;
   if (reported?.state === 'failing') return reported.cause === 'unhealthy' && own.cause === 'hangs' ? own : reported;
 
   const crash = findCrash(evidence);
   if (crash && !isBusy(facts)) return crash;
+
   if (isApiCurrent) {
     if (!reported) return starting(`the kubelet has not started its pod; ${own.detail}`);
     if (reported.state !== 'ok') return { ...reported, detail: `${reported.detail}; ${own.detail}` };
   }
 
   if (own.state === 'failing' && isBusy(facts)) return starting(own.detail);
-  // its log then has only the retries of its client
+  return withLogIfUseful(own, evidence);
+}
+
+function withLogIfUseful(own: ComponentVerdict, { node, component, log }: Evidence): ComponentVerdict {
+  // without etcd, the log of an API server has only the retries of its client
   const lacksEtcd = component === 'kube-apiserver' && node.health[component]?.failing.includes('etcd');
   if (own.cause !== 'unhealthy' || lacksEtcd) return own;
   return { ...own, detail: withLog(own.detail, log) };
@@ -236,7 +251,8 @@ const hangsOrSlow = ({ health }: NodeState): Cause => (Object.values(health).som
 
 /** The kubelet reports to the API server of its own node: while that accepts no writes, the state in the API is old. */
 function canReport(apiserver: Health | undefined): boolean {
-  return !apiserver || apiserver.ok || (apiserver.failing.length > 0 && !apiserver.failing.includes('etcd'));
+  if (!apiserver || apiserver.ok) return true;
+  return apiserver.failing.length > 0 && !apiserver.failing.includes('etcd');
 }
 
 function healthText({ failing: checks, seen }: Health): string {
@@ -248,6 +264,7 @@ function withLog(text: string, log: string | undefined, messageIn = lastMessage)
   return message ? `${text}: "${message}"` : text;
 }
 
+/** Whether a running command is installing a revision. */
 function isBusy({ lock, transaction }: NodeFacts): boolean {
   return transaction !== undefined && lock !== undefined && lock.secondsLeft > 0;
 }
@@ -260,32 +277,48 @@ function nodeTime({ contact }: NodeState, now: number): number {
 /** kube-scheduler is ready when it has filled its caches, and client-go backs off between attempts (tools/cache/reflector.go). */
 const SCHEDULER_BACK_OFF = 'if its API server was down, it retries up to a minute later';
 
+type PodEvidence = Pick<Evidence, 'component' | 'digest' | 'log' | 'own'>;
+
 /**
  * The state of a component according to its pod.
  * @param now by the node's clock, milliseconds since the epoch
  */
-function judgeMirrorPod(
-  { component, digest, log, own }: Pick<Evidence, 'component' | 'digest' | 'log' | 'own'>,
-  pod: MirrorPod,
-  now: number,
-): ComponentVerdict {
+function judgeMirrorPod(evidence: PodEvidence, pod: MirrorPod, now: number): ComponentVerdict {
+  const { digest, log } = evidence;
   if (digestIn(pod.annotations) !== digest)
     return starting('the kubelet still runs an older manifest than the one on the node', 'older-manifest');
+
   const state = mirrorState(pod, now);
   if (state === 'running') return OK;
-  const { waitingReason: reason, phase, restarts } = pod;
-  const isPlain = !restarts && state !== 'exited' && (state === 'starting' || reason === undefined);
-  const unready = state === 'waiting' ? 'started long ago, but not ready' : 'not ready yet';
-  const ended = phase === 'Failed' ? 'its pod has failed' : 'has terminated';
-  const what = state === 'exited' ? ended : reason === undefined ? unready : oneLine(reason, 60);
-  const detail = isPlain ? what : crashText(what, pod, log);
-  const isSyncing = component === 'kube-scheduler' && isPlain && pod.startedAt !== undefined;
+  if (state === 'starting') return judgeStartingPod(evidence, pod);
+  if (state === 'exited') {
+    const what = pod.phase === 'Failed' ? 'its pod has failed' : 'has terminated';
+    return failing(crashText(what, pod, log), 'crashes');
+  }
+
+  const reason = pod.waitingReason;
+  if (reason === undefined) {
+    const what = 'started long ago, but not ready';
+    return failing(pod.restarts ? crashText(what, pod, log) : what);
+  }
+
+  const detail = crashText(oneLine(reason, 60), pod, log);
+  if (reason === 'CrashLoopBackOff') return failing(detail, 'crashes');
+  return failing(detail, /Image/.test(reason) ? 'image' : 'unhealthy');
+}
+
+function judgeStartingPod({ component, log, own }: PodEvidence, pod: MirrorPod): ComponentVerdict {
+  const { waitingReason, restarts, startedAt } = pod;
+  const what = waitingReason === undefined ? 'not ready yet' : oneLine(waitingReason, 60);
+  if (!restarts) {
+    const isSyncing = component === 'kube-scheduler' && startedAt !== undefined;
+    return starting(isSyncing ? `${what}; ${SCHEDULER_BACK_OFF}` : what);
+  }
+
+  const detail = crashText(what, pod, log);
   // between two crashes, its container runs for a moment
-  if (state === 'starting' && restarts > 1 && fatalMessage(log) && own?.state !== 'ok')
-    return failing(detail, 'crashes');
-  if (state === 'starting') return starting(isSyncing ? `${detail}; ${SCHEDULER_BACK_OFF}` : detail);
-  if (reason === 'CrashLoopBackOff' || state === 'exited') return failing(detail, 'crashes');
-  return failing(detail, /Image/.test(reason ?? '') ? 'image' : 'unhealthy');
+  const isCrashing = restarts > 1 && fatalMessage(log) !== '' && own?.state !== 'ok';
+  return isCrashing ? failing(detail, 'crashes') : starting(detail);
 }
 
 /** `CrashLoopBackOff, exit 1 (7 restarts): "the fatal line"`. */
@@ -293,15 +326,17 @@ function crashText(what: string, pod: MirrorPod, log: string): string {
   const { lastTermination: last, restarts } = pod;
   const reason = last?.reason && last.reason !== 'Error' && last.reason !== 'Completed' ? oneLine(last.reason, 40) : '';
   const head = [what, last ? `exit ${last.exitCode}` : '', reason].filter(Boolean).join(', ');
+  const counted = restarts ? `${head} (${count(restarts, 'restart')})` : head;
+
   // the kubelet's message only helps if no process was started; otherwise it is "back-off 5m0s restarting …"
-  const message =
-    exitMessage(log) || exitMessage(last?.message ?? '') || (last ? '' : oneLine(pod.waitingMessage ?? ''));
-  return `${head}${restarts ? ` (${count(restarts, 'restart')})` : ''}${message ? `: "${message}"` : ''}`;
+  const ofKubelet = last ? '' : oneLine(pod.waitingMessage ?? '');
+  const message = exitMessage(log) || exitMessage(last?.message ?? '') || ofKubelet;
+  return message ? `${counted}: "${message}"` : counted;
 }
 
 /** The state of the etcd member of one node; undefined if etcd runs elsewhere. */
 function etcdVerdict(seen: NodeState, etcd: EtcdObservation): ComponentVerdict | undefined {
-  const { node, contact } = seen;
+  const { node } = seen;
   if (etcd.kind === 'silent') {
     const own = etcd.slow?.get(node);
     return own === undefined
@@ -309,17 +344,15 @@ function etcdVerdict(seen: NodeState, etcd: EtcdObservation): ComponentVerdict |
       : failing(`its member is slow or hangs: ${oneLine(own, 120)}`, 'slow');
   }
   if (etcd.kind !== 'seen') return undefined;
-  const { members, leader, slowNodes } = etcd.view;
-  const member = members.find(({ name }) => name === node);
-  if (!member) {
-    const hasData = contact.kind === 'reached' && contact.facts.etcdData.length > 0;
-    const isRemoved =
-      hasData &&
-      leader !== undefined &&
-      members.every(({ name, endpointNode }) => name !== '' && endpointNode !== node);
-    return failing('it is not a member of the etcd cluster', isRemoved ? 'etcd-removed' : 'unhealthy');
-  }
-  const { alarms, healthy, problem, learner, voter, version, lag = 0 } = member;
+
+  const member = etcd.view.members.find(({ name }) => name === node);
+  if (!member)
+    return failing(
+      'it is not a member of the etcd cluster',
+      wasRemoved(seen, etcd.view) ? 'etcd-removed' : 'unhealthy',
+    );
+
+  const { alarms, healthy, problem, version } = member;
   if (alarms.length)
     return failing(
       `alarm ${listed(alarms.map((alarm) => oneLine(alarm, 40)))}`,
@@ -327,13 +360,28 @@ function etcdVerdict(seen: NodeState, etcd: EtcdObservation): ComponentVerdict |
     );
   if (etcd.isThroughApi && version === undefined)
     return unknown(`its member does not respond: ${oneLine(problem ?? '', 120)}`);
-  if (!healthy) {
-    const silent = slowNodes.includes(node) ? hangsOrSlow(seen) : 'unhealthy';
-    return failing(
-      `its member is unhealthy${problem ? `: ${oneLine(problem, 120)}` : ''}`,
-      version === undefined ? silent : 'member-isolated',
-    );
-  }
+  return healthy ? judgeHealthyMember(member) : judgeUnhealthyMember(member, seen, etcd.view);
+}
+
+/** A node with data was removed if a cluster with a leader has no member that could be its own. */
+function wasRemoved({ node, contact }: NodeState, { members, leader }: EtcdView): boolean {
+  const hasData = contact.kind === 'reached' && contact.facts.etcdData.length > 0;
+  const mayBeListed = members.some(({ name, endpointNode }) => name === '' || endpointNode === node);
+  return hasData && leader !== undefined && !mayBeListed;
+}
+
+function judgeHealthyMember({ learner, voter, lag = 0 }: EtcdMemberView): ComponentVerdict {
   if (learner || !voter) return starting('its member is still a learner');
   return lag > MAX_LAG_ENTRIES ? starting(`its member is ${lag} entries behind`) : OK;
+}
+
+function judgeUnhealthyMember(
+  { problem, version }: EtcdMemberView,
+  seen: NodeState,
+  { slowNodes }: EtcdView,
+): ComponentVerdict {
+  const detail = problem ? `its member is unhealthy: ${oneLine(problem, 120)}` : 'its member is unhealthy';
+  const hasResponded = version !== undefined;
+  if (hasResponded) return failing(detail, 'member-isolated');
+  return failing(detail, slowNodes.includes(seen.node) ? hangsOrSlow(seen) : 'unhealthy');
 }

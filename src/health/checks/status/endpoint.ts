@@ -10,7 +10,8 @@ import type { ClusterObservation } from './observe.ts';
 
 /** A kubelet keeps its connections, so a name that is missing in a new certificate only causes errors after a restart. */
 export function clientFindings({ cutOff, lost, current }: EndpointReport): readonly Finding[] {
-  const losing = [...groupByKey(cutOff.map((each) => [each.endpoint, each]))].map(([endpoint, all]) => {
+  const byEndpoint = groupByKey(cutOff.map((each) => [each.endpoint, each]));
+  const found = [...byEndpoint].map(([endpoint, all]) => {
     const controlPlane = [...new Set(all.flatMap((each) => each.controlPlane))];
     return finding('error', 'endpoint-name-missing', {
       endpoint: oneLine(endpoint),
@@ -18,10 +19,9 @@ export function clientFindings({ cutOff, lost, current }: EndpointReport): reado
       controlPlane,
     });
   });
-  return [
-    ...losing,
-    ...(lost.length ? [finding('error', 'workers-disconnected', { workers: lost, endpoint: current })] : []),
-  ];
+
+  if (lost.length) found.push(finding('error', 'workers-disconnected', { workers: lost, endpoint: current }));
+  return found;
 }
 
 const isCutOff = ({ failed, tries }: EndpointProbe): boolean => failed.length === tries;
@@ -43,11 +43,8 @@ export function directServer(observed: ClusterObservation): string | undefined {
 /** The static pod that gives the virtual IP to one node; undefined if there is none. */
 export function holderOf(cluster: Cluster): 'kube-vip' | 'keepalived' | undefined {
   if (cluster.loadBalancer.bgp) return undefined;
-  return hasKubeVip(cluster)
-    ? 'kube-vip'
-    : cluster.loadBalancer.type === 'haproxy-keepalived'
-      ? 'keepalived'
-      : undefined;
+  if (hasKubeVip(cluster)) return 'kube-vip';
+  return cluster.loadBalancer.type === 'haproxy-keepalived' ? 'keepalived' : undefined;
 }
 
 /**
@@ -55,51 +52,58 @@ export function holderOf(cluster: Cluster): 'kube-vip' | 'keepalived' | undefine
  * problem: it may only have SSH access.
  */
 export function endpointFindings(observed: ClusterObservation): readonly Finding[] {
-  const { looks = [], nodes } = observed;
+  const { looks = [] } = observed;
   const ready = readyNodes(observed);
   if (!ready.length || !looks.length) return [];
-  const failureOf = (failed: EndpointProbe['failed']) => {
-    // a single response shows that the network works
-    const why = failed.find(({ hasResponded }) => hasResponded) ?? failed[0];
-    return {
-      endpoint: oneLine(observed.endpoint ?? ''),
-      why: oneLine(why?.seen ?? ''),
-      lacksName: why?.problem === 'wrong-name',
-      hasResponded: why?.hasResponded === true,
-      hasVirtualIp: Boolean(observed.cluster && holderOf(observed.cluster)),
-    };
-  };
 
   const { holders, findings } = virtualIp(observed);
-  if (isEndpointDown(looks))
-    return [
-      ...findings,
-      finding('error', 'endpoint-down', {
-        ...failureOf(looks.flatMap(({ failed }) => failed)),
-        ready,
-        holder: holders[0],
-      }),
-    ];
+  if (!isEndpointDown(looks)) return [...findings, ...unreliableFindings(observed), ...cutOffFindings(observed)];
 
-  const through = looks.filter((look) => !isCutOff(look));
-  // if all API servers are ready and some connections work, timeouts only mean that they are slow
-  const isSound = nodes.every(({ isWorker, health }) => isWorker || health['kube-apiserver']?.ok);
-  const failing = through.flatMap(({ failed }) => failed).filter(({ problem }) => !isSound || problem !== 'timeout');
-  const tries = through.reduce((sum, look) => sum + look.tries, 0);
-  const away = looks.filter((look) => isCutOff(look) && look.from !== undefined);
-  const byResponse = groupByKey(away.map((look) => [failureOf(look.failed).hasResponded, look]));
+  const failed = looks.flatMap((look) => look.failed);
   return [
     ...findings,
-    ...(failing.length
-      ? [finding('error', 'endpoint-unreliable', { ...failureOf(failing), failed: failing.length, tries })]
-      : []),
-    ...[...byResponse.values()].map((same) =>
-      finding('warning', 'endpoint-partly', {
-        ...failureOf(same.flatMap(({ failed }) => failed)),
-        nodes: same.flatMap(({ from }) => from ?? []),
-      }),
-    ),
+    finding('error', 'endpoint-down', { ...failureOf(failed, observed), ready, holder: holders[0] }),
   ];
+}
+
+/** Some connections fail from machines that can connect. */
+function unreliableFindings(observed: ClusterObservation): readonly Finding[] {
+  const { looks = [], nodes } = observed;
+  const connected = looks.filter((look) => !isCutOff(look));
+  // if all API servers are ready and some connections work, timeouts only mean that they are slow
+  const areAllReady = nodes.every(({ isWorker, health }) => isWorker || health['kube-apiserver']?.ok);
+  const failed = connected
+    .flatMap((look) => look.failed)
+    .filter(({ problem }) => !areAllReady || problem !== 'timeout');
+  if (!failed.length) return [];
+
+  const tries = connected.reduce((sum, look) => sum + look.tries, 0);
+  return [finding('error', 'endpoint-unreliable', { ...failureOf(failed, observed), failed: failed.length, tries })];
+}
+
+/** All connections fail from some nodes. */
+function cutOffFindings(observed: ClusterObservation): readonly Finding[] {
+  const { looks = [] } = observed;
+  const cutOff = looks.filter((look) => isCutOff(look) && look.from !== undefined);
+  const byResponse = groupByKey(cutOff.map((look) => [failureOf(look.failed, observed).hasResponded, look]));
+
+  return [...byResponse.values()].map((same) => {
+    const failed = same.flatMap((look) => look.failed);
+    const nodes = same.flatMap(({ from }) => from ?? []);
+    return finding('warning', 'endpoint-partly', { ...failureOf(failed, observed), nodes });
+  });
+}
+
+function failureOf(failed: EndpointProbe['failed'], observed: ClusterObservation) {
+  // a single response shows that the network works
+  const why = failed.find(({ hasResponded }) => hasResponded) ?? failed[0];
+  return {
+    endpoint: oneLine(observed.endpoint ?? ''),
+    why: oneLine(why?.seen ?? ''),
+    lacksName: why?.problem === 'wrong-name',
+    hasResponded: why?.hasResponded === true,
+    hasVirtualIp: Boolean(observed.cluster && holderOf(observed.cluster)),
+  };
 }
 
 /** The nodes that have the virtual IP, and whether there are too few or too many. */
@@ -113,9 +117,9 @@ function virtualIp({ cluster, nodes, members, looks, balancerError = '' }: Clust
     .filter(({ machine }) => addressesOf(machine).some((each) => sameAddress(each.address, address)))
     .map(({ node }) => node);
   const isMissing = !holders.length && known.length === members.length && isEndpointDown(looks);
-  const findings = [
-    ...(isMissing ? [finding('error', 'no-virtual-ip', { address, holder, why: balancerError })] : []),
-    ...(holders.length > 1 ? [finding('warning', 'virtual-ip-twice', { address, holder, nodes: holders })] : []),
-  ];
+
+  const findings: Finding[] = [];
+  if (isMissing) findings.push(finding('error', 'no-virtual-ip', { address, holder, why: balancerError }));
+  if (holders.length > 1) findings.push(finding('warning', 'virtual-ip-twice', { address, holder, nodes: holders }));
   return { holders, findings };
 }

@@ -57,7 +57,7 @@ export function etcdFindings(etcd: EtcdStatus, observed: ClusterObservation): re
     .map(({ name, id }) => finding('warning', 'member-unknown', { name, id }, OF_ETCD));
 
   const quorum = quorumFinding(etcd, observed);
-  const orphaned = (observed.etcd.kind === 'seen' && observed.etcd.view.orphanedAlarms) || [];
+  const orphaned = observed.etcd.kind === 'seen' ? (observed.etcd.view.orphanedAlarms ?? []) : [];
   return [
     ...(quorum ? [{ ...quorum, ...OF_ETCD }] : sizeFindings(etcd, observed)),
     ...orphaned.map(({ alarm }) => finding('error', 'alarm-orphaned', { alarm: oneLine(alarm, 40) }, OF_ETCD)),
@@ -72,31 +72,40 @@ function quorumFinding(etcd: EtcdStatus, observed: ClusterObservation): Finding 
     return observed.nodes.some(isReached) && voters > 1 ? finding('error', 'etcd-silent', evidence) : undefined;
   }
 
-  if (voters > 1 && healthyVoters + unknownVoters < needed) {
-    // these members have a quorum: recovering the missing ones would create a second cluster
-    const serving = members.filter(({ healthy, learner }) => healthy && !learner).map(({ name }) => name);
-    if (!serving.length) return finding('error', 'no-quorum', { healthy: healthyVoters, voters, needed });
-    const slow = observed.etcd.kind === 'seen' ? observed.etcd.view.slowNodes : [];
-    const isSlow = members.every(({ name, healthy }) => healthy || slow.includes(name));
-    return finding('error', 'members-moved', { serving, voters, isSlow });
-  }
+  const hasTooFewVoters = voters > 1 && healthyVoters + unknownVoters < needed;
+  if (hasTooFewVoters) return missingVotersFinding(etcd, observed.etcd);
 
   // with pods as the only source, the leader is unknown
-  if (members.length && etcd.leader === undefined && healthyVoters >= needed)
-    return finding('error', 'no-leader', undefined);
+  const lacksLeader = members.length > 0 && etcd.leader === undefined && healthyVoters >= needed;
+  if (lacksLeader) return finding('error', 'no-leader', undefined);
   return disagreements.length ? finding('warning', 'members-disagree', { disagreements }) : undefined;
+}
+
+function missingVotersFinding({ members, healthyVoters, voters, needed }: EtcdStatus, etcd: EtcdObservation): Finding {
+  const serving = members.filter(({ healthy, learner }) => healthy && !learner).map(({ name }) => name);
+  if (!serving.length) return finding('error', 'no-quorum', { healthy: healthyVoters, voters, needed });
+
+  // a member that serves has a quorum: recovering the missing ones would create a second cluster
+  const slow = etcd.kind === 'seen' ? etcd.view.slowNodes : [];
+  const isSlow = members.every(({ name, healthy }) => healthy || slow.includes(name));
+  return finding('error', 'members-moved', { serving, voters, isSlow });
 }
 
 /** The part of the quota at which there is a warning. */
 const NEAR_QUOTA = 0.8;
+
+/** The database file never shrinks automatically, and is read completely at startup. OpenShift uses the same limits. */
+const FRAGMENTED_MIN_BYTES = 100 * 1024 ** 2;
+const FRAGMENTED_FREE_PART = 0.45;
 
 function sizeFindings({ members }: EtcdStatus, { cluster, etcd }: ClusterObservation): readonly Finding[] {
   // an observation through the API has no flags, so only a reported quota is known
   const defaultQuota = isThroughApi(etcd) ? 0 : DEFAULT_QUOTA;
   const databases = members.map(({ name, endpointNode, alarms, dbSize = 0, dbSizeInUse = dbSize, dbSizeQuota }) => {
     const node = cluster?.controlPlaneNodes.find((each) => each.name === endpointNode);
+    const configured = Number(node && argValue(node.etcd.extraArgs, 'quota-backend-bytes'));
     // etcd reports its quota from 3.6 on; a negative one disables it
-    const quota = dbSizeQuota || Number(node && argValue(node.etcd.extraArgs, 'quota-backend-bytes')) || defaultQuota;
+    const quota = dbSizeQuota || configured || defaultQuota;
     return {
       name,
       node: endpointNode ?? name,
@@ -112,9 +121,8 @@ function sizeFindings({ members }: EtcdStatus, { cluster, etcd }: ClusterObserva
   if (near.length)
     return near.map(({ node, ...database }) => finding('warning', 'quota-near', database, { node, ...OF_ETCD }));
 
-  // the database file never shrinks automatically, and is read completely at startup; OpenShift uses the same limits
-  const loose = databases.filter(
-    ({ bytes, bytesInUse }) => bytes > 100 * 1024 ** 2 && bytes - bytesInUse > 0.45 * bytes,
+  const fragmented = databases.filter(
+    ({ bytes, bytesInUse }) => bytes > FRAGMENTED_MIN_BYTES && bytes - bytesInUse > FRAGMENTED_FREE_PART * bytes,
   );
-  return loose.length ? [finding('warning', 'fragmented', { members: loose }, OF_ETCD)] : [];
+  return fragmented.length ? [finding('warning', 'fragmented', { members: fragmented }, OF_ETCD)] : [];
 }

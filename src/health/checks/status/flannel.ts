@@ -45,12 +45,19 @@ export function flannelFindings(
 
   const since = flannel?.get(node.toLowerCase());
   if (since === undefined || contact.facts.clock - since < SETUP_MS) return [];
-  const [missing] = machine.get('no-flannel-file')?.[0] ?? (backendOf(object) ? [] : ['the annotation of its Node']);
+  const missing = missingSetup(machine, object);
   if (missing !== undefined) return [finding('error', 'flannel-incomplete', { missing: oneLine(missing) })];
 
   const isSettled = (peer: Node) => contact.facts.clock - (flannel?.get(nameOf(peer)) ?? Number.NaN) > SETUP_MS;
   const peers = (podNetwork?.objects ?? []).filter((peer) => nameOf(peer) !== nameOf(object) && isSettled(peer));
   return machine.has('route') && backendOf(object) === 'vxlan' ? routeFindings(machine, object, peers) : [];
+}
+
+/** The file or annotation that flannel should have created. */
+function missingSetup(machine: Records, object: Node): string | undefined {
+  const missingFiles = machine.get('no-flannel-file')?.[0];
+  if (missingFiles) return missingFiles[0];
+  return backendOf(object) ? undefined : 'the annotation of its Node';
 }
 
 const backendOf = ({ metadata }: Node) => metadata?.annotations?.['flannel.alpha.coreos.com/backend-type'];
@@ -60,16 +67,22 @@ function routeFindings(machine: Records, object: Node, peers: readonly Node[]): 
   const routes = new Set(machine.get('route')?.map(([range]) => range));
   const stateOf = (device: string) => {
     const [, isUp] = machine.get('device')?.find(([name]) => name === device) ?? [];
-    return isUp === undefined ? 'missing' : isUp === '1' ? 'up' : 'down';
+    if (isUp === undefined) return 'missing';
+    return isUp === '1' ? 'up' : 'down';
   };
 
   const unrouted = (nodes: readonly Node[]) =>
-    nodes.flatMap(({ spec }) => spec?.podCIDRs ?? []).flatMap((range) => (routes.has(range) ? [] : oneLine(range)));
+    nodes
+      .flatMap(({ spec }) => spec?.podCIDRs ?? [])
+      .filter((range) => !routes.has(range))
+      .map((range) => oneLine(range));
+
+  const found: Finding[] = [];
   const ranges = unrouted(peers.filter(backendOf));
   const device = ranges[0]?.includes(':') ? 'flannel-v6.1' : 'flannel.1';
-  const [range] = unrouted([object]);
-  return [
-    ...(ranges.length ? [finding('error', 'routes-missing', { device, state: stateOf(device), ranges })] : []),
-    ...(range ? [finding('error', 'bridge-broken', { state: stateOf('cni0'), range })] : []),
-  ];
+  if (ranges.length) found.push(finding('error', 'routes-missing', { device, state: stateOf(device), ranges }));
+
+  const [ownRange] = unrouted([object]);
+  if (ownRange) found.push(finding('error', 'bridge-broken', { state: stateOf('cni0'), range: ownRange }));
+  return found;
 }

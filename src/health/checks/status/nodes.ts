@@ -1,7 +1,7 @@
 import { basename } from 'node:path/posix';
 import { releaseOf, skewOf } from '../../../kubernetes/versions/version.ts';
 import { begunRestore } from '../../../machines/node-facts.ts';
-import type { NodeFiles } from '../../../node-files/node-files.ts';
+import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
 import { ETCD_PART, ETCD_PKI, KUBERNETES, MANIFESTS, PKI, POD_COMPONENTS } from '../../../render/layout.ts';
 import { below } from '../../../util/json.ts';
 import { groupByKey, listed, oneLine } from '../../../util/text.ts';
@@ -51,29 +51,36 @@ function ownFindings(
     return [finding('error', 'unreachable', { why: oneLine(why), hint, timedOut }), ...processes];
   }
   if (!isReached(seen))
-    return [...processes, ...(revision.wanted === false ? [finding('warning', 'pods-differ', undefined)] : [])];
+    return revision.wanted === false ? [...processes, finding('warning', 'pods-differ', undefined)] : processes;
 
   const isNew = revision.current === undefined && revision.unfinished === undefined;
   const lostData = dataFindings(status, seen, observed);
-  const { etcdData, manifests } = seen.contact.facts;
-  // a node of kubeadm has no revision either
-  const [path] = isNew && !seen.isWorker && !manifests.length ? etcdData : [];
-  return [
-    ...lostData,
-    ...(path === undefined ? [] : [finding('warning', 'etcd-data-left', { path: oneLine(path) })]),
+  const found = [...lostData];
+  if (isNew) {
+    found.push(...leftDataFindings(seen));
     // its missing components are not reported separately
-    ...(isNew ? (lostData.length ? [] : [neverApplied(status)]) : [...processes, ...objectFindings(seen, wanted)]),
+    if (!lostData.length) found.push(neverApplied(status));
+  } else {
+    found.push(...processes, ...objectFindings(seen, wanted));
+  }
+
+  // a node holds this manifest back at boot if its data is missing
+  const drift = lostData.length ? status.drift.filter(({ path }) => path !== ETCD_MANIFEST) : status.drift;
+  return [
+    ...found,
     ...revisionFindings(status, seen, wanted),
-    // a node holds this manifest back at boot if its data is missing
-    ...fileFindings(
-      { ...status, drift: status.drift.filter(({ path }) => !lostData.length || path !== ETCD_MANIFEST) },
-      seen,
-      wanted,
-    ),
+    ...fileFindings({ ...status, drift }, seen, wanted),
     ...machineFindings(status, seen, observed, wanted),
     ...backupFindings(status, seen),
     ...restoreFindings(status, seen),
   ];
+}
+
+/** etcd data on a node without a revision. A node of kubeadm has no revision either, but it has manifests. */
+function leftDataFindings({ isWorker, contact }: ReachedNode): readonly Finding[] {
+  const [path] = contact.facts.etcdData;
+  if (path === undefined || isWorker || contact.facts.manifests.length) return [];
+  return [finding('warning', 'etcd-data-left', { path: oneLine(path) })];
 }
 
 function neverApplied({ components, revision: { reverted } }: NodeStatus): Finding {
@@ -101,14 +108,8 @@ function dataFindings(
   const isHeldBack = etcd.state === 'absent' && hasRevision && reached.length === members.length;
   if (!others.length && !isHeldBack) return [];
 
-  return [
-    finding(
-      'error',
-      'etcd-data-missing',
-      { others, hasRevision, needsRecovery },
-      hasRevision ? { component: 'etcd' } : {},
-    ),
-  ];
+  const subject = hasRevision ? { component: 'etcd' } : {};
+  return [finding('error', 'etcd-data-missing', { others, hasRevision, needsRecovery }, subject)];
 }
 
 function revisionFindings(
@@ -117,10 +118,8 @@ function revisionFindings(
   desired: NodeFiles | undefined,
 ): readonly Finding[] {
   const { unfinished, reverted, wanted } = revision;
-  if (unfinished)
-    return unfinished.live
-      ? []
-      : [finding('warning', 'unfinished', { revision: unfinished.to, state: unfinished.state })];
+  if (unfinished?.live) return [];
+  if (unfinished) return [finding('warning', 'unfinished', { revision: unfinished.to, state: unfinished.state })];
   if (wanted !== false || revision.current === undefined) return [];
 
   // only `apply` deletes the record of a rollback, and users who deliver the files themselves never run that
@@ -135,16 +134,18 @@ function fileFindings(
   seen: NodeState,
   wanted: NodeFiles | undefined,
 ): readonly Finding[] {
-  const readers = [...new Set(seen.drift.flatMap((each) => readersOf(each, wanted)))];
-  const hasDrift = drift.length > 0 && !revision.unfinished;
-  return [
-    ...(hasDrift ? [finding('warning', 'drift', { revision: revision.current, files: drift, readers })] : []),
-    ...strays.map((path) => {
-      const copyOf =
-        role === 'control-plane' ? POD_COMPONENTS.find((name) => basename(path).startsWith(name)) : undefined;
-      return finding(copyOf ? 'error' : 'warning', 'stray', { path, copyOf });
-    }),
-  ];
+  const found: Finding[] = [];
+  if (drift.length && !revision.unfinished) {
+    const readers = [...new Set(seen.drift.flatMap((each) => readersOf(each, wanted)))];
+    found.push(finding('warning', 'drift', { revision: revision.current, files: drift, readers }));
+  }
+
+  for (const path of strays) {
+    const copyOf =
+      role === 'control-plane' ? POD_COMPONENTS.find((name) => basename(path).startsWith(name)) : undefined;
+    found.push(finding(copyOf ? 'error' : 'warning', 'stray', { path, copyOf }));
+  }
+  return found;
 }
 
 /** What can fail because of a changed file. */
@@ -153,16 +154,28 @@ function readersOf({ path, what }: Drift, wanted: NodeFiles | undefined): readon
   // only etcd can run as a different user than root
   if (what === 'owner' || what === 'mode') return !effect || path.includes('/etcd/') ? ['etcd'] : [];
 
-  const own = (...pods: readonly string[]) => OWN_PODS.filter((pod) => pods.includes(pod));
-  if (path.startsWith(`${MANIFESTS}/`)) return own(basename(path, '.yaml'));
-  if (effect?.kind === 'pods') return [...own(...effect.pods), ...(effect.kubelet ? (['kubelet'] as const) : [])];
+  if (path.startsWith(`${MANIFESTS}/`)) return ownPodsAmong([basename(path, '.yaml')]);
+  return restartedBy(effect) ?? reloadersOf(path);
+}
+
+const ownPodsAmong = (pods: readonly string[]): readonly Part[] => OWN_PODS.filter((pod) => pods.includes(pod));
+
+/** Undefined if a change of the file restarts nothing. */
+function restartedBy(effect: NodeFile['effect'] | undefined): readonly Part[] | undefined {
+  if (effect?.kind === 'pods') {
+    const pods = ownPodsAmong(effect.pods);
+    return effect.kubelet ? [...pods, 'kubelet'] : pods;
+  }
   if (effect?.kind === 'runtime') return ['runtime'];
   if (effect?.kind === 'kubelet' || effect?.kind === 'kubelet-unit') return ['kubelet'];
+  return undefined;
+}
+
+/** Processes reload their certificates and kubeconfigs. */
+function reloadersOf(path: string): readonly Part[] {
   if (path.startsWith(`${ETCD_PKI}/`) || path.startsWith(`${ETCD_PART}/`)) return ['etcd'];
-  // processes reload these files
-  return path.startsWith(`${PKI}/`) || (path.startsWith(`${KUBERNETES}/`) && path.endsWith('.conf'))
-    ? [...OWN_PODS, 'node']
-    : [];
+  const isKubeconfig = path.startsWith(`${KUBERNETES}/`) && path.endsWith('.conf');
+  return path.startsWith(`${PKI}/`) || isKubeconfig ? [...OWN_PODS, 'node'] : [];
 }
 
 export const registersNode = (files: NodeFiles): boolean => below(kubeletConfigIn(files), 'registerNode') !== false;
@@ -171,10 +184,11 @@ export const registersNode = (files: NodeFiles): boolean => below(kubeletConfigI
 function objectFindings(seen: ReachedNode, wanted: NodeFiles | undefined): readonly Finding[] {
   const { object, contact, heartbeat, logs } = seen;
   if (!object || contact.facts.transaction) return [];
-  if (object === 'missing')
-    return wanted && !registersNode(wanted)
-      ? []
-      : [finding('error', 'node-missing', { proxiedHost: proxiedApiHost(seen, wanted) })];
+  if (object === 'missing') {
+    if (wanted && !registersNode(wanted)) return [];
+    return [finding('error', 'node-missing', { proxiedHost: proxiedApiHost(seen, wanted) })];
+  }
+
   return [
     ...httpProxyFindings(seen, wanted),
     ...reportFindings({ object, heartbeat, error: lastError(logs.get('kubelet') ?? '') }),
@@ -182,12 +196,14 @@ function objectFindings(seen: ReachedNode, wanted: NodeFiles | undefined): reado
 }
 
 function restoreFindings({ lock }: NodeStatus, { contact }: ReachedNode): readonly Finding[] {
-  const restore = begunRestore(contact.facts);
   if (lock?.live) return [];
+
+  const restore = begunRestore(contact.facts);
+  if (restore)
+    return [finding('error', 'restore-interrupted', { time: restore.time, isAwaited: restore.state === 'awaited' })];
+
   const { time = '', copy } = contact.facts.restore ?? {};
-  if (!restore)
-    return copy === undefined ? [] : [finding('warning', 'restore-cancelled', { time, copy: oneLine(copy) })];
-  return [finding('error', 'restore-interrupted', { time: restore.time, isAwaited: restore.state === 'awaited' })];
+  return copy === undefined ? [] : [finding('warning', 'restore-cancelled', { time, copy: oneLine(copy) })];
 }
 
 function versionFindings({ kubeletVersion: kubelet = '' }: NodeStatus, cluster: string): readonly Finding[] {

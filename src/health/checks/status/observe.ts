@@ -130,11 +130,8 @@ export async function observeDamage(
   const members = etcd.kind === 'seen' ? etcd.view.members : [];
   const reports = await Promise.all(access.controlPlane.map((node) => reportOf(node, members).catch(() => [])));
   const empty = nodes.filter((each) => isReached(each) && !each.contact.facts.etcdData.length).map(({ node }) => node);
-  return findDamage(
-    access,
-    names.filter((name) => !empty.includes(name)),
-    new Map(reports.flat()),
-  );
+  const holders = names.filter((name) => !empty.includes(name));
+  return findDamage(access, holders, new Map(reports.flat()));
 }
 
 /**
@@ -159,7 +156,9 @@ export async function observeQuorumData(
   const facts = new Map(await Promise.all(controlPlane.map(async (node) => [node.name, await factsOf(node)] as const)));
   const move = await observeMove(controlPlane, (name) => facts.get(name), members, names.length).catch(() => undefined);
 
-  const usable = names.filter((name) => facts.get(name)?.etcdData.length !== 0 && !data?.damaged.has(name));
+  // a node that cannot be read may have its data
+  const hasLostData = (name: string) => facts.get(name)?.etcdData.length === 0 || data?.damaged.has(name);
+  const usable = names.filter((name) => !hasLostData(name));
   const { counted, isEnough } = dataForQuorum(await readMembership(controlPlane, names, members), usable);
   const isServed = members.some(({ voter, healthy }) => voter && healthy);
   return { needsRecovery: !isEnough && !isServed, moved: move ? moveFindings(move, usable, counted) : [] };

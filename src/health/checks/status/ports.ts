@@ -44,24 +44,26 @@ function targetsOf(cluster: Cluster, { nodes, etcd }: ClusterObservation) {
 
     const { apiServer, etcdClient, etcdPeer, kubelet } = portsOf(cluster, node);
     const hasMember = members.some(({ endpointNode, version }) => endpointNode === node.name && version !== undefined);
+    const isApiReady = seen.health['kube-apiserver']?.ok === true;
     const all = [
-      ['etcd-peer', etcdPeer, hasMember],
-      ['etcd-client', etcdClient, false],
-      ['kube-apiserver', apiServer, seen.health['kube-apiserver']?.ok === true],
-      ['kubelet', [kubelet], false],
+      { user: 'etcd-peer', process: 'etcd', places: etcdPeer, responds: hasMember },
+      { user: 'etcd-client', process: 'etcd', places: etcdClient, responds: false },
+      { user: 'kube-apiserver', process: 'kube-apiserver', places: apiServer, responds: isApiReady },
+      { user: 'kubelet', process: 'kubelet', places: [kubelet], responds: false },
     ] as const;
 
     // the queue of a process that hangs fills up
     return all
-      .filter(([user]) => !seen.containers.frozen.has(user.replace(/^etcd-.*/, 'etcd')))
-      .flatMap(([user, places, responds]) => places.map((place) => ({ to: node.name, user, place, responds })));
+      .filter(({ process }) => !seen.containers.frozen.has(process))
+      .flatMap(({ user, places, responds }) => places.map((place) => ({ to: node.name, user, place, responds })));
   });
 }
 
 /** Blames the node that takes part in most of the connections, then the next one for the rest. */
 function byCulprit(blocked: readonly Blocked[]): readonly Finding[] {
   const ofNode = groupByKey(blocked.flatMap((each) => [[each.to, each] as const, [each.from, each] as const]));
-  const [node, own = []] = [...ofNode].toSorted(([, a], [, b]) => b.length - a.length)[0] ?? [];
+  const mostFirst = [...ofNode].toSorted(([, a], [, b]) => b.length - a.length);
+  const [node, own = []] = mostFirst[0] ?? [];
   const [first] = own;
   if (!first) return [];
 

@@ -7,7 +7,7 @@ import { BALANCER_PODS } from '../../pods/containers.ts';
 import { nameOnNode } from '../../pods/manifest.ts';
 import { endsWithoutError, fatalMessage, lastMessage } from '../../pods/problems.ts';
 import { judgePod } from '../../pods/verdict.ts';
-import { isReached, type NodeState } from '../../state/node-state.ts';
+import { isReached, type NodeState, type ReachedNode } from '../../state/node-state.ts';
 import type { ClusterObservation } from './observe.ts';
 import type { ComponentStatus, NodeStatus } from './status.ts';
 
@@ -32,10 +32,12 @@ export function processFindings(status: NodeStatus, seen: NodeState, observed: C
 function componentFinding(
   { component, state, cause, detail }: ComponentStatus,
   seen: NodeState,
-  { etcd, members: nodes, data = NO_DAMAGE, needsRecovery }: ClusterObservation,
+  observed: ClusterObservation,
 ): Finding | undefined {
+  const { etcd } = observed;
   const on = { component };
   const members = etcd.kind === 'seen' ? etcd.view.members : [];
+
   switch (cause) {
     case 'none':
       return undefined;
@@ -46,10 +48,7 @@ function componentFinding(
     case 'etcd-removed':
       return finding('error', cause, undefined, on);
     case 'etcd-damaged': {
-      const fromMembers = data.damaged.size > 1 ? 'members-for-several' : 'members';
-      // slow members still have their data, and may have a quorum
-      const isOnlySlow = !needsRecovery && !data.disputed.length && hasSlowMember(etcd);
-      const source = isOnlySlow || canRebuild(data, members, nodes.length) ? fromMembers : 'best-copy';
+      const source = sourceForRebuild(observed);
       const isEmpty = isReached(seen) && !seen.contact.facts.etcdData.length;
       return finding('error', cause, { detail, source, isEmpty }, on);
     }
@@ -58,14 +57,20 @@ function componentFinding(
       return finding('error', cause, { detail }, on);
     case 'quota-exceeded':
       return finding('error', cause, { quota: members.find(({ name }) => name === seen.node)?.dbSizeQuota }, on);
-    default:
-      return finding(
-        state === 'starting' || state === 'unknown' ? 'warning' : 'error',
-        cause,
-        { detail: detail || state },
-        on,
-      );
+    default: {
+      const severity = state === 'starting' || state === 'unknown' ? 'warning' : 'error';
+      return finding(severity, cause, { detail: detail || state }, on);
+    }
   }
+}
+
+/** A damaged member gets its data from the others if they may have a quorum. Otherwise, the best copy must be restored. */
+function sourceForRebuild({ etcd, members: nodes, data = NO_DAMAGE, needsRecovery }: ClusterObservation) {
+  const members = etcd.kind === 'seen' ? etcd.view.members : [];
+  // slow members still have their data, and may have a quorum
+  const isOnlySlow = !needsRecovery && !data.disputed.length && hasSlowMember(etcd);
+  if (!isOnlySlow && !canRebuild(data, members, nodes.length)) return 'best-copy';
+  return data.damaged.size > 1 ? 'members-for-several' : 'members';
 }
 
 function hasSlowMember(etcd: ClusterObservation['etcd']): boolean {
@@ -88,15 +93,13 @@ function crashFinding(
   const [, port] = /:(\d+): bind: address already in use/.exec(fatalMessage(log)) ?? [];
   const [, process = '', id = ''] = machine.get('listener')?.find(([each]) => each === port) ?? [];
   // without `ss`, there are no listeners at all
-  if (port && (process || !machine.has('listener')))
-    return finding(
-      'error',
-      'port-in-use',
-      { port: Number(port), process: oneLine(process, 40), id: oneLine(id, 10) },
-      on,
-    );
+  if (port && (process || !machine.has('listener'))) {
+    const evidence = { port: Number(port), process: oneLine(process, 40), id: oneLine(id, 10) };
+    return finding('error', 'port-in-use', evidence, on);
+  }
 
-  const ending = [...(pods ?? [])].find(([name]) => name === component)?.[1].lastTermination?.reason;
+  const [, pod] = [...(pods ?? [])].find(([name]) => name === component) ?? [];
+  const ending = pod?.lastTermination?.reason;
   if (ending === 'OOMKilled' || startErrors.get(component)?.startsWith('OOMKilled'))
     return finding('error', 'out-of-memory', { detail }, on);
 
@@ -108,45 +111,41 @@ function crashFinding(
 function balancerFindings(seen: NodeState): readonly Finding[] {
   if (!isReached(seen)) return [];
 
+  const installed = BALANCER_PODS.filter((pod) => seen.contact.facts.manifests.includes(`${pod}.yaml`));
+  return installed.flatMap((pod) => balancerFinding(pod, seen) ?? []);
+}
+
+function balancerFinding(pod: string, seen: ReachedNode): Finding | undefined {
   const { node, runtime, logs, startErrors, containers, contact } = seen;
-  return BALANCER_PODS.filter((pod) => contact.facts.manifests.includes(`${pod}.yaml`)).flatMap((pod) => {
-    const on = { component: pod };
-    const manifest = seen.manifests.find(({ path }) => path === `${MANIFESTS}/${pod}.yaml`);
-    const wanted = { name: nameOnNode(pod, node), digest: manifest?.digest, containers: manifest?.containers ?? [] };
-    const { state, restarts } = judgePod(wanted, { runtime, now: contact.facts.clock });
-    const lacksProcess = !runtime && containers.running.size > 0 && !containers.running.has(pod);
-    if (state === 'running' || (state === 'unknown' && !lacksProcess)) return [];
-    const error = startErrors.get(pod);
+  const manifest = seen.manifests.find(({ path }) => path === `${MANIFESTS}/${pod}.yaml`);
+  const wanted = { name: nameOnNode(pod, node), digest: manifest?.digest, containers: manifest?.containers ?? [] };
+  const { state, restarts } = judgePod(wanted, { runtime, now: contact.facts.clock });
+  const lacksProcess = !runtime && containers.running.size > 0 && !containers.running.has(pod);
+  if (state === 'running' || (state === 'unknown' && !lacksProcess)) return undefined;
+
+  if (state === 'exited' || lacksProcess) {
+    const exited = restarts ? `has exited (restarts: ${restarts})` : 'has exited';
     const message = lastMessage(logs.get(pod) ?? '');
-    if (state === 'exited' || lacksProcess)
-      return [
-        crashFinding(
-          pod,
-          `has exited${restarts ? ` (restarts: ${restarts})` : ''}${message && `: "${message}"`}`,
-          seen,
-        ),
-      ];
-    if (error !== undefined)
-      return [finding('error', /^\w*Image/.test(error) ? 'image' : 'not-started', { detail: error }, on)];
-    return [finding('warning', 'starting', { detail: 'the kubelet has not started its pod' }, on)];
-  });
+    return crashFinding(pod, message ? `${exited}: "${message}"` : exited, seen);
+  }
+
+  const on = { component: pod };
+  const error = startErrors.get(pod);
+  if (error === undefined) return finding('warning', 'starting', { detail: 'the kubelet has not started its pod' }, on);
+  return finding('error', /^\w*Image/.test(error) ? 'image' : 'not-started', { detail: error }, on);
 }
 
 function containerFindings({ components }: NodeStatus, { containers, drift }: NodeState): readonly Finding[] {
   const isOk = (name: string) => components.some(({ component, state }) => component === name && state === 'ok');
-  return [
-    ...(containers.isIdentityDamaged
-      ? [finding('warning', 'kubelet-identity', undefined, { component: 'kubelet' })]
-      : []),
-    ...[...containers.frozen].map((component) => finding('error', 'frozen', undefined, { component })),
-    ...[...containers.staleMounts].map(([component, path]) => {
-      const areFilesMissing = drift.some((each) => each.path.startsWith(`${path}/`));
-      return finding(
-        isOk(component) ? 'warning' : 'error',
-        'stale-mount',
-        { path: oneLine(path), areFilesMissing },
-        { component },
-      );
-    }),
-  ];
+
+  const found: Finding[] = [];
+  if (containers.isIdentityDamaged)
+    found.push(finding('warning', 'kubelet-identity', undefined, { component: 'kubelet' }));
+  for (const component of containers.frozen) found.push(finding('error', 'frozen', undefined, { component }));
+  for (const [component, path] of containers.staleMounts) {
+    const areFilesMissing = drift.some((each) => each.path.startsWith(`${path}/`));
+    const severity = isOk(component) ? 'warning' : 'error';
+    found.push(finding(severity, 'stale-mount', { path: oneLine(path), areFilesMissing }, { component }));
+  }
+  return found;
 }

@@ -4,7 +4,7 @@ import { keepingFirstFlags } from '../../../render/etcd/initial-cluster.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { isoSeconds, oneLine } from '../../../util/text.ts';
 import type { ProblemPlace } from '../../causes/cause.ts';
-import { type Advice, diagnose } from '../../causes/diagnose.ts';
+import { type Advice, diagnose, type Surroundings } from '../../causes/diagnose.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { ETCD_MANIFEST } from '../../connect/managed-node.ts';
 import { outdatedDirectoryHint, outdatedDirectoryLines } from '../../state/generations.ts';
@@ -35,15 +35,15 @@ export function statusOf(
   now: number,
   isRetry = false,
 ): Status {
-  const there = new Map(observed.nodes.map(({ node, contents }) => [node, contents.get(ETCD_MANIFEST)]));
-  const wanted = new Map(
-    fileSets.map((fileSet) => [fileSet.node, keepingFirstFlags(fileSet, there.get(fileSet.node))]),
-  );
-  const pairs = observed.nodes.map((node) => [nodeStatus(node, observed, wanted.get(node.node), now), node] as const);
-  const nodes = pairs.map(([status]) => status);
+  const wanted = desiredFilesByNode(observed, fileSets);
+  const pairs = observed.nodes.map((seen) => ({
+    seen,
+    status: nodeStatus(seen, observed, wanted.get(seen.node), now),
+  }));
+  const nodes = pairs.map(({ status }) => status);
   const etcd = etcdStatus(observed);
   const certificates = certificateStatuses(observed, now);
-  const applied = observed.nodes.length === 0 || observed.nodes.some(isApplied) || !observed.nodes.some(isReached);
+  const applied = observed.nodes.some(isApplied) || !observed.nodes.some(isReached);
 
   const { podNetwork } = observed;
   const directory = directoryStatus(observed);
@@ -53,36 +53,20 @@ export function statusOf(
     ...loginFindings(observed),
     ...(etcd && applied ? etcdFindings(etcd, observed) : []),
     ...pairs
-      .flatMap(([status, node]) => nodeFindings(status, node, observed, wanted.get(node.node)))
+      .flatMap(({ status, seen }) => nodeFindings(status, seen, observed, wanted.get(seen.node)))
       .filter(({ cause }) => applied || cause !== 'never-applied'),
     ...portFindings(observed),
     ...(applied ? externalEtcdFindings(observed, certificates) : []),
     ...certificateFindings(certificates, observed.nodes, now),
     ...clockFindings(nodes),
     ...directory.findings,
-    ...(observed.endpoints ? clientFindings(observed.endpoints) : []),
-    ...(podNetwork?.findings ?? []),
-    ...(observed.findings ?? []).filter((each) => !isReportedBy(podNetwork?.findings ?? [], each)),
+    ...apiFindings(observed),
     ...(applied ? endpointFindings(observed) : []),
   ];
 
-  const seenWorkers = nodes.filter(({ role }) => role === 'worker').map(({ node }) => node);
-  const workers = [...new Set([...seenWorkers, ...(observed.cluster?.workers ?? []).map(({ name }) => name)])];
-  const failedRepairs = (isRetry ? [] : observed.nodes.filter(isReached))
-    .flatMap(({ contact }) => contact.facts.failedRepairs ?? [])
-    .map((each) => ({ ...each, at: oneLine(each.at, 40) }));
   const advice = adviceFor(observed);
-  const meanwhile: Note = {
-    topic: 'endpoint',
-    text: `until it works again, use \`${advice(undefined).kubectl} get nodes\``,
-  };
-
-  const { name, kubernetesVersion, upgradedFrom, rotation, endpoint } = observed;
-  const ending = endOfLifeNote(kubernetesVersion, now);
-  const { kind } = observed.etcd;
-  const etcdKind = kind === 'external' || kind === 'none' ? kind : 'local';
   return {
-    cluster: { name, kubernetesVersion, upgradedFrom, rotation, endpoint, etcd: etcdKind },
+    cluster: summaryOf(observed),
     applied,
     nodes,
     etcd: applied ? etcd : undefined,
@@ -95,14 +79,59 @@ export function statusOf(
     schedulable: podNetwork?.schedulable,
     unchecked: [...(observed.unchecked ?? []), ...(podNetwork?.unchecked ?? [])],
     uploadedDirectory: directory.status,
-    notes: [
-      ...(directServer(observed) ? [meanwhile] : []),
-      ...(observed.notes ?? []),
-      ...olderKubeletNotes(observed),
-      ...(ending ? [{ topic: 'version', text: ending } as const] : []),
-    ],
-    problems: diagnose(findings, advice, { controlPlane: observed.members, workers, failedRepairs }),
+    notes: notesOf(observed, advice, now),
+    problems: diagnose(findings, advice, surroundingsOf(observed, isRetry)),
   };
+}
+
+function desiredFilesByNode(
+  { nodes }: ClusterObservation,
+  fileSets: readonly NodeFiles[],
+): ReadonlyMap<string, NodeFiles> {
+  const etcdManifests = new Map(nodes.map(({ node, contents }) => [node, contents.get(ETCD_MANIFEST)]));
+  return new Map(
+    fileSets.map((fileSet) => [fileSet.node, keepingFirstFlags(fileSet, etcdManifests.get(fileSet.node))]),
+  );
+}
+
+function summaryOf(observed: ClusterObservation): Status['cluster'] {
+  const { name, kubernetesVersion, upgradedFrom, rotation, endpoint } = observed;
+  const { kind } = observed.etcd;
+  const etcd = kind === 'external' || kind === 'none' ? kind : 'local';
+  return { name, kubernetesVersion, upgradedFrom, rotation, endpoint, etcd };
+}
+
+function notesOf(observed: ClusterObservation, advice: Advice, now: number): readonly Note[] {
+  const notes: Note[] = [];
+  if (directServer(observed))
+    notes.push({ topic: 'endpoint', text: `until it works again, use \`${advice(undefined).kubectl} get nodes\`` });
+  notes.push(...(observed.notes ?? []), ...olderKubeletNotes(observed));
+
+  const endOfLife = endOfLifeNote(observed.kubernetesVersion, now);
+  if (endOfLife) notes.push({ topic: 'version', text: endOfLife });
+  return notes;
+}
+
+function surroundingsOf({ nodes, members, cluster }: ClusterObservation, isRetry: boolean): Surroundings {
+  const seenWorkers = nodes.filter(({ isWorker }) => isWorker).map(({ node }) => node);
+  const declaredWorkers = (cluster?.workers ?? []).map(({ name }) => name);
+  const failedRepairs = nodes
+    .filter(isReached)
+    .flatMap(({ contact }) => contact.facts.failedRepairs ?? [])
+    .map((each) => ({ ...each, at: oneLine(each.at, 40) }));
+
+  return {
+    controlPlane: members,
+    workers: [...new Set([...seenWorkers, ...declaredWorkers])],
+    failedRepairs: isRetry ? [] : failedRepairs,
+  };
+}
+
+/** The results of the checks in the API and of the pod network. */
+function apiFindings({ endpoints, podNetwork, findings = [] }: ClusterObservation): readonly Finding[] {
+  const ofClients = endpoints ? clientFindings(endpoints) : [];
+  const ofNetwork = podNetwork?.findings ?? [];
+  return [...ofClients, ...ofNetwork, ...findings.filter((each) => !isReportedBy(ofNetwork, each))];
 }
 
 /** A cluster from user-data may have no SSH at all. */
@@ -123,7 +152,9 @@ function isReportedBy(network: readonly Finding[], found: Finding): boolean {
 function adviceFor(observed: ClusterObservation): Advice {
   const { nodes, etcd, kubeconfig } = observed;
   const server = directServer(observed);
-  const kubectl = `kubectl${kubeconfig ? ` --kubeconfig ${shellQuoted(kubeconfig)}` : ''}${server ? ` --server ${shellQuoted(server)}` : ''}`;
+  let kubectl = 'kubectl';
+  if (kubeconfig) kubectl += ` --kubeconfig ${shellQuoted(kubeconfig)}`;
+  if (server) kubectl += ` --server ${shellQuoted(server)}`;
 
   // without a quorum, one node cannot become healthy before the others
   const hasQuorum = etcd.kind !== 'silent' && (etcd.kind !== 'seen' || etcd.view.healthyVoters > 0);
@@ -133,12 +164,11 @@ function adviceFor(observed: ClusterObservation): Advice {
 
   return (node) => {
     const seen = nodes.find((each) => each.node === node);
-    const isAlone = seen !== undefined && (seen.isWorker || hasQuorum);
-    return {
-      apply: `\`bootstrap apply${isAlone ? ` --node ${node}` : seen ? reached.map((each) => ` --node ${each.node}`).join('') : ''}\``,
-      kubectl,
-      change: seen && recentChange(seen),
-    };
+    if (!seen) return { apply: '`bootstrap apply`', kubectl, change: undefined };
+
+    const selected = seen.isWorker || hasQuorum ? [seen] : reached;
+    const options = selected.map((each) => ` --node ${each.node}`).join('');
+    return { apply: `\`bootstrap apply${options}\``, kubectl, change: recentChange(seen) };
   };
 }
 
@@ -153,12 +183,12 @@ function recentChange({ contact }: NodeState): ProblemPlace['change'] {
   const [before, last] = revisions
     .filter(({ number, takenBack }) => number === current || (number < (current ?? 0) && !takenBack))
     .slice(-2);
-  const ageMs = clock - Date.parse(last?.at ?? '');
+  if (!last || before?.digest === last.digest) return undefined;
   // the rollback of such a revision was rejected
-  if (last?.takenBack) return undefined;
-  return last && before?.digest !== last.digest && ageMs < RECENT_MS
-    ? { revision: last.number, ageMs: Math.max(0, ageMs) }
-    : undefined;
+  if (last.takenBack) return undefined;
+
+  const ageMs = clock - Date.parse(last.at);
+  return ageMs < RECENT_MS ? { revision: last.number, ageMs: Math.max(0, ageMs) } : undefined;
 }
 
 /** Clusters created by kubeadm count too. */
@@ -217,9 +247,8 @@ function nodeStatus(
 
 function revisionStatus({ contact, contents }: NodeState, fileSet: NodeFiles | undefined): RevisionStatus {
   if (contact.kind !== 'reached') {
-    const none = undefined;
-    const wanted = contact.kind === 'api' && fileSet ? runsAsDesired(fileSet, contents) : none;
-    return { current: none, at: none, by: none, wanted, unfinished: none, reverted: none };
+    const wanted = contact.kind === 'api' && fileSet ? runsAsDesired(fileSet, contents) : undefined;
+    return { current: undefined, at: undefined, by: undefined, wanted, unfinished: undefined, reverted: undefined };
   }
 
   const { current, revisions, transaction, lock, reverted } = contact.facts;

@@ -27,7 +27,8 @@ export interface Candidate {
 export async function candidatesOn(node: ManagedNode, client: NodeClient): Promise<readonly Candidate[]> {
   const found = ELECTED.map(async (component): Promise<readonly Candidate[]> => {
     const manifest = manifestFor(client.manifests(), component);
-    const process = manifest ? processOf(manifest.text, component) : '';
+    if (!manifest) return [];
+    const process = processOf(manifest.text, component);
     if (typeof process === 'string') return [];
 
     const given = lastFlag(process.flags, 'config')?.value;
@@ -58,17 +59,18 @@ export interface Election {
 
 /** Undefined if the process works without an election. Flags take precedence over the configuration file. */
 export function electionOf(candidate: Pick<Candidate, 'component' | 'process' | 'config'>): Election | undefined {
+  /** '' if it is not set. */
   const setting = (flag: string, field: string) => {
     const inFile = below(candidate.config, 'leaderElection', field);
-    return flagOf(candidate, `leader-elect${flag}`) ?? (inFile === undefined ? '' : String(inFile));
+    return flagOf(candidate, flag) ?? (inFile === undefined ? '' : String(inFile));
   };
-  if (!isTrue(setting('', 'leaderElect') || 'true')) return undefined;
+  if (!isTrue(setting('leader-elect', 'leaderElect') || 'true')) return undefined;
 
   return {
-    namespace: setting('-resource-namespace', 'resourceNamespace') || 'kube-system',
-    name: setting('-resource-name', 'resourceName') || candidate.component,
-    durationMs: parseDuration(setting('-lease-duration', 'leaseDuration')) || 15_000,
-    retryMs: parseDuration(setting('-retry-period', 'retryPeriod')) || 2000,
+    namespace: setting('leader-elect-resource-namespace', 'resourceNamespace') || 'kube-system',
+    name: setting('leader-elect-resource-name', 'resourceName') || candidate.component,
+    durationMs: parseDuration(setting('leader-elect-lease-duration', 'leaseDuration')) || 15_000,
+    retryMs: parseDuration(setting('leader-elect-retry-period', 'retryPeriod')) || 2000,
   };
 }
 
@@ -88,9 +90,9 @@ export function disabledWork(candidate: Pick<Candidate, 'node' | 'component' | '
     return [finding('error', 'work-disabled', evidence, on)];
   }
 
-  const words = candidate.process.flags.flatMap(({ name, value = '' }) =>
-    name === 'controllers' ? value.split(',') : [],
-  );
+  const words = candidate.process.flags
+    .filter(({ name }) => name === 'controllers')
+    .flatMap(({ value = '' }) => value.split(','));
   return listDisabledControllers(words.length ? words : ['*']).map((name) =>
     finding('error', 'work-disabled', { what: `the ${name} controller`, setting: 'its flag --controllers' }, on),
   );

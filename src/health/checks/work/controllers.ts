@@ -27,14 +27,15 @@ const SAMPLE = 50;
 
 async function firstPage<T extends JsonMap>({ api, signal }: ProgressInput, path: ApiPath<T>, options: ApiRequest) {
   const answer = await api.request('GET', path, { ...options, query: { ...options.query, limit: SAMPLE }, signal });
-  return (isSuccess(answer) && bodyOf<List<T>>(answer)) || {};
+  if (!isSuccess(answer)) return {};
+  return bodyOf<List<T>>(answer) ?? {};
 }
 
 /** Milliseconds since its last change, except for those of its status. */
 function sinceChange({ metadata }: ApiObject, now: number): number {
-  const changes = (metadata?.managedFields ?? []).flatMap(({ subresource, time }) =>
-    subresource === 'status' ? [] : (time ?? []),
-  );
+  const changes = (metadata?.managedFields ?? [])
+    .filter(({ subresource }) => subresource !== 'status')
+    .flatMap(({ time }) => time ?? []);
   return now - Math.max(...[metadata?.creationTimestamp ?? '', ...changes].map(Date.parse));
 }
 
@@ -84,12 +85,12 @@ export const isBehind = (object: WorkloadObject, now: number): boolean =>
  */
 export async function checkGenerations(input: ProgressInput, candidates: readonly Candidate[]) {
   const found = KINDS.map(async ([controller, kind, path]): Promise<readonly Finding[]> => {
-    const behind = async (options: ApiRequest = {}) =>
-      ((await firstPage<WorkloadObject>(input, path as string, options)).items ?? []).filter((each) =>
-        isBehind(each, Date.now()),
-      );
+    const listBehind = async (options: ApiRequest = {}) => {
+      const page = await firstPage<WorkloadObject>(input, path as string, options);
+      return (page.items ?? []).filter((each) => isBehind(each, Date.now()));
+    };
 
-    const objects = await behind();
+    const objects = await listBehind();
     if (!objects.length) return [];
 
     const before = (await leaderQueues(candidates))?.get(controller);
@@ -97,10 +98,10 @@ export async function checkGenerations(input: ProgressInput, candidates: readonl
 
     await pause(PROGRESS_SECONDS * 1000, input.signal);
     const after = (await leaderQueues(candidates))?.get(controller);
-    const lasting = (await behind({ readAgain: true })).filter((each) =>
-      objects.some((old) => uidOf(old) === uidOf(each)),
-    );
-    if (!lasting.length || (after && after.done !== before?.done)) return [];
+    const stillBehind = await listBehind({ readAgain: true });
+    const lasting = stillBehind.filter((each) => objects.some((old) => uidOf(old) === uidOf(each)));
+    const hasProgressed = after !== undefined && after.done !== before?.done;
+    if (!lasting.length || hasProgressed) return [];
 
     const evidence = { controller, objects: lasting.map((each) => oneLine(`${kind} ${fullName(each)}`)) };
     return [finding('error', 'controller-behind', evidence, { component: 'kube-controller-manager' })];
@@ -117,15 +118,19 @@ const QUEUE_METRIC = /^workqueue_(depth|work_duration_seconds_count)\{name="(\w+
 
 /** The queues of the controllers that run, by their name. Pure. */
 export function queuesIn(metrics: readonly string[]): ReadonlyMap<string, Queue> {
-  const values = metrics.map((line) => QUEUE_METRIC.exec(line) ?? []);
-  return new Map(
-    CONTROLLERS.flatMap(({ name, queue }) => {
-      const [waiting, done] = ['depth', 'work_duration_seconds_count'].map(
-        (metric) => values.find((each) => each[1] === metric && each[2] === queue)?.[3],
-      );
-      return waiting === undefined ? [] : [[name, { waiting: Number(waiting), done: Number(done ?? 0) }] as const];
-    }),
-  );
+  const samples = metrics.map((line) => {
+    const [, metric, queue, value] = QUEUE_METRIC.exec(line) ?? [];
+    return { metric, queue, value };
+  });
+
+  const queues = new Map<string, Queue>();
+  for (const { name, queue } of CONTROLLERS) {
+    const read = (metric: string) => samples.find((each) => each.metric === metric && each.queue === queue)?.value;
+    const waiting = read('depth');
+    const done = read('work_duration_seconds_count') ?? 0;
+    if (waiting !== undefined) queues.set(name, { waiting: Number(waiting), done: Number(done) });
+  }
+  return queues;
 }
 
 /**
@@ -136,5 +141,6 @@ async function leaderQueues(candidates: readonly Candidate[]): Promise<ReadonlyM
   const managers = candidates.filter(({ component }) => component === 'kube-controller-manager');
   const all = await Promise.all(managers.map(({ client }) => client.controllerMetrics(QUEUE_METRIC)));
   const queues = queuesIn(all.flatMap((lines) => lines ?? []));
-  return queues.size || (all.some(Boolean) && !all.includes(undefined)) ? queues : undefined;
+  const haveAllResponded = all.length > 0 && !all.includes(undefined);
+  return queues.size || haveAllResponded ? queues : undefined;
 }

@@ -20,7 +20,8 @@ export const keepsExiting = (process: KubeletProcess | undefined): boolean =>
 /** `it keeps exiting (3 restarts): "the last error"`. */
 export function exitText({ restarts }: KubeletProcess, log: string): string {
   const error = errorBeforeExit(log);
-  return `${restarts ? `it keeps exiting (${count(restarts, 'restart')})` : 'it has exited'}${error && `: "${error}"`}`;
+  const state = restarts ? `it keeps exiting (${count(restarts, 'restart')})` : 'it has exited';
+  return error ? `${state}: "${error}"` : state;
 }
 
 const PRESSURES = { DiskPressure: 'disk space', MemoryPressure: 'memory', PIDPressure: 'process IDs' } as const;
@@ -34,22 +35,25 @@ export interface KubeletReport {
 }
 
 /** Whether a kubelet reports through the API, and its Node is ready and without pressure. Pure. */
-export function reportFindings({ object, heartbeat, error }: KubeletReport): readonly Finding[] {
-  const ready = conditionOf(object, 'Ready');
-  const message = oneLine(ready?.message || 'the kubelet has not reported its state');
-  const unready =
-    ready?.status === 'Unknown'
-      ? finding('error', 'node-silent', { error, isRenewing: heartbeat?.kind === 'reporting' })
-      : finding('error', 'node-not-ready', { message });
+export function reportFindings(report: KubeletReport): readonly Finding[] {
+  const pressures = Object.entries(PRESSURES)
+    .filter(([type]) => conditionOf(report.object, type)?.status === 'True')
+    .map(([, resource]) => finding('warning', 'node-pressure', { resource }));
+  return [...readinessFindings(report), ...pressures];
+}
+
+function readinessFindings({ object, heartbeat, error }: KubeletReport): readonly Finding[] {
   // a missing pod network is reported separately
   const isUp = isReady(object) || withoutPodNetwork([object]).length > 0;
   // only a controller manager that works marks the Node of a silent kubelet
-  const silent =
-    heartbeat?.kind === 'silent' ? [finding('error', 'kubelet-silent', { ageMs: heartbeat.ageMs, error })] : [];
-  return [
-    ...(isUp ? silent : [unready]),
-    ...Object.entries(PRESSURES).flatMap(([type, resource]) =>
-      conditionOf(object, type)?.status === 'True' ? [finding('warning', 'node-pressure', { resource })] : [],
-    ),
-  ];
+  if (isUp && heartbeat?.kind === 'silent')
+    return [finding('error', 'kubelet-silent', { ageMs: heartbeat.ageMs, error })];
+  if (isUp) return [];
+
+  const ready = conditionOf(object, 'Ready');
+  if (ready?.status === 'Unknown')
+    return [finding('error', 'node-silent', { error, isRenewing: heartbeat?.kind === 'reporting' })];
+
+  const message = oneLine(ready?.message || 'the kubelet has not reported its state');
+  return [finding('error', 'node-not-ready', { message })];
 }

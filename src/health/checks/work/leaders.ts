@@ -23,6 +23,9 @@ const ELECTION_MS = scaled(10_000);
 /** A Lease that expires within this time is not worth deleting. */
 const SOON_MS = 120_000;
 
+/** The pause between two attempts to acquire or renew a Lease varies, up to 2.2 retry periods. */
+const MAX_RETRY_PERIODS = 2.5;
+
 const ageOf = (lease: Lease | undefined, now: number): number => now - Date.parse(lease?.spec?.renewTime ?? '');
 
 /**
@@ -55,6 +58,7 @@ export async function checkLeaders(
     if (!longest) return [];
     const { election } = longest;
     const own = members.map(({ candidate }) => candidate);
+
     const { name, namespace } = election;
     const [lease, denied] = await Promise.all([
       readLease(input.api, name, { namespace, signal: input.signal }),
@@ -62,27 +66,30 @@ export async function checkLeaders(
     ]);
     const lacksNamespace = !lease && !(await input.api.get(PATHS.namespaces.named(namespace), input));
     const why = lacksNamespace ? `the namespace ${namespace} of its Lease does not exist` : denied;
-    const unable = own.flatMap(({ node, component }) =>
-      why ? [finding('error', 'cannot-lead', { why }, { node: node.name, component })] : [],
-    );
+    const unable = why
+      ? own.map(({ node, component }) => finding('error', 'cannot-lead', { why }, { node: node.name, component }))
+      : [];
+
     // while its name changes, a process with the other Lease may lead
     const hasOthers = candidates.some((each) => each.component === longest.candidate.component && !own.includes(each));
     if (why && hasOthers) return unable;
-    const clock = await readLeaseHolderClock(
-      input.state,
-      own.map(({ node }) => node),
-      lease,
-    );
+
+    const nodes = own.map(({ node }) => node);
+    const clock = await readLeaseHolderClock(input.state, nodes, lease);
     if (clock !== undefined && isCurrent(lease, election, clock)) return unable;
     return [...unable, ...(await withoutLeader(input, own, election, { lease, clock }))];
   });
   return (await Promise.all(found)).flat();
 }
 
+/** Why these processes may not update their Lease; '' if they may, or their user is unknown. */
 async function deniedUpdate(denial: Authorizer, candidates: readonly Candidate[], { namespace, name }: Election) {
   const [user] = candidates.flatMap((each) => userOf(each) ?? []);
-  const right = user && { user, verb: 'update', resource: 'coordination.k8s.io/leases', namespace, name };
-  return right && (await denial(right)) !== undefined ? `the user ${user} may not ${actionOf(right)}` : '';
+  if (!user) return '';
+
+  const right = { user, verb: 'update', resource: 'coordination.k8s.io/leases', namespace, name };
+  const isDenied = (await denial(right)) !== undefined;
+  return isDenied ? `the user ${user} may not ${actionOf(right)}` : '';
 }
 
 /** The clock of its holder may be unknown, so the Lease is read until a leader would have renewed it. */
@@ -100,14 +107,17 @@ async function withoutLeader(
     });
     return checkResult(now?.spec?.renewTime === lease?.spec?.renewTime ? ['a renewal'] : []);
   };
-  const seconds = scaled(Math.min(10, (2.5 * election.retryMs) / 1000));
-  if (!(await waitFor(look, { seconds, signal: input.signal })).length) return [];
+  const seconds = scaled(Math.min(10, (MAX_RETRY_PERIODS * election.retryMs) / 1000));
+  const pending = await waitFor(look, { seconds, signal: input.signal });
+  if (!pending.length) return [];
 
   const health = await Promise.all(candidates.map(({ client, component }) => client.health(component)));
   const standby = candidates.find((_, i) => health[i]?.ok);
+
   const { holderIdentity = '', leaseDurationSeconds = 0 } = lease?.spec ?? {};
   // standbys count from the time at which they saw the last change, whatever time the Lease has
-  const leftMs = leaseDurationSeconds * 1000 - Math.max(0, ageOf(lease, clock ?? Date.now()) || 0);
+  const elapsedMs = Math.max(0, ageOf(lease, clock ?? Date.now()) || 0);
+  const leftMs = leaseDurationSeconds * 1000 - elapsedMs;
   const isHeld = holderIdentity !== '' && leftMs > 0;
   const evidence = {
     namespace: election.namespace,
@@ -130,8 +140,12 @@ export async function electionError(candidate: Candidate): Promise<string> {
   const { node, component } = candidate;
   const [log] = await node.agent.containerLogs(component, { lines: 30 }).catch(() => []);
   const line = log?.lines.findLast(({ text }) => ELECTION_ERROR.test(text));
-  const facts = line && (await node.agent.facts(factsRequest(node)).catch(() => undefined));
-  // the pause between two attempts varies, up to 2.2 retry periods
-  const pauseMs = 2.5 * (electionOf(candidate)?.retryMs ?? 0);
-  return line && facts && facts.clock - Date.parse(line.time) < pauseMs ? lastMessage(line.text) : '';
+  if (!line) return '';
+
+  const facts = await node.agent.facts(factsRequest(node)).catch(() => undefined);
+  if (!facts) return '';
+
+  const pauseMs = MAX_RETRY_PERIODS * (electionOf(candidate)?.retryMs ?? 0);
+  const isOfLastAttempt = facts.clock - Date.parse(line.time) < pauseMs;
+  return isOfLastAttempt ? lastMessage(line.text) : '';
 }

@@ -96,7 +96,10 @@ export async function checkRights(
       return [[right.user, finding('error', 'rights-missing', evidence, { component })] as const];
     }),
   );
-  return [...new Map(denied.flat().toReversed()).values()].toReversed();
+
+  // a map keeps the last value of a key, and the first denial of each user is reported
+  const byUser = new Map(denied.flat().toReversed());
+  return [...byUser.values()].toReversed();
 }
 
 /** Whether the user of `admin.conf` may do everything. */

@@ -59,11 +59,11 @@ export async function readRollout(
 }
 
 /** A pod of a DaemonSet that is not scheduled yet names its node in its affinity. */
-export const targetOf = (pod: Pod): string =>
-  nodeNameOf(pod) ||
-  (pod.spec?.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms?.[0]
-    ?.matchFields?.[0]?.values?.[0] ??
-    '');
+export function targetOf(pod: Pod): string {
+  const required = pod.spec?.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution;
+  const byAffinity = required?.nodeSelectorTerms?.[0]?.matchFields?.[0]?.values?.[0] ?? '';
+  return nodeNameOf(pod) || byAffinity;
+}
 
 export const listReadyNodes = ({ nodes }: Rollout): ReadonlySet<string> => new Set(nodes.filter(isReady).map(nameOf));
 

@@ -37,8 +37,10 @@ async function candidatesOf({ controlPlane, state }: WorkInput): Promise<readonl
 }
 
 /** A check that the API does not answer finds nothing. The state lists it as unknown. */
-const findingsOf = async (checks: readonly Promise<readonly Finding[]>[]): Promise<readonly Finding[]> =>
-  (await Promise.all(checks.map((check) => check.catch(ignoreProbeError)))).flatMap((found) => found ?? []);
+async function findingsOf(checks: readonly Promise<readonly Finding[]>[]): Promise<readonly Finding[]> {
+  const results = await Promise.all(checks.map((check) => check.catch(ignoreProbeError)));
+  return results.flatMap((found) => found ?? []);
+}
 
 /** The work of the scheduler, the controllers, kube-proxy, flannel and CoreDNS, as this API server shows it. */
 export async function checkClusterWork(input: WorkInput): Promise<readonly Finding[]> {

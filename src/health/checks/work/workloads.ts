@@ -45,27 +45,37 @@ export async function checkWorkloads(input: WorkloadInput): Promise<readonly Fin
   const found = ownWorkloads(input.cluster).map(async (own) => {
     const live = await readWorkload(input, own);
     if (!live) return [];
-    const { desiredNumberScheduled = 0, numberReady = 0 } = live.status ?? {};
     // the checks of the network find pods of CoreDNS that fail
     if (own.kind === 'Deployment') return rejectedPods(input, own, live);
-    const field = changedPlacement(input, own, live);
-    if (numberReady >= desiredNumberScheduled && !field) return [];
-    const [pods, all] = await Promise.all([podsOf(input, own), listNodes(input.api, input)]);
-    const nodes = all.filter(runsPods).map(nameOf);
-    const without = nodes
-      .filter((node) => !pods.some((pod) => targetOf(pod) === node))
-      .map((node) => oneLine(node, 63));
-    const failing = pods.filter((pod) => !isReady(pod) && nodes.includes(targetOf(pod))).slice(0, MAX_PODS);
-    const rejected = without.length ? await rejectedPods(input, own, live) : [];
-    const isExcluded = field !== undefined && without.length > 0 && desiredNumberScheduled < nodes.length;
-    return [
-      ...rejected,
-      ...(await findStall(input, own, live)),
-      ...(isExcluded ? [finding('error', 'pods-excluded', { ...evidenceOf(own), nodes: without, field })] : []),
-      ...(await Promise.all(failing.map((pod) => podFindings(input, own, pod)))).flat(),
-    ];
+    return daemonSetFindings(input, own, live);
   });
   return (await Promise.all(found)).flat();
+}
+
+async function daemonSetFindings(
+  input: WorkloadInput,
+  own: OwnWorkload,
+  live: WorkloadObject,
+): Promise<readonly Finding[]> {
+  const { desiredNumberScheduled = 0, numberReady = 0 } = live.status ?? {};
+  const field = changedPlacement(input, own, live);
+  if (numberReady >= desiredNumberScheduled && !field) return [];
+
+  const [pods, all] = await Promise.all([podsOf(input, own), listNodes(input.api, input)]);
+  const nodes = all.filter(runsPods).map(nameOf);
+  const withoutPod = nodes
+    .filter((node) => !pods.some((pod) => targetOf(pod) === node))
+    .map((node) => oneLine(node, 63));
+
+  const found: Finding[] = [];
+  if (withoutPod.length) found.push(...(await rejectedPods(input, own, live)));
+  found.push(...(await findStall(input, own, live)));
+  const isExcluded = field !== undefined && withoutPod.length > 0 && desiredNumberScheduled < nodes.length;
+  if (isExcluded) found.push(finding('error', 'pods-excluded', { ...evidenceOf(own), nodes: withoutPod, field }));
+
+  const failing = pods.filter((pod) => !isReady(pod) && nodes.includes(targetOf(pod))).slice(0, MAX_PODS);
+  const ofPods = await Promise.all(failing.map((pod) => podFindings(input, own, pod)));
+  return [...found, ...ofPods.flat()];
 }
 
 /** Nodes that are not ready for another reason than their network are reported themselves. */

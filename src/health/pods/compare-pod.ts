@@ -1,0 +1,157 @@
+import { count, listed, oneLine } from '../../util/text.ts';
+import type { ReachedNode } from '../state/node-state.ts';
+import { digestIn, nameOnNode } from './manifest.ts';
+import type { MirrorPod } from './mirror-pod.ts';
+import type { DeclaredPod, MirrorsSeen, ObservedPods } from './observe.ts';
+import { isOfStart, lastKubeletError, lastMessage } from './problems.ts';
+import type { MirrorState, PodProblem, PodRow } from './state.ts';
+import type { PodVerdict } from './verdict.ts';
+
+/** A pod of a node, or a file that is not the pod's own, with its problems. */
+export interface Compared {
+  readonly row?: PodRow;
+  readonly pod: string | undefined;
+  readonly problems: readonly Problem[];
+}
+
+/** Everything that was observed about the pods of one node. */
+export type PodsOnNode = ReachedNode & Omit<ObservedPods, 'nodes'>;
+
+export type Problem = Omit<PodProblem, 'node' | 'pod'>;
+
+export const problem = (code: Problem['code'], what: string, hint: string): Problem => ({ code, what, hint });
+
+const journalHint = (node: string) => `see \`journalctl -u kubelet\` on ${node}`;
+
+export interface Source {
+  readonly state: PodRow['source'];
+  /** The kubelet has the manifest, from its directory or the URL. */
+  readonly isGiven: boolean;
+  /** Of that manifest. */
+  readonly digest?: string | undefined;
+}
+
+/** Compares the manifest that a kubelet has with its running pod and with the mirror pod. */
+export function comparePod(comparison: Comparison, seen: PodsOnNode): Compared {
+  const { pod, declared, source, path, run, problems } = comparison;
+  const mirror = mirrorOf(pod, run, seen.node, seen.mirrors);
+  const ofRun = runProblem(comparison, seen);
+  const ofMirror = declared && mirrorProblem(comparison, mirror, seen, ofRun !== undefined);
+  return {
+    row: { node: seen.node, pod, declared, source: source.state, path, run, mirror },
+    pod,
+    problems: [...problems, ofRun, ofMirror].filter((each) => each !== undefined),
+  };
+}
+
+interface Comparison extends Pick<PodRow, 'pod' | 'run'> {
+  readonly declared?: DeclaredPod;
+  readonly source: Source;
+  readonly path?: string | undefined;
+  readonly problems: readonly Problem[];
+}
+
+/** Why the running pod is not what the kubelet is given. */
+function runProblem(comparison: Comparison, seen: PodsOnNode): Problem | undefined {
+  const { pod: podName, source, run } = comparison;
+  const { node, logs } = seen;
+  const reason = isKubeletStopped(seen) ? `: the kubelet is ${seen.contact.facts.kubelet.active}` : '';
+  const hint = kubeletHint(comparison, seen);
+  if (!source.isGiven) return run.pod?.ready ? problem('still-running', `still runs${reason}`, hint) : undefined;
+
+  const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node), isOfStart);
+  if (run.state === 'absent')
+    return problem('not-running', `does not run${reason || quoted(error)}`, error ? journalHint(node) : hint);
+  if (run.isOld) {
+    const short = (digest: string | undefined) => digest?.slice(0, 8) ?? 'unknown';
+    const what = `runs revision ${short(digestIn(run.pod?.annotations))}, but should run ${short(source.digest)}`;
+    return problem('older', `${what}${reason}`, hint);
+  }
+  return containerProblem(comparison, seen, error);
+}
+
+const quoted = (text: string | undefined) => (text ? `: "${text}"` : '');
+
+function isKubeletStopped({ contact }: ReachedNode): boolean {
+  const { active } = contact.facts.kubelet;
+  return active !== 'active' && active !== 'unknown';
+}
+
+/** The next step if the kubelet has not started, replaced or removed a pod. */
+function kubeletHint({ declared, run }: Comparison, seen: PodsOnNode): string {
+  const { node, mirrors } = seen;
+  if (isKubeletStopped(seen)) return `\`systemctl status kubelet\` on ${node} shows why; start it there`;
+  // measured with 1.36.2: a kubelet removes no pod before it has connected to all of its sources, the API too
+  if (mirrors.kind === 'silent' && run.state !== 'absent')
+    return 'a kubelet removes pods only after it has connected to the API once; restore that first';
+  if (declared?.via === 'http')
+    return `check that \`bootstrap serve\` runs with this directory, and that ${node} can connect to it`;
+  return `the kubelet needs up to 20 s; after that ${journalHint(node)}`;
+}
+
+/** @param error the kubelet's last error about this pod */
+function containerProblem(
+  { pod: podName, run }: Comparison,
+  { node, logs }: PodsOnNode,
+  error: string,
+): Problem | undefined {
+  if (run.state === 'exited') {
+    const container = run.lacking.find(({ state }) => state === 'exited');
+    const restarts = container?.restarts ? ` (${count(container.restarts, 'restart')})` : '';
+    const what = `its container ${container?.name ?? '?'} has exited${restarts}${quoted(lastMessage(logs.get(podName) ?? ''))}`;
+    return problem('not-running', what, `see \`bootstrap pods logs ${podName} --node ${node}\``);
+  }
+  if (run.state !== 'waiting' && run.state !== 'down') return undefined;
+
+  const names = run.lacking.filter(({ state }) => state !== 'unknown').map(({ name }) => name);
+  const what =
+    run.state === 'down' ? 'its sandbox is not ready' : `these containers have not started: ${listed(names)}`;
+  return problem('not-running', `${what}${quoted(error)}`, journalHint(node));
+}
+
+export function mirrorOf(podName: string, run: PodVerdict, node: string, mirrors: MirrorsSeen): MirrorState {
+  if (mirrors.kind === 'none') return { kind: 'none' };
+  if (mirrors.kind === 'silent') return { kind: 'unknown' };
+
+  const pod = mirrors.pods.get(nameOnNode(podName, node));
+  if (!pod) return run.pod?.ready ? { kind: 'missing' } : { kind: 'none' };
+  // the kubelet uses its hash of the manifest as the UID of the pod
+  const isStale =
+    run.state !== 'unknown' && (!run.pod || (pod.configHash !== undefined && pod.configHash !== run.pod.uid));
+  return { kind: isStale ? 'stale' : 'seen', pod };
+}
+
+/** @param isExplained the running pod has a problem, so it cannot be Ready */
+function mirrorProblem(
+  { pod: podName, run }: Comparison,
+  mirror: MirrorState,
+  { node, logs }: ReachedNode,
+  isExplained: boolean,
+): Problem | undefined {
+  // the kubelet updates the API some seconds later
+  if (run.isYoung) return undefined;
+  if (mirror.kind === 'missing') {
+    const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node));
+    return problem('no-mirror', `runs, but has no mirror pod${error && `: "${error}"`}`, journalHint(node));
+  }
+  if (mirror.kind === 'stale') {
+    // the mirror pod is kept until the old pod has terminated
+    if (mirror.pod.isDeleted) return undefined;
+    const what = run.pod ? 'its mirror pod has an older manifest' : 'has a mirror pod, but does not run';
+    return problem('stale-mirror', what, `the kubelet updates it within a minute; after that ${journalHint(node)}`);
+  }
+
+  if (mirror.kind !== 'seen' || mirror.pod.ready || isExplained) return undefined;
+  return readinessProblem(podName, run, mirror.pod, node);
+}
+
+function readinessProblem(podName: string, run: PodVerdict, mirror: MirrorPod, node: string): Problem | undefined {
+  const { waitingReason, waitingMessage, phase } = mirror;
+  if (run.state === 'unknown' && phase === 'Pending' && !waitingReason) return undefined;
+
+  let why = '';
+  if (waitingReason) why = `: ${oneLine([waitingReason, waitingMessage].filter(Boolean).join(': '))}`;
+  else if (run.state === 'running') why = ': its containers run, but a readiness probe fails';
+  const hint = `see \`bootstrap pods logs ${podName} --node ${node}\` and \`kubectl describe pod\``;
+  return problem('not-ready', `is not Ready${why}`, hint);
+}
