@@ -33,7 +33,8 @@ export const isFailure = ({ verdict }: CheckWithVerdict): boolean => verdict ===
 
 /** `w1: start of a new pod: its container is not running`. */
 export function describeCheck({ node, step, waitsFor = step, text }: CheckOutcome): string {
-  return waitsFor ? [node, STEP_TITLES[waitsFor], text].filter(Boolean).join(': ') : text;
+  if (!waitsFor) return text;
+  return [node, STEP_TITLES[waitsFor], text].filter(Boolean).join(': ');
 }
 
 export const describeChecks = (checks: readonly CheckOutcome[]): readonly string[] => [
@@ -49,6 +50,7 @@ export async function awaitVerdicts(judge: VerdictOptions, read: () => Promise<r
   const suspects = judged.filter(({ verdict, peers }) => verdict === 'roll-back' && peers?.length);
   if (!suspects.length || !judge.readFailedPeers) return judged;
 
+  // if other nodes have failed and explain all suspects, the remaining checks decide
   const failedPeers = await judge.readFailedPeers();
   const block = (check: CheckOutcome) => markBlockedIfAllPeersFailed(check, failedPeers);
   if (suspects.some((check) => block(check).state !== 'blocked')) return judged;
@@ -66,7 +68,8 @@ async function pollChecksUntilVerdict(
   const judge = (check: CheckOutcome): CheckWithVerdict => {
     const { key, state, waitsFor } = check;
     // once is not enough: a container runs for a moment between two crashes
-    if (state === 'passed' && judged.some((last) => last.key === key && last.state === 'passed')) clocks.delete(key);
+    const hasPassedTwice = state === 'passed' && judged.some((last) => last.key === key && last.state === 'passed');
+    if (hasPassedTwice) clocks.delete(key);
 
     const now = performance.now();
     const clock = getOrCreate(clocks, key, () => new Map<string, number>());

@@ -68,10 +68,10 @@ const EMPTY_TEST_RECORD: TestRecord = { change: '', nodes: [], passed: [], broke
 const FAILED_READ_GRACE_SECONDS = 1;
 
 /** Only new objects need time, and reads that have failed. */
-const shouldRetryCheck = ({ step, waitsFor = step, state, isUnread }: CheckOutcome): boolean =>
-  state === 'delayed' ||
-  isUnread === true ||
-  (waitsFor !== 'admission' && WORKLOAD_STEPS.some((each) => each === waitsFor));
+function shouldRetryCheck({ step, waitsFor = step, state, isUnread }: CheckOutcome): boolean {
+  const awaitsNewObject = waitsFor !== 'admission' && WORKLOAD_STEPS.some((each) => each === waitsFor);
+  return state === 'delayed' || isUnread === true || awaitsNewObject;
+}
 
 /** The node is full, under pressure, not ready, or too slow. */
 const isPodStartFailure = ({ step, state, node }: CheckOutcome): boolean =>
@@ -83,9 +83,8 @@ const isPodStartFailure = ({ step, state, node }: CheckOutcome): boolean =>
  */
 export function canBeCanary(checks: readonly CheckOutcome[], earlier: TestRecord): boolean {
   const recorded = [...earlier.passed, ...earlier.failures.map(({ key }) => key)];
-  return !checks.some(
-    (check) => check.isUnread || isPodStartFailure(check) || (check.state === 'failed' && recorded.includes(check.key)),
-  );
+  const stillFails = ({ state, key }: CheckOutcome) => state === 'failed' && recorded.includes(key);
+  return !checks.some((check) => check.isUnread || isPodStartFailure(check) || stillFails(check));
 }
 
 /** A new Service needs a moment. A connection that a policy denies would never work. */
@@ -96,8 +95,11 @@ function buildBaselineVerdictOptions(run: Run, problems: readonly Problem[], sec
     ? FAILED_READ_GRACE_SECONDS
     : READ_RETRY_TIMEOUT_SECONDS;
   const describe: VerdictOptions['describe'] = (check) => ({
+    // a check is only repeated if it counts as having worked
     workedBefore: shouldRetryCheck(check),
-    ...{ isOnChangedNode: false, isPostponed: false, mustPass: false },
+    isOnChangedNode: false,
+    isPostponed: false,
+    mustPass: false,
   });
 
   const limitFor = ({ isUnread, state, hasOldPolicy }: CheckOutcome) => {
@@ -115,8 +117,10 @@ async function runBaselineChecks(
 ) {
   const tests = new Map<string, Promise<readonly CheckWithVerdict[]>>();
   const findCanary = async (nodes: readonly string[]) => {
-    for (const node of nodes)
-      if (canBeCanary(await getOrCreate(tests, node, () => runSmokeTest(tester, judge, node)), earlier)) return;
+    for (const node of nodes) {
+      const checks = await getOrCreate(tests, node, () => runSmokeTest(tester, judge, node));
+      if (canBeCanary(checks, earlier)) return;
+    }
   };
 
   const others = changing.filter((node) => !candidates.some(([first]) => first === node));
@@ -150,7 +154,8 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
 
   const [found, program] = await Promise.all([readTestRecord(api), chooseTestImage(api, loaded.cluster)]);
   // the record tells the next run to look for objects
-  await (found ? deleteTestObjects(api) : writeTestRecord(api, EMPTY_TEST_RECORD)).catch(ignoreProbeError);
+  if (found) await deleteTestObjects(api).catch(ignoreProbeError);
+  else await writeTestRecord(api, EMPTY_TEST_RECORD).catch(ignoreProbeError);
 
   const { earlier, elsewhere } = splitRecordByReachability(found ?? EMPTY_TEST_RECORD, request);
   const firstSights = new Map(Object.entries(earlier.firstSights ?? {}));
@@ -169,21 +174,25 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
 
   const seconds = Math.min(FAILURE_GRACE_SECONDS, request.readySeconds);
   const candidates = [...request.candidates, ...earlier.nodes.map((node) => [node])];
-  const changing = [
-    ...new Set([...request.changing, ...earlier.passed.flatMap((key) => parseNodeFromStepKey(key) ?? [])]),
-  ];
+  const testedEarlier = earlier.passed.flatMap((key) => parseNodeFromStepKey(key) ?? []);
+  const changing = [...new Set([...request.changing, ...testedEarlier])];
   const baselineJudge = buildBaselineVerdictOptions(run, request.problems, seconds);
   const { nodes, checks } = await runBaselineChecks(tester, baselineJudge, { candidates, changing }, earlier);
   // it may come from a revision that is about to be undone
   if (unconfirmed.length) tester.existingToken.issued = undefined;
 
   const broken = [...listBaselineFailureKeys(request.problems), ...(hasUnknown ? [FAILED_READS_CHECK_KEY] : [])];
-  const now = { change, nodes, broken, firstSights: Object.fromEntries(firstSights) };
+  const now = {
+    change,
+    nodes,
+    broken,
+    firstSights: Object.fromEntries(firstSights),
+    unconfirmed,
+    untouched,
+    hasUnknown,
+  };
   const components = findFailuresSinceUnfinishedRun(earlier, request.problems);
-  const baseline = mergeBaselineWithEarlierRun(earlier, { ...now, unconfirmed, untouched, hasUnknown }, [
-    ...checks,
-    ...components,
-  ]);
+  const baseline = mergeBaselineWithEarlierRun(earlier, now, [...checks, ...components]);
   await writeTestRecord(api, mergeTestRecords(baseline, elsewhere)).catch(ignoreProbeError);
 
   const changed = {

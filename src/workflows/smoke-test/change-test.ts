@@ -9,7 +9,7 @@ import { newClusterState, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { mapConcurrent, pause } from '../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
-import { requireFact, toFact, valueIfKnown } from '../../util/fact.ts';
+import { toFact, valueIfKnown } from '../../util/fact.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
@@ -26,6 +26,7 @@ import { isCheckKeyForAnyNode } from './earlier-runs.ts';
 import { findStoppedPods, type PodsBeforeRestart, readRunningPods } from './running-pods.ts';
 import {
   findMachine,
+  openNodeApiClient,
   parseNodeFromStepKey,
   runApiServerChecks,
   runChecksWithoutPod,
@@ -107,18 +108,20 @@ function buildVerdictOptions(test: TestSession, moment: RolloutStage): VerdictOp
     const isRecorded = baseline.failures.some((each) => each.key === key);
     // a failed read can hide a new failure, or a recorded one
     const mayHideFailure = isUnread && (workedBefore || baseline.failures.length > 0);
+    // an API server calls webhooks through the pod network
+    const hasApiServerChanged = changed.hasApiServer || changed.hasNetwork;
     return {
       workedBefore,
-      // an API server calls webhooks through the pod network
-      isOnChangedNode:
-        component === 'kube-apiserver' ? changed.hasApiServer || changed.hasNetwork : isInChangeScope(changed, node),
+      isOnChangedNode: component === 'kube-apiserver' ? hasApiServerChanged : isInChangeScope(changed, node),
       isPostponed: moment === 'midway' && step !== undefined && postponed.includes(step),
       mustPass: moment === 'end' && (isRecorded || mayHideFailure),
     };
   };
 
-  const limitFor: VerdictOptions['limitFor'] = ({ step, waitsFor = step, isCrashing }) =>
-    changed.hasApiServer && !isCrashing && WATCH_DEPENDENT_STEPS.includes(waitsFor) ? WATCH_RECONNECT_SECONDS : seconds;
+  const limitFor: VerdictOptions['limitFor'] = ({ step, waitsFor = step, isCrashing }) => {
+    const mayAwaitWatch = changed.hasApiServer && !isCrashing && WATCH_DEPENDENT_STEPS.includes(waitsFor);
+    return mayAwaitWatch ? WATCH_RECONNECT_SECONDS : seconds;
+  };
 
   const readFailedPeers = async () => {
     // a new kube-proxy, flannel or CoreDNS may have reached any node
@@ -145,15 +148,18 @@ export function reportUntested({ run, reported }: TestSession, checks: readonly 
   for (const [text, same] of groupByKey(untested.map((check) => [check.text, check]))) {
     const titles = [...new Set(same.flatMap(({ step }) => (step ? STEP_TITLES[step] : [])))];
     const nodes = [...new Set(same.flatMap(({ key }) => parseNodeFromStepKey(key) ?? []))];
-    if (titles.length) run.note(`not tested${nodes.length ? ` on ${listed(nodes)}` : ''}: ${listed(titles)}: ${text}`);
+    const where = nodes.length ? ` on ${listed(nodes)}` : '';
+    if (titles.length) run.note(`not tested${where}: ${listed(titles)}: ${text}`);
     if (same.some(({ key }) => key === FAILED_READS_CHECK_KEY)) run.note(`not tested: ${text}`);
   }
 }
 
 function reportPassed({ run }: TestSession, checks: readonly CheckWithVerdict[]): void {
-  for (const [node, own] of groupByKey(checks.map((check) => [parseNodeFromStepKey(check.key), check])))
-    if (node && own.some(({ step }) => step === 'start') && own.every(({ state }) => state === 'passed'))
-      run.note('has passed the smoke test', node);
+  const byNode = groupByKey(checks.map((check) => [parseNodeFromStepKey(check.key), check]));
+  for (const [node, own] of byNode) {
+    const hadTestPod = own.some(({ step }) => step === 'start');
+    if (node && hadTestPod && own.every(({ state }) => state === 'passed')) run.note('has passed the smoke test', node);
+  }
 }
 
 /** Runs tests one at a time, until one calls for a rollback. */
@@ -200,7 +206,9 @@ async function testCanary(
   // a policy or quota would deny the pod on any node
   const hasNoPod = checks.some((each) => each.step === 'start' && each.state === 'blocked' && each.node);
   const isLost = hasNoPod && test.baseline.passed.includes(`${node} start`);
-  const substitute = isLost && findSubstitute(test.candidates, test.baseline.nodes, node);
+  if (!isLost) return checks;
+
+  const substitute = findSubstitute(test.candidates, test.baseline.nodes, node);
   if (!substitute) return checks;
 
   test.baseline = { ...test.baseline, nodes: [...test.baseline.nodes, substitute] };
@@ -234,9 +242,7 @@ export interface NodeChange {
 /** Reads only this node and the leaders, so that a node takes no longer in a large cluster. */
 async function readNodeProblems(test: TestSession, { machine, restarted }: NodeChange, state: ClusterState) {
   const { loaded, connections, baseline } = test;
-  const api = await (state.nodeClients.get(machine.name)?.api() ?? state.readyApi(0).then(requireFact)).catch(
-    unlessRejected,
-  );
+  const api = await openNodeApiClient(state, machine.name).catch(unlessRejected);
   // the steps of the smoke test fail without it
   if (!api) return [];
 
@@ -278,8 +284,9 @@ async function readStoppedPods(
 ): Promise<readonly CheckOutcome[]> {
   const found = await mapConcurrent(nodes, async (node) => {
     const before = runningPods.get(node);
-    const api = before?.pods.length ? valueIfKnown(await state.readyApi(0)) : undefined;
-    return api && before && findStoppedPods(api, node, before, run.signal).catch(unlessRejected);
+    if (!before?.pods.length) return undefined;
+    const api = valueIfKnown(await state.readyApi(0));
+    return api && findStoppedPods(api, node, before, run.signal).catch(unlessRejected);
   });
   return found.flatMap((checks) => checks ?? []);
 }
@@ -292,12 +299,8 @@ function endPodComparison({ runningPods }: TestSession, node: string): void {
 
 /** Before the next node changes: whether the canaries and the latest nodes still work. */
 export async function testEarlierNodes(test: TestSession, next: string): Promise<Failures> {
-  const {
-    connections,
-    baseline,
-    changed,
-    run: { signal },
-  } = test;
+  const { connections, baseline, changed } = test;
+  const { signal } = test.run;
   const nodes = [...new Set([...baseline.nodes, ...test.settling.keys()])].filter(
     (name) => name !== next && isInChangeScope(changed, name),
   );
@@ -420,7 +423,8 @@ function runAllTests(test: TestSession, judge: VerdictOptions, nodes: readonly s
     () => awaitVerdicts(judge, () => testEndpoint(test)),
     () => testNodesInParallel(test, judge, nodes),
     async () => {
-      await pause(Math.max(0, Math.max(...test.settling.values()) - performance.now()), test.run.signal);
+      const allSettledAt = Math.max(...test.settling.values());
+      await pause(Math.max(0, allSettledAt - performance.now()), test.run.signal);
       return awaitComponentChecks(test, judge, readComponents);
     },
   ]);
@@ -461,7 +465,8 @@ export async function retestAfterRollback(test: TestSession, failures: Failures)
   const describe: VerdictOptions['describe'] = ({ key }) => ({
     mustPass: keys.includes(key),
     isPostponed: !keys.includes(key),
-    ...{ workedBefore: false, isOnChangedNode: false },
+    workedBefore: false,
+    isOnChangedNode: false,
   });
   const nodes = new Set(keys.flatMap((key) => parseNodeFromStepKey(key) ?? []));
   const remaining = await runAllTests(test, { ...buildVerdictOptions(test, 'end'), describe }, [...nodes], keys);

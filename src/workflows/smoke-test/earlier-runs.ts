@@ -67,30 +67,37 @@ export function mergeBaselineWithEarlierRun(
   const isResumed = earlier.change === now.change;
   // the interrupted run has not caused what has happened there since
   const isUntouched = (key: string) => isResumed && isCheckKeyForAnyNode(key, untouched);
-  // a resumed change is compared with the cluster before its first attempt, and so is a node whose revision is undone
-  const usesEarlierBaseline = (key: string) =>
-    isResumed ? !isUntouched(key) : earlier.change !== '' && isCheckKeyForAnyNode(key, unconfirmed);
-
   const passedEarlier = earlier.passed.filter((key) => !isUntouched(key));
-  const passed = checks.filter(({ state }) => state === 'passed').map(({ key }) => key);
-  const stillFails = ({ key }: RecordedFailure) =>
-    checks.some((check) => check.key === key) ? !passed.includes(key) : hasUnknown || now.broken.includes(key);
 
-  // a run was killed before it could notice these
+  // a run was killed before it could notice these failures
   const unnoticed = checks
     .filter(({ state, isUnread }) => state === 'failed' || isUnread)
     .filter(({ key, step }) => (step ? passedEarlier.includes(key) : !isUntouched(key)));
-  // a component or a read may have failed for any reason, so that does not stop the change
-  const blameChange = ({ step, isUnread }: CheckOutcome) => (step && !isUnread ? earlier.change : '');
-  const failures = [
-    ...earlier.failures.filter(stillFails),
-    ...unnoticed.map((check) => ({ key: check.key, text: describeCheck(check), change: blameChange(check) })),
-  ];
 
+  const passed = checks.filter(({ state }) => state === 'passed').map(({ key }) => key);
+  const stillFails = ({ key }: RecordedFailure) => {
+    const wasRepeated = checks.some((check) => check.key === key);
+    if (wasRepeated) return !passed.includes(key);
+    return hasUnknown || now.broken.includes(key);
+  };
+  const failures = [...earlier.failures.filter(stillFails), ...unnoticed.map((check) => toFailureOf(earlier, check))];
+
+  // a resumed change is compared with the cluster before its first attempt, and so is a node whose revision is undone
+  const usesEarlierBaseline = (key: string) => {
+    if (isResumed) return !isUntouched(key);
+    return earlier.change !== '' && isCheckKeyForAnyNode(key, unconfirmed);
+  };
   const undone = unnoticed.filter(({ node, step }) => step && node !== undefined && unconfirmed.includes(node));
   const passedBefore = isResumed ? passedEarlier : undone.map(({ key }) => key);
   const broken = now.broken.filter((key) => !usesEarlierBaseline(key) || earlier.broken.includes(key));
+
   return { ...now, passed: [...new Set([...passed, ...passedBefore])], broken, failures };
+}
+
+/** Only a step that has failed blames the earlier change. A component or a read may have failed for any reason. */
+function toFailureOf(earlier: TestRecord, check: CheckOutcome): RecordedFailure {
+  const blamesChange = check.step !== undefined && !check.isUnread;
+  return { key: check.key, text: describeCheck(check), change: blamesChange ? earlier.change : '' };
 }
 
 export interface ResumeOptions {

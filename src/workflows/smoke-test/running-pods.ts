@@ -78,10 +78,7 @@ export async function findStoppedPods(
   const [first] = stopped;
   if (!first) return [];
 
-  const names = listed(
-    stopped.map(({ name }) => name),
-    10,
-  );
-  const text = `${node}: the restart has stopped running pods: ${names} (${oneLine(first.evidence, 300)})`;
+  const names = stopped.map(({ name }) => name);
+  const text = `${node}: the restart has stopped running pods: ${listed(names, 10)} (${oneLine(first.evidence, 300)})`;
   return [{ key: KEY_PREFIX + node, node, ...failedOutcome(text), seconds: CONFIRMATION_SECONDS }];
 }

@@ -59,7 +59,7 @@ export const findMachine = ({ controlPlane, workers }: Connections, node: string
  * The API server of the node, or any other for a worker.
  * @throws BootstrapError
  */
-const openNodeApiClient = (state: ClusterState, node: string): Promise<ApiClient> =>
+export const openNodeApiClient = (state: ClusterState, node: string): Promise<ApiClient> =>
   state.nodeClients.get(node)?.api() ?? state.readyApi(0).then(requireFact);
 
 const convertResultsToChecks = (node: string, results: readonly StepResult[]): readonly CheckOutcome[] =>
@@ -82,7 +82,11 @@ async function buildWorkloadTestInput(
   const own = nodeClients.get(machine.name)?.endpoints().apiServer;
 
   return {
-    ...{ cluster: loaded.cluster, machine, name, api, signal },
+    cluster: loaded.cluster,
+    machine,
+    name,
+    api,
+    signal,
     program,
     testPods,
     requiredPeers: tester.requiredPeers,
@@ -147,7 +151,8 @@ async function readStage(
   if (typeof machine === 'string') return stop(blockedOutcome(machine));
 
   try {
-    return convertResultsToChecks(node, await test(await buildWorkloadTestInput(tester, machine, name, state), tester));
+    const input = await buildWorkloadTestInput(tester, machine, name, state);
+    return convertResultsToChecks(node, await test(input, tester));
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     return stop({ ...failedOutcome(error.message), component: 'kube-apiserver', isUnread: true });
@@ -244,7 +249,9 @@ export async function runSmokeTest(
     await cleanUpTestObjects(tester, name);
   }
 
-  const afterwards = checks.some(isFailure) && (await readMachineWithInstalledFiles(tester, node));
+  if (!checks.some(isFailure)) return checks;
+
+  const afterwards = await readMachineWithInstalledFiles(tester, node);
   if (typeof afterwards !== 'string') return checks;
   // the machine has failed, which no setting explains
   return awaitVerdicts(judge, async () =>
@@ -277,6 +284,7 @@ export async function testEndpoint({
 
   const check = { key: 'endpoint', step: 'endpoint', node: undefined } as const;
   let error = '';
+  // one node first, and all other machines only if it fails
   for (const machines of [nodes.slice(0, 1), [...nodes.slice(1), here]]) {
     const probes = await probeEndpoint(endpoint, machines, 1, rendered.identities, connections.signal);
     if (probes.some((probe) => !probe.failed.length)) return [{ ...check, ...PASSED }];

@@ -35,18 +35,22 @@ export interface CheckFacts {
 
 export type Verdict = 'continue' | 'wait' | 'not-tested' | 'fail' | 'roll-back';
 
-/** The first row that applies decides. */
-const VERDICT_RULES: readonly (readonly [applies: (facts: CheckFacts) => boolean, verdict: Verdict])[] = [
-  [({ state }) => state === 'passed', 'continue'],
-  [({ isPostponed }) => isPostponed, 'continue'],
-  [({ workedBefore, mustPass }) => !workedBefore && !mustPass, 'not-tested'],
-  [({ state, hasLasted }) => state !== 'blocked' && !hasLasted, 'wait'],
-  [({ state, workedBefore, isOnChangedNode }) => state === 'failed' && workedBefore && isOnChangedNode, 'roll-back'],
-  [({ mustPass }) => mustPass, 'fail'],
-];
+/** The first rule that applies decides. */
+export function judgeCheck(facts: CheckFacts): Verdict {
+  const { state, hasLasted, workedBefore, isOnChangedNode, isPostponed, mustPass } = facts;
+  if (state === 'passed' || isPostponed) return 'continue';
 
-export const judgeCheck = (facts: CheckFacts): Verdict =>
-  VERDICT_RULES.find(([applies]) => applies(facts))?.[1] ?? 'not-tested';
+  const provesNothing = !workedBefore && !mustPass;
+  if (provesNothing) return 'not-tested';
+
+  const mayStillPass = state !== 'blocked' && !hasLasted;
+  if (mayStillPass) return 'wait';
+
+  const isRegression = state === 'failed' && workedBefore && isOnChangedNode;
+  if (isRegression) return 'roll-back';
+
+  return mustPass ? 'fail' : 'not-tested';
+}
 
 /** What a run has changed so far. Nodes have their names in the API. */
 export interface ChangeScope {
@@ -100,7 +104,9 @@ export function findNewFailures(problems: readonly Problem[], broken: ReadonlySe
     // a node that was down may have had any problem unnoticed, except for one that its settings prove
     const isProven = isCertain && cause !== 'node-pressure';
     if (!isProven && broken.has(buildNodeDownKey(problem))) return false;
-    return isInChangeScope(cause === 'node-pressure' ? { ...changed, nodes: changed.thresholds } : changed, node);
+
+    const scope = cause === 'node-pressure' ? { ...changed, nodes: changed.thresholds } : changed;
+    return isInChangeScope(scope, node);
   });
   return diagnose(candidates).filter((each) => !each.causedBy && each.mayBeCausedBySettings && isSevereProblem(each));
 }
@@ -109,8 +115,10 @@ export function findNewFailures(problems: readonly Problem[], broken: ReadonlySe
 export function findFailedPeers(problems: readonly Problem[], changed: ChangeScope): ReadonlySet<string> {
   const isUnchanged = (node: string) => !isInChangeScope(changed, node);
   const suspects = problems.flatMap((problem) => {
-    if (problem.cause !== 'packets-lost')
-      return isNodeDownProblem(problem) || problem.code === 'pod-network' ? (problem.node ?? []) : [];
+    if (problem.cause !== 'packets-lost') {
+      const cutsOffNode = isNodeDownProblem(problem) || problem.code === 'pod-network';
+      return cutsOffNode ? (problem.node ?? []) : [];
+    }
 
     // a loss to or from a changed node does not show which end has failed
     const losses = problem.evidence.losses.filter(({ from }) => isUnchanged(from)).flatMap(({ to }) => to);

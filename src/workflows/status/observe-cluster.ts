@@ -19,7 +19,7 @@ import { readOpenReplacement } from '../../health/state/replacement.ts';
 import { type ApiView, hasStoppedReporting, nodeThroughApi, servedThroughApi } from '../../health/state/through-api.ts';
 import { formerRevisions } from '../../machines/node-facts.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { newClusterState } from '../../operation/connections.ts';
+import { type Connections, newClusterState } from '../../operation/connections.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { NodeSelection } from '../../operation/nodes.ts';
 import type { OpenRequest } from '../../operation/open-cluster.ts';
@@ -51,9 +51,7 @@ type Observed = ClusterObservation & Pick<RenderedDirectory, 'fileSets'>;
 export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelection, 'needed'>): Promise<Observed> {
   const { chosen } = request;
   return withCluster(run, request, async ({ space, loaded, cluster, rendered, connections }) => {
-    const { controlPlane, workers } = connections;
     const { signal } = run;
-    const reached = [...controlPlane, ...workers];
 
     // in parallel, so that both share the same request to each machine
     const [{ outdated }, reachable] = await Promise.all([
@@ -65,7 +63,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     // without a ready kube-apiserver, only the machines are checked
     const state = newClusterState(connections);
     const api = valueIfKnown(await state.readyApi());
-    const [health, endpoints, addons = [], uncertified, held, policies = []] = await Promise.all([
+    const [health, endpoints, addons = [], uncertified, withoutChecks, policyNotes = []] = await Promise.all([
       observeHealth({ space, loaded, rendered, connections, chosen, state, api, depth: 'thorough' }),
       api && reachable && endpointsOf({ cluster, rendered, signal }, reachable, api),
       api && addonFindings(api, cluster),
@@ -74,29 +72,28 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       api && readPolicyNotes(api, cluster, signal),
     ]);
 
-    const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => {
-      const on = { node: oneLine(node, 63), component: 'kubelet' };
-      return finding('warning', 'kubelet-certificate', { why: oneLine(why), hint: SERVING_CERTIFICATE_HINT }, on);
-    });
+    const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => kubeletCertificateFinding(node, why));
     // a stale directory does not know which objects exist, and what was removed later
     const current = (health.findings ?? []).filter(({ cause }) => !outdated || cause !== 'objects-missing');
     const replaced = api && (await findReplacedNode(space, api));
-    const hasNoLogin =
-      !reached.length &&
-      cluster.controlPlaneNodes.some(({ name, transport }) => transport === 'ssh' && connections.unreachable.has(name));
 
     return {
       ...health,
       ...(outdated ? { outdated } : { removedTrust: removedTrustOn(health.nodes, rendered.trust) }),
       ...aboutCluster(space, cluster),
       generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
-      commandsWithoutSsh: hasNoLogin ? commandsWithoutSsh(space) : undefined,
+      commandsWithoutSsh: commandsWithoutSsh(space, cluster, connections),
       endpoints,
-      notes: [...(health.notes ?? []), ...policies],
+      notes: [...(health.notes ?? []), ...policyNotes],
       findings: [...findUnfinishedReplacement(replaced, health), ...current, ...addons, ...ofKubelets],
-      fileSets: (held?.rendered ?? rendered).fileSets,
+      fileSets: (withoutChecks?.rendered ?? rendered).fileSets,
     };
   });
+}
+
+function kubeletCertificateFinding(node: string, why: string): Finding {
+  const on = { node: oneLine(node, 63), component: 'kubelet' };
+  return finding('warning', 'kubelet-certificate', { why: oneLine(why), hint: SERVING_CERTIFICATE_HINT }, on);
 }
 
 async function readPolicyNotes(api: ReadingApi, cluster: Cluster, signal: AbortSignal) {
@@ -106,12 +103,24 @@ async function readPolicyNotes(api: ReadingApi, cluster: Cluster, signal: AbortS
   );
 }
 
-function commandsWithoutSsh({ dir, show }: Workspace): readonly string[] {
+/** Undefined unless SSH has failed and no machine is connected. */
+function commandsWithoutSsh(
+  { dir, show }: Workspace,
+  cluster: Cluster,
+  { controlPlane, workers, unreachable }: Connections,
+): readonly string[] | undefined {
+  const hasSshFailed = cluster.controlPlaneNodes.some(
+    ({ name, transport }) => transport === 'ssh' && unreachable.has(name),
+  );
+  if (controlPlane.length || workers.length || !hasSshFailed) return undefined;
+
   return [`bootstrap status --kubeconfig ${shellQuoted(show(join(dir, 'admin.conf')))}`];
 }
 
-const findReplacedNode = async ({ dir }: Workspace, api: ObjectApi): Promise<string | undefined> =>
-  (await readOpenReplacement(api, openPlainStore(dir)).catch(ignoreProbeError))?.node;
+async function findReplacedNode({ dir }: Workspace, api: ObjectApi): Promise<string | undefined> {
+  const replacement = await readOpenReplacement(api, openPlainStore(dir)).catch(ignoreProbeError);
+  return replacement?.node;
+}
 
 /** Until its member votes, nothing works on the old or the new machine. */
 function findUnfinishedReplacement(node: string | undefined, { etcd, nodes }: ClusterObservation): readonly Finding[] {
@@ -157,21 +166,20 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
   const { cluster } = loaded;
   return withReader(run, input, async ({ api, place, view, fileSets, outdated, unseen, queryEtcd }) => {
     const members = cluster.controlPlaneNodes.map(({ name }) => name);
+    const isThroughEndpoint = cluster.endpoint && sameEndpoint(place, cluster.endpoint);
     const [served, looks] = await run.step('looking at the endpoint', () =>
       Promise.all([
         servedThroughApi(place, members, run.signal),
-        cluster.endpoint && sameEndpoint(place, cluster.endpoint)
-          ? Promise.all(members.map(() => probeConnection(api, run.signal)))
-          : [],
+        isThroughEndpoint ? Promise.all(members.map(() => probeConnection(api, run.signal))) : [],
       ]),
     );
 
     const states = fileSets.map((fileSet) => ({
       ...nodeThroughApi(view, fileSet),
       isWorker: !members.includes(fileSet.node),
-      certificates: served.flatMap(({ node, certificate }) =>
-        node === fileSet.node ? [{ ...certificate, path: API_SERVER_CERTIFICATE }] : [],
-      ),
+      certificates: served
+        .filter(({ node }) => node === fileSet.node)
+        .map(({ certificate }) => ({ ...certificate, path: API_SERVER_CERTIFICATE })),
     }));
     const etcd = await observeEtcdThroughApi(cluster, states, queryEtcd);
 

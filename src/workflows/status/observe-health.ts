@@ -1,18 +1,16 @@
 import { join } from 'node:path';
-import { dirname } from 'node:path/posix';
 import type { ApiClient } from '../../clients/api-client.ts';
-import { retryFor } from '../../clients/api-retry.ts';
 import { ignoreProbeError, ProbeError } from '../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import type { Part } from '../../health/causes/cause.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
-import { type Finding, finding } from '../../health/causes/table.ts';
+import type { Finding } from '../../health/causes/table.ts';
 import { checkAggregatedApis, checkWrites } from '../../health/checks/api-checks.ts';
 import { observePodNetwork, type PodNetwork } from '../../health/checks/network/findings.ts';
 import { FLANNEL_PODS } from '../../health/checks/network/pods.ts';
 import { holderOf, isEndpointDown } from '../../health/checks/status/endpoint.ts';
 import {
   type ClusterObservation,
+  type EtcdObservation,
   observeDamage,
   observeEtcd,
   observeNode,
@@ -26,20 +24,19 @@ import { manifestsOf } from '../../health/pods/desired.ts';
 import { lastMessage } from '../../health/pods/problems.ts';
 import { questionsFor } from '../../health/preflight/probes.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
-import { isReached, readNodeState, readNodeStates } from '../../health/state/node-state.ts';
+import { isReached, type NodeState, readNodeState, readNodeStates } from '../../health/state/node-state.ts';
 import { conditionOf, isServing, nodeNameOf } from '../../kubernetes/api/objects.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, newClusterState } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
-import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
+import type { ClusterObject } from '../../render/cluster/object.ts';
 import { apiEndpoint } from '../../render/view/common.ts';
-import { diffObject } from '../../rollout/objects/diff-objects.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { unlessRejected } from '../../util/errors.ts';
 import { valueIfKnown } from '../../util/fact.ts';
-import { listAt, textAt } from '../../util/json.ts';
-import { groupByKey, listed, oneLine } from '../../util/text.ts';
+import { listed, oneLine } from '../../util/text.ts';
 import { objectsOf } from '../desired/objects.ts';
+import { findDriftedObjects, findMissingObjects } from './check-objects.ts';
 
 export interface HealthInput {
   readonly space: Workspace;
@@ -61,72 +58,142 @@ export interface HealthInput {
  * @throws only if interrupted
  */
 export async function observeHealth(input: HealthInput): Promise<ClusterObservation> {
-  const { space, loaded, connections, chosen, state, api } = input;
-  const { controlPlane, workers, unreachable, signal } = connections;
-  const { nodeClients } = state;
-  const isQuick = input.depth === 'quick';
+  const { space, loaded, connections, state, api, depth } = input;
   const { cluster } = loaded;
-  const reached = [...controlPlane, ...workers];
-  const wanted = allNodes(cluster).filter(({ name }) => chosen.has(name));
-  const machines = new Set([...reached.map(({ name }) => name), ...unreachable.keys()]);
-  const [first] = cluster.controlPlaneNodes;
-  // a cluster of only workers has no API
-  const objects = first ? objectsOf(loaded, input.rendered).objects : [];
-  const [etcd, looks, podNetwork, flannel, writes, work = [], ofApi = [], seen] = await Promise.all([
-    observeEtcd(cluster, machines, nodeClients),
-    api && runEndpointProbes(input),
-    api && observePodNetwork({ cluster, api, signal }, isQuick ? [] : reached).catch(handleNetworkProbeError),
-    api && readFlannelReadyTimes(api, cluster, signal),
-    api && first && checkWrites(api, first.name, signal),
-    api && first && checkClusterWork({ cluster, api, objects, controlPlane, state, signal }),
-    api && !isQuick
-      ? Promise.all([checkAggregatedApis(api, signal), findMissingObjects(objects, api, signal)])
-      : undefined,
-    readNodeStates(
-      wanted.map(({ name }) => name),
-      { reached, unreachable, signal },
-      (node) => {
-        const questions = questionsFor(
-          cluster,
-          node.node,
-          reached.map((each) => each.node),
-        );
-        const processes = { nodeClient: nodeClients.get(node.name), api, questions };
-        return isQuick ? readNodeState(node, { state, processes }) : observeNode(node, cluster, { state, processes });
-      },
-    ),
-  ]);
-  const nodes = seen.map((state, i) => ({ ...state, isWorker: wanted[i]?.role === 'worker' }));
-  const isEndpointFailing = isEndpointDown(looks);
-  const hasSymptoms =
-    isEndpointFailing || Boolean(podNetwork?.findings.length) || work.some(({ severity }) => severity === 'error');
   const members = cluster.controlPlaneNodes.map(({ name }) => name);
-  const [data, changed = [], balancerError] = await Promise.all([
-    isQuick ? undefined : observeDamage(connections, members, etcd, nodes),
-    api && hasSymptoms && !isQuick ? findDriftedObjects(objects, api, signal) : undefined,
-    isEndpointFailing && !isQuick ? readLoadBalancerError(cluster, connections) : undefined,
+  const machines = new Set([...reachedNodes(connections).map(({ name }) => name), ...connections.unreachable.keys()]);
+  // a cluster of only workers has no API
+  const objects = members.length ? objectsOf(loaded, input.rendered).objects : [];
+
+  // what fails
+  const [etcd, network, apiChecks, nodes] = await Promise.all([
+    observeEtcd(cluster, machines, state.nodeClients),
+    api && observeNetwork(input, api),
+    api && checkApi(input, api, objects),
+    observeNodes(input),
   ]);
-  const quorumData = data && (await observeQuorumData(controlPlane, members, etcd, { nodes, data }));
-  const { needsRecovery = false, moved = [] } = quorumData ?? {};
-  const unread = nodes
-    .filter((each) => isReached(each) && each.contact.facts.current !== undefined && !each.machine.size)
-    .map(({ node }) => node);
+  const { looks, podNetwork, flannel } = network ?? {};
+  const { writes, work = [], missing = [] } = apiChecks ?? {};
+
+  // why it fails
+  const symptoms = { etcd, nodes, looks, podNetwork, work };
+  const causes = depth === 'thorough' ? await findCauses(input, objects, symptoms) : undefined;
+  const { data, balancerError, needsRecovery = false, moved = [], drifted = [] } = causes ?? {};
+
   return {
     name: cluster.name,
     kubernetesVersion: cluster.version.text,
     endpoint: getConfiguredEndpoint(cluster),
     members,
     kubeconfig: space.show(join(space.dir, 'admin.conf')),
-    ...{ cluster, nodes, etcd, ...(data && { data }), podNetwork, flannel, balancerError },
+    cluster,
+    nodes,
+    etcd,
+    ...(data && { data }),
+    podNetwork,
+    flannel,
+    balancerError,
     ...(looks && { looks }),
     needsRecovery,
-    findings: [...moved, ...(writes?.findings ?? []), ...work, ...ofApi.flat(), ...changed],
+    findings: [...moved, ...(writes?.findings ?? []), ...work, ...missing, ...drifted],
     notes: writes?.denials.map((text) => ({ topic: 'admission', text })) ?? [],
-    unchecked: [
-      ...(unread.length ? [`disks, ports and settings of ${listed(unread)}: the script has failed there`] : []),
-      ...state.listUnknown(),
-    ],
+    unchecked: [...describeUnreadMachines(nodes), ...state.listUnknown()],
   };
+}
+
+const reachedNodes = ({ controlPlane, workers }: Connections): readonly ManagedNode[] => [...controlPlane, ...workers];
+
+/** The API endpoint and the pod network. */
+async function observeNetwork(input: HealthInput, api: ApiClient) {
+  const { cluster } = input.loaded;
+  const { signal } = input.connections;
+  const probingNodes = input.depth === 'quick' ? [] : reachedNodes(input.connections);
+
+  const [looks, podNetwork, flannel] = await Promise.all([
+    runEndpointProbes(input),
+    observePodNetwork({ cluster, api, signal }, probingNodes).catch(handleNetworkProbeError),
+    readFlannelReadyTimes(api, cluster, signal),
+  ]);
+  return { looks, podNetwork, flannel };
+}
+
+/** Whether the API accepts writes, the components do their work, and any aggregated APIs or desired objects are missing. */
+async function checkApi(
+  { loaded, connections, state, depth }: HealthInput,
+  api: ApiClient,
+  objects: readonly ClusterObject[],
+) {
+  const { cluster } = loaded;
+  const { controlPlane, signal } = connections;
+  const [first] = cluster.controlPlaneNodes;
+
+  const [writes, work, missing] = await Promise.all([
+    first && checkWrites(api, first.name, signal),
+    first && checkClusterWork({ cluster, api, objects, controlPlane, state, signal }),
+    depth === 'quick' ? [] : Promise.all([checkAggregatedApis(api, signal), findMissingObjects(objects, api, signal)]),
+  ]);
+  return { writes, work, missing: missing.flat() };
+}
+
+async function observeNodes({
+  loaded,
+  connections,
+  chosen,
+  state,
+  api,
+  depth,
+}: HealthInput): Promise<readonly NodeState[]> {
+  const { cluster } = loaded;
+  const { unreachable, signal } = connections;
+  const reached = reachedNodes(connections);
+  const peers = reached.map(({ node }) => node);
+
+  const read = (node: ManagedNode) => {
+    const questions = questionsFor(cluster, node.node, peers);
+    const parts = { state, processes: { nodeClient: state.nodeClients.get(node.name), api, questions } };
+    return depth === 'quick' ? readNodeState(node, parts) : observeNode(node, cluster, parts);
+  };
+
+  const wanted = allNodes(cluster).filter(({ name }) => chosen.has(name));
+  const names = wanted.map(({ name }) => name);
+  const seen = await readNodeStates(names, { reached, unreachable, signal }, read);
+  return seen.map((node, i) => ({ ...node, isWorker: wanted[i]?.role === 'worker' }));
+}
+
+interface Symptoms {
+  readonly etcd: EtcdObservation;
+  readonly nodes: readonly NodeState[];
+  readonly looks: readonly EndpointProbe[] | undefined;
+  readonly podNetwork: PodNetwork | undefined;
+  readonly work: readonly Finding[];
+}
+
+/** The slow checks: the etcd data, changed API objects, and the log of the load balancer. */
+async function findCauses(
+  { loaded, connections, api }: HealthInput,
+  objects: readonly ClusterObject[],
+  { etcd, nodes, looks, podNetwork, work }: Symptoms,
+) {
+  const { cluster } = loaded;
+  const members = cluster.controlPlaneNodes.map(({ name }) => name);
+  const isEndpointFailing = isEndpointDown(looks);
+  const hasSymptoms =
+    isEndpointFailing || Boolean(podNetwork?.findings.length) || work.some(({ severity }) => severity === 'error');
+
+  const [data, drifted, balancerError] = await Promise.all([
+    observeDamage(connections, members, etcd, nodes),
+    api && hasSymptoms ? findDriftedObjects(objects, api, connections.signal) : [],
+    isEndpointFailing ? readLoadBalancerError(cluster, connections) : undefined,
+  ]);
+  const quorumData = await observeQuorumData(connections.controlPlane, members, etcd, { nodes, data });
+  return { data, drifted, balancerError, ...quorumData };
+}
+
+function describeUnreadMachines(nodes: readonly NodeState[]): readonly string[] {
+  const unread = nodes
+    .filter((each) => isReached(each) && each.contact.facts.current !== undefined && !each.machine.size)
+    .map(({ node }) => node);
+  return unread.length ? [`disks, ports and settings of ${listed(unread)}: the script has failed there`] : [];
 }
 
 /** The problems of the connected nodes with the files that they have now, whether these are the desired ones or not. */
@@ -158,7 +225,7 @@ export async function findClusterProblems(
 }
 
 export const getConfiguredEndpoint = (cluster: Cluster): string | undefined =>
-  cluster.controlPlaneNodes.length ? cluster.endpoint && apiEndpoint(cluster) : undefined;
+  cluster.controlPlaneNodes.length && cluster.endpoint ? apiEndpoint(cluster) : undefined;
 
 export function handleNetworkProbeError(error: unknown): PodNetwork {
   if (!(error instanceof ProbeError)) throw error;
@@ -209,86 +276,6 @@ async function readLoadBalancerError(
   { controlPlane: [node] }: Connections,
 ): Promise<string | undefined> {
   const holder = holderOf(cluster);
-  return holder && node && lastMessage(await node.agent.logs(holder, 20, 'fatal').catch(() => ''));
-}
-
-/** What needs an object, by a part of its name or namespace. */
-const DEPENDENTS_BY_OBJECT_NAME: readonly (readonly [RegExp, readonly Part[]])[] = [
-  [/coredns|kube-dns/, ['dns']],
-  [/kube-proxy|node-proxier/, ['services', 'dns', 'workloads']],
-  [/flannel/, ['pod-network', 'services', 'dns', 'workloads']],
-  [/kube-router/, ['policies']],
-  [/kube-vip/, ['kube-vip', 'endpoint']],
-  [/cluster-admins/, ['admins']],
-];
-
-const NO_DEPENDENTS: readonly Part[] = [];
-
-const listObjectDependents = (object: ClusterObject): readonly Part[] =>
-  DEPENDENTS_BY_OBJECT_NAME.find(([words]) => words.test(`${object.namespace}/${object.name}`))?.[1] ?? NO_DEPENDENTS;
-
-const groupObjectsByDependents = (objects: readonly ClusterObject[]) =>
-  [...groupByKey(objects.map((object) => [listObjectDependents(object), objectName(object)]))].map(
-    ([users, names]) => ({
-      users,
-      objects: names,
-    }),
-  );
-
-async function findMissingObjects(
-  objects: readonly ClusterObject[],
-  api: ApiClient,
-  signal: AbortSignal,
-): Promise<readonly Finding[]> {
-  const collections = groupByKey(objects.map((object) => [dirname(objectPath(object)), object]));
-  const missingIn = async ([path, all]: readonly [string, readonly ClusterObject[]]) => {
-    // one page from the cache of the API server saves most requests; what it lacks is read again
-    const request = { query: { resourceVersion: 0, limit: 200 }, metadataOnly: true, signal };
-    const page = all.length > 2 ? listAt((await api.request('GET', path, request)).body, 'items') : [];
-    const found = new Set(page.map((each) => textAt(each, 'metadata', 'name')));
-    const missing = all.map(async (object) =>
-      found.has(object.name) || (await api.get(objectPath(object), { signal })) ? [] : [object],
-    );
-    return (await Promise.all(missing)).flat();
-  };
-
-  const missing = (await mapConcurrent([...collections], missingIn).catch(ignoreProbeError)) ?? [];
-  return groupObjectsByDependents(missing.flat()).map((evidence) =>
-    finding(evidence.users.length ? 'error' : 'warning', 'objects-missing', evidence),
-  );
-}
-
-/** Objects that differ from the cluster file. `apply` keeps the fields that another client has set. */
-async function findDriftedObjects(
-  objects: readonly ClusterObject[],
-  api: ApiClient,
-  signal: AbortSignal,
-): Promise<readonly Finding[]> {
-  const needed = objects.filter((object) => listObjectDependents(object).length);
-  const diffs = await mapConcurrent(needed, async (object) => ({
-    object,
-    ...(await diffObject(api, object, retryFor(0, signal)).catch(unlessRejected)),
-  }));
-
-  const changed = diffs
-    .filter(({ changes = [] }) => changes.some(({ kind }) => kind === 'change'))
-    .map(({ object }) => object);
-  // kubeadm's fields in an adopted cluster are not edits
-  const edited = diffs
-    .filter(({ kept = [] }) => kept.some(({ isProtected, manager }) => !isProtected && manager !== 'kubeadm'))
-    .map(({ object }) => object);
-
-  return [
-    ...groupObjectsByDependents(changed).map((evidence) => finding('warning', 'objects-changed', evidence)),
-    ...edited.map((object) => {
-      const { kind, namespace, name } = object;
-      return finding('warning', 'objects-edited', {
-        kind,
-        namespace,
-        name,
-        objects: [objectName(object)],
-        users: listObjectDependents(object),
-      });
-    }),
-  ];
+  if (!holder || !node) return undefined;
+  return lastMessage(await node.agent.logs(holder, 20, 'fatal').catch(() => ''));
 }

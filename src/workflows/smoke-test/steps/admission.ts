@@ -44,7 +44,8 @@ export async function tryCreateObject(
   const { api, otherApis, signal } = input;
   const request = { body, seconds: WRITE_SECONDS, signal };
   const answer = await api.request('POST', path, { ...request, query });
-  if (isSuccess(answer) || answer.status === 409) return PASSED;
+  const exists = answer.status === 409;
+  if (isSuccess(answer) || exists) return PASSED;
 
   const outcome = judgeAdmissionRejection(messageOf(answer));
   if (outcome.state !== 'failed') return outcome;
@@ -53,15 +54,15 @@ export async function tryCreateObject(
     otherApis.map((other) => other.request('POST', path, { ...request, query: DRY_RUN }).catch(ignoreProbeError)),
   );
   // if all API servers reject it, the change is not the cause: a bad setting would have failed on the first one
-  const isEverywhere = others.some(Boolean) && others.every((other) => !other || other.status === answer.status);
+  const responses = others.filter((other) => other !== undefined);
+  const isEverywhere = responses.length > 0 && responses.every(({ status }) => status === answer.status);
   const isOverloaded = (answer.status === 429 || answer.status >= 500) && !messageOf(answer).includes('webhook');
-  if (isEverywhere)
-    return isOverloaded ? { ...delayedOutcome(outcome.text), isUnread: true } : blockedOutcome(outcome.text);
+  if (isEverywhere && isOverloaded) return { ...delayedOutcome(outcome.text), isUnread: true };
+  if (isEverywhere) return blockedOutcome(outcome.text);
 
   const stopped = await findWebhooksWithoutServer(api, signal);
-  return stopped.some((name) => messageOf(answer).includes(`webhook "${name}"`))
-    ? blockedOutcome(outcome.text)
-    : outcome;
+  const isFromStoppedWebhook = stopped.some((name) => messageOf(answer).includes(`webhook "${name}"`));
+  return isFromStoppedWebhook ? blockedOutcome(outcome.text) : outcome;
 }
 
 const DRY_RUN = { dryRun: 'All' };

@@ -95,10 +95,14 @@ export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service:
   const dnsText = `cluster DNS does not work at ${dnsAddressOf(machine)} for ${domain}: ${dnsError}`;
   // a pod reaches itself through a Service only in hairpin mode, which other pods do not need
   const connection = viaService.fromNode ?? viaService;
+
+  const token = tokenError ? failedOutcome(`the pod cannot read from the API (${tokenError})`) : PASSED;
+  const dns = dnsError ? judgeDnsFailure(await readNetworkInput(input), machine, dnsText) : PASSED;
+  const toService = 'error' in connection ? failedOutcome(connection.error) : PASSED;
   return [
-    { step: 'token', ...(tokenError ? failedOutcome(`the pod cannot read from the API (${tokenError})`) : PASSED) },
-    { step: 'dns', ...(dnsError ? judgeDnsFailure(await readNetworkInput(input), machine, dnsText) : PASSED) },
-    { step: 'service', ...('error' in connection ? failedOutcome(connection.error) : PASSED) },
+    { step: 'token', ...token },
+    { step: 'dns', ...dns },
+    { step: 'service', ...toService },
   ] satisfies StepResult[];
 }
 
@@ -144,8 +148,11 @@ async function testPeerConnections(
 
   const source = testPods.has(uid) ? TEST_POD_SOURCE : uid;
   if (outcome.state === 'passed') first.connection ??= { source, policies: await readPolicyDigest(api, signal) };
-  if (outcome.state !== 'blocked' || !excusedByPolicy?.size || first.connection?.source !== source) return outcome;
-  if (first.connection.policies !== (await readPolicyDigest(api, signal))) return outcome;
+  if (outcome.state !== 'blocked' || !excusedByPolicy?.size) return outcome;
+
+  const hasWorkedWithSamePolicies =
+    first.connection?.source === source && first.connection.policies === (await readPolicyDigest(api, signal));
+  if (!hasWorkedWithSamePolicies) return outcome;
   return judgePeerConnections({ ...network, pods: excusedByPolicy }, untested);
 }
 
@@ -168,11 +175,9 @@ export async function testNodeNetwork(input: NetworkTestInput): Promise<readonly
 
   const withoutPeers = network.excusedByPolicy?.size ? unknown : blockedOutcome('no other node has an address to test');
   const toPeers = cluster.objects.length > 1 ? await testPeerConnections(input, network, withoutPeers) : PASSED;
+  const dnsFailure = judgeDnsFailure(cluster, input.machine, `cluster DNS does not work at ${dnsAddress}: ${dns}`);
   return [
-    {
-      step: 'dns-service',
-      ...judge(dns, judgeDnsFailure(cluster, input.machine, `cluster DNS does not work at ${dnsAddress}: ${dns}`)),
-    },
+    { step: 'dns-service', ...judge(dns, dnsFailure) },
     { step: 'api-service', ...judge(api, failedOutcome(`it does not respond to pods: ${api}`)) },
     { step: 'pod-network', ...toPeers },
   ];

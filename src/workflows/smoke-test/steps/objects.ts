@@ -99,7 +99,9 @@ export function buildSmokeTestObjects(workload: TestWorkload): readonly (readonl
   const pod = buildPodTemplate(workload);
   const { labels } = pod.metadata;
   const build = (apiVersion: string, kind: string, fields: JsonMap) => ({
-    ...{ apiVersion, kind, metadata: { name, labels } },
+    apiVersion,
+    kind,
+    metadata: { name, labels },
     ...fields,
   });
 

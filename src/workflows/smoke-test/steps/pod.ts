@@ -34,17 +34,19 @@ export function judgeScheduling(pod: Pod, node: Node, before: NodeBaseline): Tes
   if (!decision) return { ...failedOutcome('the scheduler has made no decision'), component: 'kube-scheduler' };
 
   const text = oneLine((decision.message ?? '').replace(/ (no new claims|preemption:).*/, ''), 400);
-  const taints = (node.spec?.taints ?? []).filter(
+  const untolerated = (node.spec?.taints ?? []).filter(
     ({ key, effect }) => effect !== 'PreferNoSchedule' && !pod.spec?.tolerations?.some((each) => each.key === key),
   );
-  if (taints.some(({ key = '' }) => !NOT_READY_TAINT.test(key))) return blockedOutcome(text);
+  const isTaintedByUsers = untolerated.some(({ key = '' }) => !NOT_READY_TAINT.test(key));
+  if (isTaintedByUsers) return blockedOutcome(text);
 
   const lacking = [...text.matchAll(/(?:Insufficient|Too many) (cpu|memory|pods)/g)].map(
     ([, resource = '']) => resource,
   );
   const hasShrunk = (resource: string) =>
     (compareQuantities(node.status?.allocatable?.[resource], below(before.allocatable, resource)) ?? 0) < 0;
-  return lacking.length && !lacking.some(hasShrunk) ? blockedOutcome(text) : failedOutcome(text);
+  const isFilledByUsers = lacking.length > 0 && !lacking.some(hasShrunk);
+  return isFilledByUsers ? blockedOutcome(text) : failedOutcome(text);
 }
 
 /** Whether its container runs, with an address. */

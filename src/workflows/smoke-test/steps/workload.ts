@@ -106,11 +106,10 @@ export async function testWorkload(input: WorkloadTestInput): Promise<readonly S
   if (!pod) return stop('creation', judgeDeploymentWithoutPod(deployment ?? {}));
   input.testPods.add(uidOf(pod));
 
-  if (!first.isReady && !isReady(node))
-    return stop(
-      'scheduling',
-      blockedOutcome(`the node is not ready: ${oneLine(conditionOf(node, 'Ready')?.message ?? '')}`),
-    );
+  if (!first.isReady && !isReady(node)) {
+    const why = oneLine(conditionOf(node, 'Ready')?.message ?? '');
+    return stop('scheduling', blockedOutcome(`the node is not ready: ${why}`));
+  }
   const scheduling = judgeScheduling(pod, node, first);
   if (scheduling.state !== 'passed') return stop('scheduling', scheduling);
 
@@ -138,16 +137,11 @@ async function readLog({ api, signal }: WorkloadTestInput, pod: Pod) {
 
 async function testPodConnections(input: WorkloadTestInput, pod: Pod): Promise<readonly StepResult[]> {
   const { api, name, machine, program, first, signal } = input;
-  if (program.kind === 'pause')
-    return buildResultsStuckAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome('no built-in CoreDNS runs'));
+  const blocked = (why: string) => buildResultsStuckAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome(why));
+  if (program.kind === 'pause') return blocked('no built-in CoreDNS runs');
 
   const service = await api.get(PATHS.services.named(NAMESPACE, name), { signal });
-  if (!service)
-    return buildResultsStuckAtStep(
-      POD_NETWORK_STEPS,
-      'token',
-      blockedOutcome('another client has deleted the Service'),
-    );
+  if (!service) return blocked('another client has deleted the Service');
 
   const results = await testPodNetwork(input, pod, service);
   if (first.hasNetworkPolicy !== undefined && results.every(({ state }) => state !== 'failed')) return results;
