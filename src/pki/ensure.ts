@@ -111,6 +111,7 @@ type Authorities = ReadonlyMap<AuthorityName, CertifiedAuthority>;
 async function makeAuthorities(stored: ParsedPki, inventory: PkiInventory, sources: Sources): Promise<Authorities> {
   const made = [...stored.authorities.values()].map(async ({ entry, certificate, key, bundle, chain }) => {
     if (certificate) return [entry.name, { entry, certificate, key, bundle, chain }] as const;
+
     const own = key ?? (await sources.generateKey(inventory.algorithm));
     const pem = await issueAuthority(entry, own, issuing(inventory.caValidity, sources));
     const issued = readCertificate(pem);
@@ -145,10 +146,12 @@ async function makeLeaves(
       key ? [[name, { certificate, key: privateKey(key) }] as const] : [],
     ),
   );
+
   const made = verdicts.map(async (verdict) => {
     const { entry, certificate } = verdict.leaf;
     if (!verdict.change && certificate && verdict.key)
       return { verdict, entry, pair: { certificate: certificate.pem, key: verdict.key } };
+
     const signer = signers.get(entry.authority);
     if (!signer) throw new Error(`the key of the authority ${entry.authority} is not here`);
     if (sources.reproducibleAt) {
@@ -274,6 +277,7 @@ function authorityAdvice(
 ): readonly Diagnostic[] {
   const out: Diagnostic[] = [];
   const file = store.shown(`${entry.path}.crt`);
+
   if (lifeState(certificate, now.getTime()) === 'ending') {
     const end = `the CA expires on ${day(certificate.notAfter)}, in ${days(certificate.notAfter - now.getTime())}`;
     const hint =
@@ -282,6 +286,7 @@ function authorityAdvice(
         : RENEWED_CA_ADVICE;
     out.push(warning(`${file}: ${end}; its certificates expire with it`, hint));
   }
+
   // an imported CA may use a different algorithm; warn only if the user changes the algorithm of the certificates
   const isChanging = verdicts.some(
     ({ change, leaf, reasons }) =>
@@ -292,5 +297,6 @@ function authorityAdvice(
     const text = `the key of the CA is still ${kind}, but spec.pki.algorithm is ${inventory.algorithm}`;
     out.push(warning(`${file}: ${text}`));
   }
+
   return out;
 }

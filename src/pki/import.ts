@@ -64,6 +64,7 @@ export async function importPki(
   { now }: { readonly now: Date },
 ): Promise<ImportedPki> {
   store.removeStaleTemps();
+
   const read = (file: string) => {
     const text = source.read(file);
     return text === undefined ? undefined : { text, mode: 0o600 };
@@ -153,6 +154,7 @@ export async function importPki(
 /** Without its key, a CA in a chain is identified by an earlier import, or by the certificates of the running cluster. */
 function findUsedSigner({ entry, key, bundle }: StoredAuthority, source: PkiSource, store: PkiStore) {
   if (key || bundle.length < 2) return undefined;
+
   const own = certificatesIn(source.read(`${entry.path}.crt`) ?? '');
   const imported = certificatesIn(store.read(`${entry.path}.crt`)?.text ?? '');
   const leaves = (source.leaves ?? []).flatMap(({ content }) =>

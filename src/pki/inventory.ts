@@ -93,6 +93,7 @@ export function pkiInventory(cluster: Cluster, endpoints?: Endpoints): PkiInvent
       leafEntry({ kind: 'node', node: node.name, leaf: leaf as NodeLeaf }, `nodes/${node.name}/${leaf}`, spec),
     ),
   );
+
   return {
     authorities: authoritiesOf(cluster),
     leaves: [
@@ -148,6 +149,7 @@ function nodeLeaves(
   };
   // without an API server, no client verifies the kubelet
   if (node.role === 'worker') return cluster.controlPlaneNodes.length ? kubelet : {};
+
   const { dnsDomain, serviceSubnets } = cluster.networking;
   const [advertise] = node.addresses;
   const etcdNames = ['localhost', node.name, advertise, '127.0.0.1', '::1'];
@@ -156,6 +158,7 @@ function nodeLeaves(
     subject: { commonName: node.name },
     usages: ['serverAuth', 'clientAuth'],
   };
+
   return {
     apiserver: {
       authority: 'kubernetes',
@@ -269,13 +272,16 @@ export function selectLeaves(
     const name = given.replace(/^(\.\/)?pki\//, '').replace(/\.(crt|key)$/, '');
     const meant = leaves.filter((entry) => namesOf(entry).includes(name));
     if (!meant.length) throw unknown(given, name, inventory);
+
     const found = meant.filter(inNodes);
     if (found.length) return found;
+
     const owners = meant.flatMap((entry) => leafNode(entry) ?? []);
     throw new BootstrapError('usage', `${[...(nodes ?? [])].join(', ')} has no certificate ${given}`, {
       hint: `it belongs to ${owners.join(', ') || 'the cluster directory: leave --node out'}`,
     });
   });
+
   const selected = new Set(names.length ? chosen : leaves.filter(inNodes));
   return leaves.filter((entry) => selected.has(entry));
 }

@@ -242,6 +242,7 @@ export function availablePki(inventory: PkiInventory, store: PkiStore): Pki {
     const file = store.read(path);
     return file && !file.isLocked ? file.text : '';
   };
+
   const authorities = inventory.authorities.map(({ name, path }) => {
     const certificate = open(`${path}.crt`);
     const key = store.read(`${path}.key`) && new SecretPem(secret(`${path}.key`));
@@ -249,10 +250,12 @@ export function availablePki(inventory: PkiInventory, store: PkiStore): Pki {
     const chain = name === 'kubernetes' && joinPem(findIssuers(certificatesIn(bundle), certificatesIn(open(CHAIN))));
     return [name, { certificate, key, bundle, ...(chain && { chain }) }] as const;
   });
+
   const leaves = inventory.leaves.map((entry) => {
     const pair = { certificate: open(`${entry.path}.crt`), key: new SecretPem(secret(`${entry.path}.key`)) };
     return { entry, pair };
   });
+
   return makePki({
     authorities: new Map(authorities),
     serviceAccount: { key: new SecretPem(secret(SERVICE_ACCOUNT.key)), publicKeys: open(SERVICE_ACCOUNT.publicKeys) },
@@ -268,9 +271,11 @@ function issuerNames(seen: readonly ListedAuthority[]): IssuerOf {
   return (certificate) => {
     const find = (test: (ca: Certificate) => boolean) =>
       seen.find(({ certificate: ca }) => typeof ca === 'object' && test(ca));
+
     const found = find((ca) => isIssuedBy(certificate, ca));
     if (found) return { issuer: authorityLabel(found), issuedBy: { ca: found.authority, age: found.age } };
     if (isIssuedBy(certificate, certificate)) return { issuer: 'itself', issuedBy: 'itself' };
+
     const namesake = find((ca) => certificate.issuer.equals(ca.subject));
     return { issuer: `${namesake ? 'a different CA named ' : ''}${factsOf(certificate).issuer}` };
   };

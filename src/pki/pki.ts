@@ -96,6 +96,7 @@ export function makePki({ authorities, serviceAccount, leaves, tokens }: PkiPart
   let admin: KeyPair | undefined;
   let superAdmin: KeyPair | undefined;
   let serve: KeyPair | undefined;
+
   for (const { entry, pair } of leaves) {
     if (entry.use.kind === 'admin') admin = pair;
     else if (entry.use.kind === 'super-admin') superAdmin = pair;
@@ -105,6 +106,7 @@ export function makePki({ authorities, serviceAccount, leaves, tokens }: PkiPart
       nodes.set(node, (nodes.get(node) ?? new Map<NodeLeaf, KeyPair>()).set(leaf, pair));
     }
   }
+
   if (!admin || !superAdmin) throw new Error('an inventory without administrators');
   return { authorities, serviceAccount, admin, superAdmin, nodes, serve: serve && { pair: serve, tokens } };
 }

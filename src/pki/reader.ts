@@ -26,6 +26,7 @@ export async function issueUserCertificate(
     throw new BootstrapError('failed', 'the key of the cluster CA is not here, so no certificate can be signed', {
       hint: `copy it to pki/ca.key for this run, or let your CA sign a client certificate for ${role === 'admin' ? '' : `O=${READERS}, `}CN=${subject.commonName}`,
     });
+
   return issueClient({ certificate, key }, subject, issuing);
 }
 

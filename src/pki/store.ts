@@ -54,6 +54,7 @@ export function readRecipients(root: string): readonly string[] | undefined {
   const file = join(root, RECIPIENTS);
   const text = readAsItIs(file)?.text;
   if (text === undefined) return undefined;
+
   const found = recipientsIn(text);
   // checked, because suggested commands contain them, and anyone may have edited the file
   const other = found.find((line) => !/^age1[0-9a-z]+$/.test(line));
@@ -62,6 +63,7 @@ export function readRecipients(root: string): readonly string[] | undefined {
       hint: 'each line must be one recipient: age1, then lowercase letters and digits. Restore the file',
     });
   }
+
   if (found.length) return found;
   throw new BootstrapError('failed', `${file}: contains no recipients`, {
     hint: 'restore it from a copy of pki/',
@@ -75,6 +77,7 @@ export async function filesToWrite(
 ): Promise<readonly AtomicFile[]> {
   const secrets = files.flatMap(({ content }) => (content instanceof Secret ? [content.reveal()] : []));
   const sealed = recipients && (await seal(secrets, recipients));
+
   let next = 0;
   return files.map(({ path, content }) => {
     if (!(content instanceof Secret)) return { path, content, mode: 0o644 };
@@ -122,9 +125,11 @@ export function inMemory(store: PkiStore, files = new Map<string, PkiFile>()): P
       const { content } = file;
       return typeof content === 'string' ? { text: content, mode: 0o644 } : { text: content.reveal(), mode: 0o600 };
     },
+
     write: async (all) => {
       for (const file of all) files.set(file.path, file);
     },
+
     remove: () => Promise.reject(new Error('a dry run must not remove files')),
     removeTree: () => Promise.reject(new Error('a dry run must not remove files')),
     removeStaleTemps: () => undefined,
@@ -146,23 +151,29 @@ export function openPkiStore(directory: string): PkiStore {
 export function openPlainStore(directory: string): PkiStore {
   const root = join(directory, 'pki');
   const shown = (path: string) => join(root, path);
+
   return {
     directory: root,
     shown,
     read: (path) => readStored(shown(path)),
+
     async write(files) {
       const outside = files.find(({ path }) => path.startsWith('/') || path.split('/').includes('..'));
       if (outside) throw new BootstrapError('internal', `${outside.path} is not under ${root}`);
+
       for (const parent of new Set(files.map(({ path }) => dirname(shown(path))))) await makeDirectory(parent, 0o700);
       const placed = files.map(({ path, content }) => ({ path: shown(path), content }));
       await writeFilesAtomic(await filesToWrite(placed, readRecipients(root)));
     },
+
     remove: async (paths) => {
       await removeFiles(paths.map(shown).flatMap((path) => [path, path + SEALED]));
     },
+
     removeTree: async (path) => {
       rmSync(shown(path), { recursive: true, force: true });
     },
+
     removeStaleTemps: () => removeTemporaryFiles(root),
   };
 }
@@ -175,6 +186,7 @@ export function readStored(file: string): StoredFile | undefined {
   const plain = readAsItIs(file);
   const sealed = plain ? undefined : readAsItIs(file + SEALED);
   if (!sealed) return plain;
+
   const text = openedText(sealed.text);
   return text === undefined ? locked(`${file}${SEALED}: is encrypted and was not decrypted`) : { text, mode: 0o600 };
 }
@@ -220,6 +232,7 @@ export function readAsItIs(file: string): StoredFile | undefined {
     // a key may be on a removable medium that is not mounted: this is not the same as a missing key
     throw new BootstrapError('failed', `${file}: is a link to a missing file`);
   }
+
   try {
     const stat = fstatSync(descriptor);
     if (!stat.isFile()) throw new BootstrapError('failed', `${file}: is not a regular file`);

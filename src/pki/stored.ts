@@ -84,6 +84,7 @@ export function readStoredPki(inventory: PkiInventory, store: PkiReading, isImpo
   const serviceAccount = reader.serviceAccount();
   const leaves = inventory.leaves.map((entry) => reader.leaf(entry));
   const tokens = inventory.tokens.map((entry) => reader.token(entry));
+
   failWith(reader.diagnostics, store.directory);
   const warnings = [...reader.warnings, ...warnAboutIssuers(inventory, store)];
   return { authorities, serviceAccount, leaves, tokens, warnings };
@@ -112,6 +113,7 @@ function findSigner(all: readonly Certificate[], key: SecretPem | undefined): Ce
 export function failWith(diagnostics: readonly Diagnostic[], where: string, way?: string): void {
   const [first, ...others] = diagnostics;
   if (!first) return;
+
   const hint = way ?? (others.length ? undefined : first.hint);
   const message = others.length ? `${where}: ${diagnostics.length} errors` : first.message;
   throw new BootstrapError('failed', message, {
@@ -136,10 +138,12 @@ class PkiReader {
   get warnings(): readonly Diagnostic[] {
     const [first, ...more] = this.#open;
     if (!first) return [];
+
     const shown = this.#store.shown(first.file);
     const mode = `mode ${first.mode.toString(8).padStart(4, '0')}`;
     if (!more.length)
       return [warning(`${shown}: readable by other users (${mode})`, `chmod 600 ${shellQuoted(shown)}`)];
+
     const text = `${shown} and ${more.length} more keys and tokens: readable by other users (${mode})`;
     return [warning(text, `chmod -R go= ${shellQuoted(this.#store.directory)}`)];
   }
@@ -148,12 +152,14 @@ class PkiReader {
     const certificateFile = `${entry.path}.crt`;
     const keyFile = `${entry.path}.key`;
     const bundleFile = `${entry.path}-bundle.crt`;
+
     const own = this.#certificates(certificateFile);
     // with more than one, kube-controller-manager does not start: "expected 1 certificate, found 2"
     if (own.length > 1 && !isImported) {
       const hint = `keep only the signing one, and move all trusted ones to ${this.#store.shown(bundleFile)}`;
       this.#report(certificateFile, `contains ${own.length} certificates instead of one`, hint);
     }
+
     const key = this.#signingKey(keyFile);
     const certificate = findSigner(own, key);
     const listed = this.#certificates(bundleFile);
@@ -162,6 +168,7 @@ class PkiReader {
     const chain = entry.name === 'kubernetes' ? findIssuers(bundle, this.#certificates(CHAIN)) : [];
     const authority = { entry, certificate, key, bundle, hasBundleFile: listed.length > 0, chain };
     if (!certificate) return authority;
+
     if (!isAuthority(certificate)) this.#report(certificateFile, 'is not a CA certificate');
     this.#checkStrength(certificateFile, certificate.publicKey);
     if (key && !matchesCertificate(certificate, key)) {
@@ -171,6 +178,7 @@ class PkiReader {
       const hint = 'add it: otherwise certificates of this CA are not trusted';
       this.#report(bundleFile, `does not contain ${this.#store.shown(certificateFile)}`, hint);
     }
+
     return authority;
   }
 
@@ -179,11 +187,13 @@ class PkiReader {
     const key = this.#signingKey(keyFile);
     const text = this.#store.read(publicFile)?.text;
     const accepted = text === undefined ? undefined : this.#parsed(publicFile, () => publicKeys(text));
+
     if (accepted && !accepted.length) this.#report(publicFile, 'contains no PEM public key');
     else if (key && accepted && !accepted.some((other) => samePublicKey(other, publicKeyOf(key)))) {
       const message = `does not contain the public key of ${this.#store.shown(keyFile)}`;
       this.#report(publicFile, message, 'remove it: it is regenerated from the key');
     }
+
     return { key, publicKeys: text === undefined ? undefined : (readable(text) as Pem) };
   }
 
@@ -195,6 +205,7 @@ class PkiReader {
   token(entry: TokenEntry): StoredToken {
     const stored = this.#store.read(entry.path);
     if (!stored) return { entry, token: undefined };
+
     this.#noteMode(entry.path, stored);
     const token = readToken(stored.text);
     if (!token) {

@@ -50,9 +50,11 @@ export async function rekeyAddonFiles(paths: readonly string[], recipients: read
 /** Replaces a file by an encrypted one. */
 export async function encryptAddonFile(path: string, text: string, recipients: readonly string[]): Promise<void> {
   await writeSealed(path + SEALED, Buffer.from(text), recipients);
+
   await openAddonFiles([path + SEALED]);
   if (opened.get(path + SEALED)?.toString() !== text)
     throw new BootstrapError('failed', `${path}${SEALED}: cannot be decrypted again, so ${path} is kept`);
+
   await removeFiles([path]);
 }
 

@@ -34,6 +34,7 @@ export interface Identity {
 export async function seal(texts: readonly string[], recipients: readonly string[]): Promise<readonly string[]> {
   const { armor } = await loadAge();
   const encrypter = await encrypterFor(recipients);
+
   return Promise.all(
     texts.map(async (text) => {
       const sealed = armor.encode(await encrypter.encrypt(text));
@@ -75,6 +76,7 @@ export async function checkRecipients(recipients: readonly string[]): Promise<vo
 export async function open(sealed: string, identities: readonly Identity[]): Promise<string | undefined> {
   const { armor } = await loadAge();
   const decrypter = await decrypterFor(identities);
+
   try {
     const text = await decrypter.decrypt(armor.decode(sealed), 'text');
     opened.set(sealed, new SecretText(text));
@@ -118,6 +120,7 @@ export async function sealIdentities(identities: readonly Identity[], passphrase
   const { armor, Encrypter } = await loadAge();
   const encrypter = new Encrypter();
   encrypter.setPassphrase(passphrase.reveal());
+
   const lines = identities.map(({ secret, recipient }) => `# public key: ${recipient}\n${secret.reveal()}\n`);
   return armor.encode(await encrypter.encrypt(lines.join('')));
 }
@@ -137,6 +140,7 @@ export async function readIdentities(
     ? await withPassphrase(name, file, await ask())
     : lenientText(file);
   const lines = text.split(/\r?\n/).filter((line) => line && !line.startsWith('#'));
+
   const other = lines.find((line) => !line.startsWith('AGE-SECRET-KEY-'));
   if (other !== undefined || !lines.length) {
     const what = other?.includes('OPENSSH PRIVATE KEY')
@@ -148,6 +152,7 @@ export async function readIdentities(
       hint: 'bootstrap supports only identities that `age-keygen -o FILE` generates',
     });
   }
+
   try {
     return await Promise.all(lines.map(identityOf));
   } catch {
@@ -161,6 +166,7 @@ async function withPassphrase(name: string, file: Buffer, passphrase: SecretText
   const { armor, Decrypter } = await loadAge();
   const decrypter = new Decrypter();
   decrypter.addPassphrase(passphrase.reveal());
+
   const text = file.toString('latin1');
   try {
     return await decrypter.decrypt(text.startsWith('-----') ? armor.decode(text) : file, 'text');

@@ -44,11 +44,14 @@ export function readKeptRecipients(root: string, identities: readonly Identity[]
   const text = readAsItIs(join(root, KEPT_RECIPIENTS))?.text ?? '';
   const lines = text.split('\n').map((line) => line.trim());
   const recipients = lines.filter((line) => /^age1[0-9a-z]+$/.test(line));
+
   const verified = recipients.filter((name) =>
     signaturesOf(name, root, identities).some((each) => lines.includes(each)),
   );
+
   const isComment = (line: string) => line.startsWith('#') && !line.startsWith(SIGNATURE);
   const list = lines.filter((line) => !line || isComment(line) || verified.includes(line)).join('\n');
+
   return {
     verified,
     unverified: recipients.filter((name) => !verified.includes(name)),

@@ -91,6 +91,7 @@ export async function unlockKeys(root: string, unlocking: Unlocking): Promise<vo
     if (!['ca.key', 'sa.key'].some((name) => existsSync(join(root, name + SEALED)))) return;
     throw withoutRecipients(root, unlocking);
   }
+
   const { plain, sealed } = secretsIn(root);
   rejectUnencrypted(plain, unlocking);
   await openAll(sealed, mine, unlocking);
@@ -119,12 +120,14 @@ export async function encryptKeys(root: string, sealing: Sealing): Promise<Seale
   await makeDirectory(root, 0o700);
   removeStaleTemps(root);
   const { plain, sealed } = secretsIn(root);
+
   const own = join(root, OWN_IDENTITY);
   const isNew = sealing.identity === undefined && !existsSync(own) && !sealed.length;
   const ask = identityLoader(root, sealing);
   const mine = isNew ? { identities: [await newIdentity()], others: [] } : await ask();
   const { identities } = mine;
   await openAll(sealed, async () => mine, sealing);
+
   rejectDifferentCopies(plain, sealing);
   const before = readRecipients(root);
   if (!before && sealed.length) throw withoutRecipients(root, sealing);
@@ -135,15 +138,19 @@ export async function encryptKeys(root: string, sealing: Sealing): Promise<Seale
       hint: `\`${recipientCommand(later)}\` adds recipients`,
     });
   }
+
   const kept = readKeptRecipients(root, allOf(mine));
   const known = [...sealing.recipients, ...kept.verified];
   if (plain.length) rejectUnknownRecipients(root, sealed, identities, { ...sealing, recipients: known });
+
   if (isNew) await writeFileAtomic(own, await sealIdentities(identities, await sealing.askNewPassphrase()), 0o600);
   rememberIdentities(root, sealing, mine);
+
   // from here on, new secrets are written encrypted, and all other commands reject unencrypted ones
   const recipients = await writeRecipients(root, sealing.recipients, identities, { initial: kept.list });
   await encryptFiles(plain, recipients, identities, sealing);
   await forgetKeptRecipients(root);
+
   const unverified = kept.unverified.filter((recipient) => !recipients.includes(recipient));
   return { files: plain, recipients, before: recipients, unverified };
 }
@@ -155,13 +162,16 @@ export async function encryptKeys(root: string, sealing: Sealing): Promise<Seale
 export async function rekeyKeys(root: string, sealing: Sealing): Promise<Sealed> {
   removeStaleTemps(root);
   const { plain, sealed } = secretsIn(root);
+
   await checkRecipients(sealing.recipients);
   const mine = await identityLoader(root, sealing)();
   const { identities, others, file } = mine;
   await openAll(sealed, async () => mine, sealing);
+
   rejectDifferentCopies(plain, sealing);
   const givenUp = file === undefined ? [] : identities;
   rejectUnknownRecipients(root, sealed, identities, sealing, givenUp);
+
   const before = [...new Set(sealed.flatMap(listedRecipients))];
   const files = [...new Set([...plain, ...sealed.map((path) => path.slice(0, -SEALED.length))])];
   let next = identities;
@@ -174,6 +184,7 @@ export async function rekeyKeys(root: string, sealing: Sealing): Promise<Sealed>
     rememberIdentities(root, sealing, { identities: all, others, file });
     next = [fresh];
   }
+
   const recipients = await writeRecipients(root, sealing.recipients, next, { givenUp });
   await encryptFiles(files, recipients, next, sealing);
   return { files, recipients, before };
@@ -191,11 +202,13 @@ async function encryptFiles(
 ): Promise<void> {
   const secrets = files.map((path) => ({ path, content: new SecretText(readStored(path)?.text ?? '') }));
   await writeFilesAtomic(await filesToWrite(secrets, recipients));
+
   for (const { path, content } of secrets) {
     const copy = readAsItIs(path + SEALED)?.text ?? '';
     if ((await open(copy, identities)) !== content.reveal())
       throw new BootstrapError('failed', `${show(path + SEALED)}: was not written correctly`);
   }
+
   await removeFiles(files);
 }
 
@@ -211,14 +224,18 @@ export async function decryptKeys(
 ): Promise<readonly string[]> {
   removeStaleTemps(root);
   const { plain, sealed } = secretsIn(root);
+
   const ask = identityLoader(root, unlocking);
   await openAll(sealed, ask, unlocking);
   rejectDifferentCopies(plain, unlocking);
+
   await others();
   if (sealed.length) await keepRecipients(root, commonRecipients(sealed), (await ask()).identities);
+
   const files = sealed.map((path) => path.slice(0, -SEALED.length));
   const secrets = files.map((path) => ({ path, content: new SecretText(readStored(path)?.text ?? '') }));
   await writeFilesAtomic(await filesToWrite(secrets, undefined));
+
   // removed last, because an interrupted run is detected by this file
   await removeFiles([...sealed, join(root, RECIPIENTS)]);
   return files;
@@ -276,6 +293,7 @@ function rejectChangedRecipients(
     const added = recipients.filter((recipient) => !named.includes(recipient));
     const gone = named.filter((recipient) => !recipients.includes(recipient));
     if (!added.length && !gone.length) continue;
+
     const changes = [
       ...added.map((recipient) => `${recipient} was added`),
       ...gone.map((recipient) => `${recipient} was removed`),
@@ -302,6 +320,7 @@ function rejectUnknownRecipients(
   givenUp: readonly Identity[] = [],
 ): void {
   const has = (identities: readonly Identity[], name: string) => identities.some(({ recipient }) => recipient === name);
+
   // Every cluster has this key. Without it, anyone could have created the encrypted files: encrypting needs no identity.
   const isEncryptedHere = sealed.includes(join(root, `sa.key${SEALED}`));
   const lists = isEncryptedHere ? sealed.map(listedRecipients) : [[]];
@@ -312,6 +331,7 @@ function rejectUnknownRecipients(
       !lists.every((named) => named.includes(name) || (!named.length && has(mine, name))),
   );
   if (!strangers.length) return;
+
   const list = show(join(root, RECIPIENTS));
   throw new BootstrapError('refused', `${list} contains recipients that not all keys have: ${strangers.join(', ')}`, {
     hint: isEncryptedHere
@@ -338,11 +358,13 @@ async function openAll(files: readonly string[], ask: () => Promise<UserIdentiti
     return openedText(text) === undefined ? [{ file, text }] : [];
   });
   if (!locked.length) return;
+
   const mine = await ask();
   const opened = await Promise.all(locked.map(({ text }) => open(text, allOf(mine))));
   const closed = locked.filter((_, i) => opened[i] === undefined);
   const [first] = closed;
   if (!first) return;
+
   // `serve` retries this, possibly with a changed identity file
   identityCache.clear();
   const more = closed.length > 1 ? ` and ${closed.length - 1} more are` : ' is';
@@ -382,6 +404,7 @@ function rememberIdentities(root: string, unlocking: Unlocking, mine: UserIdenti
 /** The identities from BOOTSTRAP_AGE_IDENTITY, or those that a passphrase decrypts. */
 async function identitiesFor(root: string, { identity, askPassphrase, show }: Unlocking): Promise<UserIdentities> {
   const given = identity === undefined ? [] : await givenIdentities(identity, askPassphrase);
+
   const file = join(root, OWN_IDENTITY);
   const recipients = existsSync(file) ? (readRecipients(root) ?? []) : [];
   // users with an unrelated identity may still know the passphrase
@@ -392,6 +415,7 @@ async function identitiesFor(root: string, { identity, askPassphrase, show }: Un
     return { identities, others: given, file };
   }
   if (given.length) return { identities: given, others: [] };
+
   const what = isEncrypted(root)
     ? `the keys in ${show(root)} are encrypted, and no identity is configured`
     : 'the file is encrypted, and no identity is configured';
@@ -434,11 +458,13 @@ async function writeRecipients(
   const before = readAsItIs(path)?.text;
   const isGivenUp = (line: string) => givenUp.some(({ recipient }) => recipient === line.trim());
   const kept = (before ?? initial).split('\n').filter((line) => !isGivenUp(line));
+
   const isNamed = (recipient: string) => kept.some((line) => line.trim() === recipient);
   const [first] = mine;
   const own = first && !mine.some(({ recipient }) => isNamed(recipient)) ? [first.recipient] : [];
   const added = [...new Set([...own, ...others])].filter((recipient) => !isNamed(recipient) && !isGivenUp(recipient));
   const text = `${[kept.join('\n').trimEnd(), ...added].join('\n')}\n`;
+
   const recipients = recipientsIn(text);
   await checkRecipients(recipients);
   if (text !== before) await writeFileAtomic(path, text, 0o644);

@@ -15,9 +15,11 @@ export async function encrypting<T>(
   write: (take: Take) => Promise<T>,
 ): Promise<T> {
   if (!recipients) return write(take);
+
   const encrypter = await encrypterFor(recipients);
   const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>();
   const writer = writable.getWriter();
+
   let failure: unknown;
   const consumed = (async () => {
     for await (const piece of await encrypter.encrypt(readable)) {
@@ -27,10 +29,12 @@ export async function encrypting<T>(
       });
     }
   })();
+
   const produced = write((piece) => writer.write(piece)).then(async (result) => {
     await writer.close();
     return result;
   });
+
   try {
     const [result] = await Promise.all([produced, consumed]);
     return result;
@@ -60,6 +64,7 @@ export async function* readDecrypted(
     yield* pieces;
     return;
   }
+
   const decrypter = await decrypterFor(await identities());
   let isOurs = false;
   try {

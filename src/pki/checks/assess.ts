@@ -41,6 +41,7 @@ export function obstacles(stored: ParsedPki, now: Date, store: PkiStore): readon
       diagnostics.push(error(`${certificateFile} and ${keyFile}: are missing, although ${found} exists`, hint));
     }
   }
+
   const { key, publicKeys } = stored.serviceAccount;
   const orphan = publicKeys === undefined ? issued[0]?.entry.path.concat('.crt') : SERVICE_ACCOUNT.publicKeys;
   if (!key && orphan !== undefined) {
@@ -48,6 +49,7 @@ export function obstacles(stored: ParsedPki, now: Date, store: PkiStore): readon
     const file = store.shown(SERVICE_ACCOUNT.key);
     diagnostics.push(error(`${file}: is missing, although ${store.shown(orphan)} exists`, hint));
   }
+
   return diagnostics;
 }
 
@@ -62,6 +64,7 @@ export function lifeProblems(certificate: Certificate, file: string, now: Date, 
     const text = `${file}: the CA expired on ${day(certificate.notAfter)}`;
     return [error(text, isOwn && isSelfIssued(certificate) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE)];
   }
+
   if (state !== 'not-yet-valid') return [];
   const from = new Date(certificate.notBefore).toISOString();
   return [error(`${file}: the CA is not valid before ${from}`, 'check the clock of this machine')];
@@ -111,8 +114,10 @@ export function leafMismatches(
   if (damage !== undefined) return [{ kind: 'unreadable', text: damage, harmful: true }];
   if (!certificate) return [];
   if (!key && !isLocked) return [{ kind: 'key', text: 'has no key file', harmful: true }];
+
   const found = issuer ? findMismatches(certificate, entry, issuer, demands) : [];
   if (found.some(({ kind }) => kind === 'issuer' || kind === 'unreadable')) return found;
+
   const misfit = key && keyMismatch(certificate, key);
   return misfit ? [...found, misfit] : found;
 }

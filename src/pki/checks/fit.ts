@@ -44,6 +44,7 @@ export function findMismatches(
       harmful(kind, text),
     );
     if (objections.some(({ kind }) => kind === 'issuer')) return objections;
+
     const found: (Mismatch | undefined)[] = [
       subjectMismatch(leaf, entry),
       ...nameMismatches(leaf, entry),
@@ -87,6 +88,7 @@ export function isNamed(name: Buffer, wanted: DistinguishedName): boolean {
     ...(wanted.organization === undefined ? [] : [`${ORGANIZATION}=${wanted.organization}`]),
     `${COMMON_NAME}=${wanted.commonName}`,
   ];
+
   // RDNSequence: a SEQUENCE of SETs of SEQUENCEs of type and value
   const actual = derElements(name).map((set) =>
     derElements(set)
@@ -114,6 +116,7 @@ function subjectMismatch(leaf: Certificate, { subject: wanted, usages }: LeafEnt
   const isUser = attributeValues(leaf.subject, COMMON_NAME).at(-1) === wanted.commonName;
   const hasIdentity = isUser && (wanted.organization === undefined || groups.includes(wanted.organization));
   if (hasIdentity && !otherGroups.length) return undefined;
+
   const expected = [wanted.organization && `O=${wanted.organization}`, `CN=${wanted.commonName}`].filter(Boolean);
   const text = `has the subject ${subjectText(leaf)} instead of ${expected.join(', ')}`;
   if (otherGroups.some((group) => RESERVED_GROUP.test(group))) return harmful('subject', text);
@@ -137,6 +140,7 @@ export function compareNames(extension: Buffer | undefined, entry: Pick<LeafEntr
   for (const name of entry.dnsNames) wanted.set(`DNS:${name}`, `the DNS name ${name}`);
   for (const address of entry.addresses)
     wanted.set(`IP:${addressBytes(address).toString('hex')}`, `the address ${address}`);
+
   const extra: string[] = [];
   for (const name of extension ? derElements(extension) : []) {
     if (!wanted.delete(alternativeName(name))) extra.push(describeName(name));

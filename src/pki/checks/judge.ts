@@ -41,9 +41,11 @@ export function judgeCertificate(certificate: Certificate, purpose: Purpose): re
       const excluded = findExcludedName(certificate, purpose.issues);
       return [...checkEncoding(certificate), ...checkUsages(certificate, usages), ...asUnsupported(excluded)];
     }
+
     const foreign = checkIssuer(certificate, purpose.issuer);
     // with a wrong signature, nothing else in it can be trusted
     if (foreign) return [{ kind: 'issuer', text: foreign }];
+
     const excluded = findExcludedName(purpose.issuer, [alternativeNames(certificate)]);
     return [
       ...checkEncoding(certificate),
@@ -70,6 +72,7 @@ export function judgeIssuers(ca: Certificate, known: readonly Certificate[], ser
   for (let last = ca; !isSelfIssued(last); ) {
     const issuer = known.find((each) => isIssuedBy(last, each) && !chain.some((other) => hasSameKey(each, other)));
     if (!issuer) break;
+
     const texts = unlessDamaged(() => [...exceededLimits(issuer, chain.length, servers)]);
     for (const text of texts ?? ['has an invalid extension']) found.push({ issuer, text });
     chain.push(issuer);
@@ -81,11 +84,14 @@ export function judgeIssuers(ca: Certificate, known: readonly Certificate[], ser
 /** @param depth the number of CAs below the issuer */
 function* exceededLimits(issuer: Certificate, depth: number, servers: readonly LeafEntry[]): Generator<string> {
   if (!isAuthority(issuer)) yield 'is not a CA certificate';
+
   const length = pathLengthOf(issuer);
   if (length < depth) yield `has the path length ${length}, but needs at least ${depth}`;
+
   const excluded = findExcludedHost(issuer, servers);
   if (excluded) yield excluded;
   if (limitsSubjects(issuer)) yield 'has a name constraint for subjects';
+
   for (const { text } of checkUsages(issuer, ['serverAuth'])) yield text;
   for (const id of issuer.criticalExtensions)
     if (!MAY_BE_CRITICAL.test(id)) yield `has the critical extension ${formatOid(id)}`;
@@ -122,12 +128,14 @@ const NAMED_CURVES = ['2a8648ce3d030107', '2b81040022', '2b81040023'];
 function checkEncoding({ serial, publicKey, publicKeyInfo, criticalExtensions }: Certificate): readonly Objection[] {
   const [algorithm = publicKeyInfo] = derElements(publicKeyInfo);
   const [, curve] = derElements(algorithm);
+
   const found: string[] = [];
   if ((derContent(serial)[0] ?? 0) & 0x80) found.push('a negative serial number');
   if (publicKey.asymmetricKeyType === 'ec' && !NAMED_CURVES.includes(hexOf(curve)))
     found.push('a key with explicit curve parameters or an unknown curve');
   for (const id of criticalExtensions)
     if (!MAY_BE_CRITICAL.test(id)) found.push(`the critical extension ${formatOid(id)}`);
+
   return found.flatMap((what) => asUnsupported(`has ${what}, which Kubernetes rejects`));
 }
 
@@ -151,12 +159,14 @@ const PSS_PARAMETERS = [1, 2, 3].map((i) => new RegExp(`(60864801650304020${i}.*
 function checkSignatureAlgorithm({ signatureAlgorithm }: Certificate): readonly Objection[] {
   const [id = '', parameters = ''] = derElements(signatureAlgorithm).map(hexOf);
   if (SIGNATURES.test(id)) return [];
+
   if (id === RSA_PSS) {
     if (PSS_PARAMETERS.some((each) => each.test(parameters))) return [];
     return asUnsupported(
       'is signed with RSA-PSS parameters that Kubernetes rejects; use SHA-256 and a salt of 32 bytes',
     );
   }
+
   const name = SHA_1.test(id) ? 'SHA-1' : `the algorithm ${formatOid(id)}`;
   return asUnsupported(`is signed with ${name}, which Kubernetes rejects; use SHA-256`);
 }
@@ -173,6 +183,7 @@ function checkUsages({ extensions }: Certificate, needed: readonly ExtendedUsage
   const extension = extensions.get(EXTENDED_KEY_USAGE);
   const allowed = extension ? derElements(extension).map(hexOf) : [];
   if (!allowed.length || allowed.includes(ANY_USAGE)) return [];
+
   const missing = needed.filter((usage) => !allowed.includes(USAGES[usage]));
   return missing.length ? [{ kind: 'usage', text: `is not valid for ${listed(missing)}` }] : [];
 }

@@ -79,6 +79,7 @@ export function acceptGiven(
   const before = readStoredPki(inventory, store);
   const report: Report = { diagnostics: [], warnings: [...before.warnings], notes: [] };
   const { certificates, keys } = readGiven(files, report);
+
   const signed = certificates.filter(({ content }) => !isAuthority(content));
   const cas = certificates.filter(({ content }) => isAuthority(content));
   // a chain that accompanies signed certificates must not restart any component
@@ -86,11 +87,14 @@ export function acceptGiven(
   const { renewed, files: renewedFiles, diagnostics } = acceptRenewedAuthorities(candidates, before, inventory, now);
   failWith(diagnostics, 'the given files');
   if (renewed.length) rejectDuringRotation(store, 'imported');
+
   // the renewal can replace a CA that has expired
   const stored = readStoredPki(inventory, inMemory(store, new Map(renewedFiles.map((file) => [file.path, file]))));
   if (!renewed.length) failWith(obstacles(stored, now, store), store.directory);
+
   const authorities = keys.flatMap((key) => acceptKey(key, stored, store, report));
   const demands = { algorithm: inventory.algorithm, certValidity: inventory.certValidity, now };
+
   const unused = cas.flatMap((ca) => explainUnusedAuthority(ca, stored));
   if (unused.length === certificates.length + keys.length) report.diagnostics.push(...unused);
   else report.notes.push(...unused.map(({ message }) => message));
@@ -100,6 +104,7 @@ export function acceptGiven(
     if (file.named || !(leaves.length + authorities.length)) report.diagnostics.push(error(text));
     else report.notes.push(`${text}, ignored`);
   }
+
   failWith(report.diagnostics, 'the given files');
   return { leaves, authorities, renewed, renewedFiles, notes: report.notes, warnings: report.warnings };
 }
@@ -111,6 +116,7 @@ function explainUnusedAuthority(
 ): readonly Diagnostic[] {
   const known = [...authorities.values()].flatMap(({ bundle, chain }) => [...bundle, ...chain]);
   if (hasCertificate(known, content)) return [];
+
   const ignored = `${file.name}: ignored the CA certificate ${subjectText(content)}`;
   const current = known.find((each) => hasSameKey(each, content));
   if (!current) return [error(`${ignored}, which is not a CA of this cluster`, `to replace a CA, run ${ROTATE}`)];
@@ -133,6 +139,7 @@ function acceptKey(
   const known = [...authorities.values()].filter(({ certificate }) => certificate);
   const found = known.find(({ certificate }) => certificate && matchesCertificate(certificate, key));
   if (found) return [{ entry: found.entry, key, isThere: found.key !== undefined }];
+
   const here = known.map(({ entry }) => store.shown(`${entry.path}.crt`)).join(', ') || 'none';
   const text = `${file.name}: contains a private key that matches no CA here`;
   diagnostics.push(error(text, `CA certificates: ${here}`));
@@ -161,6 +168,7 @@ function acceptLeaves(
     const rank = wrong.some(({ harmful }) => harmful) ? 0 : certificate.notAfter;
     return [{ file, certificate, ...candidate, wrong, rank }];
   });
+
   const accepted = new Map<LeafEntry, AcceptedLeaf>();
   for (const { file, certificate, leaf, pending, wrong } of matches.sort((a, b) => b.rank - a.rank)) {
     const { entry } = leaf;
@@ -169,16 +177,19 @@ function acceptLeaves(
       notes.push(`${file.name}: ignored, because ${better.file} is for the same key`);
       continue;
     }
+
     for (const { kind, text, harmful } of wrong) {
       const message = `${file.name}: the certificate for ${entry.path} ${text}`;
       if (harmful) diagnostics.push(error(message, HINTS[kind]));
       else warnings.push(warning(message));
     }
+
     const isThere =
       leaf.certificate?.fingerprint === certificate.fingerprint &&
       (!pending || pending.reveal() === leaf.key?.reveal());
     accepted.set(entry, { entry, certificate, pendingKey: pending, isThere, file: file.name });
   }
+
   return {
     leaves: stored.leaves.flatMap(({ entry }) => accepted.get(entry) ?? []),
     strangers: certificates.filter(({ content }) => !matches.some(({ certificate }) => certificate === content)),
@@ -207,6 +218,7 @@ export async function takeIn(
       ]),
   ];
   if (files.length) await store.write(files);
+
   const done = leaves.filter((leaf) => leaf.pendingKey).map(({ entry }) => pendingKey(entry.path));
   if (done.length) await store.remove(done);
   return [...new Set([...renewedFiles, ...files].map(({ path }) => `pki/${path}`))];
@@ -227,6 +239,7 @@ function candidatesByKey({ leaves }: ParsedPki, store: PkiStore): ReadonlyMap<st
     const pending = file && new SecretPem(file.text);
     return { leaf, key: pending, pending };
   });
+
   const found = new Map<string, Candidate>();
   for (const { leaf, key, pending } of [...inUse, ...requested]) {
     const own = key && unlessDamaged(() => publicKeyOf(key));

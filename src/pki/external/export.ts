@@ -36,6 +36,7 @@ export async function exportAuthorities(
     diagnostics.push(error(`${store.shown(path)}: is missing`));
     return [];
   });
+
   const files = sources.flatMap(({ entry, certificate, key }) => [
     { entry, path: join(directory, `${entry.path}.crt`), content: certificate.pem },
     { entry, path: join(directory, `${entry.path}.key`), content: key },
@@ -56,6 +57,7 @@ export async function exportAuthorities(
     await makeDirectory(parent, 0o700);
   await writeFilesAtomic(await filesToWrite(wanting, readRecipients(store.directory)));
   for (const { entry, certificate, key } of sources) verifyCopy(join(directory, entry.path), certificate, key);
+
   return sources.map(({ entry }) => ({
     entry,
     written: wanting.filter((file) => file.entry === entry).map(({ path }) => path),

@@ -40,6 +40,7 @@ export function acceptRenewedAuthorities(
   const renewed: RenewedAuthority[] = [];
   const files: PkiFile[] = [];
   const diagnostics: Diagnostic[] = [];
+
   for (const authority of authorities.values()) {
     const { entry, certificate: current, bundle, chain } = authority;
     if (!current) continue;
@@ -84,6 +85,7 @@ function replaceCertificates(
 ): readonly PkiFile[] {
   const own = { path: `${entry.path}.crt`, content: next.pem };
   if (!hasBundleFile) return [own];
+
   const bundleOf = (all: readonly Certificate[]) => ({
     path: `${entry.path}-bundle.crt`,
     content: joinPem(uniqueCertificates(all)),
@@ -104,6 +106,7 @@ function checkSameIdentity({ file, certificate }: GivenCertificate, current: Cer
       ),
     ];
   }
+
   const [before, after] = [current, certificate].map(({ extensions }) => extensions.get(SUBJECT_KEY_ID));
   if (!before || !after || before.equals(after)) return [];
   const text = `${file}: has another key identifier than the CA ${subjectText(current)}, so HAProxy and clients such as Python's would reject existing certificates`;

@@ -44,10 +44,12 @@ export async function makeRequests(inventory: PkiInventory, store: PkiStore, opt
     const { entry, certificate } = leaf;
     const issuer = externalIssuer(stored, leaf);
     if (!issuer) return [];
+
     const reasons = mismatches(leaf, issuer, inventory, options).map(({ text }) => text);
     if (!reasons.length && named && certificate) reasons.push(`expires on ${day(certificate.notAfter)}`);
     return reasons.length ? [{ entry, issuer, reasons }] : [];
   });
+
   const keyed = await Promise.all(
     wanted.map(async (each) => {
       const there = newKeys ? undefined : usableKey(store, each.entry.path, algorithm);
@@ -55,6 +57,7 @@ export async function makeRequests(inventory: PkiInventory, store: PkiStore, opt
       return { ...each, key: there ?? (await generateKey(algorithm)), keptKey: there !== undefined };
     }),
   );
+
   // only for a new cluster: if certificates exist, a missing key is an error
   const founded = keyed.length > 0 && stored.serviceAccount.key === undefined;
   const tokenKey = founded && (await generateKey(inventory.serviceAccountAlgorithm));
@@ -69,6 +72,7 @@ export async function makeRequests(inventory: PkiInventory, store: PkiStore, opt
       .filter(({ keptKey }) => !keptKey)
       .map(({ entry, key }) => ({ path: pendingKey(entry.path), content: key })),
   ]);
+
   const requests = await Promise.all(
     keyed.map(async ({ key, ...rest }) => ({ ...rest, request: await requestLeaf(rest.entry, key) })),
   );

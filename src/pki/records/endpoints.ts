@@ -69,6 +69,7 @@ export function mergeEndpoints(known: Endpoints, theirs: Endpoints, now: Date): 
     const isAgreed = (own.dropped === undefined) === (other.dropped === undefined);
     return isAgreed || lastWord(other) > lastWord(own) ? other : own;
   });
+
   const both = { current: known.current, former: unique([...former, ...theirs.former], known) };
   const isKnown = [known.current, ...both.former].some((each) => sameEndpoint(each, theirs.current));
   return isKnown ? both : withFormer(both, [theirs.current], now);
@@ -107,6 +108,7 @@ export function parseEndpoints(text: string): Endpoints | undefined {
       if ('error' in found) throw new Error(found.error);
       return found;
     };
+
     return {
       current: place(current),
       former: former.map(({ endpoint, until, dropped }) => ({
@@ -125,6 +127,7 @@ export function readEndpoints(store: PkiStore): Endpoints | undefined {
   const stored = store.read(ENDPOINTS);
   const found = stored && parseEndpoints(stored.text);
   if (!stored || found) return found;
+
   throw new BootstrapError('failed', `${store.shown(ENDPOINTS)}: contains no valid API endpoints`, {
     hint: 'restore it from a copy of pki/, or remove it: bootstrap then reads it from the control-plane nodes',
   });

@@ -89,6 +89,7 @@ export function compareGenerations(own: readonly Generation[], other: readonly G
   const theirs = other.at(-1);
   if (mine?.id === theirs?.id) return { kind: 'same' };
   if (own.some(({ id }) => id === theirs?.id)) return { kind: 'ahead' };
+
   const shared = other.findIndex(({ id }) => id === mine?.id);
   return shared < 0 ? { kind: 'unrelated' } : { kind: 'behind', by: other.slice(shared + 1) };
 }
@@ -110,6 +111,7 @@ export function trustOf({
     ...keysIn(certificate).map((own) => `${name} signs ${own}${key ? '' : ' elsewhere'}`),
   ]);
   const [own] = publicKeys(publicPem(serviceAccount.key)).map(keyDigest);
+
   return new Set([
     ...lines,
     ...tokenKeysIn(serviceAccount.publicKeys),

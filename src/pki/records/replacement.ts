@@ -26,10 +26,12 @@ export const lastReplacementId = (generations: readonly Generation[]): string | 
 export function readReplacement(store: Pick<PkiStore, 'read' | 'shown'>): Replacement | undefined {
   const file = store.read(REPLACEMENT);
   if (!file) return undefined;
+
   const data = parseJson(file.text);
   const node = textAt(data, 'node');
   const initialCluster = listAt(data, 'initialCluster').filter((entry) => typeof entry === 'string');
   if (node && initialCluster.length) return { node, oldMemberId: textAt(data, 'oldMemberId'), initialCluster };
+
   throw new BootstrapError('failed', `${store.shown(REPLACEMENT)} is damaged`, {
     hint: 'delete it. If a machine is being replaced, run `bootstrap nodes replace NAME --user-data` again',
   });

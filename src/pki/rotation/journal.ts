@@ -74,6 +74,7 @@ export function parseJournal(text: string, file: string): Journal {
     new BootstrapError('failed', `${file}: ${why}`, {
       hint: 'restore it from a copy of pki/: it determines which CA the control-plane nodes use',
     });
+
   const read = parseJson(text);
   if (read === undefined) throw damaged('is not valid JSON');
   if (!isJournal(read)) throw damaged('is not a rotation journal that this version supports');
@@ -95,6 +96,7 @@ function withOneIssue(journal: Journal): Journal {
   const isBetween = last.phase === 'issue';
   const phase = isBetween && isRollback(journal) ? 'trust' : last.phase;
   const record = last.proven === undefined || isBetween ? { phase, begun: last.begun } : last;
+
   const records = [...journal.records.slice(0, -1), record];
   return {
     ...journal,
@@ -106,6 +108,7 @@ function withOneIssue(journal: Journal): Journal {
 function isJournal(value: unknown): value is Journal {
   const { version, subjects, direction, encryption, records } = Object(value) as Partial<Journal>;
   if (version !== 1 || !Array.isArray(subjects) || !Array.isArray(records)) return false;
+
   const phases: readonly unknown[] = [...phasesOf(subjects), ...(subjects.includes('kubernetes') ? ['sign'] : [])];
   return (
     (direction === 'forward' || direction === 'back') &&
@@ -147,9 +150,11 @@ export function enterPhase(journal: Journal, phase: Phase, now: Date): Journal {
  */
 export function markResumed(journal: Journal, now: Date): Journal {
   if (!journal.encryption) return journal;
+
   const { phase, placed: isPlaced } = currentRecord(journal);
   const next = nextPhase(journal);
   if (next && removesTrust(journal, next)) return enterPhase(journal, phase, now);
+
   const isWritten = journal.records.some((record) => record.phase === 'encrypt');
   const before = previousPhase(journal);
   return removesTrust(journal, phase) && !isPlaced && isWritten && before ? enterPhase(journal, before, now) : journal;

@@ -41,6 +41,7 @@ export function readNewAuthority(
     [`${entry.path}.crt`, keyBlocks.length ? partOf(blocks.filter((each) => !keyBlocks.includes(each))) : certificates],
     [`${entry.path}.key`, keyFile ?? (keyBlocks.length ? partOf(keyBlocks) : undefined)],
   ]);
+
   const { certificate, key, bundle } = readGivenAuthority(entry, {
     directory: certificates.name,
     shown: (path) => files.get(path)?.name ?? path,
@@ -50,12 +51,14 @@ export function readNewAuthority(
     },
   });
   if (!certificate) throw new Error('a CA file without a certificate was not rejected');
+
   const issuers = findIssuers([certificate], bundle);
   const unrelated = bundle.find((each) => !hasCertificate([certificate, ...issuers], each));
   if (unrelated) {
     const message = `${certificates.name}: contains ${subjectText(unrelated)}, which is not an issuer of ${subjectText(certificate)}`;
     throw new BootstrapError('usage', message, { hint: 'pass one CA, with its complete chain or without a chain' });
   }
+
   const given = { name: entry.name, file: certificates.name, certificate, key, issuers };
   failWith(checkGivenAuthority(given, inventory, new Date()), given.file);
   return given;
@@ -79,6 +82,7 @@ export function rejectSameTrust({ name, file, certificate }: GivenAuthority, sto
         hint: `to renew the CA with this certificate, run \`bootstrap certs import ${file}\``,
       },
     );
+
   if (hasCertificate(findIssuers(old, [certificate, ...readAll(store, `${path}-bundle.crt`, CHAIN)]), certificate))
     throw new BootstrapError(
       'refused',
@@ -104,18 +108,22 @@ export function isPrepared({ name, certificate, key }: GivenAuthority, store: Pk
 export function warnAboutNewAuthority({ name, path, subject }: AuthorityEntry, store: PkiStore): readonly Diagnostic[] {
   const [old, fresh] = readAll(store, `${path}.crt`, `${NEW}/${path}.crt`);
   if (!old || !fresh) return [];
+
   const warnings: Diagnostic[] = [];
   const options = `--new-ca ${name}=FILE --new-ca-key ${name}=FILE`;
+
   const isGenerated = (ca: Certificate) => isSelfIssued(ca) && isNamed(ca.subject, subject);
   if (!isGenerated(old) && isGenerated(fresh)) {
     const text = `a self-signed CA will replace your own CA ${subjectText(old)}`;
     warnings.push(warning(text, `to use your next CA instead, pass it before the phase trust: ${options}`));
   }
+
   if (store.read(`${path}.key`) && !store.read(`${NEW}/${path}.key`)) {
     const kubelets = name === 'kubernetes' ? ', and kubelets can no longer renew their own' : '';
     const text = `the new CA ${name} has no key here: you must sign all its certificates${kubelets}`;
     warnings.push(warning(text, `to let bootstrap sign them, pass the key before the phase trust: ${options}`));
   }
+
   const others = readAll(store, `${path}-bundle.crt`).filter((ca) => !hasSameKey(ca, old) && !hasSameKey(ca, fresh));
   const remaining = certificatesIn(trustedBundle(store, path, 'distrust'));
   const kept = others.filter((ca) => hasCertificate(remaining, ca));
@@ -129,5 +137,6 @@ export function warnAboutNewAuthority({ name, path, subject }: AuthorityEntry, s
     const text = `${listed(kept.map(subjectText))} will still be trusted after the rotation`;
     warnings.push(warning(text, `if no client needs it, delete it from ${bundle}, and run \`bootstrap apply\``));
   }
+
   return warnings;
 }

@@ -42,6 +42,7 @@ export function sidesOf(journal: Journal, path: string): Readonly<Record<'remove
 export function withRotation(store: PkiStore): PkiStore {
   const journal = readJournal(store);
   if (!journal) return store;
+
   const { phase } = currentRecord(journal);
   const views = new Map<string, () => StoredFile | undefined>();
   for (const subject of journal.subjects) {
@@ -65,6 +66,7 @@ export function withRotation(store: PkiStore): PkiStore {
         mode: 0o644,
       }));
   }
+
   return {
     ...store,
     read: (path) => {
@@ -112,6 +114,7 @@ export function trustedBundle(store: PkiStore, path: string, phase: Exclude<Phas
   const fresh = read(`${NEW}/${path}.crt`);
   const all = uniqueCertificates([...read(`${path}-bundle.crt`), ...old, ...fresh]);
   if (phase !== 'distrust') return joinPem(all);
+
   const removed = [...old, ...findIssuers([...old, ...fresh], knownCertificates(store, path))];
   return joinPem(all.filter((one) => hasCertificate(fresh, one) || !removed.some((each) => hasSameKey(each, one))));
 }

@@ -38,6 +38,7 @@ export async function prepareNew(
     await store.write(files);
     written.push(...files.map(({ path }) => path));
   };
+
   for (const entry of entries) {
     const path = `${NEW}/${entry.path}`;
     const other = given.find(({ name }) => name === entry.name);
@@ -45,6 +46,7 @@ export async function prepareNew(
       written.push(...(await prepareGiven(other, store)));
       continue;
     }
+
     if (!isKeyLost && !store.read(`${entry.path}.key`)) {
       throw new BootstrapError(
         'usage',
@@ -54,13 +56,16 @@ export async function prepareNew(
         },
       );
     }
+
     const there = preparedKey(store, `${entry.path}.key`);
     const key = there ?? (await sources.generateKey(inventory.algorithm));
     if (!there) await write([{ path: `${path}.key`, content: key }]);
     else if (hasKeyPair(store, path)) continue;
+
     const issuing = { now: sources.now, validity: inventory.caValidity, serial: randomBytes(16) };
     await write([{ path: `${path}.crt`, content: await issueAuthority(entry, key, issuing) }]);
   }
+
   if (subjects.includes('service-account') && !preparedKey(store, 'sa.key')) {
     await write([{ path: `${NEW}/sa.key`, content: await sources.generateKey(inventory.serviceAccountAlgorithm) }]);
   }
@@ -74,6 +79,7 @@ export async function prepareNew(
 export async function prepareGiven(given: GivenAuthority, store: PkiStore): Promise<readonly string[]> {
   const { name, certificate, key, issuers } = given;
   const path = `${NEW}/${AUTHORITY_PATHS[name]}`;
+
   const files: PkiFile[] = [];
   if (issuers.length && store.read(`${path}-chain.crt`)?.text !== joinPem(issuers))
     files.push({ path: `${path}-chain.crt`, content: joinPem(issuers) });
@@ -83,6 +89,7 @@ export async function prepareGiven(given: GivenAuthority, store: PkiStore): Prom
       content: certificate.pem,
     });
   await store.write(files);
+
   // generated for a different certificate before this one was given
   if (!hasKeyPair(store, path)) await store.remove([`${path}.key`]);
   return files.map((file) => file.path);
@@ -99,6 +106,7 @@ function hasKeyPair(store: PkiStore, path: string): boolean {
   const key = store.read(`${path}.key`);
   const certificate = store.read(`${path}.crt`);
   if (!key || !certificate) return false;
+
   const pem = new SecretPem(key.text);
   const read = () => Boolean(privateKey(pem)) && matchesCertificate(readCertificate(certificate.text), pem);
   return unlessDamaged(read) ?? false;
@@ -121,6 +129,7 @@ export async function finishRotation(store: PkiStore, journal: Journal): Promise
   if (currentRecord(journal).phase === 'distrust') {
     for (const subject of journal.subjects) await replace(store, subject);
   }
+
   await store.remove([JOURNAL]);
   await store.removeTree('rotation');
 }
@@ -134,19 +143,23 @@ async function replace(store: PkiStore, subject: Subject): Promise<void> {
     if (key) await store.write([{ path: 'sa.pub', content: accepted }, secret('sa.key', key.text)]);
     return;
   }
+
   const path = AUTHORITY_PATHS[subject];
   const key = readNewKey(store, path);
   const certificate = store.read(`${NEW}/${path}.crt`);
   if (!certificate) return;
+
   const bundle = trustedBundle(store, path, 'distrust');
   if (subject === 'kubernetes') {
     // before the bundle, which may have the only copy of the root
     const chain = untrustedIssuers(store, 'distrust');
     await (chain ? store.write([{ path: CHAIN, content: chain }]) : store.remove([CHAIN]));
   }
+
   // the bundle before the CA, because it identifies the old certificate among the trusted ones
   if (readCertificates(bundle).length > 1) await store.write([{ path: `${path}-bundle.crt`, content: bundle }]);
   else await store.remove([`${path}-bundle.crt`]);
+
   // before the certificate, after which the old key would count as its key
   if (!key) await store.remove([`${path}.key`]);
   await store.write([

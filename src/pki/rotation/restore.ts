@@ -48,17 +48,21 @@ export function restoreJournal(store: PkiStore, own: Trust, seen: TrustOnNodes, 
   const pairs = [...seen.bundles].flatMap(([name, bundle]) => pairOf(store, own, name, bundle) ?? []);
   const subjects = pairs.map(({ name }) => name);
   if (!subjects.length) return 'the nodes trust no CA or key that this copy does not have';
+
   const origin = { since: '', by: '', what: '' };
   const phase = phasesOf(subjects).find(
     (each) => withPresent(seen.generations, stateIn(each, own, pairs), origin) === seen.generations,
   );
   if (!phase)
     return 'more than a rotation of CAs or keys has changed since this copy was made, for example the control-plane nodes';
+
   const files = pairs.flatMap(({ missing }) => missing ?? []);
   if (phase === 'distrust' && files.length)
     return 'the nodes no longer trust the CA or key of this copy, and it lacks the new one';
+
   const known = readJournal(store);
   if (known && !files.length) return { journal: { ...enterPhase(known, phase, now), settings: '' }, files };
+
   const past = phasesOf(subjects).filter((each) => each !== 'prepare' && hasReached(phase, each));
   const journal = past.reduce(
     (all, each) => markVerified(markPlaced(enterPhase(all, each, now), now), now),
@@ -75,11 +79,13 @@ function pairOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): Pai
     const text = store.read(file)?.text;
     return text !== undefined && isKey ? publicPem(new SecretPem(text)) : text;
   };
+
   const old = read(path);
   const known = read(`${NEW}/${path}`);
   const all = isKey ? pemBlocks(bundle).map(({ pem }) => pem) : readCertificates(bundle).map(({ pem }) => pem);
   const fresh = known ?? all.find((pem) => !own.has(`${name} trusts ${digestOf(pem)}`));
   if (old === undefined || fresh === undefined) return undefined;
+
   const missing = known === undefined ? { path: `${NEW}/${path.replace(/key$/, 'pub')}`, content: fresh } : undefined;
   const issuers = isKey
     ? []
@@ -97,6 +103,7 @@ function stateIn(phase: Phase, own: Trust, pairs: readonly Pair[]): Trust {
         (/^ (?:issues|signs) /.test(line.slice(name.length)) && line.startsWith(name)),
     );
   const others = [...own].filter((line) => !isOfPair(line));
+
   const lines = pairs.flatMap(({ name, old, fresh }) => {
     const used = hasReached(phase, 'issue') ? fresh : old;
     const elsewhere = [...own].some((line) => line.startsWith(`${name} signs `) && line.endsWith(' elsewhere'));

@@ -20,6 +20,7 @@ export interface BucketKeys {
 export function readBucketKeys(cluster: Cluster, store: PkiStore): BucketKeys | undefined {
   const s3 = s3Of(cluster);
   if (!s3) return undefined;
+
   const text = store.read(BUCKET_LOGIN)?.text.trim() ?? '';
   return {
     login: isBucketLogin(text) ? new SecretText(text) : undefined,

@@ -62,6 +62,7 @@ export async function makeKey(store: PkiStore, randomBytes: (size: number) => Bu
 function readKey(store: PkiStore, name: string): SecretText {
   const text = store.read(keyFile(name))?.text.trim();
   if (text !== undefined && Buffer.from(text, 'base64').length === KEY_BYTES) return new SecretText(text);
+
   throw new BootstrapError(
     'failed',
     `${store.shown(keyFile(name))}: ${text === undefined ? 'is missing' : 'is not a valid key'}`,
@@ -80,6 +81,7 @@ export async function writingOf(
 ): Promise<ResourceEncryption> {
   const { provider, resources, kms } = settings;
   if (kms) return { provider: `kms:${kms.name}:${kms.endpoint}`, resources };
+
   let name = key ?? store.read(CURRENT)?.text.trim();
   if (name === undefined) {
     name = await makeKey(store, randomBytes);
@@ -138,6 +140,7 @@ export function providerLists(
       IDENTITY,
     ]),
   ];
+
   const resources = new Set([...written, ...also.flatMap((writing) => writing.resources)]);
   return new Map([...resources].sort().map((resource) => [resource, listOf(resource)]));
 }
@@ -157,6 +160,7 @@ export async function ensureEncryption(
     : [settings && (await writingOf(settings, store, randomBytes))];
   const also = decryptOnlyEncryptions(store);
   const providers = providerLists(present, also);
+
   const retired = retiredIn(store);
   const names = new Set([...providers.values()].flat().flatMap((provider) => keyNameOf(provider) ?? []));
   return {
@@ -216,9 +220,11 @@ export async function readAlso(store: PkiStore, more: readonly ResourceEncryptio
     if (name !== undefined) readKey(store, name);
     else throw unmanagedProvider(provider, resources);
   }
+
   const before = linesIn(store, ALSO_READ);
   const lines = new Set([...before, ...more.map(lineOf)]);
   if (lines.size === before.length) return async () => undefined;
+
   await writeLines(store, ALSO_READ, lines);
   return () => (before.length ? writeLines(store, ALSO_READ, before) : store.remove([ALSO_READ]));
 }
@@ -307,6 +313,7 @@ export function encryptionFiles(lists: ProviderLists, keys: ReadonlyMap<string, 
     ),
   );
   const lines = [...others].map(([provider, resources]) => `${lineOf({ provider, resources })}\n`);
+
   return [
     ...[...keys].map(([name, key]) => ({ path: keyFile(name), content: new SecretText(`${key}\n`) })),
     ...(writer === undefined ? [] : [{ path: CURRENT, content: `${writer}\n` }]),

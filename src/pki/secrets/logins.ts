@@ -16,6 +16,7 @@ export function readLogins({ hosts }: Registries, store: PkiStore): ReadonlyMap<
   for (const { credentials } of hosts.values()) {
     const name = asText(credentials);
     if (name === undefined) continue;
+
     const text = store.read(loginFile(name))?.text.replace(/\r?\n$/, '');
     // a password may have several lines, like the JSON key of a Google service account
     if (text === undefined || !/^[^\s:]+:.*\S/s.test(text)) {
@@ -25,6 +26,7 @@ export function readLogins({ hosts }: Registries, store: PkiStore): ReadonlyMap<
       );
       throw placedError(credentials, message, hint);
     }
+
     logins.set(name, new SecretText(text));
   }
   return logins;

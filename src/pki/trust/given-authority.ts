@@ -35,8 +35,10 @@ export function checkGivenAuthority(
 /** What the user should know about an intermediate CA; empty for a root. */
 export function describeIntermediate({ name, file, certificate, issuers }: GivenAuthority): readonly string[] {
   if (isSelfIssued(certificate)) return [];
+
   const trust = `${file}: is an intermediate CA: it is trusted directly, without its issuer`;
   if (name !== 'kubernetes' || issuers.some(isSelfIssued)) return [trust];
+
   const missing = issuerText(issuers.at(-1) ?? certificate);
   return [
     trust,

@@ -12,6 +12,7 @@ export function warnAboutIssuers({ leaves }: PkiInventory, store: PkiReading): r
   const known = [`${NEW}/ca-chain.crt`, CHAIN, 'ca-bundle.crt', 'ca.crt'].flatMap(read);
   const servers = leaves.filter(({ use }) => 'leaf' in use && use.leaf === 'apiserver');
   const authorities = ['ca.crt', `${NEW}/ca.crt`].flatMap((file) => read(file).slice(0, 1));
+
   return uniqueCertificates(authorities).flatMap((ca) =>
     judgeIssuers(ca, known, servers).map(({ issuer, text }) =>
       warning(

@@ -29,6 +29,7 @@ export const TRUST_ANCHOR = 'TRUSTED CERTIFICATE';
 export function readCertificates(text: string): readonly Certificate[] {
   const blocks = pemBlocks(text).filter(({ label }) => label !== TRUST_ANCHOR);
   if (!blocks.length || isPkcs7(text)) throw noCertificate(text);
+
   return blocks.map(({ label, pem, der }) => {
     if (label !== 'CERTIFICATE') throw new PemError(`contains a block "${label}" instead of a certificate`);
     return known(pem, () => ({ pem: pem as Pem, fingerprint: sha256(der), ...parsed(der), ...certificateFields(der) }));
@@ -62,6 +63,7 @@ export function noCertificate(text: string): PemError {
     const command = `openssl pkcs7 -print_certs${isDer ? ' -inform DER' : ''} -in FILE -out FILE.pem`;
     return new PemError('is a PKCS#7 file', `convert it with: ${command}`);
   }
+
   const hint = isDer ? 'convert DER to PEM with: openssl x509 -inform DER -in FILE' : undefined;
   return new PemError('contains no PEM certificate', hint);
 }

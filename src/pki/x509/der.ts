@@ -32,6 +32,7 @@ export function certificateFields(certificate: Buffer): CertificateFields {
   const [serial, signatureAlgorithm, issuer, , subject, publicKeyInfo] = isVersion1 ? fields : fields.slice(1);
   if (!serial || !signatureAlgorithm || !issuer || !subject || !publicKeyInfo)
     throw new PemError('contains an invalid certificate');
+
   const [list] = fields.filter(([tag]) => tag === EXTENSIONS).flatMap(derElements);
   const extensions = new Map<string, Buffer>();
   const criticalExtensions: string[] = [];
@@ -41,6 +42,7 @@ export function certificateFields(certificate: Buffer): CertificateFields {
     extensions.set(id.toString('hex'), rest.at(-1) ?? id);
     if (rest.length > 1 && rest[0]?.[0]) criticalExtensions.push(id.toString('hex'));
   }
+
   return { issuer, subject, serial, signatureAlgorithm, isVersion1, publicKeyInfo, extensions, criticalExtensions };
 }
 

@@ -68,6 +68,7 @@ export function privateKey(pem: SecretPem): KeyObject {
   const block = privateBlock(pem);
   const type = ENCODINGS[block.label];
   if (!type) throw new PemError(`contains a block "${block.label}" instead of a private key`);
+
   try {
     // four times as fast as passing the PEM, because OpenSSL does not need to try all decoders
     return createPrivateKey({ key: block.der, format: 'der', type });
@@ -90,6 +91,7 @@ export function publicKeys(text: string): readonly KeyObject[] {
     const type = label === 'PUBLIC KEY' ? 'spki' : label === 'RSA PUBLIC KEY' ? 'pkcs1' : undefined;
     if (!type)
       throw new PemError(`has a block "${label.includes('PRIVATE') ? 'PRIVATE KEY' : label}" instead of public keys`);
+
     try {
       return createPublicKey({ key: der, format: 'der', type });
     } catch {

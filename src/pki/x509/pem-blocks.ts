@@ -32,9 +32,11 @@ export function pemBlocks(text: string): readonly PemBlock[] {
     const labelEnd = text.indexOf(dashes, start + begin.length);
     const label = text.slice(start + begin.length, labelEnd);
     if (labelEnd < 0 || label.includes('\n')) throw new PemError('contains an invalid BEGIN line');
+
     const ending = `${dashes}END ${label}${dashes}`;
     const bodyEnd = text.indexOf(ending, labelEnd);
     if (bodyEnd < 0) throw new PemError(`is truncated: the block "${label}" has no end`);
+
     const der = decode(label, text.slice(labelEnd + dashes.length, bodyEnd));
     blocks.push({ label, pem: pemOf(label, der), der });
     start = text.indexOf(begin, bodyEnd + ending.length);

@@ -14,11 +14,13 @@ const EXTENSION_REQUEST = '2a864886f70d01090e';
 export function readSigningRequest(text: string): { readonly subject: Buffer; readonly names: Buffer } {
   const [block, ...others] = pemBlocks(text);
   if (block?.label !== 'CERTIFICATE REQUEST' || others.length) throw new PemError('contains no signing request');
+
   // CertificationRequestInfo, RFC 2986 section 4.1: version, subject, key, [0] attributes
   const [info] = derElements(block.der);
   const [, subject, , attributes] = info ? derElements(info) : [];
   const [extension, ...more] = attributes ? derElements(attributes).flatMap(extensionsIn) : [];
   if (!subject || !extension) throw new PemError('requests no names');
+
   const id = extension[0];
   const value = extension.at(-1);
   if (more.length || !id || !value || derContent(id).toString('hex') !== SUBJECT_ALT_NAME)

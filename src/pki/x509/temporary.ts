@@ -14,11 +14,13 @@ export async function issueTemporary(
   const issuing = () => ({ now: new Date(), validity: VALIDITY_MS, serial: randomBytes(16) });
   const key = await generateKey('ECDSA-P256');
   const serverKey = await generateKey('ECDSA-P256');
+
   const certificate = await issueAuthority(
     { name: 'kubernetes', path: '', subject: { commonName: 'temporary-ca' } },
     key,
     issuing(),
   );
+
   const signer = { certificate: readCertificate(certificate), key: privateKey(key) };
   const entry = {
     subject: { commonName: 'localhost' },
@@ -26,6 +28,7 @@ export async function issueTemporary(
     dnsNames: [],
     addresses: ['127.0.0.1'],
   } as const;
+
   return {
     authority: { certificate, bundle: certificate, key: undefined },
     server: { key: serverKey, certificate: await issueLeaf(entry, serverKey, signer, issuing()) },

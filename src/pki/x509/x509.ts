@@ -72,6 +72,7 @@ export async function issueAuthority(entry: AuthorityEntry, key: SecretPem, issu
   const signer = privateKey(key);
   const publicKey = ownPublicKeyInfo(key);
   const subject = distinguishedName(forge, entry.subject);
+
   const extensions = [
     { name: 'keyUsage', critical: true, digitalSignature: true, keyEncipherment: true, keyCertSign: true },
     { name: 'basicConstraints', critical: true, cA: true },
@@ -96,6 +97,7 @@ export async function issueLeaf(entry: LeafContents, key: SecretPem, signer: Sig
       ? [{ name: 'authorityKeyIdentifier', keyIdentifier: derContent(issuerKeyId).toString('latin1') }]
       : []),
   ];
+
   return signed(forge, {
     issuer: sameBytes(forge, certificate.subject),
     subject: distinguishedName(forge, entry.subject),
@@ -137,12 +139,14 @@ export async function requestLeaf(entry: LeafEntry, key: SecretPem): Promise<Pem
   const forge = await loadForge();
   const { asn1 } = forge;
   const own = privateKey(key);
+
   const [extensions] = wrappedExtensions(forge, leafExtensions(entry)).value as Asn1[];
   if (!extensions) throw new BootstrapError('internal', 'a request without extensions');
   const extensionRequest = sequence(forge, [
     primitive(forge, asn1.Type.OID, asn1.oidToDer(OID.extensionRequest).getBytes()),
     asn1.create(asn1.Class.UNIVERSAL, asn1.Type.SET, true, [extensions]),
   ]);
+
   const info = sequence(forge, [
     primitive(forge, asn1.Type.INTEGER, '\0'),
     distinguishedName(forge, entry.subject),
@@ -195,6 +199,7 @@ function signedPem(forge: Forge, label: string, content: Asn1, signer: KeyObject
   const { asn1 } = forge;
   const der = Buffer.from(asn1.toDer(content).getBytes(), 'latin1');
   const signature = ownSign?.(der) ?? sign(signingDigest(signer), der, signer);
+
   const whole = sequence(forge, [
     content,
     signatureAlgorithm(forge, signer),
@@ -245,6 +250,7 @@ function distinguishedName({ asn1, pki }: Forge, { commonName, organization }: D
     }
     return { type, value, valueTagClass: asn1.Type.UTF8 };
   };
+
   return pki.distinguishedNameToAsn1({
     attributes: [
       ...(organization === undefined ? [] : [attribute(OID.organization, organization)]),
@@ -258,11 +264,13 @@ function subjectAltName(dnsNames: readonly string[], addresses: readonly string[
   if (unfit !== undefined) {
     throw new BootstrapError('cluster-file', `${JSON.stringify(unfit)} is not a valid DNS name for a certificate`);
   }
+
   // passed as bytes, because forge's own parser accepts invalid octets and zones
   const bytes = addresses.map((address) => {
     if (canonicalAddress(address) !== address) throw new BootstrapError('internal', `"${address}" is not canonical`);
     return addressBytes(address).toString('latin1');
   });
+
   const altNames = [
     ...dnsNames.map((value) => ({ type: DNS_NAME, value })),
     ...bytes.map((value) => ({ type: IP_ADDRESS, value })),
