@@ -106,6 +106,7 @@ function walk(root: string, below = ''): readonly string[] {
     if (systemErrorCode(error) === 'ENOENT') return [];
     throw fileError(join(root, below), 'read', error);
   }
+
   return entries.flatMap((entry) => {
     const path = below ? `${below}/${entry.name}` : entry.name;
     if (entry.isSymbolicLink()) {
@@ -188,13 +189,16 @@ export async function writeDirectory(
   input?: string,
 ): Promise<void> {
   await makeDirectory(root, 0o700);
+
   const modes = new Map(fileSets.flatMap((b) => b.files.map((file) => [b.node + file.path, file.mode] as const)));
   const writes: AtomicFile[] = plan.changes.flatMap(({ path, after }) =>
     after ? [{ path: join(root, path), content: after, mode: modes.get(path) ?? 0o600 }] : [],
   );
+
   const changed = new Set(plan.changes.map(({ path }) => path.split('/')[0]));
   const umask = process.umask();
   for (const fileSet of fileSets) if (changed.has(fileSet.node)) makeDirectories(root, fileSet, umask);
+
   // before they are written, so that the next run recognizes the files of an interrupted one
   const created = plan.changes.flatMap(({ kind, path, after }) =>
     kind === 'create' && after ? [[path, sha256(after)] as const] : [],
@@ -202,9 +206,11 @@ export async function writeDirectory(
   if (created.length) await writeIndex(root, { ...readIndex(root), ...Object.fromEntries(created) });
   writes.sort((a, b) => Number(isManifest(a.path)) - Number(isManifest(b.path)));
   await writeFilesAtomic(writes, { durable: false });
+
   await removeFiles(plan.changes.flatMap(({ kind, path }) => (kind === 'remove' ? [join(root, path)] : [])));
   for (const node of changed)
     if (!fileSets.some((fileSet) => fileSet.node === node)) removeEmptyDirectories(join(root, node ?? ''));
+
   const index = nextIndex(readIndex(root), fileSets, plan, objects);
   await writeIndex(root, input === undefined ? index : { ...index, [INPUT]: input });
 }
@@ -227,6 +233,7 @@ function makeDirectories(root: string, fileSet: NodeFiles, umask: number): void 
     needed.set(path, modes.get(path) ?? 0o755);
   };
   for (const path of [...modes.keys(), ...fileSet.files.map((file) => dirname(file.path))]) need(path);
+
   for (const [path, mode] of needed) {
     const dir = join(root, fileSet.node, path);
     let isNew: boolean;

@@ -17,6 +17,7 @@ import { emitYaml } from '../util/yaml-emit.ts';
  */
 export async function mergeKubeconfig(file: string, added: JsonMap): Promise<readonly string[]> {
   await makeDirectory(dirname(file), 0o700);
+
   // the lock of client-go (tools/clientcmd/config.go)
   const lock = `${file}.lock`;
   try {
@@ -27,13 +28,16 @@ export async function mergeKubeconfig(file: string, added: JsonMap): Promise<rea
       hint: `if none is running, delete ${lock}`,
     });
   }
+
   try {
     const path = existsSync(file) ? realpathSync(file) : file;
     const before = contentOf(path);
     const present = parsed(file, before);
     rejectOtherCluster(file, present, added);
+
     const desired = merged(present, added);
     if (sameJson(present, desired)) return [];
+
     if (before) await writeFileAtomic(`${file}.bak`, before, 0o600);
     await writeFileAtomic(path, edited(before, present, desired) ?? emitYaml(desired), 0o600);
     return replacements(file, present, desired);
@@ -81,6 +85,7 @@ function merged(present: JsonMap, added: JsonMap): JsonMap {
     const others = entriesOf(added, kind).filter((entry) => !entryOf(present, kind, nameOf(entry)));
     return [`${kind}s`, [...updated, ...others]] as const;
   });
+
   const context = textAt(present, 'current-context') || textAt(added, 'current-context');
   return { apiVersion: 'v1', kind: 'Config', ...present, ...Object.fromEntries(lists), 'current-context': context };
 }
@@ -114,12 +119,14 @@ function edited(text: string, present: JsonMap, desired: JsonMap): string | unde
     return 'data' in read && sameJson(read.data, desired) ? result : undefined;
   };
   if (!Object.keys(present).length) return isDesired(text.replace(/(?<=.)$/, '\n') + emitYaml(desired));
+
   const documents = parseAllDocuments(text, NUMBERS_AS_WRITTEN);
   const [document] = documents;
   const root = document?.contents;
   // an alias could lose its anchor
   if (!document || !isMapNode(root) || root.flow || documents.some(({ errors }) => errors.length) || ALIAS.test(text))
     return undefined;
+
   const nodeOf = (value: Json) => parseDocument(emitYaml(value)).contents;
   for (const [key, value] of Object.entries(desired)) {
     const list: unknown = document.get(key);
@@ -152,10 +159,12 @@ function rejectOtherCluster(file: string, present: JsonMap, added: JsonMap): voi
     new BootstrapError('refused', `${file} already has a ${kind} "${name}", ${where}`, {
       hint: `give this cluster its own metadata.name, or remove that entry: \`kubectl --kubeconfig ${shellQuoted(file)} config delete-${kind} ${shellQuoted(name)}\``,
     });
+
   if (isOther(nameOf(ours))) {
     const server = textAt(entryOf(present, 'cluster', nameOf(ours)), 'cluster', 'server');
     throw taken('cluster', nameOf(ours), `at ${server} with another CA`);
   }
+
   for (const kind of ['context', 'user'] as const) {
     for (const name of entriesOf(added, kind).map(nameOf)) {
       const clusters = entriesOf(present, 'context')

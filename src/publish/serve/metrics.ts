@@ -15,10 +15,12 @@ export function serveMetrics(started: Date): ServeMetrics {
   /** `at`: milliseconds since the epoch. */
   const polls = new Map<string, { readonly at: number; readonly revision: string | undefined }>();
   let refused = 0;
+
   return {
     countRejected: () => {
       refused += 1;
     },
+
     count({ at, method, answer: { status, node, revision } }) {
       const key = `${node ?? ''} ${status}`;
       answers.set(key, (answers.get(key) ?? 0) + 1);
@@ -26,10 +28,12 @@ export function serveMetrics(started: Date): ServeMetrics {
       if (node === undefined || method === 'HEAD') return;
       polls.set(node, { at, revision: revision ?? polls.get(node)?.revision });
     },
+
     text(reading, connections) {
       const state = reading.state();
       const last = reading.last();
       const { taken, takenAt, failed } = reading.counts();
+
       // do not report removed nodes
       const known = [...polls].filter(([node]) => last?.nodes.has(node));
       const byAnswer = [...answers].flatMap(([key, value]) => {

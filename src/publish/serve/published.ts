@@ -58,6 +58,7 @@ export function parseIndex(text: string): ServedIndex {
   const index = JSON.parse(text) as Partial<ServedIndex> | null;
   const { version, cluster, endpoint, pollSeconds, tls, nodes = {} } = index ?? {};
   if (version !== 1) throw new Error(`has version ${JSON.stringify(version)}, but only version 1 is supported`);
+
   const entries = Object.values(nodes);
   const lists = entries.flatMap(({ list }) => list ?? []);
   const digests = [
@@ -134,6 +135,7 @@ export async function publishServed(
   chosen?: ReadonlySet<string>,
 ): Promise<boolean> {
   if (!wanted) return withdraw(dir);
+
   const now = publishedLists(dir);
   const others = [...now].filter(([node]) => chosen && !chosen.has(node) && wanted.tokens.has(node));
   const lists = new Map([
@@ -141,13 +143,16 @@ export async function publishServed(
     ...wanted.served.filter(({ node }) => chosen?.has(node) ?? true).map(({ node, pods }) => [node, pods] as const),
   ]);
   const files = filesOf(dir, wanted, lists);
+
   await makeDirectory(dir, 0o700);
   for (const name of ['tls', LISTS]) await makeDirectory(join(dir, name), 0o700);
   for (const name of ['', 'tls', LISTS]) removeStaleTemps(join(dir, name));
+
   const changed = [...(await keyFiles(dir, wanted)), ...files].filter((file) => isOther(file));
   const leftovers = readdirSync(join(dir, LISTS)).filter(
     (name) => name.endsWith('.json') && !lists.has(name.slice(0, -'.json'.length)),
   );
+
   // the index is written last: until then, the server sees hashes that do not match, and waits
   if (changed.length) await writeFilesAtomic(changed);
   for (const name of leftovers) rmSync(join(dir, LISTS, name), { force: true });
@@ -199,6 +204,7 @@ function filesOf(
     const list = text === undefined ? undefined : { sha256: sha256(text), pods };
     return [node, { token: sha256(token.reveal()), ...(list && { list }) }];
   });
+
   return [
     servedFile(dir, CERTIFICATE, tls.certificate),
     ...[...texts].map(([node, text]) => servedFile(dir, listFile(node), text)),
@@ -227,6 +233,7 @@ export async function sealServedKey(dir: string, recipients: readonly string[] |
   const stored = readStored(path);
   // `apply` replaces a key that cannot be decrypted
   if (!stored || stored.isLocked) return;
+
   await writeFilesAtomic(await filesToWrite([{ path, content: new SecretPem(stored.text) }], recipients));
   await removeFiles([recipients ? path : path + SEALED]);
 }
@@ -269,6 +276,7 @@ function listText(node: string, pods: readonly JsonMap[]): string {
   const text = `${JSON.stringify({ apiVersion: 'v1', kind: 'PodList', metadata: {}, items: pods })}\n`;
   if (!pods.length) throw new Error(`an empty list would stop all pods of ${node}`);
   if (Buffer.byteLength(text) <= MAX_LIST_BYTES) return text;
+
   const what = `its pods with \`via: http\` have ${Buffer.byteLength(text)} bytes`;
   throw new BootstrapError('cluster-file', `${node}: ${what}, but the kubelet only accepts ${MAX_LIST_BYTES}`, {
     hint: 'use `via: file` for some of them',
@@ -279,6 +287,7 @@ function podChanges(before: readonly JsonMap[], after: readonly JsonMap[]): Serv
   const texts = (pods: readonly JsonMap[]) => new Map(pods.map((pod) => [podNameOfManifest(pod), JSON.stringify(pod)]));
   const old = texts(before);
   const now = texts(after);
+
   return [...new Set([...old.keys(), ...now.keys()])].sort().flatMap((name): ServedChange['pods'] => {
     const was = old.get(name);
     const is = now.get(name);

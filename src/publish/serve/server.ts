@@ -76,9 +76,11 @@ export async function startServer(options: ServerOptions): Promise<PodServer> {
     },
   );
   server.setTimeout(STALLED_MS);
+
   // too many connections must not use up the file descriptors that are needed to read the directory
   const files = openFilesLimit();
   if (files !== undefined) server.maxConnections = Math.max(1, files - OTHER_FILES);
+
   let isClosing = false;
   let connections = 0;
   /** Connections without any request so far. */
@@ -91,10 +93,12 @@ export async function startServer(options: ServerOptions): Promise<PodServer> {
       silent.delete(socket);
     });
   });
+
   // for example a client that does not trust the CA
   server.on('tlsClientError', (error: NodeJS.ErrnoException & { readonly reason?: string }, socket) => {
     options.onRejected(socket.remoteAddress ?? '-', error.reason ?? error.code ?? 'no reason given');
   });
+
   const at = await listen(server, options, 'choose a different address with --listen');
   return {
     at,
@@ -104,12 +108,14 @@ export async function startServer(options: ServerOptions): Promise<PodServer> {
       isClosing = true;
       const closed = once(server, 'close');
       server.close();
+
       // connections become idle only after their last response
       const idle = setInterval(() => server.closeIdleConnections(), 100);
       const mute = setTimeout(() => {
         for (const socket of silent) socket.destroy();
       }, LAST_REQUEST_MS);
       const end = setTimeout(() => server.closeAllConnections(), milliseconds);
+
       await closed;
       clearInterval(idle);
       clearTimeout(mute);
@@ -127,6 +133,7 @@ function respond(
   const began = performance.now();
   const { method = '', url = '', headers } = request;
   const said = answer(state(), { method, url, authorization: headers.authorization });
+
   // an unread body must not be parsed as the next request
   const hasBody = headers['transfer-encoding'] !== undefined || (headers['content-length'] ?? '0') !== '0';
   // only nodes with a valid token may keep their connection open
@@ -137,6 +144,7 @@ function respond(
     ...((hasBody || isLast || isStranger) && { connection: 'close' }),
   });
   response.end(method === 'HEAD' ? undefined : said.body);
+
   const from = request.socket.remoteAddress ?? '';
   response.once('close', () => {
     if (!response.writableFinished) return;
@@ -165,6 +173,7 @@ export async function listen(server: Server | HttpServer, { host, port }: HostPo
     const why = REASONS[code] ?? code;
     throw new BootstrapError('failed', `cannot listen on ${where}: ${why}`, { hint, cause: error });
   }
+
   const at = server.address();
   return typeof at === 'object' && at ? { host: at.address, port: at.port } : { host, port };
 }
@@ -203,16 +212,19 @@ export function answer(
   { method, url, authorization }: Pick<Served, 'method' | 'url'> & { readonly authorization: string | undefined },
 ): Answer {
   if (url === '/healthz') return state.kind === 'whole' ? text(200, 'ok') : text(503, state.why);
+
   const [, name] = PODS.exec(url) ?? [];
   if (name === undefined) return text(404, 'not found');
   if (method !== 'GET' && method !== 'HEAD')
     return { ...text(405, 'GET only'), headers: { ...PLAIN, allow: 'GET, HEAD' } };
   if (state.kind === 'doubt') return text(503, 'the published files are inconsistent');
+
   const node = state.snapshot.nodes.get(name);
   // an unknown node and a wrong token must give the same response after the same time
   const isRight = isToken(authorization, node ?? UNKNOWN_NODE) && node !== undefined;
   if (!isRight) return { ...text(401, 'unauthorized'), headers: { ...PLAIN, 'www-authenticate': 'Bearer' } };
   if (!node.list) return { ...text(404, 'no pods for this node'), node: name };
+
   const { body, sha256 } = node.list;
   return {
     status: 200,

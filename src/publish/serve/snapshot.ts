@@ -35,6 +35,7 @@ export function loadSnapshot(dir: string, last?: Snapshot): Snapshot {
   const text = read(dir, INDEX);
   const revision = sha256(text);
   if (last?.revision === revision) return last;
+
   const index = attempt(INDEX, () => parseIndex(text.toString()));
   const { tls, notAfter } = tlsOf(dir, index);
   const nodes = new Map(
@@ -57,10 +58,12 @@ export function loadTls(dir: string): Snapshot['tls'] | undefined {
 
 function tlsOf(dir: string, { tls }: ServedIndex): Pick<Snapshot, 'tls' | 'notAfter'> {
   const cert = readVerified(dir, CERTIFICATE, tls.certificate);
+
   const stored = readStored(join(dir, KEY));
   if (stored?.isLocked) throw new Error(`${KEY} is encrypted, and was not decrypted`);
   const key = stored ? Buffer.from(stored.text) : read(dir, KEY);
   if (sha256(key) !== tls.key) throw new Error(`${KEY} does not match ${INDEX}`);
+
   const leaf = attempt(CERTIFICATE, () => new X509Certificate(cert));
   if (!attempt(KEY, () => leaf.checkPrivateKey(createPrivateKey(key))))
     throw new Error(`${KEY} does not belong to ${CERTIFICATE}`);
@@ -70,6 +73,7 @@ function tlsOf(dir: string, { tls }: ServedIndex): Pick<Snapshot, 'tls' | 'notAf
 function listOf(dir: string, node: string, digest: string, last: Snapshot | undefined): SnapshotNode['list'] {
   const known = last?.nodes.get(node)?.list;
   if (known?.sha256 === digest) return known;
+
   const file = listFile(node);
   const body = readVerified(dir, file, digest);
   attempt(file, () => checkList(body));
@@ -80,8 +84,10 @@ function listOf(dir: string, node: string, digest: string, last: Snapshot | unde
 function checkList(body: Buffer): void {
   const list = JSON.parse(body.toString()) as Json;
   if (below(list, 'kind') !== 'PodList') throw new Error('does not contain a PodList');
+
   const items = listAt(list, 'items');
   if (!items.length) throw new Error('contains no pods');
+
   const isPod = (pod: Json) =>
     below(pod, 'kind') === 'Pod' && textAt(pod, 'metadata', 'name') && listAt(pod, 'spec', 'containers').length;
   if (!items.every(isPod)) throw new Error('contains an invalid Pod');
@@ -145,6 +151,7 @@ export function watchServeDirectory(dir: string, onChange: (state: ServeState) =
   let takenAt = 0;
   let failed = 0;
   let timer: NodeJS.Timeout | undefined;
+
   const become = (next: ServeState) => {
     const isSame =
       next.kind === 'whole'
@@ -153,6 +160,7 @@ export function watchServeDirectory(dir: string, onChange: (state: ServeState) =
     state = next;
     if (!isSame) onChange(next);
   };
+
   const read = () => {
     try {
       const snapshot = loadSnapshot(dir, last);
@@ -167,12 +175,14 @@ export function watchServeDirectory(dir: string, onChange: (state: ServeState) =
       if (!last || performance.now() - doubtSince >= GRACE_MS) become({ kind: 'doubt', why });
     }
   };
+
   const look = () => {
     clearTimeout(timer);
     const began = performance.now();
     read();
     timer = setTimeout(look, Math.max(INTERVAL_MS, (performance.now() - began) * PAUSE_FACTOR));
   };
+
   look();
   return {
     state: () => state,

@@ -120,6 +120,7 @@ export function additionalFiles(
 ): readonly RecordFile[] {
   const texts = new Map<string, string>();
   const dropIn: string[] = [];
+
   if (backup || etcdData) dropIn.push('[Unit]');
   if (backup) {
     dropIn.push('Wants=bootstrap-backup.timer');
@@ -133,6 +134,7 @@ export function additionalFiles(
   }
   if (blocked.length) dropIn.push('[Service]', ...blocked.map(blockingLine));
   if (dropIn.length) texts.set(DROP_IN, `${dropIn.join('\n')}\n`);
+
   return [...texts].map(([path, text]) => ({ path, content: Buffer.from(text), mode: 0o600 }));
 }
 

@@ -89,12 +89,14 @@ export function cloudConfigText(data: Readonly<Record<string, Json>>): string {
     customTags: (tags: Tags) => [SCALAR, ...tags],
     aliasDuplicateObjects: false,
   });
+
   visit(document, {
     Seq(_, list, path) {
       const isCommand = path.length > 2 && list.items.every((item) => isScalar(item) && !isLiteral(String(item.value)));
       if (isCommand) list.flow = true;
     },
   });
+
   return `${CLOUD_CONFIG}\n${document.toString({ lineWidth: 0, indentSeq: false, flowCollectionPadding: false })}`;
 }
 
@@ -104,6 +106,7 @@ function quotedLines(text: string, indent: string): string {
   const lines = Buffer.from(text)
     .toString()
     .split(/(?<=\n)/);
+
   // a parser would take a leading space for indentation
   const quoted = lines.map((line) =>
     JSON.stringify(line)
@@ -164,6 +167,7 @@ export async function writeIso(dir: string, out: string): Promise<void> {
   for (const name of ['user-data', 'meta-data']) {
     if (!names.includes(name)) throw new BootstrapError('failed', `${dir}: ${name} not found`);
   }
+
   for (const program of PROGRAMS) {
     // they all write to stdout, so that no incomplete file or file with wrong permissions is created
     const { status, stdout, stderr } = await runProgram([...program, ...VOLUME, resolve(dir)], {

@@ -21,6 +21,7 @@ export interface Encoded {
 export function encode(document: Buffer, provider: CloudProvider, compress: Compress, format: Format): Encoded {
   const plain = encodeAs(document, 'plain', provider, format);
   if (compress === 'none' || format === 'ignition') return plain;
+
   const form = compressedForm(provider, format);
   if (form === undefined) {
     if (compress === 'auto') return plain;
@@ -29,6 +30,7 @@ export function encode(document: Buffer, provider: CloudProvider, compress: Comp
     });
   }
   if (compress === 'gzip') return encodeAs(document, form, provider, format);
+
   const isWanted = format === 'tar' || provider.auto === 'smaller' || !fits(plain, provider);
   if (!isWanted) return plain;
 

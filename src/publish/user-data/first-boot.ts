@@ -39,6 +39,7 @@ export function firstBootFiles(
     mode,
     isText: true,
   });
+
   const common = [
     text('install.sh', scripts.install, 0o700),
     text('settings', settings(machine, secrets, payload)),
@@ -46,6 +47,7 @@ export function firstBootFiles(
     ...Object.entries(machine.packages?.files ?? {}).map(([name, content]) => text(name, content)),
     ...(machine.additional ?? []).map(({ path, content }) => text(`root${path}`, content.toString())),
   ];
+
   if ('files' in payload) {
     const files = payload.files.map(({ path, content }) => ({
       path: `${FIRST_BOOT_DIR}/files${path}`,
@@ -55,6 +57,7 @@ export function firstBootFiles(
     }));
     return [...common, text('list', payload.list.toString()), ...files];
   }
+
   if (secrets.kind !== 'fetch')
     return [...common, { path: `${FIRST_BOOT_DIR}/payload`, content: payload.content, mode: 0o600, isText: false }];
   return [
@@ -114,6 +117,7 @@ function settings(machine: UserDataMachine, secrets: Secrets, payload: Payload |
     ...machine.packages?.settings,
     ...(secrets.kind === 'fetch' && { encrypted: secrets.sealed.sha256 }),
   };
+
   return Object.entries(values)
     .map(([name, value]) => `${name}=${value && posixQuoted(value)}\n`)
     .join('');
@@ -194,6 +198,7 @@ export function featuresOf(
   const has = (path: string) => fileSet.files.some((file) => file.path.includes(path));
   const prepares = (name: string) => prepare.split(' ').some((word) => word.replace(/=.*/, '') === name);
   const containerd = configuresContainerd && !prepares('other-runtime');
+
   return {
     'no-secrets': secrets === 'none',
     fetch: secrets === 'fetch',

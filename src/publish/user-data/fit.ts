@@ -25,9 +25,11 @@ export async function userDataOf(
   peers: readonly RenderedNode[] = [],
 ): Promise<readonly UserData[]> {
   for (const node of nodes) checkSettings(input, node);
+
   const packed = await fitAdditions(input, nodes, peers);
   const made = await chooseLayout(input, packed);
   const own = made.slice(0, nodes.length);
+
   const large = own.find((each) => !allFit(input, [each]));
   if (large?.layout === 'readable') throw tooLargeToRead(large, input.settings);
   if (large) throw tooLarge(input.cluster, large.node, large.document, input.settings);
@@ -65,13 +67,16 @@ async function fitAdditions(
 ): Promise<Variant> {
   const complete = await variantOf(input, [...nodes, ...peers], ADDITIONS, 'packed');
   if (allFit(input, complete.made)) return complete;
+
   const all = [...nodes];
   for (const peer of peers) {
     // a peer that never fits needs other options anyway
     if (allFit(input, [await buildUserData(input, peer, [], 'packed')])) all.push(peer);
   }
+
   let best = await variantOf(input, all, [], 'packed');
   if (!allFit(input, best.made)) return best;
+
   for (const addition of ADDITIONS) {
     const required = REQUIRES[addition];
     if (required && !best.additions.includes(required)) continue;
@@ -86,8 +91,10 @@ async function chooseLayout(input: UserDataInput, packed: Variant): Promise<read
   const { layout, format, provider } = input.settings;
   if (layout === 'packed' || format !== 'cloud-config' || !allFit(input, packed.made)) return packed.made;
   if (layout === undefined && provider === 'none') return forUnknownProvider(input, packed);
+
   const { made } = await variantOf(input, packed.nodes, packed.additions, layout ?? 'readable');
   if (layout) return made;
+
   const keepsNames = made.every(({ document }, i) => document.form === packed.made[i]?.document.form);
   return keepsNames && allFit(input, made) ? made : packed.made;
 }
@@ -103,6 +110,7 @@ async function forUnknownProvider(input: UserDataInput, packed: Variant): Promis
     const room = limit - compressFully(document.content).length;
     return room > -200 && room < GZIP_LOSS;
   };
+
   if (input.settings.compress !== 'auto' || !packed.made.some(isNearLimit)) return packed.made;
   return (await variantOf(input, packed.nodes, packed.additions, 'compressed')).made;
 }
@@ -124,6 +132,7 @@ function tooLarge({ pki }: Cluster, node: string, { counted }: Encoded, settings
   const { own, secrets, format } = settings;
   const isOwnMost = (own?.content.length ?? 0) > limit;
   const isFetched = secrets.kind === 'fetch';
+
   // the most effective ones first
   const possible = [
     isOwnMost && 'a smaller --merge',
@@ -133,6 +142,7 @@ function tooLarge({ pki }: Cluster, node: string, { counted }: Encoded, settings
     own !== undefined && !isOwnMost && 'a smaller --merge',
     'a provider with a higher limit',
   ].filter(Boolean);
+
   const size = `${counted} bytes of user-data${counts === 'base64' ? ' in base64' : ''}`;
   const most = `${limit}${limitNote ? ` (${limitNote})` : ''}`;
   const message = `${node}: ${size}, ${counted - limit} more than the limit of ${title}: ${most}`;

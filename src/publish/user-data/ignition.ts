@@ -83,6 +83,7 @@ function nodeFileContents(machine: UserDataMachine, isWhole: boolean, scripts: I
   ]);
   const named = files.some(({ path }) => path === HOSTNAME) ? undefined : machine.hostname;
   const prepare = `${scripts.machine}prepare_machine ${machine.prepare} && rm -r "$root"${FIRST_BOOT_DIR}\n`;
+
   return {
     storage: {
       directories: [...directories, ...(isWhole ? revisionDirectories(machine) : [])].map(directoryEntry),
@@ -148,6 +149,7 @@ function kubeletEntry(files: readonly NodeFile[], enabled: boolean): Entry {
   const text = (path: string) => files.find((file) => file.path === path && isKubeletUnit(file))?.content.toString();
   const contents = text(KUBELET_UNIT);
   const dropIn = text(KUBELET_DROP_IN);
+
   return {
     name: basename(KUBELET_UNIT),
     enabled,

@@ -14,6 +14,7 @@ export function checkKubeletVariables(file: string, text: string, config?: Tree)
   const diagnostics = findIgnoredArgs(text, commands).map(({ line, column, problem }) =>
     warningFrom({ path: '', origin: { kind: 'file', place: { file, line, column } } }, problem),
   );
+
   for (const entry of asList(at(config, ['write_files']))) {
     for (const { problem } of findIgnoredArgs(decodedContent(entry), commands))
       diagnostics.push(warningFrom(entry, problem));
@@ -25,6 +26,7 @@ export function checkKubeletVariables(file: string, text: string, config?: Tree)
 function decodedContent(entry: Tree): string {
   const encoding = asText(at(entry, ['encoding'])) ?? '';
   if (!/b(?:ase)?64/i.test(encoding)) return '';
+
   const bytes = Buffer.from(asText(at(entry, ['content'])) ?? '', 'base64');
   try {
     return String(/^gz/i.test(encoding) ? gunzipSync(bytes, { maxOutputLength: 1 << 20 }) : bytes);

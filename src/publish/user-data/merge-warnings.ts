@@ -51,6 +51,7 @@ function* missingModules(config: MapTree): Generator<Diagnostic> {
   for (const [stage, needed] of Object.entries(MODULES)) {
     const list = at(config, [stage]);
     if (!list) continue;
+
     const names = asList(list).map(moduleName);
     const missing = needed.filter((name) => !names.includes(name)).join(' and ');
     if (missing)
@@ -75,6 +76,7 @@ function* fileWarnings(file: Tree): Generator<Diagnostic> {
   const content = at(file, ['content']);
   const text = asText(content) ?? '';
   if (content && /^#!.*\r/.test(text)) yield warningAt(content, CRLF.message, CRLF.hint);
+
   if (asBoolean(at(file, ['defer']))) return;
   const owner = at(file, ['owner']);
   const names = asText(owner)?.split(':') ?? [];
@@ -83,6 +85,7 @@ function* fileWarnings(file: Tree): Generator<Diagnostic> {
       'cloud-init creates users after it writes files, and skips your remaining files if the image lacks this owner';
     yield warningAt(owner, message, 'add `defer: true`');
   }
+
   const path = posix.resolve('/', asText(at(file, ['path'])) ?? '');
   const setsModules = path.startsWith('/etc/cloud/') && text.includes('cloud_final_modules');
   if (setsModules || CLOUD_INIT_FILES.includes(path))

@@ -45,6 +45,7 @@ export function readOwn(file: string, content: Buffer): Own {
   const text = content.toString();
   const [beginning = ''] = /^(?:#!|#[a-z-]+)/i.exec(text.trimStart()) ?? [];
   const type = text.startsWith('\ufeff') ? undefined : TYPES.get(beginning.toLowerCase());
+
   if (type === undefined && LATE_HEADER.test(text))
     throw new BootstrapError(
       'usage',
@@ -57,6 +58,7 @@ export function readOwn(file: string, content: Buffer): Own {
     const supported = `a text in UTF-8 that begins with ${oneOf([...TYPES.keys()])}`;
     throw new BootstrapError('usage', `${file}:1: is not ${supported}, without a byte-order mark`);
   }
+
   if (type === 'text/cloud-config') {
     const config = readCloudConfig(file, text);
     const warnings = [...cloudConfigWarnings(config), ...checkKubeletVariables(file, text, config)];
@@ -94,6 +96,7 @@ function* typeProblems(config: Tree): Generator<Diagnostic> {
       } else if (!isCommand(item)) yield errorAt(item, 'must be a command: a text, or a list of words');
     }
   }
+
   // cloud-init ignores the complete cloud-config on other machines of the same launch (cloudinit/filters/launch_index.py)
   const index = at(config, ['launch-index']);
   if (index) yield errorAt(index, 'would hide all of this from other machines', 'remove it');
@@ -116,6 +119,7 @@ export function checkOwn(
   isGroup = false,
 ): void {
   if (!config) return;
+
   const diagnostics = [...conflicts(hostname, config, paths), ...(isGroup ? fixedNames(config) : [])];
   const [first] = diagnostics;
   if (first?.at && 'place' in first.at.origin)
@@ -149,6 +153,7 @@ function* conflicts(hostname: string | undefined, config: MapTree, paths: Readon
   const theirs = at(config, ['hostname']);
   if (theirs && hostname !== undefined && asText(theirs) !== hostname)
     yield errorAt(theirs, `is ${show(theirs)}, but this machine needs ${JSON.stringify(hostname)}`, 'remove it');
+
   for (const file of asList(at(config, ['write_files']))) {
     const path = pathOf(file) ?? '';
     const dir = OUR_DIRS.find((each) => isWithin(path, each));
@@ -198,6 +203,7 @@ export function mimeDocument(parts: readonly MimePart[]): string {
   const bodies = parts.map((part) => ({ ...part, ...encodePart(part.content) }));
   let boundary = 'bootstrap';
   for (let i = 1; bodies.some(({ body }) => body.includes(`--${boundary}`)); i++) boundary = `bootstrap-${i}`;
+
   const lines = ['MIME-Version: 1.0', `Content-Type: multipart/mixed; boundary="${boundary}"`, ''];
   for (const { type, filename, encoding, body, isFirst } of bodies) {
     lines.push(

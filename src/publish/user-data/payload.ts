@@ -52,12 +52,14 @@ function listOf(fileSet: NodeFiles, split: (content: Buffer) => readonly Segment
   const files = inPlacingOrder(fileSet.files).map((file) => ({ file, segments: split(file.content) }));
   const directories = fileSet.directories.map(({ path, mode, owner }) => ['d', mode.toString(8), owner, path]);
   for (const line of [...directories, ...fileSet.files.map(fileLine)]) checkLine(fileSet.node, line);
+
   const list = [
     ...directories,
     ...files.flatMap(({ file, segments }) => [fileLine(file), ...segments.map(segmentLine)]),
     ['end'],
   ];
   const head = Buffer.from(list.map((line) => `${line.join('\t')}\n`).join(''));
+
   const hash = createHash('sha256').update(head);
   for (const { file } of files) hash.update(file.content);
   return { head, segments: files.flatMap(({ segments }) => segments), sha256: hash.digest('hex') };
@@ -108,6 +110,7 @@ function blocksOf(text: string): readonly Segment[] {
     const lines = block.trimEnd().split('\n').slice(1, -1);
     return { kind: 'pem', label, bytes: Buffer.from(lines.join(''), 'base64') };
   });
+
   const restored = blocks.map(pemOf).join('');
   if (isPem) return restored === text ? blocks : [];
   if (btoa(restored) !== text) return [];
@@ -177,6 +180,7 @@ export async function tarOf(machine: UserDataMachine, secrets: Secrets): Promise
       hint: 'use --format cloud-config or ignition, or --secrets none and `bootstrap apply` later',
     });
   }
+
   const isWhole = secrets.kind === 'inline';
   const { directories, files } = isWhole ? machine.fileSet : withoutSecretFiles(machine.fileSet);
   return packEntries([

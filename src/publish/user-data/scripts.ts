@@ -53,10 +53,12 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     const hasFiles = isReadable && !wanted['fetch'];
     const { tests = layout === 'packed' } = wanted;
     const features: Features = { learner: false, ...wanted, files: hasFiles, payload: !hasFiles, tests };
+
     const code = (name: string, entries: readonly string[] = []) => {
       const selected = onlyFunctions(select(read(name), features), entries);
       return tests ? selected : withoutTestHooks(selected);
     };
+
     // the parts call functions of install.sh
     const parts = PARTS.filter((part) => features[part] !== false).map((part) => code(`user-data/${part}`));
     const install = code('user-data/install', withoutComments(parts.join('')).match(/[\w-]+/g) ?? []);
@@ -73,6 +75,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
       only,
     };
   };
+
   const reduced = new Map<string, InstallScripts>();
   const only = (features: Features, layout: Layout) =>
     getOrCreate(reduced, JSON.stringify([features, layout]), () => reduce(features, layout));
@@ -126,6 +129,7 @@ function minifier(all: string, settings: string): (script: string) => string {
   const otherWords = new Set(`${code.replace(VARIABLE, '')} ${settings}`.match(/\w+/g));
   const variables = code.match(VARIABLE)?.filter((name) => !otherWords.has(name)) ?? [];
   const withUnderscore = code.match(/\b[a-z]+_\w+(?=\(\) )|(?<=^ +)[a-z]+_\w+(?==)/gm) ?? [];
+
   const names = [...new Set([...withUnderscore, ...variables])].filter((name) => !KEPT_NAMES.includes(name));
   const short = new Map(names.map((name, i) => [name, LETTERS[i] ?? `_${(i - LETTERS.length).toString(36)}`]));
   return (script) => joinLines(script).replace(/\w+/g, (word) => short.get(word) ?? word);

@@ -30,6 +30,7 @@ export function sealPayload(payload: Buffer): SealedPayload {
     Buffer.from(hkdfSync('sha256', payload, '', `bootstrap user-data ${label}`, length));
   const key = derived('key', KEY_BYTES).toString('base64url');
   const salt = derived('salt', SALT_BYTES);
+
   const stretched = pbkdf2Sync(key, salt, ROUNDS, KEY_BYTES + IV_BYTES, 'sha256');
   const cipher = createCipheriv('aes-256-cbc', stretched.subarray(0, KEY_BYTES), stretched.subarray(KEY_BYTES));
   const content = Buffer.concat([Buffer.from('Salted__'), salt, cipher.update(payload), cipher.final()]);
@@ -52,6 +53,7 @@ const FILE = '{file}';
 export function checkUrl(template: string, nodes: readonly string[]): void {
   for (const node of nodes) urlFor(template, node, 'name');
   if (nodes.length < 2 || template.endsWith('/') || template.includes(NODE) || template.includes(FILE)) return;
+
   throw new BootstrapError('usage', `--url: ${nodes.join(', ')} need different URLs`, {
     hint: `end it with /, to which the file name is added; or use ${NODE} or ${FILE} in it; or select one node with --node`,
   });
@@ -67,6 +69,7 @@ export function checkUrl(template: string, nodes: readonly string[]): void {
 export function urlFor(template: string, node: string, name: string): string {
   const filled = template.replaceAll(NODE, node).replaceAll(FILE, name);
   const url = template.endsWith('/') && !template.includes(FILE) ? filled + name : filled;
+
   const diagnostic = urlProblem(url);
   if (diagnostic)
     throw new BootstrapError('usage', `--url: ${diagnostic.message}`, diagnostic.hint ? { hint: diagnostic.hint } : {});
@@ -80,10 +83,12 @@ function urlProblem(url: string): Pick<Diagnostic, 'message' | 'hint'> | undefin
     const hint = `write it as ${encodeURIComponent(foreign)}; placeholders are ${NODE} and ${FILE}`;
     return { message: `must not contain ${JSON.stringify(foreign)}`, hint };
   }
+
   if (!/^https?:\/\/[^/?]/i.test(url) || !URL.canParse(url)) {
     const hint = 'a bucket has such a URL for public objects (the file is encrypted), or a presigned one';
     return { message: 'must be a valid URL that begins with https:// or http://', hint };
   }
+
   if (!/^[^/]*\/\/[^/?]*@/.test(url)) return undefined;
   return {
     message: 'must not contain a user name or password',

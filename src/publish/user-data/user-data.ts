@@ -98,6 +98,7 @@ function additionsOf(
   // without secrets, `apply` follows
   const isComplete = secrets.kind !== 'none';
   const servesKeys = node.role === 'control-plane' && isComplete && format !== 'tar';
+
   const applies: Readonly<Record<Addition, boolean>> = {
     metadata: servesKeys && PROVIDERS[provider].metadata !== undefined && !allowsMetadata,
     containerd: true,
@@ -125,18 +126,22 @@ export async function buildUserData(
   const { node, fileSet } = target;
   const { distribution, generations = [] } = settings;
   const { metadata = [] } = PROVIDERS[settings.provider];
+
   const wanted = additionsOf(input, target);
   const added = wanted.filter((each) => allowed.includes(each));
   const has = (addition: Addition) => added.includes(addition);
+
   // the first `apply` tests the bucket, and uploads the keys without which a snapshot is useless
   const files = fileSet.files.filter((file) => (has('backup') || !isBackup(file)) && dirname(file.path) !== BUCKET_DIR);
   const bare = machineOf(cluster, node, makeNodeFiles(fileSet.node, fileSet.directories, files), settings.isGroup);
+
   const features = {
     ...featuresOf(bare, settings.secrets.kind, has('containerd')),
     ...packageFeatures(cluster, added, distribution),
     learner: has('learner-check'),
   };
   const scripts = input.scripts.only(features, layout);
+
   const additional = {
     backup: has('backup') ? generations : undefined,
     blocked: has('metadata') ? metadata : [],
@@ -147,6 +152,7 @@ export async function buildUserData(
     packages: has('packages') ? packageInstaller(cluster, node, scripts, distribution) : undefined,
     additional: additionalFiles(additional, scripts),
   };
+
   const { document, upload } = await documentOf(machine, settings, scripts, layout);
   const leftOut = wanted.filter((each) => !has(each));
   return {
@@ -178,11 +184,13 @@ async function documentOf(
   const fileSet = settings.secrets.kind === 'none' ? withoutSecretFiles(machine.fileSet) : machine.fileSet;
   const payload = packPayload(fileSet);
   const { secrets, upload } = secretsOf(settings, fileSet.node, payload.content);
+
   const provider = PROVIDERS[settings.provider];
   const made = (content: Buffer) => ({
     document: encode(content, provider, settings.compress, settings.format),
     upload,
   });
+
   switch (settings.format) {
     case 'cloud-config': {
       const files = layout === 'readable' && secrets.kind !== 'fetch' ? plainFiles(fileSet) : payload;
@@ -231,6 +239,7 @@ function secretsOf(
   payload: Buffer,
 ): { readonly secrets: Secrets; readonly upload: UserData['upload'] } {
   if (secrets.kind !== 'fetch') return { secrets: { kind: secrets.kind }, upload: undefined };
+
   const sealed = sealPayload(payload);
   const name = sealedName(node, sealed);
   const url = urlFor(secrets.url, node, name);

@@ -93,11 +93,13 @@ export function checkGroupTemplates(
 ): readonly Diagnostic[] {
   const node = cluster.workers.find(({ name }) => name === group);
   if (!node) return [];
+
   const entries = [...node.files, ...node.patches, ...node.staticPods.map(({ source }) => source)];
   const used = [
     ...entries.flatMap(({ template }) => (template?.isFilled ? template : [])),
     ...[...templates.values()].filter(({ builtin, name }) => !builtin && /^(?:kubelet|containerd)\//.test(name)),
   ];
+
   return used.flatMap(({ file, text = '' }) =>
     text.split('\n').flatMap((line, i) => {
       const name = NODE_TAG.exec(line)?.[1];
@@ -132,6 +134,7 @@ export function withToken(fileSet: NodeFiles, token: string): NodeFiles {
     kind: 'Config',
     users: [{ name: USER, user: { token } }],
   };
+
   const files = fileSet.files.flatMap((file): readonly NodeFile[] => {
     switch (file.path) {
       case KUBELET_KUBECONFIG:

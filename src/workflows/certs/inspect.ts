@@ -38,6 +38,7 @@ export function inspectCertificates(run: Run, request: CertificatesRequest): Pro
         readCertificatesOn(node, nodeClients.get(node.name), request),
       );
       const nodes = controlPlane.length ? states : await addServedWithoutSsh(run, request, states, fileSets);
+
       const etcd = await observeExternalEtcd(request.cluster, [...nodeClients.values()].slice(0, 1));
       return {
         nodes,
@@ -117,12 +118,14 @@ async function readCertificatesOn(
   const paths = places.map(({ path }) => path).filter((path) => path.endsWith('.conf'));
   const manifests = nodeClient ? COMPONENT_MANIFESTS : [];
   const ofEtcd = nodeClient ? externalEtcdPaths(cluster) : [];
+
   const state = await readNodeState(node, {
     paths,
     contents: () => [...open, ...ofEtcd, ...manifests],
     identity: true,
   });
   if (!nodeClient) return state;
+
   nodeClient.learn(fileTexts(manifests, state.contents));
   return { ...state, served: await allServed(nodeClient, kubeletPortOf(plans, node.name)) };
 }

@@ -44,6 +44,7 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
     ...check(unchecked.context),
     ...missingLogins(cluster.registries, store),
   ]);
+
   const failing = errorsIn(found).length
     ? failingTemplates(unchecked.context, check)
     : new Map<Template, Diagnostic[]>();
@@ -59,11 +60,13 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   const context = isIncomplete
     ? { ...withoutTemplates(unchecked.context, [...failing.keys()]), onlyCertificates: true }
     : unchecked.context;
+
   const tolerated = asWarnings([...errorsIn(found), ...unchecked.broken.flatMap(({ diagnostics }) => diagnostics)]);
   const all = [...found, ...checkUserTemplates(cluster, context)];
   const ofFiles = unchecked.broken.flatMap(({ changesFiles, diagnostics }) => (changesFiles ? diagnostics : []));
   const errors = uniqueDiagnostics([...errorsIn(all), ...ofFiles]);
   const warnings = uniqueDiagnostics([...asWarnings(all), ...tolerated]);
+
   return {
     cluster,
     context,
@@ -108,6 +111,7 @@ function failingTemplates(context: RenderContext, check: (context: RenderContext
   const own = [...context.templates.values()].filter(({ builtin }) => !builtin);
   const failing = new Map<Template, Diagnostic[]>();
   const anyway = own.length ? check(withoutTemplates(context, own)) : [];
+
   for (const template of own) {
     const others = own.filter((each) => each !== template);
     const added = errorsIn(check(withoutTemplates(context, others))).filter(
@@ -163,9 +167,11 @@ function affectsCertificates(space: Workspace, { cluster, diagnostics, omitted }
   const paths = errorsIn(diagnostics).map(({ at }) => at?.path ?? '');
   const isSetting = (path: string) => SETTINGS.test(path);
   if (paths.some((path) => ESSENTIAL.test(path)) || !omitted.every(isSetting)) return true;
+
   const store = openPkiStore(space.dir);
   if (!store.read('ca.crt')) return true;
   if (!omitted.length && paths.every(isSetting)) return false;
+
   // if the existing certificates still match, the values with errors were not changed, or are not part of any certificate
   const { certificates } = listPki(inventoryOf(space, cluster), store, { now: new Date() });
   return certificates.some(differs);

@@ -80,6 +80,7 @@ const renewalTasks = (skip: SkipNode): readonly Phase[] => [
 export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise<AppliedRenewal> {
   const { renewal, onKey, showRenewed, chosen } = request;
   const opening = { ...request, rendering: { renewal, onKey, ...ONLY_CHOSEN }, onRendered: showRenewed };
+
   return withCluster(run, opening, async (opened) => {
     const { connections, rendered: renewed } = opened;
     const pending = new Set<string>();
@@ -88,6 +89,7 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
       if (run.signal.aborted) throw error;
       if (!failed.has(node)) failed.set(node, error);
     };
+
     await run.step('reading the nodes', () =>
       readNodes(connections, chosen, skip, async (node) => {
         const { current } = await node.agent.facts(factsRequest(node));
@@ -96,9 +98,11 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
         else if (node.node.role === 'worker') await readGenerationRecords([node]);
       }),
     );
+
     const deployed = [...chosen].filter((name) => !pending.has(name));
     // before the locks, which would be the first files on these machines
     if (!deployed.length) throw notDeployed();
+
     const remaining = () => new Set(deployed.filter((name) => !failed.has(name)));
     return beginChange(run, opened, { ignored: new Set(failed.keys()) }, async (change) => {
       const renderWith = (known: RenderDirectoryOptions) => opened.renderWith({ ...known, renewal: undefined });
@@ -108,8 +112,10 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
         if (!hasSameFiles(fileSet, node.fileSet)) pending.add(node.name);
         return fileSet;
       });
+
       const desired = { ...resolved, connections: withDesiredFiles(resolved.connections, fileSets) };
       const applied = await runTasks(run, { ...request, chosen: remaining() }, change, desired, renewalTasks(skip));
+
       const { names } = connections;
       return {
         ...applied,
@@ -143,10 +149,12 @@ const notDeployed = () =>
 /** @throws BootstrapError `refused` if a node would get more than certificates: missing files, or its first revision */
 function rejectOtherChanges(plan: Plan): void {
   if (plan.mode === 'first-boot') throw notDeployed();
+
   const others = plansInFileOrder(plan).flatMap(({ node, changes }) =>
     changes.filter((change) => !isRenewal(change)).map(({ path }) => `  ${node}: ${path}`),
   );
   if (!others.length) return;
+
   const message = ['other files than certificates would change:', ...others].join('\n');
   const hint = '`bootstrap plan` shows the changes; `bootstrap apply` applies all of them, with the new certificates';
   throw new BootstrapError('refused', message, { hint });

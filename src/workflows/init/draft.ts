@@ -88,6 +88,7 @@ async function loadGenerated(space: Workspace, file: GeneratedFile): Promise<Che
     if (!(error instanceof BootstrapError) || error.code !== 'cluster-file' || !error.diagnostics.length) throw error;
     found = error.diagnostics;
   }
+
   throw clusterFileError(
     file.sourceName,
     uniqueDiagnostics([...file.sourceErrors, ...atTheirSource(space, file, found)]),
@@ -111,6 +112,7 @@ export async function saveDraft({ dir, clusterFile }: Workspace, { file }: Draft
     await makeDirectory(dirname(clusterFile), 0o755);
     await writeFileAtomic(clusterFile, file.text, 0o644);
   }
+
   if (file.text.includes(SCHEMA_LINE))
     await writeFileAtomic(join(dirname(clusterFile), SCHEMA_FILE), `${editorSchemaText()}\n`, 0o644);
   await writeGitignore(dir);

@@ -39,6 +39,7 @@ export function draftFromFile(space: Workspace, description: ClusterDescription)
 
   const difference = describesOther(tree, description);
   if (difference) throw conflict(shown, difference);
+
   const settings = settingsOf(description, nodesOf(tree, description, shown), space);
   const differing = differingSettings(tree, settings, description);
   // inventories change, for example the public addresses of machines
@@ -58,12 +59,14 @@ export function draftFromFile(space: Workspace, description: ClusterDescription)
 export function keepExistingFile(space: Workspace, draft: Draft, source: FromKubeadm | FromRunningCluster): Draft {
   const { file, settings } = draft;
   if (file.kind === 'existing' || !hasClusterFile(space)) return draft;
+
   const shown = space.show(space.clusterFile);
   const text = readTextFile(space.clusterFile, shown);
   if (file.sourceErrors.length)
     throw clusterFileError(file.sourceName, diagnosticsAsWritten(file.sourceErrors, settings));
   if (!isDeepStrictEqual(parse(file.text), parse(text)))
     throw conflict(shown, `it differs from the result of --from-${source.kind === 'kubeadm' ? 'kubeadm' : 'cluster'}`);
+
   return { ...draft, file: existingFile(text, settings, source.description) };
 }
 
@@ -107,6 +110,7 @@ function describesOther(tree: Tree, options: ClusterDescription): string | undef
       ? `${option} ${given} does not match it (${found ?? 'not set'})`
       : undefined;
   };
+
   const described = (option: string, role: NewNode['role'], nodes: readonly Tree[]) => {
     const found = nodeList(nodes);
     const given = (options.machines ?? []).filter((node) => node.role === role);
@@ -114,6 +118,7 @@ function describesOther(tree: Tree, options: ClusterDescription): string | undef
       ? `${options.nodes === undefined ? option : '--nodes'} does not match its nodes (${found || 'none'})`
       : undefined;
   };
+
   return (
     differs('--name', options.name, ['metadata', 'name'], 'kubernetes') ??
     differs('--endpoint', writtenEndpoint(options), ['spec', 'controlPlaneEndpoint']) ??

@@ -28,6 +28,7 @@ export function clusterWideSettings(space: Workspace, description: ClusterDescri
   const settings = settingsOf(description, description.machines ?? [], space);
   const ofNode = settings.find(({ path }) => path.startsWith('spec.nodes['));
   if (!ofNode) return settings;
+
   throw new BootstrapError('usage', `${ofNode.source}: nodes of an existing cluster cannot have different users here`, {
     hint: 'use --ssh-user, and --set spec.nodes[0].ssh.user=NAME for a single node',
   });

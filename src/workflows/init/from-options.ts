@@ -30,6 +30,7 @@ export function draftFromOptions(space: Workspace, description: ClusterDescripti
   const text = clusterFileText(space, description);
   // the next steps take long for a text of this size
   checkNewClusterFile(text, shown);
+
   const origin: Origin = { kind: 'option', text: 'bootstrap init' };
   const [tree] = readYaml({ file: shown, text, origin: () => origin }).documents;
   if (!tree) throw new BootstrapError('cluster-file', `${shown} would be too large`, { hint: 'list fewer workers' });
@@ -86,6 +87,7 @@ function clusterFileText(space: Workspace, description: ClusterDescription): str
     metadata: name && { name },
     spec,
   });
+
   const repositories = 'packages' in spec ? notInProfiles(PUBLIC_REPOSITORIES, space, description.profile) : [];
   for (const { field, value } of repositories)
     document.setIn(parsePath(`spec.packages.${field}`), document.createNode(value));

@@ -17,12 +17,14 @@ export function draftFromRunningCluster(space: Workspace, source: FromRunningClu
   const { description, kubeconfig } = source;
   const settings = clusterWideSettings(space, description);
   const sets = setsOf(settings, description);
+
   const read = async (run: Run) => {
     const managed = await readManagedCluster(run, space, kubeconfig, { sets, dryRun });
     if (managed) return fromStoredFile(managed, settings, sets);
     const found = await readKubeadmCluster(run, space, kubeconfig, kubeadmOptions(description, settings));
     return fromKubeadmConfig(found, settings);
   };
+
   return withDiagnosticsAsWritten(settings, () => source.withRun(read));
 }
 
@@ -34,6 +36,7 @@ function fromStoredFile(found: ManagedCluster, settings: readonly Setting[], set
     origin: (place) => ({ kind: 'file', place }),
   }).documents;
   if (!tree) throw new BootstrapError('cluster-file', `${sourceName} is empty`);
+
   const text = withSets(found.text, sets);
   const file: GeneratedFile = {
     kind: 'generated',
@@ -49,6 +52,7 @@ function fromKubeadmConfig(found: KubeadmCluster, settings: readonly Setting[]):
   const { running, workers } = found;
   const origin = originOf(found);
   const notCarried = [...found.conversion.notCarried, ...found.notCarried];
+
   const notes: string[] = [];
   if (origin.kind === 'restored')
     notes.push(
@@ -58,6 +62,7 @@ function fromKubeadmConfig(found: KubeadmCluster, settings: readonly Setting[]):
   notes.push(...notCarried.map(notCarriedText));
   if (workers.length)
     notes.push(`existing workers are not changed, and are not in the cluster file: ${workers.join(', ')}`);
+
   const conversion = { warnings: found.conversion.warnings, notCarried, running };
   return { file: convertedFile(found.source, found.conversion), origin, settings, notes, conversion };
 }

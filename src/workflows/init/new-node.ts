@@ -42,6 +42,7 @@ export function readAddresses(text: string): Pick<NewNode, 'addresses' | 'ssh'> 
 export function readNodes(described: readonly string[], option?: string) {
   const example = option ? `${option} cp1=10.0.0.11` : 'cp4=10.0.0.14';
   const form = `must have the form name=address; for example ${example}, for dual stack ${example},fd00::${example.slice(-2)}`;
+
   const nodes: NewNode[] = [];
   const diagnostics: Diagnostic[] = [];
   for (const text of described) {
