@@ -61,11 +61,13 @@ export function settingsOf(
 function sshSettings(nodes: readonly NewNode[], { sshUser, nodes: inventory }: ClusterDescription): readonly Setting[] {
   const [first] = nodes;
   if (!first) return [];
+
   return SSH_FIELDS.flatMap((key) => {
     const setting = (path: string, { source, ssh, addresses }: NewNode) => {
       const value = ssh?.[key];
       return value === undefined || value === addresses[0] ? [] : [{ source, path: `${path}.ssh.${key}`, value }];
     };
+
     // `cp1=root@…` takes precedence over --ssh-user, which takes precedence over a common value of an inventory
     const isOverridden = key === 'user' && sshUser !== undefined && inventory === undefined;
     const isCommon = key !== 'host' && !isOverridden && nodes.every(({ ssh }) => ssh?.[key] === first.ssh?.[key]);

@@ -80,6 +80,7 @@ export async function applyPhase(
   const request = { space, loaded, chosen, times, force, show, confirm: async () => undefined };
   // they may be unreachable
   const ignored = new Set(connections.workers.map(({ name }) => name).filter((name) => !chosen.has(name)));
+
   const { unreached } = await beginChange(run, { space, rendered, connections }, { ignored }, async (change) => {
     const phase = await withPhaseFiles(connections, chosen, context.journal);
     return runTasks(run, request, change, await desiredState(context, phase), PHASE);
@@ -101,6 +102,7 @@ async function planPhase(context: RotationContext, nodes: readonly ClusterNode[]
   const connections = onlyFiles ? await withPhaseFiles(all, chosen, journal) : all;
   const desired = await desiredState(context, connections);
   const generations = await compareWithNodeRecords(connections.controlPlane, rendered);
+
   const tasks = [
     { name: 'control-plane', tasks: [onlyFiles ? updateControlPlaneFiles : updateControlPlane] },
     { name: 'workers', tasks: [updateWorkerNodes] },
@@ -121,6 +123,7 @@ export async function rejectIfUnhealthy(context: RotationContext): Promise<void>
   const changing = plansInFileOrder(plan)
     .filter((each) => !onlyFiles && nodeChanges(each))
     .map(({ node }) => node);
+
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const { readyApis, etcd } = input.controlPlane?.survey.situation ?? {};
   const notReady = nodes.filter((node) => !readyApis?.has(node));
@@ -132,6 +135,7 @@ export async function rejectIfUnhealthy(context: RotationContext): Promise<void>
     ...obstacles,
   ];
   if (!wrong.length) return;
+
   throw new BootstrapError('refused', ['a rotation can only start in a healthy cluster:', ...wrong].join('\n  '), {
     hint: changing.length ? 'run `bootstrap apply` first' : '`bootstrap status` shows more',
   });
@@ -145,6 +149,7 @@ export async function rejectOtherChanges(context: RotationContext): Promise<void
   const { run, connections, journal } = context;
   const { cluster } = run.loaded;
   if (!hasSettingsDigest(journal) || journal.settings === settingsDigest(cluster, journal.subjects)) return;
+
   await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
   const { plan } = await planPhase(context, cluster.controlPlaneNodes);
   const changing = plansInFileOrder(plan)

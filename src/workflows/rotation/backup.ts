@@ -8,6 +8,7 @@ import type { RotationContext } from './context.ts';
 export async function uploadNewKeys({ run, journal, rendered, connections }: RotationContext): Promise<void> {
   const { space, loaded, settings } = run;
   if (!s3Of(loaded.cluster) || settings.force || isRollback(journal)) return;
+
   const notUploaded = (problem: string) =>
     new BootstrapError(
       'refused',
@@ -18,6 +19,7 @@ export async function uploadNewKeys({ run, journal, rendered, connections }: Rot
     );
   const { login, recipients = [] } = rendered.identities.bucket ?? {};
   if (!login || !recipients.length) throw notUploaded('its key or the age recipients are missing');
+
   await run.step('uploading the new keys', () =>
     uploadDirectory(run, { space, loaded, rendered, connections }, notUploaded),
   );

@@ -43,16 +43,20 @@ export async function beginRotation(
   const journal = readJournal(store);
   rejectOtherRotation(journal, settings.subjects, rollback);
   rejectWithoutControlPlane(loaded.cluster);
+
   if (rollback) return rejectIrreversible(journal);
   if (journal && !isNotDeployed(journal)) return rejectOtherAuthority(run, journal);
+
   for (const given of settings.given) rejectSameTrust(given, store);
   const prepared = journal && !isOutdated(journal, loaded.cluster) ? journal : await prepareJournal(run, listsFiles);
+
   // no node has the prepared CAs yet, so the user can still choose others
   for (const given of settings.given) {
     for (const path of await prepareGiven(given, store)) if (listsFiles) run.note(`created ${store.shown(path)}`);
     const issuers = findIssuers([given.certificate], knownCertificates(store, AUTHORITY_PATHS[given.name]));
     for (const note of describeIntermediate({ ...given, issuers })) run.note(note);
   }
+
   const ofIssuers = settings.given.length ? warnAboutIssuers(pkiInventory(loaded.cluster), store) : [];
   run.onEvent({ kind: 'diagnostics', diagnostics: [...warnAboutNewAuthorities(run), ...ofIssuers] });
   return prepared;
@@ -61,6 +65,7 @@ export async function beginRotation(
 /** If `work` starts a rotation but fails before its first phase, no rotation stays in progress. */
 export async function discardIfRejected<T>({ store }: RotationRun, work: () => Promise<T>): Promise<T> {
   if (readJournal(store)) return work();
+
   try {
     return await work();
   } catch (error) {
@@ -79,6 +84,7 @@ export function warnAboutNewAuthorities({ loaded, store, settings }: RotationRun
 function rejectOtherAuthority({ store, settings }: RotationRun, journal: Journal): Journal {
   const other = settings.given.find((given) => !isPrepared(given, store));
   if (!other) return journal;
+
   const message = `${other.file}: the rotation has already begun with a different certificate or key for the CA ${other.name}`;
   const hint = 'continue without --new-ca; or roll the rotation back, and start it again';
   throw new BootstrapError('refused', message, { hint });
@@ -101,6 +107,7 @@ function rejectOtherRotation(journal: Journal | undefined, subjects: readonly Su
     const hint = `finish it first: ${commandOf(journal.subjects)} ${resumeOption(journal)}`;
     throw new BootstrapError('refused', message, { hint });
   }
+
   if (isRollback(journal) && !rollback)
     throw new BootstrapError('refused', `the rotation of ${subjectsText(subjects)} is being rolled back`, {
       hint: `finish that first: ${commandOf(subjects)} --rollback ${resumeOption(journal)}`,
@@ -115,11 +122,13 @@ async function prepareJournal(run: RotationRun, listsFiles: boolean): Promise<Jo
     const message = `${store.directory} does not contain a PKI yet`;
     throw new BootstrapError('usage', message, { hint: missingPkiHint(run.space) });
   }
+
   const { subjects, given, isKeyLost } = settings;
   const sources = { now: new Date(), randomBytes, generateKey: countedKeys(run.space) };
   const encryption = subjects.includes('encryption') ? await prepareEncryption(run) : undefined;
   for (const path of await prepareNew(subjects, inventory, store, sources, given, isKeyLost))
     if (listsFiles) run.note(`created ${store.shown(path)}`);
+
   return writeJournal(store, {
     ...beginJournal(subjects, new Date(), encryption),
     settings: settingsDigest(loaded.cluster, subjects),
@@ -140,6 +149,7 @@ function rejectIrreversible(journal: Journal | undefined): Journal {
 /** @throws BootstrapError `refused` */
 function rejectWithoutControlPlane({ controlPlaneNodes }: Cluster): void {
   if (controlPlaneNodes.length) return;
+
   const message = 'this cluster has no control-plane nodes, so there is nothing to rotate';
   const hint = 'for a new CA, remove pki/ and nodes/, then run `bootstrap init` and `bootstrap apply`';
   throw new BootstrapError('refused', message, { hint });
@@ -157,10 +167,12 @@ export async function restoreRotation(
   const { cluster } = loaded;
   const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const tolerates = ({ kind }: OutdatedDirectory) => kind === 'behind';
+
   return withChange(run, { space, loaded, needed, locks: NO_LOCKS, tolerates }, async ({ rendered }, change) => {
     const { outdated, records } = change.generations;
     if (!outdated)
       throw new BootstrapError('usage', 'this cluster directory is up to date: no rotation has to be restored');
+
     const [newest] = [...records].sort(([, a], [, b]) => b.generations.length - a.generations.length);
     const generations = newest?.[1].generations ?? [];
     const bundles = newest ? await trustBundlesOn(newest[0]) : new Map();
@@ -170,6 +182,7 @@ export async function restoreRotation(
       throw new BootstrapError('refused', `the rotation cannot be restored from the nodes: ${restored}`, {
         hint: 'look for a newer copy of cluster.yaml and pki/',
       });
+
     await store.write(restored.files);
     await writeJournal(store, restored.journal);
     // last: until then, this copy counts as stale and must not change anything

@@ -66,8 +66,10 @@ async function surveyCertificates(
     since: printed ? Date.parse(printed) : placedAt(journal, 'issue'),
     duration: signingDuration(cluster),
   };
+
   const findings = await surveyBeforeDistrust({ ...input, signing, kubeletIdentities });
   if (!isRollback(journal)) return findings;
+
   // certificate lifetimes can only identify those of the CA that signed last
   const ours = allNodes(cluster).map(({ name }) => nodeObject(name));
   return findings.filter(({ kind, object }) => kind !== 'kubelet' || ours.includes(object));
@@ -86,8 +88,10 @@ async function checkClients(context: RotationContext, survey: Survey): Promise<v
   const { run, journal } = context;
   const podsUpdated = podsUpdatedAt(journal);
   const look = () => surveyUntilStable(context, survey);
+
   // report blockers before the wait, not after it
   const accepted = await restartWorkloadsOrReject(context, look, podsUpdated);
+
   await waitUntil(run, lastDeployed(journal) + run.settings.settleMs, 'all processes reload their files (--settle)');
   if (accepted.some(({ kind }) => kind === 'pods'))
     await waitUntil(run, podsUpdated + POD_RELOAD_MS, 'pods reload the CA if they can');
@@ -107,12 +111,14 @@ const TRANSIENT_SECONDS = 90;
 async function surveyUntilStable(context: ContextWithApi, survey: Survey) {
   const { run } = context;
   let findings: readonly RotationFinding[] = [];
+
   const look = async () => {
     const input = await surveyInput(context);
     findings = input.kubernetes || input.frontProxy ? await survey(input) : [];
     const pending = findings.filter((finding) => isBlocking(finding) && TRANSIENT.has(finding.kind));
     return checkResult(pending.map(findingText));
   };
+
   const onPending = ([first = '']: readonly string[]) =>
     run.waiting(`waiting up to ${TRANSIENT_SECONDS} s for the control plane to update it: ${first}`);
   await waitFor(look, { seconds: TRANSIENT_SECONDS, pauseMs: 5000, signal: run.signal, onPending });
@@ -143,10 +149,12 @@ async function servingFindings(context: RotationContext): Promise<readonly Rotat
   const { cluster } = context.run.loaded;
   const pair = caPair(context, 'kubernetes');
   if (!cluster.checksKubelets || !pair) return [];
+
   const own = new Set(allNodes(cluster).map(({ name }) => name));
   const uncertified = await findMissingServingCertificates(context.connections, pair.fresh);
   return [...uncertified].flatMap(([node, why]) => {
     if (own.has(node)) return [];
+
     const message = `\`kubectl logs\` and \`exec\` would fail there: ${why}`;
     const renew = 'rm /var/lib/kubelet/pki/kubelet-server-current.pem && systemctl restart kubelet';
     const hint = `on ${node}: \`${renew}\`; then \`bootstrap apply\` approves a new certificate`;
@@ -172,9 +180,11 @@ export async function awaitPublishedCas(
   const clients = bundle('kubernetes');
   const frontProxy = bundle('front-proxy');
   if (clients === undefined && frontProxy === undefined) return;
+
   const api = await readyApi(connections);
   const forPods = serverTrustOf(authorityOf(rendered.identities, 'kubernetes'));
   if (clients !== undefined) await awaitPhaseChecks(run, (options) => waitForRootCas(api, forPods, options));
+
   const wanted = { 'client-ca-file': clients, 'requestheader-client-ca-file': frontProxy };
   await awaitPhaseChecks(run, (options) => wait(api, wanted, options));
 }

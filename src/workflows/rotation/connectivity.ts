@@ -43,6 +43,7 @@ export async function awaitConnectivity({ run, journal, rendered, connections }:
   const nodes = new Map([...rendered.identities.nodes].filter(([name]) => isControlPlane(name)));
   const since = Date.parse(currentRecord(journal).placed ?? '');
   const input = { nodeClients, pki: { ...rendered.identities, nodes }, since, signal: run.signal };
+
   const leases: LeaseMemory = new Map();
   let tried = 0;
   const look = async () => {
@@ -52,6 +53,7 @@ export async function awaitConnectivity({ run, journal, rendered, connections }:
     tried = found.tried.length;
     return found.broken;
   };
+
   const servers = [...nodeClients.values()];
   const paths = servers.map(({ node }) => leasePath(node));
   const watch = watchObjects(servers, paths);
@@ -82,6 +84,7 @@ export async function checkConnectivity(input: LeaseCheckInput, seen: LeaseMemor
     ...apiServerChecks(input),
     ...leaseChecks(input, seen),
   ];
+
   const problemOf = async ({ name, act }: ConnectivityCheck) => {
     try {
       await act();
@@ -91,6 +94,7 @@ export async function checkConnectivity(input: LeaseCheckInput, seen: LeaseMemor
       return [`${name}: ${problemIn(error)}`];
     }
   };
+
   const broken = await mapConcurrent(checks, problemOf, CONNECTIONS_PER_NODE * Math.max(1, input.nodeClients.size));
   return { tried: checks.map(({ name }) => name), broken: broken.flat() };
 }
@@ -117,6 +121,7 @@ function apiServerChecks({ nodeClients, signal }: ConnectivityInput): readonly C
       const message = bodyOf<ApiStatus>(answer)?.message ?? '';
       throw new ConnectivityError(`gets ${answer.status}${message && `: ${message}`}`);
     };
+
     // a single object is always read from etcd, with quorum; /readyz of 1.36 does not check etcd
     const etcd = async () => (await api()).get(PATHS.namespaces.named('kube-system'), options);
     return [
@@ -141,6 +146,7 @@ type LeaseMemory = Map<string, string>;
 function leaseChecks({ nodeClients, pki, since = 0, readClock, signal }: LeaseCheckInput, seen: LeaseMemory) {
   const apiServers = withApiServer(nodeClients);
   if (!apiServers.length) return [];
+
   const lease = (from: string, name: string, namespace?: string): ConnectivityCheck => ({
     name: `${from} → apiserver`,
     act: async () => {
@@ -148,6 +154,7 @@ function leaseChecks({ nodeClients, pki, since = 0, readClock, signal }: LeaseCh
       const found = await firstAnswer(apiServers, (api) => readLease(api, name, options));
       const renewal = found?.spec?.renewTime;
       if (!renewal) throw new ConnectivityError('has no Lease there');
+
       const earlierRenewal = getOrCreate(seen, from, () => renewal);
       const clock = earlierRenewal === renewal ? await readClock(found) : undefined;
       // without the time of the installation, only a new renewal counts
@@ -156,9 +163,11 @@ function leaseChecks({ nodeClients, pki, since = 0, readClock, signal }: LeaseCh
       throw new ConnectivityError(`has not renewed its Lease since ${renewal}`);
     },
   });
+
   const component = (field: 'controllerManager' | 'scheduler', name: 'controller-manager' | 'scheduler') => {
     const running = [...nodeClients.values()].filter((nodeClient) => nodeClient.endpoints()[field] !== undefined);
     if (!running.length) return [];
+
     const health = running.map((nodeClient): ConnectivityCheck => {
       const act = async () => {
         const { ok, seen: problem } = await nodeClient.health(`kube-${name}`);
@@ -168,6 +177,7 @@ function leaseChecks({ nodeClients, pki, since = 0, readClock, signal }: LeaseCh
     });
     return [lease(`leading ${name}`, `kube-${name}`, 'kube-system'), ...health];
   };
+
   return [
     ...[...pki.nodes.keys()].map((node) => lease(`kubelet of ${node}`, node)),
     ...component('controllerManager', 'controller-manager'),
@@ -181,12 +191,14 @@ export async function awaitOldClientsRejected({ run, journal, rendered, connecti
   const removed = readRotatedAuthorities(run.store, journal, 'removed');
   const text = ({ to, authority, seen }: OldClientCheck) =>
     `${to}: a client certificate of the old CA ${authority} ${seen}`;
+
   let results: readonly OldClientCheck[] = [];
   const look = async () => {
     results = await checkOldClients(input, removed);
     return results.filter(({ outcome }) => outcome === 'trusted' || outcome === 'unknown').map(text);
   };
   await awaitPhaseChecks(run, (options) => poll({ ...options, pauseMs: 2000 }, look));
+
   for (const result of results) if (result.outcome === 'unchecked') run.warn(text(result));
   if (results.some(({ outcome }) => outcome === 'refused'))
     run.note('all servers reject client certificates of the old CA');
@@ -265,6 +277,7 @@ async function checkOldAuthority(input: ConnectivityInput, old: OldAuthority): P
   if (!key) return unchecked('cannot be created, because the key of that CA is not in this cluster directory');
   if (readCertificate(certificate).notAfter <= Date.now())
     return unchecked('is rejected in any case, because that CA has expired');
+
   const pair = await issueTestClient(old, key);
   const servers = serversOf(input).filter((server) => server.authority === authority);
   return Promise.all(
@@ -276,6 +289,7 @@ async function checkOldAuthority(input: ConnectivityInput, old: OldAuthority): P
         const seen = `cannot be tested, because a valid one is rejected too: ${problemIn(error)}`;
         return { authority, to, outcome: 'unknown', seen };
       }
+
       return { authority, to, ...(await tryClient(() => connect(pair), input.signal)) };
     }),
   );

@@ -59,6 +59,7 @@ export async function prepareEncryption(run: RotationRun): Promise<Journal['encr
     const hint = 'change its keys as described in the Kubernetes documentation';
     throw new BootstrapError('refused', message, { hint });
   };
+
   const from = await withControlPlane(run, { onRendered }, async ({ connections }) => {
     const present = await readEncryption(run, connections);
     await rejectUnknownResources(connections, cluster.encryption);
@@ -78,6 +79,7 @@ export async function encryptionBetween(
     throw new BootstrapError('usage', 'nothing is encrypted, and the cluster file does not configure encryption', {
       hint: 'set spec.encryption, for example {provider: secretbox}, and run this again',
     });
+
   const key = settings && !settings.kms ? await makeKey(store, randomBytes) : undefined;
   const to = settings && (await writingOf(settings, store, randomBytes, key));
   const encryption = { ...(from && { from }), ...(to && { to }) };
@@ -90,6 +92,7 @@ export async function encryptionBetween(
 async function rejectUnknownResources(connections: Connections, wanted: readonly EncryptionSettings[]): Promise<void> {
   const resources = wanted.flatMap((settings) => settings.resources);
   if (!resources.length) return;
+
   await refreshAll(connections);
   const api = await readyApi(connections);
   for (const resource of resources) {
@@ -106,9 +109,11 @@ async function readEncryption(run: RotationRun, connections: Connections): Promi
   const written = [...lists].filter(([, [writer]]) => writer !== IDENTITY);
   const [[, [provider = IDENTITY] = []] = []] = written;
   const writing = written.length ? { provider, resources: written.map(([resource]) => resource) } : undefined;
+
   const wanted = providerLists([writing], decryptOnlyEncryptions(run.store));
   await rejectUnreadable(run, connections, wanted);
   if (present.every((each) => isDeepStrictEqual(each, wanted))) return writing;
+
   const message = `the control-plane nodes use different encryption keys (${ENCRYPTION_PROVIDERS})`;
   const hint = 'restore the previous spec.encryption, run `bootstrap apply`, then run this command again';
   throw new BootstrapError('refused', message, { hint });
@@ -127,8 +132,10 @@ async function rejectUnreadable(
 ): Promise<void> {
   // an external etcd cannot be queried
   if (cluster.etcd.kind === 'external') return;
+
   await refreshAll(connections);
   const present = await providersOn(connections.controlPlane);
+
   const unread: ResourceEncryption[] = [];
   for (const { provider, resource, objects } of await storedIn(connections, cluster, lists, signal)) {
     const found = undecryptableWith([{ provider, resources: [resource] }], [lists, ...present]);
@@ -144,6 +151,7 @@ async function rejectUnreadable(
     }
     unread.push(...found);
   }
+
   // all resources in one step, because each `apply` takes a while
   await rejectUnread(store, 'etcd', unread, present);
 }
@@ -159,6 +167,7 @@ function rejectRepeatedPlugin(encryption: NonNullable<Journal['encryption']>): v
     return new Set(plugins).size < plugins.length;
   });
   if (!isTwice) return;
+
   const message =
     'the resources or endpoint of a KMS plugin cannot be changed in one rotation: an API server supports each plugin name only once';
   const hint =
@@ -291,11 +300,13 @@ const KMS_QUERY_TIMES = /^apiserver_envelope_encryption_key_id_hash_status_last_
 export function trackKmsQueries(plugin: string): Missing {
   const first = new Map<string, number>();
   const keys = new Map<string, string | undefined>();
+
   return (node, metrics) => {
     const last = latestSample(metrics, KMS_QUERY_TIMES, `provider_name="${plugin}"`);
     const since = getOrCreate(first, node, () => last?.time ?? 0);
     if (!last || last.time === since)
       return `its API server queries the key of the KMS plugin ${plugin} once a minute, and has not done so yet`;
+
     const own = /key_id_hash="([^"]*)"/.exec(last.labels)?.[1];
     keys.set(node, own);
     const other = [...keys].find(([, key]) => key !== own);
@@ -315,9 +326,11 @@ async function rewriteObjects({ connections, run }: RotationContext, resource: s
     run.note(`${resource}: the API does not have this resource`);
     return;
   }
+
   const objects = await api.list<ApiObject>(collection, { signal, seconds: 60, metadataOnly: true });
   const base = dirname(collection);
   const name = basename(collection);
+
   const failed: string[] = [];
   let done = 0;
   let written = 0;
@@ -329,6 +342,7 @@ async function rewriteObjects({ connections, run }: RotationContext, resource: s
     const request = { contentType, query, body: { metadata: { resourceVersion } } };
     const retry = retryFor(run.settings.times.readySeconds, signal);
     const answer = await requestWithRetry(api, 'PATCH', path, request, retry);
+
     // 404: it was deleted; 409: another client has updated it, which also rewrites it
     if (!isSuccess(answer) && answer.status !== 404 && answer.status !== 409)
       failed.push(`${fullName(object)} (${reasonOf(answer)})`);
@@ -337,6 +351,7 @@ async function rewriteObjects({ connections, run }: RotationContext, resource: s
     run.waiting(`${resource}: ${done} of ${objects.length} checked`);
   });
   run.waiting('');
+
   if (failed.length) {
     const message = `the API server could not rewrite ${count(failed.length, 'object')} of ${resource}: ${listed(failed)}`;
     const hint = 'they still need the old key, which is kept. Fix or delete them, and run the same command again';
@@ -350,6 +365,7 @@ async function verifyRewritten({ connections, run }: RotationContext, lists: Pro
   const { cluster } = run.loaded;
   // an external etcd cannot be queried: rely on the successful updates
   if (cluster.etcd.kind === 'external') return;
+
   const stored = await storedIn(connections, cluster, lists, run.signal);
   const others = stored
     .filter(({ isPresent }) => !isPresent)
@@ -358,6 +374,7 @@ async function verifyRewritten({ connections, run }: RotationContext, lists: Pro
     run.note('no object uses the old encryption any more');
     return;
   }
+
   const hint = 'run the same command again to rewrite them';
   throw new BootstrapError('failed', `these objects still use the old encryption: ${listed(others)}`, { hint });
 }

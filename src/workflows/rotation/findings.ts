@@ -83,11 +83,13 @@ export async function restartWorkloadsOrReject(
 ) {
   const { run } = context;
   const { settings, signal } = run;
+
   let findings = await look();
   if (since > Date.now() && findings.some(({ kind }) => kind === 'pods')) {
     await waitUntil(run, since, 'the kubelets add the new CA to the volumes of their pods');
     findings = await look();
   }
+
   const workloads = workloadsOf(findings.filter(isBlocking));
   if (workloads.length && settings.restartWorkloads) {
     const names = workloads.map(({ namespace, name }) => `${namespace}/${name}`);
@@ -102,6 +104,7 @@ export async function restartWorkloadsOrReject(
     for (const line of unready) run.warn(line);
     findings = await look();
   }
+
   reportFindings(context, findings);
   return findings.filter(isBlocking);
 }
@@ -117,6 +120,7 @@ export function reportFindings(context: PhaseContext, findings: readonly Rotatio
 export function rejectBlocking({ run, journal }: PhaseContext, findings: readonly RotationFinding[]): void {
   const blocking = findings.filter(isBlocking);
   if (!blocking.length || run.settings.acceptLosses) return;
+
   const lines = blocking.flatMap((finding) => [`  ${findingText(finding)}`, `    ${finding.hint}`]);
   const canRestart = blocking.some(({ workload }) => workload);
   const restart = canRestart ? '; --restart-workloads restarts the pods' : '';

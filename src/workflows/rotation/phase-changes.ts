@@ -76,12 +76,14 @@ function previousIdentities(context: PhaseContext): Pki {
       serviceAccount: { ...identities.serviceAccount, ...(isSignerNew ? { key } : { publicKeys }) },
     };
   }
+
   const withSigner = (trust: Authority, { certificate, key }: Authority) => ({ ...trust, certificate, key });
   const authorities = new Map(identities.authorities);
   for (const [name, now] of identities.authorities) {
     const old = journal.subjects.includes(name) && before.authorities.get(name);
     if (old) authorities.set(name, isSignerNew ? withSigner(now, old) : withSigner(old, now));
   }
+
   // also before a CA is removed: no check shows whether a client certificate was left out
   const listsLeaves = isSignerNew || removesTrust(journal, currentRecord(journal).phase);
   return { ...identities, authorities, nodes: listsLeaves ? replaceLeaves(context) : identities.nodes };

@@ -59,6 +59,7 @@ export async function withPhaseFiles(
   const nodes = [...controlPlane, ...workers].filter(({ name }) => chosen.has(name));
   const { found, unreachable } = await readReachable(nodes, async (node) => (await filesOf(node, journal)).next);
   rejectUnreachable(controlPlane.flatMap(({ name }) => unreachable.get(name) ?? []));
+
   const mayHaveUnreadFiles = currentRecord(journal).printed !== undefined && journal.subjects.includes('kubernetes');
   const marked = <Node extends ManagedNode>(node: Node): Node => ({ ...node, mayHaveUnreadFiles });
   const reachable = {

@@ -43,25 +43,30 @@ export async function awaitPodCas(context: RotationContext): Promise<Journal> {
   const pair = caPair(context, 'kubernetes');
   const latest = podsUpdatedAt(journal);
   if (!pair || currentRecord(journal).podsUpdated || latest <= Date.now()) return journal;
+
   const reader = { api: await readyApi(connections), signal: run.signal };
   const machines = new Map([...connections.controlPlane, ...connections.workers].map((node) => [node.nodeName, node]));
   const registered = (await listNodesForRotation(reader)).map(nameOf);
   if (!registered.every((name) => machines.has(name))) return journal;
+
   let left = [...machines].flatMap(([name, node]) => (registered.includes(name) ? node : []));
   let time = 0;
   const look = async (): Promise<CheckResult> => {
     const seen = await mapConcurrent(left, (node) => casOn(node, pair), MACHINES_AT_ONCE);
     if (seen.some(({ state }) => state === 'unknown')) return { kind: 'failed', pending: ['unknown'] };
+
     // kubelets report the start of containers with the clocks of their nodes
     time = Math.max(time, Date.now(), ...seen.map((each) => each.time));
     left = left.filter((_, i) => seen[i]?.state === 'old');
     return checkResult(left.map(({ name }) => name));
   };
+
   const onPending = (nodes: readonly string[]) =>
     run.waiting(`waiting for the kubelets to add the new CA to the volumes of their pods: ${listed(nodes)}`);
   const seconds = (latest - Date.now()) / 1000;
   const pending = await waitFor(look, { seconds, pauseMs: 2000, signal: run.signal, onPending });
   run.waiting('');
+
   // start times have no fractions of seconds
   const second = Math.ceil((time + 1) / 1000) * 1000;
   return pending.length || second >= latest

@@ -56,6 +56,7 @@ export function byOwner(
     const owner = ownerOf(pod, replicaSets);
     getOrCreate(groups, workloadLabel(owner), () => ({ owner, pods: [] })).pods.push(pod);
   }
+
   return [...groups].map(([object, { owner, pods: own }]) => {
     const workload = workloadOf(owner);
     const texts = describe(owner, own.map(nameOf).sort(), own);
@@ -79,6 +80,7 @@ function hasOldContainer(
       ),
   );
   const volumes = new Set(withCredentials.map(({ name }) => name));
+
   const statuses = [...(status.containerStatuses ?? []), ...(status.initContainerStatuses ?? [])];
   const started = new Map(statuses.map(({ name, state }) => [name, state?.running?.startedAt]));
   return [...(spec.containers ?? []), ...(spec.initContainers ?? [])]

@@ -40,6 +40,7 @@ export async function checkPodServer(context: RotationContext): Promise<void> {
     findings = await podServerFindings(context);
     return checkResult(findings.map(findingText));
   };
+
   await waitFor(look, { seconds: RELOAD_SECONDS, signal });
   await restartWorkloadsOrReject(context, async () => findings, 0);
 }
@@ -50,6 +51,7 @@ async function podServerFindings(context: RotationContext): Promise<readonly Rot
   const nodes = pollingNodes(cluster, journal.subjects);
   const next = nextPhase(journal);
   if (!cluster.serve || !nodes.length || !next) return [];
+
   const { endpoint } = cluster.serve;
   const trusted = authorityOf(rendered.identities, 'kubernetes').bundle;
   const issuer = removesTrust(journal, next) ? caPair(context, 'kubernetes')?.fresh : undefined;
@@ -62,6 +64,7 @@ async function podServerFindings(context: RotationContext): Promise<readonly Rot
     return pollAsKubelet({ reach, endpoint, node, token, trusted, issuer, signal: run.signal });
   };
   const failures = await mapConcurrent(nodes, failureOf, MACHINES_AT_ONCE);
+
   // unreachable workers keep their trusted CAs; it is enough if others show that the server is ready for them
   const isUnknown = issuer !== undefined && failures.every((failure) => failure?.code === 'unchecked');
   const byFailure = new Map<string, { failure: PollFailure; names: string[] }>();
@@ -70,6 +73,7 @@ async function podServerFindings(context: RotationContext): Promise<readonly Rot
     if (!failure || (failure.code === 'unchecked' && !isUnknown)) continue;
     getOrCreate(byFailure, JSON.stringify(failure), () => ({ failure, names: [] })).names.push(node);
   }
+
   const root = join(run.space.dir, 'serve');
   const published = publishedIndex(root)?.nodes;
   return [...byFailure.values()].map(({ failure, names }) => {
@@ -126,12 +130,14 @@ export async function pollAsKubelet(poll: Poll): Promise<PollFailure | undefined
   const { reach, endpoint, node, token, trusted, issuer, signal } = poll;
   const what = 'bootstrap serve';
   const http = openHttp({ what, reach, tls: { server: { ca: trusted, identity: endpoint.host } } });
+
   try {
     const headers = { authorization: bearer(token.reveal()) };
     const request = { method: 'HEAD', path: podsPath(node), headers, milliseconds: 10_000, fresh: true, signal };
     const { status } = await http.request(request);
     if (status !== 200) return { code: 'unusable', seen: `it responds with status ${status}` };
     if (!issuer) return undefined;
+
     const leaf = await servedCertificate(what, { reach, name: endpoint.host, signal });
     return comesFrom(leaf, issuer) ? undefined : { code: 'removed-ca' };
   } catch (error) {

@@ -58,6 +58,7 @@ function readApi<T>(run: RotationRun, read: (reader: ApiReader) => Promise<T>) {
 async function decideOnCaClients(run: RotationRun, ask: Ask): Promise<RotationRun> {
   const found = await readApi(run, (reader) => findRestarts(run, reader));
   if (!found) return run;
+
   const { manual } = found;
   const workloads = run.settings.restartWorkloads ? [] : found.workloads;
   if (manual.length || (workloads.length && !(await ask(workloads, 'once both CAs are trusted'))))
@@ -70,9 +71,11 @@ async function decideOnOldTokens(run: RotationRun, ask: Ask): Promise<RotationRu
   const key = signingKeyOf(run);
   const now = Date.now();
   const findings = (key && (await readApi(run, (reader) => surveyTokens({ ...reader, now }, key, now)))) ?? [];
+
   const workloads = workloadsOf(findings).map(workloadLabel);
   const restarts =
     run.settings.restartWorkloads || (workloads.length > 0 && (await ask(workloads, 'once the new key signs tokens')));
+
   const left = findings.filter(({ workload }) => !(restarts && workload)).map(({ object }) => object);
   if (left.length)
     run.warn(
@@ -88,6 +91,7 @@ async function findRestarts(run: RotationRun, reader: ApiReader): Promise<Restar
   const pods = clients.pods.filter((pod) => controllerOf(pod)?.kind !== 'Job');
   const secrets = new Set(clients.tokenSecrets.map(fullName));
   const findings = sortFindings(podFindings(pods, clients.replicaSets, secrets, Number.POSITIVE_INFINITY));
+
   const own = new Set(allNodes(run.loaded.cluster).map(({ name }) => name.toLowerCase()));
   const others = nodes.map(nameOf).filter((name) => !own.has(name));
   return {
@@ -107,6 +111,7 @@ function undecided({ workloads, manual }: Restarts): BootstrapError {
     ...workloads,
     ...manual,
   ].join('\n  ');
+
   const yourself =
     'add `--pause-before issue`; the same command without it then lists the steps, and continues after them';
   const hint = manual.length

@@ -49,16 +49,19 @@ export interface Outcome {
 export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> {
   const { loaded, store } = run;
   const onRendered = warnOnce(run.onEvent);
+
   let journal = markResumed(from, new Date());
   // earlier versions completed this phase without removing the root
   const repeatsDistrust = currentRecord(from).phase === 'distrust' && removesIssuers(store, from);
   if (repeatsDistrust) journal = enterPhase(journal, 'distrust', new Date());
   if (currentRecord(journal).phase !== currentRecord(from).phase) await writeJournal(store, journal);
+
   // an interrupted run may have skipped workers or static pods in the last phase
   const hasPodsLeft = !isNotDeployed(journal) && mayRestartStaticPods({ run, journal });
   const hasWorkLeft = hasPodsLeft || workersBehind(loaded.cluster, journal).length > 0;
   // otherwise the control-plane nodes are still being updated
   const wasPlaced = !repeatsDistrust && !isNotDeployed(from) && currentRecord(from).placed !== undefined;
+
   for (let isFirst = true; nextAction(journal) !== 'end' || (isFirst && hasWorkLeft); isFirst = false) {
     // also those that have the files of the phase: their static pods and serving certificates may be left
     const workers = workersOf(loaded.cluster, journal);
@@ -73,6 +76,7 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
     if (outcome.pause !== undefined) return outcome;
     journal = outcome.journal;
   }
+
   await finishRotation(store, journal);
   return { journal, pause: undefined };
 }
@@ -91,12 +95,14 @@ async function completePhase(context: RotationContext): Promise<Journal> {
   let { journal } = context;
   const { phase } = currentRecord(journal);
   const text = currentPhaseText(journal);
+
   if (nextAction(journal) === 'place') {
     run.onEvent({ kind: 'phase', phase, text, isVerified: false });
     await applyPhase(context, run.loaded.cluster.controlPlaneNodes);
     journal = await writeJournal(run.store, markPlaced(journal, new Date()));
   } else await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
   if (nextAction(journal) !== 'prove') return updateWorkers({ ...context, journal });
+
   for (const step of stepsOf(journal, phase).verify) await step({ ...context, journal });
   journal = await writeJournal(run.store, markVerified(journal, new Date()));
   journal = await updateWorkers({ ...context, journal });
@@ -114,12 +120,14 @@ async function updateWorkers(context: RotationContext): Promise<Journal> {
   const reachable = connections.workers.filter(({ name }) => names.includes(name));
   const skipped = new Map([...connections.unreachable].filter(([name]) => names.includes(name)));
   if (reachable.length) for (const [name, error] of await applyPhase(context, reachable)) skipped.set(name, error);
+
   const next = nextPhase(journal) ? 'the same command' : '`bootstrap apply`';
   for (const [name, error] of mapInOrderOf(connections.names, skipped))
     run.warn(
       `${name} was not updated: ${errorTextOn(name, error)}`,
       withSlowHint(error.timedOut, `${next} updates it once it is reachable`),
     );
+
   const updated = names.filter((name) => !skipped.has(name));
   return updated.length ? writeJournal(run.store, markWorkersDone(journal, updated)) : journal;
 }
@@ -131,11 +139,13 @@ async function enterNextPhase(context: RotationContext): Promise<Outcome> {
   const isRequested = !isRollback(journal) && run.settings.pauseBefore === next;
   await updateStaticPods(context, isRequested);
   if (!next) return { journal, pause: undefined };
+
   const steps = stepsOf(journal, next);
   // also before a pause, in which the user may restart clients
   const awaited = (await steps.awaits?.(context)) ?? journal;
   const pause = isRequested ? `paused before ${next}, as requested` : steps.pause?.(context);
   if (pause !== undefined) return { journal: awaited, pause };
+
   for (const step of steps.before ?? []) await step({ ...context, journal: awaited });
   const settings = settingsDigest(run.loaded.cluster, journal.subjects);
   return { journal: await writeJournal(run.store, enterPhase({ ...awaited, settings }, next, new Date())), pause };
@@ -163,11 +173,13 @@ export async function rollBackRotation(run: RotationRun, from: Journal): Promise
   if (isStarting) await checkBeforeRollback(run, from);
   const settings = settingsDigest(run.loaded.cluster, from.subjects);
   const back = await recordRollback(run, isStarting ? { ...from, settings } : from);
+
   let hasChangedNodes = false;
   const onEvent: Run['onEvent'] = (event) => {
     hasChangedNodes ||= event.kind === 'activated';
     run.onEvent(event);
   };
+
   try {
     return await rotate({ ...run, onEvent }, back);
   } catch (error) {

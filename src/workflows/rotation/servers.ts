@@ -57,18 +57,22 @@ export function serversOf({ nodeClients, pki, signal }: ConnectivityInput<Server
     const pair = pki.nodes.get(node)?.get(leaf);
     return pair && { name: `${name} of ${node}`, pair, user: TEST_USER };
   };
+
   for (const api of withApiServer(nodeClients)) {
     const name = `apiserver of ${api.node}`;
     const user = commonNameOf(readCertificate(pki.superAdmin.certificate));
     const admin = { name: 'super-admin.conf', pair: pki.superAdmin, user };
     add(name, 'kubernetes', admin, (pair) => whoAmI(api, pki, pair, signal));
+
     const proxy = clientOn(api, 'front-proxy-client', 'front-proxy client');
     const headers = { 'x-remote-user': TEST_USER, 'x-remote-group': 'system:authenticated' };
     add(name, 'front-proxy', proxy, (pair) => whoAmI(api, pki, pair, signal, headers));
   }
+
   for (const [i, member] of members.entries()) {
     const client = clientOn(member, 'etcd/healthcheck-client', 'etcd healthcheck-client');
     add(`etcd of ${member.node}`, 'etcd', client, (pair) => connectEtcd(member, pki, pair, signal));
+
     // from the node of another member, as etcd does; a single member connects to itself
     const from = members[(i + 1) % members.length] ?? member;
     const peer = clientOn(from, 'etcd/peer', 'etcd peer');
@@ -91,12 +95,14 @@ async function whoAmI(
 ): Promise<string> {
   const endpoint = nodeClient.endpoints().apiServer;
   if (!endpoint) throw new ConnectivityError('no API server is running');
+
   const ca = pki.authorities.get('kubernetes')?.bundle ?? '';
   const http = openHttp({
     what: `the apiserver of ${nodeClient.node}`,
     reach: await nodeClient.reach(endpoint),
     tls: { server: { ca, identity: endpoint.identity }, client: { certificate, key } },
   });
+
   const request = {
     method: 'POST',
     path: '/apis/authentication.k8s.io/v1/selfsubjectreviews',
@@ -107,6 +113,7 @@ async function whoAmI(
     fresh: true,
   };
   const { status, text } = await http.request(request).finally(() => http.close());
+
   const user = textAt(parseJson(text), 'status', 'userInfo', 'username');
   if (user || status === 401) return user;
   // the certificate was accepted, but its user lacks permission
@@ -143,6 +150,7 @@ async function connectPeer(
     reach: await from.reach({ address: host, port }),
     tls: { server: { ca: issuingCa(pki), identity: host }, client: { certificate, key } },
   });
+
   const request = { method: 'GET', path: '/version', milliseconds: ANSWER_SECONDS * 1000, signal, fresh: true };
   // any response means that it has accepted the certificate
   await http.request(request).finally(() => http.close());
@@ -153,10 +161,12 @@ async function connectPeer(
 async function peerUrl(member: ServerNode, pki: Pki, signal: AbortSignal) {
   const pair = pki.nodes.get(member.node)?.get('etcd/healthcheck-client');
   if (!pair) throw new ConnectivityError(`${member.node} has no client certificate for etcd`);
+
   const etcd = await openMember(member, pki.authorities.get('etcd')?.bundle ?? '', pair);
   const options = { seconds: ANSWER_SECONDS, signal };
   const answers = Promise.all([endpointStatus(etcd, options), etcdMembers(etcd, 'local', options)]);
   const [status, members] = await answers.finally(() => etcd.close());
+
   const urls = members.find(({ id }) => id === status.memberId)?.peerUrls ?? [];
   const url = urls.map(parseEtcdUrl).find((one) => one?.scheme === 'https');
   if (url?.port === undefined) throw new ConnectivityError(`it has no peer URL with TLS (${urls.join(', ')})`);

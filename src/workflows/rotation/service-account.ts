@@ -23,6 +23,7 @@ export function pauseForOldTokens({ run, journal }: PhaseContext): string | unde
   const since = unusedSince(journal);
   const end = since === undefined ? 0 : since + run.settings.tokensLastMs;
   if (end <= Date.now()) return undefined;
+
   const moment = new Date(end).toISOString().slice(0, 16).replace('T', ' ');
   return `Tokens of the old key must remain valid until ${moment} UTC (--tokens-last): run the same command after that.`;
 }
@@ -38,8 +39,10 @@ export async function checkOldTokens(context: ContextWithApi): Promise<void> {
   const { run, journal } = context;
   const since = unusedSince(journal);
   if (since === undefined) return;
+
   const oldKey = isRollback(journal) ? freshTokenKey(run.store) : signingKeyOf(run);
   if (!oldKey) return;
+
   const api = await apiOf(context);
   const look = () => surveyTokens({ api, now: Date.now(), signal: run.signal }, oldKey, since);
   await restartWorkloadsOrReject(context, look, since);
@@ -63,6 +66,7 @@ export async function verifyOldTokensRejected({ run, journal, connections }: Rot
   const { signal } = run;
   const stored = run.store.read(sidesOf(journal, 'sa.key').removed);
   if (!stored) return;
+
   const key = privateKey(new SecretPem(stored.text));
   const trusting: string[] = [];
   for (const [node, nodeClient] of connections.nodeClients) {
@@ -70,6 +74,7 @@ export async function verifyOldTokensRejected({ run, journal, connections }: Rot
     const old = resignToken(await mintToken(api, { signal }), key, createPublicKey(key));
     if (await isTokenAccepted(api, old, { signal })) trusting.push(node);
   }
+
   const message = `the apiserver of ${trusting.join(', ')} still accepts tokens of the old key`;
   if (trusting.length) throw new BootstrapError('failed', message, REPEAT);
   run.note('all API servers reject tokens of the old key');

@@ -36,6 +36,7 @@ export interface RequestingKubelet {
 /** Those of the cluster file; empty unless the cluster CA is rotated. */
 export function listRequestingKubelets({ run, journal, rendered }: PhaseContext): readonly RequestingKubelet[] {
   if (!journal.subjects.includes('kubernetes')) return [];
+
   const configs = new Map(rendered.fileSets.map((fileSet) => [fileSet.node, kubeletConfigIn(fileSet)]));
   return allNodes(run.loaded.cluster).flatMap(({ name, addresses, kubelet: { extraArgs } }) => {
     const setting = (flag: string, field: string) => argValue(extraArgs, flag) ?? below(configs.get(name), field);
@@ -64,12 +65,14 @@ export async function renewServingCertificates(context: RotationContext): Promis
     const node = [...connections.controlPlane, ...connections.workers].find(({ name }) => name === kubelet.node);
     const served = await readServed(context, connections.waysTo(kubelet.node, kubelet.address));
     if (served === 'other') continue;
+
     // an interrupted run may have removed the old certificate
     const isWaiting = served === 'none' && (await findRequest(context, kubelet)) !== undefined;
     if (served === 'old' && node && signsRequests(context)) await renewCertificate(context, node, kubelet);
     else if (isWaiting && signsRequests(context)) await awaitCertificate(context, kubelet);
     else findings.push(describeProblem(context, kubelet, served));
   }
+
   reportFindings(context, findings);
 }
 
@@ -79,6 +82,7 @@ export async function checkServingCertificates(context: PhaseContext, evidence: 
     kubelet,
     served: await readServed(context, [async () => kubelet.address]),
   });
+
   const unknown: string[] = [];
   for (const { kubelet, served } of await mapConcurrent(listRequestingKubelets(context), read, MACHINES_AT_ONCE)) {
     if (served === 'old') evidence.findings.push(describeProblem(context, kubelet, served));
@@ -96,6 +100,7 @@ function describeProblem(
     ? '`bootstrap apply --objects` approves its request'
     : 'sign its request with the external CA';
   const hint = `on ${node}: \`rm -f ${shellQuoted(file)} && systemctl restart kubelet\`; then ${then}`;
+
   if (served === 'old')
     return kubeletFinding(node, 'the serving certificate of its kubelet was issued by the old CA', hint);
   return {
@@ -133,6 +138,7 @@ async function renewCertificate(
     lastDeployed(journal) + run.settings.settleMs,
     'the controller-managers reload their CA (--settle)',
   );
+
   run.note(`renewing the serving certificate of the kubelet of ${node.name}`);
   await restartOnNode(context, node, async (permit) => {
     await permit.use(node.agent).restartKubeletWithout(kubelet.file);
@@ -144,8 +150,10 @@ async function renewCertificate(
 async function awaitCertificate(context: RotationContext, kubelet: RequestingKubelet): Promise<void> {
   const { run, connections } = context;
   const findings: RotationFinding[] = [];
+
   const listPending = async () => {
     if ((await readServed(context, connections.waysTo(kubelet.node, kubelet.address))) === 'other') return [];
+
     const request = await findRequest(context, kubelet);
     if (request?.problem !== undefined) {
       const message = `its request for a serving certificate is not approved: ${request.problem}`;
@@ -153,9 +161,11 @@ async function awaitCertificate(context: RotationContext, kubelet: RequestingKub
       findings.push(kubeletFinding(kubelet.node, message, hint));
       return [];
     }
+
     if (request) await approve(await apiOf(context), request, { signal: run.signal });
     return [`${kubelet.node}: its kubelet has no new serving certificate`];
   };
+
   await awaitPhaseChecks(run, (options) => poll(options, listPending));
   reportFindings(context, findings);
 }

@@ -36,6 +36,7 @@ export const mayRestartStaticPods = ({ run, journal }: Pick<PhaseContext, 'run' 
 /** The static pods of the cluster file that mount a changed file; by default, a file that the current phase changes. */
 export function listAffectedPods(context: PhaseContext, findChanges = findPhaseChanges): readonly MountingPod[] {
   if (!mayRestartStaticPods(context)) return [];
+
   const changes = new Map(findChanges(context).map(({ fileSet, changed }) => [fileSet.node, changed]));
   return allNodes(context.run.loaded.cluster).flatMap((node) => {
     const certificates = changes.get(node.name)?.filter(({ effect }) => effect.kind !== 'manifest') ?? [];
@@ -56,6 +57,7 @@ const staticPodLabel = ({ name, node }: MountingPod): string => `static pod ${na
 export async function updateStaticPods(context: RotationContext, isPausing: boolean): Promise<void> {
   const { run, journal, connections } = context;
   if (isNotDeployed(journal)) return;
+
   const behind = workersBehind(run.loaded.cluster, journal);
   const findings: RotationFinding[] = [];
   const unready: MountingPod[] = [];
@@ -77,6 +79,7 @@ export async function updateStaticPods(context: RotationContext, isPausing: bool
     if (node && !obstacle) await restartPod(context, node, pod, running);
     else findings.push(obstacle ?? finding);
   }
+
   reportFindings(context, findings);
 }
 
@@ -111,9 +114,11 @@ async function findObstacle(
 /** Lists the static pods that a rotation over SSH will restart, before the user confirms it. */
 export async function announceStaticPods(run: RotationRun, journal: Journal): Promise<void> {
   if (!mayRestartStaticPods({ run, journal })) return;
+
   const rendered = await renderIfPossible(run, { dryRun: true });
   const pods = rendered ? listAffectedPods({ run, journal, rendered }, findRotationChanges) : [];
   if (!pods.length) return;
+
   run.note(
     ['These are restarted after each phase that changes a file that they mount:', ...pods.map(staticPodLabel)].join(
       '\n  ',
@@ -182,6 +187,7 @@ async function readRunning(context: ContextWithApi, pod: MountingPod): Promise<R
     (each) => fullName(each) === `${namespace}/${name}` && each.status?.containerStatuses,
   );
   const found = listed ?? (await api.get(PATHS.pods.named(namespace, name), options));
+
   const containers = [...(found?.status?.containerStatuses ?? []), ...(found?.status?.initContainerStatuses ?? [])];
   const starts = containers.flatMap(({ state }) => state?.running?.startedAt ?? []).map(Date.parse);
   return found && starts.length ? { since: Math.min(...starts), isReady: isServing(found) } : undefined;
@@ -200,6 +206,7 @@ async function restartPod(
   };
   const listPending = async () =>
     isBack(await readRunning(context, pod)) ? [] : [`${staticPodLabel(pod)}: is not ready after its restart`];
+
   run.note(`restarting the ${staticPodLabel(pod)}`);
   await restartOnNode(context, node, async (permit) => {
     await permit.use(node.agent).restartPod(runtimeNameOf(pod), pod.manifest);

@@ -53,6 +53,7 @@ export async function surveyBeforeDistrust(
   const { kubernetes, signing, kubeletIdentities, now } = input;
   const { findings, foreign } = await surveyTrust(input);
   if (!kubernetes) return sortFindings(findings);
+
   const issued = lastIssued(await listForRotation(input, PATHS.csrs.all, 200), kubernetes, now);
   return sortFindings([
     ...findings,
@@ -67,11 +68,14 @@ async function surveyTrust(input: SurveyInput) {
   const { api, signal, kubernetes, frontProxy, trustedSince, updatedNodes, workersBehind, now } = input;
   const ofAggregation = await surveyAuthentication(input, kubernetes, frontProxy);
   if (!kubernetes) return { findings: ofAggregation, foreign: [] };
+
   const [nodes, clients] = await Promise.all([listNodesForRotation(input), listApiClients(input)]);
   const { tokenSecrets, pods, replicaSets } = clients;
+
   const names = nodes.map(nameOf).filter((name) => !updatedNodes.includes(name));
   const others = names.filter((name) => !workersBehind.includes(name));
   const foreign = await mapConcurrent(others, (node) => askKubelet(api, node, now, { signal }));
+
   const findings = [
     ...ofAggregation,
     ...(await surveyClusterCa(input, kubernetes, tokenSecrets)),
@@ -111,8 +115,10 @@ function lastIssued(requests: readonly CertificateSigningRequest[], pair: CaPair
   const issued = requests.flatMap((request) => {
     const [leaf] = certificatesOf(decodeBase64(request.status?.certificate));
     if (!leaf || leaf.notAfter <= now) return [];
+
     const isOld = comesFrom(leaf, pair.old);
     if (!isOld && !comesFrom(leaf, pair.fresh)) return [];
+
     return {
       request: nameOf(request),
       signer: request.spec?.signerName,
@@ -123,6 +129,7 @@ function lastIssued(requests: readonly CertificateSigningRequest[], pair: CaPair
       created: request.metadata?.creationTimestamp ?? '',
     };
   });
+
   // of two from the same second, the one from the new CA is the last
   issued.sort((a, b) => a.created.localeCompare(b.created) || Number(b.isOld) - Number(a.isOld));
   return [...new Map(issued.map((each) => [`${each.signer} ${each.user}`, each])).values()];
@@ -148,6 +155,7 @@ function renewedNodes(issued: readonly Issued[]): ReadonlySet<string> {
 function requestFindings(issued: readonly Issued[]): readonly RotationFinding[] {
   return issued.flatMap(({ request, signer, user, isClient, isOld, notAfter }): readonly RotationFinding[] => {
     if (!isOld || signer === KUBELET_SIGNER) return [];
+
     const end = day(notAfter);
     const base = { kind: 'certificate-request', object: `CertificateSigningRequest ${request}` } as const;
     if (isClient) {
@@ -155,6 +163,7 @@ function requestFindings(issued: readonly Issued[]): readonly RotationFinding[] 
       const hint = `request a new one, then \`kubectl delete csr ${request}\``;
       return [{ ...base, message, hint, severity: 'error' }];
     }
+
     const message = `the old CA has signed its server certificate for ${user}, valid until ${end}; clients that trust only the new CA reject it`;
     const hint = `let ${user} request a new one, then \`kubectl delete csr ${request}\``;
     return [{ ...base, message, hint, severity: 'warning' }];
@@ -169,6 +178,7 @@ function controlPlaneKubeletFindings(
   return [...identities].flatMap(([node, pem]) => {
     const [leaf] = certificatesOf(pem);
     if (!leaf || !comesFrom(leaf, pair.old)) return [];
+
     const hint = `on ${node}: \`rm /var/lib/kubelet/pki/kubelet-client-current.pem && systemctl restart kubelet\``;
     return kubeletFinding(node, 'the client certificate of its kubelet was issued by the old CA', hint);
   });
@@ -178,14 +188,17 @@ function controlPlaneKubeletFindings(
 function kubeletTrustFindings(looks: readonly KubeletLook[], trustedSince: number): readonly RotationFinding[] {
   return looks.flatMap(({ node, problem, startedAt }) => {
     if (startedAt !== undefined && startedAt >= trustedSince) return [];
+
     if (problem === REFUSED) {
       const message = 'its kubelet rejects the client certificate of the apiserver: it does not trust the new CA';
       return kubeletFinding(node, message, giveBoth(node));
     }
+
     if (startedAt === undefined) {
       const message = `its kubelet does not report when it was started (${problem ?? 'its metrics lack it'}), so it may trust only the old CA`;
       return kubeletFinding(node, message, `start it, or \`kubectl delete node ${node}\` if it is permanently lost`);
     }
+
     const message = `its kubelet has been running since ${isoSeconds(startedAt)}, before both CAs were trusted; it reads trusted CAs only at startup`;
     return kubeletFinding(node, message, giveBoth(node));
   });
@@ -239,6 +252,7 @@ function kubeletCertificateFindings(
     // unreachable kubelets are reported separately
     if (renewed.has(node) || startedAt === undefined) return [];
     if (ends && isSignedSince(ends, signing, now)) return [];
+
     const message =
       ends === undefined
         ? 'its kubelet does not report when its client certificate expires, so it may be from the old CA'

@@ -32,6 +32,7 @@ function secretTokenFindings(secrets: readonly ApiSecret[], old: ReadonlySet<str
   return secrets.flatMap((secret): readonly RotationFinding[] => {
     const id = signedWith(new SecretToken(decodeBase64(secret.data?.['token'])));
     if (id === undefined || !old.has(id)) return [];
+
     const patch = '[{"op":"remove","path":"/data/token"}]';
     const target = `${nameOf(secret)} -n ${secret.metadata?.namespace}`;
     const hint = `re-create it, then copy it to where it is used: \`kubectl patch secret ${target} --type=json -p '${patch}'\``;
@@ -62,6 +63,7 @@ function podTokenFindings(
     if (Date.parse(pod.metadata?.creationTimestamp ?? '') >= signingSince) return false;
     return until(pod) > Math.max(now, signingSince);
   });
+
   return byOwner(using, replicaSets, (owner, names, made) => ({
     message: `${count(names.length, 'pod')} (${listed(names)}) may use a token of the old key until ${isoSeconds(Math.max(...made.map(until)))}`,
     hint: `wait until then, or ${restartCommand(owner, names)}`,

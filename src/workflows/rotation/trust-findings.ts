@@ -48,6 +48,7 @@ export async function surveyAuthentication(
     hint: 'the apiservers update it within a minute; if not, `bootstrap status` shows why',
     severity: 'error',
   });
+
   return [
     ...checkPlace(place('client-ca-file', 'client certificates'), kubernetes),
     ...checkPlace(place('requestheader-client-ca-file', 'the apiserver'), frontProxy),
@@ -70,6 +71,7 @@ export async function surveyClusterCa(
     // a single one may have a megabyte: keep the pages small
     listForRotation(reader, PATHS.crds.all, 5),
   ]);
+
   const places = [
     clusterInfoPlace(clusterInfo),
     ...tokenSecrets.map(tokenSecretPlace),
@@ -85,6 +87,7 @@ export async function surveyClusterCa(
       });
     }),
   ];
+
   const byNamespace = new Map(rootCas.map((each) => [each.metadata?.namespace, each]));
   return [
     ...places.flatMap((place) => checkPlace(place, pair)),
@@ -102,6 +105,7 @@ function checkRootCa(namespace: string, configMap: ConfigMap | undefined, pair: 
     const hint = 'kube-controller-manager creates it: `bootstrap status` shows whether it is healthy';
     return [{ ...common, message: 'does not exist', hint }];
   }
+
   const hint = `kube-controller-manager re-creates it: \`kubectl delete configmap ${ROOT_CA} -n ${namespace}\``;
   return checkPlace({ ...common, bundles: { 'ca.crt': configMap.data?.['ca.crt'] }, detail: '', hint }, pair);
 }

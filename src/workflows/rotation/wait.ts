@@ -14,6 +14,7 @@ export async function awaitPhaseChecks(
   const pending = await wait({ seconds: run.settings.times.readySeconds, signal: run.signal, onPending });
   run.waiting('');
   if (!pending.length) return;
+
   const message = [
     'the control-plane nodes have the files of this phase, but checks still fail:',
     ...pending.map(pendingText),
@@ -28,6 +29,7 @@ export async function awaitPhaseChecks(
  */
 export async function waitUntil(run: RotationRun, end: number, why: string): Promise<void> {
   if (end <= Date.now()) return;
+
   if (end - Date.now() > 2000) run.note(`waiting until ${new Date(end).toISOString().slice(11, 19)} UTC: ${why}`);
   while (Date.now() < end) {
     if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');

@@ -30,6 +30,7 @@ export function replacedFiles(
       if (provider !== 'none') replaced.push([provider, show(path)]);
     }
   }
+
   return [...groupByKey(replaced)].map(([provider, files]) =>
     warning(
       `${listed(files)}: the user-data for ${provider} was overwritten, and may no longer fit`,

@@ -99,17 +99,20 @@ async function documentsOf(
   const scripts = readInstallScripts(space.packageDir);
   const settings = { ...request.settings, generations: rendered.trust.generations };
   const input = { cluster, settings, scripts };
+
   const all = allNodes(cluster).flatMap((node) => {
     const fileSet = rendered.fileSets.find((each) => each.node === node.name);
     return fileSet ? { node, fileSet } : [];
   });
   const isChosen = ({ node }: RenderedNode) => request.nodes.has(node.name);
   const controlPlane = all.filter(({ node }) => node.role === 'control-plane');
+
   const made: UserData[] = [];
   if (controlPlane.some(isChosen)) {
     const peers = controlPlane.filter((each) => !isChosen(each));
     made.push(...(await userDataOf(input, controlPlane.filter(isChosen), peers)));
   }
+
   for (const { node, fileSet } of all.filter(isChosen)) {
     if (node.role === 'control-plane') continue;
     made.push(...(await userDataOf(input, [{ node, fileSet: token ? withToken(fileSet, token.token) : fileSet }])));

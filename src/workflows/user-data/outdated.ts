@@ -51,6 +51,7 @@ export async function recordUserData(
     const machine = { name, isGroup, provider, canInstallPackages: format === 'cloud-config' };
     sources.set(path, { ...machine, digest: sourceDigest(cluster, machine), sha256: sha256(readFileSync(path)) });
   }
+
   if (!existsSync(join(dir, USER_DATA))) {
     await makeDirectory(join(dir, USER_DATA), 0o700);
     await keepFolderOutOfGit(join(dir, USER_DATA));
@@ -98,6 +99,7 @@ function sourceDigest(
   const node = allNodes(cluster).find((each) => each.name === name);
   let fileSet = rendered.fileSets.find((each) => each.node === name);
   if (!node || !fileSet) return undefined;
+
   if (isGroup) fileSet = withToken(fileSet, '');
   // the end of a replacement removes the flags for joining, which does not outdate the user-data of the new machine
   const members = rendered.fileSets
@@ -107,6 +109,7 @@ function sourceDigest(
     fileSet,
     members.flatMap(({ entries }) => entries),
   );
+
   const files = fileSet.files.filter(({ path }) => dirname(path) !== BUCKET_DIR);
   const parts: unknown[] = [
     nodeFilesDigest({ ...fileSet, files }),
@@ -169,6 +172,7 @@ function* filesByName(folder: string): Generator<readonly [path: string, name: s
     // a warning must not change the result of the command
     return;
   }
+
   for (const entry of entries) {
     const seed = join(folder, entry, 'user-data');
     if (existsSync(seed)) yield [seed, entry];

@@ -26,11 +26,13 @@ export function checkRequest({ space }: ClusterDirectory, request: UserDataReque
   const { secrets } = request.settings;
   const nodes = [...request.nodes];
   if (secrets.kind === 'fetch') checkUrl(secrets.url, nodes);
+
   if (output === 'stdout' && !request.isData && nodes.length > 1) {
     throw new BootstrapError('usage', `--out -: only works with one node, not ${nodes.length}`, {
       hint: `add --node ${nodes[0]}, or -o json`,
     });
   }
+
   const storesKeys = output !== 'stdout' && !group && secrets.kind !== 'none';
   if (storesKeys && isEncrypted(join(space.dir, 'pki'))) {
     const what = 'the keys of this cluster are encrypted, but user-data would contain them unencrypted';

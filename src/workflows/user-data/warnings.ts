@@ -32,6 +32,7 @@ export function userDataWarnings(
     ...unsupportedSettings(cluster, settings.format, settings.provider),
     ...tooLargeFor(made, settings),
   ];
+
   if (group) warnings.push(...checkGroupTemplates(cluster, loaded.context, group), ...unsetLabels(cluster, group));
   else warnings.push(...warnIfUnpublished(source, request.nodes));
   if (request.output !== 'stdout') warnings.push(...olderFiles(made, request.folder, space));
@@ -88,6 +89,7 @@ function tooLargeFor(made: readonly UserData[], settings: UserDataSettings): rea
     leftOut.filter((each) => each !== 'custom-images' || !leftOut.includes('packages'));
   const nodes = groupByKey(made.flatMap((data) => reported(data).map((each) => [each, data.node] as const)));
   const fix = waysToShrink(made, settings).join(', or ') || 'make it smaller';
+
   return [...nodes].map(([addition, names]) => {
     const [what, otherwise] = LEFT_OUT[addition];
     const message = `${listed(names)}: the user-data does not ${what}, because it would be too large for the provider`;

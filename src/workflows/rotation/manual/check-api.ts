@@ -51,12 +51,14 @@ export async function checkThroughApi(context: DirectContext, evidence: Evidence
       evidence.problems.push(`${fileSet.node}: its kubelet does not report to the API`);
     else evidence.problems.push(...(await checkPods(context, fileSet)));
   }
+
   if (isNotDeployed(journal)) return;
   // some phases leave no other trace in the API
   if (!isUpToDate(rendered.trust, await readApiRecord(api)))
     evidence.problems.push('the phase is not recorded in the API');
   if (journal.subjects.includes('service-account')) evidence.problems.push(...(await checkTokenKeys(context)));
   else evidence.problems.push(...(await checkPublishedCas(context)));
+
   await checkKubelets(context, new Set(nodes.map(nameOf)), evidence);
 }
 
@@ -85,9 +87,11 @@ async function checkTokenKeys({
   const token = await mintToken(api, { signal });
   if (signedWith(token) !== keyIdOf(publicKeyOf(rendered.identities.serviceAccount.key)))
     return [`${api.what}: does not have the sa.key of this phase`];
+
   const isRemoval = removesTrust(journal, currentRecord(journal).phase);
   const stored = store.read(sidesOf(journal, 'sa.key')[isRemoval ? 'removed' : 'kept']);
   if (!stored) return [];
+
   const key = new SecretPem(stored.text);
   const isAccepted = await isTokenAccepted(api, resignToken(token, privateKey(key), publicKeyOf(key)), { signal });
   return isAccepted === isRemoval ? [`${api.what}: does not have the sa.pub of this phase`] : [];
@@ -103,11 +107,13 @@ async function checkPublishedCas({
     journal.subjects.includes(name) ? authorityOf(rendered.identities, name) : undefined,
   );
   if (!cluster && !frontProxy) return [];
+
   const once = { seconds: 0, signal };
   const wanted = { 'client-ca-file': cluster?.bundle, 'requestheader-client-ca-file': frontProxy?.bundle };
   const how = removesTrust(journal, currentRecord(journal).phase) ? 'exactly' : 'at-least';
   const problems = (await waitForAuthentication(api, wanted, once, how)).map(pendingText);
   if (!cluster) return problems;
+
   problems.push(...(await waitForRootCas(api, serverTrustOf(cluster), once)).map(pendingText));
   if (
     bundlesInClusterInfo(await api.get(CLUSTER_INFO_PATH, { signal })).some(
@@ -127,10 +133,12 @@ async function checkKubelets(
   const { run, journal, api } = context;
   const pair = caPair(context, 'kubernetes');
   if (!pair) return;
+
   const { signal } = run;
   const all = allNodes(run.loaded.cluster).map(({ name }) => name);
   const missing = all.filter((name) => !registered.has(name.toLowerCase()));
   if (missing.length) evidence.unverified.push(`nodes that are not registered: ${listed(missing)}`);
+
   const begun = Date.parse(currentRecord(journal).begun);
   const issued = await lastKubeletCertificates({ api, signal }, pair);
   const findProblem = async (node: string) => {
@@ -179,10 +187,13 @@ function hasOldCertificate(
 ): boolean {
   // without certificate rotation, it uses the copied file
   if (ends === undefined) return false;
+
   const isInUse = ({ notAfter }: { readonly notAfter: number }) => Math.abs(notAfter - ends) < CLOCK_TOLERANCE_MS;
   if (requested && isInUse(requested)) return requested.isOld;
+
   const ca = authorityOf(rendered.identities, 'kubernetes');
   if (isInUse(readCertificate(keyPairOf(rendered.identities, node, 'kubelet').certificate))) return false;
+
   const since = Date.parse(currentRecord(journal).begun);
   if (Date.now() - since < REQUEST_RETENTION_MS) return true;
   // no certificate outlasts its CA

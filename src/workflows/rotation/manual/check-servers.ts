@@ -43,10 +43,12 @@ export async function checkApiCertificates({ run, rendered }: PhaseContext, { pr
 export async function checkServedPods({ run, journal, rendered }: PhaseContext, evidence: Evidence): Promise<void> {
   const { cluster } = run.loaded;
   if (!cluster.serve || !pollingNodes(cluster, journal.subjects).length) return;
+
   const object = `bootstrap serve at ${formatHostPort(cluster.serve.endpoint)}`;
   try {
     const leaf = await servedCertificate(object, { reach: cluster.serve.endpoint, signal: run.signal });
     if (comesFrom(leaf, authorityOf(rendered.identities, 'kubernetes').certificate)) return;
+
     const message = 'does not have the certificate of this phase, so kubelets would get no static pods from it';
     const hint = 'run `bootstrap render --publish`; if the server runs from a copy of serve/, update that copy';
     evidence.findings.push({ kind: 'pod-server', severity: 'error', object, message, hint });
@@ -59,12 +61,14 @@ export async function checkServedPods({ run, journal, rendered }: PhaseContext, 
 export async function checkTrustedCas(context: PhaseContext, evidence: Evidence): Promise<void> {
   const { run, journal, rendered } = context;
   if (isNotDeployed(journal)) return;
+
   const isRemoval = removesTrust(journal, currentRecord(journal).phase);
   const tested = readRotatedAuthorities(run.store, journal, isRemoval ? 'removed' : 'kept');
   const nodes = allNodes(run.loaded.cluster).flatMap((node, i) => {
     const fileSet = rendered.fileSets[i];
     return fileSet ? { node, fileSet } : [];
   });
+
   const unreachable: string[] = [];
   const checkNode = async ({ node, fileSet }: (typeof nodes)[number]) => {
     const servers = serversOn(context, node, fileSet);
@@ -85,6 +89,7 @@ export async function checkTrustedCas(context: PhaseContext, evidence: Evidence)
     if (node.role === 'control-plane') evidence.problems.push(`${server.name}: ${problem}`);
     else evidence.findings.push(kubeletFinding(node.name, `its kubelet ${problem}`, 'repeat the steps for this node'));
   }
+
   if (unreachable.length)
     evidence.unverified.push(
       `the CAs and certificates of these servers, which do not respond to this machine: ${listed([...new Set(unreachable)], 12)}`,
@@ -108,6 +113,7 @@ async function checkServer(
     if (!(error instanceof ProbeError)) return { problem: errorText(error) };
     return error.code === 'unreachable' ? { isUnknown: true } : { problem: error.seen };
   }
+
   if (!ca.key) return {};
   const pair = await issueTestClient(ca, ca.key);
   const { outcome } = await tryClient(() => connect(pair), signal);
@@ -133,6 +139,7 @@ function serversOn(
   };
   const pki = rendered.identities;
   const nodeClients = new Map(node.role === 'control-plane' ? [[node.name, direct]] : []);
+
   const name = `kubelet of ${node.name}`;
   const port = Number(below(kubeletConfigIn(fileSet), 'port') ?? 10250);
   const connect = async (client: KeyPair) => {
@@ -142,6 +149,7 @@ function serversOn(
     const { status } = await http.request(request).finally(() => http.close());
     return status === 401 ? '' : TEST_USER;
   };
+
   const client = { name: 'super-admin.conf', pair: pki.superAdmin, user: TEST_USER };
   return [
     ...serversOf({ nodeClients, pki, signal }).filter(({ isPeerPort }) => !isPeerPort),

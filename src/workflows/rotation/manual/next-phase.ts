@@ -87,9 +87,11 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
   const { journal, unverified } = await checkDelivery(context);
   if (!isNotDeployed(from)) await confirm(from, unverified);
   if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
+
   const why = pauseBeforeNext({ ...context, journal });
   if (why !== undefined) return { kind: 'paused', journal: await writeJournal(run.store, journal), unverified, why };
   if (!next) return { kind: 'finished', journal: await writeJournal(run.store, journal), unverified };
+
   const settings = settingsDigest(run.loaded.cluster, journal.subjects);
   return renderPhase(
     run,
@@ -101,6 +103,7 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
 /** Returns to the previous phase. That is safe however much of the current one was delivered, so the cluster need not be healthy. */
 export async function reverseOnePhase(run: RotationRun, from: Journal): Promise<ManualOutcome> {
   if (isNotDeployed(from)) return { kind: 'finished', journal: await recordRollback(run, from), unverified: [] };
+
   const rendered = await renderIfPossible(run, { dryRun: true });
   if (rendered) {
     const context = { run, journal: from, rendered };
@@ -108,6 +111,7 @@ export async function reverseOnePhase(run: RotationRun, from: Journal): Promise<
     // rejects an outdated directory
     await withOptionalApi(run, { ...run, rendered }, async () => {});
   }
+
   const settings = settingsDigest(run.loaded.cluster, from.subjects);
   return renderPhase(run, await recordRollback(run, { ...from, settings }), []);
 }
@@ -119,6 +123,7 @@ async function renderPhase(run: RotationRun, journal: Journal, unverified: reado
     const why = `An external CA must sign ${count(missing.length, 'certificate')}: run \`bootstrap certs csr\`, import the results with \`bootstrap certs import\`, and run the same command again.`;
     return { kind: 'paused', journal, unverified, why };
   }
+
   const rendered = await renderClusterDirectory(space, loaded, {});
   const served = await renewServedCertificate({ space, loaded, rendered });
   run.onEvent({ kind: 'diagnostics', diagnostics: [...rendered.warnings, ...served.warnings] });
@@ -156,6 +161,7 @@ async function checkDelivery(context: PhaseContext) {
       throw new BootstrapError('refused', 'no API server responds, although one did earlier in this rotation', {
         hint: 'wait until the cluster is healthy again. If it is, and only this machine cannot connect to it, add --force',
       });
+
     const what = isNotDeployed(context.journal)
       ? 'that the cluster is healthy and has the files in nodes/'
       : `any step of the phase ${currentRecord(context.journal).phase}`;
@@ -164,6 +170,7 @@ async function checkDelivery(context: PhaseContext) {
       unverified: [`${what}, because no API server responds to this machine`],
     };
   }
+
   return withOptionalApi(run, { ...run, rendered }, async (api) => {
     if (typeof api === 'string') throw notDelivered(context, [...evidence.problems, api]);
     const journal = await run.step('checking the cluster', () => checkCluster({ ...context, api }, evidence));
@@ -187,6 +194,7 @@ async function checkCluster(context: DirectContext, evidence: Evidence): Promise
   const delivered = { ...context, journal };
   const next = nextPhase(journal);
   if (!next || isNotDeployed(journal) || pauseBeforeNext(delivered)) return journal;
+
   if (!journal.subjects.includes('service-account')) await checkClientsDirectly(delivered);
   else if (removesTrust(journal, next)) await checkOldTokens(delivered);
   return journal;
@@ -195,9 +203,11 @@ async function checkCluster(context: DirectContext, evidence: Evidence): Promise
 /** @param podsUpdated when pods got both CAs, if that is known */
 function markDelivered({ run, journal }: PhaseContext, podsUpdated: Date | undefined): Journal {
   if (isNotDeployed(journal)) return journal;
+
   const { phase, begun, proven } = currentRecord(journal);
   const withWorkers = markWorkersDone(journal, workersOf(run.loaded.cluster, journal));
   if (proven !== undefined) return withWorkers;
+
   const now = new Date();
   const delivered = markVerified(markPlaced(withWorkers, now), now);
   const isForPods = phase === 'trust' && journal.subjects.includes('kubernetes');
@@ -225,6 +235,7 @@ function listInvisible({ run, journal }: PhaseContext): readonly string[] {
 function notDelivered({ journal }: PhaseContext, problems: readonly string[]): BootstrapError {
   const reject = (title: string, hint: string) =>
     new BootstrapError('refused', [title, ...problems].join('\n  '), { hint });
+
   if (isNotDeployed(journal))
     return reject(
       'a rotation can only start in a healthy cluster that has the files in nodes/:',

@@ -73,6 +73,7 @@ export function listDeliverySteps(
     steps.push(
       step('manual', 'Store a copy of pki/ with your backups: without SSH, the copy in the bucket is not updated'),
     );
+
   steps.push(...controlPlane.flatMap((each) => updateControlPlaneNode(context, each, pods)));
   steps.push(...updateWorkers(context, workers, pods));
   if (renewsKubelets) {
@@ -86,9 +87,11 @@ export function listDeliverySteps(
       ),
     );
   }
+
   steps.push(...updateObjects(context, applyFlags));
   if (renewsKubelets) steps.push(...approveServingCertificates(context, applyFlags));
   else steps.push(...awaitReload(context, 'all processes have reloaded their files'));
+
   if (isFirstPhase && journal.subjects.includes('kubernetes')) steps.push(...updateTrustOfClients(context));
   if (renewsKubelets) steps.push(...replaceOtherCertificates(context));
   return steps;
@@ -112,6 +115,7 @@ function updateControlPlaneNode(
   const nodes = [fileSet.node];
   const manifests = changed.filter(isManifest);
   const steps = [...copyCertificates(nodes, changed)];
+
   const node = nodeNamed(context.run.loaded.cluster, fileSet.node);
   const stopsApiServer = [ETCD_MANIFEST, API_SERVER_MANIFEST].every((path) => pathsOf(manifests).includes(path));
   if (stopsApiServer) steps.push(...stopApiServer(fileSet));
@@ -126,6 +130,7 @@ function updateControlPlaneNode(
       step('wait', `Wait until the new pods of ${fileSet.node} are ready`, { commands, summary: '' }),
     );
   }
+
   for (const pod of pods.filter((each) => each.node === fileSet.node))
     steps.push(restartStaticPod(pod), ...awaitStaticPod(context, pod));
   if (removed.length) steps.push(step('remove', 'Remove the files that are no longer used', { nodes, files: removed }));
@@ -188,6 +193,7 @@ function awaitStaticPod(context: PhaseContext, pod: MountingPod): readonly Plann
   const isOnWorker = context.run.loaded.cluster.workers.some((worker) => worker.name === pod.node);
   const hasMirrorPod = namespace === 'kube-system' || (!isOnWorker && pod.manifest !== undefined);
   if (pod.mayFinish || !hasMirrorPod) return [];
+
   const begun = isoSeconds(Date.parse(currentRecord(context.journal).begun));
   const read = `${kubectlOf(context)} get pod ${name} -n ${namespace} -o jsonpath='{..running.startedAt} {..ready}'`;
   const commands = [`until ${read} | awk '$1 > "${begun}" && !/false/' | grep -q true; do sleep 2; done`];
@@ -236,11 +242,13 @@ function awaitReload({ run }: PhaseContext, condition: string): readonly Planned
 
 function renewKubelets(context: PhaseContext, nodes: readonly string[]): readonly PlannedStep[] {
   if (!nodes.length) return [];
+
   const remove = (text: string, file: string, on: readonly string[]) =>
     step('remove', text, { nodes: on, files: [file], summary: `Remove ${file}` });
   const steps = [
     remove("Remove the kubelet's own certificate if it exists, so that it uses the copied one", KUBELET_OWN, nodes),
   ];
+
   const requesting = listRequestingKubelets(context).filter(({ node }) => nodes.includes(node));
   for (const [file, on] of groupByKey(requesting.map((each) => [each.file, each.node])))
     steps.push(remove("Remove the kubelet's serving certificate, so that it requests a new one", file, on));
@@ -253,6 +261,7 @@ function approveServingCertificates(context: PhaseContext, applyFlags: string): 
   if (!nodes.length) return [];
   if (!signsRequests(context))
     return [step('manual', "Sign the kubelets' requests for serving certificates with the external CA")];
+
   const loop = [
     `for node in ${nodes.join(' ')}; do`,
     `  until ${kubectlOf(context)} get --raw /api/v1/nodes/$node/proxy/healthz; do`,
@@ -282,6 +291,7 @@ function updateObjects(context: PhaseContext, applyFlags: string): readonly Plan
       summary: 'Run `bootstrap apply --objects`',
     }),
   ];
+
   const isForClients = journal.subjects.some((name) => name === 'kubernetes' || name === 'front-proxy');
   if (isForClients && removesTrust(journal, currentRecord(journal).phase)) {
     const commands = [`${kubectlOf(context)} delete configmap ${AUTHENTICATION} -n kube-system`];
@@ -307,6 +317,7 @@ function updateTrustOfClients(context: PhaseContext): readonly PlannedStep[] {
       (verb) => `${kubectlOf(context)} rollout ${verb} ${kind.toLowerCase()}/${name} -n ${namespace}`,
     ),
   );
+
   const { need, trust, file } = describeUserKubeconfigs(run);
   return [
     ...(commands.length ? [step('restart', `Restart ${listed(workloads.map(({ name }) => name))}`, { commands })] : []),
