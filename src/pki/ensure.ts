@@ -12,7 +12,7 @@ import { isSelfIssued, joinPem, readCertificate, shareAuthority } from './x509/c
 import { keyAlgorithm, privateKey, publicPem } from './x509/keys.ts';
 import { findExcludedName } from './x509/name-constraints.ts';
 import { issueReproducibly } from './x509/reproducible.ts';
-import { BACKDATED_MS, type Issuing, issueAuthority, issueLeaf } from './x509/x509.ts';
+import { BACKDATED_MS, type Issuing, issueAuthority, issueLeaf, type Signer } from './x509/x509.ts';
 
 export interface EnsureOptions extends Sources {
   /** Certificates with less time left than this are renewed, in milliseconds. Default: `renewalWindow`. */
@@ -141,11 +141,10 @@ async function makeLeaves(
   inventory: PkiInventory,
   sources: Sources,
 ) {
-  const signers = new Map(
-    [...authorities].flatMap(([name, { certificate, key }]) =>
-      key ? [[name, { certificate, key: privateKey(key) }] as const] : [],
-    ),
-  );
+  const signers = new Map<AuthorityName, Signer>();
+  for (const [name, { certificate, key }] of authorities) {
+    if (key) signers.set(name, { certificate, key: privateKey(key) });
+  }
 
   const made = verdicts.map(async (verdict) => {
     const { entry, certificate } = verdict.leaf;
@@ -154,13 +153,14 @@ async function makeLeaves(
 
     const signer = signers.get(entry.authority);
     if (!signer) throw new Error(`the key of the authority ${entry.authority} is not here`);
+
     if (sources.reproducibleAt) {
       const { algorithm, certValidity: validity } = inventory;
       const stored = verdict.leaf.key;
       const key = stored && keyHasAlgorithm(stored, algorithm) ? stored : undefined;
       // `certs check` sees only the stored certificate, so this one must not expire earlier
-      const storedAt = (certificate?.notBefore ?? 0) + BACKDATED_MS;
-      const now = new Date(Math.max(sources.reproducibleAt.getTime(), Math.min(storedAt, sources.now.getTime())));
+      const storedAt = Math.min((certificate?.notBefore ?? 0) + BACKDATED_MS, sources.now.getTime());
+      const now = new Date(Math.max(sources.reproducibleAt.getTime(), storedAt));
       const pair = await issueReproducibly(entry, signer, { now, validity, algorithm, key });
       return { verdict, entry, pair };
     }
@@ -185,47 +185,74 @@ interface Made extends Pick<PkiParts, 'serviceAccount' | 'tokens'> {
   readonly leaves: Awaited<ReturnType<typeof makeLeaves>>;
 }
 
-function newFiles({ authorities, serviceAccount, tokens }: ParsedPki, made: Made) {
+interface NewFiles {
   /** With tokens. */
-  const keys: PkiFile[] = [];
-  const certificates: PkiFile[] = [];
-  const changes: PkiChange[] = [];
-  const created = (path: string, key?: SecretPem) =>
-    changes.push({ kind: 'created', path: `pki/${path}`, reasons: key ? ['only its key existed'] : [] });
+  readonly keys: PkiFile[];
+  readonly certificates: PkiFile[];
+  readonly changes: PkiChange[];
+}
+
+function newFiles(stored: ParsedPki, made: Made): NewFiles {
+  const files: NewFiles = { keys: [], certificates: [], changes: [] };
+  addAuthorities(files, stored, made);
+  addServiceAccount(files, stored, made);
+  addLeaves(files, made);
+  addTokens(files, stored, made);
+  return files;
+}
+
+function addAuthorities({ keys, certificates, changes }: NewFiles, stored: ParsedPki, made: Made): void {
   for (const { entry, certificate, key } of made.authorities.values()) {
-    const before = authorities.get(entry.name);
+    const before = stored.authorities.get(entry.name);
     if (before?.certificate) continue;
+
     if (key && !before?.key) keys.push({ path: `${entry.path}.key`, content: key });
     certificates.push({ path: `${entry.path}.crt`, content: certificate.pem });
-    created(`${entry.path}.crt`, before?.key);
+    changes.push(created(`${entry.path}.crt`, before?.key));
   }
-  if (!serviceAccount.key) {
+}
+
+function addServiceAccount({ keys, certificates, changes }: NewFiles, stored: ParsedPki, made: Made): void {
+  if (!stored.serviceAccount.key) {
     keys.push({ path: SERVICE_ACCOUNT.key, content: made.serviceAccount.key });
-    created(SERVICE_ACCOUNT.key);
+    changes.push(created(SERVICE_ACCOUNT.key));
   }
-  if (serviceAccount.publicKeys === undefined) {
+
+  if (stored.serviceAccount.publicKeys === undefined) {
     certificates.push({ path: SERVICE_ACCOUNT.publicKeys, content: made.serviceAccount.publicKeys });
-    created(SERVICE_ACCOUNT.publicKeys, serviceAccount.key);
+    changes.push(created(SERVICE_ACCOUNT.publicKeys, stored.serviceAccount.key));
   }
+}
+
+function addLeaves({ keys, certificates, changes }: NewFiles, made: Made): void {
   for (const { entry, pair, verdict } of made.leaves) {
-    const { change, key, reasons } = verdict;
+    const { change, key: existingKey, reasons } = verdict;
     if (!change) continue;
-    if (!key) keys.push({ path: `${entry.path}.key`, content: pair.key });
+
     const path = `${entry.path}.crt`;
+    if (!existingKey) keys.push({ path: `${entry.path}.key`, content: pair.key });
     certificates.push({ path, content: pair.certificate });
-    if (change === 'created') created(path, key);
+
+    if (change === 'created') changes.push(created(path, existingKey));
     else {
       const texts = reasons.map(({ text }) => text);
-      changes.push({ kind: change, path: `pki/${path}`, reasons: texts, ...(key && { keptKey: true }) });
+      changes.push({ kind: change, path: `pki/${path}`, reasons: texts, ...(existingKey && { keptKey: true }) });
     }
   }
-  for (const { entry, token } of tokens) {
+}
+
+function addTokens({ keys, changes }: NewFiles, stored: ParsedPki, made: Made): void {
+  for (const { entry, token } of stored.tokens) {
     const fresh = made.tokens.get(entry.node);
     if (token || !fresh) continue;
+
     keys.push({ path: entry.path, content: new SecretText(`${fresh.reveal()}\n`) });
-    created(entry.path);
+    changes.push(created(entry.path));
   }
-  return { keys, certificates, changes };
+}
+
+function created(path: string, existingKey?: SecretPem): PkiChange {
+  return { kind: 'created', path: `pki/${path}`, reasons: existingKey ? ['only its key existed'] : [] };
 }
 
 /** Names that the name constraints of a CA exclude from certificates that it should issue. */

@@ -5,11 +5,12 @@ import { Secret } from '../util/secret.ts';
 import { lifeProblems } from './checks/assess.ts';
 import type { PkiInventory } from './inventory.ts';
 import { type PkiFile, type PkiStore, readStored } from './store.ts';
-import { failWith, readStoredPki, SERVICE_ACCOUNT, type StoredAuthority } from './stored.ts';
+import { failWith, type ParsedPki, readStoredPki, SERVICE_ACCOUNT, type StoredAuthority } from './stored.ts';
 import { CHAIN, findIssuers } from './trust/chain.ts';
-import { checkGivenAuthority, describeIntermediate } from './trust/given-authority.ts';
+import { checkGivenAuthority, describeIntermediate, type GivenAuthority } from './trust/given-authority.ts';
 import { warnAboutOtherTrust } from './trust/other-trust.ts';
 import {
+  type Certificate,
   certificatesIn,
   hasCertificate,
   isIssuedBy,
@@ -65,90 +66,141 @@ export async function importPki(
 ): Promise<ImportedPki> {
   store.removeStaleTemps();
 
+  const given = readSource(source, inventory);
+  const plan: ImportPlan = { source, store, given, certificates: [], keys: [], diagnostics: [], notes: [] };
+  for (const authority of given.authorities.values()) planAuthority(plan, authority, inventory, now);
+  planServiceAccount(plan);
+
+  const files = newFilesOf(plan);
+  failWith(plan.diagnostics, source.name);
+
+  const newLeaves = (source.leaves ?? []).filter(({ path }) => !store.read(path));
+  files.push(...newLeaves);
+  if (files.length) await store.write(files);
+
+  const trustNotes = warnAboutOtherTrust(store).map(({ message, hint }) => `${message}; ${hint}`);
+  return { written: files.map(({ path }) => `pki/${path}`), notes: [...plan.notes, ...trustNotes] };
+}
+
+/** Collects the files and problems of an import, before anything is written. */
+interface ImportPlan {
+  readonly source: PkiSource;
+  readonly store: PkiStore;
+  /** The CAs and the service account key pair of the source. */
+  readonly given: ParsedPki;
+  readonly certificates: PkiFile[];
+  readonly keys: PkiFile[];
+  readonly diagnostics: Diagnostic[];
+  readonly notes: string[];
+}
+
+function readSource(source: PkiSource, inventory: PkiInventory): ParsedPki {
   const read = (file: string) => {
     const text = source.read(file);
     return text === undefined ? undefined : { text, mode: 0o600 };
   };
-  const onlyAuthorities = { ...inventory, leaves: [], tokens: [] };
-  const given = readStoredPki(onlyAuthorities, { directory: source.name, shown: source.shown, read }, true);
-  const diagnostics: Diagnostic[] = [];
-  const notes: string[] = [];
-  const diagnostic = (file: string, message: string) => diagnostics.push(error(`${source.shown(file)}: ${message}`));
-  const notFound = (file: string, effect: string) => {
-    if (!store.read(file)) notes.push(`${source.shown(file)}: not found: ${effect}`);
-  };
 
-  const certificates: PkiFile[] = [];
-  const keys: PkiFile[] = [];
-  // only a cluster that exists has tokens to keep valid
-  const isExistingCluster = given.serviceAccount.key !== undefined;
-  for (const authority of given.authorities.values()) {
-    const { entry, key } = authority;
-    const certificate = findUsedSigner(authority, source, store) ?? authority.certificate;
-    const certificateFile = `${entry.path}.crt`;
-    const keyFile = `${entry.path}.key`;
-    if (!certificate) {
-      if (key || entry.name === 'kubernetes' || source.leaves) diagnostic(certificateFile, 'is missing');
-      else notFound(certificateFile, 'a new CA will be generated');
-      continue;
-    }
-    const file = source.shown(certificateFile);
-    const bundleFile = `${entry.path}-bundle.crt`;
-    const known = [...authority.bundle, ...authority.chain];
-    const issuers = findIssuers([certificate], known);
-    const ca = { name: entry.name, file, certificate, key, issuers };
-    // a cluster that runs with this CA must stay manageable; `certs check` reports what is wrong
-    diagnostics.push(
-      ...(source.leaves ? lifeProblems(certificate, file, now) : checkGivenAuthority(ca, inventory, now)),
-    );
-    const listed = certificatesIn(source.read(bundleFile) ?? store.read(bundleFile)?.text ?? '');
-    const bundle = authority.bundle.filter(
-      (each) => isExistingCluster || hasCertificate(listed, each) || !hasCertificate(issuers, each),
-    );
-    const top = issuers.at(-1) ?? certificate;
-    const unrelated = bundle.find((each) => !hasCertificate([certificate, ...listed], each));
-    // it may be the root, above a missing issuer
-    if (unrelated && !isSelfIssued(top) && !isExistingCluster) {
-      const text = `${file}: contains ${subjectText(unrelated)}, but not ${issuerText(top)}, the issuer of ${subjectText(top)}`;
-      diagnostics.push(
-        error(text, `complete the chain. To trust other CAs too, list them in ${source.shown(bundleFile)}`),
-      );
-    }
-    const chain = entry.name === 'kubernetes' ? findIssuers(bundle, known) : [];
-    if (!issuers.some((each) => hasCertificate(bundle, each))) notes.push(...describeIntermediate(ca));
-    certificates.push({ path: certificateFile, content: certificate.pem });
-    if (bundle.length > 1) certificates.push({ path: bundleFile, content: joinPem(bundle) });
-    if (chain.length) certificates.push({ path: CHAIN, content: joinPem(chain) });
-    if (key) keys.push({ path: keyFile, content: key });
-    else notFound(keyFile, 'this CA cannot issue certificates here');
+  const onlyAuthorities = { ...inventory, leaves: [], tokens: [] };
+  return readStoredPki(onlyAuthorities, { directory: source.name, shown: source.shown, read }, true);
+}
+
+function planAuthority(plan: ImportPlan, authority: StoredAuthority, inventory: PkiInventory, now: Date): void {
+  const { source, store, certificates, keys, diagnostics, notes } = plan;
+  const { entry, key } = authority;
+  const isClusterCa = entry.name === 'kubernetes';
+  const isRunningCluster = source.leaves !== undefined;
+  const certificateFile = `${entry.path}.crt`;
+  const keyFile = `${entry.path}.key`;
+
+  const certificate = findUsedSigner(authority, source, store) ?? authority.certificate;
+  if (!certificate) {
+    if (key || isClusterCa || isRunningCluster) reportMissing(plan, certificateFile);
+    else noteMissing(plan, certificateFile, 'a new CA will be generated');
+    return;
   }
 
+  const file = source.shown(certificateFile);
+  const known = [...authority.bundle, ...authority.chain];
+  const issuers = findIssuers([certificate], known);
+  const ca = { name: entry.name, file, certificate, key, issuers };
+  // a cluster that runs with this CA must stay manageable; `certs check` reports what is wrong
+  const problems = isRunningCluster ? lifeProblems(certificate, file, now) : checkGivenAuthority(ca, inventory, now);
+  diagnostics.push(...problems);
+
+  const bundle = selectTrusted(plan, authority, ca);
+  const chain = isClusterCa ? findIssuers(bundle, known) : [];
+  const trustsIssuer = issuers.some((each) => hasCertificate(bundle, each));
+  if (!trustsIssuer) notes.push(...describeIntermediate(ca));
+
+  certificates.push({ path: certificateFile, content: certificate.pem });
+  if (bundle.length > 1) certificates.push({ path: `${entry.path}-bundle.crt`, content: joinPem(bundle) });
+  if (chain.length) certificates.push({ path: CHAIN, content: joinPem(chain) });
+  if (key) keys.push({ path: keyFile, content: key });
+  else noteMissing(plan, keyFile, 'this CA cannot issue certificates here');
+}
+
+/** A new cluster trusts the issuers of its CA only if a bundle file lists them. An existing cluster keeps its trust. */
+function selectTrusted(
+  { source, store, given, diagnostics }: ImportPlan,
+  { entry, bundle }: StoredAuthority,
+  { file, certificate, issuers }: GivenAuthority,
+): readonly Certificate[] {
+  const bundleFile = `${entry.path}-bundle.crt`;
+  const listed = certificatesIn(source.read(bundleFile) ?? store.read(bundleFile)?.text ?? '');
+  // only a cluster that exists has tokens to keep valid
+  const isExistingCluster = given.serviceAccount.key !== undefined;
+  if (isExistingCluster) return bundle;
+
+  const trusted = bundle.filter((each) => hasCertificate(listed, each) || !hasCertificate(issuers, each));
+
+  // a certificate that seems unrelated may be the root, above a missing issuer
+  const top = issuers.at(-1) ?? certificate;
+  const unrelated = trusted.find((each) => !hasCertificate([certificate, ...listed], each));
+  if (unrelated && !isSelfIssued(top)) {
+    const text = `${file}: contains ${subjectText(unrelated)}, but not ${issuerText(top)}, the issuer of ${subjectText(top)}`;
+    const hint = `complete the chain. To trust other CAs too, list them in ${source.shown(bundleFile)}`;
+    diagnostics.push(error(text, hint));
+  }
+  return trusted;
+}
+
+function planServiceAccount(plan: ImportPlan): void {
+  const { source, given, certificates, keys } = plan;
   const { key, publicKeys } = given.serviceAccount;
   if (publicKeys !== undefined) certificates.push({ path: SERVICE_ACCOUNT.publicKeys, content: publicKeys });
+
   if (key) keys.push({ path: SERVICE_ACCOUNT.key, content: key });
-  else if (publicKeys !== undefined || source.leaves) diagnostic(SERVICE_ACCOUNT.key, 'is missing');
+  else if (publicKeys !== undefined || source.leaves) reportMissing(plan, SERVICE_ACCOUNT.key);
   else {
     // a directory with only CAs is for a new cluster, which has no tokens
     const hasTokens = source.read('apiserver.crt') !== undefined || source.read('admin.crt') !== undefined;
     const loss = hasTokens ? ', which invalidates all existing service account tokens' : '';
-    notFound(SERVICE_ACCOUNT.key, `a new key pair will be generated${loss}`);
+    noteMissing(plan, SERVICE_ACCOUNT.key, `a new key pair will be generated${loss}`);
   }
+}
 
+function reportMissing({ source, diagnostics }: ImportPlan, file: string): void {
+  diagnostics.push(error(`${source.shown(file)}: is missing`));
+}
+
+function noteMissing({ source, store, notes }: ImportPlan, file: string, effect: string): void {
+  if (!store.read(file)) notes.push(`${source.shown(file)}: not found: ${effect}`);
+}
+
+/** The planned files that `pki/` lacks. Reports files that exist with different content. */
+function newFilesOf({ source, store, certificates, keys, diagnostics }: ImportPlan): PkiFile[] {
+  const files: PkiFile[] = [];
   // certificates first: for a CA with only a key, the next `init` would issue a new certificate
-  const files = [...certificates, ...keys].filter((file) => {
-    const there = store.read(file.path)?.text;
-    if (there !== undefined && !isSame(there, file)) {
+  for (const file of [...certificates, ...keys]) {
+    const existing = store.read(file.path)?.text;
+    if (existing === undefined) files.push(file);
+    else if (!isSame(existing, file)) {
       const hint = 'existing files are not overwritten: import into a new cluster directory';
       const message = `${store.shown(file.path)}: already exists and differs from ${source.shown(file.path)}`;
       diagnostics.push(error(message, hint));
     }
-    return there === undefined;
-  });
-  failWith(diagnostics, source.name);
-  files.push(...(source.leaves ?? []).filter(({ path }) => !store.read(path)));
-  if (files.length) await store.write(files);
-  notes.push(...warnAboutOtherTrust(store).map(({ message, hint }) => `${message}; ${hint}`));
-  return { written: files.map(({ path }) => `pki/${path}`), notes };
+  }
+  return files;
 }
 
 /** Without its key, a CA in a chain is identified by an earlier import, or by the certificates of the running cluster. */
@@ -163,6 +215,7 @@ function findUsedSigner({ entry, key, bundle }: StoredAuthority, source: PkiSour
   return own.find((ca) => hasCertificate(imported, ca) || leaves.some((leaf) => isIssuedBy(leaf, ca)));
 }
 
-function isSame(there: string, { content }: PkiFile): boolean {
-  return unlessDamaged(() => canonicalPem(there)) === (content instanceof Secret ? content.reveal() : content);
+function isSame(existing: string, { content }: PkiFile): boolean {
+  const text = content instanceof Secret ? content.reveal() : content;
+  return unlessDamaged(() => canonicalPem(existing)) === text;
 }

@@ -115,11 +115,12 @@ export function pkiInventory(cluster: Cluster, endpoints?: Endpoints): PkiInvent
 }
 
 function authoritiesOf({ controlPlaneNodes: nodes, etcd }: Cluster): readonly AuthorityEntry[] {
-  return [
-    authority('kubernetes', 'kubernetes'),
-    ...(nodes.length && etcd.kind === 'local' ? [authority('etcd', 'etcd-ca')] : []),
-    ...(nodes.length ? [authority('front-proxy', 'front-proxy-ca')] : []),
-  ];
+  const authorities = [authority('kubernetes', 'kubernetes')];
+  if (!nodes.length) return authorities;
+
+  if (etcd.kind === 'local') authorities.push(authority('etcd', 'etcd-ca'));
+  authorities.push(authority('front-proxy', 'front-proxy-ca'));
+  return authorities;
 }
 
 function client(authority: AuthorityName, commonName: string, organization?: string): LeafSpec {
@@ -271,7 +272,10 @@ export function selectLeaves(
   const chosen = names.flatMap((given) => {
     const name = given.replace(/^(\.\/)?pki\//, '').replace(/\.(crt|key)$/, '');
     const meant = leaves.filter((entry) => namesOf(entry).includes(name));
-    if (!meant.length) throw unknown(given, name, inventory);
+    if (!meant.length) {
+      const hint = hintForUnknown(name, inventory);
+      throw new BootstrapError('usage', `unknown certificate ${JSON.stringify(given)}`, { hint });
+    }
 
     const found = meant.filter(inNodes);
     if (found.length) return found;
@@ -290,11 +294,12 @@ function namesOf(entry: LeafEntry): readonly string[] {
   return [leafName(entry), entry.path, entry.path.replace(/^nodes\//, '')];
 }
 
-function unknown(given: string, name: string, { leaves, authorities }: PkiInventory): BootstrapError {
+function hintForUnknown(name: string, { leaves, authorities }: PkiInventory): string {
+  if (name === 'sa' || name === 'service-account') return 'this is a key: `bootstrap certs rotate-sa-key` replaces it';
+
   const ca = authorities.find((entry) => entry.name === name || entry.path === name);
+  if (ca) return `this is a CA: \`bootstrap certs rotate-ca ${ca.name}\` replaces it`;
+
   const all = [...new Set(leaves.map(leafName))];
-  let hint = didYouMean(name, [...new Set(leaves.flatMap(namesOf))]) ?? `certificates: ${all.join(', ')}`;
-  if (ca) hint = `this is a CA: \`bootstrap certs rotate-ca ${ca.name}\` replaces it`;
-  if (name === 'sa' || name === 'service-account') hint = 'this is a key: `bootstrap certs rotate-sa-key` replaces it';
-  return new BootstrapError('usage', `unknown certificate ${JSON.stringify(given)}`, { hint });
+  return didYouMean(name, [...new Set(leaves.flatMap(namesOf))]) ?? `certificates: ${all.join(', ')}`;
 }

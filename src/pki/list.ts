@@ -2,7 +2,7 @@ import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
 import { leafMismatches } from './checks/assess.ts';
 import { judgeCertificate } from './checks/judge.ts';
 import { type LifeState, lifeState, renewalWindow } from './checks/life.ts';
-import { type AuthorityEntry, leafName, leafNode, type PkiInventory } from './inventory.ts';
+import { type AuthorityEntry, type LeafEntry, leafName, leafNode, type PkiInventory } from './inventory.ts';
 import { type AuthorityName, makePki, type Pki } from './pki.ts';
 import { NEW, readJournal } from './rotation/overlay.ts';
 import type { PkiStore } from './store.ts';
@@ -34,65 +34,101 @@ export interface PkiListOptions {
  * @param store with the overlay of a rotation, if there is one
  */
 export function listPki(inventory: PkiInventory, store: PkiStore, { now, within }: PkiListOptions): ListedPki {
-  const { algorithm, certValidity } = inventory;
-  const seen = inventory.authorities.flatMap((entry) => listAuthorities(entry, store));
-  const issuerOf = issuerNames(seen);
-  const describe = (certificate: Certificate | string, problems: readonly string[], soon: number | undefined) => {
-    if (typeof certificate === 'string') {
-      const state = certificate === MISSING ? ('missing' as const) : ('misfit' as const);
-      return { state, time: undefined, problems: [certificate], facts: undefined };
-    }
-    const time = lifeState(certificate, now.getTime(), soon);
-    const isMisfit = problems.length > 0 && (time === 'ok' || time === 'ending');
-    const state = isMisfit ? ('misfit' as const) : time;
-    return { state, time, problems, facts: factsOf(certificate, issuerOf(certificate)) };
-  };
-  const authorities = seen.map(({ certificate, ...ca }): ListedCertificate => {
-    const row = { ...ca, name: ca.authority, kind: 'authority', node: undefined } as const;
-    if (typeof certificate === 'string') return { ...row, rejections: [], ...describe(certificate, [], within) };
-    const issues = inventory.leaves.filter(({ authority }) => authority === ca.authority);
-    const rejections = ca.roles.includes('issues')
-      ? judgeCertificate(certificate, { issues }).map(({ text }) => text)
-      : [];
-    const soon = within ?? renewalWindow(Math.max(certValidity, certificate.notAfter - certificate.notBefore));
-    return {
-      ...row,
-      rejections,
-      isIntermediate: !isSelfIssued(certificate),
-      ...describe(certificate, rejections, soon),
-    };
-  });
-  const leaves = inventory.leaves.map((entry): ListedCertificate => {
-    const { authority, path } = entry;
-    const issuer = seen.find((each) => each.authority === authority && each.roles.includes('issues'));
-    const ca = typeof issuer?.certificate === 'object' ? issuer.certificate : undefined;
-    const keyFile = store.read(`${path}.key`);
-    const isLocked = keyFile?.isLocked ?? false;
-    const leaf = storedLeaf(entry, store, keyFile && !isLocked ? new SecretPem(keyFile.text) : undefined);
-    const { certificate, damage = MISSING } = leaf;
-    const problems = leafMismatches({ ...leaf, isLocked }, ca, { algorithm, certValidity, now, renewBefore: 0 })
-      // reported as `time`
-      .filter(({ kind }) => kind !== 'life')
-      // the old and the new CA have the same name
-      .map(({ kind, text }) =>
-        certificate && kind === 'issuer' && issuer?.age ? `was issued by the ${issuerOf(certificate).issuer}` : text,
-      );
-    const objections = certificate && ca ? judgeCertificate(certificate, { issuer: ca, usages: entry.usages }) : [];
-    return {
-      // during a rotation, the old CA is still trusted
-      rejections: objections.filter(({ kind }) => kind !== 'issuer' || !issuer?.age).map(({ text }) => text),
-      name: leafName(entry),
-      kind: 'leaf',
-      node: leafNode(entry),
-      authority,
-      age: undefined,
-      roles: [],
-      path: `pki/${path}.crt`,
-      hasKey: keyFile !== undefined,
-      ...describe(certificate ?? damage, problems, within ?? renewalWindow(certValidity)),
-    };
-  });
+  const cas = inventory.authorities.flatMap((entry) => listAuthorities(entry, store));
+  const issuerOf = issuerNames(cas);
+  const listing = { inventory, store, now, within, cas, issuerOf };
+
+  const authorities = cas.map((ca) => authorityRow(ca, listing));
+  const leaves = inventory.leaves.map((entry) => leafRow(entry, listing));
   return { certificates: [...authorities, ...leaves], serviceAccount: listKeys(store), issuerOf };
+}
+
+/** The inputs of all rows. */
+interface Listing extends PkiListOptions {
+  readonly inventory: PkiInventory;
+  readonly store: PkiStore;
+  readonly cas: readonly ListedAuthority[];
+  readonly issuerOf: IssuerOf;
+}
+
+function authorityRow({ certificate, ...ca }: ListedAuthority, listing: Listing): ListedCertificate {
+  const { inventory, within } = listing;
+  const row = { ...ca, name: ca.authority, kind: 'authority', node: undefined } as const;
+  if (typeof certificate === 'string') return { ...row, rejections: [], ...unreadableCondition(certificate) };
+
+  const issues = inventory.leaves.filter(({ authority }) => authority === ca.authority);
+  const objections = ca.roles.includes('issues') ? judgeCertificate(certificate, { issues }) : [];
+  const rejections = objections.map(({ text }) => text);
+
+  const lifetime = certificate.notAfter - certificate.notBefore;
+  const soon = within ?? renewalWindow(Math.max(inventory.certValidity, lifetime));
+  return {
+    ...row,
+    rejections,
+    isIntermediate: !isSelfIssued(certificate),
+    ...conditionOf(certificate, rejections, soon, listing),
+  };
+}
+
+function leafRow(entry: LeafEntry, listing: Listing): ListedCertificate {
+  const { store, now, within, cas, issuerOf } = listing;
+  const { algorithm, certValidity } = listing.inventory;
+  const { authority, path } = entry;
+
+  const issuer = cas.find((each) => each.authority === authority && each.roles.includes('issues'));
+  const ca = typeof issuer?.certificate === 'object' ? issuer.certificate : undefined;
+  const isRotating = issuer?.age !== undefined;
+
+  const keyFile = store.read(`${path}.key`);
+  const isLocked = keyFile?.isLocked ?? false;
+  const key = keyFile && !isLocked ? new SecretPem(keyFile.text) : undefined;
+  const leaf = storedLeaf(entry, store, key);
+  const { certificate, damage = MISSING } = leaf;
+
+  const row = {
+    name: leafName(entry),
+    kind: 'leaf',
+    node: leafNode(entry),
+    authority,
+    age: undefined,
+    roles: [],
+    path: `pki/${path}.crt`,
+    hasKey: keyFile !== undefined,
+  } as const;
+  if (!certificate) return { rejections: [], ...row, ...unreadableCondition(damage) };
+
+  const problems = leafMismatches({ ...leaf, isLocked }, ca, { algorithm, certValidity, now, renewBefore: 0 })
+    // reported as `time`
+    .filter(({ kind }) => kind !== 'life')
+    // the old and the new CA have the same name
+    .map(({ kind, text }) =>
+      kind === 'issuer' && isRotating ? `was issued by the ${issuerOf(certificate).issuer}` : text,
+    );
+
+  const objections = ca ? judgeCertificate(certificate, { issuer: ca, usages: entry.usages }) : [];
+  // during a rotation, the old CA is still trusted
+  const rejections = objections.filter(({ kind }) => kind !== 'issuer' || !isRotating).map(({ text }) => text);
+
+  const soon = within ?? renewalWindow(certValidity);
+  return { rejections, ...row, ...conditionOf(certificate, problems, soon, listing) };
+}
+
+type Condition = Pick<ListedCertificate, 'state' | 'time' | 'problems' | 'facts'>;
+
+/** @param soon a certificate that expires within this time is `ending`, in milliseconds */
+function conditionOf(
+  certificate: Certificate,
+  problems: readonly string[],
+  soon: number,
+  { now, issuerOf }: Listing,
+): Condition {
+  const time = lifeState(certificate, now.getTime(), soon);
+  const isMisfit = problems.length > 0 && (time === 'ok' || time === 'ending');
+  return { state: isMisfit ? 'misfit' : time, time, problems, facts: factsOf(certificate, issuerOf(certificate)) };
+}
+
+function unreadableCondition(reason: string): Condition {
+  return { state: reason === MISSING ? 'missing' : 'misfit', time: undefined, problems: [reason], facts: undefined };
 }
 
 const MISSING = 'is missing';
@@ -109,11 +145,15 @@ function listKeys(store: PkiStore): ListedKeys {
   const key = store.read(SERVICE_ACCOUNT.key);
   const accepted = store.read(SERVICE_ACCOUNT.publicKeys);
   const problems: string[] = key ? [] : [MISSING];
+
   const damagedKey = ({ message }: PemError) => problems.push(message);
-  const own = key && !key.isLocked && unlessDamaged(() => privateKey(new SecretPem(key.text)), damagedKey);
-  const damaged = ({ message }: PemError) => problems.push(`its public key file ${message}`);
-  const keys = (accepted && unlessDamaged(() => publicKeys(accepted.text), damaged)) ?? [];
-  const known = key?.isLocked ? keys[0] : own;
+  const isReadable = key !== undefined && !key.isLocked;
+  const signingKey = isReadable ? unlessDamaged(() => privateKey(new SecretPem(key.text)), damagedKey) : undefined;
+
+  const damagedPublicKeys = ({ message }: PemError) => problems.push(`its public key file ${message}`);
+  const keys = unlessDamaged(() => publicKeys(accepted?.text ?? ''), damagedPublicKeys) ?? [];
+
+  const known = key?.isLocked ? keys[0] : signingKey;
   const algorithm = known ? keyAlgorithm(known) : undefined;
   return { path: `pki/${SERVICE_ACCOUNT.key}`, hasKey: key !== undefined, algorithm, accepted: keys.length, problems };
 }
@@ -181,6 +221,7 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
   const newFile = `${NEW}/${entry.path}.crt`;
   const hasKey = (path: string) => store.read(path.replace(/crt$/, 'key')) !== undefined;
   const { name: authority } = entry;
+
   const damaged: ListedAuthority[] = [];
   const read = (path: string, ...roles: readonly AuthorityRole[]): readonly Certificate[] => {
     const text = store.read(path)?.text;
@@ -197,6 +238,7 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
     if (path === file) report({ message: MISSING });
     return [];
   };
+
   const isRotated = readJournal(store)?.subjects.includes(authority) ?? false;
   const own = read(file, 'issues', 'signs', 'trusted');
   const bundle = read(bundleFile, 'trusted');
@@ -206,21 +248,39 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
   // Other trusted certificates are neither old nor new. Once the old one is unused, it is the first in the bundle.
   const others = fresh.length ? found.filter((each) => !hasCertificate(fresh, each)) : [];
   const old = others.find((each) => hasCertificate(own, each)) ?? others[0];
-  const listed = found.map((certificate): ListedAuthority => {
-    const isIssuing = hasCertificate(own, certificate);
-    const isNew = hasCertificate(fresh, certificate);
-    const isTrusted = hasCertificate(bundle.length ? bundle : own, certificate);
-    const roles = [...(isIssuing ? (['issues', 'signs'] as const) : []), ...(isTrusted ? (['trusted'] as const) : [])];
-    return {
-      authority,
-      age: isNew ? 'new' : certificate === old ? 'old' : undefined,
-      roles: roles.length ? roles : ['prepared'],
-      // the real path: during a rotation, the store returns other files for these paths
-      path: `pki/${isNew ? newFile : isIssuing || certificate === old ? file : bundleFile}`,
-      hasKey: isIssuing ? hasKey(file) : isNew && hasKey(newFile),
-      certificate,
-    };
-  });
+
+  const ageOf = (certificate: Certificate): Age | undefined => {
+    if (hasCertificate(fresh, certificate)) return 'new';
+    return certificate === old ? 'old' : undefined;
+  };
+
+  const rolesOf = (certificate: Certificate): readonly AuthorityRole[] => {
+    const roles: AuthorityRole[] = [];
+    if (hasCertificate(own, certificate)) roles.push('issues', 'signs');
+    if (hasCertificate(bundle.length ? bundle : own, certificate)) roles.push('trusted');
+    return roles.length ? roles : ['prepared'];
+  };
+
+  // during a rotation, the store returns other files for these paths
+  const realFileOf = (certificate: Certificate): string => {
+    if (hasCertificate(fresh, certificate)) return newFile;
+    return hasCertificate(own, certificate) || certificate === old ? file : bundleFile;
+  };
+
+  const hasKeyOf = (certificate: Certificate): boolean => {
+    if (hasCertificate(own, certificate)) return hasKey(file);
+    return hasCertificate(fresh, certificate) && hasKey(newFile);
+  };
+
+  const listed = found.map((certificate) => ({
+    authority,
+    age: ageOf(certificate),
+    roles: rolesOf(certificate),
+    path: `pki/${realFileOf(certificate)}`,
+    hasKey: hasKeyOf(certificate),
+    certificate,
+  }));
+
   const issuers = authority === 'kubernetes' ? findIssuers(found, read(CHAIN, 'chain')) : [];
   const chain = issuers.map(
     (certificate): ListedAuthority => ({
@@ -247,7 +307,8 @@ export function availablePki(inventory: PkiInventory, store: PkiStore): Pki {
     const certificate = open(`${path}.crt`);
     const key = store.read(`${path}.key`) && new SecretPem(secret(`${path}.key`));
     const bundle = open(`${path}-bundle.crt`) || certificate;
-    const chain = name === 'kubernetes' && joinPem(findIssuers(certificatesIn(bundle), certificatesIn(open(CHAIN))));
+    const issuers = name === 'kubernetes' ? findIssuers(certificatesIn(bundle), certificatesIn(open(CHAIN))) : [];
+    const chain = joinPem(issuers);
     return [name, { certificate, key, bundle, ...(chain && { chain }) }] as const;
   });
 
@@ -282,9 +343,11 @@ function issuerNames(seen: readonly ListedAuthority[]): IssuerOf {
 }
 
 /** `etcd CA`, `kubernetes CA (old)`. */
-export const authorityLabel = ({
+export function authorityLabel({
   authority,
   age,
   roles,
-}: Pick<ListedCertificate, 'authority' | 'age' | 'roles'>): string =>
-  roles.includes('chain') ? `${authority} CA (issuer)` : `${authority} CA${age ? ` (${age})` : ''}`;
+}: Pick<ListedCertificate, 'authority' | 'age' | 'roles'>): string {
+  if (roles.includes('chain')) return `${authority} CA (issuer)`;
+  return age ? `${authority} CA (${age})` : `${authority} CA`;
+}

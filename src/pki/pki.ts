@@ -103,7 +103,9 @@ export function makePki({ authorities, serviceAccount, leaves, tokens }: PkiPart
     else if (entry.use.kind === 'serve') serve = pair;
     else {
       const { node, leaf } = entry.use;
-      nodes.set(node, (nodes.get(node) ?? new Map<NodeLeaf, KeyPair>()).set(leaf, pair));
+      const pairs = nodes.get(node) ?? new Map<NodeLeaf, KeyPair>();
+      pairs.set(leaf, pair);
+      nodes.set(node, pairs);
     }
   }
 

@@ -76,15 +76,15 @@ export async function filesToWrite(
   recipients: readonly string[] | undefined,
 ): Promise<readonly AtomicFile[]> {
   const secrets = files.flatMap(({ content }) => (content instanceof Secret ? [content.reveal()] : []));
-  const sealed = recipients && (await seal(secrets, recipients));
+  const sealedTexts = recipients ? [...(await seal(secrets, recipients))] : [];
 
-  let next = 0;
   return files.map(({ path, content }) => {
     if (!(content instanceof Secret)) return { path, content, mode: 0o644 };
-    const text = sealed?.[next++];
-    return text === undefined
-      ? { path, content: content.reveal(), mode: 0o600 }
-      : { path: path + SEALED, content: text, mode: 0o600 };
+
+    // they are in the order of the secret files
+    const sealed = sealedTexts.shift();
+    if (sealed === undefined) return { path, content: content.reveal(), mode: 0o600 };
+    return { path: path + SEALED, content: sealed, mode: 0o600 };
   });
 }
 
@@ -184,8 +184,10 @@ export function openPlainStore(directory: string): PkiStore {
  */
 export function readStored(file: string): StoredFile | undefined {
   const plain = readAsItIs(file);
-  const sealed = plain ? undefined : readAsItIs(file + SEALED);
-  if (!sealed) return plain;
+  if (plain) return plain;
+
+  const sealed = readAsItIs(file + SEALED);
+  if (!sealed) return undefined;
 
   const text = openedText(sealed.text);
   return text === undefined ? locked(`${file}${SEALED}: is encrypted and was not decrypted`) : { text, mode: 0o600 };

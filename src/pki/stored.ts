@@ -104,28 +104,32 @@ export function readGivenAuthority(entry: AuthorityEntry, source: PkiReading): S
 /** The certificate for the key. Without a key, the first one that has issued none of the others: a chain can be in any order. */
 function findSigner(all: readonly Certificate[], key: SecretPem | undefined): Certificate | undefined {
   if (all.length < 2) return all[0];
-  const isSigner = (ca: Certificate) =>
-    key ? matchesCertificate(ca, key) : all.every((other) => !findIssuers([other], [ca]).length);
+
+  const hasIssuedOthers = (ca: Certificate) => all.some((other) => findIssuers([other], [ca]).length > 0);
+  const isSigner = (ca: Certificate) => (key ? matchesCertificate(ca, key) : !hasIssuedOthers(ca));
   return all.find(isSigner) ?? all[0];
 }
 
-/** Throws an error for the problems, if any. `way` is a hint that applies to all of them. */
-export function failWith(diagnostics: readonly Diagnostic[], where: string, way?: string): void {
-  const [first, ...others] = diagnostics;
+/** Throws an error for the problems, if any. */
+export function failWith(diagnostics: readonly Diagnostic[], where: string, commonHint?: string): void {
+  const [first] = diagnostics;
   if (!first) return;
 
-  const hint = way ?? (others.length ? undefined : first.hint);
-  const message = others.length ? `${where}: ${diagnostics.length} errors` : first.message;
-  throw new BootstrapError('failed', message, {
-    ...(others.length && { diagnostics }),
-    ...(hint !== undefined && { hint }),
+  if (diagnostics.length === 1) {
+    const hint = commonHint ?? first.hint;
+    throw new BootstrapError('failed', first.message, hint === undefined ? {} : { hint });
+  }
+
+  throw new BootstrapError('failed', `${where}: ${diagnostics.length} errors`, {
+    diagnostics,
+    ...(commonHint !== undefined && { hint: commonHint }),
   });
 }
 
 /** Collects all problems, so that they are reported together. */
 class PkiReader {
   readonly diagnostics: Diagnostic[] = [];
-  readonly #open: { readonly file: string; readonly mode: number }[] = [];
+  readonly #readableByOthers: { readonly file: string; readonly mode: number }[] = [];
   readonly #store: PkiReading;
   readonly #defaultHint: string;
 
@@ -136,7 +140,7 @@ class PkiReader {
 
   /** One warning for all files with wrong permissions: one command fixes them, and after a copy or `git clone` it is every key. */
   get warnings(): readonly Diagnostic[] {
-    const [first, ...more] = this.#open;
+    const [first, ...more] = this.#readableByOthers;
     if (!first) return [];
 
     const shown = this.#store.shown(first.file);
@@ -186,15 +190,16 @@ class PkiReader {
     const { key: keyFile, publicKeys: publicFile } = SERVICE_ACCOUNT;
     const key = this.#signingKey(keyFile);
     const text = this.#store.read(publicFile)?.text;
-    const accepted = text === undefined ? undefined : this.#parsed(publicFile, () => publicKeys(text));
+    if (text === undefined) return { key, publicKeys: undefined };
 
+    const accepted = this.#parsed(publicFile, () => publicKeys(text));
     if (accepted && !accepted.length) this.#report(publicFile, 'contains no PEM public key');
     else if (key && accepted && !accepted.some((other) => samePublicKey(other, publicKeyOf(key)))) {
       const message = `does not contain the public key of ${this.#store.shown(keyFile)}`;
       this.#report(publicFile, message, 'remove it: it is regenerated from the key');
     }
 
-    return { key, publicKeys: text === undefined ? undefined : (readable(text) as Pem) };
+    return { key, publicKeys: readable(text) as Pem };
   }
 
   leaf(entry: LeafEntry): StoredLeaf {
@@ -229,12 +234,14 @@ class PkiReader {
   #signingKey(file: string): SecretPem | undefined {
     const pem = this.#secret(file);
     const key = pem && this.#parsed(file, () => privateKey(pem));
-    if (key) this.#checkStrength(file, key);
-    return key && pem;
+    if (!key) return undefined;
+
+    this.#checkStrength(file, key);
+    return pem;
   }
 
   #noteMode(file: string, { mode }: StoredFile): void {
-    if (mode & 0o077) this.#open.push({ file, mode });
+    if (mode & 0o077) this.#readableByOthers.push({ file, mode });
   }
 
   #checkStrength(file: string, key: KeyObject): void {
@@ -245,7 +252,8 @@ class PkiReader {
 
   #certificates(file: string): readonly Certificate[] {
     const text = this.#store.read(file)?.text;
-    return (text !== undefined && this.#parsed(file, () => readCertificates(text))) || [];
+    if (text === undefined) return [];
+    return this.#parsed(file, () => readCertificates(text)) ?? [];
   }
 
   #parsed<T>(file: string, read: () => T): T | undefined {

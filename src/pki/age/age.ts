@@ -45,14 +45,14 @@ export async function seal(texts: readonly string[], recipients: readonly string
 }
 
 /** A header stanza that lists all recipients of the file. Other age programs ignore unknown stanzas. */
-const NAMED = 'bootstrap/recipients';
+const RECIPIENTS_STANZA = 'bootstrap/recipients';
 
 /** @throws BootstrapError naming a recipient that is not valid */
 export async function encrypterFor(recipients: readonly string[]) {
   const { Encrypter } = await loadAge();
   const encrypter = new Encrypter();
   for (const recipient of recipients) addRecipient(encrypter, recipient);
-  encrypter.addRecipient({ wrapFileKey: () => [{ args: [NAMED, ...recipients], body: new Uint8Array() }] });
+  encrypter.addRecipient({ wrapFileKey: () => [{ args: [RECIPIENTS_STANZA, ...recipients], body: new Uint8Array() }] });
   return encrypter;
 }
 
@@ -98,10 +98,9 @@ export async function decrypterFor(identities: readonly Identity[]) {
  * because the header is authenticated with the key of the file.
  */
 export function recipientsOf(sealed: string): readonly string[] {
-  const [header = ''] = Buffer.from(sealed.replace(/^-----.*$/gm, ''), 'base64')
-    .toString('latin1')
-    .split('\n--- ');
-  const line = header.split('\n').find((each) => each.startsWith(`-> ${NAMED} `));
+  const withoutArmor = Buffer.from(sealed.replace(/^-----.*$/gm, ''), 'base64');
+  const [header = ''] = withoutArmor.toString('latin1').split('\n--- ');
+  const line = header.split('\n').find((each) => each.startsWith(`-> ${RECIPIENTS_STANZA} `));
   return line?.split(' ').slice(2) ?? [];
 }
 
@@ -141,14 +140,9 @@ export async function readIdentities(
     : lenientText(file);
   const lines = text.split(/\r?\n/).filter((line) => line && !line.startsWith('#'));
 
-  const other = lines.find((line) => !line.startsWith('AGE-SECRET-KEY-'));
-  if (other !== undefined || !lines.length) {
-    const what = other?.includes('OPENSSH PRIVATE KEY')
-      ? 'is an SSH key'
-      : other?.startsWith('AGE-PLUGIN-')
-        ? 'needs an age plugin'
-        : 'contains no age identity';
-    throw new BootstrapError('usage', `${name}: ${what}`, {
+  const unsupported = lines.find((line) => !line.startsWith('AGE-SECRET-KEY-'));
+  if (unsupported !== undefined || !lines.length) {
+    throw new BootstrapError('usage', `${name}: ${describeUnsupported(unsupported)}`, {
       hint: 'bootstrap supports only identities that `age-keygen -o FILE` generates',
     });
   }
@@ -160,6 +154,12 @@ export async function readIdentities(
       hint: 'AGE-SECRET-KEY-… must be a single, complete line',
     });
   }
+}
+
+function describeUnsupported(line: string | undefined): string {
+  if (line?.includes('OPENSSH PRIVATE KEY')) return 'is an SSH key';
+  if (line?.startsWith('AGE-PLUGIN-')) return 'needs an age plugin';
+  return 'contains no age identity';
 }
 
 async function withPassphrase(name: string, file: Buffer, passphrase: SecretText): Promise<string> {

@@ -15,7 +15,9 @@ const SIGNATURE = '# signature ';
  */
 function signaturesOf(recipient: string, root: string, identities: readonly Identity[]): readonly string[] {
   const serviceAccountKey = readStored(join(root, 'sa.key'))?.text;
-  const keys = [...identities.map(({ secret }) => secret.reveal()), ...(serviceAccountKey ? [serviceAccountKey] : [])];
+  const keys = identities.map(({ secret }) => secret.reveal());
+  if (serviceAccountKey) keys.push(serviceAccountKey);
+
   return keys.map((key) => SIGNATURE + createHmac('sha256', key).update(`recipient ${recipient}`).digest('hex'));
 }
 

@@ -3,16 +3,7 @@ import { dirname, join } from 'node:path';
 import { makeDirectory, removeFiles, writeFileAtomic, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
-import {
-  filesToWrite,
-  openPlainStore,
-  RECIPIENTS,
-  readAsItIs,
-  readRecipients,
-  readStored,
-  recipientsIn,
-  SEALED,
-} from '../store.ts';
+import { filesToWrite, openPlainStore, RECIPIENTS, readAsItIs, readRecipients, readStored, SEALED } from '../store.ts';
 import {
   checkRecipients,
   type Identity,
@@ -20,11 +11,21 @@ import {
   open,
   openedText,
   readIdentities,
-  recipientsOf,
   sealIdentities,
 } from './age.ts';
 import { forgetKeptRecipients, keepRecipients, readKeptRecipients } from './kept-recipients.ts';
+import {
+  commonRecipients,
+  listedRecipients,
+  recipientCommand,
+  rejectChangedRecipients,
+  rejectUnknownRecipients,
+  withoutRecipients,
+  writeRecipients,
+} from './recipients.ts';
 import { readDecrypted } from './stream.ts';
+
+export { recipientCommand };
 
 /** How the user can decrypt keys. */
 export interface Unlocking {
@@ -58,8 +59,6 @@ const SECRET = /\.(key|token|login)(\.tmp-[0-9a-f]+)?$/;
 /** Relative to `pki/`: an identity that is encrypted with a passphrase, for users without their own identity. */
 export const OWN_IDENTITY = `identity${SEALED}`;
 
-const HEAD = '# Recipients who can decrypt these keys, one per line. After a change, run: bootstrap pki rekey\n';
-
 /** Returns the user's identities, to decrypt etcd snapshots, which are too large to be cached. */
 let loadIdentities: () => Promise<readonly Identity[]> = async () => [];
 
@@ -84,7 +83,7 @@ export const isEncrypted = (root: string): boolean => existsSync(join(root, RECI
  * @throws BootstrapError if a secret file is not encrypted, or if no identity can decrypt a file
  */
 export async function unlockKeys(root: string, unlocking: Unlocking): Promise<void> {
-  const mine = identityLoader(root, unlocking);
+  const ask = identityLoader(root, unlocking);
   const recipients = readRecipients(root);
   if (!recipients) {
     // every cluster has these two: if neither is encrypted, there is no need to list the files of thousands of nodes
@@ -94,7 +93,7 @@ export async function unlockKeys(root: string, unlocking: Unlocking): Promise<vo
 
   const { plain, sealed } = secretsIn(root);
   rejectUnencrypted(plain, unlocking);
-  await openAll(sealed, mine, unlocking);
+  await openAll(sealed, ask, unlocking);
   rejectChangedRecipients(root, sealed, recipients, unlocking);
 }
 
@@ -103,11 +102,12 @@ export async function unlockKeys(root: string, unlocking: Unlocking): Promise<vo
  * @param paths files, or directories with the layout of `pki/`; unencrypted and missing files are ignored
  */
 export async function openCopies(root: string, paths: readonly string[], unlocking: Unlocking): Promise<void> {
-  const isDirectory = (path: string) => statSync(path, { throwIfNoEntry: false })?.isDirectory() === true;
-  const files = paths.flatMap((path) =>
-    isDirectory(path) ? secretsIn(path).sealed : path.endsWith(SEALED) && existsSync(path) ? [path] : [],
-  );
-  await openAll(files, identityLoader(root, unlocking), unlocking);
+  await openAll(paths.flatMap(encryptedFilesAt), identityLoader(root, unlocking), unlocking);
+}
+
+function encryptedFilesAt(path: string): readonly string[] {
+  if (statSync(path, { throwIfNoEntry: false })?.isDirectory()) return secretsIn(path).sealed;
+  return path.endsWith(SEALED) && existsSync(path) ? [path] : [];
 }
 
 /**
@@ -121,10 +121,10 @@ export async function encryptKeys(root: string, sealing: Sealing): Promise<Seale
   removeStaleTemps(root);
   const { plain, sealed } = secretsIn(root);
 
-  const own = join(root, OWN_IDENTITY);
-  const isNew = sealing.identity === undefined && !existsSync(own) && !sealed.length;
+  const identityFile = join(root, OWN_IDENTITY);
+  const needsIdentity = sealing.identity === undefined && !existsSync(identityFile) && !sealed.length;
   const ask = identityLoader(root, sealing);
-  const mine = isNew ? { identities: [await newIdentity()], others: [] } : await ask();
+  const mine = needsIdentity ? { identities: [await newIdentity()], others: [] } : await ask();
   const { identities } = mine;
   await openAll(sealed, async () => mine, sealing);
 
@@ -132,10 +132,11 @@ export async function encryptKeys(root: string, sealing: Sealing): Promise<Seale
   const before = readRecipients(root);
   if (!before && sealed.length) throw withoutRecipients(root, sealing);
   if (before) rejectChangedRecipients(root, sealed, before, sealing);
-  const later = sealing.recipients.filter((recipient) => !before?.includes(recipient));
-  if (sealed.length && later.length) {
+
+  const added = sealing.recipients.filter((recipient) => !before?.includes(recipient));
+  if (sealed.length && added.length) {
     throw new BootstrapError('refused', `${sealing.show(root)} is already encrypted`, {
-      hint: `\`${recipientCommand(later)}\` adds recipients`,
+      hint: `\`${recipientCommand(added)}\` adds recipients`,
     });
   }
 
@@ -143,7 +144,10 @@ export async function encryptKeys(root: string, sealing: Sealing): Promise<Seale
   const known = [...sealing.recipients, ...kept.verified];
   if (plain.length) rejectUnknownRecipients(root, sealed, identities, { ...sealing, recipients: known });
 
-  if (isNew) await writeFileAtomic(own, await sealIdentities(identities, await sealing.askNewPassphrase()), 0o600);
+  if (needsIdentity) {
+    const passphrase = await sealing.askNewPassphrase();
+    await writeFileAtomic(identityFile, await sealIdentities(identities, passphrase), 0o600);
+  }
   rememberIdentities(root, sealing, mine);
 
   // from here on, new secrets are written encrypted, and all other commands reject unencrypted ones
@@ -173,7 +177,8 @@ export async function rekeyKeys(root: string, sealing: Sealing): Promise<Sealed>
   rejectUnknownRecipients(root, sealed, identities, sealing, givenUp);
 
   const before = [...new Set(sealed.flatMap(listedRecipients))];
-  const files = [...new Set([...plain, ...sealed.map((path) => path.slice(0, -SEALED.length))])];
+  const files = [...new Set([...plain, ...sealed.map(plainPathOf)])];
+
   let next = identities;
   if (file !== undefined) {
     const fresh = await newIdentity();
@@ -232,7 +237,7 @@ export async function decryptKeys(
   await others();
   if (sealed.length) await keepRecipients(root, commonRecipients(sealed), (await ask()).identities);
 
-  const files = sealed.map((path) => path.slice(0, -SEALED.length));
+  const files = sealed.map(plainPathOf);
   const secrets = files.map((path) => ({ path, content: new SecretText(readStored(path)?.text ?? '') }));
   await writeFilesAtomic(await filesToWrite(secrets, undefined));
 
@@ -240,6 +245,8 @@ export async function decryptKeys(
   await removeFiles([...sealed, join(root, RECIPIENTS)]);
   return files;
 }
+
+const plainPathOf = (sealedPath: string): string => sealedPath.slice(0, -SEALED.length);
 
 const removeStaleTemps = (root: string): void => openPlainStore(dirname(root)).removeStaleTemps();
 
@@ -256,87 +263,11 @@ function secretsIn(root: string): { readonly plain: readonly string[]; readonly 
   };
 }
 
-/** Without the list, the current recipients are unknown: writing a new one would silently remove them. */
-function withoutRecipients(root: string, { show }: Unlocking): BootstrapError {
-  return new BootstrapError('refused', `${show(join(root, RECIPIENTS))} is missing, though keys are encrypted`, {
-    hint: 'restore it from git or a backup: without it, new keys would be written unencrypted',
-  });
-}
-
 function rejectUnencrypted([first, ...more]: readonly string[], { show }: Unlocking): void {
   if (first === undefined) return;
   const what = more.length ? `${show(first)} and ${more.length} more are` : `${show(first)} is`;
   throw new BootstrapError('refused', `${what} not encrypted, although this directory uses encryption`, {
     hint: 'run `bootstrap pki encrypt`; if a `pki decrypt` was interrupted, run that again instead',
-  });
-}
-
-export const recipientCommand = (recipients: readonly string[], verb = 'rekey'): string =>
-  [`bootstrap pki ${verb}`, ...recipients.map((recipient) => `--recipient ${recipient}`)].join(' ');
-
-/** The recipients that a decrypted file lists. */
-const listedRecipients = (file: string): readonly string[] => recipientsOf(readAsItIs(file)?.text ?? '');
-
-const commonRecipients = (files: readonly string[]): readonly string[] =>
-  files.map(listedRecipients).reduce((common, named) => common.filter((recipient) => named.includes(recipient)));
-
-/** Detects changes of `recipients.txt` by someone who cannot decrypt keys: the keys themselves list their recipients. */
-function rejectChangedRecipients(
-  root: string,
-  sealed: readonly string[],
-  recipients: readonly string[],
-  { show }: Unlocking,
-): void {
-  const list = show(join(root, RECIPIENTS));
-  for (const file of sealed) {
-    const named = listedRecipients(file);
-    const added = recipients.filter((recipient) => !named.includes(recipient));
-    const gone = named.filter((recipient) => !recipients.includes(recipient));
-    if (!added.length && !gone.length) continue;
-
-    const changes = [
-      ...added.map((recipient) => `${recipient} was added`),
-      ...gone.map((recipient) => `${recipient} was removed`),
-    ];
-    const message = named.length
-      ? `${list} has changed since ${show(file)} was encrypted: ${changes.join(', ')}`
-      : `${show(file)} does not list its recipients: \`age\` itself encrypted it, so changes of ${list} cannot be detected`;
-    throw new BootstrapError('refused', message, {
-      hint: `its recipients can decrypt every new key. Restore ${list}, or, if you know all recipients in it, run \`${recipientCommand(added)}\``,
-    });
-  }
-}
-
-/**
- * Rejects recipients in the list that the user did not add explicitly: all existing keys must already list them.
- * @param mine accepted without this check only if no key lists recipients, because others may know an old identity
- * @param givenUp recipients that are being removed from the list
- */
-function rejectUnknownRecipients(
-  root: string,
-  sealed: readonly string[],
-  mine: readonly Identity[],
-  { recipients, show }: Sealing,
-  givenUp: readonly Identity[] = [],
-): void {
-  const has = (identities: readonly Identity[], name: string) => identities.some(({ recipient }) => recipient === name);
-
-  // Every cluster has this key. Without it, anyone could have created the encrypted files: encrypting needs no identity.
-  const isEncryptedHere = sealed.includes(join(root, `sa.key${SEALED}`));
-  const lists = isEncryptedHere ? sealed.map(listedRecipients) : [[]];
-  const strangers = (readRecipients(root) ?? []).filter(
-    (name) =>
-      !recipients.includes(name) &&
-      !has(givenUp, name) &&
-      !lists.every((named) => named.includes(name) || (!named.length && has(mine, name))),
-  );
-  if (!strangers.length) return;
-
-  const list = show(join(root, RECIPIENTS));
-  throw new BootstrapError('refused', `${list} contains recipients that not all keys have: ${strangers.join(', ')}`, {
-    hint: isEncryptedHere
-      ? `remove the ones that you do not know, or add them with \`${recipientCommand(strangers)}\``
-      : `if you do not know them, remove that file and run \`bootstrap pki encrypt\`; otherwise add them with \`${recipientCommand(strangers, 'encrypt')}\``,
   });
 }
 
@@ -353,10 +284,9 @@ function rejectDifferentCopies(plain: readonly string[], { show }: Unlocking): v
 
 /** Decrypts the files. Does not prompt if all of them are cached. */
 async function openAll(files: readonly string[], ask: () => Promise<UserIdentities>, { show }: Unlocking) {
-  const locked = files.flatMap((file) => {
-    const text = readAsItIs(file)?.text ?? '';
-    return openedText(text) === undefined ? [{ file, text }] : [];
-  });
+  const locked = files
+    .map((file) => ({ file, text: readAsItIs(file)?.text ?? '' }))
+    .filter(({ text }) => openedText(text) === undefined);
   if (!locked.length) return;
 
   const mine = await ask();
@@ -384,12 +314,12 @@ interface UserIdentities {
 
 const allOf = ({ identities, others }: UserIdentities): readonly Identity[] => [...identities, ...others];
 
-const question = (root: string, { identity = '' }: Unlocking): string => `${root}\n${identity}`;
+const cacheKey = (root: string, { identity = '' }: Unlocking): string => `${root}\n${identity}`;
 
 /** Determines the identities on first use, so that users are prompted only if something must be decrypted. */
 function identityLoader(root: string, unlocking: Unlocking): () => Promise<UserIdentities> {
   const ask = async () => {
-    const mine = identityCache.get(question(root, unlocking)) ?? (await identitiesFor(root, unlocking));
+    const mine = identityCache.get(cacheKey(root, unlocking)) ?? (await identitiesFor(root, unlocking));
     return rememberIdentities(root, unlocking, mine);
   };
   loadIdentities = async () => allOf(await ask());
@@ -397,7 +327,7 @@ function identityLoader(root: string, unlocking: Unlocking): () => Promise<UserI
 }
 
 function rememberIdentities(root: string, unlocking: Unlocking, mine: UserIdentities): UserIdentities {
-  identityCache.set(question(root, unlocking), mine);
+  identityCache.set(cacheKey(root, unlocking), mine);
   return mine;
 }
 
@@ -408,8 +338,8 @@ async function identitiesFor(root: string, { identity, askPassphrase, show }: Un
   const file = join(root, OWN_IDENTITY);
   const recipients = existsSync(file) ? (readRecipients(root) ?? []) : [];
   // users with an unrelated identity may still know the passphrase
-  const isOther = !given.length || (recipients.length && !given.some((each) => recipients.includes(each.recipient)));
-  if (existsSync(file) && isOther) {
+  const isUnrelated = recipients.length > 0 && !given.some((each) => recipients.includes(each.recipient));
+  if (existsSync(file) && (!given.length || isUnrelated)) {
     const name = show(file);
     const identities = await readIdentities(name, readFileSync(file), () => askPassphrase(name));
     return { identities, others: given, file };
@@ -427,46 +357,24 @@ async function identitiesFor(root: string, { identity, askPassphrase, show }: Un
   });
 }
 
-async function givenIdentities(identity: string, askPassphrase: Unlocking['askPassphrase']) {
-  const variable = 'BOOTSTRAP_AGE_IDENTITY';
-  const isItself = identity.includes('AGE-SECRET-KEY-');
-  const name = isItself ? variable : identity;
-  return readIdentities(name, isItself ? Buffer.from(identity) : readGiven(identity), () => askPassphrase(name));
+const VARIABLE = 'BOOTSTRAP_AGE_IDENTITY';
 
-  /** The path can also be a pipe, for example from a password manager. */
-  function readGiven(path: string): Buffer {
-    try {
-      return readFileSync(path);
-    } catch (cause) {
-      if (existsSync(path)) throw new BootstrapError('usage', `${variable}: ${path}: ${systemErrorReason(cause)}`);
-      // the value may be a damaged key or a passphrase, so it must not be shown, not even in the cause
-      throw new BootstrapError('usage', `${variable} is not the path of a readable file`, {
-        hint: 'set it to a path (the shell does not expand ~ in quotes), or to the line AGE-SECRET-KEY-1… itself',
-      });
-    }
-  }
+async function givenIdentities(identity: string, askPassphrase: Unlocking['askPassphrase']) {
+  const isPath = !identity.includes('AGE-SECRET-KEY-');
+  const name = isPath ? identity : VARIABLE;
+  const content = isPath ? readIdentityFile(identity) : Buffer.from(identity);
+  return readIdentities(name, content, () => askPassphrase(name));
 }
 
-/** Writes the list of recipients for new keys; it always includes the caller. */
-async function writeRecipients(
-  root: string,
-  others: readonly string[],
-  mine: readonly Identity[],
-  { givenUp = [], initial = HEAD }: { readonly givenUp?: readonly Identity[]; readonly initial?: string | undefined },
-): Promise<readonly string[]> {
-  const path = join(root, RECIPIENTS);
-  const before = readAsItIs(path)?.text;
-  const isGivenUp = (line: string) => givenUp.some(({ recipient }) => recipient === line.trim());
-  const kept = (before ?? initial).split('\n').filter((line) => !isGivenUp(line));
-
-  const isNamed = (recipient: string) => kept.some((line) => line.trim() === recipient);
-  const [first] = mine;
-  const own = first && !mine.some(({ recipient }) => isNamed(recipient)) ? [first.recipient] : [];
-  const added = [...new Set([...own, ...others])].filter((recipient) => !isNamed(recipient) && !isGivenUp(recipient));
-  const text = `${[kept.join('\n').trimEnd(), ...added].join('\n')}\n`;
-
-  const recipients = recipientsIn(text);
-  await checkRecipients(recipients);
-  if (text !== before) await writeFileAtomic(path, text, 0o644);
-  return recipients;
+/** The path can also be a pipe, for example from a password manager. */
+function readIdentityFile(path: string): Buffer {
+  try {
+    return readFileSync(path);
+  } catch (cause) {
+    if (existsSync(path)) throw new BootstrapError('usage', `${VARIABLE}: ${path}: ${systemErrorReason(cause)}`);
+    // the value may be a damaged key or a passphrase, so it must not be shown, not even in the cause
+    throw new BootstrapError('usage', `${VARIABLE} is not the path of a readable file`, {
+      hint: 'set it to a path (the shell does not expand ~ in quotes), or to the line AGE-SECRET-KEY-1… itself',
+    });
+  }
 }

@@ -66,25 +66,23 @@ export async function* readDecrypted(
   }
 
   const decrypter = await decrypterFor(await identities());
-  let isOurs = false;
+  let isHeaderDecrypted = false;
   try {
-    const content = ReadableStream.from<Uint8Array>(begin.startsWith('-') ? withoutArmor(pieces) : pieces);
+    const isArmored = begin.startsWith('-');
+    const content = ReadableStream.from<Uint8Array>(isArmored ? withoutArmor(pieces) : pieces);
     const decrypted = await decrypter.decrypt(content);
-    isOurs = true;
+    isHeaderDecrypted = true;
     for await (const piece of decrypted) yield Buffer.from(piece);
   } catch (cause) {
-    const isDamaged = isOurs && systemErrorCode(cause) === undefined;
-    throw new (isDamaged ? DamagedAgeFile : BootstrapError)(
-      'failed',
-      `${file}: is not encrypted for your identity, or damaged`,
-      {
-        cause,
-        hint: [
-          'try a different identity with BOOTSTRAP_AGE_IDENTITY=FILE, such as an old pki/identity.age,',
-          'or a different snapshot with `bootstrap recover --from FILE`',
-        ].join('\n  '),
-      },
-    );
+    const message = `${file}: is not encrypted for your identity, or damaged`;
+    const hint = [
+      'try a different identity with BOOTSTRAP_AGE_IDENTITY=FILE, such as an old pki/identity.age,',
+      'or a different snapshot with `bootstrap recover --from FILE`',
+    ].join('\n  ');
+
+    const isDamaged = isHeaderDecrypted && systemErrorCode(cause) === undefined;
+    if (isDamaged) throw new DamagedAgeFile('failed', message, { cause, hint });
+    throw new BootstrapError('failed', message, { cause, hint });
   }
 }
 

@@ -84,19 +84,33 @@ export function assessLeaf(
   const { entry, certificate, key, damage } = leaf;
   const reasons = leafMismatches(leaf, issuer.certificate, demands);
   const isDue = renewal !== undefined && isSelected(renewal, leaf, issuer.certificate, demands.now);
-  const mustBeIssued = (why: string): Diagnostic => {
-    const files = [`${entry.path}.crt`, `${issuer.entry.path}.key`].map(store.shown);
-    return error(`${files[0]}: ${why}; issuing it needs ${files[1]}`);
-  };
-  if (isDue && !issuer.key && renewal.named) return mustBeIssued('should be renewed');
-  // a working certificate is better than none if it cannot be reissued here
-  const isKept = issuer.key ? !reasons.length && !isDue : !reasons.some(preventsRendering);
-  if (certificate && key && isKept) return { leaf, change: undefined, key, reasons, isDue };
-  if (!issuer.key) return mustBeIssued(reasons.map(({ text }) => text).join('; ') || 'is missing');
-  const isThere = certificate !== undefined || damage !== undefined;
-  const keepsKey = key && (!isThere || (isDue && renewal.keepKeys)) && keyHasAlgorithm(key, demands.algorithm);
-  const change = !isThere ? 'created' : isDue ? 'renewed' : 'reissued';
-  return { leaf, change, key: keepsKey ? key : undefined, reasons, isDue };
+  const keep: LeafVerdict = { leaf, change: undefined, key, reasons, isDue };
+
+  if (!issuer.key) {
+    const why = isDue && renewal.named ? 'should be renewed' : whyUnusable(leaf, reasons);
+    // a working certificate is better than none if it cannot be reissued here
+    if (why === undefined) return keep;
+
+    const file = store.shown(`${entry.path}.crt`);
+    const issuerKeyFile = store.shown(`${issuer.entry.path}.key`);
+    return error(`${file}: ${why}; issuing it needs ${issuerKeyFile}`);
+  }
+
+  const isMissing = certificate === undefined && damage === undefined;
+  if (isMissing) return { ...keep, change: 'created', key: reusableKey(key, demands) };
+  if (isDue) return { ...keep, change: 'renewed', key: renewal.keepKeys ? reusableKey(key, demands) : undefined };
+  if (!key || reasons.length) return { ...keep, change: 'reissued', key: undefined };
+  return keep;
+}
+
+/** Undefined if the certificate works, despite these mismatches. */
+function whyUnusable({ certificate, key }: StoredLeaf, reasons: readonly Mismatch[]): string | undefined {
+  if (certificate && key && !reasons.some(preventsRendering)) return undefined;
+  return reasons.map(({ text }) => text).join('; ') || 'is missing';
+}
+
+function reusableKey(key: SecretPem | undefined, { algorithm }: CertificateRequirements): SecretPem | undefined {
+  return key && keyHasAlgorithm(key, algorithm) ? key : undefined;
 }
 
 /** `certs import` rejects unsupported certificates. A cluster that already runs with one must stay manageable. */

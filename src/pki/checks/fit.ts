@@ -103,7 +103,8 @@ function attributeValues(name: Buffer, type: string): readonly string[] {
   return derElements(name)
     .flatMap(derElements)
     .map((attribute) => derElements(attribute).map(derContent))
-    .flatMap(([id, value]) => (id?.toString('hex') === type ? String(value) : []));
+    .filter(([id]) => id?.toString('hex') === type)
+    .map(([, value]) => String(value));
 }
 
 /** Groups that can have rights in a new cluster. */
@@ -119,8 +120,9 @@ function subjectMismatch(leaf: Certificate, { subject: wanted, usages }: LeafEnt
 
   const expected = [wanted.organization && `O=${wanted.organization}`, `CN=${wanted.commonName}`].filter(Boolean);
   const text = `has the subject ${subjectText(leaf)} instead of ${expected.join(', ')}`;
-  if (otherGroups.some((group) => RESERVED_GROUP.test(group))) return harmful('subject', text);
-  return !hasIdentity && usages.includes('clientAuth') ? harmful('subject', text) : harmless('subject', text);
+  const gainsRights = otherGroups.some((group) => RESERVED_GROUP.test(group));
+  const isWrongClient = !hasIdentity && usages.includes('clientAuth');
+  return gainsRights || isWrongClient ? harmful('subject', text) : harmless('subject', text);
 }
 
 function nameMismatches(leaf: Certificate, entry: LeafEntry): readonly Mismatch[] {
@@ -128,10 +130,11 @@ function nameMismatches(leaf: Certificate, entry: LeafEntry): readonly Mismatch[
   const { missing } = compareNames(names, entry);
   // Vault adds the common name
   const { extra } = compareNames(names, { ...entry, dnsNames: [...entry.dnsNames, entry.subject.commonName] });
-  return [
-    ...(missing.length ? [harmful('names', `lacks ${missing.join(', ')}`)] : []),
-    ...(extra.length ? [harmless('names', `has unneeded names: ${extra.join(', ')}`)] : []),
-  ];
+
+  const mismatches: Mismatch[] = [];
+  if (missing.length) mismatches.push(harmful('names', `lacks ${missing.join(', ')}`));
+  if (extra.length) mismatches.push(harmless('names', `has unneeded names: ${extra.join(', ')}`));
+  return mismatches;
 }
 
 /** Compares a subjectAltName with the required names; returns the differences as text. */
@@ -143,7 +146,8 @@ export function compareNames(extension: Buffer | undefined, entry: Pick<LeafEntr
 
   const extra: string[] = [];
   for (const name of extension ? derElements(extension) : []) {
-    if (!wanted.delete(alternativeName(name))) extra.push(describeName(name));
+    const isWanted = wanted.delete(alternativeName(name));
+    if (!isWanted) extra.push(describeName(name));
   }
   return { missing: [...wanted.values()], extra };
 }
@@ -158,8 +162,10 @@ function describeName(name: Buffer): string {
   const content = derContent(name);
   if (name[0] === DNS_NAME) return `the DNS name ${JSON.stringify(content.toString('latin1')).slice(1, -1)}`;
   if (name[0] !== IP_ADDRESS) return 'a name of a different type';
+  if (content.length === 4) return `the address ${[...content].join('.')}`;
+
   const groups = content.toString('hex').match(/.{4}/g) ?? [];
-  return `the address ${content.length === 4 ? [...content].join('.') : groups.join(':')}`;
+  return `the address ${groups.join(':')}`;
 }
 
 function algorithmMismatch(leaf: Certificate, wanted: KeyAlgorithm): Mismatch | undefined {

@@ -69,7 +69,8 @@ export function judgeCertificate(certificate: Certificate, purpose: Purpose): re
 export function judgeIssuers(ca: Certificate, known: readonly Certificate[], servers: readonly LeafEntry[]) {
   const found: { readonly issuer: Certificate; readonly text: string }[] = [];
   const chain = [ca];
-  for (let last = ca; !isSelfIssued(last); ) {
+  let last = ca;
+  while (!isSelfIssued(last)) {
     const issuer = known.find((each) => isIssuedBy(last, each) && !chain.some((other) => hasSameKey(each, other)));
     if (!issuer) break;
 
@@ -124,13 +125,15 @@ function checkIssuer(leaf: Certificate, issuer: Certificate): string | undefined
 const MAY_BE_CRITICAL = /^551d(0f|11|13|1e|1f|20|21|24|25|36)$/;
 /** P-256, P-384 and P-521. */
 const NAMED_CURVES = ['2a8648ce3d030107', '2b81040022', '2b81040023'];
+const SIGN_BIT = 0x80;
 
 function checkEncoding({ serial, publicKey, publicKeyInfo, criticalExtensions }: Certificate): readonly Objection[] {
   const [algorithm = publicKeyInfo] = derElements(publicKeyInfo);
   const [, curve] = derElements(algorithm);
+  const [firstSerialByte = 0] = derContent(serial);
 
   const found: string[] = [];
-  if ((derContent(serial)[0] ?? 0) & 0x80) found.push('a negative serial number');
+  if (firstSerialByte & SIGN_BIT) found.push('a negative serial number');
   if (publicKey.asymmetricKeyType === 'ec' && !NAMED_CURVES.includes(hexOf(curve)))
     found.push('a key with explicit curve parameters or an unknown curve');
   for (const id of criticalExtensions)
@@ -141,10 +144,13 @@ function checkEncoding({ serial, publicKey, publicKeyInfo, criticalExtensions }:
 
 /** `551d0e` → `2.5.29.14` (X.690 section 8.19). */
 function formatOid(hex: string): string {
+  // each byte has 7 bits of a number; the highest bit is set if more bytes follow
   const numbers = hex.match(/(?:[89a-f].)*[0-7]./g) ?? [];
   const [first = 0, ...others] = numbers.map((each) =>
     Buffer.from(each, 'hex').reduce((sum, byte) => sum * 128 + (byte & 0x7f), 0),
   );
+
+  // the first number encodes two: X * 40 + Y
   const top = Math.min(2, Math.floor(first / 40));
   return [top, first - top * 40, ...others].join('.');
 }
@@ -154,7 +160,11 @@ const SIGNATURES = /^(2a864886f70d01010[bcd]|2a8648ce3d04030[234]|2b6570)$/;
 const SHA_1 = /^(2a864886f70d010105|2a8648ce3d0401|2b0e03021d)$/;
 const RSA_PSS = '2a864886f70d01010a';
 /** The same SHA-2 digest for the message and the mask, and a salt of that length (crypto/x509, getSignatureAlgorithmFromAI). */
-const PSS_PARAMETERS = [1, 2, 3].map((i) => new RegExp(`(60864801650304020${i}.*){2}a2030201${i + 1}0`));
+const PSS_PARAMETERS = [
+  /(608648016503040201.*){2}a203020120/, // SHA-256, 32 bytes
+  /(608648016503040202.*){2}a203020130/, // SHA-384, 48 bytes
+  /(608648016503040203.*){2}a203020140/, // SHA-512, 64 bytes
+];
 
 function checkSignatureAlgorithm({ signatureAlgorithm }: Certificate): readonly Objection[] {
   const [id = '', parameters = ''] = derElements(signatureAlgorithm).map(hexOf);

@@ -41,6 +41,7 @@ export function expiresWithCa({ notAfter }: Pick<Life, 'notAfter'>, issuer: Pick
 
 /** The remaining whole days, 0 on the last day; negative after the expiration. */
 export function daysLeft(notAfter: number, now: number): number {
+  // `|| 0` turns -0 into 0
   return Math.trunc((notAfter - now) / DAY) || 0;
 }
 

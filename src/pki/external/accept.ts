@@ -93,15 +93,18 @@ export function acceptGiven(
   if (!renewed.length) failWith(obstacles(stored, now, store), store.directory);
 
   const authorities = keys.flatMap((key) => acceptKey(key, stored, store, report));
-  const demands = { algorithm: inventory.algorithm, certValidity: inventory.certValidity, now };
 
   const unused = cas.flatMap((ca) => explainUnusedAuthority(ca, stored));
-  if (unused.length === certificates.length + keys.length) report.diagnostics.push(...unused);
+  const isEverythingUnused = unused.length === certificates.length + keys.length;
+  if (isEverythingUnused) report.diagnostics.push(...unused);
   else report.notes.push(...unused.map(({ message }) => message));
+
+  const demands = { algorithm: inventory.algorithm, certValidity: inventory.certValidity, now };
   const { leaves, strangers } = acceptLeaves(signed, stored, store, demands, report);
+  const isNothingAccepted = !leaves.length && !authorities.length;
   for (const { file, content } of strangers) {
     const text = `${file.name}: ${subjectText(content)} matches no key of this cluster`;
-    if (file.named || !(leaves.length + authorities.length)) report.diagnostics.push(error(text));
+    if (file.named || isNothingAccepted) report.diagnostics.push(error(text));
     else report.notes.push(`${text}, ignored`);
   }
 
@@ -184,9 +187,8 @@ function acceptLeaves(
       else warnings.push(warning(message));
     }
 
-    const isThere =
-      leaf.certificate?.fingerprint === certificate.fingerprint &&
-      (!pending || pending.reveal() === leaf.key?.reveal());
+    const isKeyInstalled = !pending || pending.reveal() === leaf.key?.reveal();
+    const isThere = leaf.certificate?.fingerprint === certificate.fingerprint && isKeyInstalled;
     accepted.set(entry, { entry, certificate, pendingKey: pending, isThere, file: file.name });
   }
 
@@ -206,17 +208,16 @@ export async function takeIn(
   store: PkiStore,
 ): Promise<readonly string[]> {
   for (const file of renewedFiles) await store.write([file]);
-  const files: PkiFile[] = [
-    ...authorities
-      .filter(({ isThere }) => !isThere)
-      .map(({ entry, key }) => ({ path: `${entry.path}.key`, content: key })),
-    ...leaves
-      .filter(({ isThere }) => !isThere)
-      .flatMap(({ entry, certificate, pendingKey: key }) => [
-        ...(key ? [{ path: `${entry.path}.key`, content: key }] : []),
-        { path: `${entry.path}.crt`, content: certificate.pem },
-      ]),
-  ];
+
+  const files: PkiFile[] = [];
+  for (const { entry, key, isThere } of authorities) {
+    if (!isThere) files.push({ path: `${entry.path}.key`, content: key });
+  }
+  for (const { entry, certificate, pendingKey: key, isThere } of leaves) {
+    if (isThere) continue;
+    if (key) files.push({ path: `${entry.path}.key`, content: key });
+    files.push({ path: `${entry.path}.crt`, content: certificate.pem });
+  }
   if (files.length) await store.write(files);
 
   const done = leaves.filter((leaf) => leaf.pendingKey).map(({ entry }) => pendingKey(entry.path));
@@ -253,28 +254,39 @@ interface Given<T> {
   readonly content: T;
 }
 
+interface GivenContent {
+  readonly certificates: Given<Certificate>[];
+  readonly keys: Given<SecretPem>[];
+}
+
 /** Reads certificates and private keys from PEM files. Signing requests are skipped. */
-function readGiven(files: readonly GivenFile[], { diagnostics }: Report) {
-  const certificates: Given<Certificate>[] = [];
-  const keys: Given<SecretPem>[] = [];
+function readGiven(files: readonly GivenFile[], { diagnostics }: Report): GivenContent {
+  const content: GivenContent = { certificates: [], keys: [] };
   for (const file of files) {
-    const before = certificates.length + keys.length;
-    const damaged = ({ message, hint }: PemError) => diagnostics.push(error(`${file.name}: ${message}`, hint));
-    unlessDamaged(() => {
-      const blocks = pemBlocks(file.text);
-      for (const { label, pem } of blocks) {
-        if (label === 'CERTIFICATE' || label === 'PKCS7') certificates.push({ file, content: readCertificate(pem) });
-        else if (label.endsWith('PRIVATE KEY')) {
-          const key = new SecretPem(pem);
-          privateKey(key);
-          keys.push({ file, content: key });
-        }
-      }
-      if ((file.named || !blocks.length) && certificates.length + keys.length === before)
-        throw blocks.some(({ label }) => label.endsWith('CERTIFICATE REQUEST'))
-          ? new PemError('is a signing request, not the signed certificate')
-          : noCertificate(file.text);
-    }, damaged);
+    const reportDamage = ({ message, hint }: PemError) => diagnostics.push(error(`${file.name}: ${message}`, hint));
+    unlessDamaged(() => addContent(content, file), reportDamage);
   }
-  return { certificates, keys };
+  return content;
+}
+
+/** @throws PemError if the file is damaged, or has no certificate or key although it should */
+function addContent({ certificates, keys }: GivenContent, file: GivenFile): void {
+  const countBefore = certificates.length + keys.length;
+  const blocks = pemBlocks(file.text);
+  for (const { label, pem } of blocks) {
+    if (label === 'CERTIFICATE' || label === 'PKCS7') certificates.push({ file, content: readCertificate(pem) });
+    else if (label.endsWith('PRIVATE KEY')) {
+      const key = new SecretPem(pem);
+      privateKey(key); // throws if the key is invalid
+      keys.push({ file, content: key });
+    }
+  }
+
+  const hasContent = certificates.length + keys.length > countBefore;
+  const mayBeUnrelated = !file.named && blocks.length > 0;
+  if (hasContent || mayBeUnrelated) return;
+
+  if (blocks.some(({ label }) => label.endsWith('CERTIFICATE REQUEST')))
+    throw new PemError('is a signing request, not the signed certificate');
+  throw noCertificate(file.text);
 }

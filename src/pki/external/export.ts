@@ -29,23 +29,28 @@ export async function exportAuthorities(
 ): Promise<readonly ExportedAuthority[]> {
   const stored = readStoredPki(inventory, store);
   const diagnostics: Diagnostic[] = [];
-  const sources = names.flatMap((name) => {
+
+  const sources: { entry: AuthorityEntry; certificate: Certificate; key: SecretPem }[] = [];
+  for (const name of names) {
     const { entry, certificate, key } = stored.authorities.get(name) ?? {};
-    if (entry && certificate && key) return [{ entry, certificate, key }];
-    const path = `${entry?.path ?? name}.${certificate ? 'key' : 'crt'}`;
-    diagnostics.push(error(`${store.shown(path)}: is missing`));
-    return [];
-  });
+    if (entry && certificate && key) sources.push({ entry, certificate, key });
+    else {
+      const path = `${entry?.path ?? name}.${certificate ? 'key' : 'crt'}`;
+      diagnostics.push(error(`${store.shown(path)}: is missing`));
+    }
+  }
 
   const files = sources.flatMap(({ entry, certificate, key }) => [
     { entry, path: join(directory, `${entry.path}.crt`), content: certificate.pem },
     { entry, path: join(directory, `${entry.path}.key`), content: key },
   ]);
-  const wanting = files.filter(({ path, content }) => {
-    const there = readStored(path)?.text;
-    if (there !== undefined && there !== (typeof content === 'string' ? content : content.reveal()))
-      diagnostics.push(error(`${path}: exists and is different`));
-    return there === undefined;
+  const newFiles = files.filter(({ path, content }) => {
+    const existing = readStored(path)?.text;
+    if (existing === undefined) return true;
+
+    const text = typeof content === 'string' ? content : content.reveal();
+    if (existing !== text) diagnostics.push(error(`${path}: exists and is different`));
+    return false;
   });
   failWith(
     diagnostics,
@@ -55,12 +60,12 @@ export async function exportAuthorities(
 
   for (const parent of new Set([directory, ...files.map(({ path }) => dirname(path))]))
     await makeDirectory(parent, 0o700);
-  await writeFilesAtomic(await filesToWrite(wanting, readRecipients(store.directory)));
+  await writeFilesAtomic(await filesToWrite(newFiles, readRecipients(store.directory)));
   for (const { entry, certificate, key } of sources) verifyCopy(join(directory, entry.path), certificate, key);
 
   return sources.map(({ entry }) => ({
     entry,
-    written: wanting.filter((file) => file.entry === entry).map(({ path }) => path),
+    written: newFiles.filter((file) => file.entry === entry).map(({ path }) => path),
   }));
 }
 

@@ -9,6 +9,7 @@ import {
   hasCertificate,
   hasSameKey,
   joinPem,
+  SUBJECT_KEY_ID,
   subjectText,
   uniqueCertificates,
 } from '../x509/certificate.ts';
@@ -37,6 +38,7 @@ export function acceptRenewedAuthorities(
   now: Date,
 ) {
   const longestFirst = given.toSorted((a, b) => b.certificate.notAfter - a.certificate.notAfter);
+  const renewalOf = (current: Certificate) => longestFirst.find(({ certificate }) => isLonger(certificate, current));
   const renewed: RenewedAuthority[] = [];
   const files: PkiFile[] = [];
   const diagnostics: Diagnostic[] = [];
@@ -44,34 +46,47 @@ export function acceptRenewedAuthorities(
   for (const authority of authorities.values()) {
     const { entry, certificate: current, bundle, chain } = authority;
     if (!current) continue;
-    const next = longestFirst.find(({ certificate }) => isLonger(certificate, current));
+
+    // the CA itself
+    const next = renewalOf(current);
     const own = next?.certificate ?? current;
     if (next) {
       diagnostics.push(...checkSameIdentity(next, current));
       diagnostics.push(...checkGivenAuthority({ ...next, name: entry.name }, inventory, now));
       renewed.push({ ...next, entry, role: 'authority' });
     }
+
+    // the other trusted certificates
     const renewedBundle = bundle.map((each) => {
       if (hasSameKey(each, current)) return next ? own : each;
-      const longer = longestFirst.find(({ certificate }) => isLonger(certificate, each));
+      const longer = renewalOf(each);
       if (!longer) return each;
+
       diagnostics.push(...checkSameIdentity(longer, each));
       renewed.push({ ...longer, entry, role: 'issuer' });
       return longer.certificate;
     });
     if (renewed.some((each) => each.entry === entry)) files.push(...replaceCertificates(authority, own, renewedBundle));
+
+    // the untrusted issuers, which are stored only for the cluster CA
     if (entry.name !== 'kubernetes') continue;
-    const known = [...renewedBundle, ...chain];
-    const all = [...known, ...given.map(({ certificate }) => certificate)];
-    const longest = all.filter((each) => !all.some((other) => isLonger(other, each)));
-    const issuers = findIssuers([own], longest);
-    const added = given.filter(
-      ({ certificate }) => hasCertificate(issuers, certificate) && !hasCertificate(known, certificate),
-    );
+    const { issuers, added } = completeChain(own, [...renewedBundle, ...chain], given);
     renewed.push(...added.map((each) => ({ ...each, entry, role: 'issuer' as const })));
     if (added.length) files.push({ path: CHAIN, content: joinPem(issuers) });
   }
+
   return { renewed, files, diagnostics };
+}
+
+/** Finds the longest-lived certificate of each issuer of a CA. `added` are the ones that were not known before. */
+function completeChain(ca: Certificate, known: readonly Certificate[], given: readonly GivenCertificate[]) {
+  const all = [...known, ...given.map(({ certificate }) => certificate)];
+  const longest = all.filter((each) => !all.some((other) => isLonger(other, each)));
+  const issuers = findIssuers([ca], longest);
+  const added = given.filter(
+    ({ certificate }) => hasCertificate(issuers, certificate) && !hasCertificate(known, certificate),
+  );
+  return { issuers, added };
 }
 
 const isLonger = (next: Certificate, current: Certificate): boolean =>
@@ -93,8 +108,6 @@ function replaceCertificates(
   return [bundleOf([...bundle, next]), own, bundleOf(nextBundle)];
 }
 
-const SUBJECT_KEY_ID = '551d0e';
-
 /** Existing certificates refer to their CA by its subject. OpenSSL also compares its key identifier. */
 function checkSameIdentity({ file, certificate }: GivenCertificate, current: Certificate): readonly Diagnostic[] {
   if (!certificate.subject.equals(current.subject)) {
@@ -107,8 +120,10 @@ function checkSameIdentity({ file, certificate }: GivenCertificate, current: Cer
     ];
   }
 
-  const [before, after] = [current, certificate].map(({ extensions }) => extensions.get(SUBJECT_KEY_ID));
+  const before = current.extensions.get(SUBJECT_KEY_ID);
+  const after = certificate.extensions.get(SUBJECT_KEY_ID);
   if (!before || !after || before.equals(after)) return [];
+
   const text = `${file}: has another key identifier than the CA ${subjectText(current)}, so HAProxy and clients such as Python's would reject existing certificates`;
   return [error(text, `issue it with subjectKeyIdentifier=${derContent(before).toString('hex')}`)];
 }

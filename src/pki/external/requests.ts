@@ -4,7 +4,7 @@ import { keyHasAlgorithm, leafMismatches, obstacles } from '../checks/assess.ts'
 import type { Mismatch } from '../checks/fit.ts';
 import { day } from '../checks/life.ts';
 import type { LeafEntry, PkiInventory } from '../inventory.ts';
-import type { PkiStore } from '../store.ts';
+import type { PkiFile, PkiStore } from '../store.ts';
 import { failWith, type ParsedPki, readStoredPki, SERVICE_ACCOUNT, type StoredLeaf } from '../stored.ts';
 import type { Certificate } from '../x509/certificate.ts';
 import { publicPem } from '../x509/keys.ts';
@@ -52,26 +52,24 @@ export async function makeRequests(inventory: PkiInventory, store: PkiStore, opt
 
   const keyed = await Promise.all(
     wanted.map(async (each) => {
-      const there = newKeys ? undefined : usableKey(store, each.entry.path, algorithm);
-      /** `keptKey`: the key of an earlier request was reused. */
-      return { ...each, key: there ?? (await generateKey(algorithm)), keptKey: there !== undefined };
+      const earlierKey = newKeys ? undefined : usableKey(store, each.entry.path, algorithm);
+      const key = earlierKey ?? (await generateKey(algorithm));
+      return { ...each, key, keptKey: earlierKey !== undefined };
     }),
   );
 
   // only for a new cluster: if certificates exist, a missing key is an error
   const founded = keyed.length > 0 && stored.serviceAccount.key === undefined;
-  const tokenKey = founded && (await generateKey(inventory.serviceAccountAlgorithm));
-  await store.write([
-    ...(tokenKey
-      ? [
-          { path: SERVICE_ACCOUNT.key, content: tokenKey },
-          { path: SERVICE_ACCOUNT.publicKeys, content: publicPem(tokenKey) },
-        ]
-      : []),
-    ...keyed
-      .filter(({ keptKey }) => !keptKey)
-      .map(({ entry, key }) => ({ path: pendingKey(entry.path), content: key })),
-  ]);
+  const files: PkiFile[] = [];
+  if (founded) {
+    const tokenKey = await generateKey(inventory.serviceAccountAlgorithm);
+    files.push({ path: SERVICE_ACCOUNT.key, content: tokenKey });
+    files.push({ path: SERVICE_ACCOUNT.publicKeys, content: publicPem(tokenKey) });
+  }
+  for (const { entry, key, keptKey } of keyed) {
+    if (!keptKey) files.push({ path: pendingKey(entry.path), content: key });
+  }
+  await store.write(files);
 
   const requests = await Promise.all(
     keyed.map(async ({ key, ...rest }) => ({ ...rest, request: await requestLeaf(rest.entry, key) })),

@@ -67,7 +67,7 @@ export function mergeEndpoints(known: Endpoints, theirs: Endpoints, now: Date): 
     const other = theirs.former.find((each) => sameEndpoint(each, own));
     if (!other) return own;
     const isAgreed = (own.dropped === undefined) === (other.dropped === undefined);
-    return isAgreed || lastWord(other) > lastWord(own) ? other : own;
+    return isAgreed || lastChanged(other) > lastChanged(own) ? other : own;
   });
 
   const both = { current: known.current, former: unique([...former, ...theirs.former], known) };
@@ -75,8 +75,9 @@ export function mergeEndpoints(known: Endpoints, theirs: Endpoints, now: Date): 
   return isKnown ? both : withFormer(both, [theirs.current], now);
 }
 
-const lastWord = ({ until, dropped = until }: FormerEndpoint): string => dropped;
+const lastChanged = ({ until, dropped }: FormerEndpoint): string => dropped ?? until;
 
+/** Removes duplicates and the current endpoint. */
 function unique(all: readonly FormerEndpoint[], { current }: Endpoints): readonly FormerEndpoint[] {
   const isFirst = (each: HostPort, i: number) => all.findIndex((one) => sameEndpoint(one, each)) === i;
   return all.filter((each, i) => !sameEndpoint(each, current) && isFirst(each, i));
@@ -125,8 +126,10 @@ export function parseEndpoints(text: string): Endpoints | undefined {
 /** @throws BootstrapError if the file exists but is invalid */
 export function readEndpoints(store: PkiStore): Endpoints | undefined {
   const stored = store.read(ENDPOINTS);
-  const found = stored && parseEndpoints(stored.text);
-  if (!stored || found) return found;
+  if (!stored) return undefined;
+
+  const endpoints = parseEndpoints(stored.text);
+  if (endpoints) return endpoints;
 
   throw new BootstrapError('failed', `${store.shown(ENDPOINTS)}: contains no valid API endpoints`, {
     hint: 'restore it from a copy of pki/, or remove it: bootstrap then reads it from the control-plane nodes',

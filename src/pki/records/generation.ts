@@ -31,10 +31,11 @@ export function generationsText(generations: readonly Generation[]): string {
 }
 
 export function readGenerations(text: string): readonly Generation[] {
-  return text.split('\n').flatMap((line) => {
-    const [id = '', since = '', by = '', what = ''] = line.split('\t');
-    return /^[0-9a-f]{32}$/.test(id) ? [{ id, since, by, what }] : [];
-  });
+  return text
+    .split('\n')
+    .map((line) => line.split('\t'))
+    .map(([id = '', since = '', by = '', what = '']) => ({ id, since, by, what }))
+    .filter(({ id }) => /^[0-9a-f]{32}$/.test(id));
 }
 
 const oneField = (text: string): string => text.replace(/[\t\n]+/g, ' ');
@@ -80,7 +81,7 @@ export async function addGeneration(store: PkiStore, trust: Trust, origin: Omit<
 /** The relation of two histories of a cluster; `unrelated` if they have diverged. */
 type Standing =
   | { readonly kind: 'same' | 'ahead' | 'unrelated' }
-  /** What the other one has come to since. */
+  /** `by`: the generations that only the other history has. */
   | { readonly kind: 'behind'; readonly by: readonly Generation[] };
 
 /** @param other not empty */

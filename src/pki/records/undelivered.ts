@@ -64,13 +64,14 @@ export function undeliveredByNode(
   now: Date,
   within?: number,
 ): readonly Undelivered[] {
-  return [...groupByKey(replaced.map((each) => [each.node, each]))].map(([node, own]) => {
-    const first = own.reduce((a, b) => (b.notAfter < a.notAfter ? b : a));
-    const state = lifeState(first, now.getTime(), within);
+  const byNode = groupByKey(replaced.map((each) => [each.node, each] as const));
+  return [...byNode].map(([node, own]) => {
+    const firstToExpire = own.reduce((a, b) => (b.notAfter < a.notAfter ? b : a));
+    const state = lifeState(firstToExpire, now.getTime(), within);
     return {
       node,
       certificates: own.map(({ name }) => name),
-      notAfter: first.notAfter,
+      notAfter: firstToExpire.notAfter,
       state: state === 'not-yet-valid' ? 'ok' : state,
       byUserData: own.some(({ byUserData }) => byUserData),
     };

@@ -95,7 +95,8 @@ function withOneIssue(journal: Journal): Journal {
   const last = currentRecord(journal);
   const isBetween = last.phase === 'issue';
   const phase = isBetween && isRollback(journal) ? 'trust' : last.phase;
-  const record = last.proven === undefined || isBetween ? { phase, begun: last.begun } : last;
+  const isRepeated = last.proven === undefined || isBetween;
+  const record = isRepeated ? { phase, begun: last.begun } : last;
 
   const records = [...journal.records.slice(0, -1), record];
   return {
@@ -109,7 +110,10 @@ function isJournal(value: unknown): value is Journal {
   const { version, subjects, direction, encryption, records } = Object(value) as Partial<Journal>;
   if (version !== 1 || !Array.isArray(subjects) || !Array.isArray(records)) return false;
 
-  const phases: readonly unknown[] = [...phasesOf(subjects), ...(subjects.includes('kubernetes') ? ['sign'] : [])];
+  const phases: unknown[] = [...phasesOf(subjects)];
+  // see `withOneIssue`
+  if (subjects.includes('kubernetes')) phases.push('sign');
+
   return (
     (direction === 'forward' || direction === 'back') &&
     subjects.length > 0 &&
@@ -151,13 +155,15 @@ export function enterPhase(journal: Journal, phase: Phase, now: Date): Journal {
 export function markResumed(journal: Journal, now: Date): Journal {
   if (!journal.encryption) return journal;
 
-  const { phase, placed: isPlaced } = currentRecord(journal);
+  const { phase, placed } = currentRecord(journal);
   const next = nextPhase(journal);
   if (next && removesTrust(journal, next)) return enterPhase(journal, phase, now);
 
-  const isWritten = journal.records.some((record) => record.phase === 'encrypt');
+  const isRemovalUnfinished = removesTrust(journal, phase) && !placed;
+  const hasRewritten = journal.records.some((record) => record.phase === 'encrypt');
   const before = previousPhase(journal);
-  return removesTrust(journal, phase) && !isPlaced && isWritten && before ? enterPhase(journal, before, now) : journal;
+  if (isRemovalUnfinished && hasRewritten && before) return enterPhase(journal, before, now);
+  return journal;
 }
 
 export function markPrinted(journal: Journal, now: Date): Journal {
@@ -184,9 +190,8 @@ export function markPodsUpdated(journal: Journal, time: Date): Journal {
 
 /** Records that these workers have also completed the current phase. */
 export function markWorkersDone(journal: Journal, workers: readonly string[]): Journal {
-  return updateRecord(journal, {
-    workers: [...new Set([...(currentRecord(journal).workers ?? []), ...workers])].sort(),
-  });
+  const earlier = currentRecord(journal).workers ?? [];
+  return updateRecord(journal, { workers: [...new Set([...earlier, ...workers])].sort() });
 }
 
 function updateRecord(journal: Journal, more: Partial<PhaseRecord>): Journal {

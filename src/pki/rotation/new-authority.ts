@@ -34,12 +34,10 @@ export function readNewAuthority(
   certificates: NamedText,
   keyFile: NamedText | undefined,
 ): GivenAuthority {
-  const blocks = unlessDamaged(() => pemBlocks(certificates.text)) ?? [];
-  const keyBlocks = blocks.filter(({ label }) => /PRIVATE KEY$|^EC PARAMETERS$/.test(label));
-  const partOf = (some: typeof blocks) => ({ ...certificates, text: some.map(({ pem }) => pem).join('') });
+  const parts = splitOffKey(certificates);
   const files = new Map([
-    [`${entry.path}.crt`, keyBlocks.length ? partOf(blocks.filter((each) => !keyBlocks.includes(each))) : certificates],
-    [`${entry.path}.key`, keyFile ?? (keyBlocks.length ? partOf(keyBlocks) : undefined)],
+    [`${entry.path}.crt`, parts.certificates],
+    [`${entry.path}.key`, keyFile ?? parts.key],
   ]);
 
   const { certificate, key, bundle } = readGivenAuthority(entry, {
@@ -64,6 +62,16 @@ export function readNewAuthority(
   return given;
 }
 
+function splitOffKey(file: NamedText): { readonly certificates: NamedText; readonly key?: NamedText } {
+  const blocks = unlessDamaged(() => pemBlocks(file.text)) ?? [];
+  const keyBlocks = blocks.filter(({ label }) => /PRIVATE KEY$|^EC PARAMETERS$/.test(label));
+  if (!keyBlocks.length) return { certificates: file };
+
+  const otherBlocks = blocks.filter((each) => !keyBlocks.includes(each));
+  const fileWith = (some: typeof blocks) => ({ ...file, text: some.map(({ pem }) => pem).join('') });
+  return { certificates: fileWith(otherBlocks), key: fileWith(keyBlocks) };
+}
+
 const readAll = (store: PkiStore, ...files: readonly string[]): readonly Certificate[] =>
   files.flatMap((file) => certificatesIn(store.read(file)?.text ?? ''));
 
@@ -74,31 +82,24 @@ const readAll = (store: PkiStore, ...files: readonly string[]): readonly Certifi
 export function rejectSameTrust({ name, file, certificate }: GivenAuthority, store: PkiStore): void {
   const path = AUTHORITY_PATHS[name];
   const old = readAll(store, `${path}.crt`);
-  if (old.some((each) => hasSameKey(each, certificate)))
-    throw new BootstrapError(
-      'refused',
-      `${file}: has the key of the current CA ${name}, so there is nothing to rotate`,
-      {
-        hint: `to renew the CA with this certificate, run \`bootstrap certs import ${file}\``,
-      },
-    );
+  if (old.some((each) => hasSameKey(each, certificate))) {
+    const message = `${file}: has the key of the current CA ${name}, so there is nothing to rotate`;
+    const hint = `to renew the CA with this certificate, run \`bootstrap certs import ${file}\``;
+    throw new BootstrapError('refused', message, { hint });
+  }
 
-  if (hasCertificate(findIssuers(old, [certificate, ...readAll(store, `${path}-bundle.crt`, CHAIN)]), certificate))
-    throw new BootstrapError(
-      'refused',
-      `${file}: has issued the current CA ${name}, whose certificates would stay valid`,
-      {
-        hint: 'pass a new intermediate CA instead',
-      },
-    );
+  const issuersOfOld = findIssuers(old, [certificate, ...readAll(store, `${path}-bundle.crt`, CHAIN)]);
+  if (hasCertificate(issuersOfOld, certificate)) {
+    const message = `${file}: has issued the current CA ${name}, whose certificates would stay valid`;
+    throw new BootstrapError('refused', message, { hint: 'pass a new intermediate CA instead' });
+  }
 }
 
 /** Whether a rotation has exactly this new CA. */
 export function isPrepared({ name, certificate, key }: GivenAuthority, store: PkiStore): boolean {
   const path = `${NEW}/${AUTHORITY_PATHS[name]}`;
-  return (
-    hasCertificate(readAll(store, `${path}.crt`), certificate) && (!key || store.read(`${path}.key`) !== undefined)
-  );
+  if (!hasCertificate(readAll(store, `${path}.crt`), certificate)) return false;
+  return !key || store.read(`${path}.key`) !== undefined;
 }
 
 /**

@@ -1,6 +1,7 @@
 import { BootstrapError } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
 import { AUTHORITY_PATHS } from '../inventory.ts';
+import type { AuthorityName } from '../pki.ts';
 import type { PkiStore, StoredFile } from '../store.ts';
 import { CHAIN, findIssuers } from '../trust/chain.ts';
 import {
@@ -44,27 +45,12 @@ export function withRotation(store: PkiStore): PkiStore {
   if (!journal) return store;
 
   const { phase } = currentRecord(journal);
-  const views = new Map<string, () => StoredFile | undefined>();
+  const views: Views = new Map();
   for (const subject of journal.subjects) {
     // the keys of `encryption` are in separate files, and the journal selects those of each phase
     if (subject === 'encryption') continue;
-    const isTokenKey = subject === 'service-account';
-    const path = isTokenKey ? 'sa' : AUTHORITY_PATHS[subject];
-    // also in the phase `sign`, which replaces `issue` for the service account key
-    if (hasReached(phase, 'issue')) {
-      views.set(`${path}.key`, () => readNewKey(store, path));
-      if (!isTokenKey) views.set(`${path}.crt`, () => store.read(`${NEW}/${path}.crt`));
-    }
-    if (phase !== 'prepare' && subject === 'kubernetes')
-      views.set(CHAIN, () => {
-        const text = untrustedIssuers(store, phase);
-        return text ? { text, mode: 0o644 } : undefined;
-      });
-    if (phase !== 'prepare')
-      views.set(isTokenKey ? 'sa.pub' : `${path}-bundle.crt`, () => ({
-        text: isTokenKey ? acceptedKeys(store, phase) : trustedBundle(store, path, phase),
-        mode: 0o644,
-      }));
+    if (subject === 'service-account') addServiceAccountViews(views, store, phase);
+    else addAuthorityViews(views, store, subject, phase);
   }
 
   return {
@@ -76,26 +62,58 @@ export function withRotation(store: PkiStore): PkiStore {
   };
 }
 
+/** Path → the function that reads the file as it is in the current phase. */
+type Views = Map<string, () => StoredFile | undefined>;
+
+function addServiceAccountViews(views: Views, store: PkiStore, phase: Phase): void {
+  if (phase === 'prepare') return;
+
+  views.set('sa.pub', () => ({ text: acceptedKeys(store, phase), mode: 0o644 }));
+  // from the phase `sign` on, which replaces `issue` for this key
+  if (hasReached(phase, 'issue')) views.set('sa.key', () => readNewKey(store, 'sa'));
+}
+
+function addAuthorityViews(views: Views, store: PkiStore, name: AuthorityName, phase: Phase): void {
+  if (phase === 'prepare') return;
+
+  const path = AUTHORITY_PATHS[name];
+  views.set(`${path}-bundle.crt`, () => ({ text: trustedBundle(store, path, phase), mode: 0o644 }));
+  if (name === 'kubernetes') {
+    views.set(CHAIN, () => {
+      const text = untrustedIssuers(store, phase);
+      return text ? { text, mode: 0o644 } : undefined;
+    });
+  }
+
+  if (hasReached(phase, 'issue')) {
+    views.set(`${path}.key`, () => readNewKey(store, path));
+    views.set(`${path}.crt`, () => store.read(`${NEW}/${path}.crt`));
+  }
+}
+
 function storedCertificates(store: PkiStore, file: string): readonly Certificate[] {
   const text = store.read(file)?.text;
+  if (text === undefined) return [];
+
   const damaged = ({ message }: PemError) => {
     const hint = 'restore it from a copy of pki/';
     throw new BootstrapError('failed', `${store.shown(file)}: ${message}`, { hint });
   };
-  return (text !== undefined && unlessDamaged(() => readCertificates(text), damaged)) || [];
+  return unlessDamaged(() => readCertificates(text), damaged) ?? [];
 }
 
 /** Whether the new CA has the key of the old one. Earlier versions started such rotations. */
 export function keepsKey(store: PkiStore, path: string): boolean {
-  const [old, fresh] = [`${path}.crt`, `${NEW}/${path}.crt`].map((file) => storedCertificates(store, file)[0]);
+  const [old] = storedCertificates(store, `${path}.crt`);
+  const [fresh] = storedCertificates(store, `${NEW}/${path}.crt`);
   return old !== undefined && fresh !== undefined && hasSameKey(old, fresh);
 }
 
 /** The key of the new CA or for new tokens; undefined for an external CA. */
 export function readNewKey(store: PkiStore, path: string): StoredFile | undefined {
   const key = store.read(`${NEW}/${path}.key`);
-  if (key || !keepsKey(store, path)) return key;
-  return store.read(`${path}.key`);
+  if (key) return key;
+  return keepsKey(store, path) ? store.read(`${path}.key`) : undefined;
 }
 
 /** All certificates that can be issuers of the old or the new CA. */
@@ -116,7 +134,8 @@ export function trustedBundle(store: PkiStore, path: string, phase: Exclude<Phas
   if (phase !== 'distrust') return joinPem(all);
 
   const removed = [...old, ...findIssuers([...old, ...fresh], knownCertificates(store, path))];
-  return joinPem(all.filter((one) => hasCertificate(fresh, one) || !removed.some((each) => hasSameKey(each, one))));
+  const isRemoved = (one: Certificate) => !hasCertificate(fresh, one) && removed.some((each) => hasSameKey(each, one));
+  return joinPem(all.filter((one) => !isRemoved(one)));
 }
 
 /** Whether the last phase removes more than the old CAs. */
@@ -139,13 +158,18 @@ export function acceptedKeys(store: PkiStore, phase: Phase): string {
   const old = publicHalf(store, 'sa.key');
   const fresh = freshTokenKey(store);
   const all = [...pemBlocks(store.read('sa.pub')?.text ?? ''), ...pemBlocks(fresh)].map(({ pem }) => pem);
-  const kept = phase === 'distrust' && old !== fresh ? all.filter((pem) => !isSameKey(pem, old)) : all;
-  return kept.filter((pem, i) => kept.findIndex((other) => isSameKey(pem, other)) === i).join('');
+
+  const removesOld = phase === 'distrust' && old !== fresh;
+  const kept = removesOld ? all.filter((pem) => !isSameKey(pem, old)) : all;
+  const unique = kept.filter((pem, i) => kept.findIndex((other) => isSameKey(pem, other)) === i);
+  return unique.join('');
 }
 
 /** The new public key as PEM. Works without the private key, whose loss still allows a rollback. */
 export function freshTokenKey(store: PkiStore): Pem {
-  return (publicHalf(store, `${NEW}/sa.key`) || (store.read(`${NEW}/sa.pub`)?.text ?? '')) as Pem;
+  const fromPrivateKey = publicHalf(store, `${NEW}/sa.key`);
+  if (fromPrivateKey) return fromPrivateKey as Pem;
+  return (store.read(`${NEW}/sa.pub`)?.text ?? '') as Pem;
 }
 
 function publicHalf(store: PkiStore, keyFile: string): string {

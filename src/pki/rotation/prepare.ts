@@ -41,26 +41,23 @@ export async function prepareNew(
 
   for (const entry of entries) {
     const path = `${NEW}/${entry.path}`;
-    const other = given.find(({ name }) => name === entry.name);
-    if (other) {
-      written.push(...(await prepareGiven(other, store)));
+    const givenCa = given.find(({ name }) => name === entry.name);
+    if (givenCa) {
+      written.push(...(await prepareGiven(givenCa, store)));
       continue;
     }
 
     if (!isKeyLost && !store.read(`${entry.path}.key`)) {
-      throw new BootstrapError(
-        'usage',
-        `the key of the CA ${entry.name} is not here: ${store.shown(`${entry.path}.key`)}`,
-        {
-          hint: `generate the new CA where the old key is, and pass its certificate: --new-ca ${entry.name}=FILE. If that key is lost, or the new CA should not be external: --lost-key`,
-        },
-      );
+      const message = `the key of the CA ${entry.name} is not here: ${store.shown(`${entry.path}.key`)}`;
+      const hint = `generate the new CA where the old key is, and pass its certificate: --new-ca ${entry.name}=FILE. If that key is lost, or the new CA should not be external: --lost-key`;
+      throw new BootstrapError('usage', message, { hint });
     }
 
-    const there = preparedKey(store, `${entry.path}.key`);
-    const key = there ?? (await sources.generateKey(inventory.algorithm));
-    if (!there) await write([{ path: `${path}.key`, content: key }]);
-    else if (hasKeyPair(store, path)) continue;
+    const earlierKey = preparedKey(store, `${entry.path}.key`);
+    if (earlierKey && hasKeyPair(store, path)) continue;
+
+    const key = earlierKey ?? (await sources.generateKey(inventory.algorithm));
+    if (!earlierKey) await write([{ path: `${path}.key`, content: key }]);
 
     const issuing = { now: sources.now, validity: inventory.caValidity, serial: randomBytes(16) };
     await write([{ path: `${path}.crt`, content: await issueAuthority(entry, key, issuing) }]);
@@ -83,11 +80,10 @@ export async function prepareGiven(given: GivenAuthority, store: PkiStore): Prom
   const files: PkiFile[] = [];
   if (issuers.length && store.read(`${path}-chain.crt`)?.text !== joinPem(issuers))
     files.push({ path: `${path}-chain.crt`, content: joinPem(issuers) });
-  if (!isPrepared(given, store))
-    files.push(...(key ? [{ path: `${path}.key`, content: key }] : []), {
-      path: `${path}.crt`,
-      content: certificate.pem,
-    });
+  if (!isPrepared(given, store)) {
+    if (key) files.push({ path: `${path}.key`, content: key });
+    files.push({ path: `${path}.crt`, content: certificate.pem });
+  }
   await store.write(files);
 
   // generated for a different certificate before this one was given
@@ -108,8 +104,11 @@ function hasKeyPair(store: PkiStore, path: string): boolean {
   if (!key || !certificate) return false;
 
   const pem = new SecretPem(key.text);
-  const read = () => Boolean(privateKey(pem)) && matchesCertificate(readCertificate(certificate.text), pem);
-  return unlessDamaged(read) ?? false;
+  const matches = unlessDamaged(() => {
+    privateKey(pem); // throws if the key is invalid
+    return matchesCertificate(readCertificate(certificate.text), pem);
+  });
+  return matches ?? false;
 }
 
 /** Writes the journal, which activates the files of the next phase. */
@@ -153,7 +152,8 @@ async function replace(store: PkiStore, subject: Subject): Promise<void> {
   if (subject === 'kubernetes') {
     // before the bundle, which may have the only copy of the root
     const chain = untrustedIssuers(store, 'distrust');
-    await (chain ? store.write([{ path: CHAIN, content: chain }]) : store.remove([CHAIN]));
+    if (chain) await store.write([{ path: CHAIN, content: chain }]);
+    else await store.remove([CHAIN]);
   }
 
   // the bundle before the CA, because it identifies the old certificate among the trusted ones

@@ -1,7 +1,7 @@
 import { SecretPem } from '../../util/secret.ts';
 import { AUTHORITY_PATHS } from '../inventory.ts';
 import type { AuthorityName } from '../pki.ts';
-import { authoritiesIn, type Generation, type Trust, tokenKeysIn, withPresent } from '../records/generation.ts';
+import { authoritiesIn, endsWithState, type Generation, type Trust, tokenKeysIn } from '../records/generation.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
 import { findIssuers } from '../trust/chain.ts';
 import { readCertificates } from '../x509/certificate.ts';
@@ -20,6 +20,7 @@ export interface TrustOnNodes {
 
 export type Rotated = AuthorityName | 'service-account';
 
+/** The old and the new key of a rotated CA or service account key pair. */
 interface Pair {
   readonly name: Rotated;
   /** SHA-256 of the public keys, as in generations. */
@@ -49,10 +50,7 @@ export function restoreJournal(store: PkiStore, own: Trust, seen: TrustOnNodes, 
   const subjects = pairs.map(({ name }) => name);
   if (!subjects.length) return 'the nodes trust no CA or key that this copy does not have';
 
-  const origin = { since: '', by: '', what: '' };
-  const phase = phasesOf(subjects).find(
-    (each) => withPresent(seen.generations, stateIn(each, own, pairs), origin) === seen.generations,
-  );
+  const phase = phasesOf(subjects).find((each) => endsWithState(seen.generations, stateIn(each, own, pairs)));
   if (!phase)
     return 'more than a rotation of CAs or keys has changed since this copy was made, for example the control-plane nodes';
 
@@ -64,17 +62,26 @@ export function restoreJournal(store: PkiStore, own: Trust, seen: TrustOnNodes, 
   if (known && !files.length) return { journal: { ...enterPhase(known, phase, now), settings: '' }, files };
 
   const past = phasesOf(subjects).filter((each) => each !== 'prepare' && hasReached(phase, each));
-  const journal = past.reduce(
-    (all, each) => markVerified(markPlaced(enterPhase(all, each, now), now), now),
-    beginJournal(subjects, now),
-  );
+  let journal = beginJournal(subjects, now);
+  for (const each of past) {
+    journal = enterPhase(journal, each, now);
+    journal = markPlaced(journal, now);
+    journal = markVerified(journal, now);
+  }
   return { journal: { ...beginRollback(journal, now), settings: '' }, files };
 }
 
+/** Undefined if this CA or key is not being rotated. */
 function pairOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): Pair | undefined {
   const isKey = name === 'service-account';
-  const digestOf = (pem: string) => (isKey ? tokenKeysIn(pem) : authoritiesIn(pem, name))[0]?.split(' ').at(-1) ?? '';
   const path = isKey ? 'sa.key' : `${AUTHORITY_PATHS[name]}.crt`;
+
+  const digestOf = (pem: string) => {
+    // `etcd trusts DIGEST`
+    const [line] = isKey ? tokenKeysIn(pem) : authoritiesIn(pem, name);
+    return line?.split(' ').at(-1) ?? '';
+  };
+
   const read = (file: string) => {
     const text = store.read(file)?.text;
     return text !== undefined && isKey ? publicPem(new SecretPem(text)) : text;
@@ -96,23 +103,24 @@ function pairOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): Pai
 
 /** The state whose hash is the generation of a phase. */
 function stateIn(phase: Phase, own: Trust, pairs: readonly Pair[]): Trust {
-  const isOfPair = (line: string) =>
-    pairs.some(
-      ({ name, old, fresh, issuers }) =>
-        [old, fresh, ...issuers].some((key) => line === `${name} trusts ${key}`) ||
-        (/^ (?:issues|signs) /.test(line.slice(name.length)) && line.startsWith(name)),
-    );
-  const others = [...own].filter((line) => !isOfPair(line));
+  const unchanged = [...own].filter((line) => !pairs.some((pair) => isChangedByRotation(line, pair)));
+  return new Set([...unchanged, ...pairs.flatMap((pair) => linesIn(phase, own, pair))]);
+}
 
-  const lines = pairs.flatMap(({ name, old, fresh }) => {
-    const used = hasReached(phase, 'issue') ? fresh : old;
-    const elsewhere = [...own].some((line) => line.startsWith(`${name} signs `) && line.endsWith(' elsewhere'));
-    return [
-      ...(phase === 'distrust' ? [] : [`${name} trusts ${old}`]),
-      ...(phase === 'prepare' ? [] : [`${name} trusts ${fresh}`]),
-      ...(name === 'service-account' ? [] : [`${name} issues ${used}`]),
-      `${name} signs ${used}${elsewhere ? ' elsewhere' : ''}`,
-    ];
-  });
-  return new Set([...others, ...lines]);
+function isChangedByRotation(line: string, { name, old, fresh, issuers }: Pair): boolean {
+  if (line.startsWith(`${name} issues `) || line.startsWith(`${name} signs `)) return true;
+  return [old, fresh, ...issuers].some((key) => line === `${name} trusts ${key}`);
+}
+
+/** The lines of `Trust` for one CA or key. */
+function linesIn(phase: Phase, own: Trust, { name, old, fresh }: Pair): readonly string[] {
+  const used = hasReached(phase, 'issue') ? fresh : old;
+  const isExternal = [...own].some((line) => line.startsWith(`${name} signs `) && line.endsWith(' elsewhere'));
+
+  const lines: string[] = [];
+  if (phase !== 'distrust') lines.push(`${name} trusts ${old}`);
+  if (phase !== 'prepare') lines.push(`${name} trusts ${fresh}`);
+  if (name !== 'service-account') lines.push(`${name} issues ${used}`);
+  lines.push(`${name} signs ${used}${isExternal ? ' elsewhere' : ''}`);
+  return lines;
 }

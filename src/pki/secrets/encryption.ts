@@ -63,13 +63,10 @@ function readKey(store: PkiStore, name: string): SecretText {
   const text = store.read(keyFile(name))?.text.trim();
   if (text !== undefined && Buffer.from(text, 'base64').length === KEY_BYTES) return new SecretText(text);
 
-  throw new BootstrapError(
-    'failed',
-    `${store.shown(keyFile(name))}: ${text === undefined ? 'is missing' : 'is not a valid key'}`,
-    {
-      hint: 'restore it from a copy of pki/. Control-plane nodes have it too: the content of the file is the `secret` of this key in /etc/kubernetes/pki/encryption/config.yaml',
-    },
-  );
+  const problem = text === undefined ? 'is missing' : 'is not a valid key';
+  throw new BootstrapError('failed', `${store.shown(keyFile(name))}: ${problem}`, {
+    hint: 'restore it from a copy of pki/. Control-plane nodes have it too: the content of the file is the `secret` of this key in /etc/kubernetes/pki/encryption/config.yaml',
+  });
 }
 
 /** The encryption that the cluster file configures; generates the first key. */
@@ -131,15 +128,14 @@ export function providerLists(
   also: readonly ResourceEncryption[] = [],
 ): ProviderLists {
   const written = new Set(writings.flatMap((writing) => writing?.resources ?? []));
-  const readers = (resource: string) =>
-    also.filter(({ resources }) => written.has(resource) || resources.includes(resource));
-  const listOf = (resource: string) => [
-    ...new Set([
-      ...writings.map((writing) => (writing?.resources.includes(resource) ? writing.provider : IDENTITY)),
-      ...readers(resource).map(({ provider }) => provider),
-      IDENTITY,
-    ]),
-  ];
+
+  const listOf = (resource: string) => {
+    const current = writings.map((writing) => (writing?.resources.includes(resource) ? writing.provider : IDENTITY));
+    const decryptOnly = also
+      .filter(({ resources }) => written.has(resource) || resources.includes(resource))
+      .map(({ provider }) => provider);
+    return [...new Set([...current, ...decryptOnly, IDENTITY])];
+  };
 
   const resources = new Set([...written, ...also.flatMap((writing) => writing.resources)]);
   return new Map([...resources].sort().map((resource) => [resource, listOf(resource)]));
@@ -158,18 +154,18 @@ export async function ensureEncryption(
   const present = journal?.encryption
     ? writingsIn(journal)
     : [settings && (await writingOf(settings, store, randomBytes))];
-  const also = decryptOnlyEncryptions(store);
-  const providers = providerLists(present, also);
+  const decryptOnly = decryptOnlyEncryptions(store);
+  const providers = providerLists(present, decryptOnly);
+  const keyNames = new Set([...providers.values()].flat().flatMap((provider) => keyNameOf(provider) ?? []));
 
   const retired = retiredIn(store);
-  const names = new Set([...providers.values()].flat().flatMap((provider) => keyNameOf(provider) ?? []));
+  const unused = retired.filter(({ provider }) => !decryptOnly.some((each) => each.provider === provider));
+
   return {
-    settings: [...present, ...also].flatMap((writing) => (writing ? [encryptionSettingsOf(writing)] : [])),
+    settings: [...present, ...decryptOnly].filter((writing) => !!writing).map(encryptionSettingsOf),
     providers,
-    keys: new Map([...names].map((name) => [name, readKey(store, name)])),
-    retired: new Set(
-      retired.map(({ provider }) => provider).filter((each) => !also.some((one) => one.provider === each)),
-    ),
+    keys: new Map([...keyNames].map((name) => [name, readKey(store, name)])),
+    retired: new Set(unused.map(({ provider }) => provider)),
     resources: [...new Set([...providers.keys(), ...retired.flatMap(({ resources }) => resources)])],
   };
 }
@@ -217,8 +213,8 @@ const writeLines = (store: PkiStore, file: string, lines: Iterable<string>): Pro
 export async function readAlso(store: PkiStore, more: readonly ResourceEncryption[]): Promise<() => Promise<void>> {
   for (const { provider, resources } of more) {
     const name = keyNameOf(provider);
-    if (name !== undefined) readKey(store, name);
-    else throw unmanagedProvider(provider, resources);
+    if (name === undefined) throw unmanagedProvider(provider, resources);
+    readKey(store, name); // throws if the key is missing
   }
 
   const before = linesIn(store, ALSO_READ);
@@ -251,7 +247,9 @@ function sidesOf(journal: Journal) {
 /** Records that API servers no longer need an encryption. */
 async function retire(store: PkiStore, journal: Journal, also: readonly ResourceEncryption[] = []): Promise<void> {
   const { removed, kept } = sidesOf(journal);
-  const all = [...retiredIn(store), ...also, ...(removed ? [removed] : [])];
+  const all = [...retiredIn(store), ...also];
+  if (removed) all.push(removed);
+
   const others = all.filter(({ provider }) => provider !== kept?.provider);
   if (others.length) await writeLines(store, RETIRED, new Set(others.map(lineOf)));
 }
@@ -297,8 +295,12 @@ export function providersText(lists: ProviderLists): string {
 }
 
 export function readProviders(text: string): ProviderLists {
-  const lines = text.split('\n').map((line) => line.split(' '));
-  return new Map(lines.flatMap(([resource, ...providers]) => (resource ? [[resource, providers] as const] : [])));
+  const lists = new Map<string, readonly Provider[]>();
+  for (const line of text.split('\n')) {
+    const [resource, ...providers] = line.split(' ');
+    if (resource) lists.set(resource, providers);
+  }
+  return lists;
 }
 
 /**
@@ -306,17 +308,22 @@ export function readProviders(text: string): ProviderLists {
  * @param keys by name, in base64
  */
 export function encryptionFiles(lists: ProviderLists, keys: ReadonlyMap<string, string>): readonly PkiFile[] {
-  const [writer] = [...lists.values()].flatMap(([first = IDENTITY]) => keyNameOf(first) ?? []);
-  const others = groupByKey(
-    [...lists].flatMap(([resource, [, ...more]]) =>
-      more.filter((provider) => provider !== IDENTITY).map((provider) => [provider, resource] as const),
-    ),
-  );
-  const lines = [...others].map(([provider, resources]) => `${lineOf({ provider, resources })}\n`);
+  const files: PkiFile[] = [...keys].map(([name, key]) => ({
+    path: keyFile(name),
+    content: new SecretText(`${key}\n`),
+  }));
 
-  return [
-    ...[...keys].map(([name, key]) => ({ path: keyFile(name), content: new SecretText(`${key}\n`) })),
-    ...(writer === undefined ? [] : [{ path: CURRENT, content: `${writer}\n` }]),
-    ...(lines.length ? [{ path: ALSO_READ, content: lines.join('') }] : []),
-  ];
+  const [currentKey] = [...lists.values()].flatMap(([writer = IDENTITY]) => keyNameOf(writer) ?? []);
+  if (currentKey !== undefined) files.push({ path: CURRENT, content: `${currentKey}\n` });
+
+  const decryptOnly = [...lists].flatMap(([resource, providers]) =>
+    providers
+      .slice(1)
+      .filter((provider) => provider !== IDENTITY)
+      .map((provider) => [provider, resource] as const),
+  );
+  const lines = [...groupByKey(decryptOnly)].map(([provider, resources]) => `${lineOf({ provider, resources })}\n`);
+  if (lines.length) files.push({ path: ALSO_READ, content: lines.join('') });
+
+  return files;
 }

@@ -20,10 +20,8 @@ export function readLogins({ hosts }: Registries, store: PkiStore): ReadonlyMap<
     const text = store.read(loginFile(name))?.text.replace(/\r?\n$/, '');
     // a password may have several lines, like the JSON key of a Google service account
     if (text === undefined || !/^[^\s:]+:.*\S/s.test(text)) {
-      const { message, hint } = loginProblem(
-        credentials,
-        text === undefined ? MISSING : 'does not contain USER:PASSWORD',
-      );
+      const problem = text === undefined ? MISSING : 'does not contain USER:PASSWORD';
+      const { message, hint } = loginProblem(credentials, problem);
       throw placedError(credentials, message, hint);
     }
 
@@ -34,9 +32,9 @@ export function readLogins({ hosts }: Registries, store: PkiStore): ReadonlyMap<
 
 /** An error for each login file that does not exist. Nothing is decrypted. */
 export function missingLogins({ hosts }: Registries, store: PkiStore): readonly Diagnostic[] {
-  return [...hosts.values()].flatMap(({ credentials }) =>
-    credentials && !store.read(loginFile(asText(credentials) ?? '')) ? [loginProblem(credentials, MISSING)] : [],
-  );
+  return [...hosts.values()]
+    .filter(({ credentials }) => credentials && !store.read(loginFile(asText(credentials) ?? '')))
+    .map(({ credentials }) => loginProblem(credentials, MISSING));
 }
 
 const MISSING = 'is missing';

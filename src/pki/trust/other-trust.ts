@@ -21,14 +21,17 @@ export function warnAboutOtherTrust(store: PkiReading): readonly Diagnostic[] {
     if (!own.length || !others.length) return [];
 
     const issuers = findIssuers(own, [...others, ...read(CHAIN)]);
-    const [bundle, chain] = [`${path}-bundle.crt`, CHAIN].map((file) => shellQuoted(store.shown(file)));
+    const bundle = shellQuoted(store.shown(`${path}-bundle.crt`));
+    const chain = shellQuoted(store.shown(CHAIN));
     const keepsIssuers = name === 'kubernetes' && others.some((each) => hasCertificate(issuers, each));
     const commands = [keepsIssuers ? `cat ${bundle} >>${chain} && rm ${bundle}` : `rm ${bundle}`, 'bootstrap apply'];
     if (name !== 'etcd') commands.push('kubectl delete configmap extension-apiserver-authentication -n kube-system');
 
+    const names = listed(others.map(subjectText), others.length);
+    const steps = commands.map((each) => `\`${each}\``).join(', then ');
     return warning(
-      `${bundle}: trusts ${listed(others.map(subjectText), others.length)}, so the cluster also accepts client certificates from there, and from every CA below`,
-      `to accept only clients of the CA ${name}, run ${commands.map((each) => `\`${each}\``).join(', then ')}`,
+      `${bundle}: trusts ${names}, so the cluster also accepts client certificates from there, and from every CA below`,
+      `to accept only clients of the CA ${name}, run ${steps}`,
     );
   });
 }

@@ -19,18 +19,17 @@ export interface CaPair {
  * @param bundle PEM from any source; invalid parts are ignored, like in Go
  */
 export function trustsOnlyOld(bundle: string, { old, fresh }: CaPair): boolean {
-  const held = certificatesOf(bundle);
-  const holds = (pem: Pem) => certificatesOf(pem).some((ca) => held.some((one) => sameCa(one, ca)));
-  return holds(old) && !holds(fresh);
+  const trusted = certificatesOf(bundle);
+  const trusts = (pem: Pem) => certificatesOf(pem).some((ca) => includesCa(trusted, ca));
+  return trusts(old) && !trusts(fresh);
 }
 
 /** Whether a bundle trusts all of these CAs; with `exactly`, also whether it trusts no others. */
 export function trustsAll(bundle: string, wanted: Pem, how: 'at-least' | 'exactly'): boolean {
-  const held = certificatesOf(bundle);
-  const all = certificatesOf(wanted);
-  const isThere = (ca: Certificate, some: readonly Certificate[]) => some.some((one) => sameCa(one, ca));
-  const hasAll = all.every((ca) => isThere(ca, held));
-  return hasAll && (how === 'at-least' || held.every((ca) => isThere(ca, all)));
+  const trusted = certificatesOf(bundle);
+  const expected = certificatesOf(wanted);
+  if (!expected.every((ca) => includesCa(trusted, ca))) return false;
+  return how === 'at-least' || trusted.every((ca) => includesCa(expected, ca));
 }
 
 /** Whether one of these CAs has signed a certificate. */
@@ -39,8 +38,9 @@ export const comesFrom = (leaf: Certificate, ca: Pem): boolean =>
 
 /** The valid certificates in a text from any source; everything else is ignored. */
 export function certificatesOf(text: string): readonly Certificate[] {
-  return (unlessDamaged(() => pemBlocks(text)) ?? []).flatMap(({ pem }) => certificatesIn(pem));
+  const blocks = unlessDamaged(() => pemBlocks(text)) ?? [];
+  return blocks.flatMap(({ pem }) => certificatesIn(pem));
 }
 
-const sameCa = (a: Certificate, b: Certificate): boolean =>
-  a.subject.equals(b.subject) && a.publicKeyInfo.equals(b.publicKeyInfo);
+const includesCa = (all: readonly Certificate[], ca: Certificate): boolean =>
+  all.some((each) => each.subject.equals(ca.subject) && each.publicKeyInfo.equals(ca.publicKeyInfo));

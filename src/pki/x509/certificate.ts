@@ -32,12 +32,17 @@ export function readCertificates(text: string): readonly Certificate[] {
 
   return blocks.map(({ label, pem, der }) => {
     if (label !== 'CERTIFICATE') throw new PemError(`contains a block "${label}" instead of a certificate`);
-    return known(pem, () => ({ pem: pem as Pem, fingerprint: sha256(der), ...parsed(der), ...certificateFields(der) }));
+    return cached(pem, () => ({
+      pem: pem as Pem,
+      fingerprint: sha256(der),
+      ...parsed(der),
+      ...certificateFields(der),
+    }));
   });
 }
 
 /** Every node has the same CAs, and OpenSSL needs a millisecond for each. */
-const known = newCache<Certificate>();
+const cached = newCache<Certificate>();
 
 function parsed(der: Buffer): Pick<Certificate, 'x509' | 'publicKey' | 'notBefore' | 'notAfter'> {
   try {
@@ -58,6 +63,7 @@ const isPkcs7 = (text: string): boolean =>
 
 /** The error for a file without a certificate. DER is the other common format, also with the extension `.crt` or `.cer`. */
 export function noCertificate(text: string): PemError {
+  // DER begins with the tag of a SEQUENCE (0x30, the digit 0), and is not valid UTF-8
   const isDer = text.startsWith('0') && text.includes('\ufffd');
   if (isPkcs7(text)) {
     const command = `openssl pkcs7 -print_certs${isDer ? ' -inform DER' : ''} -in FILE -out FILE.pem`;
@@ -102,15 +108,20 @@ export const isAuthority = (certificate: Certificate): boolean =>
 
 export const hasSameKey = (a: Certificate, b: Certificate): boolean => a.publicKeyInfo.equals(b.publicKeyInfo);
 
+/** The OID of subjectKeyIdentifier in DER. */
+export const SUBJECT_KEY_ID = '551d0e';
+
 /** The OID of subjectAltName in DER, and the tags of its GeneralNames. */
 export const SUBJECT_ALT_NAME = '551d11';
-export const [DNS_NAME, IP_ADDRESS] = [0x82, 0x87];
+export const DNS_NAME = 0x82;
+export const IP_ADDRESS = 0x87;
 
 /** @throws PemError if the extension is damaged */
 export function alternativeNames({ extensions }: Certificate): Record<'dnsNames' | 'addresses', readonly string[]> {
   const extension = extensions.get(SUBJECT_ALT_NAME);
-  const namesOf = (type: number) =>
-    (extension ? derElements(extension) : []).filter(([tag]) => tag === type).map(derContent);
+  const names = extension ? derElements(extension) : [];
+  const namesOf = (type: number) => names.filter(([tag]) => tag === type).map(derContent);
+
   return {
     dnsNames: namesOf(DNS_NAME).map((name) => name.toString('latin1')),
     addresses: namesOf(IP_ADDRESS).map((bytes) =>

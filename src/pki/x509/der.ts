@@ -39,8 +39,10 @@ export function certificateFields(certificate: Buffer): CertificateFields {
   for (const extension of list ? derElements(list) : []) {
     // the OID, an optional BOOLEAN `critical`, and the value
     const [id = extension, ...rest] = derElements(extension).map(derContent);
-    extensions.set(id.toString('hex'), rest.at(-1) ?? id);
-    if (rest.length > 1 && rest[0]?.[0]) criticalExtensions.push(id.toString('hex'));
+    const oid = id.toString('hex');
+    const isCritical = rest.length > 1 && Boolean(rest[0]?.[0]);
+    extensions.set(oid, rest.at(-1) ?? id);
+    if (isCritical) criticalExtensions.push(oid);
   }
 
   return { issuer, subject, serial, signatureAlgorithm, isVersion1, publicKeyInfo, extensions, criticalExtensions };
@@ -70,14 +72,23 @@ export function derElements(element: Buffer): readonly Buffer[] {
   return elements;
 }
 
+/** With this bit, the first byte of a length is the number of its other bytes (X.690 section 8.1.3). */
+const LONG_FORM = 0x80;
+
+/** The offsets at which the content of an element begins and ends. */
 function header(der: Buffer, at: number): { readonly content: number; readonly end: number } {
-  const first = der[at + 1] ?? 0x80;
-  const lengthBytes = first < 0x80 ? 0 : first & 0x7f;
+  const first = der[at + 1];
+  // the long form without other bytes is the indefinite length of BER, which DER does not allow
+  if (first === undefined || first === LONG_FORM) throw truncated();
+
+  const lengthBytes = first < LONG_FORM ? 0 : first - LONG_FORM;
   const content = at + 2 + lengthBytes;
-  // 0x80 alone is the indefinite length of BER, which DER does not allow
-  const broken = first === 0x80 || lengthBytes > 4 || content > der.length;
-  const length = broken ? Number.NaN : lengthBytes === 0 ? first : der.readUIntBE(at + 2, lengthBytes);
+  if (lengthBytes > 4 || content > der.length) throw truncated();
+
+  const length = lengthBytes === 0 ? first : der.readUIntBE(at + 2, lengthBytes);
   const end = content + length;
-  if (!(end <= der.length)) throw new PemError('contains a truncated certificate or key');
+  if (end > der.length) throw truncated();
   return { content, end };
 }
+
+const truncated = (): PemError => new PemError('contains a truncated certificate or key');

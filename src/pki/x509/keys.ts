@@ -6,10 +6,10 @@ import type { Certificate } from './certificate.ts';
 import { encryptedKeyError, type PemBlock, PemError, pemBlocks } from './pem-blocks.ts';
 
 /** The curves that Go's TLS supports, by OpenSSL's names, with the digest for their signatures. */
-const CURVES: Readonly<Record<string, readonly [name: string, digest: 'sha256' | 'sha384' | 'sha512']>> = {
-  prime256v1: ['ECDSA-P256', 'sha256'],
-  secp384r1: ['ECDSA-P384', 'sha384'],
-  secp521r1: ['ECDSA-P521', 'sha512'],
+const CURVES: Readonly<Record<string, { readonly name: string; readonly digest: 'sha256' | 'sha384' | 'sha512' }>> = {
+  prime256v1: { name: 'ECDSA-P256', digest: 'sha256' },
+  secp384r1: { name: 'ECDSA-P384', digest: 'sha384' },
+  secp521r1: { name: 'ECDSA-P521', digest: 'sha512' },
 };
 
 /** PEM label → the `type` option of node:crypto. */
@@ -88,10 +88,10 @@ export function publicPem(key: SecretPem): Pem {
  */
 export function publicKeys(text: string): readonly KeyObject[] {
   return pemBlocks(text).map(({ label, der }) => {
-    const type = label === 'PUBLIC KEY' ? 'spki' : label === 'RSA PUBLIC KEY' ? 'pkcs1' : undefined;
-    if (!type)
+    if (label !== 'PUBLIC KEY' && label !== 'RSA PUBLIC KEY')
       throw new PemError(`has a block "${label.includes('PRIVATE') ? 'PRIVATE KEY' : label}" instead of public keys`);
 
+    const type = label === 'PUBLIC KEY' ? 'spki' : 'pkcs1';
     try {
       return createPublicKey({ key: der, format: 'der', type });
     } catch {
@@ -104,7 +104,7 @@ export function publicKeys(text: string): readonly KeyObject[] {
 export function keyAlgorithm(key: KeyObject): string {
   const { asymmetricKeyType: type, asymmetricKeyDetails: details } = key;
   if (type === 'rsa') return `RSA-${details?.modulusLength}`;
-  if (type === 'ec') return CURVES[details?.namedCurve ?? '']?.[0] ?? `ECDSA on ${details?.namedCurve}`;
+  if (type === 'ec') return CURVES[details?.namedCurve ?? '']?.name ?? `ECDSA on ${details?.namedCurve}`;
   return type ?? 'unknown';
 }
 
@@ -115,7 +115,7 @@ export function keyAlgorithm(key: KeyObject): string {
 export function signatureDigest(key: KeyObject): 'sha256' | 'sha384' | 'sha512' | undefined {
   const { asymmetricKeyType: type, asymmetricKeyDetails: details } = key;
   if (type === 'rsa') return (details?.modulusLength ?? 0) >= 2048 ? 'sha256' : undefined;
-  return CURVES[details?.namedCurve ?? '']?.[1];
+  return CURVES[details?.namedCurve ?? '']?.digest;
 }
 
 /**

@@ -31,7 +31,13 @@ export function findExcludedName(authority: Certificate, leaves: readonly Names[
   return findExcludedHost(authority, leaves);
 }
 
-function subtreesOf({ extensions }: Certificate) {
+/** The permitted or the excluded names of a CA, in DER. */
+interface Subtrees {
+  readonly isPermitted: boolean;
+  readonly names: readonly Buffer[];
+}
+
+function subtreesOf({ extensions }: Certificate): readonly Subtrees[] {
   const extension = extensions.get(NAME_CONSTRAINTS);
   return (extension ? derElements(extension) : []).map((list) => ({
     isPermitted: list[0] === PERMITTED,
@@ -50,18 +56,27 @@ export const limitsSubjects = (authority: Certificate): boolean =>
 export function findExcludedHost(authority: Certificate, leaves: readonly Names[]): string | undefined {
   const trees = subtreesOf(authority);
   if (!trees.length) return undefined;
+
   for (const { path, dnsNames, addresses } of leaves) {
+    const use = path === undefined ? 'has' : `${path}.crt needs`;
     for (const name of [...dnsNames, ...addresses]) {
-      const type = addresses.includes(name) ? IP : DNS;
-      for (const { isPermitted, names } of trees) {
-        const same = names.filter(([tag]) => tag === type).map((each) => constraintText(type, derContent(each)));
-        const matching = same.filter((each) => (type === IP ? isInRange : isInDomain)(name, each));
-        if (!same.length || isPermitted === matching.length > 0) continue;
-        const what = isPermitted ? `permits only ${listed(same)}` : `excludes ${matching[0] || 'all names'}`;
-        const use = path === undefined ? 'has' : `${path}.crt needs`;
-        return `has a name constraint that ${what}, but the certificate ${use} the name ${name}`;
-      }
+      const violated = findViolated(trees, name, addresses.includes(name) ? IP : DNS);
+      if (violated) return `has a name constraint that ${violated}, but the certificate ${use} the name ${name}`;
     }
+  }
+  return undefined;
+}
+
+/** Describes the first constraint that does not allow a name. */
+function findViolated(trees: readonly Subtrees[], name: string, type: typeof IP | typeof DNS): string | undefined {
+  const matches = type === IP ? isInRange : isInDomain;
+  for (const { isPermitted, names } of trees) {
+    const constraints = names.filter(([tag]) => tag === type).map((each) => constraintText(type, derContent(each)));
+    if (!constraints.length) continue;
+
+    const matching = constraints.filter((each) => matches(name, each));
+    if (isPermitted && !matching.length) return `permits only ${listed(constraints)}`;
+    if (!isPermitted && matching.length) return `excludes ${matching[0] || 'all names'}`;
   }
   return undefined;
 }
@@ -80,9 +95,11 @@ function isInRange(address: string, constraint: string): boolean {
 /** A domain, or an address and its mask as a CIDR. */
 function constraintText(type: number, constraint: Buffer): string {
   if (type === DNS) return constraint.toString('latin1');
-  const [address, mask] = [0, 1].map((i) =>
-    BigInt(`0x0${constraint.toString('hex').slice(i * constraint.length, (i + 1) * constraint.length)}`),
-  );
-  const bits = (mask ?? 0n).toString(2).replaceAll('0', '').length;
-  return `${addressText(address ?? 0n, constraint.length === 8 ? 4 : 6)}/${bits}`;
+
+  const hex = constraint.toString('hex');
+  const address = BigInt(`0x0${hex.slice(0, hex.length / 2)}`);
+  const mask = BigInt(`0x0${hex.slice(hex.length / 2)}`);
+  const family = constraint.length === 8 ? 4 : 6;
+  const prefixLength = mask.toString(2).replaceAll('0', '').length;
+  return `${addressText(address, family)}/${prefixLength}`;
 }

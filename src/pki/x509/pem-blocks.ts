@@ -28,7 +28,8 @@ const base64 = /^[A-Za-z0-9+/\s]*={0,2}\s*$/;
  */
 export function pemBlocks(text: string): readonly PemBlock[] {
   const blocks: PemBlock[] = [];
-  for (let start = text.indexOf(begin); start >= 0; ) {
+  let start = text.indexOf(begin);
+  while (start >= 0) {
     const labelEnd = text.indexOf(dashes, start + begin.length);
     const label = text.slice(start + begin.length, labelEnd);
     if (labelEnd < 0 || label.includes('\n')) throw new PemError('contains an invalid BEGIN line');

@@ -21,17 +21,19 @@ interface Reproducing extends Pick<Issuing, 'now' | 'validity'> {
 export async function issueReproducibly(entry: LeafEntry, signer: Signer, options: Reproducing): Promise<KeyPair> {
   const library = await import('./curves-library.ts');
   const { now, validity, algorithm } = options;
-  const { d = '', crv } = signer.key.export({ format: 'jwk' });
-  const secret = Buffer.from(d, 'base64url');
+
+  const { d: encodedSecret = '', crv: curveName } = signer.key.export({ format: 'jwk' });
+  const secret = Buffer.from(encodedSecret, 'base64url');
   const subject = JSON.stringify([entry, algorithm, now, validity]);
   const derive: Derive = (label, length) =>
     Buffer.from(hkdfSync('sha256', secret, subject, `bootstrap ${label}`, length));
 
   const key = options.key ?? derivedKey(library, algorithm, derive);
   const serial = derive(`serial ${ownPublicKeyInfo(key).subarray(-64).toString('hex')}`, 16);
-  // RFC 6979, which node:crypto lacks. Its RSA signatures are not random
-  const sign = crv
-    ? (content: Buffer) => Buffer.from(curveOf(library, crv).sign(content, secret, { format: 'der' }))
+
+  // ECDSA without randomness (RFC 6979), which node:crypto lacks. Its RSA signatures are never random
+  const sign = curveName
+    ? (content: Buffer) => Buffer.from(curveOf(library, curveName).sign(content, secret, { format: 'der' }))
     : undefined;
   return { key, certificate: await issueLeaf(entry, key, signer, { now, validity, serial, sign }) };
 }
@@ -55,6 +57,8 @@ const base64url = (bytes: Uint8Array): string => Buffer.from(bytes).toString('ba
 function ecdsaKey(library: Library, crv: string, derive: Derive): JsonWebKey {
   const curve = curveOf(library, crv);
   const secret = curve.utils.randomSecretKey(derive('key', curve.lengths.seed ?? 0));
+
+  // an uncompressed point: the byte 04, then x and y
   const point = curve.getPublicKey(secret, false).subarray(1);
   const x = base64url(point.subarray(0, secret.length));
   const y = base64url(point.subarray(secret.length));

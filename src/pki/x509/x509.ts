@@ -5,7 +5,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import type { Pem, SecretPem } from '../../util/secret.ts';
 import type { AuthorityEntry, DistinguishedName, LeafEntry } from '../inventory.ts';
 import type { KeyPair } from '../pki.ts';
-import { type Certificate, readCertificate } from './certificate.ts';
+import { type Certificate, readCertificate, SUBJECT_KEY_ID } from './certificate.ts';
 import { derContent, derElements } from './der.ts';
 import { generateKey, ownPublicKeyInfo, privateKey, signatureDigest } from './keys.ts';
 import { pemOf } from './pem-blocks.ts';
@@ -89,14 +89,12 @@ export async function issueAuthority(entry: AuthorityEntry, key: SecretPem, issu
 export async function issueLeaf(entry: LeafContents, key: SecretPem, signer: Signer, issuing: Issuing): Promise<Pem> {
   const forge = await loadForge();
   const { certificate } = signer;
-  const issuerKeyId = certificate.extensions.get('551d0e');
-  const extensions = [
-    ...leafExtensions(entry),
-    // omitted if the issuer has no identifier, because OpenSSL rejects any value that differs from the issuer's
-    ...(issuerKeyId
-      ? [{ name: 'authorityKeyIdentifier', keyIdentifier: derContent(issuerKeyId).toString('latin1') }]
-      : []),
-  ];
+
+  const extensions = [...leafExtensions(entry)];
+  const issuerKeyId = certificate.extensions.get(SUBJECT_KEY_ID);
+  // omitted if the issuer has no identifier, because OpenSSL rejects any value that differs from the issuer's
+  if (issuerKeyId)
+    extensions.push({ name: 'authorityKeyIdentifier', keyIdentifier: derContent(issuerKeyId).toString('latin1') });
 
   return signed(forge, {
     issuer: sameBytes(forge, certificate.subject),
@@ -147,8 +145,9 @@ export async function requestLeaf(entry: LeafEntry, key: SecretPem): Promise<Pem
     asn1.create(asn1.Class.UNIVERSAL, asn1.Type.SET, true, [extensions]),
   ]);
 
+  const version1 = primitive(forge, asn1.Type.INTEGER, '\0');
   const info = sequence(forge, [
-    primitive(forge, asn1.Type.INTEGER, '\0'),
+    version1,
     distinguishedName(forge, entry.subject),
     sameBytes(forge, ownPublicKeyInfo(key)),
     asn1.create(asn1.Class.CONTEXT_SPECIFIC, 0, true, [extensionRequest]),
@@ -171,8 +170,11 @@ interface Contents {
 function signed(forge: Forge, contents: Contents): Pem {
   const { asn1 } = forge;
   const { now, validity, serial } = contents.issuing;
+
+  // TBSCertificate, RFC 5280 section 4.1
+  const version3 = primitive(forge, asn1.Type.INTEGER, '\x02');
   const tbs = sequence(forge, [
-    asn1.create(asn1.Class.CONTEXT_SPECIFIC, 0, true, [primitive(forge, asn1.Type.INTEGER, '\x02')]),
+    asn1.create(asn1.Class.CONTEXT_SPECIFIC, 0, true, [version3]),
     primitive(forge, asn1.Type.INTEGER, positive(serial)),
     signatureAlgorithm(forge, contents.signer),
     contents.issuer,

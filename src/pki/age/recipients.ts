@@ -1,0 +1,107 @@
+import { join } from 'node:path';
+import { writeFileAtomic } from '../../util/atomic-file.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { RECIPIENTS, readAsItIs, readRecipients, recipientsIn, SEALED } from '../store.ts';
+import { checkRecipients, type Identity, recipientsOf } from './age.ts';
+import type { Sealing, Unlocking } from './keys.ts';
+
+/** The list of recipients in `pki/`, and the checks that it matches the encrypted keys. */
+
+const HEAD = '# Recipients who can decrypt these keys, one per line. After a change, run: bootstrap pki rekey\n';
+
+/** Without the list, the current recipients are unknown: writing a new one would silently remove them. */
+export function withoutRecipients(root: string, { show }: Unlocking): BootstrapError {
+  return new BootstrapError('refused', `${show(join(root, RECIPIENTS))} is missing, though keys are encrypted`, {
+    hint: 'restore it from git or a backup: without it, new keys would be written unencrypted',
+  });
+}
+
+export const recipientCommand = (recipients: readonly string[], verb = 'rekey'): string =>
+  [`bootstrap pki ${verb}`, ...recipients.map((recipient) => `--recipient ${recipient}`)].join(' ');
+
+/** The recipients that a decrypted file lists. */
+export const listedRecipients = (file: string): readonly string[] => recipientsOf(readAsItIs(file)?.text ?? '');
+
+export const commonRecipients = (files: readonly string[]): readonly string[] =>
+  files.map(listedRecipients).reduce((common, named) => common.filter((recipient) => named.includes(recipient)));
+
+/** Detects changes of `recipients.txt` by someone who cannot decrypt keys: the keys themselves list their recipients. */
+export function rejectChangedRecipients(
+  root: string,
+  sealed: readonly string[],
+  recipients: readonly string[],
+  { show }: Unlocking,
+): void {
+  const list = show(join(root, RECIPIENTS));
+  for (const file of sealed) {
+    const named = listedRecipients(file);
+    const added = recipients.filter((recipient) => !named.includes(recipient));
+    const gone = named.filter((recipient) => !recipients.includes(recipient));
+    if (!added.length && !gone.length) continue;
+
+    const changes = [
+      ...added.map((recipient) => `${recipient} was added`),
+      ...gone.map((recipient) => `${recipient} was removed`),
+    ];
+    const message = named.length
+      ? `${list} has changed since ${show(file)} was encrypted: ${changes.join(', ')}`
+      : `${show(file)} does not list its recipients: \`age\` itself encrypted it, so changes of ${list} cannot be detected`;
+    throw new BootstrapError('refused', message, {
+      hint: `its recipients can decrypt every new key. Restore ${list}, or, if you know all recipients in it, run \`${recipientCommand(added)}\``,
+    });
+  }
+}
+
+/**
+ * Rejects recipients in the list that the user did not add explicitly: all existing keys must already list them.
+ * @param mine accepted without this check only if no key lists recipients, because others may know an old identity
+ * @param givenUp recipients that are being removed from the list
+ */
+export function rejectUnknownRecipients(
+  root: string,
+  sealed: readonly string[],
+  mine: readonly Identity[],
+  { recipients, show }: Sealing,
+  givenUp: readonly Identity[] = [],
+): void {
+  const has = (identities: readonly Identity[], name: string) => identities.some(({ recipient }) => recipient === name);
+
+  // Every cluster has this key. Without it, anyone could have created the encrypted files: encrypting needs no identity.
+  const isEncryptedHere = sealed.includes(join(root, `sa.key${SEALED}`));
+  const lists = isEncryptedHere ? sealed.map(listedRecipients) : [[]];
+  const isInAllKeys = (name: string) => lists.every((named) => (named.length ? named.includes(name) : has(mine, name)));
+  const isKnown = (name: string) => recipients.includes(name) || has(givenUp, name) || isInAllKeys(name);
+  const strangers = (readRecipients(root) ?? []).filter((name) => !isKnown(name));
+  if (!strangers.length) return;
+
+  const list = show(join(root, RECIPIENTS));
+  throw new BootstrapError('refused', `${list} contains recipients that not all keys have: ${strangers.join(', ')}`, {
+    hint: isEncryptedHere
+      ? `remove the ones that you do not know, or add them with \`${recipientCommand(strangers)}\``
+      : `if you do not know them, remove that file and run \`bootstrap pki encrypt\`; otherwise add them with \`${recipientCommand(strangers, 'encrypt')}\``,
+  });
+}
+
+/** Writes the list of recipients for new keys; it always includes the caller. */
+export async function writeRecipients(
+  root: string,
+  others: readonly string[],
+  mine: readonly Identity[],
+  { givenUp = [], initial = HEAD }: { readonly givenUp?: readonly Identity[]; readonly initial?: string | undefined },
+): Promise<readonly string[]> {
+  const path = join(root, RECIPIENTS);
+  const before = readAsItIs(path)?.text;
+  const isGivenUp = (line: string) => givenUp.some(({ recipient }) => recipient === line.trim());
+  const kept = (before ?? initial).split('\n').filter((line) => !isGivenUp(line));
+
+  const isNamed = (recipient: string) => kept.some((line) => line.trim() === recipient);
+  const [first] = mine;
+  const own = first && !mine.some(({ recipient }) => isNamed(recipient)) ? [first.recipient] : [];
+  const added = [...new Set([...own, ...others])].filter((recipient) => !isNamed(recipient) && !isGivenUp(recipient));
+  const text = `${[kept.join('\n').trimEnd(), ...added].join('\n')}\n`;
+
+  const recipients = recipientsIn(text);
+  await checkRecipients(recipients);
+  if (text !== before) await writeFileAtomic(path, text, 0o644);
+  return recipients;
+}
