@@ -9,7 +9,7 @@ import {
   rmdirSync,
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
-import type { NodeFiles } from '../node-files/node-files.ts';
+import type { NodeFile, NodeFiles } from '../node-files/node-files.ts';
 import {
   type AtomicFile,
   isTemporaryName,
@@ -52,6 +52,7 @@ export interface DirectoryChange {
   readonly sensitive: boolean;
   readonly before?: Buffer;
   readonly after?: Buffer;
+  /** The file was changed after it was rendered. */
   readonly edited: boolean;
 }
 
@@ -133,44 +134,82 @@ export function planDirectory(
 ): DirectoryPlan {
   const present = walk(root);
   const index = readIndex(root);
-  const changes: DirectoryChange[] = [];
-  const wanted = new Set<string>();
-  const foreign: string[] = [];
+
+  const chosenSets = all.filter(({ node }) => chosen.has(node));
+  const { writes, unchanged } = planWrites(root, chosenSets, index);
+  const foreign = writes.filter((change) => overwritesUnmanaged(change, index)).map(({ path }) => path);
+
+  const { removals, strays } = planRemovals(root, unwantedFiles(present, all, chosen), index, banned);
+  return { changes: [...writes, ...removals], strays, foreign, unchanged };
+}
+
+function planWrites(root: string, fileSets: readonly NodeFiles[], index: Index) {
+  const writes: DirectoryChange[] = [];
   let unchanged = 0;
-  for (const fileSet of all) {
-    const isNew = !existsSync(join(root, fileSet.node));
-    for (const file of fileSet.files) {
-      const path = fileSet.node + file.path;
-      wanted.add(path);
-      if (!chosen.has(fileSet.node)) continue;
+  for (const { node, files } of fileSets) {
+    const isNew = !existsSync(join(root, node));
+    for (const file of files) {
+      const path = node + file.path;
       const before = isNew ? undefined : contentOf(join(root, path));
-      if (before?.equals(file.content) && (lstatSync(join(root, path)).mode & 0o7777) === file.mode) {
-        unchanged++;
-        continue;
-      }
-      const edited = before !== undefined && index[path] !== undefined && index[path] !== sha256(before);
-      // an empty file may be left over from a power failure, and overwriting it loses nothing
-      if (before?.length && index[path] === undefined && !before.equals(file.content)) foreign.push(path);
-      const kind = before ? 'change' : 'create';
-      changes.push({ kind, path, sensitive: file.sensitive, ...(before && { before }), after: file.content, edited });
+      if (before?.equals(file.content) && modeOf(join(root, path)) === file.mode) unchanged++;
+      else writes.push(planWrite(path, file, before, index));
     }
   }
-  const members = new Set(all.map((fileSet) => fileSet.node));
+  return { writes, unchanged };
+}
+
+function planWrite(path: string, file: NodeFile, before: Buffer | undefined, index: Index): DirectoryChange {
+  const { sensitive, content: after } = file;
+  if (!before) return { kind: 'create', path, sensitive, after, edited: false };
+
+  const edited = index[path] !== undefined && index[path] !== sha256(before);
+  return { kind: 'change', path, sensitive, before, after, edited };
+}
+
+function overwritesUnmanaged({ path, before, after }: DirectoryChange, index: Index): boolean {
+  // an empty file may be left over from a power failure, and overwriting it loses nothing
+  if (!before?.length) return false;
+  return index[path] === undefined && !after?.equals(before);
+}
+
+/** The existing files that are in no file set, except in the directories of nodes that were not chosen. */
+function unwantedFiles(
+  present: readonly string[],
+  all: readonly NodeFiles[],
+  chosen: ReadonlySet<string>,
+): readonly string[] {
+  const wanted = new Set<string>();
+  const skippedNodes = new Set<string>();
+  for (const { node, files } of all) {
+    for (const file of files) wanted.add(node + file.path);
+    if (!chosen.has(node)) skippedNodes.add(node);
+  }
+
+  const isInternal = (path: string) => path === INDEX || nodeOf(path) === DELIVERY || isTemporaryName(basename(path));
+  return present.filter((path) => !wanted.has(path) && !skippedNodes.has(nodeOf(path)) && !isInternal(path));
+}
+
+/** Only banned files, and rendered files that were not edited, are removed. */
+function planRemovals(root: string, unwanted: readonly string[], index: Index, banned: ReadonlySet<string>) {
+  const removals: DirectoryChange[] = [];
   const strays: string[] = [];
-  for (const path of present) {
-    const node = path.split('/')[0] ?? '';
-    const isSkipped = members.has(node) && !chosen.has(node);
-    if (path === INDEX || node === DELIVERY || wanted.has(path) || isSkipped || isTemporaryName(basename(path)))
-      continue;
-    const isBanned = banned.has(path.slice(node.length));
-    const before = index[path] === undefined && !isBanned ? undefined : contentOf(join(root, path));
+  for (const path of unwanted) {
+    const isBanned = banned.has(path.slice(nodeOf(path).length));
+    const isRecorded = index[path] !== undefined;
+    const before = isRecorded || isBanned ? contentOf(join(root, path)) : undefined;
     const isOurs = before !== undefined && index[path] === sha256(before);
+
     if (before && (isOurs || isBanned))
-      changes.push({ kind: 'remove', path, sensitive: true, before, edited: !isOurs });
+      removals.push({ kind: 'remove', path, sensitive: true, before, edited: !isOurs });
     else strays.push(path);
   }
-  return { changes, strays, foreign, unchanged };
+  return { removals, strays };
 }
+
+/** `cp1/etc/kubernetes/…` → `cp1`. */
+const nodeOf = (path: string): string => path.split('/')[0] ?? '';
+
+const modeOf = (path: string): number => lstatSync(path).mode & 0o7777;
 
 /**
  * Writes the file sets to the directory: each file atomically, and manifests after the files they need. Deletes rendered files that
@@ -189,30 +228,48 @@ export async function writeDirectory(
   input?: string,
 ): Promise<void> {
   await makeDirectory(root, 0o700);
-
-  const modes = new Map(fileSets.flatMap((b) => b.files.map((file) => [b.node + file.path, file.mode] as const)));
-  const writes: AtomicFile[] = plan.changes.flatMap(({ path, after }) =>
-    after ? [{ path: join(root, path), content: after, mode: modes.get(path) ?? 0o600 }] : [],
-  );
-
-  const changed = new Set(plan.changes.map(({ path }) => path.split('/')[0]));
+  const changedNodes = new Set(plan.changes.map(({ path }) => nodeOf(path)));
   const umask = process.umask();
-  for (const fileSet of fileSets) if (changed.has(fileSet.node)) makeDirectories(root, fileSet, umask);
+  for (const fileSet of fileSets) if (changedNodes.has(fileSet.node)) makeDirectories(root, fileSet, umask);
 
   // before they are written, so that the next run recognizes the files of an interrupted one
-  const created = plan.changes.flatMap(({ kind, path, after }) =>
-    kind === 'create' && after ? [[path, sha256(after)] as const] : [],
-  );
-  if (created.length) await writeIndex(root, { ...readIndex(root), ...Object.fromEntries(created) });
-  writes.sort((a, b) => Number(isManifest(a.path)) - Number(isManifest(b.path)));
-  await writeFilesAtomic(writes, { durable: false });
+  await recordNewFiles(root, plan);
+  await writeFilesAtomic(writesInOrder(root, fileSets, plan), { durable: false });
 
-  await removeFiles(plan.changes.flatMap(({ kind, path }) => (kind === 'remove' ? [join(root, path)] : [])));
-  for (const node of changed)
-    if (!fileSets.some((fileSet) => fileSet.node === node)) removeEmptyDirectories(join(root, node ?? ''));
+  const removals = plan.changes.filter(({ kind }) => kind === 'remove');
+  await removeFiles(removals.map(({ path }) => join(root, path)));
+  for (const node of changedNodes) {
+    const isRemoved = !fileSets.some((fileSet) => fileSet.node === node);
+    if (isRemoved) removeEmptyDirectories(join(root, node));
+  }
 
   const index = nextIndex(readIndex(root), fileSets, plan, objects);
   await writeIndex(root, input === undefined ? index : { ...index, [INPUT]: input });
+}
+
+async function recordNewFiles(root: string, { changes }: DirectoryPlan): Promise<void> {
+  const digests = new Map<string, string>();
+  for (const { kind, path, after } of changes) {
+    if (kind === 'create' && after) digests.set(path, sha256(after));
+  }
+  if (digests.size) await writeIndex(root, { ...readIndex(root), ...Object.fromEntries(digests) });
+}
+
+/** Manifests come last. */
+function writesInOrder(
+  root: string,
+  fileSets: readonly NodeFiles[],
+  { changes }: DirectoryPlan,
+): readonly AtomicFile[] {
+  const modes = new Map(
+    fileSets.flatMap(({ node, files }) => files.map(({ path, mode }) => [node + path, mode] as const)),
+  );
+
+  const writes: AtomicFile[] = [];
+  for (const { path, after } of changes) {
+    if (after) writes.push({ path: join(root, path), content: after, mode: modes.get(path) ?? 0o600 });
+  }
+  return writes.sort((a, b) => Number(isManifest(a.path)) - Number(isManifest(b.path)));
 }
 
 async function writeIndex(root: string, index: Index): Promise<void> {
@@ -239,7 +296,8 @@ function makeDirectories(root: string, fileSet: NodeFiles, umask: number): void 
     let isNew: boolean;
     try {
       isNew = mkdirSync(dir, { recursive: true, mode }) !== undefined;
-      if ((!isNew || umask & mode) && (lstatSync(dir).mode & 0o7777) !== mode) chmodSync(dir, mode);
+      const mayHaveOtherMode = !isNew || (umask & mode) !== 0;
+      if (mayHaveOtherMode && modeOf(dir) !== mode) chmodSync(dir, mode);
     } catch (error) {
       throw fileError(dir, 'written', error);
     }

@@ -1,6 +1,6 @@
 import { closeSync, existsSync, openSync, readFileSync, realpathSync, rmSync } from 'node:fs';
 import { dirname } from 'node:path';
-import { isMap as isMapNode, isSeq, parseAllDocuments, parseDocument } from 'yaml';
+import { type Document, isMap as isMapNode, isSeq, parseAllDocuments, parseDocument } from 'yaml';
 import { firstDocument } from '../kubernetes/yaml/data.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { BootstrapError, systemErrorCode } from '../util/errors.ts';
@@ -73,15 +73,7 @@ const entryOf = (config: JsonMap, kind: Kind, name: string) =>
 
 function merged(present: JsonMap, added: JsonMap): JsonMap {
   const lists = KINDS.map((kind) => {
-    const updated = entriesOf(present, kind).map((old) => {
-      const before = below(old, kind);
-      const fields = below(entryOf(added, kind, nameOf(old)), kind);
-      if (!isMap(fields)) return old;
-      return {
-        name: nameOf(old),
-        [kind]: isMap(before) ? (kind === 'user' ? keptSecret : keptFields)(before, fields) : fields,
-      };
-    });
+    const updated = entriesOf(present, kind).map((old) => updatedEntry(kind, old, added));
     const others = entriesOf(added, kind).filter((entry) => !entryOf(present, kind, nameOf(entry)));
     return [`${kind}s`, [...updated, ...others]] as const;
   });
@@ -90,23 +82,37 @@ function merged(present: JsonMap, added: JsonMap): JsonMap {
   return { apiVersion: 'v1', kind: 'Config', ...present, ...Object.fromEntries(lists), 'current-context': context };
 }
 
+function updatedEntry(kind: Kind, old: Json, added: JsonMap): Json {
+  const name = nameOf(old);
+  const fields = below(entryOf(added, kind, name), kind);
+  if (!isMap(fields)) return old;
+
+  const oldFields = below(old, kind);
+  if (!isMap(oldFields)) return { name, [kind]: fields };
+  return { name, [kind]: kind === 'user' ? keptSecret(oldFields, fields) : keptFields(oldFields, fields) };
+}
+
 /** Keeps the namespace of a context and the proxy of a cluster. */
-function keptFields(
-  { 'certificate-authority': _, 'insecure-skip-tls-verify': __, ...old }: JsonMap,
-  fields: JsonMap,
-): JsonMap {
+function keptFields(old: JsonMap, fields: JsonMap): JsonMap {
+  const { 'certificate-authority': _caFile, 'insecure-skip-tls-verify': _insecure, ...kept } = old;
   // with this setting, the server is the user's own tunnel
-  return { ...old, ...fields, ...(old['tls-server-name'] && { server: textAt(old, 'server') }) };
+  if (old['tls-server-name']) return { ...kept, ...fields, server: textAt(old, 'server') };
+  return { ...kept, ...fields };
 }
 
 /** A user's old way to log in must not remain, except for the client secret that was added for the same issuer and client. */
 function keptSecret(old: JsonMap, fields: JsonMap): JsonMap {
   const exec = below(fields, 'exec');
+  if (!isMap(exec)) return fields;
+
   const args = listAt(fields, 'exec', 'args');
   const argsOf = (user: JsonMap, flag: RegExp) => listAt(user, 'exec', 'args').filter((arg) => flag.test(`${arg}`));
   const client = /^--oidc-(?:issuer-url|client-id)=/;
-  if (!isMap(exec) || !sameJson(argsOf(old, client), argsOf(fields, client))) return fields;
-  return { ...fields, exec: { ...exec, args: [...args, ...argsOf(old, /^--oidc-client-secret=/)] } };
+  const isSameClient = sameJson(argsOf(old, client), argsOf(fields, client));
+  if (!isSameClient) return fields;
+
+  const secret = argsOf(old, /^--oidc-client-secret=/);
+  return { ...fields, exec: { ...exec, args: [...args, ...secret] } };
 }
 
 /**
@@ -114,29 +120,42 @@ function keptSecret(old: JsonMap, fields: JsonMap): JsonMap {
  * `desired`: the library reads YAML 1.2, and kubectl YAML 1.1.
  */
 function edited(text: string, present: JsonMap, desired: JsonMap): string | undefined {
-  const isDesired = (result: string) => {
+  const ifDesired = (result: string) => {
     const read = firstDocument(result, true);
     return 'data' in read && sameJson(read.data, desired) ? result : undefined;
   };
-  if (!Object.keys(present).length) return isDesired(text.replace(/(?<=.)$/, '\n') + emitYaml(desired));
+
+  if (!Object.keys(present).length) {
+    const withFinalNewline = text.replace(/(?<=.)$/, '\n');
+    return ifDesired(withFinalNewline + emitYaml(desired));
+  }
 
   const documents = parseAllDocuments(text, NUMBERS_AS_WRITTEN);
   const [document] = documents;
   const root = document?.contents;
+  if (!document || !isMapNode(root) || root.flow) return undefined;
+  if (documents.some(({ errors }) => errors.length)) return undefined;
   // an alias could lose its anchor
-  if (!document || !isMapNode(root) || root.flow || documents.some(({ errors }) => errors.length) || ALIAS.test(text))
-    return undefined;
+  if (ALIAS.test(text)) return undefined;
 
-  const nodeOf = (value: Json) => parseDocument(emitYaml(value)).contents;
   for (const [key, value] of Object.entries(desired)) {
-    const list: unknown = document.get(key);
-    if (sameJson(present[key], value)) continue;
-    if (!isSeq(list) || !list.items.length) document.set(key, nodeOf(value));
-    else
-      for (const [i, entry] of listAt(value).entries())
-        if (!sameJson(below(present, key, i), entry)) list.set(i, nodeOf(entry));
+    if (!sameJson(present[key], value)) setField(document, key, value, present);
   }
-  return isDesired(documents.map((each) => each.toString({ lineWidth: 0 })).join(''));
+  return ifDesired(documents.map((each) => each.toString({ lineWidth: 0 })).join(''));
+}
+
+/** In a list, only the changed entries are replaced. */
+function setField(document: Document, key: string, value: Json, present: JsonMap): void {
+  const nodeOf = (data: Json) => parseDocument(emitYaml(data)).contents;
+  const list: unknown = document.get(key);
+  if (!isSeq(list) || !list.items.length) {
+    document.set(key, nodeOf(value));
+    return;
+  }
+
+  for (const [i, entry] of listAt(value).entries()) {
+    if (!sameJson(below(present, key, i), entry)) list.set(i, nodeOf(entry));
+  }
 }
 
 const ALIAS = /^[^#\n]*[\s[,]\*\w/m;
@@ -145,9 +164,9 @@ const ALIAS = /^[^#\n]*[\s[,]\*\w/m;
 const IDENTITY = { server: 'server', 'certificate-authority-data': 'CA' } as const;
 
 const differences = (a: Json | undefined, b: Json | undefined): readonly string[] =>
-  Object.entries(IDENTITY).flatMap(([key, word]) =>
-    textAt(a, 'cluster', key) === textAt(b, 'cluster', key) ? [] : word,
-  );
+  Object.entries(IDENTITY)
+    .filter(([key]) => textAt(a, 'cluster', key) !== textAt(b, 'cluster', key))
+    .map(([, word]) => word);
 
 function rejectOtherCluster(file: string, present: JsonMap, added: JsonMap): void {
   const [ours] = entriesOf(added, 'cluster');

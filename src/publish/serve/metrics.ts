@@ -36,47 +36,47 @@ export function serveMetrics(started: Date): ServeMetrics {
 
       // do not report removed nodes
       const known = [...polls].filter(([node]) => last?.nodes.has(node));
-      const byAnswer = [...answers].flatMap(([key, value]) => {
+      const polled = known.map(([node, { at }]) => ({ labels: { node }, value: wholeSeconds(at) }));
+      const delivered = known.flatMap(([node, { revision }]) => revisionSample(node, revision));
+      const byAnswer: Sample[] = [];
+      for (const [key, value] of answers) {
         const [node = '', status = ''] = key.split(' ');
-        return node === '' || last?.nodes.has(node) ? [{ labels: { node, status }, value }] : [];
-      });
-      const given = known.flatMap(([node, { revision }]) => info(node, revision));
-      const asked = known.map(([node, { at }]) => ({ labels: { node }, value: wholeSeconds(at) }));
-      const wanted = last && [...last.nodes].flatMap(([node, { list }]) => info(node, list?.sha256));
+        if (node === '' || last?.nodes.has(node)) byAnswer.push({ labels: { node, status }, value });
+      }
+
+      const desired = last && [...last.nodes].flatMap(([node, { list }]) => revisionSample(node, list?.sha256));
       const expires = last && wholeSeconds(Date.parse(last.notAfter));
-      const metrics: readonly (readonly [name: string, help: string, value: readonly Sample[] | number | undefined])[] =
-        [
-          ['start_time_seconds', 'When the server started, in seconds since 1970.', wholeSeconds(started.getTime())],
-          [
-            'in_doubt',
-            'Whether the server returns 503, because the files are inconsistent.',
-            state.kind === 'doubt' ? 1 : 0,
-          ],
-          ['connections', 'Open TLS connections.', connections],
-          ['failed_handshakes_total', 'Failed TLS handshakes, for example of clients without the CA.', refused],
-          ['snapshots_total', 'How often changed files were read.', taken],
-          ['failed_reads_total', 'How often the files were inconsistent.', failed],
-          [
-            'snapshot_taken_seconds',
-            'When the served files were read, in seconds since 1970.',
-            last && wholeSeconds(takenAt),
-          ],
-          ['certificate_not_after_seconds', "When the server's certificate expires, in seconds since 1970.", expires],
-          ['revision_info', 'The list that each node should get, by the first digits of its SHA-256.', wanted],
-          ['node_revision_info', 'The list that each node got last, by the first digits of its SHA-256.', given],
-          ['last_poll_seconds', 'When each node last requested its list with its token, in seconds since 1970.', asked],
-          ['answers_total', 'Responses by node and status; without a node if the token was invalid.', byAnswer],
-        ];
-      const texts = metrics.map(([name, help, value]) => {
-        if (value === undefined) return '';
-        const samples = typeof value === 'number' ? [{ labels: {}, value }] : value;
-        return exposition(name.endsWith('_total') ? 'counter' : 'gauge', `bootstrap_serve_${name}`, help, samples);
-      });
-      return texts.join('');
+      const readAt = last && wholeSeconds(takenAt);
+      const inDoubt = state.kind === 'doubt' ? 1 : 0;
+
+      const metrics: readonly Metric[] = [
+        ['start_time_seconds', 'When the server started, in seconds since 1970.', wholeSeconds(started.getTime())],
+        ['in_doubt', 'Whether the server returns 503, because the files are inconsistent.', inDoubt],
+        ['connections', 'Open TLS connections.', connections],
+        ['failed_handshakes_total', 'Failed TLS handshakes, for example of clients without the CA.', refused],
+        ['snapshots_total', 'How often changed files were read.', taken],
+        ['failed_reads_total', 'How often the files were inconsistent.', failed],
+        ['snapshot_taken_seconds', 'When the served files were read, in seconds since 1970.', readAt],
+        ['certificate_not_after_seconds', "When the server's certificate expires, in seconds since 1970.", expires],
+        ['revision_info', 'The list that each node should get, by the first digits of its SHA-256.', desired],
+        ['node_revision_info', 'The list that each node got last, by the first digits of its SHA-256.', delivered],
+        ['last_poll_seconds', 'When each node last requested its list with its token, in seconds since 1970.', polled],
+        ['answers_total', 'Responses by node and status; without a node if the token was invalid.', byAnswer],
+      ];
+      return metrics.map(metricText).join('');
     },
   };
 }
 
-function info(node: string, digest: string | undefined) {
+type Metric = readonly [name: string, help: string, value: readonly Sample[] | number | undefined];
+
+function metricText([name, help, value]: Metric): string {
+  if (value === undefined) return '';
+
+  const samples = typeof value === 'number' ? [{ labels: {}, value }] : value;
+  return exposition(name.endsWith('_total') ? 'counter' : 'gauge', `bootstrap_serve_${name}`, help, samples);
+}
+
+function revisionSample(node: string, digest: string | undefined) {
   return digest === undefined ? [] : [{ labels: { node, revision: digest.slice(0, 12) }, value: 1 }];
 }

@@ -108,19 +108,25 @@ export function planServed(
   wanted: Pick<WantedServed, 'served'> | undefined,
   chosen?: ReadonlySet<string>,
 ): readonly ServedChange[] {
-  const now = publishedLists(dir);
+  const published = publishedLists(dir);
   const next = new Map((wanted?.served ?? []).map(({ node, pods }) => [node, pods]));
-  const nodes = [...new Set([...next.keys(), ...[...now.keys()].sort()])];
-  return nodes
-    .filter((node) => chosen?.has(node) ?? true)
-    .flatMap((node): readonly ServedChange[] => {
-      const before = now.get(node);
-      const after = next.get(node);
-      const pods = podChanges(before ?? [], after ?? []);
-      if (!pods.length) return [];
-      return [{ node, kind: !before ? 'create' : after ? 'change' : 'remove', pods }];
-    });
+  const nodes = [...new Set([...next.keys(), ...[...published.keys()].sort()])];
+
+  const changes: ServedChange[] = [];
+  for (const node of nodes.filter((each) => isChosen(each, chosen))) {
+    const before = published.get(node);
+    const after = next.get(node);
+    const pods = podChanges(before ?? [], after ?? []);
+    if (!pods.length) continue;
+
+    if (!before) changes.push({ node, kind: 'create', pods });
+    else if (!after) changes.push({ node, kind: 'remove', pods });
+    else changes.push({ node, kind: 'change', pods });
+  }
+  return changes;
 }
+
+const isChosen = (node: string, chosen: ReadonlySet<string> | undefined): boolean => !chosen || chosen.has(node);
 
 /**
  * Writes the desired state to the server's directory: every file atomically, the index last. Then deletes lists that are no
@@ -136,19 +142,16 @@ export async function publishServed(
 ): Promise<boolean> {
   if (!wanted) return withdraw(dir);
 
-  const now = publishedLists(dir);
-  const others = [...now].filter(([node]) => chosen && !chosen.has(node) && wanted.tokens.has(node));
-  const lists = new Map([
-    ...others,
-    ...wanted.served.filter(({ node }) => chosen?.has(node) ?? true).map(({ node, pods }) => [node, pods] as const),
-  ]);
+  const kept = [...publishedLists(dir)].filter(([node]) => !isChosen(node, chosen) && wanted.tokens.has(node));
+  const lists = new Map(kept);
+  for (const { node, pods } of wanted.served) if (isChosen(node, chosen)) lists.set(node, pods);
   const files = filesOf(dir, wanted, lists);
 
   await makeDirectory(dir, 0o700);
   for (const name of ['tls', LISTS]) await makeDirectory(join(dir, name), 0o700);
   for (const name of ['', 'tls', LISTS]) removeStaleTemps(join(dir, name));
 
-  const changed = [...(await keyFiles(dir, wanted)), ...files].filter((file) => isOther(file));
+  const changed = [...(await keyFiles(dir, wanted)), ...files].filter(differsOnDisk);
   const leftovers = readdirSync(join(dir, LISTS)).filter(
     (name) => name.endsWith('.json') && !lists.has(name.slice(0, -'.json'.length)),
   );
@@ -256,12 +259,12 @@ export function publishedIndex(dir: string): ServedIndex | undefined {
 
 /** The published pods of each node. Unreadable lists are left out, so that they are written again. */
 function publishedLists(dir: string): ReadonlyMap<string, readonly JsonMap[]> {
-  return new Map(
-    Object.entries(publishedIndex(dir)?.nodes ?? {}).flatMap(([node, { list }]) => {
-      const pods = list && readList(join(dir, listFile(node)));
-      return pods?.length ? [[node, pods] as const] : [];
-    }),
-  );
+  const lists = new Map<string, readonly JsonMap[]>();
+  for (const [node, { list }] of Object.entries(publishedIndex(dir)?.nodes ?? {})) {
+    const pods = list ? readList(join(dir, listFile(node))) : [];
+    if (pods.length) lists.set(node, pods);
+  }
+  return lists;
 }
 
 function readList(path: string): readonly JsonMap[] {
@@ -286,13 +289,13 @@ function listText(node: string, pods: readonly JsonMap[]): string {
 function podChanges(before: readonly JsonMap[], after: readonly JsonMap[]): ServedChange['pods'] {
   const texts = (pods: readonly JsonMap[]) => new Map(pods.map((pod) => [podNameOfManifest(pod), JSON.stringify(pod)]));
   const old = texts(before);
-  const now = texts(after);
+  const next = texts(after);
 
-  return [...new Set([...old.keys(), ...now.keys()])].sort().flatMap((name): ServedChange['pods'] => {
-    const was = old.get(name);
-    const is = now.get(name);
-    if (was === is) return [];
-    return [{ name, kind: was === undefined ? 'start' : is === undefined ? 'stop' : 'restart' }];
+  const names = [...new Set([...old.keys(), ...next.keys()])].sort();
+  const changed = names.filter((name) => old.get(name) !== next.get(name));
+  return changed.map((name) => {
+    if (!old.has(name)) return { name, kind: 'start' };
+    return { name, kind: next.has(name) ? 'restart' : 'stop' };
   });
 }
 
@@ -300,7 +303,7 @@ function podNameOfManifest(pod: JsonMap): string {
   return podNameOf(textAt(pod, 'metadata', 'namespace') || 'default', textAt(pod, 'metadata', 'name'));
 }
 
-function isOther({ path, content, mode }: AtomicFile): boolean {
+function differsOnDisk({ path, content, mode }: AtomicFile): boolean {
   const stat = lstatSync(path, { throwIfNoEntry: false });
   return !stat?.isFile() || (stat.mode & 0o7777) !== mode || readFileSync(path, 'utf8') !== content;
 }

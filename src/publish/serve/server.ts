@@ -58,6 +58,11 @@ const LAST_REQUEST_MS = 1000;
  * @throws BootstrapError `failed` if it cannot listen
  */
 export async function startServer(options: ServerOptions): Promise<PodServer> {
+  let isClosing = false;
+  let connections = 0;
+  /** Connections without any request so far. */
+  const silent = new Set<Socket>();
+
   const server = createServer(
     {
       minVersion: 'TLSv1.2',
@@ -81,10 +86,6 @@ export async function startServer(options: ServerOptions): Promise<PodServer> {
   const files = openFilesLimit();
   if (files !== undefined) server.maxConnections = Math.max(1, files - OTHER_FILES);
 
-  let isClosing = false;
-  let connections = 0;
-  /** Connections without any request so far. */
-  const silent = new Set<Socket>();
   server.on('secureConnection', (socket) => {
     connections += 1;
     silent.add(socket);
@@ -110,16 +111,16 @@ export async function startServer(options: ServerOptions): Promise<PodServer> {
       server.close();
 
       // connections become idle only after their last response
-      const idle = setInterval(() => server.closeIdleConnections(), 100);
-      const mute = setTimeout(() => {
+      const closeIdle = setInterval(() => server.closeIdleConnections(), 100);
+      const closeSilent = setTimeout(() => {
         for (const socket of silent) socket.destroy();
       }, LAST_REQUEST_MS);
-      const end = setTimeout(() => server.closeAllConnections(), milliseconds);
+      const closeAll = setTimeout(() => server.closeAllConnections(), milliseconds);
 
       await closed;
-      clearInterval(idle);
-      clearTimeout(mute);
-      clearTimeout(end);
+      clearInterval(closeIdle);
+      clearTimeout(closeSilent);
+      clearTimeout(closeAll);
     },
   };
 }
@@ -132,23 +133,23 @@ function respond(
 ): void {
   const began = performance.now();
   const { method = '', url = '', headers } = request;
-  const said = answer(state(), { method, url, authorization: headers.authorization });
+  const result = answer(state(), { method, url, authorization: headers.authorization });
 
   // an unread body must not be parsed as the next request
   const hasBody = headers['transfer-encoding'] !== undefined || (headers['content-length'] ?? '0') !== '0';
   // only nodes with a valid token may keep their connection open
-  const isStranger = said.node === undefined && said.status !== 503;
-  response.writeHead(said.status, {
-    ...said.headers,
-    'content-length': said.body.length,
+  const isStranger = result.node === undefined && result.status !== 503;
+  response.writeHead(result.status, {
+    ...result.headers,
+    'content-length': result.body.length,
     ...((hasBody || isLast || isStranger) && { connection: 'close' }),
   });
-  response.end(method === 'HEAD' ? undefined : said.body);
+  response.end(method === 'HEAD' ? undefined : result.body);
 
   const from = request.socket.remoteAddress ?? '';
   response.once('close', () => {
     if (!response.writableFinished) return;
-    onServed({ at: Date.now(), from, method, url, answer: said, milliseconds: performance.now() - began });
+    onServed({ at: Date.now(), from, method, url, answer: result, milliseconds: performance.now() - began });
   });
 }
 

@@ -38,12 +38,11 @@ export function loadSnapshot(dir: string, last?: Snapshot): Snapshot {
 
   const index = attempt(INDEX, () => parseIndex(text.toString()));
   const { tls, notAfter } = tlsOf(dir, index);
-  const nodes = new Map(
-    Object.entries(index.nodes).map(([node, { token, list }]): [string, SnapshotNode] => [
-      node,
-      { token: Buffer.from(token, 'hex'), list: list && listOf(dir, node, list.sha256, last) },
-    ]),
-  );
+
+  const nodes = new Map<string, SnapshotNode>();
+  for (const [node, { token, list }] of Object.entries(index.nodes)) {
+    nodes.set(node, { token: Buffer.from(token, 'hex'), list: list && listOf(dir, node, list.sha256, last) });
+  }
   return { index, revision, tls, notAfter, nodes };
 }
 
@@ -65,8 +64,8 @@ function tlsOf(dir: string, { tls }: ServedIndex): Pick<Snapshot, 'tls' | 'notAf
   if (sha256(key) !== tls.key) throw new Error(`${KEY} does not match ${INDEX}`);
 
   const leaf = attempt(CERTIFICATE, () => new X509Certificate(cert));
-  if (!attempt(KEY, () => leaf.checkPrivateKey(createPrivateKey(key))))
-    throw new Error(`${KEY} does not belong to ${CERTIFICATE}`);
+  const isPair = attempt(KEY, () => leaf.checkPrivateKey(createPrivateKey(key)));
+  if (!isPair) throw new Error(`${KEY} does not belong to ${CERTIFICATE}`);
   return { tls: { cert, key }, notAfter: new Date(leaf.validTo).toISOString() };
 }
 
@@ -108,6 +107,7 @@ function read(dir: string, file: string): Buffer {
   }
 }
 
+/** Adds the name of the file to an error of `work`. */
 function attempt<T>(file: string, work: () => T): T {
   try {
     return work();
@@ -153,18 +153,18 @@ export function watchServeDirectory(dir: string, onChange: (state: ServeState) =
   let timer: NodeJS.Timeout | undefined;
 
   const become = (next: ServeState) => {
-    const isSame =
-      next.kind === 'whole'
-        ? state.kind === 'whole' && state.snapshot === next.snapshot
-        : state.kind === 'doubt' && state.why === next.why;
+    const isSame = isSameState(state, next);
     state = next;
     if (!isSame) onChange(next);
   };
 
-  const read = () => {
+  const reload = () => {
     try {
       const snapshot = loadSnapshot(dir, last);
-      if (snapshot !== last) [taken, takenAt] = [taken + 1, Date.now()];
+      if (snapshot !== last) {
+        taken += 1;
+        takenAt = Date.now();
+      }
       last = snapshot;
       doubtSince = undefined;
       become({ kind: 'whole', snapshot });
@@ -179,7 +179,7 @@ export function watchServeDirectory(dir: string, onChange: (state: ServeState) =
   const look = () => {
     clearTimeout(timer);
     const began = performance.now();
-    read();
+    reload();
     timer = setTimeout(look, Math.max(INTERVAL_MS, (performance.now() - began) * PAUSE_FACTOR));
   };
 
@@ -191,4 +191,9 @@ export function watchServeDirectory(dir: string, onChange: (state: ServeState) =
     look,
     stop: () => clearTimeout(timer),
   };
+}
+
+function isSameState(a: ServeState, b: ServeState): boolean {
+  if (a.kind === 'whole') return b.kind === 'whole' && a.snapshot === b.snapshot;
+  return b.kind === 'doubt' && a.why === b.why;
 }

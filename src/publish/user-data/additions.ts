@@ -47,55 +47,85 @@ export function packageInstaller(
   scripts: InstallScripts,
   distribution?: Distribution,
 ): PackageInstaller | undefined {
-  const { packages, version, upgradedFrom, bundle } = cluster;
+  const { packages, bundle } = cluster;
   if (!packages || bundle) return undefined;
-  const { kubelet, containerd, containerdVersion } = packages;
-  // until an upgrade is finished, kubelets keep the previous minor version
-  const { text, minor } = upgradedFrom ?? version;
+
+  const { kubelet } = packages;
   const key = kubelet.kind === 'repository' && kubelet.key ? { 'packages.asc': kubelet.key } : {};
-  if (kubelet.kind === 'repository' && containerd.kind === 'repository') {
-    const { dnf = '', apt = '' } = containerd.fallback ?? {};
-    const names = containerd.name === 'containerd' ? 'containerd containerd.io' : containerd.name;
-    const versions =
-      containerdVersion ||
-      containerdChoices(version)
-        .map((each) => `${each}.`)
-        .join(' ');
-    const settings: Record<string, string> = {
-      ...{ repository: kubelet.url, minor: String(minor), kubelet: kubelet.name, kubelet_version: text.slice(1) },
-      ...{ runtime: usesContainerd(node) ? names : '', versions, any: containerdVersion ? '' : '-' },
-      ...{ runtime_repo: dnf, runtime_apt: apt },
-    };
+
+  const settings = repositorySettings(cluster, node, packages);
+  if (settings) {
     if (distribution) settings['manager'] = PACKAGE_MANAGERS[distribution];
     return { files: { 'packages.sh': proxyExport(cluster) + scripts.packages, ...key }, settings };
   }
+
   // single files need the script of `apply`, which is larger
-  const programs = [
-    ...(usesContainerd(node) ? [['containerd', containerdVersion, containerd] as const] : []),
-    ['kubelet', text.slice(1), kubelet] as const,
-  ];
+  const calls = installerCalls(cluster, node, packages);
+  if (calls === undefined) return undefined;
+  return { files: { 'packages.sh': calls, 'installer.sh': scripts.installer, ...key }, settings: {} };
+}
+
+/** Until an upgrade is finished, kubelets keep the previous minor version. */
+function kubeletVersionOf({ version, upgradedFrom }: Cluster) {
+  const { text, minor } = upgradedFrom ?? version;
+  return { withoutPrefix: text.slice(1), minor };
+}
+
+/** The settings of templates/user-data/packages.sh; undefined unless both programs come from repositories. */
+function repositorySettings(
+  cluster: Cluster,
+  node: ClusterNode,
+  { kubelet, containerd, containerdVersion }: PackageSettings,
+): Record<string, string> | undefined {
+  if (kubelet.kind !== 'repository' || containerd.kind !== 'repository') return undefined;
+
+  const kubeletVersion = kubeletVersionOf(cluster);
+  const { dnf = '', apt = '' } = containerd.fallback ?? {};
+  const names = containerd.name === 'containerd' ? 'containerd containerd.io' : containerd.name;
+  const versions = containerdVersion
+    ? [containerdVersion]
+    : containerdChoices(cluster.version).map((each) => `${each}.`);
+  return {
+    repository: kubelet.url,
+    minor: String(kubeletVersion.minor),
+    kubelet: kubelet.name,
+    kubelet_version: kubeletVersion.withoutPrefix,
+    runtime: usesContainerd(node) ? names : '',
+    versions: versions.join(' '),
+    any: containerdVersion ? '' : '-',
+    runtime_repo: dnf,
+    runtime_apt: apt,
+  };
+}
+
+/** A script that calls installer.sh for each program; undefined if the machine cannot download one of them. */
+function installerCalls(cluster: Cluster, node: ClusterNode, packages: PackageSettings): string | undefined {
+  const kubeletVersion = kubeletVersionOf(cluster);
+  const containerd = { program: 'containerd', version: packages.containerdVersion, origin: packages.containerd };
+  const kubelet = { program: 'kubelet', version: kubeletVersion.withoutPrefix, origin: packages.kubelet };
+  const programs = usesContainerd(node) ? [containerd, kubelet] : [kubelet];
+
   const lines = [
     `${proxyExport(cluster)}what='containerd and the kubelet cannot be installed'`,
     ': >>"$here/packages.asc"',
   ];
-  for (const [program, wanted, origin] of programs) {
+  for (const { program, version, origin } of programs) {
     if (origin.kind === 'bundle' || origin.kind === 'file') return undefined;
-    const prepare =
-      origin.kind === 'repository'
-        ? [
-            'prepare-repository',
-            program,
-            wanted,
-            origin.name,
-            origin.url && `${origin.url}/v1.${minor}`,
-            ...fallbackArguments(origin.fallback),
-          ]
-        : ['prepare-file', program, wanted, origin.sha256, origin.place];
-    const run = `${wanted ? '' : `find_program ${program} || `}{ sh "$here/installer.sh"`;
+
+    let args: readonly string[];
+    if (origin.kind === 'repository') {
+      const url = origin.url && `${origin.url}/v1.${kubeletVersion.minor}`;
+      args = ['prepare-repository', program, version, origin.name, url, ...fallbackArguments(origin.fallback)];
+    } else {
+      args = ['prepare-file', program, version, origin.sha256, origin.place];
+    }
+
+    const unlessInstalled = version ? '' : `find_program ${program} || `;
+    const prepare = `sh "$here/installer.sh" ${args.map(posixQuoted).join(' ')} <"$here/packages.asc"`;
     const install = `sh "$here/installer.sh" install ${program} $prepare`;
-    lines.push(`${run} ${prepare.map(posixQuoted).join(' ')} <"$here/packages.asc"; ${install}; }`);
+    lines.push(`${unlessInstalled}{ ${prepare}; ${install}; }`);
   }
-  return { files: { 'packages.sh': `${lines.join('\n')}\n`, 'installer.sh': scripts.installer, ...key }, settings: {} };
+  return `${lines.join('\n')}\n`;
 }
 
 /** Not part of a revision, so `apply` keeps it. */
@@ -144,8 +174,9 @@ export function additionalFiles(
 function etcdDataUnit(directory: string): string {
   // systemd.service(5), "Command lines"
   const word = JSON.stringify(directory).replace(/[$%]/g, '$&$&');
+  const dataDir = directory.replace(/\/member(?:\/wal)?$/, '');
   return `[Unit]
-After=bootstrap-recover.service ${mountUnits(directory.replace(/\/member(?:\/wal)?$/, '')).join(' ')}
+After=bootstrap-recover.service ${mountUnits(dataDir).join(' ')}
 Before=kubelet.service
 [Service]
 RemainAfterExit=yes
@@ -180,39 +211,40 @@ function blockingLine(address: string): string {
 
 /** Warnings about settings of the cluster that do not work with this format or provider. */
 export function unsupportedSettings(cluster: Cluster, format: Format, name: ProviderName): readonly Diagnostic[] {
-  const { packages, bundle, loadBalancer } = cluster;
+  const { loadBalancer } = cluster;
   const { title, virtualIp } = PROVIDERS[name];
-  const isLocal = [packages?.kubelet.kind, packages?.containerd.kind].includes('file');
-  const noPackages = (why: string, instead: string) =>
-    warning(
-      `the user-data does not install ${why}`,
-      `${instead}; otherwise the image must have containerd and the kubelet`,
-    );
-  return [
-    ...(bundle && !bundle.url ? [noPackages('spec.bundle.file', 'upload it, and set spec.bundle.url')] : []),
-    ...(packages && !bundle && format !== 'cloud-config'
-      ? [noPackages(`spec.packages with --format ${format}`, 'use --format cloud-config')]
-      : !bundle && isLocal
-        ? [noPackages('packages from files on this machine', 'use a URL as their source')]
-        : []),
-    ...(packages && !bundle && format === 'cloud-config' ? oldContainerd(cluster, packages) : []),
-    ...(format === 'ignition' && cluster.controlPlaneNodes.some((node) => needsWritableUsr(cluster, node))
-      ? [
-          warning(
-            'kube-controller-manager does not start if /usr is read-only, as on Flatcar and Fedora CoreOS',
-            FLEX_VOLUME_HINT,
-          ),
-        ]
-      : []),
-    ...(virtualIp && holdsAddress(cluster) && !loadBalancer.bgp
-      ? [
-          warning(
-            `spec.loadBalancer.type ${loadBalancer.type} moves an address between nodes, which ${title} ${virtualIp}`,
-            'use the type external with a load balancer of the cloud, or the type local (docs/guides/load-balancer.md)',
-          ),
-        ]
-      : []),
-  ];
+  const warnings = [...packageWarnings(cluster, format)];
+
+  if (format === 'ignition' && cluster.controlPlaneNodes.some((node) => needsWritableUsr(cluster, node))) {
+    const message = 'kube-controller-manager does not start if /usr is read-only, as on Flatcar and Fedora CoreOS';
+    warnings.push(warning(message, FLEX_VOLUME_HINT));
+  }
+
+  if (virtualIp && holdsAddress(cluster) && !loadBalancer.bgp) {
+    const message = `spec.loadBalancer.type ${loadBalancer.type} moves an address between nodes, which ${title} ${virtualIp}`;
+    const hint =
+      'use the type external with a load balancer of the cloud, or the type local (docs/guides/load-balancer.md)';
+    warnings.push(warning(message, hint));
+  }
+  return warnings;
+}
+
+function packageWarnings(cluster: Cluster, format: Format): readonly Diagnostic[] {
+  const { packages, bundle } = cluster;
+  if (bundle) return bundle.url ? [] : [notInstalled('spec.bundle.file', 'upload it, and set spec.bundle.url')];
+  if (!packages) return [];
+  if (format !== 'cloud-config')
+    return [notInstalled(`spec.packages with --format ${format}`, 'use --format cloud-config')];
+
+  const warnings: Diagnostic[] = [];
+  if (packages.kubelet.kind === 'file' || packages.containerd.kind === 'file')
+    warnings.push(notInstalled('packages from files on this machine', 'use a URL as their source'));
+  return [...warnings, ...oldContainerd(cluster, packages)];
+}
+
+function notInstalled(what: string, instead: string): Diagnostic {
+  const hint = `${instead}; otherwise the image must have containerd and the kubelet`;
+  return warning(`the user-data does not install ${what}`, hint);
 }
 
 /** In Debian 13. */
@@ -223,10 +255,11 @@ function oldContainerd(
   { version }: Cluster,
   { containerd, containerdVersion }: PackageSettings,
 ): readonly Diagnostic[] {
-  const isChosen = containerd.kind !== 'repository' || containerd.name !== 'containerd' || containerd.fallback?.apt;
-  const found =
-    isChosen && !containerdVersion
-      ? undefined
-      : unsupportedContainerd(containerdVersion || DEBIAN_CONTAINERD, version, false);
-  return found ? [warning(containerdVersion ? found.what : `Debian's ${found.what}`, found.hint)] : [];
+  const isFromDistribution =
+    containerd.kind === 'repository' && containerd.name === 'containerd' && !containerd.fallback?.apt;
+  if (!containerdVersion && !isFromDistribution) return [];
+
+  const problem = unsupportedContainerd(containerdVersion || DEBIAN_CONTAINERD, version, false);
+  if (!problem) return [];
+  return [warning(containerdVersion ? problem.what : `Debian's ${problem.what}`, problem.hint)];
 }

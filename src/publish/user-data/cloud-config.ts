@@ -68,10 +68,12 @@ const SCALAR: ScalarTag = {
   stringify(item, ctx, onComment, onChompKeep) {
     const value = item.value as Scalar;
     if (ctx.inFlow) return flowValue(value);
-    if (typeof value === 'string' && !ctx.implicitKey && isLiteral(value))
-      return stringifyString({ ...item, value, type: 'BLOCK_LITERAL' }, ctx, onComment, onChompKeep);
-    if (typeof value === 'string' && !ctx.implicitKey && (value.includes('\n') || NOT_LITERAL.test(value)))
-      return quotedLines(value, ctx.indent);
+
+    if (typeof value === 'string' && !ctx.implicitKey) {
+      if (isLiteral(value))
+        return stringifyString({ ...item, value, type: 'BLOCK_LITERAL' }, ctx, onComment, onChompKeep);
+      if (value.includes('\n') || NOT_LITERAL.test(value)) return quotedLines(value, ctx.indent);
+    }
     return emitYaml(value).trimEnd();
   },
 };
@@ -103,9 +105,8 @@ export function cloudConfigText(data: Readonly<Record<string, Json>>): string {
 /** A double-quoted scalar in ASCII that keeps the lines of the text, so that a diff shows only the changed ones. */
 function quotedLines(text: string, indent: string): string {
   const escaped = (character: string) => `\\U${character.codePointAt(0)?.toString(16).padStart(8, '0')}`;
-  const lines = Buffer.from(text)
-    .toString()
-    .split(/(?<=\n)/);
+  const wellFormed = Buffer.from(text).toString();
+  const lines = wellFormed.split(/(?<=\n)/);
 
   // a parser would take a leading space for indentation
   const quoted = lines.map((line) =>

@@ -69,7 +69,8 @@ const EXTENSIONS: Readonly<Record<Form, string>> = { plain: '', gzip: '.gz', 'gz
 function nameOf(document: Buffer, format: Format): string {
   if (format === 'ignition') return 'ign';
   if (format === 'tar') return 'tar';
-  return document.subarray(0, 13).toString('latin1') === '#cloud-config' ? 'yaml' : 'mime';
+  const header = '#cloud-config';
+  return document.toString('latin1', 0, header.length) === header ? 'yaml' : 'mime';
 }
 
 /** Encodes base64 without line breaks, not even at the end: cloud-init's maybe_b64decode accepts nothing else. */

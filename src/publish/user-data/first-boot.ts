@@ -40,13 +40,10 @@ export function firstBootFiles(
     isText: true,
   });
 
-  const common = [
-    text('install.sh', scripts.install, 0o700),
-    text('settings', settings(machine, secrets, payload)),
-    ...(machine.offline ? [text('bundle.sh', scripts.bundle)] : []),
-    ...Object.entries(machine.packages?.files ?? {}).map(([name, content]) => text(name, content)),
-    ...(machine.additional ?? []).map(({ path, content }) => text(`root${path}`, content.toString())),
-  ];
+  const common = [text('install.sh', scripts.install, 0o700), text('settings', settings(machine, secrets, payload))];
+  if (machine.offline) common.push(text('bundle.sh', scripts.bundle));
+  for (const [name, content] of Object.entries(machine.packages?.files ?? {})) common.push(text(name, content));
+  for (const { path, content } of machine.additional ?? []) common.push(text(`root${path}`, content.toString()));
 
   if ('files' in payload) {
     const files = payload.files.map(({ path, content }) => ({
@@ -92,6 +89,7 @@ export function withCompressedScripts(files: readonly FirstBootFile[]): readonly
       return { ...file, content, isText: false, isCompressed: true };
     }
     if (!embedded.includes(file)) return file;
+    // `put` writes only while the settings file exists
     return file.path === SETTINGS ? { ...file, content: Buffer.alloc(0) } : [];
   });
 }

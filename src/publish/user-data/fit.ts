@@ -101,6 +101,8 @@ async function chooseLayout(input: UserDataInput, packed: Variant): Promise<read
 
 /** Terraform's `base64gzip` needs about this many bytes more than `compressFully` for a mix of text and base64. */
 const GZIP_LOSS = 1300;
+/** Compressed scripts can still help if the user-data exceeds the limit by fewer bytes than this. */
+const MAX_EXCESS = 200;
 
 /** The user may compress the user-data for AWS. The scripts remain text unless that can decide whether it fits. */
 async function forUnknownProvider(input: UserDataInput, packed: Variant): Promise<readonly UserData[]> {
@@ -108,11 +110,12 @@ async function forUnknownProvider(input: UserDataInput, packed: Variant): Promis
   const isNearLimit = ({ document }: UserData) => {
     if (document.counted < limit || document.counted > 4 * limit) return false;
     const room = limit - compressFully(document.content).length;
-    return room > -200 && room < GZIP_LOSS;
+    return room > -MAX_EXCESS && room < GZIP_LOSS;
   };
 
   if (input.settings.compress !== 'auto' || !packed.made.some(isNearLimit)) return packed.made;
-  return (await variantOf(input, packed.nodes, packed.additions, 'compressed')).made;
+  const compressed = await variantOf(input, packed.nodes, packed.additions, 'compressed');
+  return compressed.made;
 }
 
 function tooLargeToRead({ node, document }: UserData, { provider }: UserDataSettings): BootstrapError {
@@ -127,24 +130,30 @@ function tooLargeToRead({ node, document }: UserData, { provider }: UserDataSett
 }
 
 /** The size depends on the content of the cluster file, so this is an error in it. */
-function tooLarge({ pki }: Cluster, node: string, { counted }: Encoded, settings: UserDataSettings): BootstrapError {
-  const { title, limit = 0, limitNote, counts, gzip } = PROVIDERS[settings.provider];
-  const { own, secrets, format } = settings;
-  const isOwnMost = (own?.content.length ?? 0) > limit;
-  const isFetched = secrets.kind === 'fetch';
-
-  // the most effective ones first
-  const possible = [
-    isOwnMost && 'a smaller --merge',
-    settings.compress === 'none' && gzip !== 'no' && 'leave out --compress none',
-    !isFetched && pki.algorithm.startsWith('RSA') && 'spec.pki.algorithm: ECDSA-P256',
-    !isFetched && !settings.isGroup && format !== 'tar' && '--secrets fetch --url URL: the machine downloads its files',
-    own !== undefined && !isOwnMost && 'a smaller --merge',
-    'a provider with a higher limit',
-  ].filter(Boolean);
-
+function tooLarge(cluster: Cluster, node: string, { counted }: Encoded, settings: UserDataSettings): BootstrapError {
+  const { title, limit = 0, limitNote, counts } = PROVIDERS[settings.provider];
   const size = `${counted} bytes of user-data${counts === 'base64' ? ' in base64' : ''}`;
-  const most = `${limit}${limitNote ? ` (${limitNote})` : ''}`;
-  const message = `${node}: ${size}, ${counted - limit} more than the limit of ${title}: ${most}`;
-  return new BootstrapError('cluster-file', message, { hint: `most effective: ${possible.slice(0, 2).join(', or ')}` });
+  const maximum = limitNote ? `${limit} (${limitNote})` : limit;
+  const message = `${node}: ${size}, ${counted - limit} more than the limit of ${title}: ${maximum}`;
+
+  const best = waysToFit(cluster, settings).slice(0, 2);
+  return new BootstrapError('cluster-file', message, { hint: `most effective: ${best.join(', or ')}` });
+}
+
+/** The most effective ones come first. */
+function waysToFit({ pki }: Cluster, settings: UserDataSettings): readonly string[] {
+  const { limit = 0, gzip } = PROVIDERS[settings.provider];
+  const { own, secrets, format, compress, isGroup } = settings;
+  const isOwnTooLarge = own !== undefined && own.content.length > limit;
+
+  const ways: string[] = [];
+  if (isOwnTooLarge) ways.push('a smaller --merge');
+  if (compress === 'none' && gzip !== 'no') ways.push('leave out --compress none');
+  if (secrets.kind !== 'fetch') {
+    if (pki.algorithm.startsWith('RSA')) ways.push('spec.pki.algorithm: ECDSA-P256');
+    if (!isGroup && format !== 'tar') ways.push('--secrets fetch --url URL: the machine downloads its files');
+  }
+  if (own && !isOwnTooLarge) ways.push('a smaller --merge');
+  ways.push('a provider with a higher limit');
+  return ways;
 }

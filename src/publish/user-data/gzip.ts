@@ -25,8 +25,15 @@ export function compressFully(content: Buffer, boundaries = aroundBase64(content
   });
 }
 
+/** In characters. */
+const LONG_BASE64 = 2000;
+
 /** The offsets at which long base64 begins and ends. */
 function aroundBase64(content: Buffer): readonly number[] {
-  const words = [...content.toString('latin1').matchAll(/[A-Za-z0-9+/]{64}[A-Za-z0-9+/\n]*/g)];
-  return words.filter(([word]) => word.length > 2000).flatMap(({ index, 0: word }) => [index, index + word.length]);
+  const offsets: number[] = [];
+  for (const match of content.toString('latin1').matchAll(/[A-Za-z0-9+/]{64}[A-Za-z0-9+/\n]*/g)) {
+    const [base64] = match;
+    if (base64.length > LONG_BASE64) offsets.push(match.index, match.index + base64.length);
+  }
+  return offsets;
 }

@@ -76,24 +76,26 @@ const HOSTNAME = '/etc/hostname';
  */
 function nodeFileContents(machine: UserDataMachine, isWhole: boolean, scripts: InstallScripts): IgnitionContents {
   const { files, directories } = isWhole ? machine.fileSet : withoutSecretFiles(machine.fileSet);
+  const hasHostnameFile = files.some(({ path }) => path === HOSTNAME);
+  const fileEntries = hasHostnameFile ? [] : [...hostnameEntries(machine.hostname)];
+  const directoryEntries = directories.map(directoryEntry);
+
   // similar files next to each other, and each copy after its original: gzip only finds repetitions within 32 KiB
-  const entries = inPlacingOrder(files).flatMap((file) => [
-    ...(isKubeletUnit(file) ? [] : [fileEntry(file, file.owner)]),
-    ...(isWhole ? [fileEntry(copyOf(file))] : []),
-  ]);
-  const named = files.some(({ path }) => path === HOSTNAME) ? undefined : machine.hostname;
+  for (const file of inPlacingOrder(files)) {
+    if (!isKubeletUnit(file)) fileEntries.push(fileEntry(file, file.owner));
+    if (isWhole) fileEntries.push(fileEntry(copyOf(file)));
+  }
+
   const prepare = `${scripts.machine}prepare_machine ${machine.prepare} && rm -r "$root"${FIRST_BOOT_DIR}\n`;
+  fileEntries.push(fileEntry({ path: PREPARE_SCRIPT, content: Buffer.from(prepare), mode: 0o600 }));
+
+  if (isWhole) {
+    directoryEntries.push(...revisionDirectories(machine).map(directoryEntry));
+    fileEntries.push(...revisionRecords(machine).map((file) => fileEntry(file)));
+  }
 
   return {
-    storage: {
-      directories: [...directories, ...(isWhole ? revisionDirectories(machine) : [])].map(directoryEntry),
-      files: [
-        ...hostnameEntries(named),
-        ...entries,
-        fileEntry({ path: PREPARE_SCRIPT, content: Buffer.from(prepare), mode: 0o600 }),
-        ...(isWhole ? revisionRecords(machine) : []).map((file) => fileEntry(file)),
-      ],
-    },
+    storage: { directories: directoryEntries, files: fileEntries },
     systemd: {
       units: [kubeletEntry(files, isWhole), { name: PREPARE_SERVICE, enabled: true, contents: PREPARE_UNIT }],
     },

@@ -9,8 +9,7 @@ import type { Diagnostic } from '../../util/errors.ts';
  * @param config the parsed text, if it is a cloud-config
  */
 export function checkKubeletVariables(file: string, text: string, config?: Tree): readonly Diagnostic[] {
-  // the user's own drop-in can pass a variable to the kubelet, but ours overrides the command in kubeadm's
-  const commands = text.includes('10-kubeadm.conf') ? '' : (text.match(/ExecStart=(?:\\\n|.)*/g) ?? []).join(' ');
+  const commands = unitCommands(text);
   const diagnostics = findIgnoredArgs(text, commands).map(({ line, column, problem }) =>
     warningFrom({ path: '', origin: { kind: 'file', place: { file, line, column } } }, problem),
   );
@@ -22,14 +21,23 @@ export function checkKubeletVariables(file: string, text: string, config?: Tree)
   return diagnostics;
 }
 
+/** The user's own drop-in can pass a variable to the kubelet, but ours overrides the command in kubeadm's. */
+function unitCommands(text: string): string {
+  if (text.includes('10-kubeadm.conf')) return '';
+
+  const commands = text.match(/ExecStart=(?:\\\n|.)*/g) ?? [];
+  return commands.join(' ');
+}
+
 /** '' unless the content is validly encoded (cloudinit/config/cc_write_files.py). */
 function decodedContent(entry: Tree): string {
   const encoding = asText(at(entry, ['encoding'])) ?? '';
   if (!/b(?:ase)?64/i.test(encoding)) return '';
 
   const bytes = Buffer.from(asText(at(entry, ['content'])) ?? '', 'base64');
+  const isCompressed = /^gz/i.test(encoding);
   try {
-    return String(/^gz/i.test(encoding) ? gunzipSync(bytes, { maxOutputLength: 1 << 20 }) : bytes);
+    return String(isCompressed ? gunzipSync(bytes, { maxOutputLength: 1 << 20 }) : bytes);
   } catch {
     return '';
   }

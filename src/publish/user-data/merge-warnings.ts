@@ -19,25 +19,24 @@ export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
 
 const commandText = (command: Tree): string => asText(command) ?? asList(command).map(asText).join(' ');
 
+/** Words that can precede the script in a command: `sudo /bin/bash -e SCRIPT`. */
+const BEFORE_SCRIPT = /^(?:|sudo|-\w+|(?:\S*\/)?(?:ba)?sh)$/;
+
 /** The contents of the files that these commands run. */
 function startedScripts(config: MapTree, commands: readonly Tree[]): readonly Tree[] {
   const lines = commands.flatMap((command) => commandText(command).split(/[\n;&|]/));
-  const programs = new Set(
-    lines.map((line) => line.split(' ').find((word) => !/^(?:|sudo|-\w+|(?:\S*\/)?(?:ba)?sh)$/.test(word))),
-  );
+  const programs = new Set(lines.map((line) => line.split(' ').find((word) => !BEFORE_SCRIPT.test(word))));
   const files = asList(at(config, ['write_files'])).filter((file) => programs.has(asText(at(file, ['path']))));
   return files.flatMap((file) => at(file, ['content']) ?? []);
 }
 
+/** Decimal numbers without extra zeros, and dates. */
+const KEEPS_SPELLING = /^(?:0|-?[1-9]\d*)(?:\.\d*[1-9])?$|^\d+-\d+-\d+$/;
+
 /** cloud-init converts the values of YAML back to words, so `[chmod, 0644, FILE]` runs `chmod 420 FILE`. */
 function changedWords(command: Tree): readonly Diagnostic[] {
   return asList(command)
-    .filter(
-      (word) =>
-        word.kind === 'scalar' &&
-        typeof word.value !== 'string' &&
-        !/^(?:0|-?[1-9]\d*)(?:\.\d*[1-9])?$|^\d+-\d+-\d+$/.test(word.source),
-    )
+    .filter((word) => word.kind === 'scalar' && typeof word.value !== 'string' && !KEEPS_SPELLING.test(word.source))
     .map((word) => warningAt(word, 'is not a text for cloud-init, which changes its spelling', 'write it in quotes'));
 }
 
@@ -143,7 +142,8 @@ const LITERAL_SETTINGS = /^(?:ssh[_-].*|users?|groups|password|chpasswd|packages
 
 /** Variables of Terraform or Jinja, which remain if the user passes a template instead of its result. */
 function* placeholders(config: MapTree): Generator<Diagnostic> {
-  const values = entriesOf(config).flatMap(([key, value]) => (LITERAL_SETTINGS.test(key) ? scalarsOf(value) : []));
+  const literalSettings = entriesOf(config).filter(([key]) => LITERAL_SETTINGS.test(key));
+  const values = literalSettings.flatMap(([, value]) => scalarsOf(value));
   for (const value of values) {
     // the message omits the value, which may be a password
     if (/\$\{.{1,200}\}|\{\{.{1,200}\}\}/.test(asText(value) ?? ''))

@@ -54,7 +54,9 @@ export function readOwn(file: string, content: Buffer): Own {
         hint: `write ${CLOUD_CONFIG} at the top, before \`---\` and other comments`,
       },
     );
-  if (type === undefined || text.includes('\0') || !Buffer.from(text).equals(content)) {
+
+  const isUtf8Text = !text.includes('\0') && Buffer.from(text).equals(content);
+  if (type === undefined || !isUtf8Text) {
     const supported = `a text in UTF-8 that begins with ${oneOf([...TYPES.keys()])}`;
     throw new BootstrapError('usage', `${file}:1: is not ${supported}, without a byte-order mark`);
   }
@@ -79,7 +81,7 @@ function partWarnings(file: string, type: string, text: string): readonly Diagno
 function readCloudConfig(file: string, text: string): MapTree {
   const { documents, diagnostics: syntax } = readLikePyYaml(file, text);
   const [config, second] = documents;
-  const diagnostics = [...syntax, ...(config ? typeProblems(config) : [])];
+  const diagnostics = config ? [...syntax, ...typeProblems(config)] : [...syntax];
   if (second) diagnostics.push(errorAt(second, 'contains another document; cloud-init reads one'));
   if (config?.kind === 'map' && !diagnostics.length) return config;
   throw new BootstrapError('usage', `${file}: cannot be used as a cloud-config`, { diagnostics });
@@ -87,20 +89,27 @@ function readCloudConfig(file: string, text: string): MapTree {
 
 function* typeProblems(config: Tree): Generator<Diagnostic> {
   if (config.kind !== 'map') yield errorAt(config, 'a cloud-config is a map, `key: value`');
-  for (const key of ['bootcmd', 'runcmd', 'write_files']) {
-    const value = at(config, [key]);
-    if (value && value.kind !== 'list') yield errorAt(value, 'must be a list', 'remove it if it is empty');
-    for (const item of asList(value)) {
-      if (key === 'write_files') {
-        if (!pathOf(item)) yield errorAt(item, 'must be a map with a path, a text');
-      } else if (!isCommand(item)) yield errorAt(item, 'must be a command: a text, or a list of words');
-    }
-  }
+
+  const notCommand = 'must be a command: a text, or a list of words';
+  yield* listProblems(at(config, ['bootcmd']), isCommand, notCommand);
+  yield* listProblems(at(config, ['runcmd']), isCommand, notCommand);
+  yield* listProblems(at(config, ['write_files']), hasPath, 'must be a map with a path, a text');
 
   // cloud-init ignores the complete cloud-config on other machines of the same launch (cloudinit/filters/launch_index.py)
   const index = at(config, ['launch-index']);
   if (index) yield errorAt(index, 'would hide all of this from other machines', 'remove it');
 }
+
+function* listProblems(
+  list: Tree | undefined,
+  isValid: (item: Tree) => boolean,
+  ifInvalid: string,
+): Generator<Diagnostic> {
+  if (list && list.kind !== 'list') yield errorAt(list, 'must be a list', 'remove it if it is empty');
+  for (const item of asList(list)) if (!isValid(item)) yield errorAt(item, ifInvalid);
+}
+
+const hasPath = (file: Tree): boolean => pathOf(file) !== undefined;
 
 function isCommand(item: Tree): boolean {
   if (item.kind === 'list') return item.items.every(({ kind }) => kind === 'scalar');
@@ -120,7 +129,9 @@ export function checkOwn(
 ): void {
   if (!config) return;
 
-  const diagnostics = [...conflicts(hostname, config, paths), ...(isGroup ? fixedNames(config) : [])];
+  const diagnostics = [...conflicts(hostname, config, paths)];
+  if (isGroup) diagnostics.push(...fixedNames(config));
+
   const [first] = diagnostics;
   if (first?.at && 'place' in first.at.origin)
     throw new BootstrapError('usage', `${first.at.origin.place.file}: conflicts with the cluster`, { diagnostics });
@@ -201,22 +212,19 @@ const PLAIN = /^[\t\n\x20-\x7e]*$/;
  */
 export function mimeDocument(parts: readonly MimePart[]): string {
   const bodies = parts.map((part) => ({ ...part, ...encodePart(part.content) }));
+  const isInContent = (name: string) => bodies.some(({ body }) => body.includes(`--${name}`));
   let boundary = 'bootstrap';
-  for (let i = 1; bodies.some(({ body }) => body.includes(`--${boundary}`)); i++) boundary = `bootstrap-${i}`;
+  for (let i = 1; isInContent(boundary); i++) boundary = `bootstrap-${i}`;
 
   const lines = ['MIME-Version: 1.0', `Content-Type: multipart/mixed; boundary="${boundary}"`, ''];
   for (const { type, filename, encoding, body, isFirst } of bodies) {
-    lines.push(
-      `--${boundary}`,
-      // ASCII without an encoding is the default (RFC 2045, sections 5.2 and 6.1)
-      ...(encoding
-        ? [`Content-Type: ${type}; charset="utf-8"`, `Content-Transfer-Encoding: ${encoding}`]
-        : [`Content-Type: ${type}`]),
-      `Content-Disposition: attachment; filename="${filename}"`,
-      ...(type === 'text/cloud-config' ? [`Merge-Type: ${mergeType(isFirst ? 'prepend' : 'append')}`] : []),
-      '',
-      body,
-    );
+    lines.push(`--${boundary}`);
+    // ASCII without an encoding is the default (RFC 2045, sections 5.2 and 6.1)
+    if (encoding) lines.push(`Content-Type: ${type}; charset="utf-8"`, `Content-Transfer-Encoding: ${encoding}`);
+    else lines.push(`Content-Type: ${type}`);
+    lines.push(`Content-Disposition: attachment; filename="${filename}"`);
+    if (type === 'text/cloud-config') lines.push(`Merge-Type: ${mergeType(isFirst ? 'prepend' : 'append')}`);
+    lines.push('', body);
   }
   return [...lines, `--${boundary}--`, ''].join('\n');
 }

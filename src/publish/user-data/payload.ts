@@ -76,7 +76,8 @@ interface Segment {
 }
 
 function segmentLine({ kind, label, bytes }: Segment): readonly string[] {
-  return [kind, String(bytes.length), ...(kind === 'text' ? [] : [label])];
+  const length = String(bytes.length);
+  return kind === 'text' ? [kind, length] : [kind, length, label];
 }
 
 const BLOCK = /-----BEGIN ([A-Z0-9 ]+)-----\n(?:[A-Za-z0-9+/=]+\n)+-----END \1-----\n/;
@@ -183,12 +184,15 @@ export async function tarOf(machine: UserDataMachine, secrets: Secrets): Promise
 
   const isWhole = secrets.kind === 'inline';
   const { directories, files } = isWhole ? machine.fileSet : withoutSecretFiles(machine.fileSet);
-  return packEntries([
+  const entries = [
     ...directories.map(directoryEntry),
     ...inPlacingOrder(files).map((file) => fileEntry(file, file.owner)),
-    ...(isWhole ? revisionDirectories(machine) : []).map(directoryEntry),
-    ...(isWhole ? revisionRecordFiles(machine) : []).map((file) => fileEntry(file)),
-  ]);
+  ];
+  if (isWhole) {
+    entries.push(...revisionDirectories(machine).map(directoryEntry));
+    entries.push(...revisionRecordFiles(machine).map((file) => fileEntry(file)));
+  }
+  return packEntries(entries);
 }
 
 function directoryEntry({ path, mode, owner }: NodeDirectory): TarEntry {

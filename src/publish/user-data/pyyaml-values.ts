@@ -22,8 +22,11 @@ export function resolvePlain(text: string): Resolved {
   if (NOT_FINITE.test(text)) return { type: 'float', value: Number(text.replace(/\.inf/i, 'Infinity')) };
   if (text === '=' || text === '<<') return { type: 'key', value: undefined };
 
-  const fields = (DATE.exec(text) ?? TIME.exec(text))?.slice(1).map((field = '0') => Number(field));
-  return fields ? { type: 'timestamp', value: timeOf(fields) } : { type: 'str', value: text };
+  const timestamp = DATE.exec(text) ?? TIME.exec(text);
+  if (!timestamp) return { type: 'str', value: text };
+
+  const fields = timestamp.slice(1).map((field = '0') => Number(field));
+  return { type: 'timestamp', value: timeOf(fields) };
 }
 
 /** `0644` is octal, and `1:30` is 90. */

@@ -72,33 +72,56 @@ function* tokensOf(text: string): Generator<Token> {
 
     if (type === 'block-scalar-header') scalarType = 'block';
     if (type === 'block') scalarType = 'plain';
-    if (type === 'flow-seq-start' || type === 'flow-map-start') depth++;
-    if (type === 'flow-seq-end' || type === 'flow-map-end') depth--;
+    depth += depthChange(type);
+
     yield { type, source, offset, isInBrackets: depth > 0 };
     offset += source.length;
   }
 }
 
+function depthChange(type: Token['type']): number {
+  if (type === 'flow-seq-start' || type === 'flow-map-start') return 1;
+  if (type === 'flow-seq-end' || type === 'flow-map-end') return -1;
+  return 0;
+}
+
 const MAY_CONTAIN_TABS: readonly Token['type'][] = ['comment', 'block', 'single-quoted-scalar', 'double-quoted-scalar'];
 
-function* tokenDifferences(text: string): Generator<Difference> {
-  const anchors = new Set<string>();
-  let isStarted = false;
-  for (const { type, source, offset, isInBrackets } of tokensOf(text)) {
-    if (source.includes('\t') && !MAY_CONTAIN_TABS.includes(type))
-      yield { offset: offset + source.indexOf('\t'), what: 'a tab here', fix: 'use spaces' };
-    if (type === 'plain' && isInBrackets && /^:|\?/.test(source))
-      yield { offset, what: 'a value in brackets with "?", or with ":" at its start', fix: QUOTE };
-    if (type === 'anchor' && (anchors.has(source) || !/^&[\w-]+$/.test(source)))
-      yield { offset, what: 'this anchor', fix: 'use a unique name of letters, digits, - and _' };
-    if (type === 'tag' && !/\s/.test(text[offset + source.length] ?? ' '))
-      yield { offset, what: 'this tag', fix: 'add a space after it' };
-    if (type === 'directive-line' && (isStarted || !/^%YAML +1\.[12]$/.test(source)))
-      yield { offset, what: 'this directive', fix: 'remove it' };
+/** What the tokens before the current one contained. */
+interface Earlier {
+  readonly anchors: Set<string>;
+  hasContent: boolean;
+}
 
-    if (type === 'anchor') anchors.add(source);
-    if (type !== 'comment' && source.trim()) isStarted = true;
+function* tokenDifferences(text: string): Generator<Difference> {
+  const earlier: Earlier = { anchors: new Set(), hasContent: false };
+  for (const token of tokensOf(text)) {
+    yield* differencesOf(token, earlier, text);
+
+    if (token.type === 'anchor') earlier.anchors.add(token.source);
+    if (token.type !== 'comment' && token.source.trim()) earlier.hasContent = true;
   }
+}
+
+function* differencesOf(
+  { type, source, offset, isInBrackets }: Token,
+  earlier: Earlier,
+  text: string,
+): Generator<Difference> {
+  if (source.includes('\t') && !MAY_CONTAIN_TABS.includes(type))
+    yield { offset: offset + source.indexOf('\t'), what: 'a tab here', fix: 'use spaces' };
+
+  if (type === 'plain' && isInBrackets && /^:|\?/.test(source))
+    yield { offset, what: 'a value in brackets with "?", or with ":" at its start', fix: QUOTE };
+
+  if (type === 'anchor' && (earlier.anchors.has(source) || !/^&[\w-]+$/.test(source)))
+    yield { offset, what: 'this anchor', fix: 'use a unique name of letters, digits, - and _' };
+
+  const nextCharacter = text[offset + source.length] ?? ' ';
+  if (type === 'tag' && !/\s/.test(nextCharacter)) yield { offset, what: 'this tag', fix: 'add a space after it' };
+
+  if (type === 'directive-line' && (earlier.hasContent || !/^%YAML +1\.[12]$/.test(source)))
+    yield { offset, what: 'this directive', fix: 'remove it' };
 }
 
 type Value = ReturnType<typeof resolvePlain>['value'];
@@ -131,7 +154,9 @@ function readNodes(document: Document, text: string) {
   return { values, differences };
 }
 
-const offsetOf = (node: unknown): number => (isNode(node) && node.range?.[0]) || 0;
+function offsetOf(node: unknown): number {
+  return isNode(node) && node.range ? node.range[0] : 0;
+}
 
 const isMerge = ({ key }: Pair): boolean => isScalar(key) && key.type === 'PLAIN' && key.source === '<<';
 
@@ -145,7 +170,8 @@ function hasSimpleKey({ key, value }: Pair, text: string): boolean {
   if (isExplicit || !value) return true;
 
   const upToColon = text.slice(start, text.indexOf(':', end));
-  return upToColon.length <= MAX_KEY_LENGTH && !upToColon.includes('\n') && /^ *$/.test(upToColon.slice(end - start));
+  const afterKey = upToColon.slice(end - start);
+  return upToColon.length <= MAX_KEY_LENGTH && !upToColon.includes('\n') && /^ *$/.test(afterKey);
 }
 
 /** `<<` and `=` are valid only as keys. */
@@ -158,10 +184,12 @@ function keyOf(node: Scalar, text: string): Value {
 function scalarValue(node: Scalar, text: string): Value {
   const { type, tag } = node;
   const source = textOf(node, text);
-  if (tag === `${STANDARD_TAG}str` || (!tag && type !== 'PLAIN')) return source;
+  if (!tag) return type === 'PLAIN' ? resolvePlain(source).value : source;
+  if (tag === `${STANDARD_TAG}str`) return source;
+
   const resolved = resolvePlain(source);
-  const isFloat = tag === `${STANDARD_TAG}float` && /^[1-9]\d*$/.test(source);
-  return !tag || isFloat || tag === STANDARD_TAG + resolved.type ? resolved.value : undefined;
+  const isIntegerAsFloat = tag === `${STANDARD_TAG}float` && /^[1-9]\d*$/.test(source);
+  return isIntegerAsFloat || tag === STANDARD_TAG + resolved.type ? resolved.value : undefined;
 }
 
 function textOf({ type, source = '', range }: Scalar, text: string): string {

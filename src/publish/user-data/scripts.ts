@@ -61,17 +61,20 @@ export function readInstallScripts(packageDir: string): InstallScripts {
 
     // the parts call functions of install.sh
     const parts = PARTS.filter((part) => features[part] !== false).map((part) => code(`user-data/${part}`));
-    const install = code('user-data/install', withoutComments(parts.join('')).match(/[\w-]+/g) ?? []);
+    const wordsOfParts = withoutComments(parts.join('')).match(/[\w-]+/g) ?? [];
+    const install = code('user-data/install', wordsOfParts);
+
     const format = isReadable ? tidy : minifier([install, ...parts].join(''), read('user-data/settings'));
+    const formatKeepingNames = isReadable ? tidy : joinLines;
     return {
       install: format(install),
-      machine: (isReadable ? tidy : joinLines)(code('node/machine', ['prepare_machine'])),
+      machine: formatKeepingNames(code('node/machine', ['prepare_machine'])),
       fetch: format(code('user-data/fetch')),
       bundle: format(code('user-data/bundle')),
       packages: format(code('user-data/packages')),
       installer: isReadable ? tidy(select(read('node/packages'), {})) : stripped('node/packages'),
       backup,
-      etcdData: (isReadable ? tidy : joinLines)(code('user-data/etcd-data')),
+      etcdData: formatKeepingNames(code('user-data/etcd-data')),
       only,
     };
   };
@@ -82,11 +85,15 @@ export function readInstallScripts(packageDir: string): InstallScripts {
   return only({}, 'packed');
 }
 
+/** Captures a line with the comments above it, and the features after its `# if`. */
+const CONDITIONAL_LINE = /^((?: *#.*\n)* *[^ #\n].*) # if ([\w -]+)\n/gm;
+
 /** Removes the lines of unused features, with the comments above them. */
 function select(script: string, features: Features): string {
-  return script.replace(/^((?: *#.*\n)* *[^ #\n].*) # if ([\w -]+)\n/gm, (_, lines: string, names: string) =>
-    names.split(' ').some((name) => features[name] === false) ? '' : `${lines}\n`,
-  );
+  return script.replace(CONDITIONAL_LINE, (_, lines: string, names: string) => {
+    const isUnused = names.split(' ').some((name) => features[name] === false);
+    return isUnused ? '' : `${lines}\n`;
+  });
 }
 
 const withoutComments = (script: string): string => script.replace(/^ *(?:#(?!!).*)?\n/gm, '');
@@ -113,6 +120,12 @@ const KEPT_NAMES = ['find_program', 'here', 'what', 'root'];
 
 const LETTERS = 'abcdefghijklmnopqrstuvwxyz';
 
+/** `a` to `z`, then `_0`, `_1` and so on. */
+const shortName = (index: number): string => LETTERS[index] ?? `_${(index - LETTERS.length).toString(36)}`;
+
+/** A name with an underscore, in the definition of a function or in an indented assignment. */
+const NAME_WITH_UNDERSCORE = /\b[a-z]+_\w+(?=\(\) )|(?<=^ +)[a-z]+_\w+(?==)/gm;
+
 /**
  * The places where a word is certainly a variable: an expansion, an assignment that begins a line, or the variable of a loop.
  * `source=*)` is a pattern of `case`.
@@ -128,10 +141,10 @@ function minifier(all: string, settings: string): (script: string) => string {
   const code = withoutComments(all);
   const otherWords = new Set(`${code.replace(VARIABLE, '')} ${settings}`.match(/\w+/g));
   const variables = code.match(VARIABLE)?.filter((name) => !otherWords.has(name)) ?? [];
-  const withUnderscore = code.match(/\b[a-z]+_\w+(?=\(\) )|(?<=^ +)[a-z]+_\w+(?==)/gm) ?? [];
+  const withUnderscore = code.match(NAME_WITH_UNDERSCORE) ?? [];
 
   const names = [...new Set([...withUnderscore, ...variables])].filter((name) => !KEPT_NAMES.includes(name));
-  const short = new Map(names.map((name, i) => [name, LETTERS[i] ?? `_${(i - LETTERS.length).toString(36)}`]));
+  const short = new Map(names.map((name, i) => [name, shortName(i)]));
   return (script) => joinLines(script).replace(/\w+/g, (word) => short.get(word) ?? word);
 }
 
@@ -141,12 +154,16 @@ function minifier(all: string, settings: string): (script: string) => string {
  */
 const joinLines = (script: string): string =>
   withoutComments(script)
+    // indentation and continued lines
     .replace(/^ +/gm, '')
     .replace(/ \\\n/g, ' ')
     // the pattern of a `case`
     .replace(/^([^(\n]*\))\n/gm, '$1 ')
+    // line breaks that need no `;`
     .replace(/(; then|; do|^else| in| \{| \|\|| &&| ;;)\n/gm, '$1 ')
+    // the other line breaks
     .replace(/\n(fi|done|\}|else)(?=\s)/g, '; $1')
     .replace(/(?<!^#!.*|awk .*)\n(?!\w+\(\) |' |$)/g, ';')
+    // spaces around operators, and before keywords
     .replace(/ (\|\||&&|\||;;) /g, '$1')
     .replace(/; (?=(?:then|do|done|else|fi|esac)\b|\})/g, ';');

@@ -51,8 +51,10 @@ const FILE = '{file}';
  * @throws BootstrapError `usage` if it is not a valid URL, or the same one for several nodes
  */
 export function checkUrl(template: string, nodes: readonly string[]): void {
-  for (const node of nodes) urlFor(template, node, 'name');
-  if (nodes.length < 2 || template.endsWith('/') || template.includes(NODE) || template.includes(FILE)) return;
+  for (const node of nodes) urlFor(template, node, 'name'); // throws if it is invalid
+
+  const differsByNode = template.endsWith('/') || template.includes(NODE) || template.includes(FILE);
+  if (nodes.length < 2 || differsByNode) return;
 
   throw new BootstrapError('usage', `--url: ${nodes.join(', ')} need different URLs`, {
     hint: `end it with /, to which the file name is added; or use ${NODE} or ${FILE} in it; or select one node with --node`,
@@ -89,7 +91,8 @@ function urlProblem(url: string): Pick<Diagnostic, 'message' | 'hint'> | undefin
     return { message: 'must be a valid URL that begins with https:// or http://', hint };
   }
 
-  if (!/^[^/]*\/\/[^/?]*@/.test(url)) return undefined;
+  const hasLogin = /^[^/]*\/\/[^/?]*@/.test(url);
+  if (!hasLogin) return undefined;
   return {
     message: 'must not contain a user name or password',
     hint: 'anyone who can read the user-data could use it too. The bundle is encrypted and can be public, or use a presigned URL',

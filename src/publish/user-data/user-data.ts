@@ -131,8 +131,10 @@ export async function buildUserData(
   const added = wanted.filter((each) => allowed.includes(each));
   const has = (addition: Addition) => added.includes(addition);
 
-  // the first `apply` tests the bucket, and uploads the keys without which a snapshot is useless
-  const files = fileSet.files.filter((file) => (has('backup') || !isBackup(file)) && dirname(file.path) !== BUCKET_DIR);
+  const files = fileSet.files
+    .filter((file) => has('backup') || !isBackup(file))
+    // the first `apply` tests the bucket, and uploads the keys without which a snapshot is useless
+    .filter((file) => dirname(file.path) !== BUCKET_DIR);
   const bare = machineOf(cluster, node, makeNodeFiles(fileSet.node, fileSet.directories, files), settings.isGroup);
 
   const features = {

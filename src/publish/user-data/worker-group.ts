@@ -30,29 +30,25 @@ const USER = 'tls-bootstrap-token-user';
  * @throws BootstrapError `usage` if the name cannot be used
  */
 export function groupEntry(cluster: Cluster, group: string): string {
-  const nodes = allNodes(cluster);
-  const reject = (why: string, hint: string) => new BootstrapError('usage', `--workers ${group}: ${why}`, { hint });
-  if (!/^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/.test(group))
-    throw reject('is not a valid name for a group', 'use lowercase letters, digits and -, such as --workers pool1');
-  if (nodes.some(({ name }) => name === group))
-    throw reject('is the name of a node in the cluster file', `use a different name, or --node ${group} for this node`);
-  if (!cluster.controlPlaneNodes.length)
-    throw reject('needs a cluster with an API server', 'use --node for each worker');
+  checkGroupName(cluster, group);
+
   const defined = at(cluster.spec, ['nodeGroups', group]);
-  const groups = entriesOf(at(cluster.spec, ['nodeGroups'])).map(([name]) => name);
-  if (groups.length && !defined)
-    throw reject('is not in spec.nodeGroups', didYouMean(group, groups) ?? `add \`${group}: {}\` there`);
   const setting = (...path: readonly string[]) =>
     at(defined, ['kubelet', ...path]) ?? at(cluster.spec, ['kubelet', ...path]);
   const nodeIp = asText(setting('extraArgs', 'node-ip'));
   if (nodeIp !== undefined && !isWildcard(nodeIp))
-    throw reject(`all its machines would have the node-ip ${nodeIp}`, 'remove it, or set only a family: 0.0.0.0 or ::');
+    throw invalidGroup(
+      group,
+      `all its machines would have the node-ip ${nodeIp}`,
+      'remove it, or set only a family: 0.0.0.0 or ::',
+    );
 
   const { networkPolicy, podSubnets, serviceSubnets } = cluster.networking;
   const needsBothFamilies = networkPolicy && podSubnets.length > 1;
   // without node-ip or a cloud provider, a kubelet reports only one address (pkg/kubelet/nodestatus/setters.go)
   if (needsBothFamilies && !cluster.hasCloudProvider)
-    throw reject(
+    throw invalidGroup(
+      group,
       'its Nodes would have only one address, but spec.networking.networkPolicy needs one of each IP family',
       'add each worker to spec.nodes with both addresses, and use --node',
     );
@@ -81,6 +77,23 @@ export function groupEntry(cluster: Cluster, group: string): string {
   return `spec.nodes.append=${JSON.stringify([entry])}`;
 }
 
+function checkGroupName(cluster: Cluster, group: string): void {
+  const reject = (why: string, hint: string) => invalidGroup(group, why, hint);
+  if (!/^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/.test(group))
+    throw reject('is not a valid name for a group', 'use lowercase letters, digits and -, such as --workers pool1');
+  if (allNodes(cluster).some(({ name }) => name === group))
+    throw reject('is the name of a node in the cluster file', `use a different name, or --node ${group} for this node`);
+  if (!cluster.controlPlaneNodes.length)
+    throw reject('needs a cluster with an API server', 'use --node for each worker');
+
+  const groups = entriesOf(at(cluster.spec, ['nodeGroups'])).map(([name]) => name);
+  if (groups.length && !at(cluster.spec, ['nodeGroups', group]))
+    throw reject('is not in spec.nodeGroups', didYouMean(group, groups) ?? `add \`${group}: {}\` there`);
+}
+
+const invalidGroup = (group: string, why: string, hint: string): BootstrapError =>
+  new BootstrapError('usage', `--workers ${group}: ${why}`, { hint });
+
 /** A tag with a node's name or address, except in the flags that {@link groupEntry} removes. */
 const NODE_TAG =
   /(?<!\\)\{\{\s*(?:yaml|word|flag(?! "(?:hostname-override|node-ip)"))[^{}]*[ /](nodeName|nodeAddress)\b/;
@@ -100,18 +113,19 @@ export function checkGroupTemplates(
     ...[...templates.values()].filter(({ builtin, name }) => !builtin && /^(?:kubelet|containerd)\//.test(name)),
   ];
 
-  return used.flatMap(({ file, text = '' }) =>
-    text.split('\n').flatMap((line, i) => {
+  const warnings: Diagnostic[] = [];
+  for (const { file, text = '' } of used) {
+    for (const [i, line] of text.split('\n').entries()) {
       const name = NODE_TAG.exec(line)?.[1];
-      if (!name) return [];
-      const message = `${name} is "${name === 'nodeName' ? group : node.addresses[0]}" on all machines of the group`;
-      return warningAt(
-        templatePlace(file, i + 1, 1),
-        message,
-        'look it up on the machine, or use --node for each worker',
-      );
-    }),
-  );
+      if (!name) continue;
+
+      const value = name === 'nodeName' ? group : node.addresses[0];
+      const message = `${name} is "${value}" on all machines of the group`;
+      const hint = 'look it up on the machine, or use --node for each worker';
+      warnings.push(warningAt(templatePlace(file, i + 1, 1), message, hint));
+    }
+  }
+  return warnings;
 }
 
 /** The trusted CAs: on nodes in the cluster file, and on those that have joined with kubeadm. */
@@ -154,10 +168,7 @@ export function withToken(fileSet: NodeFiles, token: string): NodeFiles {
 }
 
 /** The files with secrets that `withToken` keeps, such as registry logins. */
-export const secretPaths = (files: readonly NodeFile[]): readonly string[] =>
-  files
-    .filter(
-      ({ sensitive, path }) =>
-        sensitive && ![KUBELET_KUBECONFIG, KUBELET_CLIENT_CERTIFICATE, KUBELET_CLIENT_KEY].includes(path),
-    )
-    .map(({ path }) => path);
+export function secretPaths(files: readonly NodeFile[]): readonly string[] {
+  const replaced = [KUBELET_KUBECONFIG, KUBELET_CLIENT_CERTIFICATE, KUBELET_CLIENT_KEY];
+  return files.filter(({ sensitive, path }) => sensitive && !replaced.includes(path)).map(({ path }) => path);
+}
