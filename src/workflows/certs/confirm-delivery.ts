@@ -11,11 +11,14 @@ export function isDelivered(
   { node, certificates }: Undelivered,
   { agreements }: Pick<LiveView, 'agreements'>,
 ): boolean {
-  const seen = [...agreements]
-    .filter(([row]) => row.node === node && certificates.includes(row.name))
-    .map(([, found]) => (found.node === 'unseen' || found.node === 'unreachable' ? found.process : found.node))
-    .filter((found) => found !== undefined && found !== 'silent');
-  return seen.length > 0 && seen.every((found) => found === 'same' || found === 'newer');
+  const renewed = [...agreements].filter(([row]) => row.node === node && certificates.includes(row.name));
+  const states = renewed.map(([, { node: onDisk, process: served }]) => {
+    const isFileUnknown = onDisk === 'unseen' || onDisk === 'unreachable';
+    return isFileUnknown ? served : onDisk;
+  });
+
+  const observed = states.filter((state) => state !== undefined && state !== 'silent');
+  return observed.length > 0 && observed.every((state) => state === 'same' || state === 'newer');
 }
 
 /** @throws BootstrapError if the cluster directory is locked or cannot be written */

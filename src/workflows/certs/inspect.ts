@@ -94,9 +94,9 @@ export function inspectThroughApi(run: Run, input: ReaderInput, names: readonly 
       .filter(({ node }) => names.includes(node))
       .map((fileSet) => ({
         ...nodeThroughApi(view, fileSet),
-        served: shown.flatMap(({ node, certificate }) =>
-          node === fileSet.node ? [{ server: 'kube-apiserver' as const, port: place.port, certificate }] : [],
-        ),
+        served: shown
+          .filter(({ node }) => node === fileSet.node)
+          .map(({ certificate }) => ({ server: 'kube-apiserver' as const, port: place.port, certificate })),
       }));
     return { nodes, digests: new Map() };
   });
@@ -113,15 +113,15 @@ async function readCertificatesOn(
   { cluster, plans, placement }: CertificatesRequest,
 ): Promise<NodeState> {
   const places = [...(placement.get(node.name)?.values() ?? [])].flat();
-  const open = places.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
-  // kubeconfigs also contain keys: only their digest is read
-  const paths = places.map(({ path }) => path).filter((path) => path.endsWith('.conf'));
+  const publicFiles = places.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
+  // they also contain keys, so only their digest is read
+  const kubeconfigs = places.map(({ path }) => path).filter((path) => path.endsWith('.conf'));
   const manifests = nodeClient ? COMPONENT_MANIFESTS : [];
-  const ofEtcd = nodeClient ? externalEtcdPaths(cluster) : [];
+  const etcdFiles = nodeClient ? externalEtcdPaths(cluster) : [];
 
   const state = await readNodeState(node, {
-    paths,
-    contents: () => [...open, ...ofEtcd, ...manifests],
+    paths: kubeconfigs,
+    contents: () => [...publicFiles, ...etcdFiles, ...manifests],
     identity: true,
   });
   if (!nodeClient) return state;
@@ -132,6 +132,8 @@ async function readCertificatesOn(
 
 function kubeletPortOf(plans: CertificatesRequest['plans'], node: string): number | undefined {
   const plan = plans.find(({ input }) => input.node.name === node);
-  const listeners = plan?.kubelet ? kubeletListeners(plan.input, plan.kubelet.config, plan.kubelet.flags) : [];
+  if (!plan?.kubelet) return undefined;
+
+  const listeners = kubeletListeners(plan.input, plan.kubelet.config, plan.kubelet.flags);
   return listeners.find(({ field }) => field === 'port')?.port;
 }

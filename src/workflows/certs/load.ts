@@ -37,34 +37,36 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   const unchecked = await loadUnchecked(space, options);
   const { cluster, input, addons, charts, renderCharts, prunes } = unchecked;
   const store = openPkiStore(space.dir);
-  const signs = store.read('ca.key') !== undefined;
-  const check = (context: RenderContext) => checkCluster(cluster, context, signs);
+  const hasCaKey = store.read('ca.key') !== undefined;
+  const check = (context: RenderContext) => checkCluster(cluster, context, hasCaKey);
   const found = uniqueDiagnostics([
     ...unchecked.diagnostics,
     ...check(unchecked.context),
     ...missingLogins(cluster.registries, store),
   ]);
+  const foundErrors = errorsIn(found);
 
-  const failing = errorsIn(found).length
-    ? failingTemplates(unchecked.context, check)
-    : new Map<Template, Diagnostic[]>();
-  const ofCommon = [...failing].flatMap(([{ file }, diagnostics]) => (isOwnTemplate(space, file) ? [] : diagnostics));
+  // errors that can prevent a renewal
+  const failing = foundErrors.length ? failingTemplates(unchecked.context, check) : new Map<Template, Diagnostic[]>();
+  const commonErrors = [...failing].filter(([{ file }]) => !isOwnTemplate(space, file)).flatMap(([, errors]) => errors);
+  const brokenTemplates = unchecked.broken.filter(({ kind }) => kind === 'template');
   const ownErrors = [
-    ...errorsIn(found).filter((diagnostic) => !includes(ofCommon, diagnostic)),
-    ...unchecked.broken.flatMap(({ kind, diagnostics }) => (kind === 'template' ? diagnostics : [])),
+    ...foundErrors.filter((diagnostic) => !includes(commonErrors, diagnostic)),
+    ...diagnosticsIn(brokenTemplates),
   ];
   if (ownErrors.length && affectsCertificates(space, unchecked))
     throw clusterFileError(space.show(space.clusterFile), uniqueDiagnostics([...found, ...ownErrors]));
 
-  const isIncomplete = errorsIn(found).length > 0 || unchecked.broken.some(({ changesFiles }) => changesFiles);
+  // errors with which only certificates can be rendered
+  const brokenFiles = unchecked.broken.filter(({ changesFiles }) => changesFiles);
+  const isIncomplete = foundErrors.length > 0 || brokenFiles.length > 0;
   const context = isIncomplete
     ? { ...withoutTemplates(unchecked.context, [...failing.keys()]), onlyCertificates: true }
     : unchecked.context;
 
-  const tolerated = asWarnings([...errorsIn(found), ...unchecked.broken.flatMap(({ diagnostics }) => diagnostics)]);
+  const tolerated = asWarnings([...foundErrors, ...diagnosticsIn(unchecked.broken)]);
   const all = [...found, ...checkUserTemplates(cluster, context)];
-  const ofFiles = unchecked.broken.flatMap(({ changesFiles, diagnostics }) => (changesFiles ? diagnostics : []));
-  const errors = uniqueDiagnostics([...errorsIn(all), ...ofFiles]);
+  const errors = uniqueDiagnostics([...errorsIn(all), ...diagnosticsIn(brokenFiles)]);
   const warnings = uniqueDiagnostics([...asWarnings(all), ...tolerated]);
 
   return {
@@ -98,6 +100,8 @@ function addonProblems({ addons }: CheckedCluster): readonly Diagnostic[] {
   }
 }
 
+const diagnosticsIn = (broken: UncheckedCluster['broken']) => broken.flatMap(({ diagnostics }) => diagnostics);
+
 const errorsIn = (diagnostics: readonly Diagnostic[]) => diagnostics.filter(({ severity }) => severity === 'error');
 
 const includes = (diagnostics: readonly Diagnostic[], diagnostic: Diagnostic): boolean =>
@@ -110,13 +114,12 @@ const isOwnTemplate = (space: Workspace, file: string): boolean =>
 function failingTemplates(context: RenderContext, check: (context: RenderContext) => readonly Diagnostic[]) {
   const own = [...context.templates.values()].filter(({ builtin }) => !builtin);
   const failing = new Map<Template, Diagnostic[]>();
-  const anyway = own.length ? check(withoutTemplates(context, own)) : [];
+  const withNone = own.length ? check(withoutTemplates(context, own)) : [];
 
   for (const template of own) {
     const others = own.filter((each) => each !== template);
-    const added = errorsIn(check(withoutTemplates(context, others))).filter(
-      (diagnostic) => !includes(anyway, diagnostic),
-    );
+    const withOnlyThis = check(withoutTemplates(context, others));
+    const added = errorsIn(withOnlyThis).filter((diagnostic) => !includes(withNone, diagnostic));
     if (added.length) failing.set(template, added);
   }
   return failing;

@@ -28,8 +28,7 @@ import { renewPodServerCertificate } from '../apply/finish/published-pods.ts';
 import { prePullStaticPodImages } from '../apply/prepare/images.ts';
 import { recordGeneration } from '../apply/record/generation.ts';
 import { type ApplyRequest, type ApplyResult, runTasks } from '../apply/run-tasks.ts';
-import type { Phase, Task } from '../apply/task.ts';
-import { definePhase } from '../apply/task.ts';
+import { definePhase, type Phase, type Task } from '../apply/task.ts';
 import { createWorkerUpdateTask } from '../apply/workers/update.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 

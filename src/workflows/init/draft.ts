@@ -85,14 +85,13 @@ async function loadGenerated(space: Workspace, file: GeneratedFile): Promise<Che
     if (!file.sourceErrors.length) return loaded;
     found = loaded.warnings;
   } catch (error) {
-    if (!(error instanceof BootstrapError) || error.code !== 'cluster-file' || !error.diagnostics.length) throw error;
+    const isAboutFile = error instanceof BootstrapError && error.code === 'cluster-file';
+    if (!isAboutFile || !error.diagnostics.length) throw error;
     found = error.diagnostics;
   }
 
-  throw clusterFileError(
-    file.sourceName,
-    uniqueDiagnostics([...file.sourceErrors, ...atTheirSource(space, file, found)]),
-  );
+  const diagnostics = uniqueDiagnostics([...file.sourceErrors, ...atTheirSource(space, file, found)]);
+  throw clusterFileError(file.sourceName, diagnostics);
 }
 
 /** Makes the problems of a file that is not written refer to its source. */

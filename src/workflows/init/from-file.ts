@@ -104,27 +104,30 @@ function conflict(shown: string, difference: string): BootstrapError {
 
 /** The first difference between the options and the existing file. */
 function describesOther(tree: Tree, options: ClusterDescription): string | undefined {
-  const differs = (option: string, given: string | undefined, path: readonly string[], usual?: string) => {
-    const found = asText(at(tree, path)) ?? usual;
-    return given !== undefined && given !== found
-      ? `${option} ${given} does not match it (${found ?? 'not set'})`
-      : undefined;
+  const compareValue = (option: string, given: string | undefined, path: readonly string[], byDefault?: string) => {
+    const found = asText(at(tree, path)) ?? byDefault;
+    if (given === undefined || given === found) return undefined;
+    return `${option} ${given} does not match it (${found ?? 'not set'})`;
   };
 
-  const described = (option: string, role: NewNode['role'], nodes: readonly Tree[]) => {
+  const compareNodes = (option: string, role: NewNode['role'], nodes: readonly Tree[]) => {
     const found = nodeList(nodes);
-    const given = (options.machines ?? []).filter((node) => node.role === role);
-    return given.length && found !== given.map((n) => `${n.name}=${n.addresses.join(',')}`).join(' ')
-      ? `${options.nodes === undefined ? option : '--nodes'} does not match its nodes (${found || 'none'})`
-      : undefined;
+    const machines = (options.machines ?? []).filter((node) => node.role === role);
+    const given = machines.map(({ name, addresses }) => `${name}=${addresses.join(',')}`).join(' ');
+    if (!machines.length || given === found) return undefined;
+
+    const source = options.nodes === undefined ? option : '--nodes';
+    return `${source} does not match its nodes (${found || 'none'})`;
   };
 
+  const controlPlane = controlPlaneTrees(at(tree, ['spec']) ?? tree);
+  const workers = asList(at(tree, ['spec', 'nodes'])).filter(isWorker);
   return (
-    differs('--name', options.name, ['metadata', 'name'], 'kubernetes') ??
-    differs('--endpoint', writtenEndpoint(options), ['spec', 'controlPlaneEndpoint']) ??
-    differs('--load-balancer', options.loadBalancer, ['spec', 'loadBalancer', 'type'], 'external') ??
-    described('--node', undefined, controlPlaneTrees(at(tree, ['spec']) ?? tree)) ??
-    described(options.host ? '--host' : '--worker', 'worker', asList(at(tree, ['spec', 'nodes'])).filter(isWorker))
+    compareValue('--name', options.name, ['metadata', 'name'], 'kubernetes') ??
+    compareValue('--endpoint', writtenEndpoint(options), ['spec', 'controlPlaneEndpoint']) ??
+    compareValue('--load-balancer', options.loadBalancer, ['spec', 'loadBalancer', 'type'], 'external') ??
+    compareNodes('--node', undefined, controlPlane) ??
+    compareNodes(options.host ? '--host' : '--worker', 'worker', workers)
   );
 }
 

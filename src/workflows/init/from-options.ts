@@ -93,7 +93,8 @@ function clusterFileText(space: Workspace, description: ClusterDescription): str
     document.setIn(parsePath(`spec.packages.${field}`), document.createNode(value));
 
   document.commentBefore = FILE_HEAD.map((line) => ` ${line}`).join('\n');
-  for (const path of [['spec', 'profiles'], ...spec.nodes.map((_, i) => ['spec', 'nodes', i, 'addresses'])]) {
+  const inlineLists = [['spec', 'profiles'], ...spec.nodes.map((_, i) => ['spec', 'nodes', i, 'addresses'])];
+  for (const path of inlineLists) {
     const list: unknown = document.getIn(path, true);
     if (isCollection(list)) list.flow = true;
   }
@@ -106,8 +107,11 @@ function clusterFileText(space: Workspace, description: ClusterDescription): str
 
 /** `clusters/NAME`: the metrics and kubeconfigs of a fleet need different names. */
 function nameInFleet({ dir }: Workspace): string | undefined {
-  if (basename(dirname(dir)) !== 'clusters' || FORMATS['name']?.(basename(dir))) return undefined;
-  return basename(dir);
+  if (basename(dirname(dir)) !== 'clusters') return undefined;
+
+  const name = basename(dir);
+  const problem = FORMATS['name']?.(name);
+  return problem ? undefined : name;
 }
 
 /** It contains the profiles and the version, so that later runs give the same result. */

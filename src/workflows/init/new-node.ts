@@ -41,7 +41,8 @@ export function readAddresses(text: string): Pick<NewNode, 'addresses' | 'ssh'> 
  */
 export function readNodes(described: readonly string[], option?: string) {
   const example = option ? `${option} cp1=10.0.0.11` : 'cp4=10.0.0.14';
-  const form = `must have the form name=address; for example ${example}, for dual stack ${example},fd00::${example.slice(-2)}`;
+  const ipv6 = option ? 'fd00::11' : 'fd00::14';
+  const form = `must have the form name=address; for example ${example}, for dual stack ${example},${ipv6}`;
 
   const nodes: NewNode[] = [];
   const diagnostics: Diagnostic[] = [];
@@ -61,17 +62,23 @@ export const optionProblem = (text: string, message: string, hint?: string): Dia
 export function nodeFaults(nodes: readonly NewNode[]): readonly Diagnostic[] {
   const names = new Set<string>();
   const owners = new Map<string, string>();
-  return nodes.flatMap((node) => {
-    const wrong = [nodeNameProblem(node.name, names), ...addressProblems(node, owners)];
+  const diagnostics: Diagnostic[] = [];
+  for (const node of nodes) {
+    const problems = [nodeNameProblem(node.name, names), ...addressProblems(node, owners)];
+    for (const problem of problems) if (problem !== undefined) diagnostics.push(optionProblem(node.source, problem));
+
     names.add(node.name);
     for (const address of node.addresses) if (!owners.has(address)) owners.set(address, node.name);
-    return wrong.flatMap((message) => (message === undefined ? [] : [optionProblem(node.source, message)]));
-  });
+  }
+  return diagnostics;
 }
 
 export function nodeNameProblem(name: string, taken: ReadonlySet<string>): string | undefined {
   if (isAddress(name)) return `"${name}" is an IP address, not a node name`;
-  return FORMATS['node-name']?.(name) ?? (taken.has(name) ? `a node "${name}" exists already` : undefined);
+
+  const formatProblem = FORMATS['node-name']?.(name);
+  if (formatProblem !== undefined) return formatProblem;
+  return taken.has(name) ? `a node "${name}" exists already` : undefined;
 }
 
 /** @param owners names of other nodes by their addresses */
@@ -79,14 +86,16 @@ export function addressProblems(
   { addresses, ssh }: Pick<NewNode, 'addresses' | 'ssh'>,
   owners: ReadonlyMap<string, string>,
 ): readonly string[] {
-  const wrong = [
-    ...addresses.map((address) => {
-      const owner = owners.get(address);
-      return FORMATS['ip']?.(address) ?? (owner && `"${address}" is already the address of ${owner}`);
-    }),
-    addresses.length > 2 ? 'has more than two addresses' : undefined,
-    addresses.length ? undefined : 'has no address',
-    ssh?.user === undefined ? undefined : FORMATS['ssh-user']?.(String(ssh.user)),
-  ];
-  return wrong.filter((message) => message !== undefined);
+  const problems = addresses.map((address) => {
+    const formatProblem = FORMATS['ip']?.(address);
+    if (formatProblem !== undefined) return formatProblem;
+
+    const owner = owners.get(address);
+    return owner && `"${address}" is already the address of ${owner}`;
+  });
+
+  if (addresses.length > 2) problems.push('has more than two addresses');
+  if (!addresses.length) problems.push('has no address');
+  if (ssh?.user !== undefined) problems.push(FORMATS['ssh-user']?.(String(ssh.user)));
+  return problems.filter((message) => message !== undefined);
 }

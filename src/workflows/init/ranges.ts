@@ -63,8 +63,10 @@ export function chooseRanges(spec: Tree): Ranges {
   const ranges: Ranges = {};
   for (const field of ['serviceSubnet', 'podSubnet'] as const) {
     if (!isUndecided(spec, field)) continue;
+
+    const [ipv4Default] = CANDIDATES[field][4];
     const chosen = families.map((family) => firstFree(CANDIDATES[field][family])).join(',');
-    if (chosen && chosen !== CANDIDATES[field][4][0]) ranges[field] = chosen;
+    if (chosen && chosen !== ipv4Default) ranges[field] = chosen;
   }
   return ranges;
 }

@@ -41,20 +41,34 @@ export function settingsOf(
   nodes: readonly NewNode[],
   space: Workspace,
 ): readonly Setting[] {
-  const ofOptions = Object.entries(FIELDS).flatMap(([key, path]): Setting[] => {
+  const settings = [
+    ...sshSettings(nodes, options),
+    ...optionSettings(options),
+    ...packageSettings(options, space),
+    ...nodes.flatMap((node, i) => nodeSettings(node, `spec.nodes[${i}]`, options.schedulable)),
+  ];
+
+  return settings.map((setting) => {
+    if (!setting.path.endsWith('.identityFile')) return setting;
+    return { ...setting, value: keyPath(String(setting.value), space.clusterFile) };
+  });
+}
+
+function optionSettings(options: ClusterDescription): readonly Setting[] {
+  const settings: Setting[] = [];
+  for (const [key, path] of Object.entries(FIELDS)) {
     const value = options[key as keyof typeof FIELDS];
     const flag = `--${key.replace(/[A-Z]/g, '-$&').toLowerCase()}`;
-    return value === undefined ? [] : [{ source: `${flag} ${value}`, path, value }];
-  });
-  const packages = options.installPackages ? notInProfiles(INSTALL_PACKAGES, space, options.profile) : [];
-  return [
-    ...sshSettings(nodes, options),
-    ...ofOptions,
-    ...packages.map(({ field, value }) => ({ source: '--install-packages', path: `spec.packages.${field}`, value })),
-    ...nodes.flatMap((node, i) => nodeSettings(node, `spec.nodes[${i}]`, options.schedulable)),
-  ].map((each) =>
-    each.path.endsWith('.identityFile') ? { ...each, value: keyPath(String(each.value), space.clusterFile) } : each,
-  );
+    if (value !== undefined) settings.push({ source: `${flag} ${value}`, path, value });
+  }
+  return settings;
+}
+
+function packageSettings({ installPackages, profile }: ClusterDescription, space: Workspace): readonly Setting[] {
+  if (!installPackages) return [];
+
+  const fields = notInProfiles(INSTALL_PACKAGES, space, profile);
+  return fields.map(({ field, value }) => ({ source: '--install-packages', path: `spec.packages.${field}`, value }));
 }
 
 /** Values that all machines have in common are written once. */
@@ -77,22 +91,27 @@ function sshSettings(nodes: readonly NewNode[], { sshUser, nodes: inventory }: C
 
 function nodeSettings(node: NewNode, path: string, schedulable = false): readonly Setting[] {
   const { role, labels = {}, taints = [] } = node;
-  const losesTaint = role === undefined && (schedulable || node.isSchedulable === true);
-  const all = [...(role === undefined && !losesTaint ? CONTROL_PLANE_TAINT : []), ...taints];
-  const source = losesTaint && schedulable && !taints.length ? '--schedulable' : node.source;
-  return [
-    ...(Object.keys(labels).length ? [{ source: node.source, path: `${path}.labels`, value: labels }] : []),
-    ...(losesTaint || taints.length
-      ? [{ source, path: `${path}.taints`, value: all.map((each) => ({ ...each })) }]
-      : []),
-  ];
+  const settings: Setting[] = [];
+  if (Object.keys(labels).length) settings.push({ source: node.source, path: `${path}.labels`, value: labels });
+
+  const isControlPlane = role === undefined;
+  const losesTaint = isControlPlane && (schedulable || node.isSchedulable === true);
+  if (!losesTaint && !taints.length) return settings;
+
+  const allTaints = isControlPlane && !losesTaint ? [...CONTROL_PLANE_TAINT, ...taints] : taints;
+  const source = schedulable && !taints.length ? '--schedulable' : node.source;
+  settings.push({ source, path: `${path}.taints`, value: allTaints.map((each) => ({ ...each })) });
+  return settings;
 }
 
 /** A path from the command line, in the form that works best in other copies of the cluster directory. */
 function keyPath(path: string, clusterFile: string): string {
   if (path.startsWith('~/')) return path;
+
   const inHome = pathBelow(homedir(), path);
-  return pathBelow(dirname(clusterFile), path) ?? (inHome === undefined ? resolve(path) : `~/${inHome}`);
+  const inClusterDirectory = pathBelow(dirname(clusterFile), path);
+  if (inClusterDirectory !== undefined) return inClusterDirectory;
+  return inHome === undefined ? resolve(path) : `~/${inHome}`;
 }
 
 /** The settings as arguments of `--set`. The user's own come last, so that they take precedence. */
@@ -102,7 +121,8 @@ export function setsOf(settings: readonly Setting[], { set = [] }: ClusterDescri
 
 function asSet({ path, value }: Setting): string {
   const flow = { collectionStyle: 'flow', flowCollectionPadding: false, lineWidth: 0, compat: 'yaml-1.1' } as const;
-  return `${path}=${(typeof value === 'object' ? stringify(value, flow) : emitYaml(value)).trimEnd()}`;
+  const yaml = typeof value === 'object' ? stringify(value, flow) : emitYaml(value);
+  return `${path}=${yaml.trimEnd()}`;
 }
 
 /** Makes diagnostics refer to the options that the user wrote, instead of their `--set`. */
@@ -113,8 +133,11 @@ export function diagnosticsAsWritten(
   const sources = new Map(settings.map((each) => [`--set ${asSet(each)}`, each.source]));
   return diagnostics.map((diagnostic) => {
     const { at } = diagnostic;
-    const text = at?.origin.kind === 'option' ? sources.get(at.origin.text) : undefined;
-    return at && text !== undefined ? { ...diagnostic, at: { ...at, origin: { kind: 'option', text } } } : diagnostic;
+    if (at?.origin.kind !== 'option') return diagnostic;
+
+    const text = sources.get(at.origin.text);
+    if (text === undefined) return diagnostic;
+    return { ...diagnostic, at: { ...at, origin: { kind: 'option', text } } };
   });
 }
 

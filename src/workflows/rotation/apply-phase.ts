@@ -78,7 +78,7 @@ export async function applyPhase(
   const { times, force } = settings;
   // the user has confirmed all phases at the beginning
   const request = { space, loaded, chosen, times, force, show, confirm: async () => undefined };
-  // they may be unreachable
+  // workers that are not chosen may be unreachable
   const ignored = new Set(connections.workers.map(({ name }) => name).filter((name) => !chosen.has(name)));
 
   const { unreached } = await beginChange(run, { space, rendered, connections }, { ignored }, async (change) => {
@@ -120,23 +120,23 @@ export async function rejectIfUnhealthy(context: RotationContext): Promise<void>
   // the nodes have the files of the version that prepared the rotation
   const onlyFiles = !hasSettingsDigest(context.journal);
   const { plan, input, obstacles } = await planPhase(context, allNodes(cluster), onlyFiles);
-  const changing = plansInFileOrder(plan)
-    .filter((each) => !onlyFiles && nodeChanges(each))
-    .map(({ node }) => node);
+  const changingPlans = onlyFiles ? [] : plansInFileOrder(plan).filter(nodeChanges);
+  const changing = changingPlans.map(({ node }) => node);
 
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const { readyApis, etcd } = input.controlPlane?.survey.situation ?? {};
   const notReady = nodes.filter((node) => !readyApis?.has(node));
-  const on = (found: readonly string[], what: string) => (found.length ? [`${found.join(', ')}: ${what}`] : []);
-  const wrong = [
-    ...on(changing, 'differs from the cluster file; `bootstrap plan` shows the changes'),
-    ...on(notReady, 'the apiserver is not ready'),
-    ...on(etcd ? nodes.filter((node) => !etcd.healthy.has(node)) : [], 'the etcd member is not healthy'),
-    ...obstacles,
-  ];
-  if (!wrong.length) return;
+  const unhealthy = etcd ? nodes.filter((node) => !etcd.healthy.has(node)) : [];
 
-  throw new BootstrapError('refused', ['a rotation can only start in a healthy cluster:', ...wrong].join('\n  '), {
+  const problems: string[] = [];
+  if (changing.length)
+    problems.push(`${changing.join(', ')}: differs from the cluster file; \`bootstrap plan\` shows the changes`);
+  if (notReady.length) problems.push(`${notReady.join(', ')}: the apiserver is not ready`);
+  if (unhealthy.length) problems.push(`${unhealthy.join(', ')}: the etcd member is not healthy`);
+  problems.push(...obstacles);
+  if (!problems.length) return;
+
+  throw new BootstrapError('refused', ['a rotation can only start in a healthy cluster:', ...problems].join('\n  '), {
     hint: changing.length ? 'run `bootstrap apply` first' : '`bootstrap status` shows more',
   });
 }

@@ -9,18 +9,17 @@ export async function uploadNewKeys({ run, journal, rendered, connections }: Rot
   const { space, loaded, settings } = run;
   if (!s3Of(loaded.cluster) || settings.force || isRollback(journal)) return;
 
-  const notUploaded = (problem: string) =>
-    new BootstrapError(
-      'refused',
-      `the rotation does not continue, because its new keys are not in the bucket: ${problem}`,
-      {
-        hint: 'run the same command again when the bucket works. --force continues without it: keep another copy of pki/ until the upload has succeeded',
-      },
-    );
   const { login, recipients = [] } = rendered.identities.bucket ?? {};
   if (!login || !recipients.length) throw notUploaded('its key or the age recipients are missing');
 
   await run.step('uploading the new keys', () =>
     uploadDirectory(run, { space, loaded, rendered, connections }, notUploaded),
   );
+}
+
+function notUploaded(problem: string): BootstrapError {
+  const message = `the rotation does not continue, because its new keys are not in the bucket: ${problem}`;
+  const hint =
+    'run the same command again when the bucket works. --force continues without it: keep another copy of pki/ until the upload has succeeded';
+  return new BootstrapError('refused', message, { hint });
 }

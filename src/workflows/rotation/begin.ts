@@ -52,7 +52,9 @@ export async function beginRotation(
 
   // no node has the prepared CAs yet, so the user can still choose others
   for (const given of settings.given) {
-    for (const path of await prepareGiven(given, store)) if (listsFiles) run.note(`created ${store.shown(path)}`);
+    const written = await prepareGiven(given, store);
+    if (listsFiles) noteCreated(run, written);
+
     const issuers = findIssuers([given.certificate], knownCertificates(store, AUTHORITY_PATHS[given.name]));
     for (const note of describeIntermediate({ ...given, issuers })) run.note(note);
   }
@@ -60,6 +62,10 @@ export async function beginRotation(
   const ofIssuers = settings.given.length ? warnAboutIssuers(pkiInventory(loaded.cluster), store) : [];
   run.onEvent({ kind: 'diagnostics', diagnostics: [...warnAboutNewAuthorities(run), ...ofIssuers] });
   return prepared;
+}
+
+function noteCreated(run: RotationRun, paths: readonly string[]): void {
+  for (const path of paths) run.note(`created ${run.store.shown(path)}`);
 }
 
 /** If `work` starts a rotation but fails before its first phase, no rotation stays in progress. */
@@ -92,9 +98,12 @@ function rejectOtherAuthority({ store, settings }: RotationRun, journal: Journal
 
 /** Whether the cluster file has changed before any file of this rotation was applied. */
 function isOutdated(journal: Journal, { encryption: [wanted] }: Cluster): boolean {
+  if (journal.encryption === undefined || !isNotDeployed(journal)) return false;
+
   const { to } = journal.encryption ?? {};
-  const isSame = isDeepStrictEqual(to && encryptionSettingsOf(to), wanted && { kms: undefined, ...wanted });
-  return journal.encryption !== undefined && isNotDeployed(journal) && !isSame;
+  const prepared = to && encryptionSettingsOf(to);
+  const desired = wanted && { kms: undefined, ...wanted };
+  return !isDeepStrictEqual(prepared, desired);
 }
 
 /** Only one rotation at a time, because each changes what the components trust. */
@@ -126,8 +135,8 @@ async function prepareJournal(run: RotationRun, listsFiles: boolean): Promise<Jo
   const { subjects, given, isKeyLost } = settings;
   const sources = { now: new Date(), randomBytes, generateKey: countedKeys(run.space) };
   const encryption = subjects.includes('encryption') ? await prepareEncryption(run) : undefined;
-  for (const path of await prepareNew(subjects, inventory, store, sources, given, isKeyLost))
-    if (listsFiles) run.note(`created ${store.shown(path)}`);
+  const written = await prepareNew(subjects, inventory, store, sources, given, isKeyLost);
+  if (listsFiles) noteCreated(run, written);
 
   return writeJournal(store, {
     ...beginJournal(subjects, new Date(), encryption),
@@ -173,9 +182,11 @@ export async function restoreRotation(
     if (!outdated)
       throw new BootstrapError('usage', 'this cluster directory is up to date: no rotation has to be restored');
 
-    const [newest] = [...records].sort(([, a], [, b]) => b.generations.length - a.generations.length);
-    const generations = newest?.[1].generations ?? [];
-    const bundles = newest ? await trustBundlesOn(newest[0]) : new Map();
+    const histories = [...records].map(([node, { generations }]) => ({ node, generations }));
+    const [newest] = histories.sort((a, b) => b.generations.length - a.generations.length);
+    const generations = newest?.generations ?? [];
+    const bundles = newest ? await trustBundlesOn(newest.node) : new Map();
+
     const own = new Set([...rendered.trust.trust, ...rosterOf(cluster)]);
     const restored = restoreJournal(store, own, { generations, bundles }, new Date());
     if (typeof restored === 'string')

@@ -137,7 +137,9 @@ async function surveyInput(context: ContextWithApi): Promise<SurveyInput> {
     // pods older than the rotation trust the old CA, which is kept
     trustedSince: isRollback(journal) ? 0 : bothTrustedSince(journal),
     podsUpdated: isRollback(journal) ? 0 : podsUpdatedAt(journal),
-    updatedNodes: allNodes(cluster).flatMap(({ name }) => (behind.includes(name) ? [] : [name])),
+    updatedNodes: allNodes(cluster)
+      .map(({ name }) => name)
+      .filter((name) => !behind.includes(name)),
     workersBehind: behind,
     now: Date.now(),
     signal: run.signal,
@@ -152,9 +154,8 @@ async function servingFindings(context: RotationContext): Promise<readonly Rotat
 
   const own = new Set(allNodes(cluster).map(({ name }) => name));
   const uncertified = await findMissingServingCertificates(context.connections, pair.fresh);
-  return [...uncertified].flatMap(([node, why]) => {
-    if (own.has(node)) return [];
-
+  const unlisted = [...uncertified].filter(([node]) => !own.has(node));
+  return unlisted.map(([node, why]) => {
     const message = `\`kubectl logs\` and \`exec\` would fail there: ${why}`;
     const renew = 'rm /var/lib/kubelet/pki/kubelet-server-current.pem && systemctl restart kubelet';
     const hint = `on ${node}: \`${renew}\`; then \`bootstrap apply\` approves a new certificate`;

@@ -30,6 +30,7 @@ import {
   ANSWER_SECONDS,
   ConnectivityError,
   type ConnectivityInput,
+  type Server,
   serversOf,
   TEST_USER,
   withApiServer,
@@ -72,18 +73,7 @@ const CONNECTIONS_PER_NODE = 8;
  * @throws only if interrupted
  */
 export async function checkConnectivity(input: LeaseCheckInput, seen: LeaseMemory) {
-  const checks = [
-    ...serversOf(input).map(({ name, client, connect }): ConnectivityCheck => {
-      const act = async () => {
-        const user = await connect(client.pair);
-        if (user !== client.user)
-          throw new ConnectivityError(user ? `is authenticated as ${user} instead of ${client.user}` : 'gets 401');
-      };
-      return { name: `${client.name} → ${name}`, act };
-    }),
-    ...apiServerChecks(input),
-    ...leaseChecks(input, seen),
-  ];
+  const checks = [...serversOf(input).map(authenticationCheck), ...apiServerChecks(input), ...leaseChecks(input, seen)];
 
   const problemOf = async ({ name, act }: ConnectivityCheck) => {
     try {
@@ -106,6 +96,16 @@ interface ConnectivityCheck {
   readonly act: () => Promise<unknown>;
 }
 
+/** Checks that a server authenticates its client as the expected user. */
+function authenticationCheck({ name, client, connect }: Server): ConnectivityCheck {
+  const act = async () => {
+    const user = await connect(client.pair);
+    if (user === client.user) return;
+    throw new ConnectivityError(user ? `is authenticated as ${user} instead of ${client.user}` : 'gets 401');
+  };
+  return { name: `${client.name} → ${name}`, act };
+}
+
 /** Why a connection failed, without the name of the server. */
 const problemIn = (error: unknown): string =>
   withSlowHint(isTimeout(error), error instanceof ProbeError ? error.seen : errorText(error));
@@ -116,10 +116,12 @@ function apiServerChecks({ nodeClients, signal }: ConnectivityInput): readonly C
   return withApiServer(nodeClients).flatMap(({ node, api }): readonly ConnectivityCheck[] => {
     const kubelet = async () => {
       const path = `${PATHS.nodes.named(node.toLowerCase())}/proxy/healthz`;
-      const answer = await (await api()).request('GET', path, { ...options, fresh: true });
+      const client = await api();
+      const answer = await client.request('GET', path, { ...options, fresh: true });
       if (answer.status === 200 && answer.text.trim() === 'ok') return;
-      const message = bodyOf<ApiStatus>(answer)?.message ?? '';
-      throw new ConnectivityError(`gets ${answer.status}${message && `: ${message}`}`);
+
+      const message = bodyOf<ApiStatus>(answer)?.message;
+      throw new ConnectivityError(message ? `gets ${answer.status}: ${message}` : `gets ${answer.status}`);
     };
 
     // a single object is always read from etcd, with quorum; /readyz of 1.36 does not check etcd
@@ -218,9 +220,9 @@ export function readRotatedAuthorities(
     const certificate = store.read(`${path}.crt`);
     const key = store.read(`${path}.key`);
     if (!certificate || keepsKey(store, AUTHORITY_PATHS[name])) return [];
-    const issuers = joinPem(
-      findIssuers(certificatesIn(certificate.text), knownCertificates(store, AUTHORITY_PATHS[name])),
-    );
+
+    const candidates = knownCertificates(store, AUTHORITY_PATHS[name]);
+    const issuers = joinPem(findIssuers(certificatesIn(certificate.text), candidates));
     return { name, certificate: certificate.text as Pem, issuers, key: key && new SecretPem(key.text) };
   });
 }

@@ -105,10 +105,8 @@ async function rejectUnknownResources(connections: Connections, wanted: readonly
 
 async function readEncryption(run: RotationRun, connections: Connections): Promise<ResourceEncryption | undefined> {
   const present = await providersOn(connections.controlPlane);
-  const [lists = new Map()] = present;
-  const written = [...lists].filter(([, [writer]]) => writer !== IDENTITY);
-  const [[, [provider = IDENTITY] = []] = []] = written;
-  const writing = written.length ? { provider, resources: written.map(([resource]) => resource) } : undefined;
+  const [firstNode = new Map()] = present;
+  const writing = encryptionForWriting(firstNode);
 
   const wanted = providerLists([writing], decryptOnlyEncryptions(run.store));
   await rejectUnreadable(run, connections, wanted);
@@ -117,6 +115,15 @@ async function readEncryption(run: RotationRun, connections: Connections): Promi
   const message = `the control-plane nodes use different encryption keys (${ENCRYPTION_PROVIDERS})`;
   const hint = 'restore the previous spec.encryption, run `bootstrap apply`, then run this command again';
   throw new BootstrapError('refused', message, { hint });
+}
+
+/** The first provider of a list encrypts. Undefined if all resources are stored unencrypted. */
+function encryptionForWriting(lists: ProviderLists): ResourceEncryption | undefined {
+  const writers = [...lists].map(([resource, [provider]]) => ({ resource, provider }));
+  const encrypted = writers.filter(({ provider }) => provider !== IDENTITY);
+  const [first] = encrypted;
+  if (!first) return undefined;
+  return { provider: first.provider ?? IDENTITY, resources: encrypted.map(({ resource }) => resource) };
 }
 
 /**
@@ -255,30 +262,45 @@ function latestSample(metrics: string, moments: RegExp, having = '') {
     .sort((a, b) => b.time - a.time)[0];
 }
 
-async function findPendingServers({ connections, run, journal }: RotationContext, checkKms: Missing | undefined) {
-  const { version } = run.loaded.cluster;
-  const left = Math.ceil((lastDeployed(journal) + run.settings.settleMs - Date.now()) / 1000);
+async function findPendingServers(context: RotationContext, checkKms: Missing | undefined) {
+  const { connections, run, journal } = context;
+  const reportsHash = run.loaded.cluster.version.minor >= REPORTS_HASH_SINCE_MINOR;
+  const secondsLeft = Math.ceil((lastDeployed(journal) + run.settings.settleMs - Date.now()) / 1000);
+
   const pending = connections.controlPlane.map(async ({ name, fileSet }): Promise<readonly Pending[]> => {
     const file = fileSet.files.find(({ path }) => path === ENCRYPTION_CONFIG);
     if (!file) return [];
-    if (version.minor < REPORTS_HASH_SINCE_MINOR && left > 0)
-      return [`${name}: its API server reloads the file automatically; ${left} s left`];
+    if (!reportsHash && secondsLeft > 0)
+      return [`${name}: its API server reloads the file automatically; ${secondsLeft} s left`];
+
     try {
-      const api = await connections.nodeClients.get(name)?.api();
-      const text = api ? await encryptionMetrics(api, run.signal) : '';
-      // call it even if the file is not loaded yet, since it compares with the first sample
-      const missing = checkKms?.(name, text);
-      if (!usesConfig(text, version.minor, sha256(file.content)))
-        return [`${name}: its API server reloads the file every minute, and only if its KMS plugins are healthy`];
-      if (missing !== undefined) return [`${name}: ${missing}`];
-      if (api && checkKms && !(await usesReportedKmsKey(api, run.signal)))
-        return [`${name}: its API server cannot encrypt with the current key of the KMS plugin yet`];
-      return [];
+      const reason = await whyKeysNotLoaded(context, name, file.content, checkKms);
+      return reason === undefined ? [] : [`${name}: ${reason}`];
     } catch (error) {
       return [{ code: 'unchecked', text: `${name}: ${seenIn(error)}`, timedOut: isTimeout(error) }];
     }
   });
   return (await Promise.all(pending)).flat();
+}
+
+/** Undefined if the API server of the node uses this EncryptionConfiguration, and the current key of its KMS plugin. */
+async function whyKeysNotLoaded(
+  { connections, run }: RotationContext,
+  node: string,
+  config: Buffer,
+  checkKms: Missing | undefined,
+): Promise<string | undefined> {
+  const api = await connections.nodeClients.get(node)?.api();
+  const metrics = api ? await encryptionMetrics(api, run.signal) : '';
+  // call it even if the file is not loaded yet, since it compares with the first sample
+  const kmsProblem = checkKms?.(node, metrics);
+
+  if (!usesConfig(metrics, run.loaded.cluster.version.minor, sha256(config)))
+    return 'its API server reloads the file every minute, and only if its KMS plugins are healthy';
+  if (kmsProblem !== undefined) return kmsProblem;
+  if (api && checkKms && !(await usesReportedKmsKey(api, run.signal)))
+    return 'its API server cannot encrypt with the current key of the KMS plugin yet';
+  return undefined;
 }
 
 /**
@@ -309,8 +331,9 @@ export function trackKmsQueries(plugin: string): Missing {
 
     const own = /key_id_hash="([^"]*)"/.exec(last.labels)?.[1];
     keys.set(node, own);
-    const other = [...keys].find(([, key]) => key !== own);
-    return other && `the KMS plugin ${plugin} uses another key there than on ${other[0]}`;
+    const otherNode = [...keys.keys()].find((each) => keys.get(each) !== own);
+    if (otherNode === undefined) return undefined;
+    return `the KMS plugin ${plugin} uses another key there than on ${otherNode}`;
   };
 }
 
@@ -336,7 +359,8 @@ async function rewriteObjects({ connections, run }: RotationContext, resource: s
   let written = 0;
   await mapConcurrent(objects, async (object) => {
     const { namespace = '', resourceVersion = '' } = object.metadata ?? {};
-    const path = `${base}/${namespace && `namespaces/${namespace}/`}${name}/${encodeURIComponent(nameOf(object))}`;
+    const scope = namespace ? `${base}/namespaces/${namespace}` : base;
+    const path = `${scope}/${name}/${encodeURIComponent(nameOf(object))}`;
     const contentType = 'application/merge-patch+json';
     const query = { fieldManager: 'bootstrap' };
     const request = { contentType, query, body: { metadata: { resourceVersion } } };
@@ -344,8 +368,8 @@ async function rewriteObjects({ connections, run }: RotationContext, resource: s
     const answer = await requestWithRetry(api, 'PATCH', path, request, retry);
 
     // 404: it was deleted; 409: another client has updated it, which also rewrites it
-    if (!isSuccess(answer) && answer.status !== 404 && answer.status !== 409)
-      failed.push(`${fullName(object)} (${reasonOf(answer)})`);
+    const needsNoRewrite = answer.status === 404 || answer.status === 409;
+    if (!isSuccess(answer) && !needsNoRewrite) failed.push(`${fullName(object)} (${reasonOf(answer)})`);
     if (isSuccess(answer) && bodyOf<ApiObject>(answer)?.metadata?.resourceVersion !== resourceVersion) written += 1;
     done += 1;
     run.waiting(`${resource}: ${done} of ${objects.length} checked`);

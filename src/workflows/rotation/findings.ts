@@ -63,9 +63,14 @@ export const findingText = ({ object, message }: RotationFinding): string => `${
 export function sortFindings(findings: readonly RotationFinding[]): readonly RotationFinding[] {
   const rank = ({ kind }: RotationFinding) => KINDS.indexOf(kind);
   const text = ({ object, message }: RotationFinding) => `${object} ${message}`;
-  return [...findings].sort((a, b) => rank(a) - rank(b) || (text(a) < text(b) ? -1 : text(a) > text(b) ? 1 : 0));
+  return findings.toSorted((a, b) => {
+    if (rank(a) !== rank(b)) return rank(a) - rank(b);
+    if (text(a) === text(b)) return 0;
+    return text(a) < text(b) ? -1 : 1;
+  });
 }
 
+/** Without duplicates. */
 export function workloadsOf(findings: readonly RotationFinding[]): readonly Workload[] {
   const all = findings.flatMap(({ workload }) => workload ?? []);
   return [...new Map(all.map((each) => [workloadLabel(each), each])).values()];

@@ -1,7 +1,7 @@
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import { availablePki } from '../../pki/list.ts';
-import type { Authority, KeyPair, Pki } from '../../pki/pki.ts';
+import type { KeyPair, Pki } from '../../pki/pki.ts';
 import {
   changesSigner,
   currentRecord,
@@ -37,9 +37,10 @@ export function findRotationChanges(context: PhaseContext): readonly PhaseChange
     return compareWith(context, { ...identities, serviceAccount: { key, publicKeys: certificate } });
 
   const authorities = new Map(identities.authorities);
-  for (const [name, now] of identities.authorities)
-    if (context.journal.subjects.includes(name))
-      authorities.set(name, { ...now, certificate, bundle: certificate, key: now.key && key });
+  for (const [name, current] of identities.authorities) {
+    if (!context.journal.subjects.includes(name)) continue;
+    authorities.set(name, { ...current, certificate, bundle: certificate, key: current.key ? key : undefined });
+  }
   return compareWith(context, { ...identities, authorities, nodes: replaceLeaves(context) });
 }
 
@@ -59,29 +60,35 @@ function compareWith(context: PhaseContext, other: Pki): readonly PhaseChanges[]
 /** The previous certificates are not kept. For the comparison, they only have to differ. */
 const REPLACED: KeyPair = { certificate: 'replaced' as Pem, key: new SecretPem('replaced') };
 
-function previousIdentities(context: PhaseContext): Pki {
-  const { run, journal } = context;
-  const { identities } = context.rendered;
+/** The CAs and the service account keys as they were in the previous phase. */
+function readPreviousPhase({ run, journal }: PhaseContext): Pki {
   const inventory = pkiInventory(run.loaded.cluster);
   const content = JSON.stringify(enterPhase(journal, previousPhase(journal) ?? 'prepare', new Date()));
-  const before = availablePki(
-    inventory,
-    withRotation(inMemory(run.store, new Map([[JOURNAL, { path: JOURNAL, content }]]))),
-  );
+  const withPreviousJournal = inMemory(run.store, new Map([[JOURNAL, { path: JOURNAL, content }]]));
+  return availablePki(inventory, withRotation(withPreviousJournal));
+}
+
+/** Undoes the current phase, which changes either the signer or the trusted CAs and keys. */
+function previousIdentities(context: PhaseContext): Pki {
+  const { journal } = context;
+  const { identities } = context.rendered;
+  const before = readPreviousPhase(context);
   const isSignerNew = changesSigner(journal);
+
   if (journal.subjects.includes('service-account')) {
     const { key, publicKeys } = before.serviceAccount;
-    return {
-      ...identities,
-      serviceAccount: { ...identities.serviceAccount, ...(isSignerNew ? { key } : { publicKeys }) },
-    };
+    const previous = isSignerNew ? { key } : { publicKeys };
+    return { ...identities, serviceAccount: { ...identities.serviceAccount, ...previous } };
   }
 
-  const withSigner = (trust: Authority, { certificate, key }: Authority) => ({ ...trust, certificate, key });
   const authorities = new Map(identities.authorities);
-  for (const [name, now] of identities.authorities) {
-    const old = journal.subjects.includes(name) && before.authorities.get(name);
-    if (old) authorities.set(name, isSignerNew ? withSigner(now, old) : withSigner(old, now));
+  for (const [name, current] of identities.authorities) {
+    const previous = before.authorities.get(name);
+    if (!previous || !journal.subjects.includes(name)) continue;
+
+    const signer = isSignerNew ? previous : current;
+    const trust = isSignerNew ? current : previous;
+    authorities.set(name, { ...trust, certificate: signer.certificate, key: signer.key });
   }
 
   // also before a CA is removed: no check shows whether a client certificate was left out

@@ -21,12 +21,16 @@ const PREFIX = 'cluster-file:';
  * them. A rotation of the encryption also changes the manifests of the API servers, so all other settings count too.
  */
 export function settingsDigest(cluster: Cluster, subjects: readonly Subject[]): string {
-  const given = (tree: Tree): Tree =>
-    mapValues(tree, (value) =>
-      value.origin.kind === 'default' || value.path === 'spec.encryption' ? undefined : given(value),
-    );
-  const settings = subjects.includes('encryption') ? toJson(given(cluster.spec)) : pkiInventory(cluster).leaves;
+  const settings = subjects.includes('encryption') ? toJson(otherSettings(cluster.spec)) : pkiInventory(cluster).leaves;
   return PREFIX + sha256(jsonText(settings));
+}
+
+/** Without defaults and `spec.encryption`. */
+function otherSettings(tree: Tree): Tree {
+  return mapValues(tree, (value) => {
+    const isIgnored = value.origin.kind === 'default' || value.path === 'spec.encryption';
+    return isIgnored ? undefined : otherSettings(value);
+  });
 }
 
 /** Whether the journal has a digest that can be compared with `settingsDigest`. */
@@ -40,7 +44,8 @@ export function otherChanges(nodes: readonly string[]): BootstrapError {
 
 /** @throws BootstrapError `refused` if nothing was ever applied or delivered to the node */
 async function filesOf(node: ManagedNode, journal: Journal): Promise<Record<'now' | 'next', NodeFiles>> {
-  const now = (await currentFiles(node)) ?? (isManual(journal) ? await deliveredFiles(node) : undefined);
+  let now = await currentFiles(node);
+  if (!now && isManual(journal)) now = await deliveredFiles(node);
   if (!now) throw otherChanges([node.name]);
   return { now, next: rotatedFiles(now, node.fileSet, journal.subjects, userPaths(node)) };
 }

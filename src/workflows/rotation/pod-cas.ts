@@ -24,7 +24,8 @@ const trustRecord = ({ records }: Journal) =>
 export function bothTrustedSince(journal: Journal): number {
   const record = trustRecord(journal);
   // a user who delivers the phase restarts clients before confirming it
-  const since = (record?.printed && record.podsUpdated) ?? record?.proven;
+  const sinceDelivery = record?.printed && record.podsUpdated;
+  const since = sinceDelivery ?? record?.proven;
   return since === undefined ? 0 : Date.parse(since);
 }
 
@@ -49,14 +50,14 @@ export async function awaitPodCas(context: RotationContext): Promise<Journal> {
   const registered = (await listNodesForRotation(reader)).map(nameOf);
   if (!registered.every((name) => machines.has(name))) return journal;
 
-  let left = [...machines].flatMap(([name, node]) => (registered.includes(name) ? node : []));
-  let time = 0;
+  let left = [...machines.values()].filter(({ nodeName }) => registered.includes(nodeName));
+  let updatedAt = 0;
   const look = async (): Promise<CheckResult> => {
     const seen = await mapConcurrent(left, (node) => casOn(node, pair), MACHINES_AT_ONCE);
     if (seen.some(({ state }) => state === 'unknown')) return { kind: 'failed', pending: ['unknown'] };
 
     // kubelets report the start of containers with the clocks of their nodes
-    time = Math.max(time, Date.now(), ...seen.map((each) => each.time));
+    updatedAt = Math.max(updatedAt, Date.now(), ...seen.map((each) => each.time));
     left = left.filter((_, i) => seen[i]?.state === 'old');
     return checkResult(left.map(({ name }) => name));
   };
@@ -68,24 +69,34 @@ export async function awaitPodCas(context: RotationContext): Promise<Journal> {
   run.waiting('');
 
   // start times have no fractions of seconds
-  const second = Math.ceil((time + 1) / 1000) * 1000;
-  return pending.length || second >= latest
-    ? journal
-    : writeJournal(run.store, markPodsUpdated(journal, new Date(second)));
+  const nextSecond = Math.ceil((updatedAt + 1) / 1000) * 1000;
+  if (pending.length || nextSecond >= latest) return journal;
+  return writeJournal(run.store, markPodsUpdated(journal, new Date(nextSecond)));
 }
 
-async function casOn({ agent }: ManagedNode, { old, fresh }: CaPair) {
+interface PodCas {
+  /** `old`: a volume of at least one pod has only the old CA. */
+  readonly state: 'old' | 'both' | 'unknown';
+  /** By the clock of the node, in milliseconds since 1970. */
+  readonly time: number;
+}
+
+async function casOn({ agent }: ManagedNode, { old, fresh }: CaPair): Promise<PodCas> {
   const lines = await agent.podCas(signatureLine(old), signatureLine(fresh)).catch((error: unknown) => {
     if (!(error instanceof BootstrapError)) throw error;
   });
+  if (!lines) return { state: 'unknown', time: 0 };
+
+  const [timeLine] = lines('time');
+  const time = Number(timeLine?.[0] ?? 0) * 1000;
+  if (lines('old').length) return { state: 'old', time };
+  if (lines('both').length) return { state: 'both', time };
   // without any such file, the kubelet may keep its pods in a different directory
-  const state = (['old', 'both'] as const).find((word) => lines?.(word).length) ?? 'unknown';
-  return { state, time: Number(lines?.('time')[0]?.[0] ?? 0) * 1000 };
+  return { state: 'unknown', time };
 }
 
 /** The last complete line of the first certificate, which no other certificate contains. */
-const signatureLine = (pem: string): string =>
-  pem
-    .split('-----END')[0]
-    ?.match(/^\S{64}$/gm)
-    ?.at(-1) ?? '-';
+function signatureLine(pem: string): string {
+  const [firstCertificate = ''] = pem.split('-----END');
+  return firstCertificate.match(/^\S{64}$/gm)?.at(-1) ?? '-';
+}

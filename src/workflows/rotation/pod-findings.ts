@@ -54,7 +54,8 @@ export function byOwner(
   const groups = new Map<string, { readonly owner: Owner; readonly pods: Pod[] }>();
   for (const pod of pods) {
     const owner = ownerOf(pod, replicaSets);
-    getOrCreate(groups, workloadLabel(owner), () => ({ owner, pods: [] })).pods.push(pod);
+    const group = getOrCreate(groups, workloadLabel(owner), () => ({ owner, pods: [] }));
+    group.pods.push(pod);
   }
 
   return [...groups].map(([object, { owner, pods: own }]) => {
@@ -65,27 +66,27 @@ export function byOwner(
 }
 
 /** A restarted container loads the CA again, so each container is checked. */
-function hasOldContainer(
-  { metadata, spec = {}, status = {} }: Pod,
-  tokenSecrets: ReadonlySet<string>,
-  startedBefore: number,
-): boolean {
-  const isTokenSecret = (name: string | undefined) => tokenSecrets.has(`${metadata?.namespace}/${name}`);
-  const withCredentials = (spec.volumes ?? []).filter(
-    ({ configMap, secret, projected }) =>
-      configMap?.name === ROOT_CA ||
-      isTokenSecret(secret?.secretName) ||
-      projected?.sources?.some(
-        (each) => each.serviceAccountToken || each.configMap?.name === ROOT_CA || isTokenSecret(each.secret?.name),
-      ),
-  );
-  const volumes = new Set(withCredentials.map(({ name }) => name));
+function hasOldContainer(pod: Pod, tokenSecrets: ReadonlySet<string>, startedBefore: number): boolean {
+  const { spec = {}, status = {} } = pod;
+  const volumes = credentialVolumes(pod, tokenSecrets);
+  const containers = [...(spec.containers ?? []), ...(spec.initContainers ?? [])];
+  const apiClients = containers.filter(({ volumeMounts }) => volumeMounts?.some(({ name }) => volumes.has(name)));
 
   const statuses = [...(status.containerStatuses ?? []), ...(status.initContainerStatuses ?? [])];
   const started = new Map(statuses.map(({ name, state }) => [name, state?.running?.startedAt]));
-  return [...(spec.containers ?? []), ...(spec.initContainers ?? [])]
-    .filter(({ volumeMounts }) => volumeMounts?.some(({ name }) => volumes.has(name)))
-    .some(({ name }) => Date.parse(started.get(name) ?? '') < startedBefore);
+  return apiClients.some(({ name }) => Date.parse(started.get(name) ?? '') < startedBefore);
+}
+
+/** The names of the volumes that contain a token or the CA of the API. */
+function credentialVolumes({ metadata, spec = {} }: Pod, tokenSecrets: ReadonlySet<string>) {
+  const isTokenSecret = (name: string | undefined) => tokenSecrets.has(`${metadata?.namespace}/${name}`);
+  const volumes = (spec.volumes ?? []).filter(({ configMap, secret, projected }) => {
+    if (configMap?.name === ROOT_CA || isTokenSecret(secret?.secretName)) return true;
+    return projected?.sources?.some(
+      (each) => each.serviceAccountToken || each.configMap?.name === ROOT_CA || isTokenSecret(each.secret?.name),
+    );
+  });
+  return new Set(volumes.map(({ name }) => name));
 }
 
 /** The controller of a pod, or the pod itself if it has none. */
@@ -103,7 +104,8 @@ function ownerOf(pod: Pod, replicaSets: readonly ReplicaSet[]): Owner {
   const direct = controllerOf(pod) ?? { kind: 'Pod', name: nameOf(pod) };
   const isDirect = (each: ReplicaSet) => fullName(each) === `${namespace}/${direct.name}`;
   const replicaSet = direct.kind === 'ReplicaSet' ? replicaSets.find(isDirect) : undefined;
-  const { kind = '', name = '' } = (replicaSet && controllerOf(replicaSet)) ?? direct;
+  const indirect = replicaSet && controllerOf(replicaSet);
+  const { kind = '', name = '' } = indirect ?? direct;
   return { kind, namespace, name };
 }
 

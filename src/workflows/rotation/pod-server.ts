@@ -67,16 +67,11 @@ async function podServerFindings(context: RotationContext): Promise<readonly Rot
 
   // unreachable workers keep their trusted CAs; it is enough if others show that the server is ready for them
   const isUnknown = issuer !== undefined && failures.every((failure) => failure?.code === 'unchecked');
-  const byFailure = new Map<string, { failure: PollFailure; names: string[] }>();
-  for (const [i, node] of nodes.entries()) {
-    const failure = failures[i];
-    if (!failure || (failure.code === 'unchecked' && !isUnknown)) continue;
-    getOrCreate(byFailure, JSON.stringify(failure), () => ({ failure, names: [] })).names.push(node);
-  }
+  const groups = groupByFailure(nodes, failures).filter(({ failure }) => failure.code !== 'unchecked' || isUnknown);
 
   const root = join(run.space.dir, 'serve');
   const published = publishedIndex(root)?.nodes;
-  return [...byFailure.values()].map(({ failure, names }) => {
+  return groups.map(({ failure, names }) => {
     const copy = `if it runs from a copy, copy ${run.space.show(root)}/ there again`;
     // a clone of the cluster directory has no lists, and must not replace those of the server
     const isPublished = names.every((node) => published?.[node]?.list);
@@ -84,6 +79,19 @@ async function podServerFindings(context: RotationContext): Promise<readonly Rot
     const object = `bootstrap serve at ${formatHostPort(endpoint)}`;
     return { kind: 'pod-server', severity: 'error', object, ...describe(failure, listed(names), update) };
   });
+}
+
+/** @param failures in the order of the nodes */
+function groupByFailure(nodes: readonly string[], failures: readonly (PollFailure | undefined)[]) {
+  const groups = new Map<string, { failure: PollFailure; names: string[] }>();
+  for (const [i, node] of nodes.entries()) {
+    const failure = failures[i];
+    if (!failure) continue;
+
+    const group = getOrCreate(groups, JSON.stringify(failure), () => ({ failure, names: [] }));
+    group.names.push(node);
+  }
+  return [...groups.values()];
 }
 
 /** @param update how to give the server the current files */

@@ -16,7 +16,12 @@ export async function restartOnNode(
 ): Promise<void> {
   const { onEvent, signal } = run;
   const context = { ...run.settings.times, onEvent, signal, observer, gateSeconds: GATE_SECONDS };
-  const role = { context, controlPlane, nodes: controlPlane.map(({ name }) => name), stopsEtcd: false };
-  const step = { node: node.name, controlPlane: controlPlane.includes(node) ? role : undefined, begin: only(restart) };
-  await withNodeLocks([...new Set([...controlPlane, node])], run.who, () => disruptNode(context, step));
+
+  const controlPlaneChecks = controlPlane.includes(node)
+    ? { context, controlPlane, nodes: controlPlane.map(({ name }) => name), stopsEtcd: false }
+    : undefined;
+  const step = { node: node.name, controlPlane: controlPlaneChecks, begin: only(restart) };
+
+  const nodesToLock = [...new Set([...controlPlane, node])];
+  await withNodeLocks(nodesToLock, run.who, () => disruptNode(context, step));
 }

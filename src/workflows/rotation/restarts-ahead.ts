@@ -34,8 +34,10 @@ type Ask = (workloads: readonly string[], when: string) => Promise<boolean>;
 export async function decideOnRestarts(run: RotationRun, journal: Journal, ask: Ask): Promise<RotationRun> {
   const { acceptLosses, pauseBefore, tokensLastMs } = run.settings;
   if (!isNotDeployed(journal) || isRollback(journal) || acceptLosses) return run;
-  if (journal.subjects.includes('kubernetes') && pauseBefore !== 'trust' && pauseBefore !== 'issue')
-    return decideOnCaClients(run, ask);
+
+  const pausesInTime = pauseBefore === 'trust' || pauseBefore === 'issue';
+  if (journal.subjects.includes('kubernetes') && !pausesInTime) return decideOnCaClients(run, ask);
+
   // with a longer --tokens-last, the kubelets replace the tokens during the pause before `distrust`
   if (journal.subjects.includes('service-account') && !pauseBefore && !tokensLastMs) return decideOnOldTokens(run, ask);
   return run;
@@ -51,7 +53,8 @@ function readApi<T>(run: RotationRun, read: (reader: ApiReader) => Promise<T>) {
   return withControlPlane(run, {}, async ({ connections }) => {
     await refreshAll(connections);
     const api = await anyApi(connections);
-    return api && read({ api, signal: run.signal }).catch(ignoreProbeError);
+    if (!api) return undefined;
+    return read({ api, signal: run.signal }).catch(ignoreProbeError);
   });
 }
 
@@ -61,28 +64,41 @@ async function decideOnCaClients(run: RotationRun, ask: Ask): Promise<RotationRu
 
   const { manual } = found;
   const workloads = run.settings.restartWorkloads ? [] : found.workloads;
-  if (manual.length || (workloads.length && !(await ask(workloads, 'once both CAs are trusted'))))
-    throw undecided({ workloads, manual });
-  return workloads.length ? withRestarts(run) : run;
+  if (manual.length) throw undecided({ workloads, manual });
+  if (!workloads.length) return run;
+
+  const mayRestart = await ask(workloads, 'once both CAs are trusted');
+  if (!mayRestart) throw undecided({ workloads, manual });
+  return withRestarts(run);
 }
 
 /** Asks or warns, but never rejects: the user may prefer to wait for new tokens, and Secrets can get one only after `sign`. */
 async function decideOnOldTokens(run: RotationRun, ask: Ask): Promise<RotationRun> {
-  const key = signingKeyOf(run);
-  const now = Date.now();
-  const findings = (key && (await readApi(run, (reader) => surveyTokens({ ...reader, now }, key, now)))) ?? [];
-
+  const findings = await findOldTokens(run);
   const workloads = workloadsOf(findings).map(workloadLabel);
-  const restarts =
-    run.settings.restartWorkloads || (workloads.length > 0 && (await ask(workloads, 'once the new key signs tokens')));
 
-  const left = findings.filter(({ workload }) => !(restarts && workload)).map(({ object }) => object);
-  if (left.length)
+  let restarts = run.settings.restartWorkloads;
+  if (!restarts && workloads.length) restarts = await ask(workloads, 'once the new key signs tokens');
+
+  const left = restarts ? findings.filter(({ workload }) => !workload) : findings;
+  if (left.length) {
+    const objects = listed(left.map(({ object }) => object));
+    const option = workloads.length && !restarts ? '; --restart-workloads restarts the pods without a stop' : '';
     run.warn(
-      `the rotation will stop before \`distrust\`, because these have tokens of the old key: ${listed(left)}`,
-      `it then lists the steps${workloads.length && !restarts ? '; --restart-workloads restarts the pods without a stop' : ''}`,
+      `the rotation will stop before \`distrust\`, because these have tokens of the old key: ${objects}`,
+      `it then lists the steps${option}`,
     );
+  }
   return restarts ? withRestarts(run) : run;
+}
+
+async function findOldTokens(run: RotationRun) {
+  const key = signingKeyOf(run);
+  if (!key) return [];
+
+  const now = Date.now();
+  const findings = await readApi(run, (reader) => surveyTokens({ ...reader, now }, key, now));
+  return findings ?? [];
 }
 
 async function findRestarts(run: RotationRun, reader: ApiReader): Promise<Restarts> {
@@ -94,12 +110,11 @@ async function findRestarts(run: RotationRun, reader: ApiReader): Promise<Restar
 
   const own = new Set(allNodes(run.loaded.cluster).map(({ name }) => name.toLowerCase()));
   const others = nodes.map(nameOf).filter((name) => !own.has(name));
+  const withoutWorkload = findings.filter(({ workload }) => !workload);
   return {
     workloads: workloadsOf(findings).map(workloadLabel),
     manual: [
-      ...findings.flatMap(({ workload, object }) =>
-        workload ? [] : `${object}: is not a Deployment, DaemonSet or StatefulSet`,
-      ),
+      ...withoutWorkload.map(({ object }) => `${object}: is not a Deployment, DaemonSet or StatefulSet`),
       ...others.map((name) => `${nodeObject(name)}: is not in the cluster file; later, it must also join again`),
     ],
   };
@@ -114,8 +129,9 @@ function undecided({ workloads, manual }: Restarts): BootstrapError {
 
   const yourself =
     'add `--pause-before issue`; the same command without it then lists the steps, and continues after them';
+  const which = workloads.length ? 'all of them' : 'them';
   const hint = manual.length
-    ? `--restart-workloads cannot restart ${workloads.length ? 'all of them' : 'them'}: ${yourself}`
+    ? `--restart-workloads cannot restart ${which}: ${yourself}`
     : `add --restart-workloads. To restart them yourself, ${yourself}`;
   return new BootstrapError('refused', message, { hint });
 }

@@ -62,7 +62,8 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
   // otherwise the control-plane nodes are still being updated
   const wasPlaced = !repeatsDistrust && !isNotDeployed(from) && currentRecord(from).placed !== undefined;
 
-  for (let isFirst = true; nextAction(journal) !== 'end' || (isFirst && hasWorkLeft); isFirst = false) {
+  let isFirst = true;
+  while (nextAction(journal) !== 'end' || (isFirst && hasWorkLeft)) {
     // also those that have the files of the phase: their static pods and serving certificates may be left
     const workers = workersOf(loaded.cluster, journal);
     // rendering uses the phase in the journal on disk
@@ -71,10 +72,13 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
       const context = { run, journal, rendered, connections };
       await checkCluster(context);
       if (isFirst && wasPlaced) await rejectOtherPhase(connections, journal);
-      return enterNextPhase({ ...context, journal: await completePhase(context) });
+      const completed = await completePhase(context);
+      return enterNextPhase({ ...context, journal: completed });
     });
     if (outcome.pause !== undefined) return outcome;
+
     journal = outcome.journal;
+    isFirst = false;
   }
 
   await finishRotation(store, journal);
@@ -100,7 +104,9 @@ async function completePhase(context: RotationContext): Promise<Journal> {
     run.onEvent({ kind: 'phase', phase, text, isVerified: false });
     await applyPhase(context, run.loaded.cluster.controlPlaneNodes);
     journal = await writeJournal(run.store, markPlaced(journal, new Date()));
-  } else await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
+  } else {
+    await Promise.all(connections.controlPlane.map((node) => connections.observer.refresh(node)));
+  }
   if (nextAction(journal) !== 'prove') return updateWorkers({ ...context, journal });
 
   for (const step of stepsOf(journal, phase).verify) await step({ ...context, journal });
@@ -119,7 +125,10 @@ async function updateWorkers(context: RotationContext): Promise<Journal> {
   const names = workersBehind(run.loaded.cluster, journal);
   const reachable = connections.workers.filter(({ name }) => names.includes(name));
   const skipped = new Map([...connections.unreachable].filter(([name]) => names.includes(name)));
-  if (reachable.length) for (const [name, error] of await applyPhase(context, reachable)) skipped.set(name, error);
+  if (reachable.length) {
+    const becameUnreachable = await applyPhase(context, reachable);
+    for (const [name, error] of becameUnreachable) skipped.set(name, error);
+  }
 
   const next = nextPhase(journal) ? 'the same command' : '`bootstrap apply`';
   for (const [name, error] of mapInOrderOf(connections.names, skipped))
@@ -136,19 +145,21 @@ async function updateWorkers(context: RotationContext): Promise<Journal> {
 async function enterNextPhase(context: RotationContext): Promise<Outcome> {
   const { run, journal } = context;
   const next = nextPhase(journal);
-  const isRequested = !isRollback(journal) && run.settings.pauseBefore === next;
-  await updateStaticPods(context, isRequested);
+  const isPauseRequested = !isRollback(journal) && run.settings.pauseBefore === next;
+  await updateStaticPods(context, isPauseRequested);
   if (!next) return { journal, pause: undefined };
 
   const steps = stepsOf(journal, next);
   // also before a pause, in which the user may restart clients
   const awaited = (await steps.awaits?.(context)) ?? journal;
-  const pause = isRequested ? `paused before ${next}, as requested` : steps.pause?.(context);
+  const pause = isPauseRequested ? `paused before ${next}, as requested` : steps.pause?.(context);
   if (pause !== undefined) return { journal: awaited, pause };
 
   for (const step of steps.before ?? []) await step({ ...context, journal: awaited });
+
   const settings = settingsDigest(run.loaded.cluster, journal.subjects);
-  return { journal: await writeJournal(run.store, enterPhase({ ...awaited, settings }, next, new Date())), pause };
+  const entered = await writeJournal(run.store, enterPhase({ ...awaited, settings }, next, new Date()));
+  return { journal: entered, pause: undefined };
 }
 
 /** Prints each warning only once, even if it occurs in several phases. */
@@ -176,7 +187,7 @@ export async function rollBackRotation(run: RotationRun, from: Journal): Promise
 
   let hasChangedNodes = false;
   const onEvent: Run['onEvent'] = (event) => {
-    hasChangedNodes ||= event.kind === 'activated';
+    if (event.kind === 'activated') hasChangedNodes = true;
     run.onEvent(event);
   };
 

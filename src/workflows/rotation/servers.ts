@@ -48,39 +48,53 @@ export interface Server {
 export const TEST_USER = 'bootstrap:probe';
 
 /** Every kube-apiserver, for clients and for front proxies, and the client and peer port of every etcd member. */
-export function serversOf({ nodeClients, pki, signal }: ConnectivityInput<ServerNode>): readonly Server[] {
-  const members = [...nodeClients.values()].filter((nodeClient) => nodeClient.endpoints().etcd?.scheme === 'https');
-  const servers: Server[] = [];
-  const add = (name: string, authority: AuthorityName, client: Client | undefined, connect: Server['connect']) =>
-    client && servers.push({ name, authority, client, connect });
-  const clientOn = ({ node }: ServerNode, leaf: NodeLeaf, name: string) => {
-    const pair = pki.nodes.get(node)?.get(leaf);
-    return pair && { name: `${name} of ${node}`, pair, user: TEST_USER };
-  };
+export function serversOf(input: ConnectivityInput<ServerNode>): readonly Server[] {
+  return [...apiServersOf(input), ...etcdServersOf(input)];
+}
 
+function apiServersOf({ nodeClients, pki, signal }: ConnectivityInput<ServerNode>): readonly Server[] {
+  const servers: Server[] = [];
   for (const api of withApiServer(nodeClients)) {
     const name = `apiserver of ${api.node}`;
     const user = commonNameOf(readCertificate(pki.superAdmin.certificate));
     const admin = { name: 'super-admin.conf', pair: pki.superAdmin, user };
-    add(name, 'kubernetes', admin, (pair) => whoAmI(api, pki, pair, signal));
+    servers.push({ name, authority: 'kubernetes', client: admin, connect: (pair) => whoAmI(api, pki, pair, signal) });
 
-    const proxy = clientOn(api, 'front-proxy-client', 'front-proxy client');
-    const headers = { 'x-remote-user': TEST_USER, 'x-remote-group': 'system:authenticated' };
-    add(name, 'front-proxy', proxy, (pair) => whoAmI(api, pki, pair, signal, headers));
+    const proxy = clientOn(api, pki, 'front-proxy-client', 'front-proxy client');
+    if (proxy) {
+      const headers = { 'x-remote-user': TEST_USER, 'x-remote-group': 'system:authenticated' };
+      const connect = (pair: KeyPair) => whoAmI(api, pki, pair, signal, headers);
+      servers.push({ name, authority: 'front-proxy', client: proxy, connect });
+    }
   }
+  return servers;
+}
 
+function etcdServersOf({ nodeClients, pki, signal }: ConnectivityInput<ServerNode>): readonly Server[] {
+  const members = [...nodeClients.values()].filter((nodeClient) => nodeClient.endpoints().etcd?.scheme === 'https');
+  const servers: Server[] = [];
   for (const [i, member] of members.entries()) {
-    const client = clientOn(member, 'etcd/healthcheck-client', 'etcd healthcheck-client');
-    add(`etcd of ${member.node}`, 'etcd', client, (pair) => connectEtcd(member, pki, pair, signal));
+    const client = clientOn(member, pki, 'etcd/healthcheck-client', 'etcd healthcheck-client');
+    if (client) {
+      const connect = (pair: KeyPair) => connectEtcd(member, pki, pair, signal);
+      servers.push({ name: `etcd of ${member.node}`, authority: 'etcd', client, connect });
+    }
 
     // from the node of another member, as etcd does; a single member connects to itself
     const from = members[(i + 1) % members.length] ?? member;
-    const peer = clientOn(from, 'etcd/peer', 'etcd peer');
-    const connect = (pair: KeyPair) => connectPeer(from, member, pki, pair, signal);
-    if (peer)
+    const peer = clientOn(from, pki, 'etcd/peer', 'etcd peer');
+    if (peer) {
+      const connect = (pair: KeyPair) => connectPeer(from, member, pki, pair, signal);
       servers.push({ name: `etcd peer of ${member.node}`, authority: 'etcd', client: peer, connect, isPeerPort: true });
+    }
   }
   return servers;
+}
+
+/** Undefined if the node has no such certificate. */
+function clientOn({ node }: ServerNode, pki: Pki, leaf: NodeLeaf, name: string): Client | undefined {
+  const pair = pki.nodes.get(node)?.get(leaf);
+  return pair && { name: `${name} of ${node}`, pair, user: TEST_USER };
 }
 
 export const withApiServer = <Node extends ServerNode>(nodeClients: ReadonlyMap<string, Node>): readonly Node[] =>

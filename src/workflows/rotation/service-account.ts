@@ -5,8 +5,7 @@ import { freshTokenKey, sidesOf } from '../../pki/rotation/overlay.ts';
 import { privateKey, publicPem } from '../../pki/x509/keys.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
-import type { RotationContext, RotationRun } from './context.ts';
-import { apiOf, type ContextWithApi, type PhaseContext } from './context.ts';
+import { apiOf, type ContextWithApi, type PhaseContext, type RotationContext, type RotationRun } from './context.ts';
 import { restartWorkloadsOrReject } from './findings.ts';
 import { surveyTokens } from './tokens.ts';
 
@@ -15,13 +14,17 @@ const REPEAT = { hint: 'run the same command again: it repeats this check' };
 /** Since when the old key no longer signs tokens, in milliseconds since 1970; undefined if it never did, so no token needs it. */
 function unusedSince(journal: Journal): number | undefined {
   if (!isRollback(journal)) return placedAt(journal, 'sign');
-  return journal.records.some(({ phase }) => phase === 'sign') ? placedAt(journal, 'trust') : undefined;
+
+  const hasSigned = journal.records.some(({ phase }) => phase === 'sign');
+  return hasSigned ? placedAt(journal, 'trust') : undefined;
 }
 
 /** Tokens of the old key may be in use in unknown places. */
 export function pauseForOldTokens({ run, journal }: PhaseContext): string | undefined {
   const since = unusedSince(journal);
-  const end = since === undefined ? 0 : since + run.settings.tokensLastMs;
+  if (since === undefined) return undefined;
+
+  const end = since + run.settings.tokensLastMs;
   if (end <= Date.now()) return undefined;
 
   const moment = new Date(end).toISOString().slice(0, 16).replace('T', ' ');
@@ -54,8 +57,8 @@ export async function verifyNewTokens({ connections, run: { signal } }: Rotation
   for (const [signedBy, nodeClient] of connections.nodeClients) {
     const token = await mintToken(await nodeClient.api(), { signal });
     for (const [node, other] of connections.nodeClients) {
-      if (!(await isTokenAccepted(await other.api(), token, { signal })))
-        rejecting.push(`the apiserver of ${node} rejects a new token of the apiserver of ${signedBy}`);
+      const isAccepted = await isTokenAccepted(await other.api(), token, { signal });
+      if (!isAccepted) rejecting.push(`the apiserver of ${node} rejects a new token of the apiserver of ${signedBy}`);
     }
   }
   if (rejecting.length) throw new BootstrapError('failed', rejecting.join('\n'), REPEAT);

@@ -40,7 +40,9 @@ export function listRequestingKubelets({ run, journal, rendered }: PhaseContext)
   const configs = new Map(rendered.fileSets.map((fileSet) => [fileSet.node, kubeletConfigIn(fileSet)]));
   return allNodes(run.loaded.cluster).flatMap(({ name, addresses, kubelet: { extraArgs } }) => {
     const setting = (flag: string, field: string) => argValue(extraArgs, flag) ?? below(configs.get(name), field);
-    if (!/^(1|t|true)$/i.test(String(setting('rotate-server-certificates', 'serverTLSBootstrap')))) return [];
+    const isRequesting = /^(1|t|true)$/i.test(String(setting('rotate-server-certificates', 'serverTLSBootstrap')));
+    if (!isRequesting) return [];
+
     return {
       node: name,
       address: { host: addresses[0], port: Number(setting('port', 'port') ?? PORTS.kubelet) },
@@ -83,8 +85,9 @@ export async function checkServingCertificates(context: PhaseContext, evidence: 
     served: await readServed(context, [async () => kubelet.address]),
   });
 
+  const results = await mapConcurrent(listRequestingKubelets(context), read, MACHINES_AT_ONCE);
   const unknown: string[] = [];
-  for (const { kubelet, served } of await mapConcurrent(listRequestingKubelets(context), read, MACHINES_AT_ONCE)) {
+  for (const { kubelet, served } of results) {
     if (served === 'old') evidence.findings.push(describeProblem(context, kubelet, served));
     if (served === 'none') unknown.push(kubelet.node);
   }
@@ -152,7 +155,8 @@ async function awaitCertificate(context: RotationContext, kubelet: RequestingKub
   const findings: RotationFinding[] = [];
 
   const listPending = async () => {
-    if ((await readServed(context, connections.waysTo(kubelet.node, kubelet.address))) === 'other') return [];
+    const served = await readServed(context, connections.waysTo(kubelet.node, kubelet.address));
+    if (served === 'other') return [];
 
     const request = await findRequest(context, kubelet);
     if (request?.problem !== undefined) {

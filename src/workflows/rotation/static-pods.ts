@@ -40,10 +40,8 @@ export function listAffectedPods(context: PhaseContext, findChanges = findPhaseC
   const changes = new Map(findChanges(context).map(({ fileSet, changed }) => [fileSet.node, changed]));
   return allNodes(context.run.loaded.cluster).flatMap((node) => {
     const certificates = changes.get(node.name)?.filter(({ effect }) => effect.kind !== 'manifest') ?? [];
-    return findMountingPods(
-      node,
-      certificates.map(({ path }) => path),
-    );
+    const paths = certificates.map(({ path }) => path);
+    return findMountingPods(node, paths);
   });
 }
 
@@ -55,32 +53,55 @@ const staticPodLabel = ({ name, node }: MountingPod): string => `static pod ${na
  * @throws BootstrapError `refused` if they would lose access in the next phase; `failed` if a restarted pod does not become ready again
  */
 export async function updateStaticPods(context: RotationContext, isPausing: boolean): Promise<void> {
-  const { run, journal, connections } = context;
+  const { run, journal } = context;
   if (isNotDeployed(journal)) return;
 
   const behind = workersBehind(run.loaded.cluster, journal);
+  const pods = listAffectedPods(context).filter(({ node }) => !behind.includes(node));
+
   const findings: RotationFinding[] = [];
   const unready: MountingPod[] = [];
-  for (const pod of listAffectedPods(context).filter(({ node }) => !behind.includes(node))) {
-    const node = [...connections.controlPlane, ...connections.workers].find(({ name }) => name === pod.node);
-    const running = await readRunning(context, pod);
-    const since = node ? await filesChangedAt(context, node) : phaseBegunAt(context);
-    const isOutdated = running !== undefined && running.since < since;
-    if (!running) findings.push(notRunning(pod));
-    if (!isOutdated) {
-      if (!running?.isReady && !pod.mayFinish) unready.push(pod);
-      continue;
-    }
+  for (const pod of pods) {
+    const finding = await updatePod(context, pod, unready, isPausing);
+    if (finding) findings.push(finding);
+  }
+  reportFindings(context, findings);
+}
 
-    const finding = outdated(context, pod, isPausing);
-    // if a pod does not survive its restart, each repeated run would otherwise stop it on one more node
-    const failing = unready.find(({ name }) => name === pod.name);
-    const obstacle = node && (failing ? failsElsewhere(finding, failing) : await findObstacle(node, pod, finding));
-    if (node && !obstacle) await restartPod(context, node, pod, running);
-    else findings.push(obstacle ?? finding);
+/**
+ * Restarts a pod if it is outdated.
+ * @param unready collects the pods that need no restart, but are not ready
+ * @returns a finding if the pod does not run, or cannot be restarted
+ */
+async function updatePod(
+  context: RotationContext,
+  pod: MountingPod,
+  unready: MountingPod[],
+  isPausing: boolean,
+): Promise<RotationFinding | undefined> {
+  const { controlPlane, workers } = context.connections;
+  const node = [...controlPlane, ...workers].find(({ name }) => name === pod.node);
+  const running = await readRunning(context, pod);
+  const changedAt = node ? await filesChangedAt(context, node) : phaseBegunAt(context);
+
+  const isOutdated = running !== undefined && running.since < changedAt;
+  if (!isOutdated) {
+    if (!running?.isReady && !pod.mayFinish) unready.push(pod);
+    return running ? undefined : notRunning(pod);
   }
 
-  reportFindings(context, findings);
+  const finding = outdated(context, pod, isPausing);
+  if (!node) return finding;
+
+  // if a pod does not survive its restart, each repeated run would otherwise stop it on one more node
+  const failing = unready.find(({ name }) => name === pod.name);
+  if (failing) return failsElsewhere(finding, failing);
+
+  const obstacle = await findObstacle(node, pod, finding);
+  if (obstacle) return obstacle;
+
+  await restartPod(context, node, pod, running);
+  return undefined;
 }
 
 const failsElsewhere = (finding: RotationFinding, other: MountingPod): RotationFinding => ({
@@ -119,11 +140,8 @@ export async function announceStaticPods(run: RotationRun, journal: Journal): Pr
   const pods = rendered ? listAffectedPods({ run, journal, rendered }, findRotationChanges) : [];
   if (!pods.length) return;
 
-  run.note(
-    ['These are restarted after each phase that changes a file that they mount:', ...pods.map(staticPodLabel)].join(
-      '\n  ',
-    ),
-  );
+  const title = 'These are restarted after each phase that changes a file that they mount:';
+  run.note([title, ...pods.map(staticPodLabel)].join('\n  '));
 }
 
 /** Without SSH: the static pods that the user has not restarted in the current phase. */
@@ -146,11 +164,11 @@ const notRunning = (pod: MountingPod): RotationFinding => ({
 
 /** Only the cluster CA blocks: most pods that mount the other CAs and keys merely mount the directory of all of them. */
 function outdated({ journal }: PhaseContext, pod: MountingPod, isPausing: boolean): RotationFinding {
-  const blocks =
-    journal.subjects.includes('kubernetes') && nextPhase(journal) !== undefined && !isPausing && !pod.isIncidental;
+  const wouldLoseAccess = journal.subjects.includes('kubernetes') && !pod.isIncidental;
+  const entersNextPhase = nextPhase(journal) !== undefined && !isPausing;
   return {
     kind: 'static-pod',
-    severity: blocks ? 'error' : 'warning',
+    severity: wouldLoseAccess && entersNextPhase ? 'error' : 'warning',
     object: staticPodLabel(pod),
     message: `has not restarted since the phase ${currentRecord(journal).phase} changed files that it mounts`,
     hint: `on ${pod.node}: \`${restartCommandOf(pod)}\``,
@@ -162,9 +180,11 @@ const phaseBegunAt = ({ journal }: PhaseContext): number => Date.parse(currentRe
 /** In milliseconds since 1970, by the clock of the node, like the start of its containers. A worker may have got the phase much later. */
 async function filesChangedAt(context: PhaseContext, node: ManagedNode): Promise<number> {
   const { clock, revisions, current } = await node.agent.facts(factsRequest(node));
+  const clockOffset = clock - Date.now();
+
   const { begun, printed, placed = begun } = currentRecord(context.journal);
   // a revision is copied to all control-plane nodes before the first one installs it; a user restarts pods before confirming a phase
-  const installed = Date.parse(printed ? begun : placed) + clock - Date.now();
+  const installed = Date.parse(printed ? begun : placed) + clockOffset;
   const revision = revisions.find(({ number }) => number === current);
   return revision ? Math.max(installed, Date.parse(revision.at)) : installed;
 }

@@ -132,7 +132,8 @@ function lastIssued(requests: readonly CertificateSigningRequest[], pair: CaPair
 
   // of two from the same second, the one from the new CA is the last
   issued.sort((a, b) => a.created.localeCompare(b.created) || Number(b.isOld) - Number(a.isOld));
-  return [...new Map(issued.map((each) => [`${each.signer} ${each.user}`, each])).values()];
+  const lastOfEach = new Map(issued.map((each) => [`${each.signer} ${each.user}`, each]));
+  return [...lastOfEach.values()];
 }
 
 /** The last client certificate that the cluster has signed for each kubelet, by node. */
@@ -153,20 +154,19 @@ function renewedNodes(issued: readonly Issued[]): ReadonlySet<string> {
  * their approval). Kubelet certificates are checked separately.
  */
 function requestFindings(issued: readonly Issued[]): readonly RotationFinding[] {
-  return issued.flatMap(({ request, signer, user, isClient, isOld, notAfter }): readonly RotationFinding[] => {
-    if (!isOld || signer === KUBELET_SIGNER) return [];
-
+  const old = issued.filter(({ isOld, signer }) => isOld && signer !== KUBELET_SIGNER);
+  return old.map(({ request, user, isClient, notAfter }): RotationFinding => {
     const end = day(notAfter);
     const base = { kind: 'certificate-request', object: `CertificateSigningRequest ${request}` } as const;
     if (isClient) {
       const message = `the old CA has signed its client certificate for ${user}, valid until ${end}: it would be rejected`;
       const hint = `request a new one, then \`kubectl delete csr ${request}\``;
-      return [{ ...base, message, hint, severity: 'error' }];
+      return { ...base, message, hint, severity: 'error' };
     }
 
     const message = `the old CA has signed its server certificate for ${user}, valid until ${end}; clients that trust only the new CA reject it`;
     const hint = `let ${user} request a new one, then \`kubectl delete csr ${request}\``;
-    return [{ ...base, message, hint, severity: 'warning' }];
+    return { ...base, message, hint, severity: 'warning' };
   });
 }
 
@@ -234,8 +234,11 @@ const SIGNER_BACKDATING_MS = 5 * 60_000;
 export const CLOCK_TOLERANCE_MS = 60_000;
 
 /** Whether a certificate that expires at `ends` was signed after the new CA began to sign. */
-export const isSignedSince = (ends: number, { since, duration }: SigningTime, now: number): boolean =>
-  ends >= since + duration - SIGNER_BACKDATING_MS - CLOCK_TOLERANCE_MS && ends <= now + duration + CLOCK_TOLERANCE_MS;
+export function isSignedSince(ends: number, { since, duration }: SigningTime, now: number): boolean {
+  const earliestEnd = since + duration - SIGNER_BACKDATING_MS - CLOCK_TOLERANCE_MS;
+  const latestEnd = now + duration + CLOCK_TOLERANCE_MS;
+  return ends >= earliestEnd && ends <= latestEnd;
+}
 
 /**
  * Nodes whose kubelet still has a client certificate of the old CA, judged by its expiry: certificates of the new CA are valid

@@ -29,15 +29,17 @@ export async function surveyTokens(
 
 /** @param old IDs of the old keys */
 function secretTokenFindings(secrets: readonly ApiSecret[], old: ReadonlySet<string>): readonly RotationFinding[] {
-  return secrets.flatMap((secret): readonly RotationFinding[] => {
-    const id = signedWith(new SecretToken(decodeBase64(secret.data?.['token'])));
-    if (id === undefined || !old.has(id)) return [];
+  const withOldToken = secrets.filter((secret) => {
+    const keyId = signedWith(new SecretToken(decodeBase64(secret.data?.['token'])));
+    return keyId !== undefined && old.has(keyId);
+  });
 
+  return withOldToken.map((secret) => {
     const patch = '[{"op":"remove","path":"/data/token"}]';
     const target = `${nameOf(secret)} -n ${secret.metadata?.namespace}`;
     const hint = `re-create it, then copy it to where it is used: \`kubectl patch secret ${target} --type=json -p '${patch}'\``;
     const message = 'its token was signed with the old key';
-    return [{ kind: 'token-secret', object: `Secret ${fullName(secret)}`, message, hint, severity: 'error' }];
+    return { kind: 'token-secret', object: `Secret ${fullName(secret)}`, message, hint, severity: 'error' };
   });
 }
 
@@ -64,17 +66,23 @@ function podTokenFindings(
     return until(pod) > Math.max(now, signingSince);
   });
 
-  return byOwner(using, replicaSets, (owner, names, made) => ({
-    message: `${count(names.length, 'pod')} (${listed(names)}) may use a token of the old key until ${isoSeconds(Math.max(...made.map(until)))}`,
-    hint: `wait until then, or ${restartCommand(owner, names)}`,
-  }));
+  return byOwner(using, replicaSets, (owner, names, podsOfOwner) => {
+    const end = isoSeconds(Math.max(...podsOfOwner.map(until)));
+    return {
+      message: `${count(names.length, 'pod')} (${listed(names)}) may use a token of the old key until ${end}`,
+      hint: `wait until then, or ${restartCommand(owner, names)}`,
+    };
+  });
 }
 
 /** Seconds for which a pod uses the same token: four fifths of its lifetime; 0 without a token. */
 function longestUse({ spec }: Pod): number {
-  const lives = (spec?.volumes ?? [])
+  const lifetimes = (spec?.volumes ?? [])
     .flatMap(({ projected }) => projected?.sources ?? [])
     .flatMap(({ serviceAccountToken }) => serviceAccountToken ?? [])
     .map(({ expirationSeconds }) => expirationSeconds ?? DEFAULT_LIFETIME_SECONDS);
-  return lives.length ? Math.min(LONGEST_USE_SECONDS, Math.max(...lives) * 0.8) + MARGIN_SECONDS : 0;
+  if (!lifetimes.length) return 0;
+
+  const renewedAfter = Math.max(...lifetimes) * 0.8;
+  return Math.min(LONGEST_USE_SECONDS, renewedAfter) + MARGIN_SECONDS;
 }

@@ -28,9 +28,13 @@ interface TrustPlace extends Omit<RotationFinding, 'message'> {
 
 /** A finding if the place trusts the old CA but not the new one. */
 function checkPlace({ bundles, detail, ...finding }: TrustPlace, pair: CaPair | undefined): readonly RotationFinding[] {
-  const fields = Object.keys(bundles).filter((field) => pair && trustsOnlyOld(bundles[field] ?? '', pair));
+  if (!pair) return [];
+
+  const fields = Object.keys(bundles).filter((field) => trustsOnlyOld(bundles[field] ?? '', pair));
+  if (!fields.length) return [];
+
   const message = `trusts only the old CA${detail.replace('{}', () => listed(fields))}`;
-  return fields.length ? [{ ...finding, message }] : [];
+  return [{ ...finding, message }];
 }
 
 /** Checks the CAs with which aggregated API servers (metrics-server, …) verify clients and the kube-apiserver. */

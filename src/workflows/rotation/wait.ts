@@ -9,8 +9,11 @@ export async function awaitPhaseChecks(
   run: RotationRun,
   wait: (options: WaitOptions) => Promise<readonly Pending[]>,
 ): Promise<void> {
-  const onPending = ([first = '', ...more]: readonly string[]) =>
-    run.waiting(`waiting for: ${first}${more.length ? ` (+${more.length})` : ''}`);
+  const onPending = ([first = '', ...more]: readonly string[]) => {
+    const others = more.length ? ` (+${more.length})` : '';
+    run.waiting(`waiting for: ${first}${others}`);
+  };
+
   const pending = await wait({ seconds: run.settings.times.readySeconds, signal: run.signal, onPending });
   run.waiting('');
   if (!pending.length) return;
@@ -23,6 +26,9 @@ export async function awaitPhaseChecks(
   throw new BootstrapError('failed', message.join('\n  '), { hint, timedOut: anyTimedOut(pending) });
 }
 
+/** Shorter waits show only their progress. */
+const NOTED_WAIT_MS = 2000;
+
 /**
  * @param end milliseconds since 1970.
  * @param why the reason for the wait
@@ -30,7 +36,11 @@ export async function awaitPhaseChecks(
 export async function waitUntil(run: RotationRun, end: number, why: string): Promise<void> {
   if (end <= Date.now()) return;
 
-  if (end - Date.now() > 2000) run.note(`waiting until ${new Date(end).toISOString().slice(11, 19)} UTC: ${why}`);
+  if (end - Date.now() > NOTED_WAIT_MS) {
+    const timeOfDay = new Date(end).toISOString().slice(11, 19);
+    run.note(`waiting until ${timeOfDay} UTC: ${why}`);
+  }
+
   while (Date.now() < end) {
     if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
     run.waiting(`${Math.ceil((end - Date.now()) / 1000)} s left: ${why}`);

@@ -24,7 +24,11 @@ export function replacedFiles(
   const sources = readSources(dir);
   const replaced: (readonly [provider: string, file: string])[] = [];
   for (const each of made) {
-    for (const name of [`${each.node}.${each.document.extension}`, nameWithoutMerge(each) ?? []].flat()) {
+    const names = [`${each.node}.${each.document.extension}`];
+    const formerName = nameWithoutMerge(each);
+    if (formerName) names.push(formerName);
+
+    for (const name of names) {
       const path = join(folder, name);
       const { provider = 'none' } = sources.get(path) ?? {};
       if (provider !== 'none') replaced.push([provider, show(path)]);
@@ -39,18 +43,19 @@ export function replacedFiles(
   );
 }
 
+const CLOUD_CONFIG_EXTENSIONS = ['yaml', 'yaml.gz', 'yaml.gz.b64', 'mime', 'mime.gz', 'mime.gz.b64'];
+
 /** Cloud-configs of the same nodes from runs with other options, which are easily taken for the new ones. */
 export function olderFiles(made: readonly UserData[], out: string, { show }: Workspace): readonly Diagnostic[] {
-  const older = made.flatMap((each) =>
-    ['yaml', 'mime']
-      .flatMap((type) => [type, `${type}.gz`, `${type}.gz.b64`])
-      .filter((extension) => /^(?:yaml|mime)/.test(each.document.extension) && extension !== each.document.extension)
-      .map((extension) => join(out, `${each.node}.${extension}`))
-      .filter((path) => existsSync(path) && !isCopy(path, each)),
-  );
-  return older.length
-    ? [warning(`${listed(older.map(show))}: left from an earlier run`, 'delete what you no longer use')]
-    : [];
+  const cloudConfigs = made.filter(({ document }) => CLOUD_CONFIG_EXTENSIONS.includes(document.extension));
+  const older = cloudConfigs.flatMap((each) => {
+    const otherExtensions = CLOUD_CONFIG_EXTENSIONS.filter((extension) => extension !== each.document.extension);
+    const paths = otherExtensions.map((extension) => join(out, `${each.node}.${extension}`));
+    return paths.filter((path) => existsSync(path) && !isCopy(path, each));
+  });
+  if (!older.length) return [];
+
+  return [warning(`${listed(older.map(show))}: left from an earlier run`, 'delete what you no longer use')];
 }
 
 /** Whether a cloud-config is identical, or has the same files of the node in the other layout, like a copy for a review. */
@@ -58,8 +63,10 @@ function isCopy(path: string, { document, digest, layout }: UserData): boolean {
   try {
     const content = readFileSync(path);
     if (content.equals(document.content)) return true;
+
     const text = decode(content, path).toString();
-    return text.includes(`digest=${digest}`) && text.includes('path: /etc/bootstrap/list') !== (layout === 'readable');
+    const layoutOfFile = text.includes('path: /etc/bootstrap/list') ? 'readable' : 'packed';
+    return text.includes(`digest=${digest}`) && layoutOfFile !== layout;
   } catch {
     return false;
   }

@@ -115,7 +115,8 @@ async function documentsOf(
 
   for (const { node, fileSet } of all.filter(isChosen)) {
     if (node.role === 'control-plane') continue;
-    made.push(...(await userDataOf(input, [{ node, fileSet: token ? withToken(fileSet, token.token) : fileSet }])));
+    const worker = { node, fileSet: token ? withToken(fileSet, token.token) : fileSet };
+    made.push(...(await userDataOf(input, [worker])));
   }
   return made;
 }

@@ -77,18 +77,28 @@ export async function findOutdatedUserData(
   const { profile, set = [] } = options;
   const cluster = sources.size ? await tryRendering(space, () => ({ profile, set })) : undefined;
   for (const [path, source] of sources) {
-    const { name } = source;
-    let current = cluster;
-    if (cluster && source.isGroup)
-      current = await tryRendering(space, () => ({
-        profile,
-        set: [groupEntry(cluster.loaded.cluster, name), ...set],
-        onlyWorkers: [name],
-      }));
-    const digest = current && sourceDigest(current, source);
-    if (cluster ? digest !== source.digest : isAffected(space, name, changed)) outdated.push(path);
+    const isOutdated = cluster
+      ? source.digest !== (await currentDigest(cluster, source, options))
+      : isAffected(space, source.name, changed);
+    if (isOutdated) outdated.push(path);
   }
   return outdated.sort();
+}
+
+/** The node of a group is not in the cluster file, so it is rendered separately. */
+async function currentDigest(
+  cluster: RenderedCluster,
+  source: Source,
+  { profile, set = [] }: ClusterOptions,
+): Promise<string | undefined> {
+  if (!source.isGroup) return sourceDigest(cluster, source);
+
+  const withGroup = await tryRendering(cluster.space, () => ({
+    profile,
+    set: [groupEntry(cluster.loaded.cluster, source.name), ...set],
+    onlyWorkers: [source.name],
+  }));
+  return withGroup && sourceDigest(withGroup, source);
 }
 
 /** Covers the files of the machine, and the settings for its first boot. Undefined if the cluster has no such machine. */
@@ -105,10 +115,8 @@ function sourceDigest(
   const members = rendered.fileSets
     .slice(0, cluster.controlPlaneNodes.length)
     .flatMap((each) => desiredMembers({ name: each.node, fileSet: each }));
-  fileSet = joining(
-    fileSet,
-    members.flatMap(({ entries }) => entries),
-  );
+  const initialCluster = members.flatMap(({ entries }) => entries);
+  fileSet = joining(fileSet, initialCluster);
 
   const files = fileSet.files.filter(({ path }) => dirname(path) !== BUCKET_DIR);
   const parts: unknown[] = [
@@ -126,6 +134,7 @@ function sourceDigest(
   return sha256(JSON.stringify(parts));
 }
 
+/** Undefined if the cluster has errors, or if `options` throws a BootstrapError. */
 async function tryRendering(space: Workspace, options: () => ClusterOptions): Promise<RenderedCluster | undefined> {
   try {
     const given = options();
@@ -185,5 +194,7 @@ const OF_ALL_KUBELETS = /\/(?:pki\/ca-bundle\.crt|kubelet\.conf|kubelet\/config\
 
 function isAffected({ dir }: Workspace, name: string, changed: readonly string[]): boolean {
   if (changed.some((path) => path.startsWith(`${name}/`))) return true;
-  return !existsSync(join(dir, 'nodes', name)) && changed.some((path) => OF_ALL_KUBELETS.test(path));
+
+  const mayBeGroup = !existsSync(join(dir, 'nodes', name));
+  return mayBeGroup && changed.some((path) => OF_ALL_KUBELETS.test(path));
 }

@@ -71,16 +71,13 @@ async function renderOverridden(
   }
 
   const { undelivered } = saved ?? rendered;
-  const keepsEndpoint =
-    !plain ||
-    !hasApi(plain.cluster) ||
-    !hasApi(loaded.cluster) ||
-    sameEndpoint(apiPlace(plain.cluster), apiPlace(loaded.cluster));
-  return {
-    rendered: { ...rendered, undelivered, ...(keepsEndpoint && { markApplied: () => markApplied(space) }) },
-    saved,
-    needsApply,
-  };
+  if (plain && hasOtherEndpoint(plain.cluster, loaded.cluster))
+    return { rendered: { ...rendered, undelivered }, saved, needsApply };
+  return { rendered: { ...rendered, undelivered, markApplied: () => markApplied(space) }, saved, needsApply };
+}
+
+function hasOtherEndpoint(plain: Cluster, overridden: Cluster): boolean {
+  return hasApi(plain) && hasApi(overridden) && !sameEndpoint(apiPlace(plain), apiPlace(overridden));
 }
 
 /** The files that user-data with `--set` or `--profile` gets now, without a renewal. Writes nothing. */
@@ -112,11 +109,13 @@ function renderReproducibly(
 
 /** When the stored certificates were issued, so that unsaved ones expire with them. Now, if they would be due for renewal. */
 function timeOfIssue(cluster: Cluster, store: PkiStore): Date {
-  const [stored] = certificatesIn((store.read('admin.crt') ?? store.read('ca.crt'))?.text ?? '');
+  const file = store.read('admin.crt') ?? store.read('ca.crt');
+  const [stored] = certificatesIn(file?.text ?? '');
   if (!stored) return new Date();
 
   const { notBefore } = stored;
   const { certValidity } = pkiInventory(cluster);
-  const isFresh = lifeState({ notBefore, notAfter: notBefore + BACKDATED_MS + certValidity }, Date.now()) === 'ok';
-  return isFresh ? new Date(notBefore + BACKDATED_MS) : new Date();
+  const issuedAt = notBefore + BACKDATED_MS;
+  const isFresh = lifeState({ notBefore, notAfter: issuedAt + certValidity }, Date.now()) === 'ok';
+  return isFresh ? new Date(issuedAt) : new Date();
 }

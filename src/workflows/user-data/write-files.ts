@@ -29,49 +29,77 @@ export interface Written {
  */
 export async function writeUserData(
   source: RenderedCluster,
-  { settings, output, folder: out }: UserDataRequest,
+  request: UserDataRequest,
   all: readonly UserData[],
 ): Promise<readonly Written[]> {
-  const { show } = source.space;
-  const { cluster } = source.loaded;
-  const { provider, format } = settings;
-  const isPiped = output === 'stdout';
-  const iso = output === 'iso';
-  if (isPiped && !all.some(({ upload }) => upload)) return all.map((made) => ({ made, file: TO_STDOUT }));
+  const { settings, output, folder } = request;
+  if (output === 'stdout' && !all.some(({ upload }) => upload)) return all.map((made) => ({ made, file: TO_STDOUT }));
 
-  const isNew = !existsSync(out);
-  await makeDirectory(out, 0o700);
-  if (isNew) await keepFolderOutOfGit(out);
-  removeStaleTemps(out);
-  const files: AtomicFile[] = [];
-  const add = (path: string, content: Buffer | string, mode = 0o600): string => {
-    files.push({ path: join(out, path), content, mode });
-    return show(join(out, path));
-  };
-  const isSeed = !isPiped && provider === 'nocloud' && format === 'cloud-config';
-  const recorded = readSources(source.space.dir);
-  const written: Written[] = [];
-  for (const made of all) {
-    const { node, document, upload, hostname = node } = made;
-    if (isSeed && !existsSync(join(out, node))) await makeDirectory(join(out, node), 0o700);
-    const formerName = isPiped || isSeed ? undefined : nameWithoutMerge(made);
-    written.push({
-      made,
-      file: isPiped ? TO_STDOUT : add(isSeed ? `${node}/user-data` : `${node}.${document.extension}`, document.content),
-      copy: formerName && recorded.has(join(out, formerName)) ? add(formerName, document.content) : undefined,
-      metaData: isSeed ? add(`${node}/meta-data`, metaData(instanceId(cluster.name, node), hostname)) : undefined,
-      iso: iso ? show(join(out, `${node}.iso`)) : undefined,
-      upload: upload && add(upload.name, upload.sealed.content),
-    });
-  }
+  const isNew = !existsSync(folder);
+  await makeDirectory(folder, 0o700);
+  if (isNew) await keepFolderOutOfGit(folder);
+  removeStaleTemps(folder);
+
+  const { files, written } = planFiles(source, request, all);
+  const seedFolders = isNoCloudSeed(request) ? all.map(({ node }) => join(folder, node)) : [];
+  for (const seed of seedFolders) if (!existsSync(seed)) await makeDirectory(seed, 0o700);
+
+  const images = output === 'iso' ? all.map(({ node }) => join(folder, `${node}.iso`)) : [];
   // in an existing folder, only exclude these files from git
-  const images = iso ? all.map(({ node }) => join(out, `${node}.iso`)) : [];
-  await keepOutOfGit(out, ...files.map(({ path }) => path), ...images);
+  await keepOutOfGit(folder, ...files.map(({ path }) => path), ...images);
   await writeFilesAtomic(files, { durable: false });
   for (const image of images) await writeIso(image.replace(/\.iso$/, ''), image);
-  const names = new Map<string, string>();
-  for (const { made, file, copy, iso, upload } of written)
-    for (const path of [file, copy, iso, upload]) if (path && path !== TO_STDOUT) names.set(resolve(path), made.node);
-  await recordUserData(source, names, settings);
+
+  await recordUserData(source, nodesByPath(written), settings);
   return written;
+}
+
+/** NoCloud needs a folder for each node, with `user-data` and `meta-data`. */
+const isNoCloudSeed = ({ output, settings }: UserDataRequest): boolean =>
+  output !== 'stdout' && settings.provider === 'nocloud' && settings.format === 'cloud-config';
+
+/** The files to write, and their paths for the user. */
+function planFiles({ space, loaded }: RenderedCluster, request: UserDataRequest, all: readonly UserData[]) {
+  const { output, folder } = request;
+  const recorded = readSources(space.dir);
+  const files: AtomicFile[] = [];
+
+  const add = (name: string, content: Buffer | string): string => {
+    files.push({ path: join(folder, name), content, mode: 0o600 });
+    return space.show(join(folder, name));
+  };
+
+  const addDocument = (made: UserData): Pick<Written, 'file' | 'copy' | 'metaData'> => {
+    const { node, document, hostname = node } = made;
+    if (output === 'stdout') return { file: TO_STDOUT };
+
+    if (isNoCloudSeed(request)) {
+      return {
+        file: add(`${node}/user-data`, document.content),
+        metaData: add(`${node}/meta-data`, metaData(instanceId(loaded.cluster.name, node), hostname)),
+      };
+    }
+
+    const file = add(`${node}.${document.extension}`, document.content);
+    const formerName = nameWithoutMerge(made);
+    if (formerName && recorded.has(join(folder, formerName))) return { file, copy: add(formerName, document.content) };
+    return { file };
+  };
+
+  const written = all.map((made): Written => {
+    const paths = addDocument(made);
+    const iso = output === 'iso' ? space.show(join(folder, `${made.node}.iso`)) : undefined;
+    const upload = made.upload && add(made.upload.name, made.upload.sealed.content);
+    return { made, file: paths.file, copy: paths.copy, metaData: paths.metaData, iso, upload };
+  });
+  return { files, written };
+}
+
+/** The node of each written file, by its absolute path. */
+function nodesByPath(written: readonly Written[]): ReadonlyMap<string, string> {
+  const nodes = new Map<string, string>();
+  for (const { made, file, copy, iso, upload } of written) {
+    for (const path of [file, copy, iso, upload]) if (path && path !== TO_STDOUT) nodes.set(resolve(path), made.node);
+  }
+  return nodes;
 }

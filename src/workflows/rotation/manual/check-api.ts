@@ -32,7 +32,7 @@ import { isoSeconds, listed } from '../../../util/text.ts';
 import { CLUSTER_INFO_PATH } from '../../apply/objects/api-objects.ts';
 import { signingDuration } from '../cas.ts';
 import { caPair, type DirectContext } from '../context.ts';
-import { listNodesForRotation } from '../findings.ts';
+import { listNodesForRotation, type RotationFinding } from '../findings.ts';
 import { CLOCK_TOLERANCE_MS, isSignedSince, kubeletFinding, lastKubeletCertificates } from '../survey.ts';
 import { bundlesInClusterInfo } from '../trust-findings.ts';
 import type { Evidence } from './evidence.ts';
@@ -44,7 +44,8 @@ import type { Evidence } from './evidence.ts';
 export async function checkThroughApi(context: DirectContext, evidence: Evidence): Promise<void> {
   const { run, journal, rendered, api } = context;
   const nodes = await listNodesForRotation({ api, signal: run.signal });
-  for (const fileSet of rendered.fileSets.slice(0, run.loaded.cluster.controlPlaneNodes.length)) {
+  const controlPlane = rendered.fileSets.slice(0, run.loaded.cluster.controlPlaneNodes.length);
+  for (const fileSet of controlPlane) {
     const node = nodes.find((each) => nameOf(each) === fileSet.node.toLowerCase());
     // its mirror pods would show their last state
     if (!node || conditionOf(node, 'Ready')?.status === 'Unknown')
@@ -67,14 +68,17 @@ async function checkPods({ run, api }: DirectContext, fileSet: NodeFiles): Promi
   const pods = desiredPods({ ...fileSet, files });
   const names = pods.map(({ name }) => name);
   const found = await mirrorPods(api, names, { node: fileSet.node, pods }, { signal: run.signal });
+
   return pods.flatMap(({ name, component }, i) => {
     const pod = found.get(name);
-    if (!pod) return `${name}: does not run`;
+    if (!pod) return [`${name}: does not run`];
+
     // `apply` keeps the flags with which a member has joined
     const digest = component === 'etcd' ? INPUTS_DIGEST : MANIFEST_DIGEST;
-    if (pod.annotations[digest] !== textAt(readManifest(files[i]?.content ?? ''), 'metadata', 'annotations', digest))
-      return `${name}: does not run with the manifest in nodes/${fileSet.node}`;
-    return pod.ready ? [] : `${name}: is not ready`;
+    const desired = textAt(readManifest(files[i]?.content ?? ''), 'metadata', 'annotations', digest);
+    if (pod.annotations[digest] !== desired)
+      return [`${name}: does not run with the manifest in nodes/${fileSet.node}`];
+    return pod.ready ? [] : [`${name}: is not ready`];
   });
 }
 
@@ -94,7 +98,8 @@ async function checkTokenKeys({
 
   const key = new SecretPem(stored.text);
   const isAccepted = await isTokenAccepted(api, resignToken(token, privateKey(key), publicKeyOf(key)), { signal });
-  return isAccepted === isRemoval ? [`${api.what}: does not have the sa.pub of this phase`] : [];
+  const mustBeAccepted = !isRemoval;
+  return isAccepted === mustBeAccepted ? [] : [`${api.what}: does not have the sa.pub of this phase`];
 }
 
 async function checkPublishedCas({
@@ -103,9 +108,10 @@ async function checkPublishedCas({
   rendered,
   api,
 }: DirectContext): Promise<readonly string[]> {
-  const [cluster, frontProxy] = (['kubernetes', 'front-proxy'] as const).map((name) =>
-    journal.subjects.includes(name) ? authorityOf(rendered.identities, name) : undefined,
-  );
+  const ifRotated = (name: 'kubernetes' | 'front-proxy') =>
+    journal.subjects.includes(name) ? authorityOf(rendered.identities, name) : undefined;
+  const cluster = ifRotated('kubernetes');
+  const frontProxy = ifRotated('front-proxy');
   if (!cluster && !frontProxy) return [];
 
   const once = { seconds: 0, signal };
@@ -114,12 +120,11 @@ async function checkPublishedCas({
   const problems = (await waitForAuthentication(api, wanted, once, how)).map(pendingText);
   if (!cluster) return problems;
 
-  problems.push(...(await waitForRootCas(api, serverTrustOf(cluster), once)).map(pendingText));
-  if (
-    bundlesInClusterInfo(await api.get(CLUSTER_INFO_PATH, { signal })).some(
-      (each) => !trustsAll(each, cluster.bundle, 'exactly'),
-    )
-  )
+  const pendingRootCas = await waitForRootCas(api, serverTrustOf(cluster), once);
+  problems.push(...pendingRootCas.map(pendingText));
+
+  const published = bundlesInClusterInfo(await api.get(CLUSTER_INFO_PATH, { signal }));
+  if (!published.every((each) => trustsAll(each, cluster.bundle, 'exactly')))
     problems.push('cluster-info does not contain exactly the trusted CAs');
   return problems;
 }
@@ -141,36 +146,28 @@ async function checkKubelets(
 
   const begun = Date.parse(currentRecord(journal).begun);
   const issued = await lastKubeletCertificates({ api, signal }, pair);
-  const findProblem = async (node: string) => {
+  const findProblem = async (node: string): Promise<RotationFinding | undefined> => {
     const look = await askKubelet(api, node.toLowerCase(), Date.now(), { signal });
-    if (look.startedAt === undefined)
-      return [
-        kubeletFinding(
-          node,
-          `its kubelet cannot be checked (${look.problem ?? 'it has no metrics'})`,
-          'start it, and repeat the steps for this node',
-        ),
-      ];
-    if (look.startedAt < begun - START_PRECISION_MS)
-      return [
-        kubeletFinding(
-          node,
-          `its kubelet has not restarted since ${isoSeconds(look.startedAt)}`,
-          'repeat the steps for this node',
-        ),
-      ];
-    if (!changesSigner(journal) || !hasOldCertificate(context, { ...look, node }, issued.get(look.node))) return [];
-    const hint = `on ${node}: copy its files, then \`rm ${KUBELET_OWN} && systemctl restart kubelet\``;
-    return [kubeletFinding(node, 'the client certificate of its kubelet was issued by the old CA', hint)];
+    if (look.startedAt === undefined) {
+      const message = `its kubelet cannot be checked (${look.problem ?? 'it has no metrics'})`;
+      return kubeletFinding(node, message, 'start it, and repeat the steps for this node');
+    }
+
+    if (look.startedAt < begun - START_PRECISION_MS) {
+      const message = `its kubelet has not restarted since ${isoSeconds(look.startedAt)}`;
+      return kubeletFinding(node, message, 'repeat the steps for this node');
+    }
+
+    if (changesSigner(journal) && hasOldCertificate(context, { ...look, node }, issued.get(look.node))) {
+      const hint = `on ${node}: copy its files, then \`rm ${KUBELET_OWN} && systemctl restart kubelet\``;
+      return kubeletFinding(node, 'the client certificate of its kubelet was issued by the old CA', hint);
+    }
+    return undefined;
   };
-  evidence.findings.push(
-    ...(
-      await mapConcurrent(
-        all.filter((name) => !missing.includes(name)),
-        findProblem,
-      )
-    ).flat(),
-  );
+
+  const present = all.filter((name) => !missing.includes(name));
+  const findings = await mapConcurrent(present, findProblem);
+  evidence.findings.push(...findings.filter((finding) => finding !== undefined));
 }
 
 /** Linux reports the time of the boot, and so the start of a process, in whole seconds. */
@@ -192,9 +189,11 @@ function hasOldCertificate(
   if (requested && isInUse(requested)) return requested.isOld;
 
   const ca = authorityOf(rendered.identities, 'kubernetes');
-  if (isInUse(readCertificate(keyPairOf(rendered.identities, node, 'kubelet').certificate))) return false;
+  const copied = readCertificate(keyPairOf(rendered.identities, node, 'kubelet').certificate);
+  if (isInUse(copied)) return false;
 
   const since = Date.parse(currentRecord(journal).begun);
+  // the API would still list a request from this phase
   if (Date.now() - since < REQUEST_RETENTION_MS) return true;
   // no certificate outlasts its CA
   if (isInUse(readCertificate(ca.certificate))) return false;
@@ -207,7 +206,7 @@ const REQUEST_RETENTION_MS = 3_600_000;
 /** When pods got both CAs, by the clock of the API server; undefined if that is unknown. */
 export async function readPodCasUpdate({ run, api }: DirectContext): Promise<Date | undefined> {
   const configMap = await api.get(PATHS.configMaps.named('kube-system', ROOT_CA), { signal: run.signal });
-  const times = listAt(configMap, 'metadata', 'managedFields').flatMap((each) => textAt(each, 'time') || []);
-  const last = times.sort().at(-1);
+  const times = listAt(configMap, 'metadata', 'managedFields').map((each) => textAt(each, 'time'));
+  const last = times.filter(Boolean).sort().at(-1);
   return last === undefined ? undefined : new Date(last);
 }

@@ -31,12 +31,13 @@ export async function checkApiCertificates({ run, rendered }: PhaseContext, { pr
   const { certificate, bundle } = authorityOf(rendered.identities, 'kubernetes');
   const served = await mapConcurrent(apiAddresses(cluster), async ({ name, host, port }) => {
     const leaf = await servedCertificate(name, { reach: { host, port }, signal: run.signal }).catch(ignoreProbeError);
-    return leaf ? [{ name, leaf }] : [];
+    return { name, leaf };
   });
-  for (const { name, leaf } of served.flat())
-    if (comesFrom(leaf, bundle) && !comesFrom(leaf, certificate))
+
+  for (const { name, leaf } of served)
+    if (leaf && comesFrom(leaf, bundle) && !comesFrom(leaf, certificate))
       problems.push(`the apiserver at ${name}: still has the certificate of the previous phase`);
-  return served.flat().length > 0;
+  return served.some(({ leaf }) => leaf);
 }
 
 /** Checks that `bootstrap serve` has a certificate that kubelets will trust in the next phase. */
@@ -59,45 +60,58 @@ export async function checkServedPods({ run, journal, rendered }: PhaseContext, 
 
 /** Connects directly to each API server, etcd member and kubelet, and checks which of the rotated CAs it trusts. */
 export async function checkTrustedCas(context: PhaseContext, evidence: Evidence): Promise<void> {
-  const { run, journal, rendered } = context;
+  const { run, journal } = context;
   if (isNotDeployed(journal)) return;
 
   const isRemoval = removesTrust(journal, currentRecord(journal).phase);
   const tested = readRotatedAuthorities(run.store, journal, isRemoval ? 'removed' : 'kept');
-  const nodes = allNodes(run.loaded.cluster).flatMap((node, i) => {
-    const fileSet = rendered.fileSets[i];
-    return fileSet ? { node, fileSet } : [];
-  });
+  const results = await checkAllServers(context, tested, isRemoval ? 'refused' : 'trusted');
 
   const unreachable: string[] = [];
-  const checkNode = async ({ node, fileSet }: (typeof nodes)[number]) => {
-    const servers = serversOn(context, node, fileSet);
-    const results = tested.flatMap((ca) =>
-      servers
-        .filter(({ authority }) => authority === ca.name)
-        .map(async (server) => ({
-          node,
-          server,
-          ...(await checkServer(server, ca, isRemoval ? 'refused' : 'trusted', run.signal)),
-        })),
-    );
-    return Promise.all(results);
-  };
-  for (const { node, server, problem, isUnknown } of (await mapConcurrent(nodes, checkNode, MACHINES_AT_ONCE)).flat()) {
+  for (const { node, server, problem, isUnknown } of results) {
     if (isUnknown) unreachable.push(server.name);
     if (!problem) continue;
     if (node.role === 'control-plane') evidence.problems.push(`${server.name}: ${problem}`);
     else evidence.findings.push(kubeletFinding(node.name, `its kubelet ${problem}`, 'repeat the steps for this node'));
   }
 
-  if (unreachable.length)
+  if (unreachable.length) {
+    const servers = listed([...new Set(unreachable)], 12);
     evidence.unverified.push(
-      `the CAs and certificates of these servers, which do not respond to this machine: ${listed([...new Set(unreachable)], 12)}`,
+      `the CAs and certificates of these servers, which do not respond to this machine: ${servers}`,
     );
+  }
+
+  const expectation = isRemoval ? 'reject the removed' : 'accept the new';
   for (const { name } of tested.filter(({ key }) => !key))
-    evidence.unverified.push(
-      `that servers ${isRemoval ? 'reject the removed' : 'accept the new'} CA ${name}: its key is not here`,
-    );
+    evidence.unverified.push(`that servers ${expectation} CA ${name}: its key is not here`);
+}
+
+/** Tests each server with the CA that it uses for its clients. */
+async function checkAllServers(
+  context: PhaseContext,
+  tested: readonly OldAuthority[],
+  expected: 'trusted' | 'refused',
+) {
+  const { run, rendered } = context;
+  const nodes = allNodes(run.loaded.cluster).flatMap((node, i) => {
+    const fileSet = rendered.fileSets[i];
+    return fileSet ? { node, fileSet } : [];
+  });
+
+  const checkNode = async ({ node, fileSet }: (typeof nodes)[number]) => {
+    const check = async (server: Server, ca: OldAuthority) => {
+      const result = await checkServer(server, ca, expected, run.signal);
+      return { node, server, ...result };
+    };
+
+    const servers = serversOn(context, node, fileSet);
+    const serversUsing = (ca: OldAuthority) => servers.filter(({ authority }) => authority === ca.name);
+    return Promise.all(tested.flatMap((ca) => serversUsing(ca).map((server) => check(server, ca))));
+  };
+
+  const byNode = await mapConcurrent(nodes, checkNode, MACHINES_AT_ONCE);
+  return byNode.flat();
 }
 
 async function checkServer(

@@ -67,22 +67,15 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
   const { printed, proven } = currentRecord(from);
   const isComplete = proven !== undefined && !workersBehind(run.loaded.cluster, from).length;
   const next = nextPhase(from);
-  const { pauseBefore } = run.settings;
-  const isStopped = pauseBefore !== undefined && !isRollback(from) && (!next || hasReached(next, pauseBefore));
+  const isStopped = isPauseRequested(run, from);
   if (!isComplete && (!printed || isStopped)) return renderPhase(run, from, []);
-  if (isStopped)
-    return {
-      kind: 'paused',
-      journal: from,
-      unverified: [],
-      why: `paused before ${next ?? 'the last step'}, as requested`,
-    };
+  if (isStopped) {
+    const why = `paused before ${next ?? 'the last step'}, as requested`;
+    return { kind: 'paused', journal: from, unverified: [], why };
+  }
 
-  const context = {
-    run,
-    journal: from,
-    rendered: await renderClusterDirectory(run.space, run.loaded, { dryRun: true }),
-  };
+  const rendered = await renderClusterDirectory(run.space, run.loaded, { dryRun: true });
+  const context = { run, journal: from, rendered };
   rejectOutdatedFiles(context);
   const { journal, unverified } = await checkDelivery(context);
   if (!isNotDeployed(from)) await confirm(from, unverified);
@@ -93,11 +86,16 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
   if (!next) return { kind: 'finished', journal: await writeJournal(run.store, journal), unverified };
 
   const settings = settingsDigest(run.loaded.cluster, journal.subjects);
-  return renderPhase(
-    run,
-    await writeJournal(run.store, enterPhase({ ...journal, settings }, next, new Date())),
-    unverified,
-  );
+  const entered = await writeJournal(run.store, enterPhase({ ...journal, settings }, next, new Date()));
+  return renderPhase(run, entered, unverified);
+}
+
+/** Whether `--pause-before` prevents the next step. */
+function isPauseRequested({ settings: { pauseBefore } }: RotationRun, journal: Journal): boolean {
+  if (pauseBefore === undefined || isRollback(journal)) return false;
+
+  const next = nextPhase(journal);
+  return !next || hasReached(next, pauseBefore);
 }
 
 /** Returns to the previous phase. That is safe however much of the current one was delivered, so the cluster need not be healthy. */
@@ -214,22 +212,21 @@ function markDelivered({ run, journal }: PhaseContext, podsUpdated: Date | undef
   return isForPods ? markPodsUpdated(delivered, podsUpdated ?? new Date(begun)) : delivered;
 }
 
-/** What no connection shows. */
+/** The parts of a delivery that cannot be checked without SSH. */
 function listInvisible({ run, journal }: PhaseContext): readonly string[] {
   if (journal.subjects.includes('service-account'))
     return ['the files on the nodes, and tokens outside of the cluster'];
   if (isNotDeployed(journal)) return ['the files on the nodes'];
+
   const certificates = changesSigner(journal) ? ', including the client and peer certificates of the components' : '';
   const hasServingCertificates =
     run.loaded.cluster.checksKubelets && journal.subjects.includes('kubernetes') && changesSigner(journal);
-  const kubelets = hasServingCertificates
-    ? ['the serving certificates of kubelets that the cluster file does not list']
-    : [];
-  return [
-    `the files on the nodes${certificates}`,
-    ...kubelets,
-    "clients outside of the cluster, such as users' kubeconfigs",
-  ];
+
+  const invisible = [`the files on the nodes${certificates}`];
+  if (hasServingCertificates)
+    invisible.push('the serving certificates of kubelets that the cluster file does not list');
+  invisible.push("clients outside of the cluster, such as users' kubeconfigs");
+  return invisible;
 }
 
 function notDelivered({ journal }: PhaseContext, problems: readonly string[]): BootstrapError {

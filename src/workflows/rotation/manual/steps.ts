@@ -45,7 +45,12 @@ export interface PlannedStep extends DeliveryStep {
 }
 
 const step = (action: DeliveryStep['action'], text: string, parts: Partial<PlannedStep> = {}): PlannedStep => ({
-  ...{ action, text, nodes: [], files: [], commands: [], summary: text },
+  action,
+  text,
+  nodes: [],
+  files: [],
+  commands: [],
+  summary: text,
   ...parts,
 });
 
@@ -79,13 +84,8 @@ export function listDeliverySteps(
   if (renewsKubelets) {
     // until then, a kubelet that renews its certificate can get another one of the previous CA
     steps.push(...awaitReload(context, 'every controller-manager signs with the copied key'));
-    steps.push(
-      ...renewKubelets(context, names),
-      ...renewKubelets(
-        context,
-        workers.map(({ fileSet }) => fileSet.node),
-      ),
-    );
+    const workerNames = workers.map(({ fileSet }) => fileSet.node);
+    steps.push(...renewKubelets(context, names), ...renewKubelets(context, workerNames));
   }
 
   steps.push(...updateObjects(context, applyFlags));
@@ -144,6 +144,7 @@ function updateWorkers(
   workers: readonly PhaseChanges[],
   pods: readonly MountingPod[],
 ): readonly PlannedStep[] {
+  // workers with the same changed files share their steps
   const groups = groupByKey(workers.map((each) => [pathsOf(each.changed).join(), each]));
   return [...groups.values()].flatMap((group) => {
     const nodes = group.map(({ fileSet }) => fileSet.node);
@@ -159,16 +160,13 @@ function updateWorkers(
 
 function copyCertificates(nodes: readonly string[], changed: readonly NodeFile[]): readonly PlannedStep[] {
   const files = changed.filter((file) => !isManifest(file));
+  const summary = `Copy ${count(files.length, 'certificate file')}`;
+  const steps = [step('copy', 'Copy these files', { nodes, files: pathsOf(files), summary })];
+
   const byOwner = groupByKey(files.filter(({ owner }) => owner !== ROOT).map(({ owner, path }) => [owner, path]));
   const commands = [...byOwner].map(([owner, paths]) => `chown ${owner} ${paths.join(' ')}`);
-  return [
-    step('copy', 'Copy these files', {
-      nodes,
-      files: pathsOf(files),
-      summary: `Copy ${count(files.length, 'certificate file')}`,
-    }),
-    ...(commands.length ? [step('run', 'Set their owner', { nodes, commands })] : []),
-  ];
+  if (commands.length) steps.push(step('run', 'Set their owner', { nodes, commands }));
+  return steps;
 }
 
 const copyManifests = (nodes: readonly string[], manifests: readonly NodeFile[]): PlannedStep =>
@@ -270,15 +268,9 @@ function approveServingCertificates(context: PhaseContext, applyFlags: string): 
     '  done',
     'done',
   ];
-  return [
-    step(
-      'wait',
-      'Repeat that until it has approved a new serving certificate for each kubelet. If a request stays pending, check it and run `kubectl certificate approve NAME`',
-      {
-        commands: [loop.join('\n')],
-      },
-    ),
-  ];
+  const text =
+    'Repeat that until it has approved a new serving certificate for each kubelet. If a request stays pending, check it and run `kubectl certificate approve NAME`';
+  return [step('wait', text, { commands: [loop.join('\n')] })];
 }
 
 function updateObjects(context: PhaseContext, applyFlags: string): readonly PlannedStep[] {
