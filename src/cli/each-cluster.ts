@@ -61,6 +61,7 @@ export async function runForEach(
       hint: `{dir} is replaced by the cluster directory: --${option} '{dir}/${basename(file)}'`,
     });
   }
+
   const isText = io.verbose && !io.isData;
   const words = [...name.split(' ').slice(1), ...givenOptions(command), isText ? '--verbose' : '--quiet'];
   const format = isText ? 'text' : 'json';
@@ -82,11 +83,13 @@ export async function runForEach(
       AT_ONCE,
     );
   });
+
   io.progress('');
   for (const { dir, stderr } of outcomes)
     if (stderr) io.err(`${io.color.bold(dir)}\n${stderr.replaceAll(/^(?=.)/gm, '  ')}`);
   if (isText) io.out(outcomes.map(({ dir, stdout }) => `${io.color.bold(dir)}\n${stdout}`).join('\n\n'));
   else showAll(io, name, outcomes);
+
   const failed = outcomes.flatMap(({ exitStatus: status }) =>
     status > EXIT_STATUS.difference || status === 1 ? status : [],
   );
@@ -100,6 +103,7 @@ function showAll(io: Io, name: string, outcomes: readonly Outcome[]): void {
     exitStatus,
     ...resultIn(stdout, exitStatus),
   }));
+
   const summary = SUMMARIES[name as keyof Results];
   io.result({ clusters }, () =>
     table(
@@ -164,6 +168,7 @@ const SUMMARIES: { readonly [name in keyof Results]: (found: Results[name]) => s
   'bootstrap plan': ({ changes, outdated, nodes, objects }) => {
     if (outdated) return 'this cluster directory is out of date';
     if (!changes) return 'no changes';
+
     const changed = nodes.filter((node) => node.changes);
     const restarts = changed.flatMap(({ kubelet, pods }) => [
       ...(kubelet.action === 'none' ? [] : ['kubelet']),
@@ -228,6 +233,7 @@ function clusterDirs(given: readonly string[], entries: readonly string[]): read
       });
     return paths;
   });
+
   const dirs = [...new Set(found)].filter((dir) => entries.some((entry) => existsSync(join(dir, entry))));
   if (dirs.length) return dirs;
   throw new BootstrapError('usage', `--dir ${given.join(' ')}: no directory contains a cluster.yaml`);

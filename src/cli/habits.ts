@@ -99,8 +99,10 @@ export function commandFirst(argv: readonly string[]): readonly string[] {
       start += 1;
     else break;
   }
+
   const rest = argv.slice(start);
   if (!/^[a-z]/.test(rest[0] ?? '')) return argv;
+
   // before other options, so that a missing value is still reported, and `--` does not turn them into arguments
   const end = rest.findIndex((word) => word.startsWith('-'));
   const words = end < 0 ? rest : rest.slice(0, end);

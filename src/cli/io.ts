@@ -72,6 +72,7 @@ export function processIo(options: IoOptions, place: Place = process): Io {
   const withCommands = (text: string) =>
     text.includes('bootstrap ') ? advisedAs(withClusterFlags(text, clusterFlagsOf(options)), startedAs(place)) : text;
   const advice = (text: string) => withManualPaths(withCommands(text), place.argv[1]);
+
   const { stdout, stderr, env } = place;
   const colorful =
     options.color !== false &&
@@ -82,6 +83,7 @@ export function processIo(options: IoOptions, place: Place = process): Io {
   const colors = createColors(colorful);
   const painter = (name: (typeof COLORS)[number]) => (text: string) =>
     colors[name](printable(text)).replaceAll('\x1b', ESCAPE);
+
   const out = (text: string) => void stdout.write(`${escapeOutput(text)}\n`);
   const err = (text: string) => void stderr.write(`${escapeOutput(advice(text))}\n`);
   return {
@@ -128,6 +130,7 @@ export const MAX_INPUT_BYTES = 1024 * 1024;
 export async function readStdin(limit = MAX_INPUT_BYTES): Promise<Buffer> {
   // if a terminal were read as a stream, later prompts would not work
   if (process.stdin.isTTY) return readFileSync(0);
+
   const chunks: Buffer[] = [];
   let length = 0;
   for await (const chunk of process.stdin as AsyncIterable<Buffer>) {

@@ -27,17 +27,20 @@ export async function storeLogin(options: CommonOptions, command: string, login:
   const { file: path, name, user, secret, isValid = () => true } = login;
   readCurrent(space);
   await unlock(io, space);
+
   const password = io.interactive
     ? (await promptSecret(`${secret.replace(/^./, (first) => first.toUpperCase())} of ${user}`, secret)).reveal()
     : textOf(await readStdin(), 'stdin').replace(/\n$/, '');
   if (!password.trim()) throw new BootstrapError('usage', `the ${secret} is empty`);
   if (!isValid(`${user}:${password}`))
     throw new BootstrapError('usage', `the ${secret} or its ID contains a space, a quote or a backslash`);
+
   const store = openPlainStore(space.dir);
   await withLock(space.dir, `bootstrap ${command}`, io, async () => {
     await writeGitignore(space.dir);
     await store.write([{ path, content: new SecretText(`${user}:${password}\n`) }]);
   });
+
   const file = space.show(store.shown(path)) + (isEncrypted(store.directory) ? SEALED : '');
   io.result({ ...(name && { name }), file }, () => `wrote ${file}\nnext: ${next}, then bootstrap apply`);
   return 0;

@@ -25,11 +25,13 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     profile: argv[0] === 'init' ? [] : readOption(argv, 'p', 'profile'),
     color: !argv.includes('--no-color'),
   });
+
   let status = 0;
   forgetChanges();
   endOnClosedStreams(() => status);
   // the exit status if the event loop becomes empty before the command has finished
   process.exitCode = EXIT_STATUS.internal;
+
   try {
     requireWorkingDirectory();
     const root = program((ended) => {
@@ -42,6 +44,7 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     io.progress('');
     status = await reportFailure(correctClaims(convertFileError(error)), argv, io);
   }
+
   const isResult = status === 0 || status === EXIT_STATUS.difference;
   process.exitCode = isResult && hasLostOutput() ? EXIT_STATUS.failed : status;
 }

@@ -41,6 +41,7 @@ export async function awaitNewMachines(
   names = options.node,
 ): Promise<void> {
   if (!hasSshOptions(options)) return;
+
   const chosen = chosenNodes(cluster, names);
   const nodes = allNodes(cluster).filter(({ name }) => chosen.has(name));
   await withRun(io, { command: 'bootstrap apply' }, (run) => awaitMachines(run, nodes, options));

@@ -33,6 +33,7 @@ export async function withRun<T>(io: Io, options: RunOptions, work: (run: Run) =
   const { command, locked, saying = 'stopping' } = options;
   checkTimeoutFactor();
   const lock = locked && acquireLock(locked.dir, command, new Date());
+
   const controller = new AbortController();
   // every pending request to a node adds a listener
   setMaxListeners(0, controller.signal);
@@ -47,6 +48,7 @@ export async function withRun<T>(io: Io, options: RunOptions, work: (run: Run) =
     io.err(saying);
     controller.abort();
   });
+
   try {
     const run = startRun(command, { signal: controller.signal, onEvent: showProgress(io) });
     const result = await outlivingStreams(() => work(run));

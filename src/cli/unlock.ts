@@ -22,6 +22,7 @@ export async function unlock(io: Io, space: Pick<Workspace, 'dir' | 'show'>, clu
       hint: '`bootstrap pki encrypt` encrypts all current and future keys',
     });
   }
+
   await unlockKeys(root, unlocking(io, space));
   await unlockAddons(io, space);
   if (!isEncrypted(root)) return;
@@ -63,6 +64,7 @@ async function warnOfPlainSnapshots(io: Io, { dir, show }: Pick<Workspace, 'dir'
   const [first, ...more] = plainSnapshots(dir);
   if (first === undefined || warned.has(dir)) return;
   warned.add(dir);
+
   const what = more.length ? `${show(first)} and ${more.length} more are` : `${show(first)} is`;
   const message = `${what} not encrypted, although the keys are`;
   reportDiagnostics([warningAt(undefined, message, '`bootstrap pki encrypt` encrypts snapshots too')], io);

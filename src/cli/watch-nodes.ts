@@ -15,6 +15,7 @@ export function watchNodes(command: string, options: WatchOptions) {
   let rendered: Workspace | undefined;
   let written: Workspace | undefined;
   const changed = new Set<string>();
+
   return {
     onNodesWritten(space: Workspace, paths: readonly string[]): void {
       rendered = space;
@@ -22,18 +23,22 @@ export function watchNodes(command: string, options: WatchOptions) {
       if (paths.length || command === 'render') written = space;
       for (const path of paths) changed.add(path);
     },
+
     reportUndelivered(): void {
       // `user-data` reports them itself, because it may render only in memory
       if (!rendered || command === 'user-data') return;
+
       const undelivered = undeliveredByNode(readReplaced(openPlainStore(rendered.dir)), new Date());
       const installs = command === 'apply' || options.apply;
       const hasRenewed = changed.size > 0 && (command === 'renew' || options.renewBefore !== undefined);
       const report = hasRenewed && !installs ? reportRenewal : warnOfUndelivered;
       report(processIo(options), undelivered);
     },
+
     async warnOfOutdatedUserData(): Promise<void> {
       // without loading the workflow, which most clusters do not need
       if (!written || !existsSync(join(written.dir, 'user-data'))) return;
+
       const { findOutdatedUserData } = await import('../workflows/user-data/outdated.ts');
       const files = (await findOutdatedUserData(written, options, [...changed])).map(written.show);
       if (files.length)

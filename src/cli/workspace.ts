@@ -46,6 +46,7 @@ export function workspace({
   const root = resolve(dir);
   if (isOther(root)) throw new BootstrapError('usage', `--dir ${dir}: is not a directory`);
   const clusterFile = file === undefined ? join(root, 'cluster.yaml') : resolve(file);
+
   const packageDir = findPackageDir();
   const builtin = join(packageDir, 'profiles');
   const profileFolders = [
@@ -58,6 +59,7 @@ export function workspace({
     { path: builtin, shown: existsSync(join(root, 'profiles')) ? builtin : 'profiles' },
   ];
   checkProfileNames(profile, profileFolders);
+
   return {
     dir: root,
     clusterFile,
@@ -149,6 +151,7 @@ async function holding<T>(lock: { release(): void }, command: string, io: Io, wo
     io.err(`interrupted; run \`${command}\` again to resume`);
     process.exit(status);
   });
+
   try {
     return await work();
   } finally {

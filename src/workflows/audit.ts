@@ -47,6 +47,7 @@ export async function auditRendered({
   // in CI there are no keys: generate temporary ones in memory
   const rendered = await renderClusterDirectory(space, loaded, { dryRun: true, founding: true });
   onRendered?.(rendered);
+
   const fileSets = rendered.fileSets.filter(({ node }) => chosen.has(node)).map(withNames);
   const wanted = { fileSets, proxy: configIn(proxyObject(loaded, rendered)?.data) };
   return findingsOf(wanted, wanted);
@@ -65,9 +66,11 @@ export function auditNodes(run: Run, { chosen, ...request }: AuditInput): Promis
         object && liveProxy(connections, object),
         ...nodes.map(readNodeFiles),
       ]);
+
       const api = hasApi(loaded.cluster) ? await anyApi(connections) : undefined;
       const policies = api ? await unenforcedPolicies(api, loaded.cluster, run.signal) : [];
       for (const { message, hint } of policies) run.warn(message, hint);
+
       const wanted = { fileSets: nodes.map(({ fileSet }) => withNames(fileSet)), proxy: configIn(object?.data) };
       return findingsOf({ fileSets, proxy }, wanted);
     }),
@@ -102,6 +105,7 @@ async function readNodeFiles(node: ManagedNode): Promise<NodeFiles> {
     const file = known.get(path);
     return file && sha256(file.content) === hash;
   };
+
   const { contact, contents } = await readNodeState(node, {
     paths: [...PATHS, ...directories.map(({ path }) => path)],
     contents: (facts) =>
@@ -110,6 +114,7 @@ async function readNodeFiles(node: ManagedNode): Promise<NodeFiles> {
         .map(([path]) => path)
         .filter((path) => known.get(path)?.sensitive === false || isKubeletUnit(path)),
   });
+
   const found = [...contact.facts.files].map(([path, { type, mode, owner, sha256: hash }]) => {
     const content = (isKnown(path, hash) ? known.get(path)?.content : contents.get(path)) ?? Buffer.alloc(0);
     const file: NodeFile = { path, content, mode, owner, sensitive: false, effect: { kind: 'none' } };
@@ -149,6 +154,7 @@ function findingsOf(seen: Seen, wanted: Seen): readonly AuditFinding[] {
       groups.set(key, { ...finding, nodes: [...(groups.get(key)?.nodes ?? []), fileSet.node] });
     }
   }
+
   const order = new Map(CIS_CHECKS.map((check, i) => [check, i]));
   return [...groups.values()].sort((a, b) => (order.get(a.check) ?? 0) - (order.get(b.check) ?? 0));
 }

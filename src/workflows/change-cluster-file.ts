@@ -95,12 +95,14 @@ export async function checkChange(
   const current = readCurrent(space);
   const { cluster, errors } = await loadBeforeChange(space, options, current);
   chosenNodes(cluster, options.node);
+
   const change = await decide({ space, cluster, current });
   const { text, files = [], sources, explained } = change;
   const isEdit = text !== current.text;
   const write = async () => {
     if (isEdit) await writeCurrent(space, current, text, files);
   };
+
   try {
     const loaded = await loadChecked(space, options, { text: asRead(text), sources });
     return { ...change, current, loaded, options, isEdit, write };
@@ -151,6 +153,7 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
     isWritten = change.isEdit;
     if (isWritten) run.note(`${change.current.shown}: ${change.said}`);
   };
+
   try {
     const check: ApplyClusterRequest['check'] = (plan, rendered) => {
       if (plan.emulationEnd && !change.endsEmulation) throw otherMinor(change);
@@ -163,10 +166,12 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
     // such errors can be resolved without changing the request
     const isObstacle = error instanceof BootstrapError && ['refused', 'unreachable'].includes(error.code);
     if (!isWritten && change.staysWanted && change.isEdit && isObstacle) await onConfirmed();
+
     if (!isWritten) {
       if (change.isEdit) await renderAgain(request.space, change);
       throw error instanceof BootstrapError ? withoutApply(error, change) : error;
     }
+
     const undo = change.undo === undefined ? '' : `;\n  \`${change.undo}\` reverts the change`;
     run.note(`${change.current.shown} was changed: \`${change.next ?? 'bootstrap apply'}\` resumes${undo}`);
     throw error;
@@ -208,6 +213,7 @@ async function removeCopies(run: Run, space: Workspace, { copies, options }: Che
       .flatMap((entry) => asText(at(entry, ['source'])) ?? [])
       .map((source) => resolve(dirname(space.clusterFile), source));
     const unused = copies.paths.filter((path) => !sources.includes(path) && existsSync(path));
+
     await removeFiles(unused);
     for (const path of unused) run.note(`removed ${space.show(path)}`);
     const folder = join(space.dir, COPIES);
@@ -245,10 +251,12 @@ async function writeCurrent(
     if (existsSync(path) && !readFileSync(path).equals(Buffer.from(content))) throw moved(path);
     await makeDirectory(dirname(path), 0o755);
   }
+
   // keep a symbolic link
   const path = realpathSync(clusterFile);
   const { mode, uid, gid } = statSync(path);
   await writeFilesAtomic([...files, { path, content: text, mode: mode & 0o7777 }]);
+
   // under sudo, keep the user as the owner
   const written = statSync(path);
   if (written.uid !== uid || written.gid !== gid) chownSync(path, uid, gid);

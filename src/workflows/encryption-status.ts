@@ -53,6 +53,7 @@ export async function storedIn(
 ): Promise<readonly ObjectsByProvider[]> {
   const etcd = await servingEtcd(nodeClients);
   const present = (await providersOn(controlPlane)).flatMap((each) => [...each.keys()]);
+
   const found = [];
   for (const resource of new Set(['secrets', ...lists.keys(), ...present])) {
     const [writer = IDENTITY] = lists.get(resource) ?? [];
@@ -80,6 +81,7 @@ export function stillStored(
       throw error;
     }
   };
+
   return async (resource, provider) => {
     const providers = await getOrCreate(looked, resource, () => look(resource));
     return providers?.some((stored) => isStoredBy(stored, provider));
@@ -123,13 +125,16 @@ export async function unreadable(
 ): Promise<readonly ResourceEncryption[]> {
   // the user's own file defines what they can decrypt
   if (encryptsItself({ fileSets })) return [];
+
   const known = [...present.flatMap((lists) => [...lists.keys()]), ...(identities.encryption?.resources ?? [])];
   const written = snapshotWrittenWith(await contentsOf(snapshot), rootOf(cluster), known);
   const stored = [...written].map(([provider, resources]) => ({ provider, resources: [...resources] }));
   const unread = undecryptableWith(stored, present);
+
   // a kube-apiserver ignores encryption settings for resources that it does not have
   const [nameless] = unread.flatMap(({ resources }) => resources.filter((resource) => FORMATS['resource']?.(resource)));
   if (nameless === undefined) return unread;
+
   const message = `the snapshot contains encrypted ${nameless}, and their API group is unknown`;
   const hint = `add them to spec.encryption.resources as \`${nameless}.GROUP\`, as they were configured before. On a running cluster, apply this with \`bootstrap encryption rotate --apply\`. Then run this command again`;
   throw new BootstrapError('refused', message, { hint });
@@ -173,6 +178,7 @@ export async function rejectUnread(
 ): Promise<void> {
   if (!unread.length) return;
   await keepReading(store, unread, present);
+
   const what = unread.map(({ provider, resources }) => `${resources.join(', ')} (${provider})`);
   const message = `${where} contains data that is encrypted with a key that not all API servers have: ${what.join('; ')}`;
   const hint =

@@ -48,6 +48,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
   const { packageDir } = space;
   const { cluster, context } = loaded;
   const { signal } = run;
+
   return withTransports(run, { cluster, machines: chosen, needed: chosen }, async (transports) => {
     const pauseOn = new Map<string, readonly string[]>();
     const machines = [...transports].map(([name, transport]) => ({
@@ -61,6 +62,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
       packages: openPackages(transport, { packageDir, signal, preamble: proxyExport(cluster) }),
       agent: openAgent(transport, { packageDir, signal }),
     }));
+
     const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
     const images = imagesByNode(usedImages(cluster, context, await addonsOnNodes(loaded)), bundle);
     const look = () =>
@@ -78,9 +80,11 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
         ];
         return [...found, ...(await mapConcurrent(machines, more, MACHINES_AT_ONCE)).flat()];
       });
+
     const found = await look();
     const fixable = found.filter(({ fix }) => fix);
     if (!confirm || !fixable.length) return found;
+
     const fixOn = async (name: string, permit: Permit) => {
       const { node, packages } = machines.find((each) => each.node.name === name) as (typeof machines)[number];
       const fixes = new Set(fixable.filter((each) => each.node === name).map(({ fix }) => fix));
@@ -127,6 +131,7 @@ async function fixAsChange(
   // machines can be prepared before an external CA has signed the certificates
   if (!(await renderIfPossible({ space, loaded }, { dryRun: true })))
     return confirm?.(fixable).then(() => run.step('fixing problems', () => fixNew(needed)));
+
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const locks = ({ controlPlane, workers }: Connections) =>
     [...controlPlane, ...workers].filter(({ name }) => needed.has(name));
@@ -134,11 +139,13 @@ async function fixAsChange(
   return withChange(run, { space, loaded, needed, machines, locks }, async ({ connections }, { record }) => {
     await confirm?.(fixable);
     await refreshAll(connections);
+
     const { observer, controlPlane } = connections;
     const context = { ...run, observer, gateSeconds: GATE_SECONDS, readySeconds: 0, confirmSeconds: 0 };
     const hasPods = async (node: ManagedNode) =>
       (await runtimeOf(node)).pods.some(hasRunningContainer) ? node.name : [];
     const running = (await mapConcurrent(locks(connections), hasPods, MACHINES_AT_ONCE)).flat();
+
     const fixAll = async () => {
       await fixNew([...needed].filter((name) => !running.includes(name)));
       for (const node of running) {

@@ -59,6 +59,7 @@ export function readHistory(run: Run, request: OpenRequest) {
         return revisions.map(({ number, at, by }) => ({ node: node.name, number, at, by }));
       }),
     ]);
+
     const isSilent = object instanceof Error;
     if (isSilent && !found.length)
       rejectUnreachable([...connections.unreachable.values(), ...unreachable.values()], 'control-plane nodes');

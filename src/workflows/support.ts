@@ -49,6 +49,7 @@ export function nodeReports(run: Run, directory: ClusterDirectory, machines: Rea
         2,
       );
     };
+
     // the logs of the user's own pods are not ours to share
     const own = /^(?:etcd|kube-(?:apiserver|controller-manager|scheduler|vip)|haproxy|keepalived)$/;
     const pods = fileSet.files.flatMap(({ effect }) =>
@@ -61,6 +62,7 @@ export function nodeReports(run: Run, directory: ClusterDirectory, machines: Rea
       ),
     ]);
   };
+
   return withCluster(
     run,
     { ...directory, machines },

@@ -24,16 +24,20 @@ import { plan, planOpened, readPlanFile, tasksFor } from './plan.ts';
 /** `apply`: applies the cluster file, or a saved plan if nothing has changed since. */
 export async function apply(options: ApplyOptions, planFile?: string): Promise<number> {
   if (options.objects) return objectsAlone(options, tasksFor(options), planFile);
+
   // check the options before reading any files
   rolloutTimes(options);
   checkSshOptions(options);
+
   if (options.dryRun && planFile === undefined) {
     if (hasSshOptions(options)) await awaitNewMachines(await openCluster(options), options);
     return plan(options);
   }
+
   const opened = await openCluster(options);
   await awaitNewMachines(opened, options);
   const tasks = addRolledBackChangeCheck(tasksFor(options), options);
+
   if (planFile !== undefined) return applySavedPlan(opened, { ...options, tasks }, planFile);
   return applyOpened(opened, { ...options, tasks }, (run, request) => applyKeepingEmulation(run, request, options));
 }
@@ -43,6 +47,7 @@ async function applySavedPlan(opened: OpenedCluster, options: ApplyOptions, file
   const node = options.node ?? kept.plan.nodes.map((each) => each.node);
   const deleted = kept.plan.objects?.filter(({ kind }) => kind === 'delete').map(({ object }) => object);
   const loaded = { ...opened.loaded, prunes: (object: string) => deleted?.includes(object) === true };
+
   if (options.dryRun) return planOpened({ ...opened, loaded }, { ...options, node, kept });
   // passing a reviewed plan is the confirmation
   return applyOpened({ ...opened, loaded }, { ...options, node, yes: true }, (run, request) =>
@@ -73,7 +78,9 @@ export async function applyOpened(
       if (!frozen) noteRendered(io, rendered);
     },
   };
+
   const applied = await withRollout(opened, 'bootstrap apply', frozen === true, (run) => workflow(run, request));
+
   // if there are changes, their plan lists these files
   if (!planChanges(applied.plan)) warnOfUnmanagedPods(io, applied.plan);
   if (!options.isStep || !io.isData) io.result(appliedData(applied), () => appliedText(applied, opened));

@@ -27,14 +27,17 @@ export async function audit(options: AuditOptions): Promise<number> {
   const { io, space, loaded, cluster } = opened;
   const chosen = chosenNodes(cluster, options.node);
   const skipped = new Set(options.skip?.map(knownCheck));
+
   const onRendered = ({ warnings }: RenderedDirectory) => reportDiagnostics([...loaded.warnings, ...warnings], io);
   const request = { space, loaded, chosen, onRendered };
   const all = await (options.live
     ? withRun(io, { command: 'bootstrap audit' }, (run) => auditNodes(run, request))
     : auditRendered(request));
   const findings = all.filter(({ check }) => !skipped.has(check.id));
+
   io.progress('');
   reportDiagnostics(warnAboutOtherTrust(openPlainStore(space.dir)), io);
+
   const lines = findings.flatMap((finding) => linesOf(opened, finding));
   io.result({ benchmark: CIS_BENCHMARK, checks: lines.map(lineData) }, () => {
     if (options.output === 'junit') return junitText(lines);
@@ -66,6 +69,7 @@ function linesOf(opened: OpenedCluster, finding: AuditFinding): readonly AuditLi
     const other = isForeign ? FOREIGN : remedyOn(nodes[0] ?? '');
     return [{ ...finding, reason: '', at: undefined, remedy: isFixedByApply ? '`bootstrap apply` fixes this' : other }];
   }
+
   const lines = new Map<string, AuditLine>();
   for (const node of nodes) {
     const why = whySo(flagOf(opened, finding, node));

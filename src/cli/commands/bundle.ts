@@ -19,10 +19,12 @@ export async function create(options: BundleOptions, out = ''): Promise<number> 
   const loaded = await loadChecked(space, options, undefined, 'keep');
   reportDiagnostics(loaded.warnings, io);
   await unlockAddons(io, space);
+
   const { arch: architectures = ['amd64'], distribution: distributions = [] } = options;
   const images = await withRun(io, { command: 'bootstrap bundle create' }, (run) =>
     createBundle(run, { space, loaded, out, architectures, distributions }),
   );
+
   const { size } = statSync(out);
   io.result({ file: out, bytes: size, images: [...images] }, () => [
     `${out}: ${count(images.length, 'image')}, ${bytesInWords(size)}`,

@@ -51,6 +51,7 @@ export function complete(options: CommonOptions, ...line: readonly string[]): nu
     (found, word) => found.commands.find((each) => each.name() === word) ?? found,
     program(() => undefined),
   );
+
   const help = command.createHelp();
   const flags = [...help.visibleOptions(command), ...help.visibleGlobalOptions(command)];
   const profiles = () => profileNames(workspace({}).profileFolders);
@@ -66,6 +67,7 @@ export function complete(options: CommonOptions, ...line: readonly string[]): nu
         ...names,
         ...flags.map(({ long, description }) => `${long}\t${description}`),
       ];
+
   const found = words.filter((word) => word.startsWith(typed));
   if (found.length) processIo(options).out(found.join('\n'));
   return 0;

@@ -26,11 +26,13 @@ export async function validate(options: CommonOptions): Promise<number> {
     io.result({ valid: false, faults: found.diagnostics.map(diagnosticData), notChecked: [] }, () => '');
     return EXIT_STATUS[found.code];
   }
+
   const open = notChecked(found.cluster, found.context);
   if (!io.isData) {
     reportDiagnostics(found.warnings, io);
     for (const each of open) io.note(`${io.color.dim('not checked:')} ${describeDiagnostic(each)}`);
   }
+
   const data = {
     valid: true,
     faults: found.warnings.map(diagnosticData),
@@ -50,6 +52,7 @@ export function showConfig(options: CommonOptions): number {
   const io = processIo({ ...options, output: options.output === 'json' ? 'json' : 'yaml' });
   const { cluster, warnings } = load(workspace(options), options);
   reportDiagnostics(warnings, io);
+
   const data = {
     apiVersion: 'bootstrap/v1alpha1',
     kind: 'Cluster',

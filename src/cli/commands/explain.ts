@@ -60,9 +60,11 @@ async function explainField(space: Workspace, options: CommonOptions, path: stri
     throw new BootstrapError('usage', `${path}: only fields below "spec" can be explained`, {
       hint: 'for example spec.networking.serviceSubnet',
     });
+
   const { data, lines } = await explainValue(space, cluster, path, below);
   const change = fieldChange(segments)?.change;
   if (!change) return { data, lines };
+
   const { columns } = processIo(options);
   const sentences = changeSentences(change).flatMap((text) => {
     const isStep = text.startsWith(' ');
@@ -78,6 +80,7 @@ async function explainValue(space: Workspace, cluster: Cluster, path: string, be
   const tree = at(withCompleteLists(maskSecrets(cluster.spec)), below);
   const { description = '' } = schemaOf(['spec', ...below]) ?? {};
   const described = description ? [`  ${description}`] : [];
+
   if (!tree) {
     const isKubeletField = below[0] === 'kubelet' && below[1] === 'config' && below.length > 2;
     const said = isKubeletField
@@ -85,6 +88,7 @@ async function explainValue(space: Workspace, cluster: Cluster, path: string, be
       : 'is not set, and has no default';
     return { data: { path, set: false, description }, lines: [`${path} ${said}`, ...described] };
   }
+
   const leaves = leavesOf(tree);
   const value = toJson(tree);
   const data = { path, set: true, value, description, from: leaves.map(from) };
@@ -98,6 +102,7 @@ async function kubeletDefault(space: Workspace, unfilled: Cluster, path: string,
   const { cluster, context } = await prepareRendering(space, unfilled);
   const [node] = allNodes(cluster);
   if (!node) return 'is not set';
+
   const { value, origin } = explainKubeletField(cluster, node, context, field);
   if (origin.kind === 'unknown') {
     throw new BootstrapError('usage', `${path}: ${origin.message}`, origin.hint ? { hint: origin.hint } : {});
@@ -128,6 +133,7 @@ async function explainRendered(space: Workspace, options: CommonOptions, what: r
   const [nodeName = '', componentName = '', flagText] = what;
   const { cluster, context } = await prepareRendering(space, load(space, options).cluster);
   const node = nodeNamed(cluster, nodeName);
+
   const component = COMPONENTS.find((each) => each === componentName);
   if (!component) {
     throw new BootstrapError('usage', `unknown component ${JSON.stringify(componentName)}`, {
@@ -144,6 +150,7 @@ async function explainRendered(space: Workspace, options: CommonOptions, what: r
       hint: `for example: \`bootstrap explain ${node.name} ${component} --v\``,
     });
   }
+
   // with an external CA, the controller-manager does not get the key of the cluster CA
   const store = openPkiStore(space.dir);
   const signs = store.read('ca.crt') === undefined || store.read('ca.key') !== undefined;

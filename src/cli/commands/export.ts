@@ -10,11 +10,14 @@ export async function exportKubeadm(options: RolloutOptions): Promise<number> {
   const opened = await openCluster(options);
   const { io, loaded, cluster } = opened;
   reportDiagnostics(loaded.warnings, io);
+
   const lost = lostWithKubeadm(cluster);
   io.note(['kubeadm does not manage:', ...lost.flatMap((text) => wrap(text, io.columns, '  '))].join('\n'));
+
   await awaitNewMachines(opened, options);
   const request = { ...rolloutRequest(opened, options), onKey: keyProgress(io) };
   const applied = await withRollout(opened, 'bootstrap export kubeadm', false, (run) => exportToKubeadm(run, request));
+
   io.result({ ...appliedData(applied), lost }, () => [
     `${cluster.name} is ready for kubeadm ${cluster.version.text}`,
     '`bootstrap apply` reverts this, until `kubeadm upgrade` or `kubeadm certs renew` has changed the cluster',

@@ -18,10 +18,12 @@ export async function history(options: ReaderOptions): Promise<number> {
       ? readHistory(run, { ...opened, fallsBackToApi: true })
       : { entries: await readHistoryThroughApi(run, { ...opened, kubeconfig }), silent: undefined, unreachable: [] },
   );
+
   io.progress('');
   if (silent !== undefined)
     io.warn(`cannot connect to the API, so only the revisions on the nodes are shown: ${silent}`);
   if (unreachable.length) io.warn(`unreachable over SSH, so their revisions are not shown: ${listed(unreachable, 9)}`);
+
   io.result({ cluster: cluster.name, changes: entries.map(entryData) }, () =>
     entries.length
       ? historyText(entries)

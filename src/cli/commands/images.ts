@@ -32,10 +32,12 @@ export async function listImages(options: CommonOptions): Promise<number> {
   const { cluster, context, warnings } = loaded;
   await unlockAddons(io, space);
   reportDiagnostics(warnings, io);
+
   const users = groupByKey(usedImages(cluster, context, await allAddons(loaded)).map((each) => [each.image, each]));
   const images = [...users.keys()].sort();
   const bundle = cluster.bundle && existsSync(cluster.bundle.file) ? openOfflineBundle(cluster.bundle.file) : undefined;
   const guessed = images.filter((image) => users.get(image)?.every(({ isGuessed }) => isGuessed));
+
   const data = images.map((image) => {
     const digest = image.split('@')[1] ?? bundle?.images.get(fullImageName(image));
     const usedBy = [...new Set(users.get(image)?.map((use) => use.usedBy))];
@@ -46,6 +48,7 @@ export async function listImages(options: CommonOptions): Promise<number> {
       ...(guessed.includes(image) && { guessed: true }),
     };
   });
+
   io.result(data, () => images);
   if (guessed.length && !io.isData)
     io.note(
@@ -61,6 +64,7 @@ export async function collectImages(options: OptionsOf<typeof IMAGES_COLLECT_OPT
   const pods = await withRun(io, { command: 'bootstrap images collect' }, (run) =>
     withApi(run, opened, (api) => api.list(PATHS.pods.all, { signal: run.signal })),
   );
+
   const known = new Set(
     usedImages(cluster, loaded.context, await allAddons(loaded)).map(({ image }) => fullImageName(image)),
   );
@@ -68,6 +72,7 @@ export async function collectImages(options: OptionsOf<typeof IMAGES_COLLECT_OPT
   const own = pods.filter(({ metadata }) => !metadata?.annotations?.['kubernetes.io/config.mirror']);
   const running = new Set(own.flatMap((pod) => imagesIn(pod as Json).map(fullImageName)));
   const images = [...running].filter((image) => !known.has(image) && isImageReference(image)).sort();
+
   return changeFile({ ...options, apply: false }, 'images collect', ({ current }) => ({
     said: images.length ? `${count(images.length, 'image')} added to spec.extraImages` : 'no image is missing',
     data: { images },
@@ -85,10 +90,12 @@ export function mirrorImages(options: OptionsOf<typeof IMAGES_MIRROR_OPTIONS>, r
     const { copies: planned, registryMirrors, kept } = await planMirror(space, options, cluster, registry);
     const command = 'bootstrap images mirror';
     const copies = options.dryRun ? planned : await withRun(io, { command }, (run) => copyImages(run, planned));
+
     if (kept.length) io.note(`not copied: the images of ${listed(kept)}, which you pull from your own mirror`);
     io.note(
       'On machines that already have containerd, run `bootstrap preflight --fix`: it makes containerd use this registry.',
     );
+
     const images = count(copies.length, 'image');
     return {
       said: options.dryRun ? `would copy ${images} to ${registry}` : `${images} copied to ${registry}`,
@@ -104,6 +111,7 @@ export function login(options: OptionsOf<typeof IMAGES_LOGIN_OPTIONS>, name = ''
   const ofName = FORMATS['login-name']?.(name);
   const ofUser = FORMATS['login-user']?.(options.username);
   if (ofName || ofUser) throw new BootstrapError('usage', ofName ? `the argument ${ofName}` : `--username ${ofUser}`);
+
   const entry = { file: loginFile(name), name, user: options.username, secret: 'password' };
   return storeLogin(options, 'images login', entry, 'name it in spec.registries (credentials)');
 }

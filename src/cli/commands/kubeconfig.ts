@@ -38,9 +38,11 @@ export async function kubeconfig(options: KubeconfigOptions, name?: string): Pro
     throw new BootstrapError('usage', 'this prints a private key, and stdout is a terminal', {
       hint: `\`bootstrap kubeconfig ${name}${options.admin ? ' --admin' : ''} --out ${name}.conf\` writes it to a file that only you can read`,
     });
+
   const opened = await renderInMemory(await openCluster(options, 'keep'));
   const { io, space, loaded, rendered } = opened;
   reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
+
   const { text, data, what, advice } = name === undefined ? forTeam(opened) : await forPerson(opened, name, options);
   if (merge) {
     const [file, added = {}] = [join(homedir(), '.kube', 'config'), readManifest(text)];
@@ -93,6 +95,7 @@ async function forPerson(
       `--validity-period ${validityPeriod}: must be between 1s and ${longest / 3.6e6}h`,
       { hint: 'spec.pki.certValidity sets the maximum. Choose a short time, because the kubeconfig cannot be revoked' },
     );
+
   const authority = authorityOf(rendered.identities, 'kubernetes');
   rejectShared(authority, cluster, rendered);
   const pair = await issueUserCertificate(authority, name, role, {
@@ -104,6 +107,7 @@ async function forPerson(
     throw new BootstrapError('refused', `${name} is not in spec.access.admins.users`, {
       hint: 'add the name, and run `bootstrap apply`',
     });
+
   const text = personKubeconfig(context, cluster, name, authority, pair);
   // the CA may expire earlier than requested
   const { notAfter } = readCertificate(pair.certificate);
@@ -128,6 +132,7 @@ function rejectShared(
   const files = fileSets.flatMap((fileSet) => fileSet.files.filter((file) => file.path === path));
   const trusted = [identities.authorities.get('etcd')?.bundle ?? '', ...files.map(({ content }) => `${content}`)];
   if (!shareAuthority([readCertificate(certificate)], trusted.flatMap(certificatesIn))) return;
+
   const what = 'etcd trusts the cluster CA, so the user of this kubeconfig could read and delete all etcd data';
   const hint =
     etcd.kind === 'external'

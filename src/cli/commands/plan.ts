@@ -38,12 +38,14 @@ export async function plan({ kubeconfig, ...options }: PlanOptions): Promise<num
     return planOpened(await openCluster(options), options, (run, request) =>
       planKeepingEmulation(run, request, options),
     );
+
   const { io, space, loaded, cluster } = await openCluster({ ...options, kubeconfig });
   reportDiagnostics(loaded.warnings, io);
   const chosen = chosenNodes(cluster, options.node);
   const found = await withRun(io, { command: 'bootstrap plan' }, (run) =>
     planThroughApi(run, { space, loaded, chosen, kubeconfig }),
   );
+
   showPlan(found, [], { io, space });
   for (const text of found.needsApply ?? []) io.warn(`copying files cannot change ${text}`);
   // a CI job must not stay green if some nodes could not be checked
@@ -89,6 +91,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, wo
     if (out !== undefined) throw new BootstrapError('refused', `${what}, so this plan cannot be saved`, { hint });
     io.note(`${what}; \`bootstrap render --dry-run\` lists them. This plan shows them with temporary fingerprints.`);
   };
+
   const settings = { ...options, tasks: tasksFor(options) };
   const request = { ...settings, space, loaded, ...selectNodes(cluster, options.node), showRendered };
   const found = await withRun(io, { command: 'bootstrap plan' }, (run) => workflow(run, request)).catch(
@@ -97,6 +100,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, wo
       throw error;
     },
   );
+
   if (out !== undefined) {
     if (!found.isComplete) throw cannotKeep();
     const clusterDigest = computePlanDigest(loaded, found.input.rendered.fileSets);
@@ -104,6 +108,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, wo
     await writeFileAtomic(resolve(out), planDocument(found.plan, origin), 0o600);
     io.note(`saved to ${out}; \`bootstrap apply ${out}\` applies exactly this plan, or fails if anything has changed`);
   }
+
   showPlan(found.plan, [...found.input.unreached.keys()], opened);
   return exitStatusWithSkipped(io, found.input.unreached, planChanges(found.plan) ? EXIT_STATUS.difference : 0);
 }
@@ -129,6 +134,7 @@ export function readPlanFile(path: string, cluster: Cluster): string {
       : [`${path}: file not found`, 'create it with `bootstrap plan --out plan.json`'];
     throw new BootstrapError('usage', what, { hint });
   }
+
   const text = readFileSync(path, 'utf8');
   if (/^kind: *["']?Cluster["']?\s*$/m.test(text))
     throw new BootstrapError('usage', `${path} is a cluster file, not a plan file`, {

@@ -17,17 +17,20 @@ export async function preflight(options: OptionsOf<typeof PREFLIGHT_OPTIONS>): P
   checkSshOptions(options);
   const opened = await openCluster(options);
   const { io, space, loaded, cluster } = opened;
+
   const chosen = chosenNodes(cluster, options.node);
   const consent = consentFor(space, cluster, chosen, options.yes);
   if (options.fix) rejectIfCannotAsk(io, consent);
   reportDiagnostics(loaded.warnings, io);
   await awaitNewMachines(opened, options);
+
   const confirmFixes = async (fixable: readonly PreflightFinding[]) => {
     io.note(findingLines(fixable, io).join('\n'));
     await confirm(io, 'Fix these problems?', consent);
   };
   const request = { space, loaded, chosen, confirm: options.fix ? confirmFixes : undefined };
   const found = await withRun(io, { command: 'bootstrap preflight' }, (run) => lookAhead(run, request));
+
   io.progress('');
   const errors = found.filter(({ severity }) => severity === 'error').length;
   io.result({ findings: found.map((each) => ({ ...each })) }, () => {

@@ -17,6 +17,7 @@ export function listProfiles(options: CommonOptions): number {
     ...profile,
     ...(diagnostics.length > 0 && { faults: diagnostics.map(diagnosticData) }),
   }));
+
   const warnings = listed.flatMap(({ diagnostics }) =>
     diagnostics.map((diagnostic) => ({ ...diagnostic, severity: 'warning' as const })),
   );
@@ -42,6 +43,7 @@ export function showProfile(options: CommonOptions, name = ''): number {
   const { profileFolders } = workspace(options);
   checkProfileNames([name], profileFolders);
   const profile = readProfile(name, profileFolders);
+
   const data: Json = {
     name,
     description: profile.description,

@@ -38,6 +38,7 @@ export async function recover(options: RecoverOptions): Promise<number> {
   const space = workspace(options);
   checkSshOptions(options);
   if (options.dryRun) return prove(io, space, options);
+
   if (from !== undefined && isS3Url(from) && !existsSync(space.clusterFile)) {
     await makeDirectory(space.dir, 0o755);
     await selectIdentities(io, space);
@@ -49,8 +50,10 @@ export async function recover(options: RecoverOptions): Promise<number> {
     if (change.isEdit) markChanged();
     io.note(`${change.current.shown}: ${change.said}`);
   }
+
   const opened = await openCluster(options);
   await awaitNewMachines(opened, options);
+
   const { cluster } = opened;
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
@@ -96,6 +99,7 @@ async function prove(io: Io, space: Workspace, options: RecoverOptions): Promise
     throw new BootstrapError('usage', '--dry-run checks a backup, and needs --from', {
       hint: '`bootstrap etcd snapshots` lists the backups; `bootstrap status` shows whether the cluster must be recovered',
     });
+
   const at = (dir: string) => ({ ...options, dir, file: undefined });
   const opener = {
     workspace: (dir: string) => selectIdentities(io, workspace({ ...at(dir), profile: [] })),
@@ -109,6 +113,7 @@ async function prove(io: Io, space: Workspace, options: RecoverOptions): Promise
     rejectIncomplete(own, 'the cluster directory');
     return [proofOf(own, await fetchChecked(run, own, from), from, shown)];
   });
+
   io.result({ dryRun: true, backups }, () =>
     backups.flatMap(({ snapshot, directory, revision, keys, notChecked }) => [
       `${snapshot} can be restored: revision ${revision}, ${keys} keys`,
@@ -138,6 +143,7 @@ function moveLines(state: EtcdDataState, move: Move): readonly string[] {
   const what =
     state.kind === 'unfinished' ? 'The cluster is moving to new addresses.' : `${moveText(move).replace(/^t/, 'T')}.`;
   if (state.kind === 'none') return [what, ...stateLines(state)];
+
   const isOnlyMoved =
     state.kind === 'quorum' && !state.damaged.size && ![...state.lost, ...state.disputed, ...state.elsewhere].length;
   return [

@@ -42,6 +42,7 @@ async function renderText(result: Rendered, dryRun: boolean, io: Io): Promise<re
   const files = renderedLines(rendered, { dryRun, summary: false });
   const pods = published ? describePublished(space.show(serveFolder({ space })), published, { dryRun }) : [];
   if (io.quiet) return [...files.slice(-1), ...pods.slice(0, 1)];
+
   const lines = [...files, ...pods];
   if (dryRun) {
     const diff = await renderedDiff(rendered, io.color);

@@ -20,16 +20,19 @@ export async function reset(options: ResetOptions): Promise<number> {
   const { all: isAll = false, address, dryRun = false } = options;
   const { force = false, skipUnreachable = false, keepData = false } = options;
   const selected = selectedNames(options);
+
   // a cluster with errors in its settings can be removed too
   const { io, space, loaded, cluster } = await openCluster(options, isAll ? 'keep' : 'install');
   const targets = isAll
     ? allNodes(cluster)
     : await Promise.all(selected.map((name) => resetTarget(space, options, cluster, { name, address })));
   const names = targets.map(({ name }) => name);
+
   if (isAll && !dryRun) rejectWrongName(io, cluster.name, options);
   const consent = consentFor(space, { ...cluster, workers: targets }, new Set(names), isAll || options.yes);
   if (!dryRun) rejectIfCannotAsk(io, consent);
   await awaitNewMachines({ io, cluster: { ...cluster, controlPlaneNodes: [], workers: targets } }, options, []);
+
   const run = { command: 'bootstrap reset', locked: dryRun ? undefined : space };
   const result = await withRun(io, run, (begun) =>
     resetNodes(begun, {
@@ -43,6 +46,7 @@ export async function reset(options: ResetOptions): Promise<number> {
       },
     }),
   );
+
   const { found, unreachable } = result;
   const reached = names.filter((name) => !unreachable.has(name));
   const nodes = reached.map((name) => foundData(name, found.get(name), !dryRun));
@@ -55,6 +59,7 @@ export async function reset(options: ResetOptions): Promise<number> {
       return each ? `${name} is reset: ${count(each.files.length, 'file')} removed` : `nothing to remove on ${name}`;
     });
   });
+
   const kept = allNodes(cluster).flatMap(({ name }) => (found.has(name) && !dryRun ? [name] : []));
   if (isAll && kept.length) io.note(wrap(AFTER_ALL, io).join('\n'));
   for (const name of isAll ? [] : kept)

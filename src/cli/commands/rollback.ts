@@ -25,6 +25,7 @@ export async function rollback(options: OptionsOf<typeof ROLLBACK_OPTIONS>): Pro
   const { io, space, loaded, cluster } = opened;
   reportDiagnostics(loaded.warnings, io);
   await awaitNewMachines(opened, options);
+
   const { dryRun = false } = options;
   const request: RollbackRequest = {
     ...rolloutRequest(opened, options),
@@ -39,17 +40,20 @@ export async function rollback(options: OptionsOf<typeof ROLLBACK_OPTIONS>): Pro
     },
   };
   const applied = await withRollout(opened, 'bootstrap rollback', dryRun, (run) => rollbackNodes(run, request));
+
   const { plan, revisions, unreached } = applied;
   const machines = cluster.workers.length ? 'nodes' : 'control-plane nodes';
   if (dryRun) {
     io.result(planData(plan), () => planText(plan, io));
     return exitStatusWithSkipped(io, unreached, planChanges(plan) ? EXIT_STATUS.difference : 0);
   }
+
   io.result(appliedData(applied), () =>
     revisions.size
       ? [...revisions].map(([node, revision]) => `${node} rolled back to revision ${revision}`).join(', ')
       : `nothing to do: the ${machines} already have this revision`,
   );
+
   if (revisions.size)
     io.note(
       `${space.show(space.clusterFile)} is unchanged: \`bootstrap plan\` shows the differences between it and the ${machines}`,

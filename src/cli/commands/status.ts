@@ -24,6 +24,7 @@ export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise
   const onRendered = ({ warnings }: Pick<RenderedDirectory, 'warnings'>) =>
     reportDiagnostics([...loaded.warnings, ...warnings], io);
   if (kubeconfig !== undefined) onRendered({ warnings: [] });
+
   // with a kubeconfig, the keys are optional, and not worth a prompt
   const unlockKeys = givenIdentity() ? () => unlock(io, space) : undefined;
   const observed = await withRun(io, { command: 'bootstrap status' }, (run) =>
@@ -31,6 +32,7 @@ export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise
       ? observeCluster(run, { space, loaded, chosen, machines, onRendered })
       : observeThroughApi(run, { space, loaded, chosen, kubeconfig, unlockKeys }),
   );
+
   io.progress('');
   const now = Date.now();
   const found = statusOf(observed, observed.fileSets, now);

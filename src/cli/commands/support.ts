@@ -37,6 +37,7 @@ export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promi
   const file = resolve(options.out ?? `${name}.tar.gz`);
   if (existsSync(file))
     throw new BootstrapError('usage', `${space.show(file)} exists`, { hint: 'choose another file with --out' });
+
   const version = `bootstrap ${packageVersion()}, Node.js ${process.version}, ${process.platform} ${process.arch}`;
   const files: SupportFile[] = [['version.txt', version], ...localLogs(space.dir)];
   const secrets: string[] = [];
@@ -46,12 +47,14 @@ export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promi
       if (!(error instanceof BootstrapError) || !existsSync(space.clusterFile)) throw error;
       files.push(['cluster.yaml.error', diagnosticsOf(error).map(describeDiagnostic).join('\n')]);
     });
+
   if (opened) {
     const { cluster, rendered } = opened;
     const { chosen, machines } = selectNodes(cluster, options.node);
     const shown = specWithoutSecrets(cluster);
     secrets.push(...shown.secrets, ...secretsIn(rendered.identities));
     files.push(['cluster.yaml', emitYaml({ metadata: { name: cluster.name }, spec: shown.spec })]);
+
     await withRun(io, { command: 'bootstrap support' }, async (run) => {
       const status = async () => {
         const observed = await observeCluster(run, { ...opened, chosen, machines });
@@ -63,6 +66,7 @@ export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promi
       run.signal.throwIfAborted();
     });
   }
+
   const redact = redactor(secrets);
   const entries = files.map(([path, text]) => ({
     path: `${name}/${path}`,
@@ -70,6 +74,7 @@ export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promi
   }));
   await keepOutOfGit(space.dir, file);
   await writeFileAtomic(file, gzipSync(await packFiles(entries)), 0o600);
+
   const errors = files.flatMap(([path]) => (path.endsWith('.error') ? path : []));
   for (const path of errors) io.warn(`not everything could be read: see ${path} in the archive`);
   io.result(

@@ -22,6 +22,7 @@ export async function listTemplates(options: CommonOptions): Promise<number> {
   const io = processIo(options);
   const { all, versionsOf, diagnostics } = await findTemplates(workspace(options), options);
   reportDiagnostics(asWarnings(diagnostics), io);
+
   const data = all.map((name) => {
     const { builtin, own } = versionsOf(name);
     const { source, file } = own.at(-1) ?? builtin;
@@ -41,12 +42,15 @@ export async function showTemplate(options: CommonOptions, given = ''): Promise<
   const io = processIo(options);
   const { all, versionsOf, loaded, diagnostics } = await findTemplates(workspace(options), options);
   const name = templateNamed(given, all);
+
   // a profile with an error may have the template that is meant
   const errors = diagnostics.filter(({ severity, at }) => severity === 'error' && at?.origin.kind === 'profile');
   reportDiagnostics(asWarnings(errors), io);
+
   const { builtin, own } = versionsOf(name);
   // in `templates show NAME > templates/NAME`, the shell has already created an empty file
   const { source, file, read } = own.findLast((each) => each.read() !== '') ?? builtin;
+
   const { parseTemplate } = await import('../../render/template/compile.ts');
   const ofView = !isBuiltin(name)
     ? []
@@ -56,6 +60,7 @@ export async function showTemplate(options: CommonOptions, given = ''): Promise<
       ];
   const values = loaded ? valueNames(loaded.cluster) : [];
   const names = [...new Set([...ofView.sort(), ...sharedNamesOf(name), ...values])];
+
   const text = source === 'cluster' ? read() : withOrigin(source, read());
   io.result({ name: `${name}.hbs`, source, file, names, text }, () => text.replace(/\n$/, ''));
   if (!io.isData) io.note(`names in this template: ${names.join(', ')}, and values.NAME for each of spec.values`);
@@ -76,6 +81,7 @@ function templateNamed(given: string, all: readonly string[]): string {
   const wanted = given.replace(/^templates\/|\.hbs$/g, '');
   const name = all.find((each) => each === wanted);
   if (name) return name;
+
   const containing = all.filter((each) => wanted && each.includes(wanted));
   const similar = containing.length ? `did you mean ${containing.join(' or ')}?` : didYouMean(wanted, all);
   throw new BootstrapError('usage', `template ${JSON.stringify(given)} does not exist`, {
@@ -94,6 +100,7 @@ async function findTemplates(space: Workspace, options: CommonOptions) {
         diagnostics: [...loaded.diagnostics, ...loaded.broken.flatMap((part) => part.diagnostics)],
       }
     : resolveProfiles(chosen, space.profileFolders);
+
   const files = templateFolders(space, profiles).flatMap((folder) => templateFiles(space, folder));
   const added = files.filter((file) => !isBuiltin(file.name) && statSync(file.path, { throwIfNoEntry: false })?.size);
   const all = [...new Set([...TEMPLATE_NAMES, ...added.map(({ name }) => name)])];

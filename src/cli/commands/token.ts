@@ -23,11 +23,13 @@ export function tokenCreate(options: TokenCreateOptions): Promise<number> {
       now: new Date(),
       random: randomBytes,
     };
+
     const record = await beginApiChange(api, opened);
     const created = await record(() => createToken(api, settings));
     const hashes = caHashes(authorityOf(rendered.identities, 'kubernetes').bundle);
     const command = joinCommand(cluster, created.token, hashes);
     const { id, token, expires } = created;
+
     if (cluster.loadBalancer.type === 'local')
       io.note(
         'note: use `bootstrap nodes add` for workers of this cluster: a worker that joins with a token gets no local load balancer, so Services do not work on it',
@@ -44,6 +46,7 @@ export function tokenCreate(options: TokenCreateOptions): Promise<number> {
 export function tokenList(options: CommonOptions): Promise<number> {
   return connected(options, async (api, _opened, io) => {
     const tokens = await listTokens(api);
+
     const data = tokens.map(({ expires, ...token }) => ({ ...token, expires }));
     const rows = tokens.map(({ id, expires = 'never', usages, groups, description }) => [
       id,

@@ -111,6 +111,7 @@ function announcedWay(io: Io, cluster: Cluster, to: string): readonly string[] {
     io.note(
       `keeping ${version.text}, which is newer than the patches that this version of bootstrap knows; pass a full version, or update bootstrap`,
     );
+
   const way = wayTo(cluster, isKept ? version.text : to);
   noteEndOfLife(io, way.at(-1) ?? to);
   return way;
@@ -125,10 +126,12 @@ async function rehearse(options: UpgradeOptions): Promise<number> {
   if (options.to === undefined) throw new BootstrapError('usage', '--rehearse needs --to VERSION');
   const { io, space, cluster } = await openCluster(options);
   const [to = '', later] = announcedWay(io, cluster, options.to);
+
   // without the emulation of the current version, as after `--finish`
   const { loaded } = await checkChange(space, options, (input) => upgradeTo(input, to, false));
   const { rehearseUpgrade } = await import('../../workflows/upgrade/rehearse.ts');
   const found = await withRun(io, { command: 'bootstrap upgrade' }, (run) => rehearseUpgrade(run, { space, loaded }));
+
   const passed = found.checks.every(({ problems }) => !problems.length);
   const notShown = [...found.notShown, ...(later ? [`the steps after ${to}`] : [])];
   io.result({ kubernetesVersion: to, passed, ...found, notShown }, () => [
@@ -166,6 +169,7 @@ async function whatThereIs(options: UpgradeOptions): Promise<number> {
   const ahead = await Promise.all(
     releases.map(async (release) => ({ release, obstacles: await obstaclesTo(space, options, release) })),
   );
+
   const row = (action: string, flags: string) => [action, `bootstrap upgrade ${flags}${io.clusterFlags}`];
   const rows = [
     ...(upgradedFrom
@@ -173,6 +177,7 @@ async function whatThereIs(options: UpgradeOptions): Promise<number> {
       : []),
     ...releases.map((release) => row(`upgrade to ${release}`, `--to ${release}`)),
   ];
+
   io.result(
     { kubernetesVersion: version.text, from: upgradedFrom?.text, endOfLife: endOfLife(version.text), ahead },
     () => [
@@ -204,6 +209,7 @@ async function obstaclesTo(space: Workspace, options: UpgradeOptions, release: s
 async function adviseKubelets({ io, space, loaded, cluster }: OpenedCluster): Promise<void> {
   const { packages, upgradedFrom, version } = cluster;
   if (packages || upgradedFrom) return;
+
   const { nodes, silent } = await withRun(io, { command: 'bootstrap upgrade' }, (run) =>
     listNodes(run, { space, loaded }),
   );
@@ -211,6 +217,7 @@ async function adviseKubelets({ io, space, loaded, cluster }: OpenedCluster): Pr
     io.warn(
       `the versions of the kubelets are unknown: ${silent}; run \`bootstrap nodes list\` when the API is available`,
     );
+
   const behind = nodes.filter(({ api }) => (releaseOf(api?.version ?? '')?.minor ?? version.minor) < version.minor);
   if (!behind.length) return;
   const names = listed(behind.map(({ name }) => name));

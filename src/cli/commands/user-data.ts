@@ -39,8 +39,10 @@ export async function userData(given: UserDataOptions): Promise<number> {
   const options = given.workers === undefined ? given : withGroup(given, given.workers);
   const opened = await openCluster({ ...options, onlyWorkers: options.node?.length ? options.node : undefined });
   const { io } = opened;
+
   const request = requestOf(options, settings, opened);
   checkRequest(opened, request);
+
   const result = await withLockInTurn(opened, COMMAND, () => generateUserData(opened, request, hooksOf(options, io)));
   print(result, request, opened);
   return 0;
@@ -84,9 +86,11 @@ function hooksOf({ ttl = '7d' }: UserDataOptions, io: Io): UserDataHooks {
 function print(result: UserDataResult, { settings, output }: UserDataRequest, { io, cluster }: OpenedCluster): void {
   const { made, written, contents } = result;
   reportDiagnostics(result.warnings, io);
+
   if (output === 'stdout') requireCompleteOutput();
   if (output === 'stdout' && !io.isData) io.document(made[0]?.document.content ?? Buffer.alloc(0));
   else io.result(userDataData(result, settings), () => userDataText(written, settings));
+
   for (const line of adviceText(result, settings, io)) io.note(line);
   if (contents.controlPlane && s3Of(cluster))
     io.note('Uploads to the bucket start after the first `bootstrap apply` over SSH.');

@@ -25,6 +25,7 @@ export function version(options: CommonOptions): number {
     kubeadm: KUBEADM,
     changedBy,
   };
+
   io.result(data, () =>
     list([
       ['bootstrap', own],
@@ -33,6 +34,7 @@ export function version(options: CommonOptions): number {
       ['kubeadm configuration', KUBEADM.join(', ')],
     ]),
   );
+
   if (changedBy !== undefined && lt(own, changedBy))
     io.warn(
       `bootstrap ${changedBy} last changed this cluster, and this is the older version ${own}; use ${changedBy} or later`,

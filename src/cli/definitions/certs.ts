@@ -84,6 +84,7 @@ export const CERTS_EXPORT_OPTIONS = {
 /** `certs`: existing certificates and keys. */
 export function certsCommand(root: CliCommand): void {
   const certs = root.group('certs', 'list, check and renew certificates; rotate CAs and the service-account key');
+
   certs
     .forClusters(
       'list',
@@ -93,19 +94,23 @@ export function certsCommand(root: CliCommand): void {
     .alias('check-expiration')
     .runs(async () => (await import('../commands/certs/list.ts')).certsList)
     .examples('bootstrap certs list --live', 'bootstrap certs list --prometheus /var/lib/node_exporter/bootstrap.prom');
+
   certs
     .forClusters('check', 'check for expiring certificates; exits with 2 if one expires soon', CERTS_CHECK_OPTIONS)
     .runs(async () => (await import('../commands/certs/check.ts')).certsCheck)
     .examples('bootstrap certs check', 'bootstrap certs check --expires-within 90d --live');
+
   certs
     .forCluster('schedule', 'print a systemd timer or a cron line that renews certificates', CERTS_SCHEDULE_OPTIONS)
     .runs(async () => (await import('../commands/certs/schedule.ts')).certsSchedule)
     .examples('bootstrap certs schedule', 'bootstrap certs schedule --cron');
+
   certs
     .forCluster('renew', 'renew certificates; the processes reload them without a restart', CERTS_RENEW_OPTIONS)
     .argument('[name...]', 'names from `certs list`, or all (default)')
     .runs(async () => (await import('../commands/certs/renew.ts')).certsRenew)
     .examples('bootstrap certs renew --apply', 'bootstrap certs renew apiserver etcd/server --node cp1');
+
   certs
     .forCluster(
       'rotate-ca',
@@ -119,6 +124,7 @@ export function certsCommand(root: CliCommand): void {
       'bootstrap certs rotate-ca all --rollback --apply',
       'bootstrap certs rotate-ca all --next-phase',
     );
+
   certs
     .forCluster(
       'rotate-sa-key',
@@ -127,11 +133,13 @@ export function certsCommand(root: CliCommand): void {
     )
     .runs(async () => (await import('../commands/certs/rotate.ts')).rotateServiceAccountKey)
     .examples('bootstrap certs rotate-sa-key --apply', 'bootstrap certs rotate-sa-key --status');
+
   certs
     .forCluster('csr', 'write certificate signing requests for external CAs', CERTS_CSR_OPTIONS)
     .argument('[name...]', 'names from `certs list` (default: missing and soon expiring certificates)')
     .runs(async () => (await import('../commands/certs/csr.ts')).certsCsr)
     .examples('bootstrap certs csr', 'bootstrap certs csr apiserver --node cp1 --out requests');
+
   certs
     .forCluster(
       'import',
@@ -141,6 +149,7 @@ export function certsCommand(root: CliCommand): void {
     .argument('<file...>', 'PEM files, or directories with PEM files')
     .runs(async () => (await import('../commands/certs/import.ts')).certsImport)
     .examples('bootstrap certs import csr/', 'bootstrap certs import signed.pem');
+
   certs
     .forCluster('export', 'copy a CA and its key, to store them elsewhere', CERTS_EXPORT_OPTIONS)
     .argument('<ca...>', 'kubernetes, etcd, front-proxy')

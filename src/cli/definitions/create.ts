@@ -163,10 +163,12 @@ export const IMAGES_LOGIN_OPTIONS = {
 
 export function imagesCommand(root: CliCommand): void {
   const images = root.group('images', 'list the container images of the cluster, and copy them to a registry');
+
   images
     .forCluster('list', 'list all images that the nodes pull, also those of static pods and addons')
     .runs(async () => (await import('../commands/images.ts')).listImages)
     .examples('bootstrap images list', 'bootstrap images list -o json');
+
   images
     .forCluster(
       'collect',
@@ -175,6 +177,7 @@ export function imagesCommand(root: CliCommand): void {
     )
     .runs(async () => (await import('../commands/images.ts')).collectImages)
     .examples('bootstrap images collect --dry-run');
+
   images
     .forCluster(
       'mirror',
@@ -184,6 +187,7 @@ export function imagesCommand(root: CliCommand): void {
     .argument('<registry>', 'such as registry.example.com/kubernetes')
     .runs(async () => (await import('../commands/images.ts')).mirrorImages)
     .examples('bootstrap images mirror registry.example.com/kubernetes');
+
   images
     .forCluster(
       'login',

@@ -41,14 +41,17 @@ export const ETCD_RESTORE_OPTIONS = {
 /** `etcd`: the members on the control-plane nodes, and their data. */
 export function etcdCommand(root: CliCommand): void {
   const etcd = root.group('etcd', 'manage etcd: members, alarms, free space, snapshots');
+
   etcd
     .forCluster('members', 'list the members with leader, lag, database size and alarms')
     .runs(async () => (await import('../commands/etcd/members.ts')).etcdMembers)
     .examples('bootstrap etcd members', 'bootstrap etcd members -o json');
+
   etcd
     .forCluster('alarms', 'list the alarms and their causes', ETCD_ALARMS_OPTIONS)
     .runs(async () => (await import('../commands/etcd/alarms.ts')).etcdAlarms)
     .examples('bootstrap etcd alarms', 'bootstrap etcd alarms --disarm');
+
   etcd
     .forCluster(
       'defrag',
@@ -57,6 +60,7 @@ export function etcdCommand(root: CliCommand): void {
     )
     .runs(async () => (await import('../commands/etcd/defrag.ts')).etcdDefrag)
     .examples('bootstrap etcd defrag', 'bootstrap etcd defrag --node cp2');
+
   etcd
     .forCluster(
       'snapshot',
@@ -65,10 +69,12 @@ export function etcdCommand(root: CliCommand): void {
     )
     .runs(async () => (await import('../commands/etcd/snapshot.ts')).etcdSnapshot)
     .examples('bootstrap etcd snapshot', 'bootstrap etcd snapshot --out - | restic backup --stdin');
+
   etcd
     .forCluster('snapshots', 'list the snapshots in the cluster directory, on the nodes and in the bucket')
     .runs(async () => (await import('../commands/etcd/backups.ts')).etcdSnapshots)
     .examples('bootstrap etcd snapshots');
+
   etcd
     .forCluster(
       'open',
@@ -78,6 +84,7 @@ export function etcdCommand(root: CliCommand): void {
     .argument('<snapshot>', 'a file, NODE:PATH or s3://…, as in `etcd snapshots`')
     .runs(async () => (await import('../commands/etcd/open.ts')).etcdOpen)
     .examples('bootstrap etcd open snapshots/prod-2026-12-21T145618Z.db', 'bootstrap etcd open s3://backups/prod');
+
   etcd
     .forCluster(
       'login',
@@ -86,6 +93,7 @@ export function etcdCommand(root: CliCommand): void {
     )
     .runs(async () => (await import('../commands/etcd/backups.ts')).etcdLogin)
     .examples('bootstrap etcd login --access-key-id prod-backups');
+
   etcd
     .forCluster(
       'prune',
@@ -94,6 +102,7 @@ export function etcdCommand(root: CliCommand): void {
     )
     .runs(async () => (await import('../commands/etcd/backups.ts')).etcdPrune)
     .examples('bootstrap etcd prune --older-than 30d');
+
   etcd
     .forCluster(
       'restore',

@@ -5,14 +5,17 @@ import { DIRECTORY } from '../shared-options.ts';
 
 export function configCommand(root: CliCommand): void {
   const config = root.group('config', 'check and show the cluster file');
+
   config
     .forClusters('validate', 'check the cluster file and all flags in it; write nothing', {})
     .runs(async () => (await import('../commands/config.ts')).validate)
     .examples('bootstrap config validate', 'bootstrap config validate -f staging.yaml -o json');
+
   config
     .forCluster('show', 'print the cluster file merged with profiles and defaults')
     .runs(async () => (await import('../commands/config.ts')).showConfig)
     .examples('bootstrap config show', 'bootstrap config show --profile ha,small -o json');
+
   config
     .standalone('schema', 'print the JSON Schema of the cluster file, for editors')
     .runs(async () => (await import('../commands/config.ts')).schema)
@@ -30,10 +33,12 @@ export function explainCommand(root: CliCommand): void {
 
 export function profilesCommand(root: CliCommand): void {
   const profiles = root.group('profiles', 'show the available cluster profiles');
+
   profiles
     .forCluster('list', 'list the profiles')
     .runs(async () => (await import('../commands/profiles.ts')).listProfiles)
     .examples('bootstrap profiles list', 'bootstrap profiles list -o json');
+
   profiles
     .forCluster('show', 'print a profile')
     .argument('<name>', 'profile name')
@@ -43,10 +48,12 @@ export function profilesCommand(root: CliCommand): void {
 
 export function templatesCommand(root: CliCommand): void {
   const templates = root.group('templates', 'show the templates of manifests, other files and API objects');
+
   templates
     .forCluster('list', 'list the templates, and where each one comes from')
     .runs(async () => (await import('../commands/templates.ts')).listTemplates)
     .examples('bootstrap templates list', 'bootstrap templates list -o json');
+
   templates
     .forCluster('show', 'print a template, and the names that it can use')
     .argument('<name>', 'template name')

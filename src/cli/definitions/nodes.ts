@@ -54,20 +54,24 @@ export const NODES_UPDATE_OPTIONS = {
 
 export function nodesCommand(root: CliCommand): void {
   const nodes = root.group('nodes', 'list, add, remove, replace, drain and reboot control-plane nodes and workers');
+
   nodes
     .forCluster('list', 'compare the nodes in the cluster file, the API and etcd')
     .runs(async () => (await import('../commands/nodes/list.ts')).list)
     .examples('bootstrap nodes list', 'bootstrap nodes list -o json');
+
   nodes
     .forCluster('add', 'add nodes to the cluster file and to the cluster', NODES_ADD_OPTIONS)
     .argument('<name=address...>', 'cp4=10.0.0.14, cp4=ubuntu@10.0.0.14, for dual stack cp4=10.0.0.14,fd00::14')
     .runs(async () => (await import('../commands/nodes/change.ts')).add)
     .examples('bootstrap nodes add cp4=10.0.0.14 cp5=10.0.0.15', 'bootstrap nodes add w1=10.0.0.21 --role worker');
+
   nodes
     .forCluster('remove', 'drain nodes, and remove them from the cluster file and the cluster', NODES_REMOVE_OPTIONS)
     .argument('<name...>', 'their names in the cluster file')
     .runs(async () => (await import('../commands/nodes/change.ts')).remove)
     .examples('bootstrap nodes remove w1 w2', 'bootstrap nodes remove cp4 cp5 --reset');
+
   nodes
     .forCluster(
       'replace',
@@ -81,16 +85,19 @@ export function nodesCommand(root: CliCommand): void {
       'bootstrap nodes replace cp2 --address 10.0.0.22',
       'bootstrap nodes replace cp2 --user-data',
     );
+
   nodes
     .forCluster('drain', 'evict the pods of nodes, so that you can shut down their machines', NODES_DRAIN_OPTIONS)
     .argument('<name...>', 'their names')
     .runs(async () => (await import('../commands/nodes/maintain.ts')).drain)
     .examples('bootstrap nodes drain w1 w2', 'bootstrap nodes drain cp1 --timeout 30m');
+
   nodes
     .forCluster('uncordon', 'let new pods run on nodes again', NODES_UNCORDON_OPTIONS)
     .argument('<name...>', 'their names')
     .runs(async () => (await import('../commands/nodes/maintain.ts')).uncordon)
     .examples('bootstrap nodes uncordon w1 w2');
+
   nodes
     .forCluster(
       'reboot',
@@ -100,6 +107,7 @@ export function nodesCommand(root: CliCommand): void {
     .argument('[name...]', 'their names')
     .runs(async () => (await import('../commands/nodes/maintain.ts')).reboot)
     .examples('bootstrap nodes reboot w1', 'bootstrap nodes reboot --all --if-needed --yes');
+
   nodes
     .forCluster(
       'update',
@@ -120,14 +128,17 @@ export const TOKEN_CREATE_OPTIONS = {
 
 export function tokenCommand(root: CliCommand): void {
   const token = root.group('token', 'manage bootstrap tokens, which workers need to join');
+
   token
     .forCluster('create', 'create a token and print the `kubeadm join` command for a worker', TOKEN_CREATE_OPTIONS)
     .runs(async () => (await import('../commands/token.ts')).tokenCreate)
     .examples('bootstrap token create', 'ssh root@w1 $(bootstrap token create --ttl 10m)');
+
   token
     .forCluster('list', 'list tokens, without their secrets')
     .runs(async () => (await import('../commands/token.ts')).tokenList)
     .examples('bootstrap token list');
+
   token
     .forCluster('delete', 'delete a token')
     .argument('<token>', 'the token or its ID')

@@ -39,35 +39,42 @@ const STOP_OR_START = {
 
 export function podsCommand(root: CliCommand): void {
   const pods = root.group('pods', 'manage your own static pods, which kubelets run with or without an API server');
+
   pods
     .forCluster('list', 'list the static pods on each node, and differences from the cluster file', ON_NODES)
     .runs(async () => (await import('../commands/pods/list.ts')).list)
     .examples('bootstrap pods list', 'bootstrap pods list --node cp1 -o json');
+
   pods
     .forCluster('show', 'show the manifest, containers and mirror pod of a pod', ON_NODES)
     .argument('<name>', NAME)
     .runs(async () => (await import('../commands/pods/list.ts')).showPod)
     .examples('bootstrap pods show static-web', 'bootstrap pods show default/static-web --node cp1');
+
   pods
     .forCluster('logs', 'print the logs of its containers, read from the nodes', PODS_LOGS_OPTIONS)
     .argument('<name>', NAME)
     .runs(async () => (await import('../commands/pods/logs.ts')).logs)
     .examples('bootstrap pods logs static-web', 'bootstrap pods logs static-web --node cp1 --previous --tail 50');
+
   pods
     .forCluster('add', 'add a pod to the cluster file and run it on the nodes', PODS_ADD_OPTIONS)
     .argument('<file>', 'YAML or JSON with Pods, a List, or objects with a pod template; - for stdin')
     .runs(async () => (await import('../commands/pods/change.ts')).add)
     .examples('bootstrap pods add static-web.yaml --node cp2', 'kustomize build proxy | bootstrap pods add -');
+
   pods
     .forCluster('remove', 'remove a pod from the cluster file and the nodes', PODS_REMOVE_OPTIONS)
     .argument('<name>', NAME_OR_SOURCE)
     .runs(async () => (await import('../commands/pods/change.ts')).remove)
     .examples('bootstrap pods remove static-web', 'bootstrap pods remove static-web --node cp2');
+
   pods
     .forCluster('stop', 'stop a pod, but keep it in the cluster file', STOP_OR_START)
     .argument('<name>', NAME_OR_SOURCE)
     .runs(async () => (await import('../commands/pods/change.ts')).stop)
     .examples('bootstrap pods stop static-web', 'bootstrap pods stop static-web --node cp2 --yes');
+
   pods
     .forCluster('start', 'start a stopped pod', STOP_OR_START)
     .argument('<name>', NAME_OR_SOURCE)

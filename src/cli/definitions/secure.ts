@@ -36,10 +36,12 @@ const ENCRYPTION_ROTATE_OPTIONS = {
 /** `encryption`: how the API server stores Secrets and the other resources in spec.encryption. */
 export function encryptionCommand(root: CliCommand): void {
   const encryption = root.group('encryption', 'encrypt Secrets in etcd, replace the key, or decrypt them');
+
   encryption
     .forCluster('status', 'count stored objects by key; exits with 2 if some do not match the cluster file')
     .runs(async () => (await import('../commands/encryption/status.ts')).encryptionStatus)
     .examples('bootstrap encryption status', 'bootstrap encryption status -o json');
+
   encryption
     .forCluster(
       'rotate',
@@ -53,11 +55,13 @@ export function encryptionCommand(root: CliCommand): void {
 /** `pki`: the keys in the cluster directory, encrypted or not. */
 export function pkiCommand(root: CliCommand): void {
   const pki = root.group('pki', 'encrypt the keys in the cluster directory, so that you can store it in git');
+
   pki
     .forClusters('encrypt', 'encrypt all current and future keys; run it again to resume', RECIPIENT, [], true)
     .argument('[file...]', 'instead, encrypt these manifests in addons/ or values files in charts/')
     .runs(async () => (await import('../commands/pki/encryption.ts')).encrypt)
     .examples('bootstrap pki encrypt', 'BOOTSTRAP_AGE_IDENTITY=~/age.txt bootstrap pki encrypt --recipient age1…');
+
   pki
     .forCluster(
       'rekey',
@@ -66,11 +70,13 @@ export function pkiCommand(root: CliCommand): void {
     )
     .runs(async () => (await import('../commands/pki/encryption.ts')).rekey)
     .examples('bootstrap pki rekey', 'bootstrap pki rekey --recipient age1…');
+
   pki
     .forCluster('decrypt', 'decrypt all keys and store them unencrypted')
     .argument('[file...]', 'instead, write decrypted copies of these files, for editing')
     .runs(async () => (await import('../commands/pki/encryption.ts')).decrypt)
     .examples('bootstrap pki decrypt');
+
   pki
     .standalone('credential', 'print credentials for kubectl; admin.conf runs this command', DIRECTORY)
     .addArgument(new Argument('<identity>', 'whose credentials').choices(['admin', 'super-admin']))

@@ -15,12 +15,15 @@ export function startedAs({ argv: [, script = ''], env }: Place): string {
   if (isSea()) return shellQuoted(script);
   const program = realPath(script);
   if (basename(program) !== 'bootstrap.cjs') return 'bootstrap';
+
   const isLink = basename(script) !== 'bootstrap.cjs';
   const name = isLink ? basename(script) : 'bootstrap';
   if (script.includes('/node_modules/.bin/')) return `npx ${name}`;
+
   const paths = (env['PATH'] ?? '').split(delimiter).filter(Boolean);
   const found = paths.map((folder) => join(folder, name)).find((path) => existsSync(path));
   if (found !== undefined && realPath(found) === program) return name;
+
   const near = relative(process.cwd(), script);
   const path = shellQuoted(near.length < script.length ? near : script);
   if (isLink) return path.includes('/') ? path : `./${path}`;

@@ -33,12 +33,14 @@ function changesText(
     const machines = machinesIn(plan.nodes.length, plan.workers.length, ' and ');
     return `nothing to do: ${machines} ${allPlans(plan).length === 1 ? 'matches' : 'match'} the cluster file`;
   }
+
   const done = [
     ...(nodes.length ? [revisionsText(nodes)] : []),
     ...others,
     ...(objects.length ? [`${count(objects.length, 'API object')} applied`] : []),
   ].join('; ');
   if (quiet || plan.mode !== 'first-boot') return done;
+
   return [
     `The control plane of ${cluster.name} is running: ${done}`,
     '',

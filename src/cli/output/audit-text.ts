@@ -65,6 +65,7 @@ export function auditText(
       ),
     ].join('\n');
   });
+
   const more = profiles.includes('hardened') ? [] : [...profiles, 'hardened'];
   return [
     ...blocks,
@@ -108,6 +109,7 @@ export function junitText(lines: readonly AuditLine[]): string {
       '  </testsuite>',
     ];
   });
+
   return [
     '<?xml version="1.0" encoding="UTF-8"?>',
     `<testsuites name="${CIS_BENCHMARK}">`,
@@ -144,6 +146,7 @@ export function sarifText(lines: readonly AuditLine[], { clusterFile, show, prof
       locations: [{ physicalLocation: { artifactLocation: { uri: encodeURI(place.file) }, region } }],
     };
   });
+
   const driver = {
     name: 'bootstrap audit',
     version: packageVersion(),

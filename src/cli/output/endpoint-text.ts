@@ -17,6 +17,7 @@ export function endpointLines(
   io: TextOptions,
 ): readonly string[] {
   if (!report) return [];
+
   const say = (label: string) => (text: string) => wrap(printable(text), io, label);
   const gone = report.gone.map(
     ({ name, controlPlane }) =>
@@ -26,6 +27,7 @@ export function endpointLines(
     (each) => `${each.endpoint} stays in the certificates (current: ${report.current}): ${usersOf(each)}`,
   );
   if (!former.length) return gone.flatMap(say(LABEL));
+
   const workers = new Set(report.former.flatMap((each) => each.workers));
   const others = [...workers].filter((node) => !managed.includes(node));
   return [

@@ -63,6 +63,7 @@ export function withClusterFlags(text: string, flags = ''): string {
   if (!flags) return text;
   return text.replaceAll(/`((?:[^`]* && )?(bootstrap [^`]+))`/g, (quoted, line: string, command: string) => {
     if (ANYWHERE.test(command) || / (?:--dir|-d|--file|-f)\b/.test(command)) return quoted;
+
     const words = command.split(/\s+/);
     const isLeftOut = (option: string, value: string) =>
       option === '--file'
@@ -144,6 +145,7 @@ export function wrap(
   indent = first.length,
 ): readonly string[] {
   if (typeof to === 'object') return wrap(withClusterFlags(text, to.clusterFlags), to.columns, first, indent);
+
   const columns = to;
   const lines: string[] = [];
   let line = first;
@@ -153,6 +155,7 @@ export function wrap(
     line = ' '.repeat(indent);
     start = indent;
   };
+
   const words = (text.match(WORDS) ?? []).flatMap((word) =>
     word.length > columns - indent ? word.split(' ') : [word],
   );
@@ -166,6 +169,7 @@ export function wrap(
     }
     line += rest;
   }
+
   if (line.length > start || !lines.length) end();
   return lines.map((each) => each.replaceAll('\u00a0', ' '));
 }
@@ -222,6 +226,7 @@ export function reportError(error: BootstrapError, io: Io): void {
         : describeDiagnostic(diagnostic),
     );
   }
+
   io.err(`${io.color.red('error:')} ${error.message}`);
   const hint = withSlowHint(error.timedOut, error.hint);
   if (hint) io.err(`  ${hint}`);

@@ -45,6 +45,7 @@ function revisionText(plan: NodePlan, isThroughApi: boolean): string {
 function section(group: readonly NodePlan[], isThroughApi: boolean, shown: Map<string, string>, io: TextOptions) {
   const [plan] = group;
   if (!plan) return [];
+
   const { color, columns } = io;
   const names = group.map(({ node }) => node).join(', ');
   const counted = countedFiles(plan, io.verbose);
@@ -52,6 +53,7 @@ function section(group: readonly NodePlan[], isThroughApi: boolean, shown: Map<s
   const say = (text: string) => wrap(text, columns, '  ', 6);
   const warn = (text: string) =>
     wrap(text, columns, '  ! ').map((line) => line.replace('  !', `  ${color.yellow('!')}`));
+
   return [
     `${color.bold(names)}  ${revisionText(plan, isThroughApi)}`,
     ...unfinishedText(plan).flatMap(warn),
@@ -166,6 +168,7 @@ function restartTexts(plan: NodePlan): readonly string[] {
     ...pods.filter((pod) => !isFresh(pod)).map(podText),
   ];
   if (lines.length) return lines;
+
   if (!changes.length) return recorded ? [] : ['all files are up to date; a new revision records this'];
   const reloaded = changes.filter(
     ({ kind, effect, rewritten }) => rewritten && kind === 'change' && effect.kind === 'none',
@@ -250,10 +253,12 @@ function certificateWords({ before, after, at }: CertificatesChange): string {
   const old = before[0];
   const now = after[0];
   if (old && now && before.length === 1 && after.length === 1) return changeWords(old, now, at);
+
   const summary = (each: CertificateFacts) => `${each.subject}, valid to ${validity(each, at)}`;
   const among = (list: readonly CertificateFacts[], each: CertificateFacts) =>
     list.some(({ fingerprint }) => fingerprint === each.fingerprint);
   if (!before.length || !after.length) return [...before, ...after].map(summary).join('; ');
+
   const added = after.filter((each) => !among(before, each)).map((each) => `+ ${summary(each)}`);
   const gone = before.filter((each) => !among(after, each)).map((each) => `- ${summary(each)}`);
   return [...added, ...gone].join('; ') || 'the same certificates in a different order';

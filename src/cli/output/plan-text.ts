@@ -19,6 +19,7 @@ export function planText(plan: Plan, io: PlanTextOptions, clusterFile = 'cluster
   const { columns, quiet } = io;
   const last = wrap(lastLine(plan, clusterFile), columns).join('\n');
   if (quiet) return last;
+
   // without changes, list only the nodes with unmanaged or manually changed files
   const told = planChanges(plan)
     ? plansInFileOrder(plan)
@@ -41,6 +42,7 @@ export function planText(plan: Plan, io: PlanTextOptions, clusterFile = 'cluster
         ...endpoints,
       ]
     : endpoints;
+
   const below = [...rows, ...label('note', plan.notes ?? []), ...label('unknown', plan.unchecked ?? [])];
   return [
     ...nodeSections(told, plan.unchecked !== undefined, io),
@@ -71,6 +73,7 @@ function endpointsAfter({ endpoints, objects }: Plan): Plan['endpoints'] {
 function nothingToDoText(plan: Plan, clusterFile: string): string {
   const nodes = plansInFileOrder(plan);
   if (plan.unchecked) return `nothing to do according to the API: the control plane matches ${clusterFile}`;
+
   const byRevision = [...groupByKey(nodes.map(({ node, currentRevision }) => [currentRevision, node]))];
   const [only, ...more] = byRevision;
   const are = more.length
@@ -93,6 +96,7 @@ function orderText({ mode, nodes, leader, unhealthy, unchecked }: Plan): readonl
   const changed = nodes.filter(nodeChanges).map(({ node }) => node);
   // the order depends on the etcd leader, which is not visible through the API
   if (!changed.length || unchecked) return [];
+
   if (mode === 'first-boot') return changed.length > 1 ? [`in parallel: ${changed.join(', ')} (new cluster)`] : [];
   if (mode === 'cold-start') {
     return [`in parallel: ${changed.join(', ')} (no component responds, so there is no quorum to protect)`];
@@ -101,6 +105,7 @@ function orderText({ mode, nodes, leader, unhealthy, unchecked }: Plan): readonl
     const why = 'etcd members with new certificates cannot connect to members with expired ones';
     return changed.length > 1 ? [`in parallel: ${changed.join(', ')} (${why})`] : [];
   }
+
   const names = changed.map((node) => {
     const reason = unhealthy.get(node);
     return reason === undefined ? node : `${node} (${reason})`;
@@ -140,10 +145,12 @@ function quorumText(plan: Plan): readonly string[] {
   const etcdPods = nodes.flatMap(({ pods }) => pods.filter(({ pod }) => pod === 'etcd'));
   // the membership changes contain the same numbers, unless other members restart
   if (changes.length && !etcdPods.some(({ kind }) => kind === 'restart')) return [];
+
   const numbers = `${count(members, 'member')}, ${needed} needed`;
   if (mode === 'first-boot') return [members > 1 ? `${numbers}; they start in parallel` : 'one member starts'];
   if (mode === 'cold-start') return [`${numbers}, none healthy now`];
   if (mode === 'renewal') return [`${numbers}, ${before || 'none'} healthy now; none restarts`];
+
   const isRepaired = plan.parts.some(({ restarts }) => restarts?.includes('etcd'));
   if (!etcdPods.length) return [`${numbers}, ${before} healthy${isRepaired ? '' : ', none restarts'}`];
   if (members === 1) return ['one member: the API is unavailable while it restarts'];
@@ -199,6 +206,7 @@ function restartSummaries(nodes: readonly NodePlan[], hasMore: boolean): readonl
     const list = [...byPlace].map(([place, whats]) => `${whats.join(', ')} ${place}`).join('; ');
     return list ? [`${PODS_DO[kind]}: ${list}`] : [];
   });
+
   const emptied = nodes.filter(({ staleState }) => staleState?.drains || staleState?.podDirs).map(({ node }) => node);
   if (emptied.length) return [...texts, `pods are evicted or restarted ${where(emptied)}`];
   if (!nodes.length || hasMore) return texts;

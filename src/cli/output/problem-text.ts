@@ -31,6 +31,7 @@ export function problemLines(problems: readonly ShownProblem[], io: TextOptions)
   const width = Math.max(...all.map(({ severity = '  ' }) => severity.length)) + 2;
   const indent = ' '.repeat(width);
   const hidden = all.slice(MAX_PROBLEMS).reduce((sum, { members }) => sum + members.length, 0);
+
   return [
     io.color.bold(count(causes.length, 'problem')),
     ...all.slice(0, MAX_PROBLEMS).flatMap((group) => {

@@ -49,6 +49,7 @@ export function renderedLines(
     const verb = kind === 'created' ? (dryRun ? 'would issue' : 'issued') : dryRun ? 'would renew' : 'renewed';
     lines.push(`${verb} ${path}${reasons.length ? `: ${reasons.join('; ')}` : ''}`);
   }
+
   const whole = wholeNodes(rendered, dryRun);
   for (const change of changes) {
     if (whole.has(nodeOf(change))) continue;
@@ -59,6 +60,7 @@ export function renderedLines(
   for (const path of strays) lines.push(`  ? nodes/${path}: not managed by bootstrap, not changed`);
   const { objects = [] } = rendered;
   for (const { kind, name } of objects) lines.push(`  ${MARK[kind]} ${name}`);
+
   const total = changes.length + rendered.kubeconfigs.length;
   const isCounted = objects.length > 0 && (dryRun || !total);
   const inApi = isCounted ? `; ${count(objects.length, 'API object')} with changes since the last render` : '';
@@ -109,6 +111,7 @@ export async function renderedDiff(
     const names = { path, before: before ? 'now' : 'missing', after: after ? 'new' : 'removed' };
     return diff(text(before), text(after), names) ?? `--- ${path}\n(too long or too different for a diff)`;
   };
+
   const files = nodes.changes
     .filter((change) => members.has(nodeOf(change)))
     .map(({ path, before, after, sensitive }) =>

@@ -43,6 +43,7 @@ export function rotationText(journal: Journal, { color, clusterFlags = '' }: Tex
   const phases = phasesOf(subjects);
   const at = phases.indexOf(now.phase);
   const width = Math.max(...phases.map((phase) => phase.length));
+
   const lines = phases.map((phase, i) => {
     const isDone = i < at || (i === at && now.proven !== undefined);
     const mark = isDone ? color.green('✓') : i === at ? color.yellow('▸') : ' ';
@@ -50,6 +51,7 @@ export function rotationText(journal: Journal, { color, clusterFlags = '' }: Tex
     const when = i <= at && record ? minuteText(record.proven ?? record.placed ?? record.begun) : '';
     return `  ${mark} ${phase.padEnd(width)}  ${when.padEnd(16)}  ${i === at ? progressText(journal) : phaseText(phase, subjects)}`.trimEnd();
   });
+
   const command = `${commandOf(subjects)}${clusterFlags}`;
   return [
     `${isRollback(journal) ? 'Rollback of the rotation' : 'Rotation'} of ${subjectsText(subjects)}, started ${minuteText(records[0]?.begun ?? '')}`,

@@ -21,6 +21,7 @@ export function metricsText(
       const value = valueFor(each);
       return value === undefined ? [] : [node(each.node, value)];
     });
+
   const found = problems.map(({ node: on = '', severity, code }) => node(on, 1, { severity, code }));
   const components = nodes.flatMap(({ node: on, components }) =>
     components.flatMap(({ component, state }) =>
@@ -30,6 +31,7 @@ export function metricsText(
   const expiries = certificates.flatMap((each) =>
     each.nodes.map((on) => node(on, secondsOf(each.notAfter), { name: each.name, ca: String(isAuthority(each)) })),
   );
+
   const metrics: readonly (readonly [name: string, help: string, samples: readonly Sample[]])[] = [
     ['timestamp_seconds', 'When the status was checked, in seconds since 1970.', one(wholeSeconds(now))],
     ['ok', 'Whether no problems were found.', one(!problems.length)],
@@ -70,6 +72,7 @@ export function metricsText(
       mergedSamples(expiries, Math.min),
     ],
   ];
+
   return metrics
     .map(([name, help, samples]) => exposition('gauge', `bootstrap_status_${name}`, help, samples))
     .join('')

@@ -19,6 +19,7 @@ export function statusText(status: Status, io: TextOptions): string {
   const only = status.problems[0];
   if (!status.applied && status.problems.length === 1 && only)
     return wrap(`${status.cluster.name}: ${only.what}; ${only.hint}`, io).join('\n');
+
   const workers = status.nodes.filter(({ role }) => role === 'worker').map(({ node }) => node);
   const none = status.unchecked.length
     ? 'No problems found, but not everything was checked.'
@@ -77,6 +78,7 @@ function header({ cluster, nodes }: Status): string {
 
 function etcdLine({ members, voters, healthyVoters, unknownVoters, needed, spare, silent }: EtcdStatus): string {
   if (silent !== undefined) return `no member responds: ${silent}`;
+
   const up = `${healthyVoters} of ${count(voters, 'member')} healthy${unknownVoters ? `, ${unknownVoters} unknown` : ''}`;
   const sizes = members.flatMap(({ dbSize }) => (dbSize === undefined ? [] : [dbSize]));
   const lags = members.flatMap(({ lag }) => (lag === undefined ? [] : [lag]));
@@ -97,6 +99,7 @@ function mayFail(spare: number | undefined, unknownVoters: number): string {
 
 function memberTable({ members }: EtcdStatus, columns: number): readonly string[] {
   if (!members.length) return [];
+
   const rows = members.map(({ name, id, healthy, learner, leader, lag, dbSize, alarms, foreign }) => [
     name || '(never started)',
     id,
@@ -124,6 +127,7 @@ function backupLines({ nodes, uploadedDirectory: copy }: Status): readonly strin
 function certificateLines(all: readonly CertificateStatus[], nodes: number, every: boolean): readonly string[] {
   const [first] = all;
   if (!first) return [];
+
   const where = ({ nodes: on }: CertificateStatus) => (on.length > 1 && on.length === nodes ? 'all' : listed(on));
   const whose = (each: CertificateStatus) => `${where(each)} ${each.name}`;
   const due = all.filter(({ state }) => every || state !== 'ok');
@@ -192,6 +196,7 @@ const HEADERS: Readonly<Record<NodeComponent, string>> = {
 function statusTable(status: Status, color: TextOptions['color']): readonly string[] {
   const { shown, rest } = chosenNodes(status);
   if (!shown.length) return rest;
+
   const found = new Set(shown.flatMap(({ components }) => components.map(({ component }) => component)));
   const rows = shown.map((node) => [
     node.node,
@@ -203,6 +208,7 @@ function statusTable(status: Status, color: TextOptions['color']): readonly stri
     }),
     revisionText(node),
   ]);
+
   const header = ['NODE', ...[...found].map((component) => HEADERS[component]), 'REVISION'];
   const isState = (column: number) => column > 0 && column <= found.size;
   return [table(header, rows, (cell, column) => (isState(column) ? paintState(cell, color) : cell)), ...rest];
@@ -211,6 +217,7 @@ function statusTable(status: Status, color: TextOptions['color']): readonly stri
 /** All nodes if there are few; otherwise the unhealthy ones, and a summary of the others. */
 function chosenNodes({ nodes }: Status): { readonly shown: readonly NodeStatus[]; readonly rest: readonly string[] } {
   if (nodes.length <= MAX_ROWS) return { shown: nodes, rest: [] };
+
   const unhealthy = nodes.filter((node) => !isHealthy(node));
   const shown = unhealthy.slice(0, MAX_ROWS);
   const revisions = groupByKey(nodes.filter(isHealthy).map(({ node, revision }) => [revision.current ?? 'none', node]));
@@ -235,6 +242,7 @@ function paintState(cell: string, color: TextOptions['color']): string {
 function revisionText({ revision, drift, strays, unreachable, isThroughApi }: NodeStatus): string {
   if (unreachable !== undefined) return '?, unreachable';
   if (isThroughApi) return revision.wanted === false ? 'differs' : '-';
+
   const { current, unfinished, reverted, wanted } = revision;
   return [
     String(current ?? 'none'),

@@ -128,6 +128,7 @@ function* nextSteps({ written, contents }: UserDataResult, settings: UserDataSet
   }
   const [first] = written;
   if (first && first.file !== TO_STDOUT) yield handOver(first, settings);
+
   const when = 'when all machines are running';
   if (settings.secrets.kind === 'none') yield [`${when}, install the secrets:`, `bootstrap apply${flags}`];
   else if (contents.replacement)
@@ -143,6 +144,7 @@ function* nextSteps({ written, contents }: UserDataResult, settings: UserDataSet
 function handOver({ made, iso, file }: Written, { format, provider, isGroup }: UserDataSettings): Step {
   if (format === 'tar')
     return ['on the machine, as root:', `tar -xpf ${shellQuoted(file)} -C / && systemctl enable --now kubelet`];
+
   const how = PROVIDERS[provider].handOver({ file: iso ?? file, form: made.document.form, format });
   const [command, options] = how.split(' … ');
   if (options === undefined) return [how];

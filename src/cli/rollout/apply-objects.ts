@@ -20,6 +20,7 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
   // a dry run does not wait for the API, unless --timeout is set
   const seconds = dryRun && options.timeout === undefined ? 0 : bootSeconds(options);
   const { io, space, loaded, cluster } = await openCluster(options);
+
   const sayOfApi = waitingLine(io);
   const sayOfNodes = waitingLine(io);
   const locked = dryRun || options.frozen ? undefined : space;
@@ -48,6 +49,7 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
       confirm: () => confirm(io, 'Continue?', { yes }),
     }),
   );
+
   const { name } = cluster;
   const isChange = hasObjectChanges(planned);
   if (dryRun || !isChange) {
@@ -55,10 +57,12 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
     io.result(data, () => plannedText(planned, io));
     return isChange ? EXIT_STATUS.difference : 0;
   }
+
   const { objects } = applied;
   const done = objects.length ? `${count(objects.length, 'API object')} applied` : 'no API objects were changed';
   io.result({ cluster: name, ...applied }, () => done);
   if (!applied.unregistered.length) return 0;
+
   // the result lists the applied objects; this reports the missing nodes
   reportError(notRegistered(applied.unregistered, seconds), io);
   return EXIT_STATUS.failed;
@@ -82,6 +86,7 @@ export function plannedText({ changes, parts = [], unregistered }: ObjectsPlan, 
     ...objectLines(changes, io),
     ...(unregistered.length ? wrap(missing, io.columns, 'nodes    ') : []),
   ];
+
   const summaries = [
     ...objectSummaries(changes),
     ...(unregistered.length ? [`${count(unregistered.length, 'control-plane node')} to wait for`] : []),

@@ -40,14 +40,17 @@ export async function changeFile(
   if (willApply) rolloutTimes(options);
   checkSshOptions(options, !willApply && 'cannot be used with --no-apply');
   if (willApply && !dryRun) rejectIfCannotAsk(io, { yes: options.yes });
+
   const space = workspace(options);
   const checked = await checkChange(space, options, decide);
   if (willApply) await unlock(io, space, checked.loaded.cluster);
+
   const { loaded, nodes = [], isEdit } = checked;
   const said = `${checked.current.shown}: ${checked.said}`;
   const data = { ...checked.data, changed: isEdit, applied: false };
   const opened: OpenedCluster = { io, space, loaded, cluster: loaded.cluster };
   await awaitNewMachines(opened, options, withControlPlane(loaded.cluster, nodes));
+
   if (dryRun) {
     const lines = [said, ...(await changedLines(io, space, checked))].join('\n');
     if (willApply) {
@@ -57,11 +60,13 @@ export async function changeFile(
     io.result(data, () => lines);
     return 0;
   }
+
   if (willApply) {
     // a change is only reported when it is written: the user may decline, or a node may be unreachable
     if (!isEdit) io.note(said);
     return applyOpened(opened, { ...options, node: nodes }, (run, request) => carryOut(run, request, checked));
   }
+
   if (isEdit) await withLock(space.dir, `bootstrap ${name}`, io, checked.write);
   reportDiagnostics(loaded.warnings, io);
   io.result(data, () => [

@@ -34,6 +34,7 @@ export function rolloutRequest(
     ? { yes: options.yes }
     : consentFor(space, cluster, selection.chosen, options.yes);
   if (!options.dryRun) rejectWithoutTerminal(io, consent);
+
   return {
     space,
     loaded,
@@ -89,6 +90,7 @@ export function rolloutTimes(options: RolloutOptions): RolloutTimes {
   const { timeout = `${scaled(5)}m`, confirmTimeout = `${scaled(10)}m` } = options;
   if (options.gate?.includes('/') && !existsSync(options.gate))
     throw new BootstrapError('usage', `--gate ${options.gate}: file not found`);
+
   const readySeconds = Math.ceil(parseTime('--timeout', timeout) / 1000);
   const confirmSeconds = Math.ceil(parseTime('--confirm-timeout', confirmTimeout) / 1000);
   if (readySeconds < 1) throw new BootstrapError('usage', `--timeout ${timeout}: must be at least 1s`);
@@ -98,6 +100,7 @@ export function rolloutTimes(options: RolloutOptions): RolloutTimes {
       hint: 'otherwise a node would roll back while its new revision is still being checked',
     });
   }
+
   return {
     readySeconds,
     bootSeconds: bootSeconds(options),
@@ -157,6 +160,7 @@ export function consentFor(
 export async function confirm(io: Io, question: string, consent: Consent): Promise<void> {
   const { yes, here } = consent;
   if (yes && here === undefined) return;
+
   rejectIfCannotAsk(io, consent);
   const message = here === undefined ? question : `${question} ${here} is this machine, ${hostname()}.`;
   if (!(await askYesOrNo(message))) throw new Interrupted(UNCHANGED);
@@ -211,6 +215,7 @@ export function warnAboutSkipped(io: Io, unreached: ReadonlyMap<string, Bootstra
 export function exitStatusWithSkipped(io: Io, unreached: ReadonlyMap<string, BootstrapError>, status: number): number {
   const [first, ...more] = unreached;
   if (!first) return status;
+
   const message = more.length
     ? [`${unreached.size} nodes were skipped because they are unreachable:`, ...reasons(unreached)].join('\n  ')
     : `${first[0]} was skipped because it is unreachable: ${errorTextOn(...first)}`;

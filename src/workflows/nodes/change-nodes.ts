@@ -31,6 +31,7 @@ export function addNodes({ space, cluster, current }: ChangeInput, nodes: readon
     const hint = `\`bootstrap nodes replace ${name} --address …\` changes its address`;
     throw new BootstrapError('usage', message, { hint });
   };
+
   const added = nodes.filter(isNew);
   const names = nodes.map(({ name }) => name);
   const text = added.reduce((now, node) => withEntry('nodes', { ...current, text: now }, node), current.text);
@@ -61,6 +62,7 @@ export function removeNodes(
     throw new BootstrapError('usage', 'the cluster file would contain no nodes', {
       hint: '`bootstrap reset --node NAME` removes everything that was installed on a machine',
     });
+
   // in descending order, so that the other indexes stay valid
   const indexes = removed.map(({ name }) => indexOf({ cluster, current }, name)).toSorted((a, b) => b - a);
   const [only, second] = removed;
@@ -94,6 +96,7 @@ export function replaceNode(
     throw new BootstrapError('usage', `${name} has the provider ID ${node.providerID}, which belongs to one machine`, {
       hint: 'add --provider-id with the ID of the new machine, or with this one if it is the same machine',
     });
+
   const [before] = node.addresses;
   const isMoved = addresses !== undefined && addresses.join() !== node.addresses.join();
   const hasNewId = providerID !== undefined && providerID !== (node.providerID ?? '');
@@ -128,6 +131,7 @@ export function moveNodes({ cluster, current }: ChangeInput, moves: readonly str
       throw new BootstrapError('usage', `${name} has a provider ID, which belongs to its old machine`, {
         hint: `change its addresses and providerID in ${current.shown}, and leave --address out`,
       });
+
     const change = replaceNode({ cluster, current: { ...current, text } }, name, addresses.split(','));
     text = change.text;
     return change.said;

@@ -49,12 +49,14 @@ async function readNodes(run: Run, { cluster, connections }: ConnectedCluster): 
       .then((api) => listNodeObjects(api, { signal: run.signal }))
       .catch(errorText),
   ]);
+
   const objects = new Map(typeof found === 'string' ? [] : found.map((object) => [nameOf(object), object]));
   const members = new Map(etcd.members.map((member) => [member.endpointNode ?? member.name, member]));
   const own = allNodes(cluster);
   const known = new Set(own.map(({ name }) => name.toLowerCase()));
   const others = [...objects.keys(), ...members.keys()].filter((name) => name && !known.has(name.toLowerCase()));
   const names = [...own.map(({ name }) => name), ...new Set(others)];
+
   return {
     nodes: names.map((name) => {
       const object = objects.get(name.toLowerCase());

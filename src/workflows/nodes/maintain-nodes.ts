@@ -40,6 +40,7 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
     const api = await readyApi(connections);
     for (const node of nodes) await rejectUnknownNode(api, node, run.signal);
     if (!force) await rejectLossesOn(api, nodes, run.signal);
+
     const unended: string[] = [];
     const cordoned: Record<string, boolean> = {};
     const drainOne = (node: string): Change => ({
@@ -50,6 +51,7 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
       },
       begin: only(),
     });
+
     await record(
       async () => {
         for (const node of nodes) await run.step(`draining ${node}`, () => disrupt(node, drainOne(node)));
@@ -68,6 +70,7 @@ export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force
   return withApi(run, request, async (api, opened) => {
     const record = await beginApiChange(api, opened);
     for (const node of request.nodes) await rejectUnknownNode(api, node, run.signal);
+
     await record(
       async () => {
         for (const node of request.nodes) await uncordonNode(api, node, run.signal, true);
@@ -106,6 +109,7 @@ export function withMaintenance<T>(
   };
   const hasControlPlane = nodes.some((node) => names.includes(node));
   const locks = ({ controlPlane, workers }: Connections) => [...(hasControlPlane ? controlPlane : []), ...workers];
+
   return withChange(
     run,
     { ...input, locks: dryRun ? NO_LOCKS : locks },
@@ -122,6 +126,7 @@ export function withMaintenance<T>(
           { ...context, gate: isAllowed ? undefined : gate },
           { node, controlPlane: names.includes(node) ? role : undefined, ...change },
         );
+
       await refreshAll(connections);
       if (hasControlPlane && !dryRun) await holdObjectLock({ space, rendered, connections }, objectLock);
       return work({ space, loaded, rendered, connections, record, disrupt });

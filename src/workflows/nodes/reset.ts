@@ -88,6 +88,7 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     ignored: names,
     tolerates: ({ kind }: OutdatedDirectory) => kind !== 'behind' || request.force || dryRun,
   };
+
   return withChange(run, input, async ({ connections, rendered }, { record }) => {
     const machines = [...connections.controlPlane, ...connections.workers].filter(({ name }) => names.has(name));
     let view: Promise<ClusterView> | undefined;
@@ -99,14 +100,17 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
       mapConcurrent(machines, (machine) => inspect(machine, request, rendered.trust, observe), MACHINES_AT_ONCE),
     );
     const toReset = machines.flatMap((machine, i) => (inspected[i] ? [{ ...machine, found: inspected[i] }] : []));
+
     const result = {
       found: new Map(toReset.map(({ name, found }) => [name, found])),
       unreachable: new Map([...connections.unreachable].filter(([name]) => names.has(name))),
       unmanaged: isAll ? await unmanagedNodes(connections, names) : [],
     };
     if (dryRun || !toReset.length) return result;
+
     request.show(result);
     await request.confirm(result);
+
     const what =
       `${keepData ? 'keep-data' : 'all'}${cluster.networking.plugin === 'flannel' ? '+flannel' : ''}` as const;
     const onEach = (step: string, work: (machine: (typeof toReset)[number]) => Promise<unknown>) =>
@@ -120,6 +124,7 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
           .reset(isEverywhere ? `${what}+everywhere` : what, dataDirOf(machine)),
       );
     };
+
     await refreshAll(connections);
     if (isAll && !keepData && toReset.some(({ found }) => found.data.size))
       await takeSnapshot(run, { space, loaded, rendered, connections });
@@ -146,8 +151,10 @@ async function inspect(
   const { name, agent, node } = machine;
   const remains = await agent.remains(dataDirOf(machine));
   if (!remains) return undefined;
+
   const foreign = await foreignOn(agent, trust);
   if (foreign !== undefined && !force && !dryRun) throw notOurs(name, foreign);
+
   const neededHere = async () => {
     const { etcd, readyApis } = await observe();
     const isLeaving = (each: string) => each !== name && targets.some((target) => target.name === each);
@@ -157,6 +164,7 @@ async function inspect(
   // another cluster would reject our certificates, and would look like one that is down
   const needs = foreign === undefined ? (isAll ? [] : await neededHere()) : [foreign];
   if (needs.length && !force && !dryRun) throw stillNeeded(name, needs);
+
   const { pods, source } = await agent.runtimePods();
   const running = pods.filter(hasRunningContainer).map((pod) => podNameOf(pod.namespace, pod.name));
   return { ...remains, pods: remains.kubelet ? running.sort() : [], hasCrictl: source === 'crictl', needs };
@@ -190,6 +198,7 @@ export async function resetTarget(
     const message = `${name} has its address in ${space.show(space.clusterFile)}`;
     throw new BootstrapError('usage', message, { hint: 'leave --address out' });
   }
+
   const entry = { name, role: 'worker', addresses: [address] } as const;
   const text = asRead(withEntry('nodes', readCurrent(space), entry));
   return nodeNamed((await loadChecked(space, options, { text })).cluster, name);
@@ -224,6 +233,7 @@ export function whyNeeded(
   const { members, leader } = etcd;
   const member = members.find((each) => each.name === name || each.peerUrls.some(isIts));
   const names = members.map((each) => each.name || each.id).join(', ');
+
   if (member && members.length === 1) return [`${name} is the only etcd member: all data of the cluster would be lost`];
   if (member && leader !== undefined) return [`${name} is an etcd member (${names}): it would count as failed`];
   if (member)
@@ -254,15 +264,18 @@ async function endPods(
   const manifests = await agent.read(files.filter((path) => path.startsWith(`${MANIFESTS}/`)));
   const found = [...manifests].map(([path, content]) => foundFile(path, content, manifestEffect(podOfFile(path))));
   const fileSet = makeNodeFiles(agent.node, [], found);
+
   const delay = shutdownDelay(manifestsOf(fileSet));
   if (delay && !isEverywhere) run.waiting(`${agent.node}: waiting for ${shutdownDelayText(delay)}`);
   await withoutGates('reset')
     .use(agent)
     .reset(isEverywhere ? 'pods+everywhere' : 'pods');
+
   // if no API server remains, it is faster to let crictl stop the control plane together with all other pods
   const skipped: readonly string[] = isEverywhere && kubelet && hasCrictl ? POD_COMPONENTS : [];
   const awaited = desiredPods(fileSet).filter(({ component }) => !skipped.includes(component));
   if (!awaited.length || (await agent.kubelet()) !== 'active') return;
+
   const look = async () => {
     const runtime = await agent.runtimePods();
     const left = awaited.filter(({ name }) => instancesOf(runtime, name).some(hasRunningContainer));

@@ -70,6 +70,7 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     const pending = found.filter(({ packages, reboots, isCordoned }) => packages.length || reboots || isCordoned);
     const restarted: string[] = [];
     if (request.dryRun) return { pending, restarted };
+
     const isTestOpen = await hasOpenUpdateTest(await readyApi(connections));
     const beginTests = async (changing: readonly ManagedNode[]) => {
       if (request.skipWorkChecks) return void (await discardTestRecord(run, await readyApi(connections)));
@@ -78,13 +79,16 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
       if (!tests && isTestOpen) throw buildUntestedChangeError();
       return tests;
     };
+
     if (!pending.length) {
       if (isTestOpen) await (await beginTests([]))?.testAll();
       return { pending, restarted };
     }
+
     const drained = pending.map(({ node }) => node);
     if (!request.force) await rejectLossesOn(await readyApi(connections), drained, run.signal);
     await request.confirm(pending);
+
     const tests = await beginTests(nodes.filter(({ name }) => drained.includes(name)));
     const steps = pending.flatMap((due) =>
       nodes
@@ -102,6 +106,7 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     // machines that only restart do so in the given order
     const workers = steps.filter(({ isWorker }) => isWorker && request.installsUpdates);
     const others = steps.filter((step) => !workers.includes(step));
+
     await record(async () => {
       await takeSteps(others, run.signal);
       await takeSteps(workers, run.signal, atOnce(workers.length, request.maxUnavailable ?? { percent: 10 }));
@@ -135,6 +140,7 @@ async function findPending(
     : {};
   for (const warning of warnings)
     run.warn(`${name}: ${warning}`, 'the updates of this package source are not installed');
+
   const reboots = request.alwaysReboots || facts.needsReboot;
   if (reboots || packages.length) rejectUnsettled(name, facts);
   return { node: name, packages, reboots, isCordoned: cordoned.has(node.nodeName) };
@@ -167,14 +173,17 @@ async function updateNode(update: NodeUpdate, { packages, reboots }: PendingUpda
     await permit.use(node.updates).install(keptPackages(request));
     run.note(`${count(packages.length, 'update')} installed`, name);
   };
+
   // without either, an earlier run was interrupted before the node was healthy
   const isChecked = packages.length > 0 || !reboots;
   if (isChecked)
     await maintenance.disrupt(name, await drainFor(update, 'updates', packages.length ? install : async () => {}));
+
   const willReboot = reboots || (await agent.facts(factsRequest(node))).needsReboot;
   // the quorum is checked again, because updates take a while. The script on the node stops the API server before etcd
   if (willReboot)
     await maintenance.disrupt(name, await drainFor(update, 'restart', (permit) => reboot(update, permit)), isChecked);
+
   await update.tests?.testNode(node);
   const took = secondsText((performance.now() - began) / 1000);
   const cordon = (await uncordon(update)) ? '' : '; it stays cordoned, as before';
@@ -206,10 +215,12 @@ async function drainFor(
   const { name } = node;
   const before = await node.agent.facts(factsRequest(node));
   rejectUnsettled(name, before);
+
   const evict = async (permit: Permit) => {
     await drainAndReport(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
     run.note('is drained', name);
   };
+
   const begin = async (permit: Permit): Promise<StepActions> => ({
     actions: [
       {
@@ -260,17 +271,20 @@ async function healthChecks(
   const isControlPlane = controlPlane.includes(node);
   const pods = desiredPods(fileSet).map(({ component }) => component);
   if (!isControlPlane) await onWorker.begin({ stops: [], changed: pods, heartbeat: false });
+
   return async () => {
     const { bootId } = await agent.facts(factsRequest(node));
     const bootIds = what === 'restart' ? { before: before.bootId, now: bootId } : undefined;
     const boot = judgeNode({ bootIds, failures: [] });
     if (boot.kind !== 'good') return boot;
+
     // new checks each time: every pod restarts once, which is not a crash
     const processes = await (isControlPlane
       ? controlPlaneChecks(observer, node, { heartbeat: false })
       : onWorker
     ).isReadyAsBefore();
     if (processes.kind !== 'good') return judgeNode({ failures: processes.pending });
+
     const object = await toFact(readyApi(connections).then((api) => readNode(api, name)));
     return judgeNode({ failures: [], registration: { object, bootId } });
   };

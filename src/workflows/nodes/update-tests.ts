@@ -82,9 +82,11 @@ export async function beginUpdateTests(
     });
   });
   if (!test) return undefined;
+
   // one machine may be updated or restarted to repair it
   if (machines.length > 1)
     await rejectStillFailingChange(test, HINT, { isFinishing: untouched.length < machines.length });
+
   let hasEnded = false;
   const end = (failures: Parameters<typeof endTestSession>[1]) => {
     hasEnded = true;
@@ -94,8 +96,10 @@ export async function beginUpdateTests(
     const lines = [what, ...(await explainFailures(test, failures))];
     throw new BootstrapError('failed', lines.join('\n  '), { hint: HINT });
   };
+
   return {
     isCanary: (node) => test.baseline.nodes.includes(node),
+
     testNode: async (machine) => {
       const { name } = machine;
       const checks = await testNode(test, { machine, restarted: [], hasNewThresholds: false }, 'end');
@@ -103,10 +107,12 @@ export async function beginUpdateTests(
       const failures = checks.filter(({ state }) => state === 'failed');
       const earlier = failures.length ? [] : await testEarlierNodes(test, name);
       if (!failures.length && !earlier.length) return;
+
       await end([...test.baseline.failures, ...failures, ...earlier]);
       if (earlier.length) await reject(`an earlier node has failed, and ${name} stays cordoned:`, earlier);
       await reject(`${name} fails its test, and stays cordoned:`, failures);
     },
+
     testAll: async () => {
       const failures = await run.step('smoke test after the change', () => testCluster(test, 'end'));
       hasEnded = true;
@@ -114,6 +120,7 @@ export async function beginUpdateTests(
       await endTestSession(test, failures);
       if (failures.length) await reject('the cluster fails its test:', failures);
     },
+
     abandon: async () => {
       if (!hasEnded) await end(test.baseline.failures);
     },

@@ -48,6 +48,7 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
       findTargets(run, request, opened),
     );
     const desired = { rendered: opened.rendered, connections, endpoints: undefined };
+
     const rememberTargets: Task = () => ({
       run: () => (request.to === undefined ? saveTargets(space, targets) : forgetTargets(space)),
     });
@@ -62,6 +63,7 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
       ...rollbackTasks((node) => targets.get(node)?.revision ?? 0, [rememberTargets]),
       definePhase('verify', [testAfterChange, verifyClusterHealthy]),
     ];
+
     const revisions = new Map([...targets].map(([node, { revision }]) => [node, revision]));
     const show: ApplyRequest['show'] = (plan, unreached) => request.show(plan, unreached, revisions);
     if (dryRun) {
@@ -70,6 +72,7 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
     }
     return runTasks(run, { ...request, show }, change, desired, tasks);
   });
+
   if (!dryRun && !applied.unreached.size) await forgetTargets(space);
   return applied;
 }
@@ -78,10 +81,12 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
 const warnOfOlderChanges: Task = async ({ changing, surveyed, read }) => {
   // an interrupted run has not recorded its nodes
   if (changing.length < 2 || changing.some(({ plan }) => plan.unfinished)) return undefined;
+
   const current = changing.flatMap(({ node: { name }, plan }) => {
     const revision = surveyed.get(name)?.facts.revisions.find(({ number }) => number === plan.currentRevision);
     return revision ? [{ ...revision, node: name }] : [];
   });
+
   const recorded = historyIn(await (await read.anyApi())?.get(GENERATIONS_PATH).catch(unlessRejected));
   const changes = withRevisions(recorded, current).map(({ revisions }) =>
     current.filter(({ node, number }) => revisions?.[node] === number).map(({ node }) => node),
@@ -89,6 +94,7 @@ const warnOfOlderChanges: Task = async ({ changing, surveyed, read }) => {
   const newest = changes.findLast((nodes) => nodes.length > 0) ?? [];
   const older = current.map(({ node }) => node).filter((node) => !newest.includes(node));
   if (!newest.length || !older.length) return undefined;
+
   const command = ['bootstrap rollback', ...newest.map((node) => `--node ${node}`)].join(' ');
   return {
     warnings: [
@@ -119,6 +125,7 @@ async function findTargets(run: Run, request: RollbackRequest, { rendered, conne
   const interrupted = readTargets(request.space);
   const targets = new Map<string, RollbackTarget>();
   const unreachable = new Map(all.unreachable);
+
   const controlPlane = await Promise.all(
     all.controlPlane.map((node) => (chosen.has(node.name) ? earlier(node) : node)),
   );

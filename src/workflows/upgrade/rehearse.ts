@@ -33,10 +33,12 @@ export function rehearseUpgrade(run: Run, directory: ClusterDirectory) {
     const { node, connections, databaseBytes: size } = next;
     const live = await readyApi(connections);
     const [url = ''] = etcdClientURL(node.node, node.node).split(',');
+
     const checks: RehearsalCheck[] = [];
     const notShown = ['workloads, kubelets, kube-controller-manager and kube-scheduler'];
     const started = (problems: readonly string[]) =>
       checks.push({ name: 'start', text: 'etcd and kube-apiserver start with the new images and flags', problems });
+
     await withOpenedSnapshot(run, next, { url, size }, 'all', async (opened) => {
       const { api, notReady, signal } = opened;
       started(notReady.map((check) => `kube-apiserver is not ready: its check ${check} fails`));
@@ -70,12 +72,14 @@ async function disconnectPods(api: ApiClient) {
     for (const name of names) await api.delete(`/apis/${path}/${name}`);
     return names;
   };
+
   const webhooks = [
     ...(await remove('admissionregistration.k8s.io/v1/validatingwebhookconfigurations', 'webhooks')),
     ...(await remove('admissionregistration.k8s.io/v1/mutatingwebhookconfigurations', 'webhooks')),
   ];
   const aggregated = await remove('apiregistration.k8s.io/v1/apiservices', 'spec', 'service');
   const converted = await find('apiextensions.k8s.io/v1/customresourcedefinitions', 'spec', 'conversion', 'webhook');
+
   const groupOf = (name: string) => name.replace(/^[^.]*\.?/, '');
   const lists = {
     'admission webhooks': webhooks,
@@ -99,6 +103,7 @@ async function listAll(
   const names = [...new Set([...before.keys(), ...after.keys()])].filter(
     (name) => !skipped(name) && name !== 'componentstatuses',
   );
+
   const results = await mapConcurrent(names, async (name) => {
     const path = after.get(name);
     try {
@@ -112,6 +117,7 @@ async function listAll(
       return { name, length: 0, problems: [withSlowHint(isTimeout(error), `${name}: ${errorText(error)}`)] };
     }
   });
+
   const summary = (name: RehearsalCheck['name'], noun: string, verb: string): RehearsalCheck => {
     const some = results.filter((each) => (each.name === 'secrets') === (name === 'secrets'));
     const total = some.reduce((sum, { length }) => sum + length, 0);
@@ -128,6 +134,7 @@ async function tryAddons(
 ): Promise<RehearsalCheck> {
   const builtin = objectsOf(loaded, rendered).objects;
   const { files, charts } = await loadDesiredAddons(loaded, builtin);
+
   const find = openDiscovery(api);
   const objects = [...builtin, ...files.flatMap((file) => file.objects)].map((object) => async () => {
     const found = await resolveObject(object, find);
@@ -139,6 +146,7 @@ async function tryAddons(
   const releases = charts.map((chart) => () => upgradeRelease(api, chart, { signal }));
   const problems = await mapConcurrent([...objects, ...releases], (attempt) => attempt().then(() => [], errorText), 4);
   signal.throwIfAborted();
+
   const text = `the built-in objects, ${count(files.length, 'addon')} and ${count(charts.length, 'chart')} pass a dry run`;
   return { name: 'addons', text, problems: problems.flat() };
 }

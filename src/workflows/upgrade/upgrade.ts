@@ -43,6 +43,7 @@ export function wayTo({ version, upgradedFrom }: Cluster, wanted: string): reado
   const newest = minor === undefined ? undefined : newestPatch(Number(minor));
   const to = packageVersionProblem(wanted) ?? parseVersion(newest === undefined ? wanted : `v1.${minor}.${newest}`);
   if ('error' in to) throw new BootstrapError('usage', `--to: ${to.error}`, to.hint ? { hint: to.hint } : {});
+
   if (to.minor < version.minor) {
     const hint = upgradedFrom
       ? `\`bootstrap upgrade --undo\` returns to ${upgradedFrom.text}`
@@ -53,6 +54,7 @@ export function wayTo({ version, upgradedFrom }: Cluster, wanted: string): reado
     const hint = 'run `bootstrap upgrade --finish`, which makes a downgrade impossible, or `bootstrap upgrade --undo`';
     throw new BootstrapError('refused', `the upgrade from ${upgradedFrom.text} is not finished`, { hint });
   }
+
   const between = KNOWN_MINORS.filter((each) => each > version.minor && each < to.minor);
   return [...between.map((each) => `v1.${each}.${newestPatch(each)}`), to.text];
 }
@@ -147,6 +149,7 @@ function changed(
     const message = `${given.path} is set by ${describeOrigin(given.origin)}, for this run only`;
     throw new BootstrapError('usage', message, { hint: 'leave that option out: this changes the cluster file' });
   }
+
   const isSame = version.text === kubernetesVersion && upgradedFrom?.text === from;
   const fields = {
     kubernetesVersion: version.text === kubernetesVersion ? undefined : kubernetesVersion,
@@ -245,6 +248,7 @@ export async function applyKeepingEmulation(
     const change = await checkChange(request.space, options, (input) => keepEmulation(input, end));
     const { loaded } = change;
     if (!request.frozen) return applyChange(run, { ...request, loaded }, change);
+
     run.note(`a downgrade to ${end.from} stays possible until spec.upgrade.finished is ${loaded.cluster.version.text}`);
     return applyCluster(run, { ...request, loaded });
   }
@@ -265,6 +269,7 @@ export async function planKeepingEmulation(
     const end = emulationEndIn(error);
     // `apply` would edit the cluster file first, but a saved plan is only valid for the current one
     if (options.out !== undefined) throw noDowngrade(end, 'this plan cannot be saved');
+
     const { loaded, current, said } = await checkChange(request.space, options, (input) => keepEmulation(input, end));
     run.note(`${current.shown}: ${said}`);
     return planCluster(run, { ...request, loaded });

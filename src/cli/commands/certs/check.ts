@@ -75,6 +75,7 @@ async function findUndelivered(
 
 function listNotSeen({ rows, live }: Overview): readonly string[] {
   if (!live) return ['the certificates on the nodes; --live checks them'];
+
   const read = live.nodes.filter(({ why }) => why === undefined).map(({ name }) => name);
   const unread = [...new Set(rows.flatMap(({ node }) => node ?? []))].filter((node) => !read.includes(node));
   const silent = live.silent.map(({ node, server }) => onNode(node, server));
@@ -86,6 +87,7 @@ function listNotSeen({ rows, live }: Overview): readonly string[] {
 
 function notSeenOfExternalEtcd({ cluster, rows, live }: Overview): readonly string[] {
   if (cluster.etcd.kind !== 'external') return [];
+
   const seen = [...rows, ...(live?.externalEtcd ?? [])].map(({ path }) => path);
   const files = externalEtcdFiles(cluster).map(({ path }) => path);
   const servers = cluster.etcd.endpoints.filter((url) => url.startsWith('https:'));
@@ -102,11 +104,13 @@ function checkText(
 ): string {
   const heading = undelivered.some(isUrgent) ? ['renewed certificates must be delivered; pki/ contains'] : [];
   if (!findings.length) return [...heading, ...wrap(allValidText(found), columns)].join('\n');
+
   const now = found.now.getTime();
   const label = ({ node, name }: CertificateFinding) => onNode(node, name);
   const width = Math.max(...findings.map((finding) => label(finding).length)) + 4;
   const todoOf = ({ command, advice }: CertificateFinding) =>
     [command && `\`${command}\``, advice].filter(Boolean).join('; ');
+
   return [...groupByKey(findings.map((finding) => [todoOf(finding), finding]))]
     .flatMap(([todo, some]) => [
       ...some.flatMap((finding) => {
@@ -139,6 +143,7 @@ function allValidText({ rows, now, live, expiresWithin }: Overview): string {
     .flatMap(({ facts, ...row }) => (facts ? [{ ...row, facts }] : []))
     .sort((a, b) => a.facts.notAfter - b.facts.notAfter);
   if (!first) return 'there are no certificates';
+
   const whose = onNode(first.node, first.name);
   const end = `the first one expires in ${days(first.facts.notAfter - now.getTime())} (${whose})`;
   const where = isUnreachable(live) ? 'no node could be checked; in the cluster directory: ' : '';
@@ -249,6 +254,7 @@ const WITHOUT_SSH = 'without SSH, see docs/guides/certs.md#renew-without-ssh';
 /** Certificates that are on the nodes or in use there, but no longer in the cluster directory. */
 function findingsOnNodes({ live, clusterFlags }: Overview): readonly CertificateFinding[] {
   if (!live) return [];
+
   const apply = { command: `bootstrap apply${clusterFlags}` };
   const shown = live.served.flatMap(({ node, server, port, facts, state, row }): readonly CertificateFinding[] => {
     // clients do not verify self-signed certificates of a process, and the process regenerates them
@@ -259,6 +265,7 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
     const how = file === 'same' ? reload : install;
     return [{ node, name: row?.name ?? server, state, facts, where: `shown on port ${port}`, ...how }];
   });
+
   const own = live.foreign.flatMap(({ node, kind, facts, state }): readonly CertificateFinding[] => {
     if (kind !== 'own' || state === 'ok') return [];
     const how =
@@ -267,9 +274,11 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
         : { advice: `the kubelet renews it automatically; if it does not, see \`journalctl -u kubelet\` on ${node}` };
     return [{ node, name: 'kubelet', state, facts, where: 'its own, on the node', ...how }];
   });
+
   const files = live.differing.flatMap(({ node, row, facts, state }): readonly CertificateFinding[] =>
     state === 'ok' ? [] : [{ node, name: row.name, state, facts, where: 'on the node', ...apply }],
   );
+
   const ofEtcd = live.externalEtcd
     .filter(({ state }) => state !== 'ok')
     .map(({ node, name, state, facts, path, renewal }): CertificateFinding => {
@@ -277,6 +286,7 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
       if (renewal === 'member') return { node: undefined, name, state, facts, where: `shown at ${path}`, advice };
       return { node, name, state, facts, where: 'on the node', advice };
     });
+
   const isReported = ({ node, facts }: CertificateFinding) =>
     files.some((file) => file.node === node && file.facts?.fingerprint === facts?.fingerprint);
   return [...files, ...shown.filter((finding) => !isReported(finding)), ...own, ...ofEtcd];

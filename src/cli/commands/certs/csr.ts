@@ -27,6 +27,7 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
   const chosen = chosenLeaves(cluster, inventory, names, options.node);
   const within = expiresWithin(options.expiresWithin, inventory);
   const out = resolve(options.out ?? join(space.dir, 'csr'));
+
   const work = async (): Promise<Requests> => {
     const store = openPkiStore(space.dir);
     guardPki(space, cluster, inventory, store, true);
@@ -42,8 +43,10 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
     return done;
   };
   const requests = await withLock(space.dir, 'bootstrap certs csr', io, work);
+
   io.progress('');
   reportDiagnostics(loaded.warnings, io);
+
   const { issuedHere } = requests;
   if (!requests.requests.length && issuedHere.length) {
     const words = [...names, ...(options.node ?? []).map((node) => `--node ${node}`)];
@@ -52,6 +55,7 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
       hint: `renew it with \`bootstrap certs renew ${words.join(' ')}\``,
     });
   }
+
   const groups = groupByIssuer(requests.requests, inventory, join(space.dir, 'pki'));
   io.result(requestsData(requests, groups, out, space), () => requestsText(requests, groups, out, space, io));
   return 0;
@@ -64,6 +68,7 @@ async function writeRequests(out: string, { requests }: Requests): Promise<void>
     content: request,
     mode: 0o644,
   }));
+
   for (const { path } of files) {
     const there = readStored(path)?.text;
     if (there !== undefined && !there.includes('BEGIN CERTIFICATE REQUEST'))
@@ -71,6 +76,7 @@ async function writeRequests(out: string, { requests }: Requests): Promise<void>
         hint: 'choose another directory with --out',
       });
   }
+
   for (const parent of new Set(files.map(({ path }) => dirname(path)))) await makeDirectory(parent, 0o755);
   await writeFilesAtomic(files);
 }
@@ -105,6 +111,7 @@ function requestsText(
   if (!requests.length) return 'nothing to request: all certificates of external CAs exist and are still valid';
   const head = `wrote ${count(requests.length, 'request')} to ${show(out)}; their keys are in ${show(join(dir, 'pki/pending'))}`;
   if (quiet) return head;
+
   const signing = ({ issuer, file, requests: own, days }: ToSign) => [
     '',
     ...wrap(
@@ -123,6 +130,7 @@ function requestsText(
     `      -CA ${shellQuoted(show(file))} -CAkey CA.key -in "$f.csr" -out "$f.crt"`,
     '  done',
   ];
+
   return [
     ...wrap(head, columns),
     ...(founded ? [`created ${show(join(dir, 'pki/sa.key'))}, which a new cluster needs too`] : []),

@@ -30,25 +30,31 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
   const chosen = authorityNames(inventory, names);
   const out = resolve(options.out);
   const removes = options.removeKey === true;
+
   const work = async () => {
     const store = openPkiStore(space.dir);
     rejectDuringRotation(store, 'exported');
+
     const keys = inventory.authorities.filter(({ name }) => chosen.includes(name));
     await keepOutOfGit(space.dir, ...keys.map(({ path }) => join(out, `${path}.key`)));
     const exported = await exportAuthorities(inventory, store, chosen, out);
     if (!removes) return { exported, warnings: [] };
+
     io.note(removalText(exported, space, io));
     await confirm(io, 'Delete the keys here?', { yes: options.yes });
+
     // delete the rendered copies first: if only they were left, the key in pki/ would be reported as lost
     const nodes = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
     for (const { entry } of exported) {
       await removeFiles(renderedKeys(join(space.dir, 'nodes'), nodes, entry));
       await store.remove([`${entry.path}.key`]);
     }
+
     const { warnings } = await renderClusterDirectory(space, loaded, {});
     return { exported, warnings };
   };
   const { exported, warnings } = await withLock(space.dir, 'bootstrap certs export', io, work);
+
   reportDiagnostics([...loaded.warnings, ...warnings], io);
   const copyOf = ({ entry }: ExportedAuthority) => space.show(join(out, entry.path));
   const data = exported.map((each) => ({

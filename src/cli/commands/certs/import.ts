@@ -29,6 +29,7 @@ export async function certsImport(
   await unlockCopies(io, space, paths);
   const inventory = inventoryOf(space, cluster);
   const files = paths.flatMap((path) => givenFiles(path, inventory));
+
   const { dryRun = false } = options;
   const store = openPkiStore(space.dir);
   const work = async () => {
@@ -36,11 +37,13 @@ export async function certsImport(
     if (!dryRun) store.removeStaleTemps();
     const accepted = acceptGiven(inventory, store, files, now);
     if (accepted.authorities.length) rejectDuringRotation(store, 'imported');
+
     if (!dryRun)
       await keepKeysOutOfGit(
         space.dir,
         files.map(({ name }) => name),
       );
+
     const renewals = trackRenewals(store, loaded, { now, isRequested: false });
     const written = dryRun ? [] : await takeIn(accepted, renewals.store);
     const missing = dryRun ? [] : stillMissing(inventory, store, now);
@@ -49,8 +52,10 @@ export async function certsImport(
   const { accepted, written, missing, undelivered } = await (dryRun
     ? work()
     : withLock(space.dir, 'bootstrap certs import', io, work));
+
   reportDiagnostics([...loaded.warnings, ...accepted.warnings], io);
   for (const note of accepted.notes) io.note(note);
+
   const data: Data = {
     certificates: accepted.leaves.map(({ entry, file, certificate, pendingKey, isThere }) => ({
       name: leafName(entry),
@@ -77,6 +82,7 @@ export async function certsImport(
     notes: accepted.notes,
     undelivered: undeliveredData(undelivered),
   };
+
   const next = existsSync(join(space.dir, 'nodes'))
     ? `  bootstrap apply${io.clusterFlags}    installs them on the nodes`
     : `  bootstrap init${io.clusterFlags}    creates all other files`;
@@ -99,6 +105,7 @@ const CERTIFICATE_FILE = /\.(crt|cer|pem|cert)$/;
 /** The file itself; or all certificates in a directory, and CA keys in the layout of `certs export`. */
 function givenFiles(path: string, { authorities }: PkiInventory): readonly GivenFile[] {
   if (!isDirectory(path)) return [given(path, true)];
+
   const root = resolve(path);
   const keys = new Set(authorities.map((entry) => `${entry.path}.key`));
   const all = readdirSync(path, { recursive: true, withFileTypes: true })
@@ -107,6 +114,7 @@ function givenFiles(path: string, { authorities }: PkiInventory): readonly Given
   const found = all
     .filter((file) => CERTIFICATE_FILE.test(basename(file)) || keys.has(relative(root, resolve(file))))
     .sort();
+
   // reading it fails with the command that converts it
   const pkcs7 = all.find((file) => /\.p7[bc]$/.test(file));
   if (!found.length && pkcs7) return [given(pkcs7, true)];
@@ -136,6 +144,7 @@ function importedLines(accepted: Accepted, verb: string, { columns }: TextOption
   const back = accepted.authorities.filter(({ isThere }) => !isThere);
   if (!leaves.length && !back.length && !accepted.renewed.length)
     return ['nothing to import: all files have been imported already'];
+
   const until = daySpan(leaves.map(({ certificate }) => certificate.notAfter));
   const entries = leaves.map(({ entry }) => entry);
   return [

@@ -29,6 +29,7 @@ export async function certsList(options: OverviewOptions): Promise<number> {
       hint: 'choose a file for one of them',
     });
   }
+
   const found = await collectOverview(options, io);
   if (prometheus !== undefined) {
     const text = prometheusText(found);
@@ -36,6 +37,7 @@ export async function certsList(options: OverviewOptions): Promise<number> {
     // node_exporter runs as another user
     else await writeFileAtomic(resolve(prometheus), text, 0o644);
   }
+
   // a job that writes metrics every hour needs no table in its log
   if (prometheus === undefined || io.isData) {
     io.result(listData(found), () => listText(found, io));
@@ -148,6 +150,7 @@ function certificateTable({ rows, keys, now, live, cluster }: Overview, color: T
     if (row.isOfExternalEtcd) return { cells: [...common, '-', 'external'], state };
     return { cells: [...common, ...(row.kind === 'authority' ? ['-', 'rotate'] : [issuerCell(row), renewal])], state };
   };
+
   const isKeyOk = !keys.problems.length;
   const leaves = rows.filter(({ kind }) => kind === 'leaf');
   const lines: readonly Line[] = [
@@ -161,6 +164,7 @@ function certificateTable({ rows, keys, now, live, cluster }: Overview, color: T
       return own.length ? [{ cells: [place ?? 'cluster directory'] }, ...own.map(line)] : [];
     }),
   ];
+
   const header = ['CAs', 'EXPIRES', 'LEFT', 'STATE', ...(live ? ['LIVE'] : ['CA', 'RENEWAL'])];
   const cells = lines.map((each) => each.cells);
   return table(header, cells, (cell, _, row) => {
@@ -221,6 +225,7 @@ function liveOnly({ live, now }: Overview): readonly string[] {
     `until ${day(facts.notAfter)}, ${leftInWords(facts.notAfter, now.getTime())}`;
   const hasReadFiles = live.nodes.some(({ why }) => why === undefined);
   const silence = hasReadFiles ? 'serves no certificate' : 'cannot be checked without SSH';
+
   return [
     ...(hasReadFiles || isUnreachable(live) ? [] : ['only the API was checked, not the files on the nodes']),
     ...live.nodes.flatMap(({ name, why }) => (why === undefined ? [] : [`${name}: cannot be checked: ${why}`])),
@@ -257,6 +262,7 @@ export function prometheusText({
     labels: { cluster, node, name: row?.name ?? server, issuer: facts.issuer, port: String(port) },
     value: wholeSeconds(facts.notAfter),
   }));
+
   // of several certificates, such as CAs with the same name, the first to expire is used
   const metric = (name: string, help: string, samples: readonly Sample[]) =>
     exposition('gauge', name, help, mergedSamples(samples, Math.min));

@@ -23,6 +23,7 @@ export function readNewCaOptions(
   const lone = [...keys.keys()].find((name) => !certificates.has(name));
   if (lone)
     throw new BootstrapError('usage', `--new-ca-key ${lone}: also needs the certificate, --new-ca ${lone}=FILE`);
+
   const inventory = pkiInventory(cluster);
   try {
     return inventory.authorities.flatMap((entry) => {
@@ -51,6 +52,7 @@ function readFilesByCa(option: string, values: readonly string[], subjects: read
       throw new BootstrapError('usage', what, { hint: `for example ${option} ${subjects[0]}=FILE` });
     }
     if (files.has(subject)) throw new BootstrapError('usage', `${option} ${subject}: is given twice`);
+
     try {
       files.set(subject, { name: file, text: lenientText(readFileSync(file)) });
     } catch (error) {

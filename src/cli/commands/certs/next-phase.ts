@@ -44,13 +44,16 @@ export async function runNextPhase(
           hint: `\`${commandOf(journal.subjects)} --status\` prints its steps. When all are done, add --yes`,
         },
       );
+
     io.err(unverifiedLines(unverified, io).join('\n'));
     const deletion = nextPhase(journal) ? '' : ' The keys that are no longer trusted will be deleted.';
     await confirm(io, `Have you finished all steps of the phase ${phase}?${deletion}`, { yes });
   };
+
   // the phase trust fixes the choice of the new CAs
   if (isNotDeployed(from) && !rollback && warnAboutNewAuthorities(run).length)
     await confirm(io, 'Continue despite these warnings?', { yes });
+
   const outcome = await (rollback && !isRollback(from)
     ? reverseOnePhase(run, from)
     : advanceOnePhase(run, from, confirmDelivery));
@@ -66,6 +69,7 @@ export async function runNextPhase(
     await recordPrinted(outcome);
     return 0;
   }
+
   const result = { journal, pause: outcome.kind === 'paused' ? outcome.why : undefined };
   await printCompletely(() =>
     io.result({ ...outcomeData(result), steps: [], unverified }, () => [
@@ -73,6 +77,7 @@ export async function runNextPhase(
       outcome.kind === 'finished' ? finishedText(journal) : outcomeText(result, io),
     ]),
   );
+
   // not earlier: if the result is lost, the same command must not start another rotation
   if (outcome.kind === 'finished') await finishRotation(run.store, journal);
   return 0;
@@ -89,6 +94,7 @@ export async function showDelivery(run: RotationRun, journal: Journal, io: Io): 
   const rendered = await renderIfPossible(run, { dryRun: true });
   if (!rendered || rendered.nodes.changes.length)
     io.warn('nodes/ is not up to date: run `bootstrap render` before you copy its files');
+
   const delivery = rendered && describeDelivery({ run, journal, rendered }, io, true);
   io.result(delivery?.data ?? rotationData(journal), () => [rotationText(journal, io), '', ...(delivery?.lines ?? [])]);
   return 0;
@@ -104,6 +110,7 @@ function describeDelivery(context: PhaseContext, io: Io, isDetailed: boolean) {
     changes,
     `${io.clusterFlags}${io.interactive && !io.isData ? '' : ' --yes'}`,
   );
+
   const directory = space.show(join(space.dir, 'nodes'));
   const command = `${commandOf(journal.subjects)}${io.clusterFlags}`;
   const next = `${command}${isRollback(journal) ? ' --rollback' : ''} --next-phase`;
@@ -123,6 +130,7 @@ function describeDelivery(context: PhaseContext, io: Io, isDetailed: boolean) {
   lines.push(`Continue:   ${next}${io.interactive ? '' : ' --yes'}`);
   if (isDetailed && canRollBack(journal) && !isRollback(journal))
     lines.push(`Roll back:  ${command} --rollback --next-phase`);
+
   const stepData = steps.map((step) => pick(step, 'action', 'text', 'nodes', 'files', 'commands'));
   return { lines, data: { ...rotationData(journal), directory, steps: stepData, next } };
 }

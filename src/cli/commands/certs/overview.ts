@@ -49,9 +49,11 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
   const space = workspace(options);
   const loaded = await loadForCertificates(space, options);
   reportDiagnostics(loaded.tolerated, io);
+
   const { cluster, context } = loaded;
   const isReader = kubeconfig !== undefined;
   const chosen = chosenNodes(cluster, options.node);
+
   const inventory = inventoryOf(space, cluster);
   const stored = openPkiStore(space.dir);
   const store = isReader ? withoutKeys(stored) : stored;
@@ -59,6 +61,7 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
   const listed = listPki(inventory, store, { now, within });
   rejectEmptyPki(listed, space, isReader);
   reportDiagnostics([...warnAboutOtherTrust(openPlainStore(space.dir)), ...warnAboutIssuers(inventory, store)], io);
+
   const certificates = listed.certificates
     .filter(({ node }) => node === undefined || chosen.has(node))
     .map((row) => (isReader ? row : withCopy(row, cluster, space.dir)));
@@ -68,6 +71,7 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
   const soon = expiresWithin ?? timeOption(renewalWindow(inventory.certValidity));
   const common = { ...found, cluster, now, expiresWithin: soon, clusterFlags: io.clusterFlags };
   if (!options.live && !isReader) return { ...common, live: undefined };
+
   if (needsKeys(space, kubeconfig)) await unlock(io, space);
 
   const nodes = allNodes(cluster).flatMap(({ name }) => (chosen.has(name) ? [name] : []));
@@ -78,6 +82,7 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
     return inspectCertificates(run, { ...found, space, cluster, context, identities, nodes });
   });
   io.progress('');
+
   const { certValidity } = inventory;
   return { ...common, live: liveView({ ...found, ...seen, now: now.getTime(), within, certValidity }) };
 }
@@ -100,6 +105,7 @@ export const isUnreachable = (live: Overview['live']): boolean =>
 
 function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, space: Workspace, isReader: boolean): void {
   if ((serviceAccount.hasKey && !isReader) || certificates.some(({ state }) => state !== 'missing')) return;
+
   const pki = space.show(join(space.dir, 'pki'));
   if (isReader)
     throw new BootstrapError('usage', `${pki} contains no certificates to list`, {
@@ -113,14 +119,17 @@ function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, space: Work
 /** Reports a copy of a certificate that is out of date: in a kubeconfig, or in the directory of the static pod server. */
 function withCopy(row: ListedCertificate, { controlPlaneNodes: nodes }: Cluster, dir: string): ListedCertificate {
   if (row.kind !== 'leaf' || row.node !== undefined || !row.facts) return row;
+
   const isServer = row.name === 'serve';
   const file = isServer ? `serve/${CERTIFICATE}` : `${row.name}.conf`;
   const text = readStored(join(dir, file))?.text;
   // before the first `apply`, the server has no certificate; kubectl may get its own from `pki/` through a command
   if (isServer ? text === undefined : !nodes.length || /^\s*exec:$/m.test(text ?? '')) return row;
+
   const embedded = /^\s*client-certificate-data: *"?([A-Za-z0-9+/=]+)"? *$/m.exec(text ?? '')?.[1];
   const [held] = factsIn(embedded === undefined ? text : Buffer.from(embedded, 'base64'));
   if (held?.fingerprint === row.facts.fingerprint) return row;
+
   const what = `${file} ${held ? 'contains a different one' : 'does not contain it'}`;
   const problem = `${what}: run \`bootstrap ${isServer ? 'apply` to update it, or without SSH `bootstrap certs renew serve`' : 'render`'}`;
   return { ...row, problems: [...row.problems, problem] };

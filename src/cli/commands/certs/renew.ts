@@ -32,6 +32,7 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
   checkSshOptions(options, !options.apply && 'need --apply');
   const names = given.includes('all') ? [] : given;
   const installs = options.apply === true && !options.dryRun;
+
   const opened = await openForRenewal(options);
   const { io, space, loaded, cluster } = opened;
   const inventory = inventoryOf(space, cluster);
@@ -41,6 +42,7 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
     within: expiresWithin(options.expiresWithin, inventory),
     keepKeys: options.keepKeys === true,
   };
+
   const { dryRun = false } = options;
   const request = { space, loaded, renewal, onKey: keyProgress(io) };
   const resultOf = (rendered: RenderedDirectory) =>
@@ -49,6 +51,7 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
     io.progress('');
     reportDiagnostics([...loaded.warnings, ...warnings], io);
   };
+
   if (!installs) {
     const work = async () => {
       const rendered = await renewCertificates({ ...request, dryRun });
@@ -72,6 +75,7 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
     );
     return 0;
   }
+
   await awaitNewMachines(opened, options);
   const rollout = {
     // with `namesThisMachine`: a renewal only changes this machine if it is a node already
@@ -83,9 +87,11 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
     },
   };
   const applied = await withRollout(opened, 'bootstrap apply', false, (run) => renewOnNodes(run, rollout));
+
   const { pending, failed } = applied;
   const commands = '`bootstrap plan` shows them, `bootstrap apply` applies them';
   if (pending.length) io.note(wrap(`other changes for ${listed(pending, 4)} are pending: ${commands}`, io).join('\n'));
+
   const data = {
     ...renewedData(resultOf(applied.renewed)),
     applied: appliedData(applied),
@@ -96,6 +102,7 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
     if (applied.revisions.size || !(failed.size || pending.length)) return appliedText(applied, opened);
     return failed.size ? 'no node was changed' : 'nothing to do: the nodes already have these certificates';
   });
+
   const status = exitStatusWithSkipped(io, applied.unreached, 0);
   return failed.size ? reportFailedWorkers(io, failed) : status;
 }
@@ -143,6 +150,7 @@ function renewedText(result: RenewalResult, io: TextOptions, { isApplied = false
   const { rendered, renewed, others: pki, dryRun } = result;
   const head = headline(result);
   if (quiet) return head;
+
   const others = renderedLines({ ...rendered, pki }, { dryRun, summary: false });
   const changes = rendered.nodes.changes.length + rendered.kubeconfigs.length;
   const entries = renewed.map(({ entry }) => entry);
@@ -157,6 +165,7 @@ function renewedText(result: RenewalResult, io: TextOptions, { isApplied = false
     ...(pki.length ? others : changes ? others.slice(-1) : []),
   ];
   if (isApplied || (!changes && !isServed)) return lines.join('\n');
+
   lines.push(...wrap(manifestsText(rendered, dryRun), columns));
   lines.push(...wrap(`Applying it ${restartWords(restartsOf(rendered))}.`, columns));
   if (!dryRun) lines.push(...deliverySteps(result, io));
@@ -170,6 +179,7 @@ function manifestsText({ fileSets, nodes }: RenderedDirectory, dryRun: boolean):
   for (const { node, files } of fileSets)
     for (const { path, effect } of files)
       if (effect.kind === 'manifest' && changed.has(node + path)) pods.add(effect.pod);
+
   if (!pods.size) return 'No manifest changes, because manifests refer to these files by their paths.';
   return `${dryRun ? 'Would regenerate' : 'Regenerated'} the manifests of ${listed([...pods], 9)}.`;
 }
@@ -183,6 +193,7 @@ function headline({ rendered, renewed, leaves, renewal, dryRun }: RenewalResult)
     const are = paths.size === 1 ? 'the certificate does not expire' : `none of ${certificates(paths.size)} expires`;
     return `nothing to renew: ${are} within ${days(within)}; the first expiry is on ${day(first)}`;
   }
+
   const until = daySpan(renewed.map(({ entry }) => end(entry)));
   const kept = renewed.filter(({ change }) => change.keptKey).length;
   const keys =

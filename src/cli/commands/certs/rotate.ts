@@ -61,8 +61,10 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
     io.result(rotationData(journal), () => (journal ? rotationText(journal, io) : 'no rotation is in progress'));
     return 0;
   };
+
   const shown = options.status ? readJournal(store) : undefined;
   if (options.status && !(shown && currentRecord(shown).printed)) return show(shown);
+
   if (options.nextPhase) rejectEncryptedKeys(store);
   const loaded = await loadChecked(space, options, undefined, 'keep');
   await unlock(io, space, loaded.cluster);
@@ -70,6 +72,7 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
     const rejection = await rejectionOfEdit(space, options, await loadForCertificates(space, options));
     if (rejection) throw rejection;
   }
+
   const rotationOf = (run: Run, subjects: readonly Subject[]): RotationRun => ({
     ...run,
     space,
@@ -80,10 +83,12 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
       if (options.verbose) io.note(planText(plan, io));
     },
   });
+
   if (shown)
     return withRun(io, { command: commandOf(shown.subjects) }, (run) =>
       showDelivery(rotationOf(run, shown.subjects), shown, io),
     );
+
   if (!options.nextPhase) await awaitNewMachines({ io, cluster: loaded.cluster }, options);
   const all = new Set(loaded.cluster.controlPlaneNodes.map(({ name }) => name));
   if (options.fromNodes) {
@@ -99,6 +104,7 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
     io.note([`These workloads must be restarted ${when}:`, ...workloads].join('\n  '));
     return askYesOrNo('Restart them at that time?');
   };
+
   const subjectsOf = () => chosen(loaded.cluster, readJournal(store));
   const saying = `stopping; run \`${commandOf(subjectsOf())}${io.clusterFlags} ${options.nextPhase ? '--status' : '--apply'}\` to resume; press Ctrl-C again to exit immediately`;
   return withRun(io, { command: commandOf(subjectsOf()), locked: space, saying }, async (run) => {
@@ -117,6 +123,7 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
       );
     if (!options.apply) return show(journal);
     if (!options.quiet) io.note(rotationText(options.rollback ? beginRollback(journal, new Date()) : journal, io));
+
     try {
       await announceStaticPods(rotation, journal);
       const decided = options.rollback ? rotation : await decideOnRestarts(rotation, journal, askToRestart);
@@ -199,9 +206,11 @@ function pausePhase(subjects: readonly Subject[], text: string | undefined): Pha
 function chosenAuthorities(which: string, hasOwnEtcd: boolean): readonly Subject[] {
   const there = CAS.filter((name) => name !== 'etcd' || hasOwnEtcd);
   if (which === 'all') return there;
+
   const names = which.split(',');
   const other = names.find((each) => !there.some((name) => name === each));
   if (other === undefined) return there.filter((name) => names.includes(name));
+
   const why = other === 'etcd' ? 'etcd is external, so its CA is not managed by bootstrap' : `unknown CA ${other}`;
   throw new BootstrapError('usage', why, {
     hint: didYouMean(other, [...there, 'all']) ?? `CAs: ${there.join(', ')}, or all`,

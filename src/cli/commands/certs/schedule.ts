@@ -45,11 +45,13 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
     throw new BootstrapError('usage', `${what} is not a valid time: see systemd.time(7)`);
   }
   if (prometheus === '-') throw new BootstrapError('usage', '--prometheus needs a file here, not stdout');
+
   const space = workspace(options);
   const { cluster } = load(space, options);
   const certValidity = cluster.pki.certValidityHours * 3.6e6;
   const { expiresWithin = inDays(renewalWindow(certValidity)) } = options;
   const within = parseExpiresWithin(expiresWithin, { certValidity }) ?? 0;
+
   const where = [
     '--dir',
     space.dir,
@@ -59,6 +61,7 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
     ...(space.trusted ? ['--trust-cluster-file'] : []),
   ];
   const run = (...words: readonly string[]): Job['argv'] => [...ownProgram(), ...words];
+
   // the metrics need no keys
   const onlyMetrics = prometheus !== undefined && givenIdentity() === undefined && isEncrypted(join(space.dir, 'pki'));
   const identity = onlyMetrics ? undefined : await identityFile(space);
@@ -80,6 +83,7 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
       variables: {},
       often: 'hourly',
     });
+
   const user = userInfo().username;
   const note = (text: string) => io.note(wrap(text, io.columns).join('\n'));
   if (cron) {
@@ -95,6 +99,7 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
       `save each part to the file in its first line, then run \`systemctl daemon-reload\` and \`systemctl enable --now ${timers.join(' ')}\``,
     );
   }
+
   if (onlyMetrics)
     note(
       `no job renews certificates, because the keys are encrypted. To get that job too, run this command with ${IDENTITY}=FILE`,
@@ -116,6 +121,7 @@ const IDENTITY = 'BOOTSTRAP_AGE_IDENTITY';
 async function identityFile({ dir, show }: Workspace): Promise<string | undefined> {
   const root = join(dir, 'pki');
   if (!isEncrypted(root)) return undefined;
+
   const unusable = (why: string) =>
     new BootstrapError('usage', `the job could not decrypt the keys in ${show(root)}: ${why}`, {
       hint: [
@@ -123,12 +129,14 @@ async function identityFile({ dir, show }: Workspace): Promise<string | undefine
         '`age-keygen -o FILE` creates one, and `bootstrap pki rekey --recipient age1…` lets it decrypt the keys',
       ].join('\n  '),
     });
+
   const given = givenIdentity();
   if (given === undefined) throw unusable(`${IDENTITY} is not set`);
   const identity = resolve(given);
   // pipes and file descriptors exist only for this process. The value may be the identity itself, so it is not shown
   if (/^\/(?:dev\/(?:fd\/|stdin$)|proc\/)/.test(identity) || !existsSync(identity) || !statSync(identity).isFile())
     throw unusable(`${IDENTITY} is not the path of a regular file`);
+
   const askPassphrase = (file: string) =>
     Promise.reject(
       unusable(file === identity ? `${file} needs a passphrase` : `${identity} is not one of their recipients`),

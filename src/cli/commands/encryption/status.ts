@@ -17,6 +17,7 @@ export function encryptionStatus(options: CommonOptions): Promise<number> {
       const found = await run.step('reading stored objects from etcd', () =>
         storedIn(connections, cluster, lists, run.signal),
       );
+
       // with a custom encryption configuration, the provider for new objects is unknown
       const isOwn = encryptsItself(rendered);
       const rows = found.map((each) => ({ ...each, isPresent: isOwn ? null : each.isPresent }));
@@ -26,6 +27,7 @@ export function encryptionStatus(options: CommonOptions): Promise<number> {
       io.result({ stored, rotation: rotation?.records.at(-1)?.phase }, () =>
         table(['RESOURCE', 'OBJECTS', 'STORED WITH', ''], rows.map(row)),
       );
+
       const isOld = rows.some(({ isPresent }) => isPresent === false);
       if (rotation) io.note(rotationText(rotation, io));
       else if (isOld) io.note(`\`bootstrap encryption rotate --apply\` rewrites them`);

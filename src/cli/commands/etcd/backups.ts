@@ -18,6 +18,7 @@ export async function etcdSnapshots(options: CommonOptions): Promise<number> {
   const { snapshots, failures } = await withRun(io, { command: 'bootstrap etcd snapshots' }, (run) =>
     listSnapshots(run, opened),
   );
+
   const rows = snapshots.map(({ time, bytes, source }) => [time || 'unknown', bytesInWords(bytes), source]);
   const none = failures.length
     ? 'no snapshots found in the places that could be read'
@@ -34,6 +35,7 @@ export async function etcdPrune(options: OptionsOf<typeof ETCD_PRUNE_OPTIONS>): 
   const opened = await openCluster(options, 'keep');
   const { io, space, cluster } = opened;
   if (!s3Of(cluster)) throw new BootstrapError('usage', 'the cluster file has no spec.etcd.backup.s3');
+
   const summary = (old: readonly Backup[]) =>
     `${count(old.length, 'backup')} (${bytesInWords(old.reduce((sum, { bytes }) => sum + bytes, 0))})`;
   const ask = async (old: readonly Backup[]) => {
@@ -42,6 +44,7 @@ export async function etcdPrune(options: OptionsOf<typeof ETCD_PRUNE_OPTIONS>): 
     return true;
   };
   const old = await withRun(io, { command: 'bootstrap etcd prune' }, (run) => pruneBackups(run, opened, before, ask));
+
   const urls = old.map(({ url }) => url);
   io.result({ deleted: urls, dryRun: options.dryRun === true }, () =>
     options.dryRun ? [...urls, `would delete ${summary(old)}`].join('\n') : `deleted ${summary(old)}`,
@@ -55,6 +58,7 @@ export function etcdLogin(options: OptionsOf<typeof ETCD_LOGIN_OPTIONS>): Promis
     throw new BootstrapError('usage', '--access-key-id: nodes cannot upload with an ID that contains a colon', {
       hint: 'use a key without one',
     });
+
   const login = { file: BUCKET_LOGIN, user: options.accessKeyId, secret: 'secret access key', isValid: isBucketLogin };
   return storeLogin(options, 'etcd login', login, 'set spec.etcd.backup.s3');
 }

@@ -28,6 +28,7 @@ export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, sna
   const [name, second] = new Set([...(holder ? [holder] : []), ...(options.node ?? [])]);
   if (second !== undefined)
     throw new BootstrapError('usage', `a snapshot is opened on one node, not on ${name} and ${second}`);
+
   const serve = async ({ reach, credentials, notReady, signal }: OpenedSnapshot, node: string) => {
     const server = await forwardPort(reach);
     const dir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
@@ -39,6 +40,7 @@ export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, sna
         place,
       });
       await writeFileAtomic(kubeconfig, text, 0o600);
+
       if (notReady.length)
         io.warn(`some objects may be unreadable: these checks of kube-apiserver fail: ${notReady.join(', ')}`);
       io.note(`The snapshot is open on ${node}, read-only, until you press Ctrl-C. In another terminal:`);
@@ -49,6 +51,7 @@ export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, sna
       removeRunDir(dir);
     }
   };
+
   await withRun(io, { command: 'bootstrap etcd open', saying: 'closing the snapshot' }, async (run) => {
     const read = (file: string) => run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
     // the database of a member must become a snapshot first
@@ -69,6 +72,7 @@ async function forwardPort(reach: OpenedSnapshot['reach']) {
     if (way) pipeline(socket, connect({ ...way }), socket, () => undefined);
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
+
   const close = () => {
     server.close();
     for (const socket of sockets) socket.destroy();

@@ -17,10 +17,12 @@ export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS
       hint: 'restore the snapshot on its machines, with `etcdutl snapshot restore`',
     });
   }
+
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
   rejectIfCannotAsk(io, consent);
   await awaitNewMachines({ io, cluster }, options, nodes);
+
   const saying = 'stopping; run the same command again to resume; press Ctrl-C again to exit immediately';
   const command = 'bootstrap etcd restore';
   const file = await withRun(io, { command }, (run) => fetchSnapshot(run, { space, loaded }, source));
@@ -36,6 +38,7 @@ export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS
       },
     }),
   );
+
   io.result({ restored: file, kept: Object.fromEntries(kept) }, () =>
     [`Restored ${space.show(file)} on ${nodes.join(', ')}.`, ...keptLines(kept)].join('\n'),
   );

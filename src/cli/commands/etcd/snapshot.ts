@@ -17,6 +17,7 @@ export async function etcdSnapshot(options: OptionsOf<typeof ETCD_SNAPSHOT_OPTIO
     const why = io.isData ? 'stdout is already used for the snapshot' : 'stdout is a terminal';
     throw new BootstrapError('usage', `--out -: ${why}`, { hint: 'use a file, or a pipe: `… --out - | restic …`' });
   }
+
   const { file, note } = await onEtcd(
     options,
     'etcd snapshot',
@@ -26,6 +27,7 @@ export async function etcdSnapshot(options: OptionsOf<typeof ETCD_SNAPSHOT_OPTIO
       return { file: to, note: await run.step('taking a snapshot of etcd', () => saveSnapshot(run, etcd, to)) };
     },
   );
+
   if (isPiped) {
     // write only complete and verified snapshots to stdout
     await io.copy(file).finally(() => rmSync(file, { force: true }));

@@ -26,6 +26,7 @@ export async function readOptions(given: InitOptions): Promise<InitOptions> {
     ...controlPlane.nodes,
     ...workers.flatMap(({ nodes }) => nodes.map((node): NewNode => ({ ...node, role: 'worker' }))),
   ];
+
   const check = (option: string, format: string, value: string | undefined) => {
     const message = value === undefined ? undefined : FORMATS[format]?.(value);
     return message === undefined ? [] : [optionProblem(`${option} ${value}`, message)];
@@ -47,6 +48,7 @@ export async function readOptions(given: InitOptions): Promise<InitOptions> {
     throw new BootstrapError('usage', `${count(diagnostics.length, 'error')} in the options of \`bootstrap init\``, {
       diagnostics,
     });
+
   return {
     ...given,
     kubernetesVersion: withPatch(given.kubernetesVersion),
@@ -60,6 +62,7 @@ export async function readOptions(given: InitOptions): Promise<InitOptions> {
 /** A missing private key is only a warning: `apply` may run on a different machine. ssh accepts a public key if its agent has the private one. */
 export function sshKeyProblems({ sshKey }: InitOptions): readonly Diagnostic[] {
   if (sshKey === undefined) return [];
+
   const option = `--ssh-key ${sshKey}`;
   const isPublic = sshKey.endsWith('.pub');
   const exists = existsSync(absolute(sshKey));
@@ -67,6 +70,7 @@ export function sshKeyProblems({ sshKey }: InitOptions): readonly Diagnostic[] {
   if (isPublic && !exists)
     return [optionProblem(option, 'the file does not exist, and has the name of a public key', usePrivate)];
   if (!isPublic && exists) return [];
+
   const problem = isPublic
     ? optionProblem(option, 'is a public key, which only works if your SSH agent has the private one', usePrivate)
     : optionProblem(option, 'the file does not exist', 'create it, or correct spec.ssh.identityFile');

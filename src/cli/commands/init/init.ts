@@ -92,6 +92,7 @@ async function applyNewCluster(result: InitResult, source: ClusterSource, option
   // the user asked for a cluster on this machine, so changing it needs no confirmation
   const namesThisMachine = source.description.machines?.some(({ isHere }) => isHere) ?? false;
   const applyOptions = { ...options, set, profile, node: [], namesThisMachine };
+
   const { apply } = await import('../apply.ts');
   const lost = lostAuthorities(result);
   // nodes have the key of the cluster CA unless it is external; then the other CAs may be external too

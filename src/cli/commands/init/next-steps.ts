@@ -18,6 +18,7 @@ const isNewCluster = ({ draft }: InitResult): boolean =>
 /** The defaults of a new cluster file that are best changed before the installation. */
 export function settingsToReview(result: InitResult, { columns }: TextOptions): readonly string[] {
   if (!isNewCluster(result)) return [];
+
   const { cluster } = result.loaded;
   const notes: string[] = [];
   if (cluster.networking.plugin === 'flannel')
@@ -91,6 +92,7 @@ function installationSteps(
 ): readonly string[] {
   const isHere = allNodes(cluster).every(({ transport }) => transport === 'local');
   const sudo = isHere && process.getuid?.() !== 0 ? 'sudo ' : '';
+
   const steps = [`  Install it on ${targetOf(cluster, isHere)}:`];
   if (!cluster.packages && !cluster.bundle)
     steps.push(`    To let \`apply\` install containerd and the kubelet, add to spec: ${PACKAGES}`);
@@ -100,6 +102,7 @@ function installationSteps(
   }
   steps.push(`    ${sudo}bootstrap apply${flags}`);
   if (isHere) return steps;
+
   steps.push('  Or without SSH, generate user-data for new machines:', `    bootstrap user-data${flags}`);
   steps.push(...ownToolsStep(rendered));
   return steps;

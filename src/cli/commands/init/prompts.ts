@@ -145,6 +145,7 @@ async function askForEndpoint(
   problemOf: (answer: InitOptions) => string | undefined,
 ) {
   if (endpoint !== undefined) return {};
+
   const loadBalancer =
     type ??
     (await ask.select('Load balancer for the Kubernetes API', {
@@ -154,6 +155,7 @@ async function askForEndpoint(
       local: 'a load balancer on each node, for networks in which addresses cannot move',
     }));
   if (loadBalancer === 'local') return { loadBalancer };
+
   const where =
     loadBalancer === 'external'
       ? 'Address of the load balancer (host[:port])'
@@ -181,6 +183,7 @@ async function prompts() {
     if (clack.isCancel(answer)) throw new Interrupted('Nothing was written.');
     return answer as Exclude<T, symbol>;
   };
+
   /** @param fallback used for an empty answer; without it, an answer is required */
   const text = async (message: string, fallback: string | undefined, check?: Check): Promise<string> =>
     answered(
@@ -195,9 +198,11 @@ async function prompts() {
         output,
       }),
     );
+
   return {
     text,
     optional: async (message: string, check?: Check) => (await text(message, '', check)) || undefined,
+
     /** @param hints by value */
     select: async <Value extends string>(message: string, hints: Readonly<Record<Value, string>>) => {
       const options = Object.entries<string>(hints).map(([value, hint]) => ({
@@ -207,6 +212,7 @@ async function prompts() {
       }));
       return answered(await clack.select({ message, options, output })) as Value;
     },
+
     confirm: async (message: string, initialValue: boolean) =>
       answered(await clack.confirm({ message, initialValue, output })),
     intro: (title: string) => clack.intro(title, { output }),

@@ -67,6 +67,7 @@ function initText(result: InitResult, io: TextOptions): readonly string[] {
     if (!isFirstRendering(rendered))
       return renderedLines(rendered, { dryRun, summary: false }).slice(io.quiet ? -1 : 0);
   }
+
   const lines = [`${whatWasDone(result)} in ${io.color.bold(where)} (${summary})`];
   if (io.quiet) return lines;
   lines.push('', fileTable(result), ...settingsToReview(result, io));
@@ -98,6 +99,7 @@ function fileTable({ space, draft, loaded: { cluster }, rendered }: InitResult):
   // admin and super-admin
   let certificates = authorities.size + 2;
   for (const leaves of nodes.values()) certificates += leaves.size;
+
   const isInside = dirname(space.clusterFile) === space.dir;
   const rows = [
     [isInside ? basename(space.clusterFile) : space.show(space.clusterFile), 'your cluster file'],
@@ -108,6 +110,7 @@ function fileTable({ space, draft, loaded: { cluster }, rendered }: InitResult):
     ['pki/', `${count(certificates, 'certificate')} and keys (${cluster.pki.algorithm}): back this up`],
     ['nodes/', `${nodeNames(cluster)}: ${filesPerNode(rendered)}, with the same paths as on the node`],
   ];
+
   const pods = rendered.placed.flatMap(({ files }) =>
     files.flatMap(({ effect }) => (effect.kind === 'manifest' ? effect.pod : [])),
   );

@@ -39,6 +39,7 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
     throw new BootstrapError('usage', 'nodes in a group need an explicit role', {
       hint: 'for workers, use `bootstrap nodes add NAME=ADDRESS --role worker --group NAME`',
     });
+
   const role = options.role === 'worker' && { role: 'worker' as const };
   const entries = nodes.map(({ name, addresses, ssh }) => ({
     name,
@@ -47,6 +48,7 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
     addresses,
     ...(ssh && { ssh: { user: String(ssh.user) } }),
   }));
+
   const decide = (input: ChangeInput) => {
     const change = addNodes(input, entries);
     const added = entries
@@ -105,6 +107,7 @@ async function replaceOverSsh(
       confirmDiscard,
     });
   };
+
   let isDamaged = false;
   if (options.dryRun && options.apply !== false) {
     const opened = await openCluster(options);
@@ -115,6 +118,7 @@ async function replaceOverSsh(
       await discard(run, opened, isEdit);
     });
   }
+
   const status = await changeFile(options, 'nodes replace', decide, async (run, request, change) => {
     const kept = await discard(run, request, change.isEdit);
     const applied = await showing(options)(
@@ -132,6 +136,7 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
   const io = processIo(options);
   const { reset: willReset = false, force = false, address } = options;
   let targets: readonly ClusterNode[] = [];
+
   const carryOut: typeof applyChange = async (run, request, change) => {
     const { space, loaded } = request;
     if (willReset) await awaitMachines(run, targets, options);
@@ -139,6 +144,7 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
     const tasks = editTasks(request.tasks, replaceTask(deleteRemovedNodes, removeNodes));
     const applied = await showing(options)(run, { ...request, force, tasks }, change);
     if (!willReset) return applied;
+
     const consent = consentFor(space, { ...loaded.cluster, workers: targets }, new Set(names), options.yes);
 
     for (const [done, target] of targets.entries()) {
@@ -161,6 +167,7 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
     }
     return applied;
   };
+
   if (address === undefined) {
     const decide = (input: ChangeInput) => {
       const change = removeNodes(input, names, willReset);
@@ -171,12 +178,14 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
     const mayResolve = ({ at }: Diagnostic) => at?.path === 'spec.nodes';
     return changeFile({ ...options, mayResolve }, 'nodes remove', decide, carryOut);
   }
+
   // a node that is no longer in the cluster file
   const [name = '', second] = names;
   if (second !== undefined)
     throw new BootstrapError('usage', '--address only works with one node', {
       hint: 'run it once for each node',
     });
+
   const { space, cluster } = await openCluster(options);
   targets = [await resetTarget(space, options, cluster, { name, address })];
   const gone = { said: `${name} was removed earlier`, data: { nodes: [name] }, nodes: undefined };

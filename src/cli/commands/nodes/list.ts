@@ -13,6 +13,7 @@ export async function list(options: CommonOptions): Promise<number> {
     listNodes(run, { ...opened, fallsBackToApi: true }),
   );
   if (silent !== undefined) io.warn(`cannot connect to the API: ${silent}`);
+
   const file = space.show(space.clusterFile);
   const data = nodes.map(({ name, node, api, etcd }) => ({
     name,

@@ -29,6 +29,7 @@ export async function drain(
     throw new BootstrapError('usage', `${own.map(({ name }) => name).join(' and ')} are control-plane nodes`, {
       hint: 'take down one at a time: the cluster needs the others',
     });
+
   const unended = await withRollout(opened, 'bootstrap nodes drain', false, (run) => drainNodes(run, request));
   if (unended.length)
     opened.io.warn(`the kubelet does not respond, so these pods may still run: ${unended.join(', ')}`);
@@ -58,6 +59,7 @@ export async function reboot(options: UpdateOptions, ...names: readonly string[]
     io.result({ nodes }, () => `would restart ${nodes.join(', ') || 'no machine'}`);
     return nodes.length ? EXIT_STATUS.difference : 0;
   }
+
   io.result({ nodes: restarted }, () =>
     restarted.length ? `${restarted.join(', ')} restarted` : 'no machine was restarted',
   );
@@ -73,6 +75,7 @@ export async function update(options: UpdateOptions, ...names: readonly string[]
     packages,
     reboot: dryRun ? reboots : restarted.includes(node),
   }));
+
   io.result({ nodes }, () => {
     if (!pending.length) return 'nothing to do: the machines are up to date';
     if (dryRun) return pendingText(pending);
@@ -87,9 +90,11 @@ async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names
     throw new BootstrapError('usage', all ? '--all cannot be used with names of nodes' : 'no machine selected', {
       hint: 'name the nodes, or use --all',
     });
+
   const limit = maxUnavailable(options.maxUnavailable);
   const { opened, request } = await open(options, names, 15);
   const { io, space, cluster } = opened;
+
   // nodes are restarted in the order of the arguments
   const nodes = inOrderOf(names, chosenNodes(cluster, request.nodes), (name) => name);
   const here = nodes.map((name) => nodeNamed(cluster, name)).find(({ transport }) => transport === 'local');
@@ -97,6 +102,7 @@ async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names
     throw new BootstrapError('usage', `${here.name} is this machine, so its restart would end this command`, {
       hint: `run \`bootstrap nodes drain ${here.name}\`, restart the machine, then run \`bootstrap nodes uncordon ${here.name}\``,
     });
+
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
   if (!dryRun) rejectIfCannotAsk(io, consent);
   const installsUpdates = verb === 'update';
@@ -107,6 +113,7 @@ async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names
     if (causesOutage(cluster, due)) io.warn('the API is unavailable while a control-plane node restarts');
     await confirm(io, `Drain and ${installsUpdates ? 'update' : 'restart'} ${due.join(', ')}?`, consent);
   };
+
   const what = { nodes, installsUpdates, alwaysReboots: !installsUpdates && !ifNeeded, maxUnavailable: limit, dryRun };
   const result = await withRollout(opened, `bootstrap nodes ${verb}`, dryRun, (run) =>
     updateNodes(run, { ...request, ...what, skipWorkChecks: options.skipWorkChecks, confirm: confirmPending }),

@@ -29,6 +29,7 @@ export async function replaceWithUserData(
   const { dryRun = false, force = false, yes } = options;
   const times = rolloutTimes(options);
   if (!dryRun) rejectIfCannotAsk(io, { yes });
+
   const space = workspace(options);
   const isRecorded = readReplacement(openPlainStore(space.dir))?.node === node;
   const change = await checkChange(space, options, (input) => decide(input, false));
@@ -36,6 +37,7 @@ export async function replaceWithUserData(
   const { cluster, warnings } = change.loaded;
   await unlock(io, space, cluster);
   reportDiagnostics(warnings, io);
+
   const describe = async (plan: PlanWithChange) => [
     ...(await changedLines(io, space, plan.change)),
     ...planLines(plan, cluster, io),
@@ -50,6 +52,7 @@ export async function replaceWithUserData(
       },
     }),
   );
+
   const isPending = dryRun && changesMembers(plan);
   const data = {
     ...plan.change.data,
@@ -93,6 +96,7 @@ function planLines(
     notes.push(
       'The load balancers on the other machines keep the old address until you replace these machines too, or run `bootstrap apply` with SSH.',
     );
+
   return [
     `To prepare a new machine for ${node}:`,
     ...actions.flatMap((action) => wrap(action, io, '  - ')),
@@ -107,6 +111,7 @@ function nextLines(plan: ReplacementPlan, io: TextOptions): readonly string[] {
       `The new machine of ${node} is running: \`bootstrap apply --objects\` finishes the replacement. To start again instead, turn that machine off, and repeat this command.`,
       io,
     );
+
   const steps = [
     `\`bootstrap user-data --node ${node}\`, with your usual options; do not use earlier user-data`,
     'delete the old machine, and create the new one from this user-data, with an empty etcd disk',

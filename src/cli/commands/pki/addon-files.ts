@@ -26,11 +26,13 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
     throw new BootstrapError('usage', 'the keys are not encrypted yet', {
       hint: 'run `bootstrap pki encrypt` without a file first',
     });
+
   const due = paths.filter((path) => existsSync(path) || !existsSync(path + SEALED));
   const texts = due.map((path) =>
     textOf(readBytes(path, space.show(path), MAX_ADDON_BYTES), space.show(path), MAX_ADDON_BYTES),
   );
   for (const [i, path] of due.entries()) await encryptAddonFile(path, texts[i] ?? '', recipients);
+
   const files = paths.map((path) => space.show(path + SEALED));
   io.result({ files, recipients: [...recipients] }, () => `encrypted: ${files.join(', ')}`);
   return 0;
@@ -46,9 +48,11 @@ export async function decryptFiles(options: CommonOptions, names: readonly strin
       throw new BootstrapError('failed', `${shown}${SEALED} is missing, damaged, or not encrypted for your identity`);
     if (existsSync(path))
       throw new BootstrapError('refused', `${shown} already exists`, { hint: 'edit it, or delete it first' });
+
     await keepOutOfGit(space.dir, path);
     await writeFileAtomic(path, content, 0o600);
   }
+
   const files = paths.map(space.show);
   io.result({ files }, () => [
     `decrypted: ${files.join(', ')}`,
@@ -73,6 +77,7 @@ async function opened(options: CommonOptions, names: readonly string[]) {
         : {},
     );
   });
+
   await unlock(io, space);
   return { io, space, paths };
 }

@@ -14,10 +14,12 @@ export async function credential(options: Parsed<typeof DIRECTORY>, identity = '
       hint: `kubectl runs this command automatically: \`kubectl --kubeconfig ${identity}.conf get nodes\``,
     });
   }
+
   const io = processIo(options);
   const space = workspace(options);
   // decrypt only this key, because kubectl runs this command every time
   await unlockCopies(io, space, [join(space.dir, 'pki', `${identity}.key${SEALED}`)]);
+
   const store = openPkiStore(space.dir);
   const certificate = store.read(`${identity}.crt`)?.text;
   const key = store.read(`${identity}.key`)?.text;
@@ -26,6 +28,7 @@ export async function credential(options: Parsed<typeof DIRECTORY>, identity = '
       hint: 'kubeconfigs contain the path of the cluster directory: if you moved it, run `bootstrap render`',
     });
   }
+
   const status = { clientCertificateData: certificate, clientKeyData: key };
   io.document(
     Buffer.from(JSON.stringify({ apiVersion: 'client.authentication.k8s.io/v1', kind: 'ExecCredential', status })),

@@ -42,11 +42,13 @@ export async function encrypt(options: EncryptOptions, ...named: readonly string
     (root) => encryptKeys(root, sealing),
     ({ recipients }) => snapshots(recipients, 'others'),
   );
+
   const { done, after } = result;
   if (done.unverified?.length)
     io.warn(
       `some previous recipients could not be verified, and have no access. If you know them, run \`${recipientCommand(done.unverified)}\``,
     );
+
   const copies = findKeyCopies(space.dir);
   await keepOutOfGit(space.dir, ...copies);
   for (const file of copies)
@@ -79,6 +81,7 @@ export async function rekey(options: EncryptOptions): Promise<number> {
     (root) => rekeyKeys(root, sealing),
     ({ recipients }) => snapshots(recipients, 'all'),
   );
+
   const advice = `Previous recipients can still decrypt older copies, and files in the git history. To make those keys useless, run \`bootstrap certs rotate-ca all\`, \`certs rotate-sa-key\` and \`encryption rotate\`, each with \`--apply${io.clusterFlags}\`. Older etcd snapshots remain readable.`;
   const heading = `encrypted ${what(result.done.files, result.after)} again`;
   const hasRemoved = result.done.before.some((recipient) => !result.done.recipients.includes(recipient));
@@ -95,6 +98,7 @@ export async function decrypt(options: CommonOptions, ...named: readonly string[
   }
   // an interrupted run may have decrypted all keys already
   if (!existsSync(join(space.dir, 'pki'))) throw notEncrypted(space);
+
   let copies: SealedSnapshots = { written: [], failed: [] };
   // snapshots before keys: if one cannot be read, nothing has been decrypted yet
   const first = async () => {
@@ -112,6 +116,7 @@ export async function decrypt(options: CommonOptions, ...named: readonly string[
     (root) => decryptKeys(root, sealing, first),
     async () => copies,
   );
+
   const all = [...files, ...copies.written].map(space.show);
   const done = all.length ? `${what(files, copies)} decrypted` : 'all keys are unencrypted';
   io.result({ files: all }, () => `${done}: do not add them to git`);
@@ -149,10 +154,12 @@ function rejectWrongDirectory({ dir, clusterFile, show }: Workspace): void {
       hint: `check the name; for a new cluster, create it first: mkdir -p ${shellQuoted(show(dir))}`,
     });
   if (hasKeys(dir)) return;
+
   const nearby = () => foldersIn(dir).flatMap((each) => [each, ...foldersIn(each)]);
   const meant = existsSync(clusterFile) ? [dirname(clusterFile)].filter(hasKeys) : nearby().filter(isCluster);
   const [first, second] = meant.map(show);
   if (first === undefined) return;
+
   const several = second === undefined ? '' : `, or several with --dir ${shellQuoted(join(dirname(first), '*'))}`;
   throw new BootstrapError('usage', `${show(dir) === '.' ? 'this directory' : show(dir)} contains no keys`, {
     hint: `select a cluster directory (${listed(meant.map(show))}) with --dir ${shellQuoted(first)}${several}`,
@@ -165,6 +172,7 @@ async function opened(options: EncryptOptions) {
   const space = workspace(options);
   rejectWrongDirectory(space);
   const loaded = existsSync(space.clusterFile) ? await loadChecked(space, options) : undefined;
+
   const nodes = join(space.dir, 'nodes');
   const root = join(space.dir, 'pki');
   // admin.conf contains a key too, even if nodes/ was removed; without a CA it belongs to a different cluster
@@ -174,12 +182,14 @@ async function opened(options: EncryptOptions) {
     const message = `${space.show(space.clusterFile)} does not exist, but is needed to rewrite the copies of the keys`;
     throw new BootstrapError('usage', message, { hint: 'select the cluster file with `--file FILE`' });
   }
+
   const sealing = { ...unlocking(io, space), recipients: options.recipient ?? [] };
   const snapshots = async (recipients: readonly string[] | undefined, only: 'others' | 'all') => {
     const written = await sealSnapshots(space, recipients, { only, tell: io.progress });
     io.progress('');
     return written;
   };
+
   /** Changes the keys, then the files with copies of them, and finally the snapshots, which take longest. */
   const change = async <T>(
     name: string,
@@ -190,6 +200,7 @@ async function opened(options: EncryptOptions) {
       const served = join(space.dir, 'serve');
       // if this fails, opening the keys fails too, and reports the reason
       await openCopies(root, [join(served, KEY + SEALED)], sealing).catch(() => {});
+
       const addons = name === 'rekey' ? sealedAddonFiles(space.dir) : [];
       const closed = await openAddonFiles(addons);
       const done = await work(root);
@@ -199,6 +210,7 @@ async function opened(options: EncryptOptions) {
         io,
       );
       await sealServedKey(served, readRecipients(root));
+
       if (loaded && isRendered) {
         const { warnings } = await renderClusterDirectory(space, loaded, { renewBefore: 0 });
         reportDiagnostics(warnings, io);
@@ -215,6 +227,7 @@ async function opened(options: EncryptOptions) {
       return { done, after: { ...after, failed: [...plain, ...after.failed] } };
     });
   };
+
   return { io, space, loaded, sealing, snapshots, change };
 }
 
@@ -235,6 +248,7 @@ function report(
   const { files, recipients, before } = done;
   const gone = before.filter((recipient) => !recipients.includes(recipient));
   const isNew = (recipient: string) => before.length > 0 && !before.includes(recipient);
+
   io.result(
     { files: [...files, ...after.written].map(show), recipients: [...recipients], hasKeys: hasKeys(dir) },
     () => [
@@ -244,6 +258,7 @@ function report(
       ...advice.flatMap((text) => wrap(text, io.columns)),
     ],
   );
+
   // also for several clusters, whose commands print data
   const warnings = io.isData ? advice.map((text) => warningAt(undefined, text)) : [];
   reportDiagnostics([...warnings, ...after.failed], io);

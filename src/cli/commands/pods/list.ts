@@ -104,10 +104,12 @@ export function listText(comparison: PodComparison, now: number, io: TextOptions
 function chosenRows({ rows, problems }: PodComparison) {
   const byPod = [...groupByKey(rows.map((row) => [row.pod, row])).values()].flat();
   if (rows.length <= MOST_ROWS) return { shown: byPod, rest: [] };
+
   const hasProblem = (row: PodRow) =>
     problems.some(({ node, pod }) => node === row.node && (pod === undefined || pod === row.pod));
   const unhealthy = byPod.filter(hasProblem);
   const healthy = groupByKey(byPod.filter((row) => !hasProblem(row)).map(({ pod, node }) => [pod, node]));
+
   const shown = unhealthy.slice(0, MOST_ROWS);
   const hidden = unhealthy.length - shown.length;
   const noun = shown.length ? 'other node' : 'node';
@@ -154,6 +156,7 @@ export async function showPod(options: NodeOptions, name: string): Promise<numbe
   const declared = wanted.declared.filter(({ podName }) => podName === pod);
   // the manifest is the same on all nodes, except for the digest of mounted files
   const { manifest } = declared.find(({ digest }) => digest !== undefined) ?? declared[0] ?? {};
+
   const shown = {
     pod,
     ...parsePodName(pod),
@@ -167,6 +170,7 @@ export async function showPod(options: NodeOptions, name: string): Promise<numbe
     notes: comparison.notes,
     manifest: manifest && maskedJson(manifest),
   };
+
   // keys are stable; unknown values are null
   const data = {
     ...shown,
@@ -191,6 +195,7 @@ async function podsNow(options: CommonOptions) {
   const context = await openPods(options);
   const seen = await withRun(context.io, { command: 'bootstrap pods' }, (run) => observeStaticPods(run, context));
   context.io.progress('');
+
   const isBlind = context.nodes.length > 0 && !seen.nodes.some(isReached);
   const exitStatus = (problems: readonly PodProblem[]) =>
     isBlind ? EXIT_STATUS.unreachable : problems.length ? EXIT_STATUS.difference : 0;

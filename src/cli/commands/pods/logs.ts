@@ -16,9 +16,11 @@ export async function logs(options: PodsLogsOptions, name: string): Promise<numb
     const other = io.isData ? `-o ${options.output}` : '--previous';
     throw new BootstrapError('usage', `--follow cannot be used with ${other}`);
   }
+
   const lines = tailOf(options.tail);
   const context = await openPods(options);
   const isNodeChosen = Boolean(options.node?.length);
+
   let isFound: boolean | undefined;
   const show = (found: PodLogs) => {
     if (io.isData) io.result(logData(found), () => '');
@@ -27,6 +29,7 @@ export async function logs(options: PodsLogsOptions, name: string): Promise<numb
     isFound = found.nodes.some((each) => each.logs.length);
     if (!isFound) nothingThere(io, found, options);
   };
+
   const isReached = await withRun(io, { command: 'bootstrap pods logs' }, (run) =>
     readPodLogs(run, context, { name, isNodeChosen, lines, previous, container, follow, show }),
   );

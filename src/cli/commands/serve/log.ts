@@ -21,10 +21,12 @@ export function logWriter(descriptor: number, onDropped: (why: string) => void) 
   let waiting = '';
   let writing: Promise<void> | undefined;
   let isLosing = false;
+
   const lose = (why: string) => {
     if (!isLosing) onDropped(why);
     isLosing = true;
   };
+
   // lines that arrive during a write are written together
   const writeWaiting = async () => {
     while (waiting) {
@@ -39,12 +41,14 @@ export function logWriter(descriptor: number, onDropped: (why: string) => void) 
     }
     writing = undefined;
   };
+
   return {
     write(text: string) {
       if (waiting.length + text.length > MOST_WAITING) return lose('the reader is too slow');
       waiting += text;
       writing ??= writeWaiting();
     },
+
     /** Waits until everything is written, for at most a second. */
     async end() {
       const limit = new AbortController();

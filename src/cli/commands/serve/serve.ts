@@ -35,14 +35,17 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
   const metricsPlace = metricsAt(options);
   const index = publishedIndex(dir);
   const place = listenAt(options, index?.endpoint);
+
   const sealing = unlocking(io, { show: (path) => path });
   // decrypts the key of the server, if it is encrypted
   const openKey = () => openCopies(resolve(dir, '../pki'), [join(dir, KEY + SEALED)], sealing);
   await openKey();
+
   const writer = logWriter(1, (why) => io.warn(`dropping lines of the access log: ${why}`));
   // kubelets that do not trust our certificate are not in the access log, but any client can cause failures
   const isDue = atMostEvery(60_000);
   const metrics = serveMetrics(new Date());
+
   let server: PodServer | undefined;
   const reading = watchServeDirectory(dir, (state) => {
     onEvent(io, dir, state);
@@ -50,6 +53,7 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
   });
   // decrypts a renewed key before the server needs it
   const renewals = setInterval(() => void openKey().catch(() => {}), 1000).unref();
+
   // after an error, do not wait for pending responses
   let grace = 0;
   try {
@@ -66,6 +70,7 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
         if (isDue('')) io.warn(`TLS handshake with ${from} failed: ${why}`);
       },
     });
+
     const tls = reading.last()?.tls ?? loadTls(dir);
     if (tls) server.use(tls);
     const closeMetrics = metricsPlace && (await serveMetricsAt(io, metricsPlace, metrics, reading, server));
@@ -73,6 +78,7 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
     const stopped = untilStopped(reading);
     io.note(`listening on ${formatHostPort(server.at)}`);
     await stopped;
+
     io.note('stopping; a second signal exits immediately');
     closeMetrics?.();
     grace = GRACE_MS;
@@ -113,6 +119,7 @@ async function serveMetricsAt(
     const { status, headers, body } = answer(reading.state(), { method: 'GET', url, authorization: undefined });
     response.writeHead(status, headers).end(body);
   });
+
   const at = await listen(http, place, 'choose a different address with --metrics, or use --metrics off');
   io.note(`metrics on http://${formatHostPort(at)}/metrics`);
   return () => {
@@ -138,6 +145,7 @@ function printUnit(options: ServeOptions, io: Io): number {
   const dir = servedDir(options);
   const at = listenAt(options, publishedIndex(dir)?.endpoint);
   metricsAt(options);
+
   const clusterDir = options.from === undefined ? dirname(dir) : undefined;
   const words = [
     'serve',
@@ -149,6 +157,7 @@ function printUnit(options: ServeOptions, io: Io): number {
   ];
   const isPrivileged = at.port > 0 && at.port < 1024;
   const unit = serveUnit({ argv: [...ownProgram(), ...words], dir, clusterDir, owner: statSync(dir), isPrivileged });
+
   io.out(unit.trimEnd());
   io.note('save this as /etc/systemd/system/bootstrap-serve.service, then run `systemctl daemon-reload` and');
   io.note('`systemctl enable --now bootstrap-serve`');

@@ -14,6 +14,7 @@ export function rejectUnsuitableNode({ controlPlaneNodes, etcd }: Cluster, node:
       hint: `use --no-apply instead. Then drain and delete the old machine, run \`kubectl delete node ${node.toLowerCase()}\`, create the new machine from \`bootstrap user-data --node ${node}\`, and run \`bootstrap apply --objects\``,
     });
   if (controlPlaneNodes.length >= MIN_NODES_TO_REPLACE) return;
+
   const message = `etcd has no quorum without ${node}: --user-data needs at least ${MIN_NODES_TO_REPLACE} control-plane nodes`;
   throw new BootstrapError('refused', message, {
     hint: 'run `bootstrap etcd snapshot` if the cluster still works. Then create the new machine with SSH access and without the user-data, and run `bootstrap recover`',
@@ -32,6 +33,7 @@ export function blockedError(
     unsafe:
       'repair or replace the unhealthy node first, then run the same command again. If several machines are lost, `bootstrap apply` replaces them; it needs SSH',
   };
+
   const lines = [`${own.node} cannot be replaced now: ${reasons.join('; ')}`];
   if (code === 'no-quorum')
     lines.push(...reports.flatMap(({ node, problem }) => (problem ? `  ${node}: ${problem}` : [])));

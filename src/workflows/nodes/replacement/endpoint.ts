@@ -8,6 +8,7 @@ import { sameAddress } from '../../../kubernetes/values/addresses.ts';
 export async function withoutApiOf(cluster: Cluster, node: string): Promise<Cluster> {
   const others = { ...cluster, controlPlaneNodes: cluster.controlPlaneNodes.filter(({ name }) => name !== node) };
   if (!cluster.endpoint) return others;
+
   const { lookup } = await import('node:dns/promises');
   const resolved = await lookup(cluster.endpoint.host, { all: true }).catch(() => []);
   const isOnlyOwn = ({ address }: { readonly address: string }) => {

@@ -91,12 +91,14 @@ export async function prepareReplacement(run: Run, request: PrepareRequest): Pro
   const { signal } = run;
   rejectUnsuitableNode(loaded.cluster, node);
   const initial = await run.step('rendering', () => renderInMemory({ space, loaded }));
+
   const reachable = await withoutApiOf(request.before, node);
   let needed = 'the API endpoint';
   if (loaded.cluster.endpoint && !reachable.endpoint) {
     needed = 'the API server of another node, or point the endpoint to one';
     run.warn(`the API endpoint leads only to ${node}, so its clients cannot connect until the new machine has joined`);
   }
+
   const connection = { ...initial, loaded: { ...loaded, cluster: reachable }, seconds: scaled(PATIENCE_SECONDS) };
   let isConnected = false;
   try {
@@ -146,11 +148,13 @@ async function planReplacement(run: Run, access: ReplacementAccess): Promise<Rep
       const mayPass = step.code === 'no-quorum' || step.code === 'unsafe';
       return { kind: mayPass ? 'pending' : 'failed', pending: step.reasons } as const;
     }
+
     const object = observed.objects.nodes.get(node.toLowerCase());
     const isReporting = object !== undefined && !hasStoppedReporting(object);
     outcome = { step, observed, drains: step.kind === 'remove' && isReporting };
     return checkResult([]);
   };
+
   const onPending = (pending: readonly string[]) => run.onEvent({ kind: 'gate', node, pending });
   await waitFor(look, { seconds: scaled(PATIENCE_SECONDS), signal, onPending });
   if (!outcome || outcome instanceof BootstrapError) throw outcome;
@@ -163,6 +167,7 @@ async function replaceMember(run: Run, preparation: Preparation, plan: Replaceme
     // the prompt and the gate may have waited for hours
     const current = await planReplacement(run, preparation);
     rejectUnconfirmed(current.step, plan);
+
     await run.step('taking a snapshot of etcd', () => saveAutomaticSnapshot(run, preparation));
     if (current.drains) await drainAndReport(run, api, node, { permit, force, seconds: times.readySeconds });
     await recordReplacement(run, preparation, plan);
@@ -197,9 +202,11 @@ async function recordReplacement(
     oldMemberId,
     initialCluster: [...others, own].flatMap(({ entries }) => entries),
   };
+
   await api.holdLock();
   await change.write();
   if (change.isEdit) run.note(`${change.current.shown}: ${change.said}`);
+
   if (!isDeepStrictEqual(replacement, recorded)) {
     // the new generation would reopen a replacement that another copy has finished
     if (!recorded && store.read(REPLACEMENT)) await store.remove([REPLACEMENT]);
@@ -211,6 +218,7 @@ async function recordReplacement(
     });
     await writeReplacement(store, replacement);
   }
+
   const { trust } = await renderClusterDirectory(space, loaded, {});
   await applyObjects(
     api,
@@ -227,29 +235,35 @@ async function changeMembers(run: Run, preparation: Preparation, plan: Replaceme
     const step = nextPreparationStep(observed);
     if (step.kind === 'blocked') return step.reasons;
     if (step.kind === 'prepared' || step.kind === 'joined') return [];
+
     rejectUnconfirmed(step, plan);
     await api.holdLock();
     const other = otherVoter(preparation, observed);
+
     if (step.kind === 'add') {
       await deleteOldObjects(preparation, observed);
       await addLearner(other.client, observed.own.peerUrls);
       run.onEvent({ kind: 'member', node, state: 'learner' });
       return ['etcd does not list the learner yet'];
     }
+
     if (step.member.leader && step.member.healthy) {
       await moveLeader(etcd.client(node), other.id);
       run.onEvent({ kind: 'leader-moved', node, to: other.node });
       return ['the old member is not removed yet'];
     }
+
     await removeMember(other.client, step.member.id);
     run.onEvent({ kind: 'member', node, state: 'removed' });
     return ['the learner is not added yet'];
   };
+
   const pending = await waitFor<Pending>(() => advance().then(checkResult, pendingIfSilent), {
     seconds: 2 * GATE_SECONDS,
     signal,
   });
   if (!pending.length) return;
+
   throw new BootstrapError('failed', `etcd is not prepared for the new machine of ${node}: ${pendingLine(pending)}`, {
     hint: 'run the same command again to resume',
     timedOut: anyTimedOut(pending),

@@ -38,6 +38,7 @@ export async function rejectHarmfulSettings(input: Input, observed: ObservedRepl
       hint: `set spec.kubernetesVersion to ${upgrade.from}. An upgrade to the next minor version needs SSH`,
     });
   }
+
   // the new member gets the database of the leader, which may be any member by then
   const dbSize = Math.max(...observed.view.members.map((member) => member.dbSize ?? 0));
   const way = 'restore the encryption settings that the other nodes run with. Changing them needs SSH';
@@ -56,11 +57,13 @@ async function findEncryptionChanges(input: Input, observed: ObservedReplacement
   const journal = readJournal(store);
   // the files of each phase of a rotation work with those of the previous phase
   if (!desired.size || journal?.encryption) return [];
+
   const changes: string[] = [];
   const { generations } = await readApiRecord(api);
   const isRecorded = endsWithState(generations, new Set([...rendered.trust.trust, ...rosterOf(cluster)]));
   if (cluster.encryption.length && generations.length && !journal && !isRecorded)
     changes.push('the keys or the encrypted resources differ from those that were last applied');
+
   const { client } = otherVoter(input, observed);
   for (const [resource, providers] of desired) {
     const stored = await storedWith(client, resource, rootOf(cluster), { signal });
@@ -78,6 +81,7 @@ export function compareWithStored(
   const unreadable = stored.filter((provider) => !providers.includes(provider));
   if (unreadable.length)
     return [`the new machine could not read ${resource} that are stored with ${unreadable.join(', ')}`];
+
   const [writer = ''] = providers;
   if (!stored.length || stored.includes(writer)) return [];
   return [

@@ -35,10 +35,12 @@ export function readAnsible(inventory: Json | undefined): Inventory {
   ];
   const inGroups = (names: RegExp) => new Set(groups.flatMap((group) => (names.test(group) ? hostsIn(group) : [])));
   const orLikely = (hosts: ReadonlySet<string>, names: RegExp) => (hosts.size ? hosts : inGroups(names));
+
   const controlPlane = orLikely(inGroups(CONTROL_PLANE), LIKELY_CONTROL_PLANE);
   // a group such as `nodes` may contain all machines, which says nothing about their taints
   const runPods = inGroups(WORKERS);
   const workers = orLikely(runPods, LIKELY_WORKERS);
+
   if (!inGroups(CONTROL_PLANE).size) {
     const candidates = groups.filter((group) => LIKELY_CONTROL_PLANE.test(group));
     const hint = 'put the control-plane nodes into a group control_plane';
@@ -48,6 +50,7 @@ export function readAnsible(inventory: Json | undefined): Inventory {
       hint,
     );
   }
+
   const used = new Set([...controlPlane, ...workers]);
   const all = new Set(groups.flatMap((group) => hostsIn(group)));
   const hosts = new Map([...used].map((name) => [name, new Host(inventory, name)]));
@@ -59,6 +62,7 @@ export function readAnsible(inventory: Json | undefined): Inventory {
       ...(controlPlane.has(name) ? { isSchedulable: runPods.has(name) } : { role: 'worker' }),
     }),
   );
+
   const variables = groupByKey([...hosts.values()].flatMap((each) => each.unused()));
   const others = [...all].filter((name) => !used.has(name) && name !== BASTION);
   return {
@@ -102,6 +106,7 @@ class Host {
 
   machine(bastion: string | undefined): Machine {
     const { host, user, port } = this.login();
+
     // `ip` and `ip6` are Kubespray's, for machines with several addresses
     const [ip = host, ip6] = [this.#text('ip'), this.#text('ip6')];
     const unknown = ['ip', 'ip6', 'ansible_ssh_host', 'ansible_host'].find((key) => this.#read.get(key) === TEMPLATE);
@@ -109,6 +114,7 @@ class Host {
       const what = unknown ? `only Ansible can evaluate its ${unknown}` : `${JSON.stringify(ip)} is not an IP address`;
       throw new InventoryError(`${this.#name}: ${what}`, `set ${unknown ?? 'ip'} of this host to its IP address`);
     }
+
     if (this.#text('access_ip') !== ip) this.#read.delete('access_ip');
     const identityFile = this.#text('ansible_ssh_private_key_file', 'ansible_private_key_file');
     return {

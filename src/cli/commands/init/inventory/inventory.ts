@@ -47,6 +47,7 @@ export function rejectGuess(
   const [name = '', machines = []] = filled[0] ?? [];
   if (new Set(filled.map(([, each]) => [...new Set(each)].sort().join())).size > 1)
     throw new InventoryError(`${oneOf(filled.map(([each]) => `"${each}"`))} could be the control-plane nodes`, hint);
+
   const areOthers = workers.length > 0 && !workers.some((worker) => machines.includes(worker));
   // without any workers, the size of an etcd cluster leaves little doubt
   const areAlone = !workers.length && [3, 5, 7].includes(new Set(machines).size);

@@ -34,11 +34,13 @@ export async function readInventory(file: string): Promise<Machines> {
     throw new BootstrapError('usage', `${option}: takes a file that lists the machines`, {
       hint: 'name each machine instead: --node cp1=10.0.0.11 --node cp2=10.0.0.12 --node cp3=10.0.0.13, and --worker w1=10.0.0.21 for workers. In a terminal, `bootstrap init --profile ha` prompts for them',
     });
+
   const bytes = file === '-' ? await readStdin(MAX_BYTES) : readBytes(resolve(file), file, MAX_BYTES);
   const { machines, endpoint, unused } = await parse(bytes, file).catch((error: unknown) => {
     if (!(error instanceof InventoryError)) throw error;
     throw new BootstrapError('usage', `${option}: ${error.message}`, error.hint ? { hint: error.hint } : {});
   });
+
   const listed = unused.filter(({ names }) => names.length).map(({ names, why }) => ({ path: names.join(', '), why }));
   if (!machines.length) {
     const hint = [
@@ -47,6 +49,7 @@ export async function readInventory(file: string): Promise<Machines> {
     ];
     throw new BootstrapError('usage', `${option}: contains no machines`, { hint: hint.join('\n  ') });
   }
+
   const nodes = machines.map((machine) => ({ ...machine, source: `${option}: ${machine.name}` }));
   return {
     machines: [...nodes.filter(({ role }) => !role), ...nodes.filter(({ role }) => role)],
@@ -59,16 +62,19 @@ async function parse(bytes: Buffer, file: string): Promise<Inventory> {
   if (bytes.subarray(0, 4).toString('latin1') === 'PK\x03\x04')
     throw new InventoryError('is a spreadsheet or an archive', 'save it as CSV');
   const text = decoded(bytes, file === '-' ? 'standard input' : file);
+
   const json = /^\s*[{[]/.test(text) ? parseJson(text) : undefined;
   if (isMap(below(json, '_meta'))) return readAnsible(json);
   if (isMap(below(json, 'all', 'children')) || isMap(below(json, 'all', 'hosts'))) throw notListed('JSON', file);
   if (json !== undefined) return readTerraform(json);
+
   if (/^\[[\w:.-]+\][ \t]*(?:$|[#;])|^\S+[ \t].*\bansible_\w+=/m.test(text)) throw notListed('INI', file);
   // an error must not show any of its values, which may be secret
   if (/^\s*[{[]/.test(text)) throw new InventoryError('is not valid JSON');
   if (/^\s*(?:hosts|children):|^plugin: /m.test(text)) throw notListed('YAML', file);
   if (/^[\w-]+ = [[{"<t]/m.test(text))
     throw new InventoryError("is Terraform's output for people", 'use `terraform output -json`');
+
   const [first = ''] = text.split('\n').filter((line) => !/^\s*(?:#|$)/.test(line));
   const isList = !/[,;\t]/.test(first) || /^\s*[^\s=,;"]+[ \t=]+(?:\S+@)?(?:\d+\.|[\da-f]*:)/i.test(first);
   return isList ? readList(text) : readCsv(text);

@@ -30,6 +30,7 @@ export function readList(text: string): Inventory {
     const line = whole.replace(/#.*/, '').trim();
     if (/^\s*#/.test(whole)) heading = /^\W*(?:worker|agent)s?(?: nodes)?\W*$/i.test(whole) ? whole : '';
     if (!line) return [];
+
     const [name = '', addresses = '', role, ...more] = line.split(/\s*=\s*|\s+/);
     // the line is not quoted, because this may be a different file with secrets
     if (more.length || !/\d\.\d|:.*:/.test(addresses) || !/^(?:control-plane|worker)?$/.test(role ?? ''))
@@ -37,6 +38,7 @@ export function readList(text: string): Inventory {
         `line ${i + 1} is not a machine`,
         'use the form NAME=ADDRESS or NAME ADDRESS with an IP address, for workers with " worker" at the end',
       );
+
     const words = `${heading} ${name} ${whole.replace(/[^#]*/, '')}`;
     if (!role && (SUGGESTS_WORKER.test(words) || hasWorkerNumber(name, names)))
       throw new InventoryError(
@@ -135,6 +137,7 @@ async function rowsOf(text: string): Promise<readonly (readonly string[])[]> {
   const [stated = '', separator] = /^"?sep=(.)"?\n/.exec(text) ?? [];
   const body = text.slice(stated.length);
   const delimiter = separator ?? /[,;\t]/.exec(body.replace(/"[^"]*"|^#.*/gm, ''))?.[0] ?? ',';
+
   try {
     const rows: string[][] = parse(body, { delimiter, relax_column_count: true, comment: '#', comment_no_infix: true });
     return rows.map((row) => row.map((cell) => cell.trim())).filter((row) => row.some(Boolean));

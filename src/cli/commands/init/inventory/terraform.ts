@@ -28,21 +28,26 @@ export function readTerraform(outputs: Json): Inventory {
     used.add(name);
     return below(outputs, name, 'value');
   };
+
   const unusedOf = (path: string, map: Json | undefined, known: RegExp) =>
     Object.entries(isMap(map) ? map : {}).flatMap(([key, each]) =>
       known.test(key) || isEmpty(each) ? [] : [`${path}.${key}`],
     );
+
   const group = (path: string, found: Json | undefined, prefix: string): readonly Machine[] => {
     if (!isMap(found) || !('private_address' in found || 'public_address' in found))
       return plainGroup(path, found, prefix);
     unusedFields.push(...unusedOf(path, found, OF_KUBEONE));
     return kubeOneGroup(found, prefix);
   };
+
   const named = (exact: RegExp, prefix: string) =>
     names.filter((name) => exact.test(name)).flatMap((name) => group(name, value(name), prefix));
+
   const stemOf = (name: string) => name.replace(ADDRESSES, '');
   const stemsOf = (pattern: RegExp) =>
     [...new Set(names.filter((name) => ADDRESSES.test(name)).map(stemOf))].filter((stem) => pattern.test(stem));
+
   /** Of two such outputs, the one with private addresses has the nodes, and the public ones are for ssh. */
   const likely = (stem: string | undefined, prefix: string): readonly Machine[] => {
     const found = names.filter((name) => ADDRESSES.test(name) && stemOf(name) === stem);
@@ -55,6 +60,7 @@ export function readTerraform(outputs: Json): Inventory {
       ssh: { host: hosts.find(({ name }) => name === machine.name)?.addresses[0] },
     }));
   };
+
   const hosts = value('kubeone_hosts');
   const api = value('kubeone_api');
   const controlPlane = [
@@ -67,22 +73,27 @@ export function readTerraform(outputs: Json): Inventory {
       group(`kubeone_static_workers.${name}`, each, `${name}-`),
     ),
   ];
+
   const candidates = (controlPlane.length ? [] : stemsOf(LIKELY_CONTROL_PLANE)).map(
     (stem) => [stem, likely(stem, 'cp')] as const,
   );
   const first = candidates.find(([, machines]) => machines.length)?.[1] ?? controlPlane;
+
   const stems = stemsOf(LIKELY_WORKERS);
   const stem = stems.find((each) => /worker|agent/i.test(each)) ?? stems[0];
   const listed = workers.length ? workers : likely(stem, 'worker');
+
   const addressesOf = (machines: readonly Machine[]) => machines.flatMap(({ addresses }) => addresses.slice(0, 1));
   rejectGuess(
     candidates.map(([name, machines]) => [name, addressesOf(machines)]),
     addressesOf(listed),
     'add an output control_plane with the addresses of the control-plane nodes',
   );
+
   // `node_ips` may list all machines
   const isOther = ({ addresses }: Machine) => !first.some((each) => each.addresses[0] === addresses[0]);
   const others = workers.length ? workers : listed.filter(isOther);
+
   const endpoint = textAt(value('endpoint')) || textAt(api, 'endpoint') || undefined;
   unusedFields.push(
     ...unusedOf('kubeone_hosts', hosts, /^control_plane$/),
@@ -121,6 +132,7 @@ function kubeOneGroup(group: JsonMap, prefix: string): readonly Machine[] {
   const text = (...keys: readonly (string | number)[]) => String(below(group, ...keys) || '') || undefined;
   const inside = listAt(group, 'private_address');
   const outside = listAt(group, 'public_address');
+
   const user = text('ssh_user');
   const ssh = {
     user,
@@ -129,6 +141,7 @@ function kubeOneGroup(group: JsonMap, prefix: string): readonly Machine[] {
     jumpHost: jumpHostOf(text('bastion'), text('bastion_user') ?? user, text('bastion_port')),
   };
   const labels = Object.fromEntries(Object.entries(group['labels'] ?? {}).map(([key, each]) => [key, String(each)]));
+
   return (inside.length ? inside : outside).map((address, i) => ({
     name: text('hostnames', i) ?? `${prefix}${i + 1}`,
     addresses: [String(address)],
