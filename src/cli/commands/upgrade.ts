@@ -6,19 +6,17 @@ import { BootstrapError, describeDiagnostic, EXIT_STATUS } from '../../util/erro
 import { count, listed } from '../../util/text.ts';
 import { addRolledBackChangeCheck } from '../../workflows/apply/check/rolled-back.ts';
 import { APPLY } from '../../workflows/apply/phases.ts';
-import { applyChange, checkChange } from '../../workflows/change-cluster-file.ts';
+import { checkChange } from '../../workflows/change-cluster-file.ts';
 import { listNodes } from '../../workflows/nodes/list-nodes.ts';
 import { readHistory } from '../../workflows/read-history.ts';
+import { firstStepOnly, renewalOfFirstStep, type UpgradeStep, upgradeCluster } from '../../workflows/upgrade/steps.ts';
 import {
   applyFinish,
-  applyKeepingEmulation,
   applyUndo,
   FINISH,
   finishUpgrade,
   isLastCommandUnfinished,
-  renewalOnUpgrade,
   resumeUpgrade,
-  stepTasks,
   UNDO,
   undoUpgrade,
   upgradeTo,
@@ -41,66 +39,64 @@ type UpgradeOptions = OptionsOf<typeof UPGRADE_OPTIONS>;
 export async function upgrade(given: UpgradeOptions): Promise<number> {
   checkSshOptions(given, given.apply === false && 'cannot be used with --no-apply');
   if (hasSshOptions(given)) await awaitNewMachines(await openCluster(given), given);
-  // not again for each version
-  const options = { ...given, waitForSsh: undefined, acceptNewHostKeys: false };
-  const { to, check, finish, undo, apply: willApply = true } = options;
-  const change = { ...options, dryRun: Boolean(check || options.dryRun) };
-  if (finish) {
-    const { cluster } = await loadChecked(workspace(change), change);
-    noteEndOfLife(processIo(options), cluster.version.text);
-    const decide = (await isResumed(cluster, change, FINISH)) ? resumeUpgrade : finishUpgrade;
-    const tasks = addRolledBackChangeCheck(APPLY, options);
-    const status = await changeFile({ ...change, tasks }, 'upgrade', (input) => decide(input, !willApply), applyFinish);
-    if (willApply && !change.dryRun && status === 0) await adviseKubelets(await openCluster(options));
-    return status;
-  }
-  if (undo) {
-    const { cluster } = await loadChecked(workspace(change), change);
-    noteEndOfLife(processIo(options), (cluster.upgradedFrom ?? cluster.version).text);
-    const decide = (await isResumed(cluster, change, UNDO)) ? resumeUpgrade : undoUpgrade;
-    // newer kubelets work with the older API server, and updating them could delay the rollback
-    return changeFile({ ...change, tasks: WITHOUT_PACKAGES }, 'upgrade', decide, applyUndo);
-  }
+
+  const dryRun = Boolean(given.check || given.dryRun);
+  // wait for the machines only once, not again for each version
+  const options = { ...given, dryRun, waitForSsh: undefined, acceptNewHostKeys: false };
+  if (options.finish) return finish(options);
+  if (options.undo) return undo(options);
   if (options.rehearse) return rehearse(options);
-  if (to === undefined) return whatThereIs(options);
+  if (options.to === undefined) return listVersions(options);
+  return upgradeToVersion(options.to, options);
+}
+
+async function upgradeToVersion(to: string, options: UpgradeOptions): Promise<number> {
   const { io, space, cluster } = await openCluster(options);
   const way = announcedWay(io, cluster, to);
-  const [first = to, second] = way;
-  const renewal = first === cluster.version.text ? undefined : renewalOnUpgrade(space, cluster);
-  if (second !== undefined)
-    io.note(`upgrading one minor version at a time: ${[cluster.version.text, ...way].join(', ')}`);
-  if (change.dryRun || !willApply)
-    return changeFile({ ...change, renewal, tasks: stepTasks(way, second !== undefined) }, 'upgrade', (input) =>
-      upgradeTo(input, first, second === undefined),
-    );
-  // before the first upgrade, check that the cluster file is valid for each version on the way
-  for (const stop of way) await checkChange(space, options, (input) => upgradeTo(input, stop, false));
-  let worst = 0;
-  // an earlier run may have been interrupted at any version
-  for (const stop of new Set([cluster.version.text, ...way])) {
-    const isLast = stop === way.at(-1);
-    // kubelets may be three minors older: update them once at the end, unless they would be further behind
-    const keepsPackages =
-      !isLast && stop !== cluster.version.text && minorOf(way.at(-1)) - minorOf(cluster.version.text) <= 3;
-    const tasks = addRolledBackChangeCheck(stepTasks(way, keepsPackages), options);
-    const status = await changeFile(
-      { ...change, ...(stop === first && { renewal }), isStep: !isLast, tasks },
+  const renewal = renewalOfFirstStep(space, cluster, way);
+  if (way.length > 1) io.note(`upgrading one minor version at a time: ${[cluster.version.text, ...way].join(', ')}`);
+
+  const request = { space, cluster, way, renewal, options };
+  const takeStep = (step: UpgradeStep) =>
+    changeFile(
+      { ...options, renewal: step.renewal, tasks: step.tasks, isStep: !step.isLast },
       'upgrade',
-      (input) => upgradeTo(input, stop, isLast),
-      // the version may already be in the cluster file
-      (run, request, checked) =>
-        isLast && !checked.isEdit ? applyKeepingEmulation(run, request, options) : applyChange(run, request, checked),
+      step.edit,
+      step.apply,
     );
-    // unreachable workers are reported, but do not stop the upgrade
-    if (status !== 0 && status !== EXIT_STATUS.unreachable) return status;
-    worst ||= status;
-  }
+  if (options.dryRun || options.apply === false) return takeStep(firstStepOnly(request));
+
+  const { status, isComplete } = await upgradeCluster(request, takeStep);
+  if (!isComplete) return status;
+
   const { cluster: now } = await openCluster(options);
   if (now.upgradedFrom)
     io.note(
       `\`bootstrap upgrade --undo\` returns to ${now.upgradedFrom.text}; \`bootstrap upgrade --finish\` completes the upgrade`,
     );
-  return worst;
+  return status;
+}
+
+async function finish(options: UpgradeOptions): Promise<number> {
+  const { apply: willApply = true, dryRun } = options;
+  const { cluster } = await loadChecked(workspace(options), options);
+  noteEndOfLife(processIo(options), cluster.version.text);
+
+  const decide = (await isResumed(cluster, options, FINISH)) ? resumeUpgrade : finishUpgrade;
+  const tasks = addRolledBackChangeCheck(APPLY, options);
+  const status = await changeFile({ ...options, tasks }, 'upgrade', (input) => decide(input, !willApply), applyFinish);
+
+  if (willApply && !dryRun && status === 0) await adviseKubelets(await openCluster(options));
+  return status;
+}
+
+async function undo(options: UpgradeOptions): Promise<number> {
+  const { cluster } = await loadChecked(workspace(options), options);
+  noteEndOfLife(processIo(options), (cluster.upgradedFrom ?? cluster.version).text);
+
+  const decide = (await isResumed(cluster, options, UNDO)) ? resumeUpgrade : undoUpgrade;
+  // newer kubelets work with the older API server, and updating them could delay the rollback
+  return changeFile({ ...options, tasks: WITHOUT_PACKAGES }, 'upgrade', decide, applyUndo);
 }
 
 /** The versions on the way to `--to`, with notes on the last one. A minor version without a patch never lowers the patch. */
@@ -133,7 +129,7 @@ async function rehearse(options: UpgradeOptions): Promise<number> {
   const found = await withRun(io, { command: 'bootstrap upgrade' }, (run) => rehearseUpgrade(run, { space, loaded }));
 
   const passed = found.checks.every(({ problems }) => !problems.length);
-  const notShown = [...found.notShown, ...(later ? [`the steps after ${to}`] : [])];
+  const notShown = later ? [...found.notShown, `the steps after ${to}`] : found.notShown;
   io.result({ kubernetesVersion: to, passed, ...found, notShown }, () => [
     `Kubernetes ${to} on a new snapshot, on ${found.node}:`,
     ...found.checks.flatMap(({ text, problems }) => [
@@ -143,52 +139,53 @@ async function rehearse(options: UpgradeOptions): Promise<number> {
     'Not tested:',
     ...notShown.map((text) => `  ${text}`),
   ]);
-  return passed ? 0 : 2;
+  return passed ? 0 : EXIT_STATUS.difference;
 }
 
+/** Whether an earlier run of this command has edited the cluster file, but has not finished. */
 async function isResumed(cluster: Cluster, options: UpgradeOptions, command: string): Promise<boolean> {
   if (cluster.upgradedFrom || options.apply === false) return false;
   const opened = await openCluster(options);
 
-  const history = withRun(opened.io, { command: 'bootstrap upgrade' }, (run) => readHistory(run, opened));
-  // without the history, the error names `apply`, which resumes too
-  return history.then(
-    ({ entries }) => isLastCommandUnfinished(entries, command),
-    (error: unknown) =>
-      error instanceof BootstrapError && error.code === 'unreachable' ? false : Promise.reject(error),
-  );
+  try {
+    const { entries } = await withRun(opened.io, { command: 'bootstrap upgrade' }, (run) => readHistory(run, opened));
+    return isLastCommandUnfinished(entries, command);
+  } catch (error) {
+    // without the history, the error names `apply`, which resumes too
+    if (error instanceof BootstrapError && error.code === 'unreachable') return false;
+    throw error;
+  }
 }
 
-const minorOf = (version = ''): number => releaseOf(version)?.minor ?? 0;
-
-async function whatThereIs(options: UpgradeOptions): Promise<number> {
+async function listVersions(options: UpgradeOptions): Promise<number> {
   const { io, space, cluster } = await openCluster(options);
   const { version, upgradedFrom } = cluster;
   const { patch, nextMinor } = versionsAhead(cluster);
-  const releases = [patch, nextMinor].flatMap((release) => release ?? []);
+  const releases = [patch, nextMinor].filter((release) => release !== undefined);
   const ahead = await Promise.all(
     releases.map(async (release) => ({ release, obstacles: await obstaclesTo(space, options, release) })),
   );
 
   const row = (action: string, flags: string) => [action, `bootstrap upgrade ${flags}${io.clusterFlags}`];
-  const rows = [
-    ...(upgradedFrom
-      ? [row(`complete the upgrade to ${version.text}`, '--finish'), row(`return to ${upgradedFrom.text}`, '--undo')]
-      : []),
-    ...releases.map((release) => row(`upgrade to ${release}`, `--to ${release}`)),
-  ];
+  const rows: string[][] = [];
+  if (upgradedFrom)
+    rows.push(
+      row(`complete the upgrade to ${version.text}`, '--finish'),
+      row(`return to ${upgradedFrom.text}`, '--undo'),
+    );
+  for (const release of releases) rows.push(row(`upgrade to ${release}`, `--to ${release}`));
+
+  const origin = upgradedFrom ? ` (upgraded from ${upgradedFrom.text})` : '';
+  const lines = [`Kubernetes ${version.text}${origin}`];
+  if (rows.length) lines.push(table(['ACTION', 'COMMAND'], rows));
+  else lines.push('this version of bootstrap supports no newer Kubernetes version');
+  for (const { release, obstacles } of ahead) {
+    if (obstacles.length) lines.push(`fix before the upgrade to ${release}:`, ...obstacles.map((line) => `  ${line}`));
+  }
 
   io.result(
     { kubernetesVersion: version.text, from: upgradedFrom?.text, endOfLife: endOfLife(version.text), ahead },
-    () => [
-      `Kubernetes ${version.text}${upgradedFrom ? ` (upgraded from ${upgradedFrom.text})` : ''}`,
-      ...(rows.length
-        ? [table(['ACTION', 'COMMAND'], rows)]
-        : ['this version of bootstrap supports no newer Kubernetes version']),
-      ...ahead.flatMap(({ release, obstacles }) =>
-        obstacles.length ? [`fix before the upgrade to ${release}:`, ...obstacles.map((line) => `  ${line}`)] : [],
-      ),
-    ],
+    () => lines,
   );
   noteEndOfLife(io, version.text);
   return 0;
@@ -218,7 +215,10 @@ async function adviseKubelets({ io, space, loaded, cluster }: OpenedCluster): Pr
       `the versions of the kubelets are unknown: ${silent}; run \`bootstrap nodes list\` when the API is available`,
     );
 
-  const behind = nodes.filter(({ api }) => (releaseOf(api?.version ?? '')?.minor ?? version.minor) < version.minor);
+  const behind = nodes.filter(({ api }) => {
+    const kubelet = releaseOf(api?.version ?? '');
+    return kubelet && kubelet.minor < version.minor;
+  });
   if (!behind.length) return;
   const names = listed(behind.map(({ name }) => name));
   io.note(

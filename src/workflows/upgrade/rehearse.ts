@@ -47,8 +47,9 @@ export function rehearseUpgrade(run: Run, directory: ClusterDirectory) {
       checks.push(...(await run.step('listing all objects', () => listAll(api, live, skipped, signal))));
       checks.push(await run.step('trying addons and charts', () => tryAddons(api, next, skipped, signal)));
     }).catch((error: unknown) => {
-      if (run.signal.aborted || checks.length || !(error instanceof BootstrapError) || error.code !== 'failed')
-        throw error;
+      const hasStarted = checks.length > 0;
+      const isFailure = error instanceof BootstrapError && error.code === 'failed';
+      if (run.signal.aborted || hasStarted || !isFailure) throw error;
       started([withSlowHint(error.timedOut, error.message)]);
     });
     return { node: node.name, checks, notShown };
@@ -63,6 +64,7 @@ type IsSkipped = (resource: string) => boolean;
  * @returns `texts`: what cannot be tested therefore
  */
 async function disconnectPods(api: ApiClient) {
+  /** The names of the objects that have this field. */
   const find = async (path: string, ...field: readonly string[]) =>
     (await api.list(`/apis/${path}`))
       .filter((each) => below(each, ...field))
@@ -88,7 +90,9 @@ async function disconnectPods(api: ApiClient) {
   };
   return {
     skipped: (resource: string) => converted.includes(resource) || aggregated.map(groupOf).includes(groupOf(resource)),
-    texts: Object.entries(lists).flatMap(([what, names]) => (names.length ? `${what}: ${listed(names, 5)}` : [])),
+    texts: Object.entries(lists)
+      .filter(([, names]) => names.length)
+      .map(([what, names]) => `${what}: ${listed(names, 5)}`),
   };
 }
 
@@ -118,12 +122,16 @@ async function listAll(
     }
   });
 
-  const summary = (name: RehearsalCheck['name'], noun: string, verb: string): RehearsalCheck => {
-    const some = results.filter((each) => (each.name === 'secrets') === (name === 'secrets'));
+  const summary = (some: typeof results, noun: string, verb: string) => {
     const total = some.reduce((sum, { length }) => sum + length, 0);
-    return { name, text: `${count(total, noun)} can be ${verb}`, problems: some.flatMap(({ problems }) => problems) };
+    return { text: `${count(total, noun)} can be ${verb}`, problems: some.flatMap(({ problems }) => problems) };
   };
-  return [summary('objects', 'stored object', 'listed'), summary('secrets', 'Secret', 'decrypted')];
+  const secrets = results.filter(({ name }) => name === 'secrets');
+  const others = results.filter(({ name }) => name !== 'secrets');
+  return [
+    { name: 'objects', ...summary(others, 'stored object', 'listed') },
+    { name: 'secrets', ...summary(secrets, 'Secret', 'decrypted') },
+  ];
 }
 
 async function tryAddons(
@@ -136,15 +144,21 @@ async function tryAddons(
   const { files, charts } = await loadDesiredAddons(loaded, builtin);
 
   const find = openDiscovery(api);
-  const objects = [...builtin, ...files.flatMap((file) => file.objects)].map((object) => async () => {
+  const objects = [...builtin, ...files.flatMap((file) => file.objects)];
+  const tryObject = async (object: (typeof objects)[number]) => {
     const found = await resolveObject(object, find);
-    const isSkipped = skipped(`${found?.resource?.plural}.${object.apiVersion.replace(/\/?[^/]*$/, '')}`);
-    if (!found && !isSkipped)
+    const group = object.apiVersion.replace(/\/?[^/]*$/, '');
+    if (skipped(`${found?.resource?.plural}.${group}`)) return;
+    if (!found)
       throw new Error(`${objectName(object)}: the new version does not serve this kind in ${object.apiVersion}`);
-    if (found && !isSkipped) await diffObject(api, found, retryFor(10, signal));
-  });
-  const releases = charts.map((chart) => () => upgradeRelease(api, chart, { signal }));
-  const problems = await mapConcurrent([...objects, ...releases], (attempt) => attempt().then(() => [], errorText), 4);
+    await diffObject(api, found, retryFor(10, signal));
+  };
+
+  const attempts = [
+    ...objects.map((object) => () => tryObject(object)),
+    ...charts.map((chart) => () => upgradeRelease(api, chart, { signal })),
+  ];
+  const problems = await mapConcurrent(attempts, (attempt) => attempt().then(() => [], errorText), 4);
   signal.throwIfAborted();
 
   const text = `the built-in objects, ${count(files.length, 'addon')} and ${count(charts.length, 'chart')} pass a dry run`;

@@ -59,16 +59,19 @@ export function wayTo({ version, upgradedFrom }: Cluster, wanted: string): reado
   return [...between.map((each) => `v1.${each}.${newestPatch(each)}`), to.text];
 }
 
+const DAY_MS = 86_400_000;
+
 /**
  * Like kubeadm, an upgrade renews the certificates of the control plane and of admins, but not those of kubelets. Those from the last day
  * are kept, so that a repeated command does not issue them again.
  */
 export function renewalOnUpgrade(space: Workspace, cluster: Cluster): Renewal {
   const { leaves, certValidity } = inventoryOf(space, cluster);
-  const own = leaves.filter(
-    ({ use }) => use.kind !== 'serve' && !(use.kind === 'node' && use.leaf.startsWith('kubelet')),
-  );
-  const within = Math.max(certValidity - 864e5, certValidity / 2);
+  const own = leaves.filter(({ use }) => {
+    const isOfKubelet = use.kind === 'node' && use.leaf.startsWith('kubelet');
+    return use.kind !== 'serve' && !isOfKubelet;
+  });
+  const within = Math.max(certValidity - DAY_MS, certValidity / 2);
   return { paths: new Set(own.map(({ path }) => path)), named: false, within, keepKeys: false };
 }
 
@@ -80,7 +83,9 @@ export function upgradeTo({ cluster, current }: ChangeInput, to: string, allowsD
   const { version, upgradedFrom } = cluster;
   const parsed = parseVersion(to);
   const isNewMinor = !('error' in parsed) && parsed.minor > version.minor;
-  const from = isNewMinor ? (allowsDowngrade ? version : undefined) : upgradedFrom;
+  let from = upgradedFrom;
+  if (isNewMinor) from = allowsDowngrade ? version : undefined;
+
   const said = version.text === to ? `Kubernetes is at ${to}` : `Kubernetes goes from ${version.text} to ${to}`;
   return {
     ...changed({ cluster, current }, { kubernetesVersion: to, from: from?.text }, said),
@@ -118,7 +123,8 @@ export function undoUpgrade(input: ChangeInput): Change {
 }
 
 /** The two commands that end an upgrade, as the history records them. */
-export const [UNDO, FINISH] = ['upgrade --undo', 'upgrade --finish'];
+export const UNDO = 'upgrade --undo';
+export const FINISH = 'upgrade --finish';
 
 /** Whether this command was the last change of the cluster, and did not succeed. It has already edited the cluster file. */
 export function isLastCommandUnfinished(history: readonly HistoryEntry[], command: string): boolean {
@@ -134,13 +140,17 @@ function nothingOpen(): BootstrapError {
   return new BootstrapError('usage', 'no upgrade is in progress', { hint });
 }
 
+/** `spec.kubernetesVersion`, and the fields of `spec.upgrade`. */
+interface VersionFields {
+  readonly kubernetesVersion: string;
+  readonly from: string | undefined;
+  readonly finished?: string;
+}
+
+/** The edit that sets these fields in the cluster file. */
 function changed(
   { cluster, current }: Pick<ChangeInput, 'cluster' | 'current'>,
-  {
-    kubernetesVersion,
-    from,
-    finished,
-  }: { readonly kubernetesVersion: string; readonly from: string | undefined; readonly finished?: string },
+  { kubernetesVersion, from, finished }: VersionFields,
   said: string,
 ): Change {
   const { upgradedFrom, version } = cluster;

@@ -1,0 +1,105 @@
+import type { Cluster } from '../../config/cluster.ts';
+import { releaseOf } from '../../kubernetes/versions/version.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import type { Renewal } from '../../pki/checks/assess.ts';
+import { EXIT_STATUS } from '../../util/errors.ts';
+import { addRolledBackChangeCheck } from '../apply/check/rolled-back.ts';
+import type { PhaseListBuilder } from '../apply/task.ts';
+import { applyChange, type Change, type ChangeInput, type CheckOptions, checkChange } from '../change-cluster-file.ts';
+import { applyKeepingEmulation, renewalOnUpgrade, stepTasks, upgradeTo } from './upgrade.ts';
+
+/** How many minor versions a kubelet may be older than the API server (Kubernetes' version skew policy). */
+const MAX_KUBELET_SKEW = 3;
+
+interface UpgradeRequest {
+  readonly space: Workspace;
+  /** The cluster before the upgrade. */
+  readonly cluster: Cluster;
+  /** The versions to install, in their order (`wayTo`). */
+  readonly way: readonly string[];
+  /** From `renewalOfFirstStep`. */
+  readonly renewal: Renewal | undefined;
+  readonly options: CheckOptions & { readonly retry?: boolean | undefined };
+}
+
+/** The change to one version: an edit of the cluster file, and how to apply it. */
+export interface UpgradeStep {
+  readonly edit: (input: ChangeInput) => Change;
+  readonly apply: typeof applyChange;
+  readonly tasks: PhaseListBuilder;
+  readonly renewal: Renewal | undefined;
+  /** No other step follows in this run. */
+  readonly isLast: boolean;
+}
+
+/**
+ * `upgrade --to`: upgrades the cluster one minor version at a time. Only the last step can be undone.
+ * @param takeStep asks the user, carries the step out, and returns its exit status
+ * @returns the exit status, and whether all steps were taken
+ */
+export async function upgradeCluster(
+  request: UpgradeRequest,
+  takeStep: (step: UpgradeStep) => Promise<number>,
+): Promise<{ readonly status: number; readonly isComplete: boolean }> {
+  const { space, cluster, way, options } = request;
+
+  // before the first upgrade, check that the cluster file is valid for each version on the way
+  for (const version of way) await checkChange(space, options, (input) => upgradeTo(input, version, false));
+
+  let hasSkippedWorkers = false;
+  // the current version too, because an earlier run may have been interrupted there
+  for (const version of new Set([cluster.version.text, ...way])) {
+    const status = await takeStep(stepTo(version, request));
+    // unreachable workers are reported, but do not stop the upgrade
+    if (status === EXIT_STATUS.unreachable) hasSkippedWorkers = true;
+    else if (status !== 0) return { status, isComplete: false };
+  }
+  return { status: hasSkippedWorkers ? EXIT_STATUS.unreachable : 0, isComplete: true };
+}
+
+/** For `--dry-run` and `--no-apply`, which go no further than the first version on the way. */
+export function firstStepOnly(request: UpgradeRequest): UpgradeStep {
+  const { cluster, way, renewal } = request;
+  const [version = cluster.version.text] = way;
+  const hasLaterVersions = way.length > 1;
+
+  return {
+    edit: (input) => upgradeTo(input, version, !hasLaterVersions),
+    apply: applyChange,
+    tasks: stepTasks(way, hasLaterVersions),
+    renewal,
+    isLast: true,
+  };
+}
+
+function stepTo(version: string, request: UpgradeRequest): UpgradeStep {
+  const { way, renewal, options } = request;
+  const isLast = version === way.at(-1);
+
+  return {
+    edit: (input) => upgradeTo(input, version, isLast),
+    apply: (run, applyRequest, change) => {
+      // the version may already be in the cluster file
+      if (isLast && !change.isEdit) return applyKeepingEmulation(run, applyRequest, options);
+      return applyChange(run, applyRequest, change);
+    },
+    tasks: addRolledBackChangeCheck(stepTasks(way, kubeletsSkip(version, request)), options),
+    renewal: version === way[0] ? renewal : undefined,
+    isLast,
+  };
+}
+
+/** Kubelets skip the versions in between and are updated once at the end, unless they would fall too far behind. */
+function kubeletsSkip(version: string, { cluster, way }: UpgradeRequest): boolean {
+  const start = cluster.version.text;
+  const target = way.at(-1);
+  const isInBetween = version !== start && version !== target;
+  return isInBetween && minorOf(target) - minorOf(start) <= MAX_KUBELET_SKEW;
+}
+
+const minorOf = (version = ''): number => releaseOf(version)?.minor ?? 0;
+
+/** Certificates are renewed once, and only if the version changes. */
+export function renewalOfFirstStep(space: Workspace, cluster: Cluster, way: readonly string[]): Renewal | undefined {
+  return way[0] === cluster.version.text ? undefined : renewalOnUpgrade(space, cluster);
+}
