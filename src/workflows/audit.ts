@@ -84,12 +84,16 @@ function proxyObject({ cluster, context }: CheckedCluster, { identities }: Rende
   return objects.find(({ kind, name }) => kind === 'ConfigMap' && name === 'kube-proxy');
 }
 
-const configIn = (object: ConfigMap | undefined): ProxyConfig =>
-  object && (readManifest(object.data?.['config.conf'] ?? '') ?? null);
+/** Undefined without the ConfigMap; null if it cannot be read. */
+function configIn(object: ConfigMap | undefined): ProxyConfig {
+  if (!object) return undefined;
+  return readManifest(object.data?.['config.conf'] ?? '') ?? null;
+}
 
 async function liveProxy(connections: Connections, object: ClusterObject): Promise<ProxyConfig> {
   const api = await anyApi(connections);
-  return api ? api.get(objectPath(object)).then(configIn, () => null) : null;
+  if (!api) return null;
+  return api.get(objectPath(object)).then(configIn, () => null);
 }
 
 /** The files that checks inspect. This includes unmanaged files, and directories that may contain more of them. */
@@ -128,33 +132,46 @@ async function readNodeFiles(node: ManagedNode): Promise<NodeFiles> {
 }
 
 /** The files of a node after an `apply`, which keeps unmanaged files. */
-function given(fileSet: NodeFiles, { directories, files }: NodeFiles): NodeFiles {
-  const both = <T extends { readonly path: string }>(some: readonly T[], over: readonly T[]) => [
-    ...new Map([...some, ...over].map((each) => [each.path, each])).values(),
-  ];
-  return makeNodeFiles(fileSet.node, both(fileSet.directories, directories), both(fileSet.files, files));
+function afterApply(current: NodeFiles, { directories, files }: NodeFiles): NodeFiles {
+  return makeNodeFiles(current.node, mergeByPath(current.directories, directories), mergeByPath(current.files, files));
 }
 
+function mergeByPath<T extends { readonly path: string }>(entries: readonly T[], overrides: readonly T[]): T[] {
+  const byPath = new Map([...entries, ...overrides].map((each) => [each.path, each]));
+  return [...byPath.values()];
+}
+
+/** Nodes with the same result of a check share one finding. */
 function findingsOf(seen: Seen, wanted: Seen): readonly AuditFinding[] {
   const groups = new Map<string, AuditFinding>();
-  for (const [i, shall] of wanted.fileSets.entries()) {
-    const fileSet = seen.fileSets[i] ?? shall;
-    const others = new Map(auditNodeFiles(shall, wanted.proxy).map(({ check, ...other }) => [check, other]));
-    const after = fileSet === shall ? [] : auditNodeFiles(given(fileSet, shall), wanted.proxy);
-    const mended = new Set(after.filter((each) => each.verdict === 'pass').map(({ check }) => check));
-    for (const audited of auditNodeFiles(fileSet, seen.proxy, shall)) {
+  for (const [i, desired] of wanted.fileSets.entries()) {
+    const current = seen.fileSets[i] ?? desired;
+    const desiredResults = new Map(
+      auditNodeFiles(desired, wanted.proxy).map(({ check, ...result }) => [check, result]),
+    );
+    const resultsAfterApply = current === desired ? [] : auditNodeFiles(afterApply(current, desired), wanted.proxy);
+    const fixed = new Set(resultsAfterApply.filter(({ verdict }) => verdict === 'pass').map(({ check }) => check));
+
+    for (const audited of auditNodeFiles(current, seen.proxy, desired)) {
       const { check, found } = audited;
-      const other = others.get(check);
-      // a missing file cannot pass
-      const isMissing = audited.verdict === 'none' && other?.verdict !== 'none';
-      const verdict = isMissing ? (check.manual ? 'warn' : 'fail') : audited.verdict;
-      const isFixedByApply = mended.has(check);
-      const finding = { check, verdict, found, wanted: other?.found === found ? undefined : other, isFixedByApply };
-      const key = [check.id, verdict, found, finding.wanted?.found, isFixedByApply].join('\n');
-      groups.set(key, { ...finding, nodes: [...(groups.get(key)?.nodes ?? []), fileSet.node] });
+      const desiredResult = desiredResults.get(check);
+      const verdict = verdictOf(audited, desiredResult);
+      const differing = desiredResult?.found === found ? undefined : desiredResult;
+      const isFixedByApply = fixed.has(check);
+
+      const key = [check.id, verdict, found, differing?.found, isFixedByApply].join('\n');
+      const nodes = [...(groups.get(key)?.nodes ?? []), current.node];
+      groups.set(key, { check, verdict, found, wanted: differing, isFixedByApply, nodes });
     }
   }
 
   const order = new Map(CIS_CHECKS.map((check, i) => [check, i]));
   return [...groups.values()].sort((a, b) => (order.get(a.check) ?? 0) - (order.get(b.check) ?? 0));
+}
+
+/** A missing file cannot pass. */
+function verdictOf({ check, verdict }: Audited, desired: AuditFinding['wanted']): Audited['verdict'] {
+  const isMissing = verdict === 'none' && desired?.verdict !== 'none';
+  if (!isMissing) return verdict;
+  return check.manual ? 'warn' : 'fail';
 }

@@ -154,28 +154,37 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
     if (isWritten) run.note(`${change.current.shown}: ${change.said}`);
   };
 
+  const check: ApplyClusterRequest['check'] = (plan, rendered) => {
+    if (plan.emulationEnd && !change.endsEmulation) throw otherMinor(change);
+    request.check?.(plan, rendered);
+  };
+
   try {
-    const check: ApplyClusterRequest['check'] = (plan, rendered) => {
-      if (plan.emulationEnd && !change.endsEmulation) throw otherMinor(change);
-      request.check?.(plan, rendered);
-    };
     const applied = await applyCluster(run, { ...request, onConfirmed, check });
     if (!applied.unreached.size) await removeCopies(run, request.space, change);
     return applied;
   } catch (error) {
-    // such errors can be resolved without changing the request
-    const isObstacle = error instanceof BootstrapError && ['refused', 'unreachable'].includes(error.code);
-    if (!isWritten && change.staysWanted && change.isEdit && isObstacle) await onConfirmed();
-
-    if (!isWritten) {
-      if (change.isEdit) await renderAgain(request.space, change);
-      throw error instanceof BootstrapError ? withoutApply(error, change) : error;
+    if (!isWritten && isKeptDespite(error, change)) await onConfirmed();
+    if (isWritten) {
+      run.note(resumeText(change));
+      throw error;
     }
 
-    const undo = change.undo === undefined ? '' : `;\n  \`${change.undo}\` reverts the change`;
-    run.note(`${change.current.shown} was changed: \`${change.next ?? 'bootstrap apply'}\` resumes${undo}`);
-    throw error;
+    if (change.isEdit) await renderAgain(request.space, change);
+    throw error instanceof BootstrapError ? withoutApply(error, change) : error;
   }
+}
+
+/** Whether the edit is written although it cannot be applied now. */
+function isKeptDespite(error: unknown, { staysWanted = false, isEdit }: CheckedChange): boolean {
+  // such errors can be resolved without changing the request
+  const isObstacle = error instanceof BootstrapError && ['refused', 'unreachable'].includes(error.code);
+  return staysWanted && isEdit && isObstacle;
+}
+
+function resumeText({ current, next = 'bootstrap apply', undo }: CheckedChange): string {
+  const text = `${current.shown} was changed: \`${next}\` resumes`;
+  return undo === undefined ? text : `${text};\n  \`${undo}\` reverts the change`;
 }
 
 /** The cluster file already contains another minor version, which must be applied separately. */
@@ -197,7 +206,9 @@ async function renderAgain(space: Workspace, { options }: CheckedChange): Promis
 
 /** A single node cannot be applied before the first boot, or while it is unreachable. Then only the cluster file can be changed. */
 function withoutApply(error: BootstrapError, { isEdit, current }: CheckedChange): BootstrapError {
-  if (!error.needsAllNodes && !(error.code === 'unreachable' && isEdit)) return error;
+  const isUnreachableForEdit = error.code === 'unreachable' && isEdit;
+  if (!error.needsAllNodes && !isUnreachableForEdit) return error;
+
   const only = `${current.shown} was not changed; --no-apply changes only this file, then \`bootstrap apply\` updates the nodes`;
   const hint = error.needsAllNodes ? only : [error.hint, only].filter(Boolean).join('\n  ');
   return new BootstrapError(error.code, error.message, { hint, cause: error });
@@ -232,7 +243,7 @@ export function readCurrent(space: Workspace): CurrentFile {
   const bytes = readFileSync(clusterFile);
   const asWritten = bytes.toString('utf8');
   // keep a byte-order mark and CRLF; a file in another encoding is saved as UTF-8
-  const isKept = asWritten.replace(/^\ufeff/, '').replaceAll('\r\n', '\n') === text;
+  const isKept = asRead(asWritten) === text;
   return { shown, bytes, text: isKept ? asWritten : text };
 }
 

@@ -38,7 +38,12 @@ export interface ObjectsByProvider {
 /** The encryption providers of each control-plane node. */
 export function providersOn(nodes: readonly ManagedNode[]): Promise<readonly ProviderLists[]> {
   const path = ENCRYPTION_PROVIDERS;
-  return Promise.all(nodes.map(async ({ agent }) => readProviders(`${(await agent.read([path])).get(path) ?? ''}`)));
+  return Promise.all(
+    nodes.map(async ({ agent }) => {
+      const files = await agent.read([path]);
+      return readProviders(String(files.get(path) ?? ''));
+    }),
+  );
 }
 
 /**
@@ -99,18 +104,27 @@ export const encryptsItself = ({ fileSets }: Pick<RenderedDirectory, 'fileSets'>
 /** What a kube-apiserver with one of these provider lists could not decrypt. It would not even become ready. */
 export function undecryptableWith(
   stored: readonly ResourceEncryption[],
-  each: readonly ProviderLists[],
+  listsOfNodes: readonly ProviderLists[],
 ): readonly ResourceEncryption[] {
   const reads = (lists: ProviderLists, resource: string, provider: Provider) =>
     (lists.get(resource) ?? [IDENTITY]).some((reader) => isStoredBy(provider, reader));
-  return having(stored, (resource, provider) => !each.every((lists) => reads(lists, resource, provider)));
+  return filterResources(
+    stored,
+    (resource, provider) => !listsOfNodes.every((lists) => reads(lists, resource, provider)),
+  );
 }
 
-function having(writings: readonly ResourceEncryption[], is: (resource: string, provider: Provider) => boolean) {
-  return writings.flatMap(({ provider, resources }) => {
-    const kept = resources.filter((resource) => is(resource, provider));
-    return kept.length ? [{ provider, resources: kept.toSorted() }] : [];
-  });
+/** Also leaves out providers that have no resources left. */
+function filterResources(
+  stored: readonly ResourceEncryption[],
+  isKept: (resource: string, provider: Provider) => boolean,
+) {
+  return stored
+    .map(({ provider, resources }) => ({
+      provider,
+      resources: resources.filter((resource) => isKept(resource, provider)).toSorted(),
+    }))
+    .filter(({ resources }) => resources.length > 0);
 }
 
 /**
@@ -132,7 +146,8 @@ export async function unreadable(
   const unread = undecryptableWith(stored, present);
 
   // a kube-apiserver ignores encryption settings for resources that it does not have
-  const [nameless] = unread.flatMap(({ resources }) => resources.filter((resource) => FORMATS['resource']?.(resource)));
+  const isInvalidName = (resource: string) => Boolean(FORMATS['resource']?.(resource));
+  const nameless = unread.flatMap(({ resources }) => resources).find(isInvalidName);
   if (nameless === undefined) return unread;
 
   const message = `the snapshot contains encrypted ${nameless}, and their API group is unknown`;
@@ -153,7 +168,7 @@ export async function keepReading(
   present: readonly ProviderLists[],
 ): Promise<readonly ResourceEncryption[]> {
   const retired = retiredIn(store).map(({ provider }) => provider);
-  const others = having(stored, (resource, provider) =>
+  const others = filterResources(stored, (resource, provider) =>
     present.every((lists) => {
       const [writer = IDENTITY] = lists.get(resource) ?? [];
       // a node that was rolled back encrypts with a provider that is about to be removed
@@ -187,6 +202,9 @@ export async function rejectUnread(
 }
 
 export async function servingEtcd(nodeClients: Connections['nodeClients']): Promise<HttpClient> {
-  for (const client of nodeClients.values()) if ((await client.etcd('answers')).serves) return client.etcdClient();
+  for (const client of nodeClients.values()) {
+    const { serves } = await client.etcd('answers');
+    if (serves) return client.etcdClient();
+  }
   throw new BootstrapError('unreachable', 'no etcd member serves requests', { hint: '`bootstrap status` shows more' });
 }

@@ -1,5 +1,4 @@
 import type { Cluster } from '../config/cluster.ts';
-import type { ManagedNode } from '../health/connect/managed-node.ts';
 import { hasRunningContainer } from '../health/pods/verdict.ts';
 import { type PreflightFinding, unavailableImages } from '../health/preflight/checks.ts';
 import { runPreflight } from '../health/preflight/run.ts';
@@ -50,6 +49,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
   const { signal } = run;
 
   return withTransports(run, { cluster, machines: chosen, needed: chosen }, async (transports) => {
+    // the pause image that containerd uses on each node; filled while the machines are inspected
     const pauseOn = new Map<string, readonly string[]>();
     const machines = [...transports].map(([name, transport]) => ({
       node: nodeNamed(cluster, name),
@@ -62,31 +62,34 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
       packages: openPackages(transport, { packageDir, signal, preamble: proxyExport(cluster) }),
       agent: openAgent(transport, { packageDir, signal }),
     }));
+    type Machine = (typeof machines)[number];
 
     const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
     const images = imagesByNode(usedImages(cluster, context, await addonsOnNodes(loaded)), bundle);
-    const look = () =>
+
+    const checkImages = async ({ node, agent }: Machine) => {
+      const needed = new Set([...images(node.name), ...(pauseOn.get(node.name) ?? [])]);
+      // `runPreflight` reports an unreachable machine
+      const report = await agent.images([...needed], node.kubelet.criSocket, cluster).catch(() => undefined);
+      return report ? unavailableImages(node.name, report, bundle) : [];
+    };
+    const checkForwardingAndImages = async (machine: Machine) => [
+      ...(await forwardingFindings(machine.transport)),
+      ...(await checkImages(machine)),
+    ];
+    const checkAll = () =>
       run.step('checking the machines', async () => {
         const found = await runPreflight(cluster, machines, signal);
-        const unavailable = async ({ node, agent }: (typeof machines)[number]) => {
-          // an unreachable machine is already in `found`
-          const needed = new Set([...images(node.name), ...(pauseOn.get(node.name) ?? [])]);
-          const look = await agent.images([...needed], node.kubelet.criSocket, cluster).catch(() => undefined);
-          return look ? unavailableImages(node.name, look, bundle) : [];
-        };
-        const more = async (machine: (typeof machines)[number]) => [
-          ...(await forwardingFindings(machine.transport)),
-          ...(await unavailable(machine)),
-        ];
-        return [...found, ...(await mapConcurrent(machines, more, MACHINES_AT_ONCE)).flat()];
+        const more = await mapConcurrent(machines, checkForwardingAndImages, MACHINES_AT_ONCE);
+        return [...found, ...more.flat()];
       });
 
-    const found = await look();
+    const found = await checkAll();
     const fixable = found.filter(({ fix }) => fix);
     if (!confirm || !fixable.length) return found;
 
     const fixOn = async (name: string, permit: Permit) => {
-      const { node, packages } = machines.find((each) => each.node.name === name) as (typeof machines)[number];
+      const { node, packages } = machines.find((each) => each.node.name === name) as Machine;
       const fixes = new Set(fixable.filter((each) => each.node === name).map(({ fix }) => fix));
       if (fixes.has('runtime')) {
         await packages.prepare('containerd', '', CONTAINERD);
@@ -95,7 +98,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
       await permit.use(packages).prepareMachine(prepareArguments(cluster, node, fixes.has('swap')));
     };
     await fixAsChange(run, request, fixable, fixOn);
-    return look();
+    return checkAll();
   });
 }
 
@@ -114,8 +117,11 @@ async function forwardingFindings(transport: Transport): Promise<readonly Prefli
 
 /** The pause image in the configuration of containerd, unless `apply` provides it under that name or changes the configuration. */
 function pauseOfRuntime({ bundle, packages }: Cluster, { lines }: MachineReport): readonly string[] {
-  const pause = lines.get('containerd-images')?.[0]?.[1];
-  return pause && !bundle && !(packages && !lines.get('kubelet')?.[0]?.[2]) ? [fullImageName(pause)] : [];
+  const [, pause] = lines.get('containerd-images')?.[0] ?? [];
+  const [, , kubeletVersion] = lines.get('kubelet')?.[0] ?? [];
+  const willInstallPackages = packages && !kubeletVersion;
+  if (!pause || bundle || willInstallPackages) return [];
+  return [fullImageName(pause)];
 }
 
 /** Asks the user, and runs `fix` with the guards of every change. */
@@ -128,9 +134,10 @@ async function fixAsChange(
   const { cluster } = loaded;
   const needed = new Set(fixable.map(({ node }) => node));
   const fixNew = (names: Iterable<string>) => Promise.all([...names].map((name) => fix(name, withoutGates('new'))));
+
   // machines can be prepared before an external CA has signed the certificates
-  if (!(await renderIfPossible({ space, loaded }, { dryRun: true })))
-    return confirm?.(fixable).then(() => run.step('fixing problems', () => fixNew(needed)));
+  const rendered = await renderIfPossible({ space, loaded }, { dryRun: true });
+  if (!rendered) return confirm?.(fixable).then(() => run.step('fixing problems', () => fixNew(needed)));
 
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   const locks = ({ controlPlane, workers }: Connections) =>
@@ -142,9 +149,9 @@ async function fixAsChange(
 
     const { observer, controlPlane } = connections;
     const context = { ...run, observer, gateSeconds: GATE_SECONDS, readySeconds: 0, confirmSeconds: 0 };
-    const hasPods = async (node: ManagedNode) =>
-      (await runtimeOf(node)).pods.some(hasRunningContainer) ? node.name : [];
-    const running = (await mapConcurrent(locks(connections), hasPods, MACHINES_AT_ONCE)).flat();
+    const machinesToFix = locks(connections);
+    const runtimes = await mapConcurrent(machinesToFix, (node) => runtimeOf(node), MACHINES_AT_ONCE);
+    const running = machinesToFix.filter((_, i) => runtimes[i]?.pods.some(hasRunningContainer)).map(({ name }) => name);
 
     const fixAll = async () => {
       await fixNew([...needed].filter((name) => !running.includes(name)));

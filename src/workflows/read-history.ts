@@ -23,19 +23,23 @@ export function withRevisions(
   revisions: readonly NodeRevision[],
 ): readonly HistoryEntry[] {
   const isKnown = ({ node, number }: NodeRevision) => entries.some((entry) => entry.revisions?.[node] === number);
-  // one change installs them on one node after the other
-  const groups = groupByKey(
-    revisions
-      .filter((each) => !isKnown(each))
-      .map((each) => [`${each.number} ${each.by} ${each.at.slice(0, 13)}`, each]),
-  );
-  const others = [...groups.values()].flatMap((group): readonly HistoryEntry[] => {
-    const times = group.map(({ at }) => at).sort();
-    const [begun = '', ended = begun] = [times[0], times.at(-1)];
-    const [{ by = '' } = {}] = group;
-    return [{ begun, ended, by, revisions: Object.fromEntries(group.map(({ node, number }) => [node, number])) }];
-  });
+  const unrecorded = revisions.filter((each) => !isKnown(each));
+
+  // one change installs the same revision on one node after the other
+  const hourOf = ({ at }: NodeRevision) => at.slice(0, 'YYYY-MM-DDThh'.length);
+  const changes = groupByKey(unrecorded.map((each) => [`${each.number} ${each.by} ${hourOf(each)}`, each]));
+  const others = [...changes.values()].map(asOneChange);
   return [...entries, ...others].sort((a, b) => Date.parse(a.begun) - Date.parse(b.begun));
+}
+
+function asOneChange(revisions: readonly NodeRevision[]): HistoryEntry {
+  const times = revisions.map(({ at }) => at).sort();
+  return {
+    begun: times[0] ?? '',
+    ended: times.at(-1) ?? '',
+    by: revisions[0]?.by ?? '',
+    revisions: Object.fromEntries(revisions.map(({ node, number }) => [node, number])),
+  };
 }
 
 /** The changes of a cluster in the API, for read-only access. */

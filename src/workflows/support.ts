@@ -28,7 +28,7 @@ export const orError = async (path: string, read: () => Promise<string>): Promis
 export function localLogs(dir: string): readonly SupportFile[] {
   const folder = join(dir, 'logs');
   const entries = existsSync(folder) ? readdirSync(folder, { withFileTypes: true }) : [];
-  const names = entries.flatMap((each) => (each.isFile() && each.name.endsWith('.log') ? each.name : []));
+  const names = entries.filter((each) => each.isFile() && each.name.endsWith('.log')).map(({ name }) => name);
   return names
     .sort()
     .slice(-LOCAL_LOGS)
@@ -37,42 +37,38 @@ export function localLogs(dir: string): readonly SupportFile[] {
 
 /** The revisions, the journal and the logs of the static pods of each chosen node, read without the API. */
 export function nodeReports(run: Run, directory: ClusterDirectory, machines: ReadonlySet<string>) {
-  const report = (node: ManagedNode) => {
-    const { name, agent, fileSet } = node;
-    const state = async () => {
-      const { current, revisions, transaction, reverted, restore, backup, upload, kubelet, disk } = await agent.facts(
-        factsRequest(node),
-      );
-      return JSON.stringify(
-        { current, revisions, transaction, reverted, restore, backup, upload, kubelet, disk },
-        null,
-        2,
-      );
-    };
-
-    // the logs of the user's own pods are not ours to share
-    const own = /^(?:etcd|kube-(?:apiserver|controller-manager|scheduler|vip)|haproxy|keepalived)$/;
-    const pods = fileSet.files.flatMap(({ effect }) =>
-      effect.kind === 'manifest' && own.test(effect.pod) ? effect.pod : [],
+  return withCluster(run, { ...directory, machines }, async ({ connections }) => {
+    const { controlPlane, workers, unreachable } = connections;
+    const errors = [...unreachable].map(
+      ([name, { message }]): SupportFile => [`nodes/${name}/unreachable.error`, message],
     );
-    return Promise.all([
-      orError(`nodes/${name}/state.json`, state),
-      ...['kubelet', 'journal', ...pods].map((log) =>
-        orError(`nodes/${name}/${log}.log`, () => agent.logs(log, LINES)),
-      ),
-    ]);
-  };
+    const reports = await run.step('reading logs', () =>
+      mapConcurrent([...controlPlane, ...workers], nodeReport, MACHINES_AT_ONCE),
+    );
+    return [...errors, ...reports.flat()];
+  });
+}
 
-  return withCluster(
-    run,
-    { ...directory, machines },
-    async ({ connections: { controlPlane, workers, unreachable } }) => [
-      ...[...unreachable].map(([name, { message }]): SupportFile => [`nodes/${name}/unreachable.error`, message]),
-      ...(
-        await run.step('reading logs', () => mapConcurrent([...controlPlane, ...workers], report, MACHINES_AT_ONCE))
-      ).flat(),
-    ],
-  );
+/** The logs of the user's own pods are not ours to share. */
+const BUILTIN_PODS = /^(?:etcd|kube-(?:apiserver|controller-manager|scheduler|vip)|haproxy|keepalived)$/;
+
+function nodeReport(node: ManagedNode): Promise<readonly SupportFile[]> {
+  const { name, agent, fileSet } = node;
+  const logs = ['kubelet', 'journal'];
+  for (const { effect } of fileSet.files) {
+    if (effect.kind === 'manifest' && BUILTIN_PODS.test(effect.pod)) logs.push(effect.pod);
+  }
+
+  return Promise.all([
+    orError(`nodes/${name}/state.json`, () => readState(node)),
+    ...logs.map((log) => orError(`nodes/${name}/${log}.log`, () => agent.logs(log, LINES))),
+  ]);
+}
+
+async function readState(node: ManagedNode): Promise<string> {
+  const facts = await node.agent.facts(factsRequest(node));
+  const { current, revisions, transaction, reverted, restore, backup, upload, kubelet, disk } = facts;
+  return JSON.stringify({ current, revisions, transaction, reverted, restore, backup, upload, kubelet, disk }, null, 2);
 }
 
 /** Fields that can contain anything. */
@@ -97,6 +93,7 @@ export function specWithoutSecrets({ spec }: Cluster): { readonly spec: Json; re
 
 /** All keys, tokens and logins in a structure. */
 export function secretsIn(value: unknown): readonly string[] {
+  // of a login, also the password without `user:`
   if (value instanceof Secret) return [value.reveal(), value.reveal().replace(/^[^\s:]+:/, '')];
   if (value instanceof Map) return [...value.values()].flatMap(secretsIn);
   return typeof value === 'object' && value !== null ? Object.values(value).flatMap(secretsIn) : [];
@@ -106,9 +103,11 @@ const PATTERNS = [
   /-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*(?:-----END [A-Z ]*-----)?/g,
   // PEM in base64, a JSON Web Token, a bootstrap token, an age identity
   /\bLS0tLS1CRUdJTi[\w+/=]+|\beyJ[\w-]{8,}\.[\w-]+\.[\w-]*|\b[a-z0-9]{6}\.[a-z0-9]{16}\b|AGE-SECRET-KEY-1\w+/g,
+  // the value of an Authorization header, a password in a URL
   /(?<=\b(?:Bearer|Basic) )[\w.+/=~-]{8,}|(?<=:\/\/[^\s/:@]{0,100}:)[^\s/@]+(?=@)/g,
   // the logs of earlier releases quote a login in the wrong field
   /(?<=\.credentials: ").*(?=" is not)/g,
+  // the value after `password=`, `"token": ` and the like
   /(?<=(?:passw(?:or)?d|secret|token)\\?["']? ?[=:] ?\\?["']?)[^\s"'\\,]{6,}/gi,
 ];
 

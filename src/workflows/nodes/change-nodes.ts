@@ -12,29 +12,22 @@ type NewNode = NewEntry<'nodes'>;
  * Adds entries for new nodes; identical ones are skipped.
  * @throws BootstrapError `usage` if a node exists with other settings
  */
-export function addNodes({ space, cluster, current }: ChangeInput, nodes: readonly NewNode[]): Change {
+export function addNodes(input: ChangeInput, nodes: readonly NewNode[]): Change {
+  const { cluster, current } = input;
+  // throws if the list of nodes cannot be edited
   itemsInFile('nodes', cluster.spec, current.shown);
-  const there = new Map(allNodes(cluster).map((node) => [node.name, node]));
-  const isNew = ({ name, role, group, addresses }: NewNode): boolean => {
-    const known = there.get(name);
-    if (
-      known &&
-      group !== undefined &&
-      asText(at(cluster.spec, ['nodes', indexOf({ cluster, current }, name), 'group'])) !== group
-    )
-      throw new BootstrapError('usage', `${name} is already in ${current.shown}, but not in the group ${group}`, {
-        hint: `set \`group: ${group}\` in its entry, and run \`bootstrap apply\``,
-      });
-    if (!known || (known.role === (role ?? 'control-plane') && known.addresses.join() === addresses.join()))
-      return !known;
-    const message = `${name} is already in ${space.show(space.clusterFile)}: a ${known.role} node at ${known.addresses.join(', ')}`;
-    const hint = `\`bootstrap nodes replace ${name} --address …\` changes its address`;
-    throw new BootstrapError('usage', message, { hint });
-  };
 
-  const added = nodes.filter(isNew);
+  const existing = new Map(allNodes(cluster).map((node) => [node.name, node]));
+  for (const node of nodes) {
+    const known = existing.get(node.name);
+    if (known) rejectOtherSettings(input, known, node);
+  }
+
+  const added = nodes.filter(({ name }) => !existing.has(name));
+  let { text } = current;
+  for (const node of added) text = withEntry('nodes', { ...current, text }, node);
+
   const names = nodes.map(({ name }) => name);
-  const text = added.reduce((now, node) => withEntry('nodes', { ...current, text: now }, node), current.text);
   const [only, second] = names;
   return {
     text,
@@ -45,6 +38,23 @@ export function addNodes({ space, cluster, current }: ChangeInput, nodes: readon
     staysWanted: true,
     ...(only !== undefined && !second && { undo: `bootstrap nodes remove ${shellQuoted(only)}` }),
   };
+}
+
+function rejectOtherSettings(input: ChangeInput, known: ClusterNode, { name, role, group, addresses }: NewNode): void {
+  const { space, cluster, current } = input;
+  if (group !== undefined) {
+    const knownGroup = asText(at(cluster.spec, ['nodes', indexOf(input, name), 'group']));
+    if (knownGroup !== group)
+      throw new BootstrapError('usage', `${name} is already in ${current.shown}, but not in the group ${group}`, {
+        hint: `set \`group: ${group}\` in its entry, and run \`bootstrap apply\``,
+      });
+  }
+
+  const hasSameRole = known.role === (role ?? 'control-plane');
+  if (hasSameRole && known.addresses.join() === addresses.join()) return;
+  const message = `${name} is already in ${space.show(space.clusterFile)}: a ${known.role} node at ${known.addresses.join(', ')}`;
+  const hint = `\`bootstrap nodes replace ${name} --address …\` changes its address`;
+  throw new BootstrapError('usage', message, { hint });
 }
 
 /**
@@ -65,9 +75,12 @@ export function removeNodes(
 
   // in descending order, so that the other indexes stay valid
   const indexes = removed.map(({ name }) => indexOf({ cluster, current }, name)).toSorted((a, b) => b - a);
+  let { text } = current;
+  for (const index of indexes) text = withoutEntry('nodes', { ...current, text }, index);
+
   const [only, second] = removed;
   return {
-    text: indexes.reduce((now, index) => withoutEntry('nodes', { ...current, text: now }, index), current.text),
+    text,
     said: `${removed.map(({ name }) => name).join(', ')} ${second ? 'are' : 'is'} removed`,
     data: { nodes: removed.map(({ name }) => name) },
     nodes: undefined,
@@ -97,24 +110,30 @@ export function replaceNode(
       hint: 'add --provider-id with the ID of the new machine, or with this one if it is the same machine',
     });
 
-  const [before] = node.addresses;
   const isMoved = addresses !== undefined && addresses.join() !== node.addresses.join();
   const hasNewId = providerID !== undefined && providerID !== (node.providerID ?? '');
   const fields = { ...(isMoved && { addresses }), ...(hasNewId && { providerID: providerID || undefined }) };
-  const oldId = node.providerID ? ` --provider-id ${shellQuoted(node.providerID)}` : '';
-  const way = isMoved && node.ssh.host !== before ? `; ssh still connects to ${node.ssh.host}` : '';
-  return {
-    text:
-      isMoved || hasNewId ? withFields('nodes', current, indexOf({ cluster, current }, name), fields) : current.text,
-    said: isMoved
-      ? `${name} is at ${addresses.join(', ')}${way}`
-      : `${name} is ${hasNewId ? providerID || 'now without a provider ID' : 'unchanged'}`,
+  let { text } = current;
+  if (isMoved || hasNewId) text = withFields('nodes', current, indexOf({ cluster, current }, name), fields);
+
+  const change: Change = {
+    text,
+    said: `${name} is unchanged`,
     data: { nodes: [name] },
     nodes: node.role === 'worker' ? [name] : undefined,
     staysWanted: true,
-    ...(isMoved && {
-      undo: `bootstrap nodes replace ${shellQuoted(name)} --address ${node.addresses.join(',')}${oldId}`,
-    }),
+  };
+  if (isMoved) return { ...change, ...describeMove(name, node, addresses) };
+  if (hasNewId) return { ...change, said: `${name} is ${providerID || 'now without a provider ID'}` };
+  return change;
+}
+
+function describeMove(name: string, node: ClusterNode, addresses: readonly string[]) {
+  const sshNote = node.ssh.host === node.addresses[0] ? '' : `; ssh still connects to ${node.ssh.host}`;
+  const oldId = node.providerID ? ` --provider-id ${shellQuoted(node.providerID)}` : '';
+  return {
+    said: `${name} is at ${addresses.join(', ')}${sshNote}`,
+    undo: `bootstrap nodes replace ${shellQuoted(name)} --address ${node.addresses.join(',')}${oldId}`,
   };
 }
 
@@ -124,7 +143,8 @@ export function replaceNode(
  */
 export function moveNodes({ cluster, current }: ChangeInput, moves: readonly string[]): Change {
   let { text } = current;
-  const said = moves.map((move) => {
+  const said: string[] = [];
+  for (const move of moves) {
     const [, name, addresses = ''] = /^([^=]+)=(.+)$/.exec(move) ?? [];
     if (name === undefined) throw new BootstrapError('usage', `--address ${move}: write it like cp1=10.0.0.21`);
     if (nodeNamed(cluster, name).providerID)
@@ -134,8 +154,8 @@ export function moveNodes({ cluster, current }: ChangeInput, moves: readonly str
 
     const change = replaceNode({ cluster, current: { ...current, text } }, name, addresses.split(','));
     text = change.text;
-    return change.said;
-  });
+    said.push(change.said);
+  }
   return { text, said: said.join('; '), data: {}, nodes: undefined };
 }
 

@@ -50,7 +50,9 @@ async function readNodes(run: Run, { cluster, connections }: ConnectedCluster): 
       .catch(errorText),
   ]);
 
-  const objects = new Map(typeof found === 'string' ? [] : found.map((object) => [nameOf(object), object]));
+  // `found` is the text of the error if the API is unavailable
+  const isApiDown = typeof found === 'string';
+  const objects = new Map(isApiDown ? [] : found.map((object) => [nameOf(object), object]));
   const members = new Map(etcd.members.map((member) => [member.endpointNode ?? member.name, member]));
   const own = allNodes(cluster);
   const known = new Set(own.map(({ name }) => name.toLowerCase()));
@@ -68,8 +70,8 @@ async function readNodes(run: Run, { cluster, connections }: ConnectedCluster): 
         etcd: member && (member.learner ? 'learner' : 'voter'),
       };
     }),
-    silent: typeof found === 'string' ? found : undefined,
-    isUnreachable: typeof found === 'string' && !connections.controlPlane.length,
+    silent: isApiDown ? found : undefined,
+    isUnreachable: isApiDown && !connections.controlPlane.length,
   };
 }
 

@@ -52,12 +52,10 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
       begin: only(),
     });
 
-    await record(
-      async () => {
-        for (const node of nodes) await run.step(`draining ${node}`, () => disrupt(node, drainOne(node)));
-      },
-      { changes: () => ({ cordoned }) },
-    );
+    const drainAll = async () => {
+      for (const node of nodes) await run.step(`draining ${node}`, () => disrupt(node, drainOne(node)));
+    };
+    await record(drainAll, { changes: () => ({ cordoned }) });
     return unended;
   });
 }
@@ -71,12 +69,11 @@ export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force
     const record = await beginApiChange(api, opened);
     for (const node of request.nodes) await rejectUnknownNode(api, node, run.signal);
 
-    await record(
-      async () => {
-        for (const node of request.nodes) await uncordonNode(api, node, run.signal, true);
-      },
-      { changes: () => ({ cordoned: Object.fromEntries(request.nodes.map((node) => [node.toLowerCase(), false])) }) },
-    );
+    const uncordonAll = async () => {
+      for (const node of request.nodes) await uncordonNode(api, node, run.signal, true);
+    };
+    const cordoned = Object.fromEntries(request.nodes.map((node) => [node.toLowerCase(), false]));
+    await record(uncordonAll, { changes: () => ({ cordoned }) });
   });
 }
 
@@ -108,7 +105,7 @@ export function withMaintenance<T>(
     fallsBackToApi: !machines.length,
   };
   const hasControlPlane = nodes.some((node) => names.includes(node));
-  const locks = ({ controlPlane, workers }: Connections) => [...(hasControlPlane ? controlPlane : []), ...workers];
+  const locks = ({ controlPlane, workers }: Connections) => (hasControlPlane ? [...controlPlane, ...workers] : workers);
 
   return withChange(
     run,

@@ -15,7 +15,13 @@ import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { anyApi, type Connections, refreshAll } from '../../operation/connections.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
-import { compareWithNodeRecords, NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
+import {
+  type ConnectedCluster,
+  compareWithNodeRecords,
+  NO_LOCKS,
+  type RecordChange,
+  withChange,
+} from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../../render/layout.ts';
 import { podNameOf, podOfFile } from '../../render/static-pods/static-pod.ts';
@@ -74,7 +80,7 @@ const STOP_SECONDS = 60;
  * @throws BootstrapError `refused` if the cluster needs one of them, or it may belong to another cluster
  */
 export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
-  const { space, loaded, targets, isAll = false, keepData, dryRun } = request;
+  const { space, loaded, targets, isAll = false, dryRun } = request;
   const { cluster } = loaded;
   const names = new Set(targets.map(({ name }) => name));
   const input = {
@@ -91,6 +97,7 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
 
   return withChange(run, input, async ({ connections, rendered }, { record }) => {
     const machines = [...connections.controlPlane, ...connections.workers].filter(({ name }) => names.has(name));
+    // the cluster is observed at most once, and only if a machine needs it
     let view: Promise<ClusterView> | undefined;
     const observe = () => {
       view ??= refreshAll(connections).then(() => connections.observer.cluster());
@@ -111,27 +118,51 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     request.show(result);
     await request.confirm(result);
 
-    const what =
-      `${keepData ? 'keep-data' : 'all'}${cluster.networking.plugin === 'flannel' ? '+flannel' : ''}` as const;
-    const onEach = (step: string, work: (machine: (typeof toReset)[number]) => Promise<unknown>) =>
-      run.step(`${step} ${listed([...result.found.keys()])}`, () => mapConcurrent(toReset, work, MACHINES_AT_ONCE));
-    const isEverywhere = isAll || cluster.controlPlaneNodes.every(({ name }) => result.found.has(name));
-    const remove = async () => {
-      await onEach('stopping the static pods of', ({ agent, found }) => endPods(run, agent, found, isEverywhere));
-      await onEach('removing files from', (machine) =>
-        withoutGates('reset')
-          .use(machine.agent)
-          .reset(isEverywhere ? `${what}+everywhere` : what, dataDirOf(machine)),
-      );
-    };
-
-    await refreshAll(connections);
-    if (isAll && !keepData && toReset.some(({ found }) => found.data.size))
-      await takeSnapshot(run, { space, loaded, rendered, connections });
-    // if no API is left afterwards, the end is recorded in advance, and replaced by the error of a reset that fails before that
-    const recordFirst = () => record(async () => {}, { onFailure: connections.onFailure }).then(remove);
-    await withNodeLocks(toReset, run.who, () => (isEverywhere ? recordFirst() : record(remove)));
+    await resetMachines(run, request, toReset, { connections, rendered, record });
     return result;
+  });
+}
+
+type MachineToReset = ManagedNode & { readonly found: FoundOnNode };
+
+async function resetMachines(
+  run: Run,
+  { space, loaded, isAll = false, keepData }: ResetRequest,
+  machines: readonly MachineToReset[],
+  {
+    connections,
+    rendered,
+    record,
+  }: Pick<ConnectedCluster, 'connections' | 'rendered'> & { readonly record: RecordChange },
+): Promise<void> {
+  const { cluster } = loaded;
+  const names = machines.map(({ name }) => name);
+  const isEverywhere = isAll || cluster.controlPlaneNodes.every(({ name }) => names.includes(name));
+  const data = keepData ? 'keep-data' : 'all';
+  const network = cluster.networking.plugin === 'flannel' ? '+flannel' : '';
+  const what = `${data}${network}` as const;
+
+  const onEach = (step: string, work: (machine: MachineToReset) => Promise<unknown>) =>
+    run.step(`${step} ${listed(names)}`, () => mapConcurrent(machines, work, MACHINES_AT_ONCE));
+  const remove = async () => {
+    await onEach('stopping the static pods of', ({ agent, found }) => endPods(run, agent, found, isEverywhere));
+    await onEach('removing files from', (machine) =>
+      withoutGates('reset')
+        .use(machine.agent)
+        .reset(isEverywhere ? `${what}+everywhere` : what, dataDirOf(machine)),
+    );
+  };
+
+  await refreshAll(connections);
+  const deletesAllData = isAll && !keepData && machines.some(({ found }) => found.data.size);
+  if (deletesAllData) await takeSnapshot(run, { space, loaded, rendered, connections });
+
+  await withNodeLocks(machines, run.who, async () => {
+    if (!isEverywhere) return record(remove);
+
+    // no API is left afterwards, so success is recorded in advance; an error replaces it while the API still works
+    await record(async () => {}, { onFailure: connections.onFailure });
+    await remove();
   });
 }
 
@@ -161,8 +192,10 @@ async function inspect(
     const staying = new Set([...readyApis].filter((each) => !isLeaving(each)));
     return whyNeeded({ etcd, readyApis: staying }, node, cluster.etcd.kind === 'local' && remains.data.size > 0);
   };
+  let needs: readonly string[] = [];
   // another cluster would reject our certificates, and would look like one that is down
-  const needs = foreign === undefined ? (isAll ? [] : await neededHere()) : [foreign];
+  if (foreign !== undefined) needs = [foreign];
+  else if (!isAll) needs = await neededHere();
   if (needs.length && !force && !dryRun) throw stillNeeded(name, needs);
 
   const { pods, source } = await agent.runtimePods();
@@ -173,8 +206,10 @@ async function inspect(
 /** Empty if the API does not respond. */
 async function unmanagedNodes(connections: Connections, managed: ReadonlySet<string>): Promise<readonly string[]> {
   const api = connections.controlPlane.length ? await anyApi(connections) : undefined;
-  const nodes = api && (await listNodes(api, { signal: connections.signal }).catch(() => undefined));
-  return (nodes ?? []).map(nameOf).filter((name) => !managed.has(name));
+  if (!api) return [];
+
+  const nodes = await listNodes(api, { signal: connections.signal }).catch(() => []);
+  return nodes.map(nameOf).filter((name) => !managed.has(name));
 }
 
 /**
@@ -207,7 +242,8 @@ export async function resetTarget(
 /** Why a machine does not belong to this cluster, according to its records; undefined if it does. */
 async function foreignOn(agent: NodeAgent, trust: DirectoryTrust): Promise<string | undefined> {
   const { outdated, unreachable } = await compareWithNodeRecords([{ agent }], { trust });
-  for (const error of unreachable.values()) throw error;
+  const [error] = unreachable.values();
+  if (error) throw error;
   return outdated && outdatedDirectoryLines(outdated).join('; ');
 }
 
@@ -229,9 +265,9 @@ export function whyNeeded(
   { name, addresses }: Pick<ClusterNode, 'name' | 'addresses'>,
   hasData: boolean,
 ): readonly string[] {
-  const isIts = (url: string) => addresses.includes(new URL(url).hostname.replace(/^\[(.*)\]$/, '$1'));
+  const hasItsAddress = (url: string) => addresses.includes(new URL(url).hostname.replace(/^\[(.*)\]$/, '$1'));
   const { members, leader } = etcd;
-  const member = members.find((each) => each.name === name || each.peerUrls.some(isIts));
+  const member = members.find((each) => each.name === name || each.peerUrls.some(hasItsAddress));
   const names = members.map((each) => each.name || each.id).join(', ');
 
   if (member && members.length === 1) return [`${name} is the only etcd member: all data of the cluster would be lost`];

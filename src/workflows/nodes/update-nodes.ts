@@ -60,7 +60,7 @@ export interface UpdateResult {
  */
 export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateResult> {
   return withMaintenance(run, request, request.nodes, async (maintenance) => {
-    const { connections, record } = maintenance;
+    const { connections } = maintenance;
     const machines = [...connections.controlPlane, ...connections.workers];
     const nodes = request.nodes.flatMap((name) => machines.filter((node) => node.name === name));
     const cordoned = await nodesToUncordon(await readyApi(connections), run.signal);
@@ -68,12 +68,15 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
       mapConcurrent(nodes, (node) => findPending(run, request, node, cordoned), MACHINES_AT_ONCE),
     );
     const pending = found.filter(({ packages, reboots, isCordoned }) => packages.length || reboots || isCordoned);
-    const restarted: string[] = [];
-    if (request.dryRun) return { pending, restarted };
+    if (request.dryRun) return { pending, restarted: [] };
 
     const isTestOpen = await hasOpenUpdateTest(await readyApi(connections));
     const beginTests = async (changing: readonly ManagedNode[]) => {
-      if (request.skipWorkChecks) return void (await discardTestRecord(run, await readyApi(connections)));
+      if (request.skipWorkChecks) {
+        await discardTestRecord(run, await readyApi(connections));
+        return undefined;
+      }
+
       const untouched = pending.filter(({ isCordoned }) => !isCordoned).map(({ node }) => node);
       const tests = await beginUpdateTests(run, maintenance, changing, { readySeconds: request.seconds, untouched });
       if (!tests && isTestOpen) throw buildUntestedChangeError();
@@ -81,8 +84,9 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     };
 
     if (!pending.length) {
-      if (isTestOpen) await (await beginTests([]))?.testAll();
-      return { pending, restarted };
+      const tests = isTestOpen ? await beginTests([]) : undefined;
+      await tests?.testAll();
+      return { pending, restarted: [] };
     }
 
     const drained = pending.map(({ node }) => node);
@@ -90,41 +94,59 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     await request.confirm(pending);
 
     const tests = await beginTests(nodes.filter(({ name }) => drained.includes(name)));
-    const steps = pending.flatMap((due) =>
-      nodes
-        .filter(({ name }) => name === due.node)
-        .map((node) => ({
-          node: node.name,
-          isWorker: !connections.controlPlane.includes(node),
-          isCanary: () => request.installsUpdates && tests?.isCanary(node.name),
-          take: async (): Promise<StepOutcome> => {
-            if (await updateNode({ run, request, maintenance, node, tests }, due)) restarted.push(node.name);
-            return { kind: 'done' };
-          },
-        })),
-    );
-    // machines that only restart do so in the given order
-    const workers = steps.filter(({ isWorker }) => isWorker && request.installsUpdates);
-    const others = steps.filter((step) => !workers.includes(step));
-
-    await record(async () => {
-      await takeSteps(others, run.signal);
-      await takeSteps(workers, run.signal, atOnce(workers.length, request.maxUnavailable ?? { percent: 10 }));
-      await tests?.testAll();
-    }).catch(async (error: unknown) => {
-      if (!run.signal.aborted) {
-        // a node that is still cordoned is tested by the next run, which needs the record
-        const cordonedNow = await readyApi(connections, 0)
-          .then((api) => nodesToUncordon(api, run.signal))
-          .catch(unlessRejected);
-        if (cordonedNow?.size === 0) await tests?.abandon();
-        throw error;
-      }
-      const hint = 'run the same command again to resume; until then, the node that was being changed stays cordoned';
-      throw new BootstrapError('failed', 'interrupted', { hint });
-    });
+    const restarted = await updateInOrder({ run, request, maintenance, tests }, nodes, pending);
     return { pending, restarted };
   });
+}
+
+/** @returns the machines that were restarted */
+async function updateInOrder(
+  update: ClusterUpdate,
+  nodes: readonly ManagedNode[],
+  pending: readonly PendingUpdate[],
+): Promise<readonly string[]> {
+  const { run, request, maintenance, tests } = update;
+  const { connections, record } = maintenance;
+
+  const restarted: string[] = [];
+  const stepFor = (node: ManagedNode, due: PendingUpdate) => ({
+    node: node.name,
+    isWorker: !connections.controlPlane.includes(node),
+    isCanary: () => request.installsUpdates && tests?.isCanary(node.name),
+    take: async (): Promise<StepOutcome> => {
+      const wasRestarted = await updateNode({ ...update, node }, due);
+      if (wasRestarted) restarted.push(node.name);
+      return { kind: 'done' };
+    },
+  });
+  const steps = pending.flatMap((due) =>
+    nodes.filter(({ name }) => name === due.node).map((node) => stepFor(node, due)),
+  );
+
+  // machines that only restart do so in the given order
+  const workers = steps.filter(({ isWorker }) => isWorker && request.installsUpdates);
+  const others = steps.filter((step) => !workers.includes(step));
+
+  await record(async () => {
+    await takeSteps(others, run.signal);
+    await takeSteps(workers, run.signal, atOnce(workers.length, request.maxUnavailable ?? { percent: 10 }));
+    await tests?.testAll();
+  }).catch((error: unknown) => endAfterError(update, error));
+  return restarted;
+}
+
+async function endAfterError({ run, maintenance, tests }: ClusterUpdate, error: unknown): Promise<never> {
+  if (run.signal.aborted) {
+    const hint = 'run the same command again to resume; until then, the node that was being changed stays cordoned';
+    throw new BootstrapError('failed', 'interrupted', { hint });
+  }
+
+  // a node that is still cordoned is tested by the next run, which needs the record
+  const cordonedNow = await readyApi(maintenance.connections, 0)
+    .then((api) => nodesToUncordon(api, run.signal))
+    .catch(unlessRejected);
+  if (cordonedNow?.size === 0) await tests?.abandon();
+  throw error;
 }
 
 async function findPending(
@@ -155,12 +177,15 @@ function keptPackages({ loaded }: UpdateRequest): readonly string[] {
   return [...new Set(['kubelet', 'containerd', 'containerd.io', ...own])];
 }
 
-interface NodeUpdate {
+interface ClusterUpdate {
   readonly run: Run;
   readonly request: UpdateRequest;
   readonly maintenance: Maintenance;
-  readonly node: ManagedNode;
   readonly tests: UpdateTests | undefined;
+}
+
+interface NodeUpdate extends ClusterUpdate {
+  readonly node: ManagedNode;
 }
 
 /** @returns whether the machine was restarted */
@@ -174,15 +199,19 @@ async function updateNode(update: NodeUpdate, { packages, reboots }: PendingUpda
     run.note(`${count(packages.length, 'update')} installed`, name);
   };
 
-  // without either, an earlier run was interrupted before the node was healthy
-  const isChecked = packages.length > 0 || !reboots;
-  if (isChecked)
-    await maintenance.disrupt(name, await drainFor(update, 'updates', packages.length ? install : async () => {}));
+  // with neither updates nor a reboot, an earlier run was interrupted before the node was healthy: it is only checked
+  const hasUpdateStep = packages.length > 0 || !reboots;
+  if (hasUpdateStep) {
+    const step = await drainFor(update, 'updates', packages.length ? install : async () => {});
+    await maintenance.disrupt(name, step);
+  }
 
   const willReboot = reboots || (await agent.facts(factsRequest(node))).needsReboot;
-  // the quorum is checked again, because updates take a while. The script on the node stops the API server before etcd
-  if (willReboot)
-    await maintenance.disrupt(name, await drainFor(update, 'restart', (permit) => reboot(update, permit)), isChecked);
+  if (willReboot) {
+    const step = await drainFor(update, 'restart', (permit) => reboot(update, permit));
+    // the quorum is checked again, because updates take a while. The script on the node stops the API server before etcd
+    await maintenance.disrupt(name, step, hasUpdateStep);
+  }
 
   await update.tests?.testNode(node);
   const took = secondsText((performance.now() - began) / 1000);
@@ -279,10 +308,8 @@ async function healthChecks(
     if (boot.kind !== 'good') return boot;
 
     // new checks each time: every pod restarts once, which is not a crash
-    const processes = await (isControlPlane
-      ? controlPlaneChecks(observer, node, { heartbeat: false })
-      : onWorker
-    ).isReadyAsBefore();
+    const checks = isControlPlane ? controlPlaneChecks(observer, node, { heartbeat: false }) : onWorker;
+    const processes = await checks.isReadyAsBefore();
     if (processes.kind !== 'good') return judgeNode({ failures: processes.pending });
 
     const object = await toFact(readyApi(connections).then((api) => readNode(api, name)));

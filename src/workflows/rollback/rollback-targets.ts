@@ -11,9 +11,12 @@ const fileIn = ({ dir }: Directory) => join(dir, 'nodes', '.rollback.json');
 
 /** By node; empty if no rollback was interrupted. */
 export function readTargets(space: Directory): ReadonlyMap<string, RollbackTarget> {
-  const saved = existsSync(fileIn(space)) ? parseJson(readFileSync(fileIn(space), 'utf8')) : undefined;
+  if (!existsSync(fileIn(space))) return new Map();
+  const saved = parseJson(readFileSync(fileIn(space), 'utf8'));
+  if (!isMap(saved)) return new Map();
+
   return new Map(
-    Object.entries(isMap(saved) ? saved : {}).map(([node, target]) => [
+    Object.entries(saved).map(([node, target]) => [
       node,
       { revision: Number(below(target, 'revision')), newest: Number(below(target, 'newest')) },
     ]),

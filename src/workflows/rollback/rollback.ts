@@ -49,20 +49,7 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
     );
     const desired = { rendered: opened.rendered, connections, endpoints: undefined };
 
-    const rememberTargets: Task = () => ({
-      run: () => (request.to === undefined ? saveTargets(space, targets) : forgetTargets(space)),
-    });
-    const tasks = [
-      // a replacement without SSH sees only the lock of the objects
-      definePhase('check', [
-        lockObjects,
-        rejectLossOfPods,
-        checkThatPodsCanStart,
-        ...(request.to === undefined ? [warnOfOlderChanges] : []),
-      ]),
-      ...rollbackTasks((node) => targets.get(node)?.revision ?? 0, [rememberTargets]),
-      definePhase('verify', [testAfterChange, verifyClusterHealthy]),
-    ];
+    const tasks = phasesFor(request, targets);
 
     const revisions = new Map([...targets].map(([node, { revision }]) => [node, revision]));
     const show: ApplyRequest['show'] = (plan, unreached) => request.show(plan, unreached, revisions);
@@ -77,6 +64,23 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
   return applied;
 }
 
+function phasesFor({ space, to }: RollbackRequest, targets: ReadonlyMap<string, RollbackTarget>) {
+  // a replacement without SSH sees only the lock of the objects
+  const checks: Task[] = [lockObjects, rejectLossOfPods, checkThatPodsCanStart];
+  if (to === undefined) checks.push(warnOfOlderChanges);
+
+  // without --to, a resumed rollback must not step back a second time
+  const rememberTargets: Task = () => ({
+    run: () => (to === undefined ? saveTargets(space, targets) : forgetTargets(space)),
+  });
+
+  return [
+    definePhase('check', checks),
+    ...rollbackTasks((node) => targets.get(node)?.revision ?? 0, [rememberTargets]),
+    definePhase('verify', [testAfterChange, verifyClusterHealthy]),
+  ];
+}
+
 /** Each node steps back separately, so a node that the last change has left alone loses an older one. */
 const warnOfOlderChanges: Task = async ({ changing, surveyed, read }) => {
   // an interrupted run has not recorded its nodes
@@ -87,7 +91,9 @@ const warnOfOlderChanges: Task = async ({ changing, surveyed, read }) => {
     return revision ? [{ ...revision, node: name }] : [];
   });
 
-  const recorded = historyIn(await (await read.anyApi())?.get(GENERATIONS_PATH).catch(unlessRejected));
+  const api = await read.anyApi();
+  const recorded = historyIn(await api?.get(GENERATIONS_PATH).catch(unlessRejected));
+  // for each change, the nodes that still have its revision
   const changes = withRevisions(recorded, current).map(({ revisions }) =>
     current.filter(({ node, number }) => revisions?.[node] === number).map(({ node }) => node),
   );
@@ -134,7 +140,8 @@ async function findTargets(run: Run, request: RollbackRequest, { rendered, conne
 
   async function earlier<T extends ManagedNode>(node: T): Promise<T> {
     const resumed = interrupted.get(node.name);
-    const choose = (facts: NodeFacts) => (resumed?.newest === newestRevision(facts) ? resumed.revision : before(facts));
+    const choose = (facts: NodeFacts) =>
+      resumed?.newest === newestRevision(facts) ? resumed.revision : defaultTarget(facts);
     const found = await earlierNode(node, rendered, request.to ?? choose);
     targets.set(node.name, found.target);
     for (const line of describeKeptFiles(node.name, found.node.keptPaths)) run.note(line);
@@ -162,10 +169,11 @@ async function findTargets(run: Run, request: RollbackRequest, { rendered, conne
  * The default target of a rollback. If a revision is in progress and not confirmed, that is the current revision. Otherwise it is
  * the newest older revision with different files, except revisions that were rolled back.
  */
-function before({ revisions, current, transaction }: NodeFacts): number | undefined {
+function defaultTarget({ revisions, current, transaction }: NodeFacts): number | undefined {
   if (transaction && transaction.state !== 'preparing') return current;
-  const now = revisions.find(({ number }) => number === current)?.digest;
-  const isEarlier = (number: number) => current !== undefined && number < current;
-  return revisions.filter(({ number, digest, takenBack }) => isEarlier(number) && digest !== now && !takenBack).at(-1)
-    ?.number;
+  if (current === undefined) return undefined;
+
+  const currentDigest = revisions.find(({ number }) => number === current)?.digest;
+  const older = revisions.filter(({ number }) => number < current);
+  return older.findLast(({ digest, takenBack }) => digest !== currentDigest && !takenBack)?.number;
 }

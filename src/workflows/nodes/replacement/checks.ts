@@ -36,6 +36,6 @@ export function blockedError(
 
   const lines = [`${own.node} cannot be replaced now: ${reasons.join('; ')}`];
   if (code === 'no-quorum')
-    lines.push(...reports.flatMap(({ node, problem }) => (problem ? `  ${node}: ${problem}` : [])));
+    lines.push(...reports.filter(({ problem }) => problem).map(({ node, problem }) => `  ${node}: ${problem}`));
   return new BootstrapError('refused', lines.join('\n'), { hint: hints[code] });
 }

@@ -1,8 +1,9 @@
 import { isDeepStrictEqual } from 'node:util';
+import type { ApiClient } from '../../../clients/api-client.ts';
 import { deleteObject, pendingIfSilent, retryFor } from '../../../clients/api-retry.ts';
 import { addLearner, moveLeader, removeMember } from '../../../clients/etcd-client.ts';
 import type { Cluster } from '../../../config/cluster.ts';
-import { withEtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
+import { type EtcdThroughApi, withEtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
 import { generationsObject } from '../../../health/state/generations.ts';
 import { readOpenReplacement } from '../../../health/state/replacement.ts';
 import { hasStoppedReporting } from '../../../health/state/through-api.ts';
@@ -11,8 +12,8 @@ import type { Permit } from '../../../machines/permit.ts';
 import { type RenderedCluster, renderClusterDirectory, renderInMemory } from '../../../operation/cluster-directory.ts';
 import { rosterOf } from '../../../operation/directory/certificates.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
-import { type LockedApi, lockedApi } from '../../../operation/object-lock.ts';
-import { beginApiChange, withDirectApiChange } from '../../../operation/open-cluster.ts';
+import { type LockedApi, lockedApi, type ObjectLock } from '../../../operation/object-lock.ts';
+import { beginApiChange, type RecordChange, withDirectApiChange } from '../../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../../operation/run.ts';
 import { addGeneration } from '../../../pki/records/generation.ts';
 import { REPLACEMENT, REPLACEMENT_OF, type Replacement, writeReplacement } from '../../../pki/records/replacement.ts';
@@ -86,7 +87,7 @@ const PATIENCE_SECONDS = 15;
  * @throws BootstrapError `refused` if that would endanger the cluster; `unreachable` without an API
  */
 export async function prepareReplacement(run: Run, request: PrepareRequest): Promise<PlanWithChange> {
-  const { space, node, dryRun } = request;
+  const { space, node } = request;
   const { loaded } = request.change;
   const { signal } = run;
   rejectUnsuitableNode(loaded.cluster, node);
@@ -105,35 +106,57 @@ export async function prepareReplacement(run: Run, request: PrepareRequest): Pro
     return await withDirectApiChange(run, connection, (direct, record, lock) =>
       withEtcdThroughApi(direct, initial.rendered, signal, async (etcd) => {
         isConnected = true;
-        const api = withNewConnections(direct, signal);
-        const locked = dryRun ? undefined : await lockedApi(lock, api);
-        // the previous holder of the lock may have added a generation
-        await beginApiChange(api, initial);
-
-        const store = openPkiStore(space.dir);
-        const resumed = (await readOpenReplacement(api, store)) && request.resumedChange;
-        const change = resumed ?? request.change;
-        const directory = resumed ? await renderInMemory({ space, loaded: resumed.loaded }) : initial;
-
-        const access = { node, api, etcd, store, fileSets: directory.rendered.fileSets, signal };
-        const plan = { ...(await run.step('checking etcd', () => planReplacement(run, access))), change };
-        await rejectHarmfulSettings({ ...access, ...directory }, plan.observed);
-        checkWorkerBalancers(run, plan, request.force);
-        if (plan.drains && !request.force) await rejectLossesOn(api, [node], signal);
-        if (!locked) return plan;
-
-        const preparation = { ...request, ...directory, ...access, change, api: locked };
-        if (changesMembers(plan)) {
-          await request.confirm(plan);
-          await record(() => replaceMember(run, preparation, plan));
-        } else await recordReplacement(run, preparation, plan);
-        return plan;
+        return planAndPrepare(run, request, initial, { api: withNewConnections(direct, signal), etcd, record, lock });
       }),
     );
   } catch (error) {
     if (isConnected || !(error instanceof BootstrapError) || error.code !== 'unreachable') throw error;
     throw replaceHint(error, `check that this machine can connect to ${needed}. ${LOST_QUORUM_HINT}`);
   }
+}
+
+interface Connected {
+  readonly api: ApiClient;
+  readonly etcd: EtcdThroughApi;
+  readonly record: RecordChange;
+  readonly lock: ObjectLock;
+}
+
+/** @param initial the cluster as rendered with `request.change` */
+async function planAndPrepare(
+  run: Run,
+  request: PrepareRequest,
+  initial: RenderedCluster,
+  { api, etcd, record, lock }: Connected,
+): Promise<PlanWithChange> {
+  const { space, node, dryRun } = request;
+  const { signal } = run;
+
+  const locked = dryRun ? undefined : await lockedApi(lock, api);
+  // the previous holder of the lock may have added a generation
+  await beginApiChange(api, initial);
+
+  const store = openPkiStore(space.dir);
+  const open = await readOpenReplacement(api, store);
+  const resumed = open ? request.resumedChange : undefined;
+  const change = resumed ?? request.change;
+  const directory = resumed ? await renderInMemory({ space, loaded: resumed.loaded }) : initial;
+
+  const access = { node, api, etcd, store, fileSets: directory.rendered.fileSets, signal };
+  const plan = { ...(await run.step('checking etcd', () => planReplacement(run, access))), change };
+  await rejectHarmfulSettings({ ...access, ...directory }, plan.observed);
+  checkWorkerBalancers(run, plan, request.force);
+  if (plan.drains && !request.force) await rejectLossesOn(api, [node], signal);
+  if (!locked) return plan;
+
+  const preparation = { ...request, ...directory, ...access, change, api: locked };
+  if (changesMembers(plan)) {
+    await request.confirm(plan);
+    await record(() => replaceMember(run, preparation, plan));
+  } else {
+    await recordReplacement(run, preparation, plan);
+  }
+  return plan;
 }
 
 /** @throws BootstrapError `refused` */
@@ -180,7 +203,9 @@ async function replaceMember(run: Run, preparation: Preparation, plan: Replaceme
 export function rejectUnconfirmed(step: PreparationStep, { step: confirmed, observed }: ReplacementPlan): void {
   if (step.kind !== 'remove') return;
   const isSame = confirmed.kind === 'remove' && confirmed.member.id === step.member.id;
-  if (isSame && (confirmed.member.healthy || !step.member.healthy)) return;
+  const hasRecovered = isSame && !confirmed.member.healthy && step.member.healthy;
+  if (isSame && !hasRecovered) return;
+
   const what = isSame ? 'is healthy again' : 'has changed';
   throw new BootstrapError('refused', `the etcd member of ${observed.own.node} ${what} since this was planned`, {
     hint: 'run the command again: it creates a new plan',
