@@ -42,25 +42,7 @@ export async function runForEach(
 ): Promise<number> {
   const io = processIo({ ...options, dir: '.' });
   const dirs = clusterDirs(given, name === 'bootstrap pki encrypt' ? ['cluster.yaml', 'pki'] : ['cluster.yaml']);
-  if (command.args.length)
-    throw new BootstrapError(
-      'usage',
-      `${listed(command.args)}: files belong to one cluster, but --dir selects several`,
-      {
-        hint: 'select one directory, or leave the files out',
-      },
-    );
-  if (['junit', 'sarif', 'prometheus'].includes(options.output ?? ''))
-    throw new BootstrapError('usage', `-o ${options.output} describes only one cluster`, {
-      hint: 'use -o json, or run the command for each directory',
-    });
-  for (const option of OWN_FILES) {
-    const file = options[option];
-    if (file === undefined || file.includes('{dir}')) continue;
-    throw new BootstrapError('usage', `--${option} ${file}: each cluster needs its own file`, {
-      hint: `{dir} is replaced by the cluster directory: --${option} '{dir}/${basename(file)}'`,
-    });
-  }
+  rejectOptionsForOneCluster(command, options);
 
   const isText = io.verbose && !io.isData;
   const words = [...name.split(' ').slice(1), ...givenOptions(command), isText ? '--verbose' : '--quiet'];
@@ -75,7 +57,9 @@ export async function runForEach(
         const argv = [program, ...process.execArgv, ...script, ...own, `--output=${format}`, `--dir=${dir}`];
         const ran = await runProgram(argv, { opensKeys: true, signal: run.signal, maxBytes: 64 * MEBIBYTE });
         if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
-        run.waiting(`${++done} of ${count(dirs.length, 'cluster')}`);
+        done += 1;
+        run.waiting(`${done} of ${count(dirs.length, 'cluster')}`);
+
         const stdout = ran.stdout.toString().trimEnd();
         const stderr = ran.stderr.toString().trimEnd();
         return { dir, exitStatus: ran.status ?? EXIT_STATUS.failed, stdout, stderr };
@@ -90,10 +74,32 @@ export async function runForEach(
   if (isText) io.out(outcomes.map(({ dir, stdout }) => `${io.color.bold(dir)}\n${stdout}`).join('\n\n'));
   else showAll(io, name, outcomes);
 
-  const failed = outcomes.flatMap(({ exitStatus: status }) =>
-    status > EXIT_STATUS.difference || status === 1 ? status : [],
-  );
-  return failed.length ? Math.max(...failed) : Math.max(...outcomes.map(({ exitStatus }) => exitStatus));
+  const statuses = outcomes.map(({ exitStatus }) => exitStatus);
+  const failures = statuses.filter((status) => status === EXIT_STATUS.failed || status > EXIT_STATUS.difference);
+  return failures.length ? Math.max(...failures) : Math.max(...statuses);
+}
+
+function rejectOptionsForOneCluster(command: Command, options: SharedOptions): void {
+  if (command.args.length)
+    throw new BootstrapError(
+      'usage',
+      `${listed(command.args)}: files belong to one cluster, but --dir selects several`,
+      {
+        hint: 'select one directory, or leave the files out',
+      },
+    );
+  if (['junit', 'sarif', 'prometheus'].includes(options.output ?? ''))
+    throw new BootstrapError('usage', `-o ${options.output} describes only one cluster`, {
+      hint: 'use -o json, or run the command for each directory',
+    });
+
+  for (const option of OWN_FILES) {
+    const file = options[option];
+    if (file === undefined || file.includes('{dir}')) continue;
+    throw new BootstrapError('usage', `--${option} ${file}: each cluster needs its own file`, {
+      hint: `{dir} is replaced by the cluster directory: --${option} '{dir}/${basename(file)}'`,
+    });
+  }
 }
 
 /** Prints a table with one line for each cluster, or the complete results as data. */
@@ -105,21 +111,17 @@ function showAll(io: Io, name: string, outcomes: readonly Outcome[]): void {
   }));
 
   const summary = SUMMARIES[name as keyof Results];
-  io.result({ clusters }, () =>
-    table(
-      ['CLUSTER', 'RESULT'],
-      clusters.map(({ dir, result, error }) => [
-        dir,
-        // stderr contains the other lines
-        oneLine(error ? `error: ${error.message.replace(/\n.*/s, '')}` : summary(result as never)),
-      ]),
-      (cell, column, row) => {
-        const status = clusters[row - 1]?.exitStatus ?? 0;
-        if (!column || !status) return cell;
-        return status === EXIT_STATUS.difference ? io.color.yellow(cell) : io.color.red(cell);
-      },
-    ),
-  );
+  const rowOf = ({ dir, result, error }: (typeof clusters)[number]) => {
+    // stderr contains the other lines
+    const text = error ? `error: ${error.message.replace(/\n.*/s, '')}` : summary(result as never);
+    return [dir, oneLine(text)];
+  };
+  const paint = (cell: string, column: number, row: number) => {
+    const status = clusters[row - 1]?.exitStatus ?? 0;
+    if (column === 0 || status === 0) return cell;
+    return status === EXIT_STATUS.difference ? io.color.yellow(cell) : io.color.red(cell);
+  };
+  io.result({ clusters }, () => table(['CLUSTER', 'RESULT'], clusters.map(rowOf), paint));
 }
 
 interface Result {
@@ -162,7 +164,7 @@ interface Results {
 const SUMMARIES: { readonly [name in keyof Results]: (found: Results[name]) => string } = {
   'bootstrap status': ({ problems: [first, ...more] }) => {
     if (!first) return 'no problems';
-    const text = `${first.node ? `${first.node}: ` : ''}${first.what}`;
+    const text = first.node ? `${first.node}: ${first.what}` : first.what;
     return more.length ? `${text}; ${count(more.length, 'more problem')}` : text;
   },
   'bootstrap plan': ({ changes, outdated, nodes, objects }) => {
@@ -170,18 +172,19 @@ const SUMMARIES: { readonly [name in keyof Results]: (found: Results[name]) => s
     if (!changes) return 'no changes';
 
     const changed = nodes.filter((node) => node.changes);
-    const restarts = changed.flatMap(({ kubelet, pods }) => [
-      ...(kubelet.action === 'none' ? [] : ['kubelet']),
-      ...pods.flatMap(({ pod, kind }) => (kind === 'restart' ? [pod] : [])),
-    ]);
-    return [
-      `changes on ${changed.length ? listed(changed.map(({ node }) => node)) : 'no node'}`,
-      ...(restarts.length ? [`restarts ${listed([...new Set(restarts)], 9)}`] : []),
-      ...(objects?.length ? [count(objects.length, 'API object')] : []),
-    ].join('; ');
+    const restarts = changed.flatMap(({ kubelet, pods }) => {
+      const restarted = pods.filter(({ kind }) => kind === 'restart').map(({ pod }) => pod);
+      return kubelet.action === 'none' ? restarted : ['kubelet', ...restarted];
+    });
+
+    const where = changed.length ? listed(changed.map(({ node }) => node)) : 'no node';
+    const parts = [`changes on ${where}`];
+    if (restarts.length) parts.push(`restarts ${listed([...new Set(restarts)], 9)}`);
+    if (objects?.length) parts.push(count(objects.length, 'API object'));
+    return parts.join('; ');
   },
   'bootstrap audit': ({ checks }) => {
-    const failed = checks.flatMap(({ id, verdict }) => (verdict === 'fail' ? [id] : []));
+    const failed = checks.filter(({ verdict }) => verdict === 'fail').map(({ id }) => id);
     return failed.length ? `${count(failed.length, 'check')} failed: ${listed(failed, 6)}` : 'no check failed';
   },
   'bootstrap certs list': ({ certificates }) => {
@@ -189,7 +192,8 @@ const SUMMARIES: { readonly [name in keyof Results]: (found: Results[name]) => s
       .flatMap(({ name, daysLeft }) => (daysLeft === null ? [] : [{ name, daysLeft }]))
       .sort((a, b) => a.daysLeft - b.daysLeft);
     if (!first) return 'no certificates';
-    return `${first.name} ${first.daysLeft < 0 ? 'has expired' : `expires first, in ${count(first.daysLeft, 'day')}`}`;
+    if (first.daysLeft < 0) return `${first.name} has expired`;
+    return `${first.name} expires first, in ${count(first.daysLeft, 'day')}`;
   },
   'bootstrap certs check': ({ certificates: { length }, ok, undelivered }) => {
     if (length) return `${count(length, 'certificate')} to renew or repair`;
@@ -220,7 +224,7 @@ function givenOptions(command: Command): readonly string[] {
     const values: readonly unknown[] = [command.getOptionValue(name)].flat();
     return values.map((value) => (typeof value === 'boolean' ? `${option.long}` : `${option.long}=${value}`));
   });
-  return [...(command.parent ? givenOptions(command.parent) : []), ...own];
+  return command.parent ? [...givenOptions(command.parent), ...own] : own;
 }
 
 /** Directories with none of these entries are left out: `clusters/*` also matches `clusters/common`. */
@@ -241,24 +245,27 @@ function clusterDirs(given: readonly string[], entries: readonly string[]): read
 
 /** The paths that match a pattern, sorted. As in a shell, `*` and `?` match no slashes and no dot at the start. */
 function matches(pattern: string): readonly string[] {
-  const found = pattern.split('/').reduce<readonly string[]>(
-    (parents, part) => {
-      if (!/[*?]/.test(part)) return parents.map((parent) => `${parent}${part}/`);
-      const escaped = part.replaceAll(/[.+^${}()|[\]\\]/g, '\\$&');
-      const name = new RegExp(`^(?!\\.)${escaped.replaceAll(/\*+/g, '.*').replaceAll('?', '.')}$`);
-      return parents.flatMap((parent) =>
-        directoriesIn(parent || '.')
-          .filter((each) => name.test(each))
-          .map((each) => `${parent}${each}/`),
-      );
-    },
-    [''],
-  );
+  // each path ends with a slash
+  let found = [''];
+  for (const part of pattern.split('/'))
+    found = found.flatMap((parent) => namesMatching(part, parent || '.').map((name) => `${parent}${name}/`));
   return found.map((path) => path.slice(0, -1)).filter((path) => existsSync(path));
+}
+
+/** @param part of a pattern, without slashes */
+function namesMatching(part: string, parent: string): readonly string[] {
+  if (!/[*?]/.test(part)) return [part];
+
+  const escaped = part.replaceAll(/[.+^${}()|[\]\\]/g, '\\$&');
+  const name = new RegExp(`^(?!\\.)${escaped.replaceAll(/\*+/g, '.*').replaceAll('?', '.')}$`);
+  return directoriesIn(parent).filter((each) => name.test(each));
 }
 
 function directoriesIn(path: string): readonly string[] {
   if (!existsSync(path)) return [];
   const entries = readdirSync(path, { withFileTypes: true });
-  return entries.flatMap((entry) => (entry.isDirectory() || entry.isSymbolicLink() ? [entry.name] : [])).sort();
+  return entries
+    .filter((entry) => entry.isDirectory() || entry.isSymbolicLink())
+    .map(({ name }) => name)
+    .sort();
 }

@@ -87,21 +87,23 @@ export function habitHint(line: string): string | undefined {
   return undefined;
 }
 
+const OPTION_WITH_VALUE = /^(?:-[dfpo]|--(?:dir|file|profile|set|output|log-level))$/;
+const OPTION_IN_ONE_WORD =
+  /^(?:-[qv]|--(?:quiet|verbose|no-color|trust-cluster-file|(?:dir|file|profile|set|output)=.*))$/s;
+
 /** Moves options that select the cluster behind the command, as kubectl accepts them: `--dir prod plan`. */
 export function commandFirst(argv: readonly string[]): readonly string[] {
   let start = 0;
   for (;;) {
     const word = argv[start] ?? '';
-    if (/^(?:-[dfpo]|--(?:dir|file|profile|set|output|log-level))$/.test(word)) start += 2;
-    else if (
-      /^(?:-[qv]|--(?:quiet|verbose|no-color|trust-cluster-file|(?:dir|file|profile|set|output)=.*))$/s.test(word)
-    )
-      start += 1;
+    if (OPTION_WITH_VALUE.test(word)) start += 2;
+    else if (OPTION_IN_ONE_WORD.test(word)) start += 1;
     else break;
   }
 
   const rest = argv.slice(start);
-  if (!/^[a-z]/.test(rest[0] ?? '')) return argv;
+  const hasCommand = /^[a-z]/.test(rest[0] ?? '');
+  if (!hasCommand) return argv;
 
   // before other options, so that a missing value is still reported, and `--` does not turn them into arguments
   const end = rest.findIndex((word) => word.startsWith('-'));

@@ -55,6 +55,8 @@ type Place = Pick<NodeJS.Process, 'stdin' | 'stdout' | 'stderr' | 'env' | 'argv'
 /** Replaces ESC in our own colour codes until they are printed. Random, so that no other text can contain it. */
 const ESCAPE = `<${randomBytes(12).toString('hex')}>`;
 
+const CLEAR_LINE = '\r\x1b[K';
+
 /** Escapes control characters in texts from nodes, files and servers, for everything that is printed. */
 const escapeOutput = (text: string): string => printable(text).replaceAll(ESCAPE, '\x1b');
 
@@ -69,18 +71,14 @@ export const yamlText = (data: Data): string => emitYaml(JSON.parse(jsonText(dat
 /** Uses the streams of the process. Colours only on a terminal, and not with NO_COLOR or --no-color. */
 export function processIo(options: IoOptions, place: Place = process): Io {
   const { output, quiet = false, verbose = false } = options;
+  const { stdout, stderr } = place;
+
+  // suggested commands and pages of the manual must work as they are printed
   const withCommands = (text: string) =>
     text.includes('bootstrap ') ? advisedAs(withClusterFlags(text, clusterFlagsOf(options)), startedAs(place)) : text;
   const advice = (text: string) => withManualPaths(withCommands(text), place.argv[1]);
 
-  const { stdout, stderr, env } = place;
-  const colorful =
-    options.color !== false &&
-    !env['NO_COLOR'] &&
-    env['TERM'] !== 'dumb' &&
-    Boolean(stdout.isTTY) &&
-    Boolean(stderr.isTTY);
-  const colors = createColors(colorful);
+  const colors = createColors(options.color !== false && showsColors(place));
   const painter = (name: (typeof COLORS)[number]) => (text: string) =>
     colors[name](printable(text)).replaceAll('\x1b', ESCAPE);
 
@@ -107,8 +105,12 @@ export function processIo(options: IoOptions, place: Place = process): Io {
     },
     err,
     warn: (text) => err(`${painter('yellow')('warning:')} ${text}`),
-    note: (text) => void (quiet || err(text)),
-    progress: (text) => void (stderr.isTTY && !quiet && stderr.write(`\r\x1b[K${escapeOutput(text)}`)),
+    note: (text) => {
+      if (!quiet) err(text);
+    },
+    progress: (text) => {
+      if (stderr.isTTY && !quiet) stderr.write(`${CLEAR_LINE}${escapeOutput(text)}`);
+    },
     color: Object.fromEntries(COLORS.map((name) => [name, painter(name)])) as TextOptions['color'],
     // a getter, because accessing process.stdin takes 3 ms
     get interactive() {
@@ -121,6 +123,11 @@ export function processIo(options: IoOptions, place: Place = process): Io {
       return clusterFlagsOf(options);
     },
   };
+}
+
+function showsColors({ env, stdout, stderr }: Place): boolean {
+  if (env['NO_COLOR'] || env['TERM'] === 'dumb') return false;
+  return Boolean(stdout.isTTY && stderr.isTTY);
 }
 
 /** Maximum size of an input file in bytes. */

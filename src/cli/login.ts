@@ -6,7 +6,7 @@ import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
 import { readCurrent } from '../workflows/change-cluster-file.ts';
 import type { CommonOptions } from './command-parts.ts';
-import { processIo, readStdin } from './io.ts';
+import { type Io, processIo, readStdin } from './io.ts';
 import { promptSecret, unlock } from './unlock.ts';
 import { withLock, workspace } from './workspace.ts';
 
@@ -28,9 +28,7 @@ export async function storeLogin(options: CommonOptions, command: string, login:
   readCurrent(space);
   await unlock(io, space);
 
-  const password = io.interactive
-    ? (await promptSecret(`${secret.replace(/^./, (first) => first.toUpperCase())} of ${user}`, secret)).reveal()
-    : textOf(await readStdin(), 'stdin').replace(/\n$/, '');
+  const password = await readSecret(login, io);
   if (!password.trim()) throw new BootstrapError('usage', `the ${secret} is empty`);
   if (!isValid(`${user}:${password}`))
     throw new BootstrapError('usage', `the ${secret} or its ID contains a space, a quote or a backslash`);
@@ -44,4 +42,13 @@ export async function storeLogin(options: CommonOptions, command: string, login:
   const file = space.show(store.shown(path)) + (isEncrypted(store.directory) ? SEALED : '');
   io.result({ ...(name && { name }), file }, () => `wrote ${file}\nnext: ${next}, then bootstrap apply`);
   return 0;
+}
+
+/** Prompts on a terminal, and otherwise reads stdin. */
+async function readSecret({ user, secret }: Login, io: Io): Promise<string> {
+  if (!io.interactive) return textOf(await readStdin(), 'stdin').replace(/\n$/, '');
+
+  const title = secret.replace(/^./, (first) => first.toUpperCase());
+  const answer = await promptSecret(`${title} of ${user}`, secret);
+  return answer.reveal();
 }

@@ -105,6 +105,7 @@ export async function crash(thrown: unknown): Promise<void> {
 
 /** The values of an option that error messages need. Read directly from the arguments, because parsing them may have failed. */
 function readOption(argv: readonly string[], short: string, long: string): readonly string[] {
+  // `-d x`, `-dx`, `--dir x` or `--dir=x`, in arguments that are separated by NUL
   const option = new RegExp(`\\0(?:-${short}\\0?|--${long}[\\0=])([^\\0]+)`, 'g');
   return [...`\0${argv.join('\0')}`.matchAll(option)].map(([, value = '']) => value);
 }

@@ -41,6 +41,7 @@ type NameOf<Flags> = Flags extends `${string}--${infer Long}`
   ? CamelCase<Long extends `${infer Name} ${string}` ? Name : Long extends `no-${infer Name}` ? Name : Long>
   : never;
 
+/** A list, one of the choices, text for `<value>`, text or true for `[value]`, otherwise a switch. */
 type ValueOf<Flags, Entry> = Entry extends { readonly list: unknown }
   ? readonly string[]
   : Entry extends { readonly choices: readonly (infer Choice)[] }
@@ -53,7 +54,7 @@ type ValueOf<Flags, Entry> = Entry extends { readonly list: unknown }
 
 type AlwaysSet = { readonly default: string } | { readonly required: true };
 
-/** The values of the options of a table. */
+/** The values of the options of a table: first those that are always set, then the optional ones. */
 export type Parsed<Table> = {
   readonly [Flags in keyof Table as Table[Flags] extends AlwaysSet ? NameOf<Flags> : never]: ValueOf<
     Flags,

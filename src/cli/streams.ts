@@ -27,13 +27,17 @@ export function endOnClosedStreams(status: () => number = () => 0): void {
   isLost = false;
   for (const name of ['stdout', 'stderr'] as const) {
     detectShortWrites(process[name]);
-    process[name].on('error', (error: NodeJS.ErrnoException) => {
-      if (!isClosedPipe(error) || (name === 'stdout' && mustBeComplete)) reportLoss(name, error);
-      // the result may still have a reader
-      else if (name === 'stderr') return;
-      if (!outliving) process.exit(isLost ? EXIT_STATUS.failed : status());
-    });
+    process[name].on('error', (error: NodeJS.ErrnoException) => onWriteError(name, error, status));
   }
+}
+
+function onWriteError(name: StreamName, error: NodeJS.ErrnoException, status: () => number): void {
+  const isLoss = !isClosedPipe(error) || (name === 'stdout' && mustBeComplete);
+  // the result may still have a reader
+  if (!isLoss && name === 'stderr') return;
+
+  if (isLoss) reportLoss(name, error);
+  if (!outliving) process.exit(isLost ? EXIT_STATUS.failed : status());
 }
 
 /** ECONNRESET: the reader is a socket, as in Node's child processes. */

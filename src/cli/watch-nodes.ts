@@ -31,8 +31,8 @@ export function watchNodes(command: string, options: WatchOptions) {
       const undelivered = undeliveredByNode(readReplaced(openPlainStore(rendered.dir)), new Date());
       const installs = command === 'apply' || options.apply;
       const hasRenewed = changed.size > 0 && (command === 'renew' || options.renewBefore !== undefined);
-      const report = hasRenewed && !installs ? reportRenewal : warnOfUndelivered;
-      report(processIo(options), undelivered);
+      if (hasRenewed && !installs) reportRenewal(processIo(options), undelivered);
+      else warnOfUndelivered(processIo(options), undelivered);
     },
 
     async warnOfOutdatedUserData(): Promise<void> {

@@ -44,13 +44,14 @@ export function workspace({
 }: Pick<CommonOptions, 'dir' | 'file' | 'profile' | 'trustClusterFile'> &
   Pick<Workspace, 'keyPool' | 'onNodesWritten'>): Workspace {
   const root = resolve(dir);
-  if (isOther(root)) throw new BootstrapError('usage', `--dir ${dir}: is not a directory`);
+  if (isNonDirectory(root)) throw new BootstrapError('usage', `--dir ${dir}: is not a directory`);
   const clusterFile = file === undefined ? join(root, 'cluster.yaml') : resolve(file);
 
   const packageDir = findPackageDir();
   const builtin = join(packageDir, 'profiles');
+  const userDirs = [root, commonDir(root)].filter((dir) => dir !== undefined);
   const profileFolders = [
-    ...[root, commonDir(root) ?? []].flat().map((dir) => ({
+    ...userDirs.map((dir) => ({
       path: join(dir, 'profiles'),
       shown: shownPath(join(dir, 'profiles')),
       ...(!trustClusterFile && { within: dir }),
@@ -106,7 +107,7 @@ export async function openForRenewal(options: CommonOptions) {
 }
 
 /** Whether the path exists and is not a directory. If it cannot be checked, reading or writing it will fail later. */
-function isOther(path: string): boolean {
+function isNonDirectory(path: string): boolean {
   try {
     return statSync(path, { throwIfNoEntry: false })?.isDirectory() === false;
   } catch {

@@ -68,7 +68,11 @@ export async function applyOpened(
   const { frozen, dropEndpoint, force, retry, renewal } = options;
   const request: ApplyClusterRequest = {
     ...rolloutRequest(opened, options),
-    ...{ frozen, dropEndpoint, force, retry, renewal },
+    frozen,
+    dropEndpoint,
+    force,
+    retry,
+    renewal,
     skipWorkChecks: options.skipWorkChecks || (retry && force),
     tasks: tasksFor(options),
     onKey: keyProgress(io),
@@ -83,6 +87,7 @@ export async function applyOpened(
 
   // if there are changes, their plan lists these files
   if (!planChanges(applied.plan)) warnOfUnmanagedPods(io, applied.plan);
+  // with `-o json`, only the last step of a command prints a result
   if (!options.isStep || !io.isData) io.result(appliedData(applied), () => appliedText(applied, opened));
   if (applied.lacksSchedulableNode) io.note(wrap(NO_SCHEDULABLE_NODE, io).join('\n'));
   return exitStatusWithSkipped(io, applied.unreached, 0);

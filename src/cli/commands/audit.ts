@@ -66,33 +66,35 @@ function linesOf(opened: OpenedCluster, finding: AuditFinding): readonly AuditLi
   // the file on the node was changed manually, so no setting is the cause
   if (wanted) {
     const isForeign = wanted.verdict === 'pass' && check.path === undefined;
-    const other = isForeign ? FOREIGN : remedyOn(nodes[0] ?? '');
-    return [{ ...finding, reason: '', at: undefined, remedy: isFixedByApply ? '`bootstrap apply` fixes this' : other }];
+    let remedy = isForeign ? FOREIGN : remedyOn(nodes[0] ?? '');
+    if (isFixedByApply) remedy = '`bootstrap apply` fixes this';
+    return [{ ...finding, reason: '', at: undefined, remedy }];
   }
 
   const lines = new Map<string, AuditLine>();
   for (const node of nodes) {
-    const why = whySo(flagOf(opened, finding, node));
+    const cause = causeOf(flagOf(opened, finding, node));
     const remedy = remedyOn(node);
-    const key = `${why.reason}\n${finding.verdict === 'pass' ? '' : remedy}`;
-    lines.set(key, { ...finding, ...why, remedy, nodes: [...(lines.get(key)?.nodes ?? []), node] });
+    const key = `${cause.reason}\n${finding.verdict === 'pass' ? '' : remedy}`;
+    const earlierNodes = lines.get(key)?.nodes ?? [];
+    lines.set(key, { ...finding, ...cause, remedy, nodes: [...earlierNodes, node] });
   }
   return [...lines.values()];
 }
 
 /** The flag that a check depends on, as the cluster file sets it for this node. */
 function flagOf({ cluster, loaded }: OpenedCluster, { check: { on, flag }, verdict }: AuditFinding, node: string) {
-  const [name] = flag?.split(',') ?? [];
+  const name = flag?.split(',')[0];
   if (name === undefined || on === 'kube-proxy' || verdict === 'none') return undefined;
   return explainFlag(cluster, nodeNamed(cluster, node), on as Component, name, loaded.context);
 }
 
 /** The setting that determines this flag; empty if there is none. */
-function whySo(found: ReturnType<typeof flagOf>): Pick<AuditLine, 'reason' | 'at'> {
+function causeOf(found: ReturnType<typeof flagOf>): Pick<AuditLine, 'reason' | 'at'> {
   // the finding itself reports a missing flag
   if (!found || found.origin.kind === 'unset') return { reason: '', at: undefined };
   const { reason, places } = whyFlag(found);
-  const [at] = found.origin.kind === 'template' ? [] : places;
+  const at = found.origin.kind === 'template' ? undefined : places[0];
   return { reason: at ? `${reason}: ${words(at.origin)}` : reason, at };
 }
 

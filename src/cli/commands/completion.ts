@@ -47,28 +47,35 @@ export function completion(options: CommonOptions, shell = ''): number {
 /** `__complete`: prints the words that may follow on a command line, with descriptions. The last word is incomplete. */
 export function complete(options: CommonOptions, ...line: readonly string[]): number {
   const [typed = '', previous = ''] = line.toReversed();
-  const command = line.slice(0, -1).reduce<Command>(
-    (found, word) => found.commands.find((each) => each.name() === word) ?? found,
-    program(() => undefined),
-  );
+  let command = program(() => undefined);
+  for (const word of line.slice(0, -1)) command = command.commands.find((each) => each.name() === word) ?? command;
 
-  const help = command.createHelp();
-  const flags = [...help.visibleOptions(command), ...help.visibleGlobalOptions(command)];
-  const profiles = () => profileNames(workspace({}).profileFolders);
-  const valued = flags.find((flag) => flag.required && [flag.short, flag.long].includes(previous));
-  const values = valued?.long === '--profile' ? profiles() : (valued?.argChoices ?? []);
-  const templates = pathOf(command) === 'bootstrap templates show' ? TEMPLATE_NAMES.map((name) => `${name}.hbs`) : [];
-  const names = pathOf(command) === 'bootstrap profiles show' ? profiles() : templates;
-  const words = valued
-    ? values
-    : [
-        ...help.visibleCommands(command).map((each) => `${each.name()}\t${each.description().split('\n')[0]}`),
-        ...command.registeredArguments.flatMap(({ argChoices = [] }) => argChoices),
-        ...names,
-        ...flags.map(({ long, description }) => `${long}\t${description}`),
-      ];
-
-  const found = words.filter((word) => word.startsWith(typed));
+  const found = wordsAfter(previous, command).filter((word) => word.startsWith(typed));
   if (found.length) processIo(options).out(found.join('\n'));
   return 0;
 }
+
+function wordsAfter(previous: string, command: Command): readonly string[] {
+  const help = command.createHelp();
+  const flags = [...help.visibleOptions(command), ...help.visibleGlobalOptions(command)];
+
+  const needsValue = flags.find((flag) => flag.required && [flag.short, flag.long].includes(previous));
+  if (needsValue?.long === '--profile') return profiles();
+  if (needsValue) return needsValue.argChoices ?? [];
+
+  return [
+    ...help.visibleCommands(command).map((each) => `${each.name()}\t${each.description().split('\n')[0]}`),
+    ...command.registeredArguments.flatMap(({ argChoices = [] }) => argChoices),
+    ...namesFor(command),
+    ...flags.map(({ long, description }) => `${long}\t${description}`),
+  ];
+}
+
+/** Arguments that are not fixed choices of the command. */
+function namesFor(command: Command): readonly string[] {
+  if (pathOf(command) === 'bootstrap profiles show') return profiles();
+  if (pathOf(command) === 'bootstrap templates show') return TEMPLATE_NAMES.map((name) => `${name}.hbs`);
+  return [];
+}
+
+const profiles = () => profileNames(workspace({}).profileFolders);

@@ -19,6 +19,7 @@ export async function validate(options: CommonOptions): Promise<number> {
   const found = await loadChecked(space, options, undefined, 'validate')
     .then(withAddonWarnings)
     .catch((error: unknown) => {
+      // with `-o json`, the errors in the file are the result
       if (io.isData && error instanceof BootstrapError && error.diagnostics.length) return error;
       throw error;
     });
@@ -44,7 +45,9 @@ export async function validate(options: CommonOptions): Promise<number> {
 
 function describe({ controlPlaneNodes: nodes, workers, version, profiles }: Cluster): string {
   const machines = workers.length ? machinesIn(nodes.length, workers.length) : count(nodes.length, 'node');
-  return `${machines}, Kubernetes ${version.text}${profiles.length ? `, ${profiles.join(' + ')}` : ''}`;
+  const parts = [machines, `Kubernetes ${version.text}`];
+  if (profiles.length) parts.push(profiles.join(' + '));
+  return parts.join(', ');
 }
 
 /** `config show`: prints the cluster merged with profiles, options and defaults, as a cluster file. */

@@ -68,7 +68,8 @@ async function explainField(space: Workspace, options: CommonOptions, path: stri
   const { columns } = processIo(options);
   const sentences = changeSentences(change).flatMap((text) => {
     const isStep = text.startsWith(' ');
-    return wrap(text.trimStart(), columns, ' '.repeat(isStep ? 6 : 4), isStep ? 9 : 6);
+    const indent = isStep ? { first: 6, others: 9 } : { first: 4, others: 6 };
+    return wrap(text.trimStart(), columns, ' '.repeat(indent.first), indent.others);
   });
   return {
     data: { ...data, change: { class: changeClass(change), ...change } },
@@ -164,15 +165,12 @@ async function explainRendered(space: Workspace, options: CommonOptions, what: r
   return flagExplanation(node.name, found);
 }
 
-function flagExplanation(node: string, { component, flag, values, origin, template }: FlagExplanation): Explanation {
+function flagExplanation(node: string, found: FlagExplanation): Explanation {
+  const { component, flag, values, origin, template } = found;
   const line = template && `${template.file}:${template.line}`;
   const isField = origin.kind === 'field';
-  const head = values.length
-    ? values.map((value) => `--${flag}=${value}`)
-    : isField
-      ? [`--${flag} is not set: ${origin.field} in ${KUBELET_CONFIG} is ${shown(origin.value ?? null)}`]
-      : [`--${flag} is not set; ${component} uses its default`];
   const { places, reason } = whyFlag({ origin, template });
+
   return {
     data: {
       node,
@@ -184,8 +182,15 @@ function flagExplanation(node: string, { component, flag, values, origin, templa
       ...(line && { template: line }),
       sources: places.map(from),
     },
-    lines: [...head, `  ${reason}`, ...places.map((at) => `  ${at.path}: ${words(at.origin)}`)],
+    lines: [...valueLines(found), `  ${reason}`, ...places.map((at) => `  ${at.path}: ${words(at.origin)}`)],
   };
+}
+
+function valueLines({ component, flag, values, origin }: FlagExplanation): readonly string[] {
+  if (values.length) return values.map((value) => `--${flag}=${value}`);
+  if (origin.kind === 'field')
+    return [`--${flag} is not set: ${origin.field} in ${KUBELET_CONFIG} is ${shown(origin.value ?? null)}`];
+  return [`--${flag} is not set; ${component} uses its default`];
 }
 
 /** The reason for the value of a flag, and the places where it is set. */
@@ -225,17 +230,28 @@ const KUBELET_CONFIG_TEMPLATE = 'templates/kubelet/config.yaml.hbs';
 
 /** The effect of changing a field, one sentence per line: restarts, and alternatives if the change is rejected. */
 function changeSentences(change: FieldChange): readonly string[] {
-  const { restarts, only, note, refused } = change;
-  const who = [restarts.slice(0, -1).join(', '), ...restarts.slice(-1)].filter(Boolean).join(' and ');
-  const restart = `${who} ${restarts.length === 1 ? 'restarts' : 'restart'}, one node at a time`;
+  const { note, refused } = change;
+  const isAlwaysRejected = refused && refused.when === undefined;
+
+  const sentences: string[] = [];
+  if (!isAlwaysRejected) sentences.push(restartSentence(change));
+  if (note !== undefined) sentences.push(note);
+  if (refused)
+    sentences.push(isAlwaysRejected ? `rejected: ${refused.why}` : `rejected if ${refused.when}: ${refused.why}`);
+
   const instead = insteadLines(refused?.instead ?? []);
-  const effect = restarts.length ? `${restart}${only === undefined ? '' : `: only ${only}`}` : 'nothing restarts';
-  return [
-    ...(refused && refused.when === undefined ? [] : [effect]),
-    ...(note === undefined ? [] : [note]),
-    ...(refused ? [`rejected${refused.when === undefined ? '' : ` if ${refused.when}`}: ${refused.why}`] : []),
-    ...(instead.length > 1
-      ? ['instead:', ...instead.map((step) => `  ${step}`)]
-      : instead.map((way) => `instead: ${way}`)),
-  ];
+  if (instead.length === 1) sentences.push(`instead: ${instead[0]}`);
+  if (instead.length > 1) sentences.push('instead:', ...instead.map((step) => `  ${step}`));
+  return sentences;
+}
+
+function restartSentence({ restarts, only }: FieldChange): string {
+  if (!restarts.length) return 'nothing restarts';
+
+  const what =
+    restarts.length === 1
+      ? `${restarts[0]} restarts`
+      : `${restarts.slice(0, -1).join(', ')} and ${restarts.at(-1)} restart`;
+  const sentence = `${what}, one node at a time`;
+  return only === undefined ? sentence : `${sentence}: only ${only}`;
 }

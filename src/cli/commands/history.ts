@@ -24,13 +24,10 @@ export async function history(options: ReaderOptions): Promise<number> {
     io.warn(`cannot connect to the API, so only the revisions on the nodes are shown: ${silent}`);
   if (unreachable.length) io.warn(`unreachable over SSH, so their revisions are not shown: ${listed(unreachable, 9)}`);
 
-  io.result({ cluster: cluster.name, changes: entries.map(entryData) }, () =>
-    entries.length
-      ? historyText(entries)
-      : silent === undefined
-        ? 'no changes are recorded'
-        : 'no revisions were found on the nodes',
-  );
+  io.result({ cluster: cluster.name, changes: entries.map(entryData) }, () => {
+    if (entries.length) return historyText(entries);
+    return silent === undefined ? 'no changes are recorded' : 'no revisions were found on the nodes';
+  });
   return 0;
 }
 
@@ -40,20 +37,26 @@ const entryData = (entry: HistoryEntry) =>
 export function historyText(entries: readonly HistoryEntry[]): string {
   const rows = entries.map((entry) => {
     const { begun, by, command = '-', commit, modified } = entry;
-    const from = commit === undefined ? '-' : `${commit.slice(0, 12)}${modified ? '+' : ''}`;
-    return [begun.slice(0, 16).replace('T', ' '), by, command, from, resultText(entry)];
+    const minute = begun.slice(0, 16).replace('T', ' ');
+    const mark = modified ? '+' : '';
+    const from = commit === undefined ? '-' : `${commit.slice(0, 12)}${mark}`;
+    return [minute, by, command, from, resultText(entry)];
   });
-  const isModified = entries.some(({ modified }) => modified);
-  return `${table(['TIME (UTC)', 'BY', 'COMMAND', 'COMMIT', 'RESULT'], rows)}${isModified ? '\n\n+ with uncommitted changes' : ''}`;
+
+  const text = table(['TIME (UTC)', 'BY', 'COMMAND', 'COMMIT', 'RESULT'], rows);
+  return entries.some(({ modified }) => modified) ? `${text}\n\n+ with uncommitted changes` : text;
 }
 
 function resultText({ ended, revisions = {}, restarted = [], objects = 0, error }: HistoryEntry): string {
   if (ended === undefined) return 'not finished: the command was killed, or is still running';
+
   const nodes = Object.entries(revisions);
-  const done = [
-    ...(nodes.length ? [revisionsText(nodes)] : []),
-    ...(restarted.length && error === undefined ? [`restarted ${listed(restarted, 9)}`] : []),
-    ...(objects ? [count(objects, 'API object')] : []),
-  ].join('; ');
-  return error === undefined ? done || 'done' : `failed: ${error}${done && ` (${done})`}`;
+  const parts: string[] = [];
+  if (nodes.length) parts.push(revisionsText(nodes));
+  if (restarted.length && error === undefined) parts.push(`restarted ${listed(restarted, 9)}`);
+  if (objects) parts.push(count(objects, 'API object'));
+
+  const done = parts.join('; ');
+  if (error === undefined) return done || 'done';
+  return done ? `failed: ${error} (${done})` : `failed: ${error}`;
 }

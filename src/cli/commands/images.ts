@@ -108,9 +108,10 @@ export function mirrorImages(options: OptionsOf<typeof IMAGES_MIRROR_OPTIONS>, r
 
 /** `images login`: stores a login for registries. */
 export function login(options: OptionsOf<typeof IMAGES_LOGIN_OPTIONS>, name = ''): Promise<number> {
-  const ofName = FORMATS['login-name']?.(name);
-  const ofUser = FORMATS['login-user']?.(options.username);
-  if (ofName || ofUser) throw new BootstrapError('usage', ofName ? `the argument ${ofName}` : `--username ${ofUser}`);
+  const nameProblem = FORMATS['login-name']?.(name);
+  if (nameProblem) throw new BootstrapError('usage', `the argument ${nameProblem}`);
+  const userProblem = FORMATS['login-user']?.(options.username);
+  if (userProblem) throw new BootstrapError('usage', `--username ${userProblem}`);
 
   const entry = { file: loginFile(name), name, user: options.username, secret: 'password' };
   return storeLogin(options, 'images login', entry, 'name it in spec.registries (credentials)');

@@ -20,24 +20,19 @@ import { textAt } from '../../util/json.ts';
 import { isoSeconds, isoTime, listed } from '../../util/text.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { KUBECONFIG_OPTIONS } from '../definitions/secure.ts';
-import { parseTime, reportDiagnostics } from '../output/format.ts';
+import type { Io } from '../io.ts';
+import { DAY_MS, HOUR_MS, parseTime, reportDiagnostics } from '../output/format.ts';
 import { openCluster } from '../workspace.ts';
 
 type KubeconfigOptions = OptionsOf<typeof KUBECONFIG_OPTIONS>;
 
 /** Default lifetimes: short, because a certificate cannot be revoked. */
-const VALIDITY_MS = { reader: 30 * 864e5, admin: 12 * 36e5 };
+const VALIDITY_MS = { reader: 30 * DAY_MS, admin: 12 * HOUR_MS };
 
 /** `kubeconfig`: read-only access to what `status`, `plan` and `certs list` need, access for an admin, or logins with OIDC. */
 export async function kubeconfig(options: KubeconfigOptions, name?: string): Promise<number> {
   const { out, merge, oidc } = options;
-  if (oidc && name !== undefined) throw new BootstrapError('usage', '--oidc takes no name: its file is for everyone');
-  if (!oidc && name === undefined)
-    throw new BootstrapError('usage', "missing required argument 'name'", { hint: 'or add --oidc' });
-  if (out === undefined && !merge && !oidc && process.stdout.isTTY)
-    throw new BootstrapError('usage', 'this prints a private key, and stdout is a terminal', {
-      hint: `\`bootstrap kubeconfig ${name}${options.admin ? ' --admin' : ''} --out ${name}.conf\` writes it to a file that only you can read`,
-    });
+  checkOptions(options, name);
 
   const opened = await renderInMemory(await openCluster(options, 'keep'));
   const { io, space, loaded, rendered } = opened;
@@ -45,22 +40,48 @@ export async function kubeconfig(options: KubeconfigOptions, name?: string): Pro
 
   const { text, data, what, advice } = name === undefined ? forTeam(opened) : await forPerson(opened, name, options);
   if (merge) {
-    const [file, added = {}] = [join(homedir(), '.kube', 'config'), readManifest(text)];
-    for (const warning of await mergeKubeconfig(file, added)) io.warn(warning);
-    const files = (process.env['KUBECONFIG'] || file).split(delimiter);
-    const isRead = files.some((each) => resolve(each) === file);
-    if (!isRead) io.warn(`kubectl does not read ${file} while KUBECONFIG is set to another file`);
-    const next = `${isRead ? '' : 'unset KUBECONFIG; '}kubectl config use-context`;
-    const context = textAt(added, 'current-context');
-    io.result({ file, context, ...data }, () => `${file}: ${what}\nnext: ${next} ${context}`);
+    const { file, context, next } = await mergeIntoDefault(text, io);
+    io.result({ file, context, ...data }, () => `${file}: ${what}\nnext: ${next}`);
   } else if (out !== undefined) {
     rejectOther(out, text);
     if (!oidc) await keepOutOfGit(space.dir, resolve(out));
     await writeFileAtomic(resolve(out), text, oidc ? 0o644 : 0o600);
     io.result({ file: out, ...data }, () => `${out}: ${what}`);
-  } else io.document(Buffer.from(text));
+  } else {
+    io.document(Buffer.from(text));
+  }
   io.note(advice);
   return 0;
+}
+
+function checkOptions({ out, merge, oidc, admin }: KubeconfigOptions, name: string | undefined): void {
+  if (oidc && name !== undefined) throw new BootstrapError('usage', '--oidc takes no name: its file is for everyone');
+  if (!oidc && name === undefined)
+    throw new BootstrapError('usage', "missing required argument 'name'", { hint: 'or add --oidc' });
+
+  const printsKey = out === undefined && !merge && !oidc;
+  if (printsKey && process.stdout.isTTY)
+    throw new BootstrapError('usage', 'this prints a private key, and stdout is a terminal', {
+      hint: `\`bootstrap kubeconfig ${name}${admin ? ' --admin' : ''} --out ${name}.conf\` writes it to a file that only you can read`,
+    });
+}
+
+/**
+ * Adds a kubeconfig to `~/.kube/config`.
+ * @returns also the command that selects it
+ */
+async function mergeIntoDefault(text: string, io: Io) {
+  const file = join(homedir(), '.kube', 'config');
+  const added = readManifest(text) ?? {};
+  for (const warning of await mergeKubeconfig(file, added)) io.warn(warning);
+
+  const files = (process.env['KUBECONFIG'] || file).split(delimiter);
+  const isRead = files.some((each) => resolve(each) === file);
+  if (!isRead) io.warn(`kubectl does not read ${file} while KUBECONFIG is set to another file`);
+
+  const context = textAt(added, 'current-context');
+  const select = `kubectl config use-context ${context}`;
+  return { file, context, next: isRead ? select : `unset KUBECONFIG; ${select}` };
 }
 
 const GOOGLE = 'https://accounts.google.com';
@@ -68,13 +89,11 @@ const GOOGLE = 'https://accounts.google.com';
 function forTeam({ loaded: { cluster }, rendered }: RenderedCluster) {
   const issuers = cluster.access.oidc.map(({ url }) => url);
   if (!issuers.length) throw new BootstrapError('usage', '--oidc: the cluster file has no spec.access.oidc');
+
   const text = oidcKubeconfig(cluster, authorityOf(rendered.identities, 'kubernetes'));
-  return {
-    text,
-    data: { issuers },
-    what: `login at ${listed(issuers)}`,
-    advice: `it contains no secret; its users need kubelogin${issuers.includes(GOOGLE) ? `. Google also requires the client secret: ${CLIENT_SECRET_HINT}` : ''}`,
-  };
+  let advice = 'it contains no secret; its users need kubelogin';
+  if (issuers.includes(GOOGLE)) advice += `. Google also requires the client secret: ${CLIENT_SECRET_HINT}`;
+  return { text, data: { issuers }, what: `login at ${listed(issuers)}`, advice };
 }
 
 async function forPerson(
@@ -84,7 +103,7 @@ async function forPerson(
 ) {
   const { cluster, context } = loaded;
   const role = admin ? 'admin' : 'reader';
-  const longest = cluster.pki.certValidityHours * 3.6e6;
+  const longest = cluster.pki.certValidityHours * HOUR_MS;
   const validity =
     validityPeriod === undefined
       ? Math.min(VALIDITY_MS[role], longest)
@@ -92,7 +111,7 @@ async function forPerson(
   if (!validity || validity > longest)
     throw new BootstrapError(
       'usage',
-      `--validity-period ${validityPeriod}: must be between 1s and ${longest / 3.6e6}h`,
+      `--validity-period ${validityPeriod}: must be between 1s and ${longest / HOUR_MS}h`,
       { hint: 'spec.pki.certValidity sets the maximum. Choose a short time, because the kubeconfig cannot be revoked' },
     );
 

@@ -34,11 +34,13 @@ type PlanOptions = ApplyOptions & Pick<PlanClusterRequest, 'kept'> & Parsed<type
 /** `plan`: shows what `apply` would change. Returns 2 if there are changes. */
 export async function plan({ kubeconfig, ...options }: PlanOptions): Promise<number> {
   if (options.beforeCopy) return planCopy(kubeconfig, options);
-  if (kubeconfig === undefined)
-    return planOpened(await openCluster(options), options, (run, request) =>
-      planKeepingEmulation(run, request, options),
-    );
+  if (kubeconfig !== undefined) return planWithKubeconfig(kubeconfig, options);
 
+  const opened = await openCluster(options);
+  return planOpened(opened, options, (run, request) => planKeepingEmulation(run, request, options));
+}
+
+async function planWithKubeconfig(kubeconfig: string, options: PlanOptions): Promise<number> {
   const { io, space, loaded, cluster } = await openCluster({ ...options, kubeconfig });
   reportDiagnostics(loaded.warnings, io);
   const chosen = chosenNodes(cluster, options.node);
@@ -129,10 +131,13 @@ function cannotKeep(): BootstrapError {
 export function readPlanFile(path: string, cluster: Cluster): string {
   if (!existsSync(path)) {
     const isNode = allNodes(cluster).some(({ name }) => name === path);
-    const [what, hint] = isNode
-      ? [`${path} is a node, not a plan file`, `use \`bootstrap apply --node ${path}\` to update only this node`]
-      : [`${path}: file not found`, 'create it with `bootstrap plan --out plan.json`'];
-    throw new BootstrapError('usage', what, { hint });
+    if (isNode)
+      throw new BootstrapError('usage', `${path} is a node, not a plan file`, {
+        hint: `use \`bootstrap apply --node ${path}\` to update only this node`,
+      });
+    throw new BootstrapError('usage', `${path}: file not found`, {
+      hint: 'create it with `bootstrap plan --out plan.json`',
+    });
   }
 
   const text = readFileSync(path, 'utf8');

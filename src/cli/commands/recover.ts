@@ -128,16 +128,17 @@ const damageLines = (damaged: DamagedMembers) =>
   [...damaged].map(([node, damage]) => `${node}: etcd: ${damageText(damage)}`);
 
 /** What happens to damaged members while the others have a quorum. */
-export const discardText = (damaged: DamagedMembers, waiting: readonly string[]): string =>
-  [
-    ...damageLines(damaged),
+export function discardText(damaged: DamagedMembers, waiting: readonly string[]): string {
+  const lines = damageLines(damaged);
+  lines.push(
     damaged.size
       ? 'That data is moved aside, and a new member on the same machine gets the data of the others. Pods keep running.'
       : 'No member has different data now. The alarm CORRUPT is cleared if it is active.',
-    ...(waiting.length
-      ? [`etcd starts again on ${listed(waiting)}, whose data is right. Until then, the API may be unavailable.`]
-      : []),
-  ].join('\n');
+  );
+  if (waiting.length)
+    lines.push(`etcd starts again on ${listed(waiting)}, whose data is right. Until then, the API may be unavailable.`);
+  return lines.join('\n');
+}
 
 function moveLines(state: EtcdDataState, move: Move): readonly string[] {
   const what =
@@ -145,7 +146,11 @@ function moveLines(state: EtcdDataState, move: Move): readonly string[] {
   if (state.kind === 'none') return [what, ...stateLines(state)];
 
   const isOnlyMoved =
-    state.kind === 'quorum' && !state.damaged.size && ![...state.lost, ...state.disputed, ...state.elsewhere].length;
+    state.kind === 'quorum' &&
+    !state.damaged.size &&
+    !state.lost.length &&
+    !state.disputed.length &&
+    !state.elsewhere.length;
   return [
     what,
     ...(isOnlyMoved ? [] : stateLines(state)),
@@ -156,22 +161,8 @@ function moveLines(state: EtcdDataState, move: Move): readonly string[] {
 
 function stateLines(state: EtcdDataState): readonly string[] {
   switch (state.kind) {
-    case 'quorum': {
-      const { holders, nonVoters, disputed, lost, elsewhere, damaged } = state;
-      const gone = lost.length ? `${listed(lost)} ${lost.length === 1 ? 'has' : 'have'} no data, ` : '';
-      const others = `etcd also has the members ${listed(elsewhere)}, whose machines are not in the cluster file and were not checked. If they may still be running, shut them down first.`;
-      return [
-        ...damageLines(damaged),
-        disputed.length
-          ? `The etcd members disagree, and no majority shows whether the data of ${listed(disputed, 5)} is right.`
-          : `etcd has lost its quorum: ${gone}${listed(holders)} still ${holders.length === 1 ? 'has' : 'have'} data.`,
-        ...(nonVoters
-          ? [`The data of ${listed(nonVoters)} does not count for a quorum: it is not from a voting member.`]
-          : []),
-        ...(elsewhere.length ? [others] : []),
-        'A new etcd cluster starts with the newest intact data, and the other nodes join it. Removed members must never return: keep their old machines off, or reset them.',
-      ];
-    }
+    case 'quorum':
+      return lostQuorumLines(state);
     case 'all':
       return state.damaged.size
         ? [
@@ -192,4 +183,28 @@ function stateLines(state: EtcdDataState): readonly string[] {
     default:
       return ['etcd has enough data for its quorum, so no snapshot is needed.'];
   }
+}
+
+function lostQuorumLines(state: Extract<EtcdDataState, { kind: 'quorum' }>): readonly string[] {
+  const { holders, nonVoters, disputed, lost, elsewhere, damaged } = state;
+  const have = (nodes: readonly string[]) => (nodes.length === 1 ? 'has' : 'have');
+
+  const lines = damageLines(damaged);
+  if (disputed.length) {
+    lines.push(`The etcd members disagree, and no majority shows whether the data of ${listed(disputed, 5)} is right.`);
+  } else {
+    const gone = lost.length ? `${listed(lost)} ${have(lost)} no data, ` : '';
+    lines.push(`etcd has lost its quorum: ${gone}${listed(holders)} still ${have(holders)} data.`);
+  }
+
+  if (nonVoters)
+    lines.push(`The data of ${listed(nonVoters)} does not count for a quorum: it is not from a voting member.`);
+  if (elsewhere.length)
+    lines.push(
+      `etcd also has the members ${listed(elsewhere)}, whose machines are not in the cluster file and were not checked. If they may still be running, shut them down first.`,
+    );
+  lines.push(
+    'A new etcd cluster starts with the newest intact data, and the other nodes join it. Removed members must never return: keep their old machines off, or reset them.',
+  );
+  return lines;
 }

@@ -11,7 +11,7 @@ import { awaitNewMachines } from '../new-machines.ts';
 import { Interrupted, wrap } from '../output/format.ts';
 import { confirm, consentFor, exitStatusWithSkipped, rejectIfCannotAsk } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
-import { openCluster } from '../workspace.ts';
+import { type OpenedCluster, openCluster } from '../workspace.ts';
 
 type ResetOptions = OptionsOf<typeof RESET_OPTIONS>;
 
@@ -22,7 +22,8 @@ export async function reset(options: ResetOptions): Promise<number> {
   const selected = selectedNames(options);
 
   // a cluster with errors in its settings can be removed too
-  const { io, space, loaded, cluster } = await openCluster(options, isAll ? 'keep' : 'install');
+  const opened = await openCluster(options, isAll ? 'keep' : 'install');
+  const { io, space, loaded, cluster } = opened;
   const targets = isAll
     ? allNodes(cluster)
     : await Promise.all(selected.map((name) => resetTarget(space, options, cluster, { name, address })));
@@ -36,7 +37,14 @@ export async function reset(options: ResetOptions): Promise<number> {
   const run = { command: 'bootstrap reset', locked: dryRun ? undefined : space };
   const result = await withRun(io, run, (begun) =>
     resetNodes(begun, {
-      ...{ space, loaded, targets, isAll, force, skipUnreachable, keepData, dryRun },
+      space,
+      loaded,
+      targets,
+      isAll,
+      force,
+      skipUnreachable,
+      keepData,
+      dryRun,
       show: (found) => {
         if (!options.quiet) io.note(resetText(found, keepData, io));
       },
@@ -47,11 +55,24 @@ export async function reset(options: ResetOptions): Promise<number> {
     }),
   );
 
+  printResult(result, names, options, io);
+  if (!dryRun) noteWhatRemains(result, isAll, opened);
+  return exitStatusWithSkipped(io, result.unreachable, 0);
+}
+
+function printResult(
+  result: ResetResult,
+  names: readonly string[],
+  { all, dryRun, keepData = false }: ResetOptions,
+  io: Io,
+): void {
   const { found, unreachable } = result;
   const reached = names.filter((name) => !unreachable.has(name));
   const nodes = reached.map((name) => foundData(name, found.get(name), !dryRun));
-  const [only] = !isAll && nodes.length === 1 ? nodes : [];
-  io.result(only ?? { nodes, unreached: [...unreachable.keys()], unmanaged: result.unmanaged }, () => {
+  const isSingle = !all && nodes.length === 1;
+  const data = isSingle ? nodes[0] : { nodes, unreached: [...unreachable.keys()], unmanaged: result.unmanaged };
+
+  io.result(data, () => {
     if (!found.size) return reached.length ? `nothing to remove on ${listed(reached)}` : 'nothing was changed';
     if (dryRun) return resetText(result, keepData, io);
     return reached.map((name) => {
@@ -59,12 +80,17 @@ export async function reset(options: ResetOptions): Promise<number> {
       return each ? `${name} is reset: ${count(each.files.length, 'file')} removed` : `nothing to remove on ${name}`;
     });
   });
+}
 
-  const kept = allNodes(cluster).flatMap(({ name }) => (found.has(name) && !dryRun ? [name] : []));
-  if (isAll && kept.length) io.note(wrap(AFTER_ALL, io).join('\n'));
-  for (const name of isAll ? [] : kept)
+function noteWhatRemains({ found }: ResetResult, isAll: boolean, { io, space, cluster }: OpenedCluster): void {
+  const stillInFile = allNodes(cluster).filter(({ name }) => found.has(name));
+  if (isAll) {
+    if (stillInFile.length) io.note(wrap(AFTER_ALL, io).join('\n'));
+    return;
+  }
+
+  for (const { name } of stillInFile)
     io.note(`${name} is still in ${space.show(space.clusterFile)}: \`bootstrap apply\` would make it a node again`);
-  return exitStatusWithSkipped(io, unreachable, 0);
 }
 
 const AFTER_ALL =
@@ -86,7 +112,9 @@ function selectedNames({ node = [], all, address, confirm: name }: ResetOptions)
 
 /** `--yes` is not enough: a script in the wrong directory would delete a different cluster. */
 function rejectWrongName(io: Io, name: string, { confirm: given }: ResetOptions): void {
-  if (given === name || (given === undefined && io.interactive)) return;
+  const willAsk = given === undefined && io.interactive;
+  if (given === name || willAsk) return;
+
   if (given !== undefined)
     throw new BootstrapError('usage', `--confirm ${given}: the name of this cluster is ${name}`, {
       hint: 'check that this is the cluster that you want to remove',
@@ -115,20 +143,20 @@ export function resetText({ found, unreachable, unmanaged }: ResetResult, keepDa
 }
 
 function foundText(name: string, found: FoundOnNode, keepData: boolean, io: TextOptions): string {
-  const label = (what: string, text: string) => wrap(text, io.columns, `  ${what.padEnd(9)}`);
+  const lines = [`${io.color.bold(name)}: this will be removed`];
+  const add = (label: string, text: string) => lines.push(...wrap(text, io.columns, `  ${label.padEnd(9)}`));
+
+  for (const why of found.needs) add('needed', why);
+  if (found.pods.length) add('pods', found.pods.join(', '));
+  for (const [path, bytes] of found.data)
+    add('etcd', `${path}: ${bytesInWords(bytes)} of data${keepData ? ', kept' : ''}`);
+  if (found.kubelet) add('kubelet', 'stopped and disabled; its own certificates are deleted');
+
   const folders = [...groupByKey(found.files.map((path) => [dirname(path), path]))];
-  return [
-    `${io.color.bold(name)}: this will be removed`,
-    ...found.needs.flatMap((why) => label('needed', why)),
-    ...(found.pods.length ? label('pods', found.pods.join(', ')) : []),
-    ...[...found.data].flatMap(([path, bytes]) =>
-      label('etcd', `${path}: ${bytesInWords(bytes)} of data${keepData ? ', kept' : ''}`),
-    ),
-    ...(found.kubelet ? label('kubelet', 'stopped and disabled; its own certificates are deleted') : []),
-    ...label('files', folders.map(([path, { length }]) => `${length} in ${path}`).join(', ') || 'none'),
-    ...(found.units.length ? label('systemd', found.units.join(', ')) : []),
-    ...label('records', `${NODE_STATE}, including all revisions`),
-  ].join('\n');
+  add('files', folders.map(([folder, files]) => `${files.length} in ${folder}`).join(', ') || 'none');
+  if (found.units.length) add('systemd', found.units.join(', '));
+  add('records', `${NODE_STATE}, including all revisions`);
+  return lines.join('\n');
 }
 
 function foundData(name: string, found: FoundOnNode | undefined, isDone: boolean): Data {

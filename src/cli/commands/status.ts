@@ -45,10 +45,12 @@ export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise
 /** The status for `-o json` and `-o yaml`. Keys are stable (docs/reference/status.md); unknown values are null. */
 export function statusData(status: Status): Data {
   const { cluster, applied, nodes, etcd, endpoints, looks, certificates, podNetwork, unchecked, problems } = status;
+  const areAllUnreachable = nodes.length > 0 && nodes.every(({ unreachable }) => unreachable !== undefined);
+
   return {
     cluster,
     ok: problems.length === 0,
-    applied: nodes.length && nodes.every(({ unreachable }) => unreachable !== undefined) ? null : applied,
+    applied: areAllUnreachable ? null : applied,
     nodes: nodes.map(nodeData),
     etcd: etcd && {
       members: etcd.members.map((member) => ({
@@ -112,4 +114,5 @@ function nodeData(status: NodeStatus): Data {
   };
 }
 
+/** @param error '' if the check has passed; undefined if it has not run */
 const passed = (error: string | undefined): boolean | undefined => (error === undefined ? undefined : !error);

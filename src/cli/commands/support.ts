@@ -61,8 +61,12 @@ export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promi
         return JSON.stringify(statusData(statusOf(observed, observed.fileSets, Date.now())), null, 2);
       };
       const history = async () => JSON.stringify(await readHistory(run, opened), null, 2);
-      const all = [orError('status.json', status), orError('history.json', history)] as const;
-      files.push(...(await Promise.all([Promise.all(all), nodeReports(run, opened, chosen)])).flat());
+      const [statusFile, historyFile, nodeFiles] = await Promise.all([
+        orError('status.json', status),
+        orError('history.json', history),
+        nodeReports(run, opened, chosen),
+      ]);
+      files.push(statusFile, historyFile, ...nodeFiles);
       run.signal.throwIfAborted();
     });
   }
@@ -75,12 +79,10 @@ export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promi
   await keepOutOfGit(space.dir, file);
   await writeFileAtomic(file, gzipSync(await packFiles(entries)), 0o600);
 
-  const errors = files.flatMap(([path]) => (path.endsWith('.error') ? path : []));
+  const paths = files.map(([path]) => path);
+  const errors = paths.filter((path) => path.endsWith('.error'));
   for (const path of errors) io.warn(`not everything could be read: see ${path} in the archive`);
-  io.result(
-    { file, files: files.map(([path]) => path), errors },
-    () => `${space.show(file)}: ${count(files.length, 'file')}`,
-  );
+  io.result({ file, files: paths, errors }, () => `${space.show(file)}: ${count(files.length, 'file')}`);
   io.note('Keys, tokens and passwords are hidden, but not names and addresses. Read it before you share it.');
   return 0;
 }

@@ -52,12 +52,11 @@ export async function showTemplate(options: CommonOptions, given = ''): Promise<
   const { source, file, read } = own.findLast((each) => each.read() !== '') ?? builtin;
 
   const { parseTemplate } = await import('../../render/template/compile.ts');
-  const ofView = !isBuiltin(name)
-    ? []
-    : [
-        ...parseTemplate(builtin.file, builtin.read(), templateKindOf(name)).names,
-        ...(loaded ? namesInView(name, loaded) : []),
-      ];
+  const ofView: string[] = [];
+  if (isBuiltin(name)) {
+    ofView.push(...parseTemplate(builtin.file, builtin.read(), templateKindOf(name)).names);
+    if (loaded) ofView.push(...namesInView(name, loaded));
+  }
   const values = loaded ? valueNames(loaded.cluster) : [];
   const names = [...new Set([...ofView.sort(), ...sharedNamesOf(name), ...values])];
 
@@ -71,7 +70,8 @@ export async function showTemplate(options: CommonOptions, given = ''): Promise<
 function namesInView(name: TemplateName, { cluster, context, diagnostics }: UncheckedCluster): readonly string[] {
   if (diagnostics.some(({ severity }) => severity === 'error')) return [];
   const builtin = { ...context, templates: builtinTemplates() };
-  return Object.keys(fillAll([templateOf(builtin, name)], cluster, builtin).filled.get(name)?.view ?? {});
+  const { filled } = fillAll([templateOf(builtin, name)], cluster, builtin);
+  return Object.keys(filled.get(name)?.view ?? {});
 }
 
 const isBuiltin = (name: string): name is TemplateName => TEMPLATE_NAMES.some((each) => each === name);
@@ -102,8 +102,11 @@ async function findTemplates(space: Workspace, options: CommonOptions) {
     : resolveProfiles(chosen, space.profileFolders);
 
   const files = templateFolders(space, profiles).flatMap((folder) => templateFiles(space, folder));
-  const added = files.filter((file) => !isBuiltin(file.name) && statSync(file.path, { throwIfNoEntry: false })?.size);
+  const hasContent = (path: string) => Boolean(statSync(path, { throwIfNoEntry: false })?.size);
+  const added = files.filter(({ name, path }) => !isBuiltin(name) && hasContent(path));
   const all = [...new Set([...TEMPLATE_NAMES, ...added.map(({ name }) => name)])];
+
+  /** The built-in template, and the files that replace it. The last of these takes precedence. */
   const versionsOf = (name: string) => {
     const read = () => String(readAsset(join(space.packageDir, 'templates', `${name}.hbs`)));
     return { builtin: { source: 'built-in', file: '', read }, own: files.filter((file) => file.name === name) };

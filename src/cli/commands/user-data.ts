@@ -35,7 +35,9 @@ const COMMAND = 'bootstrap user-data';
 
 /** `user-data`: writes user-data for the first boot of each machine. */
 export async function userData(given: UserDataOptions): Promise<number> {
-  const settings = settingsOf(given, given.merge === undefined ? undefined : readOwnFile(given.merge));
+  const own = given.merge === undefined ? undefined : readOwnFile(given.merge);
+  const settings = settingsOf(given, own);
+
   const options = given.workers === undefined ? given : withGroup(given, given.workers);
   const opened = await openCluster({ ...options, onlyWorkers: options.node?.length ? options.node : undefined });
   const { io } = opened;
@@ -68,8 +70,8 @@ function hooksOf({ ttl = '7d' }: UserDataOptions, io: Io): UserDataHooks {
       // user-data contains no API objects
       if (saved) noteRendered(io, { ...saved, objects: undefined });
       const hasRenewed = saved?.pki.some(({ kind }) => kind !== 'created');
-      const report = hasRenewed ? reportRenewal : warnOfUndelivered;
-      report(io, rendered.undelivered);
+      if (hasRenewed) reportRenewal(io, rendered.undelivered);
+      else warnOfUndelivered(io, rendered.undelivered);
       // now, because this run may still fail, and the next one finds no change
       reportDiagnostics(needsApply, io);
     },
@@ -116,36 +118,17 @@ function readOwnFile(file: string): Own {
 
 /** @throws BootstrapError `usage` if options cannot be used together */
 function settingsOf(options: UserDataOptions, own: Own | undefined): UserDataSettings {
-  const { format, provider, compress, secrets, url, iso, out, workers, ttl } = options;
-  const reject = (message: string, hint: string): never => {
-    throw new BootstrapError('usage', message, { hint });
-  };
-  if (secrets === 'fetch' && url === undefined)
-    reject(
-      '--secrets fetch needs --url',
-      'add --url https://…/, the address to which you will upload the encrypted files',
-    );
-  if (secrets !== 'fetch' && url !== undefined)
-    reject(`--url cannot be used with --secrets ${secrets}`, 'add --secrets fetch, or remove --url');
-  if (own && format !== 'cloud-config')
-    reject(`--merge only works with --format cloud-config, not ${format}`, 'remove one of them');
+  const { format, provider, compress, secrets, url, workers } = options;
   const layout = (['readable', 'packed'] as const).find((name) => options[name]);
-  if (layout && format !== 'cloud-config')
-    reject(`--${layout} only works with --format cloud-config, not ${format}`, 'remove one of them');
+
+  checkUrl(options);
+  if (own) requireCloudConfig('--merge', options);
+  if (layout) requireCloudConfig(`--${layout}`, options);
   if (format === 'tar' && provider !== 'none')
     reject(`--provider ${provider} cannot be used with --format tar`, 'remove one of them');
-  if (iso && provider !== 'nocloud') reject('--iso only works with --provider nocloud', 'add --provider nocloud');
-  if (iso && out === '-') reject('--out - cannot be used with --iso', 'remove one of them');
-  if (iso && format !== 'cloud-config')
-    reject(`--iso only works with --format cloud-config, not ${format}`, 'remove one of them');
-  if (ttl !== undefined && workers === undefined) reject('--ttl only works with --workers', 'remove it');
-  if (workers !== undefined && secrets !== 'inline')
-    reject(
-      `--workers cannot be used with --secrets ${secrets}`,
-      'remove --secrets: all machines need the same token and files, and no `apply` follows',
-    );
-  if (workers !== undefined && provider === 'nocloud')
-    reject('--provider nocloud needs a file for each machine', 'use --provider none, and your own meta-data');
+  if (options.iso) checkIso(options);
+  checkWorkers(options);
+
   return {
     isGroup: workers !== undefined,
     allowsMetadata: options.allowMetadata,
@@ -158,6 +141,44 @@ function settingsOf(options: UserDataOptions, own: Own | undefined): UserDataSet
     distribution: options.distribution,
     required: options.require?.map(partNamed) ?? [],
   };
+}
+
+function checkUrl({ secrets, url }: UserDataOptions): void {
+  if (secrets === 'fetch' && url === undefined)
+    reject(
+      '--secrets fetch needs --url',
+      'add --url https://…/, the address to which you will upload the encrypted files',
+    );
+  if (secrets !== 'fetch' && url !== undefined)
+    reject(`--url cannot be used with --secrets ${secrets}`, 'add --secrets fetch, or remove --url');
+}
+
+function checkIso(options: UserDataOptions): void {
+  if (options.provider !== 'nocloud') reject('--iso only works with --provider nocloud', 'add --provider nocloud');
+  if (options.out === '-') reject('--out - cannot be used with --iso', 'remove one of them');
+  requireCloudConfig('--iso', options);
+}
+
+function checkWorkers({ workers, ttl, secrets, provider }: UserDataOptions): void {
+  if (ttl !== undefined && workers === undefined) reject('--ttl only works with --workers', 'remove it');
+  if (workers === undefined) return;
+
+  if (secrets !== 'inline')
+    reject(
+      `--workers cannot be used with --secrets ${secrets}`,
+      'remove --secrets: all machines need the same token and files, and no `apply` follows',
+    );
+  if (provider === 'nocloud')
+    reject('--provider nocloud needs a file for each machine', 'use --provider none, and your own meta-data');
+}
+
+function requireCloudConfig(option: string, { format }: UserDataOptions): void {
+  if (format !== 'cloud-config')
+    reject(`${option} only works with --format cloud-config, not ${format}`, 'remove one of them');
+}
+
+function reject(message: string, hint: string): never {
+  throw new BootstrapError('usage', message, { hint });
 }
 
 /** @throws BootstrapError `usage` if user-data has no such part */

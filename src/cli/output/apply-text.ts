@@ -19,42 +19,43 @@ export function appliedText(applied: ApplyResult, opened: OpenedCluster): string
   ].join('\n');
 }
 
-function changesText(
-  { plan, revisions, objects, lacksPodNetwork, restored, repairs }: ApplyResult,
-  { io: { quiet, clusterFlags }, space, cluster }: OpenedCluster,
-): string {
-  const nodes = [...revisions];
-  const others = [
-    ...(restored ? [`restored ${space.show(restored)}`] : []),
-    ...describeRepairResults(repairs),
-    ...plan.parts.flatMap(({ done = [] }) => done),
-  ];
-  if (!nodes.length && !objects.length && !others.length) {
+function changesText(applied: ApplyResult, opened: OpenedCluster): string {
+  const { plan, revisions, objects, restored, repairs } = applied;
+  const { io, space, cluster } = opened;
+
+  const parts: string[] = [];
+  if (revisions.size) parts.push(revisionsText([...revisions]));
+  if (restored) parts.push(`restored ${space.show(restored)}`);
+  parts.push(...describeRepairResults(repairs), ...plan.parts.flatMap(({ done = [] }) => done));
+  if (objects.length) parts.push(`${count(objects.length, 'API object')} applied`);
+
+  if (!parts.length) {
     const machines = machinesIn(plan.nodes.length, plan.workers.length, ' and ');
     return `nothing to do: ${machines} ${allPlans(plan).length === 1 ? 'matches' : 'match'} the cluster file`;
   }
 
-  const done = [
-    ...(nodes.length ? [revisionsText(nodes)] : []),
-    ...others,
-    ...(objects.length ? [`${count(objects.length, 'API object')} applied`] : []),
-  ].join('; ');
-  if (quiet || plan.mode !== 'first-boot') return done;
+  const done = parts.join('; ');
+  if (io.quiet || plan.mode !== 'first-boot') return done;
+  const headline = `The control plane of ${cluster.name} is running: ${done}`;
+  return [headline, '', 'Next', ...stepsForNewCluster(applied, opened)].join('\n');
+}
 
-  return [
-    `The control plane of ${cluster.name} is running: ${done}`,
-    '',
-    'Next',
-    ...(lacksPodNetwork
-      ? [
-          '  Install a pod network: without it, the nodes are NotReady and only static pods start:',
-          `    ${podNetworkHint(cluster.networking)}`,
-        ]
-      : []),
+function stepsForNewCluster(
+  { lacksPodNetwork }: ApplyResult,
+  { io: { clusterFlags }, space, cluster }: OpenedCluster,
+): readonly string[] {
+  const steps: string[] = [];
+  if (lacksPodNetwork)
+    steps.push(
+      '  Install a pod network: without it, the nodes are NotReady and only static pods start:',
+      `    ${podNetworkHint(cluster.networking)}`,
+    );
+  steps.push(
     `  List the nodes:    kubectl --kubeconfig ${shellQuoted(space.show(join(space.dir, 'admin.conf')))} get nodes`,
     `  Check its health:  bootstrap status${clusterFlags}`,
     `  Add a worker:      bootstrap nodes add w1=ADDRESS --role worker${clusterFlags}`,
-  ].join('\n');
+  );
+  return steps;
 }
 
 /** `cp1, cp2 and cp3 are at revision 2, w1 is at revision 7`. */
@@ -64,18 +65,8 @@ export function revisionsText(revisions: readonly (readonly [node: string, revis
     .join(', ');
 }
 
-export function appliedData({
-  plan,
-  revisions,
-  objects,
-  unreached,
-  restored,
-  kept,
-  repairs,
-  problems = [],
-}: ApplyResult): {
-  readonly [key: string]: Data;
-} {
+export function appliedData(applied: ApplyResult): { readonly [key: string]: Data } {
+  const { plan, revisions, objects, unreached, restored, kept, repairs, problems = [] } = applied;
   return {
     mode: plan.mode,
     nodes: allPlans(plan).map(({ node, currentRevision }) => ({
@@ -93,7 +84,8 @@ export function appliedData({
 }
 
 /** @param kept node name → the path of its previous etcd data */
-export const keptLines = (kept: ReadonlyMap<string, string>): readonly string[] => [
-  ...(kept.size ? ['The previous data is kept; delete it when you no longer need it:'] : []),
-  ...[...kept].map(([node, place]) => `  ${node}  ${place}`),
-];
+export function keptLines(kept: ReadonlyMap<string, string>): readonly string[] {
+  if (!kept.size) return [];
+  const places = [...kept].map(([node, place]) => `  ${node}  ${place}`);
+  return ['The previous data is kept; delete it when you no longer need it:', ...places];
+}

@@ -41,40 +41,42 @@ export function auditText(
   profiles: readonly string[],
   io: TextOptions,
 ): string {
-  const { columns, color, verbose } = io;
-  const shown = verbose ? lines : lines.filter(isProblem);
+  const shown = io.verbose ? lines : lines.filter(isProblem);
   // failures last, where they stay visible in the terminal
-  const blocks = [...shown.filter((line) => !isFailure(line)), ...shown.filter(isFailure)].map((line) => {
-    const { check, verdict, found, wanted, reason, remedy } = line;
-    // node names are only shown if the result differs between nodes
-    const isSame = lines.filter((other) => other.check === check).length === 1;
-    const where = isSame ? '' : `${listed(line.nodes)}: `;
-    const head = `${verdict.padEnd(6)}  ${check.id.padEnd(6)}  `;
-    const [first = '', ...more] = wrap(`${where}${subjectOf(line)}`, columns, head);
-    const rows = [
-      ['found', found],
-      ['desired', wanted?.found ?? ''],
-      ['because', reason],
-      ['to pass', verdict === 'pass' || verdict === 'none' ? '' : remedy],
-    ] as const;
-    return [
-      `${color[PAINT[verdict]](verdict)}${first.slice(verdict.length)}`,
-      ...more,
-      ...rows.flatMap(([label, text]) =>
-        text ? wrap(label === 'to pass' ? text : addSpaces(text), io, `        ${label.padEnd(8)}`).map(color.dim) : [],
-      ),
-    ].join('\n');
-  });
+  const ordered = [...shown.filter((line) => !isFailure(line)), ...shown.filter(isFailure)];
+  const output = ordered.map((line) => checkText(line, lines, io));
+  if (output.length) output.push('');
 
-  const more = profiles.includes('hardened') ? [] : [...profiles, 'hardened'];
-  return [
-    ...blocks,
-    ...(blocks.length ? [''] : []),
-    ...wrap(`${CIS_BENCHMARK}, ${count(nodes, 'node')}: ${summary(lines)}`, columns),
-    ...(more.length && lines.some(isFailure)
-      ? wrap(`\`bootstrap audit --profile ${more.join(',')}\` shows the result with the profile hardened`, io)
-      : []),
-  ].join('\n');
+  output.push(...wrap(`${CIS_BENCHMARK}, ${count(nodes, 'node')}: ${summary(lines)}`, io.columns));
+  if (!profiles.includes('hardened') && lines.some(isFailure)) {
+    const withHardened = [...profiles, 'hardened'].join(',');
+    output.push(
+      ...wrap(`\`bootstrap audit --profile ${withHardened}\` shows the result with the profile hardened`, io),
+    );
+  }
+  return output.join('\n');
+}
+
+function checkText(line: AuditLine, all: readonly AuditLine[], io: TextOptions): string {
+  const { columns, color } = io;
+  const { check, verdict, found, wanted, reason, remedy } = line;
+
+  // node names are only shown if the result differs between nodes
+  const isSame = all.filter((other) => other.check === check).length === 1;
+  const where = isSame ? '' : `${listed(line.nodes)}: `;
+  const head = `${verdict.padEnd(6)}  ${check.id.padEnd(6)}  `;
+  const [first = '', ...more] = wrap(`${where}${subjectOf(line)}`, columns, head);
+  const paint = color[PAINT[verdict]];
+  const output = [`${paint(verdict)}${first.slice(verdict.length)}`, ...more];
+
+  const addDetail = (label: string, text: string) => {
+    if (text) output.push(...wrap(text, io, `        ${label.padEnd(8)}`).map(color.dim));
+  };
+  addDetail('found', addSpaces(found));
+  addDetail('desired', addSpaces(wanted?.found ?? ''));
+  addDetail('because', addSpaces(reason));
+  if (verdict !== 'pass' && verdict !== 'none') addDetail('to pass', remedy);
+  return output.join('\n');
 }
 
 /** Adds spaces to comma-separated flag values, so that long ones can be wrapped. Not for a remedy, whose value is copied. */
@@ -85,14 +87,17 @@ const subjectOf = ({ check: { on, subject } }: AuditLine) =>
 
 /** `64 passed, 11 failed`: counts each check once, with its worst result. */
 function summary(lines: readonly AuditLine[]): string {
-  const worst = CIS_CHECKS.flatMap((check) => {
+  const worstFirst = VERDICTS.map(([verdict]) => verdict);
+  const worst = CIS_CHECKS.map((check) => {
     const found = new Set(lines.filter((line) => line.check === check).map(({ verdict }) => verdict));
-    return VERDICTS.find(([verdict]) => found.has(verdict))?.[0] ?? [];
+    return worstFirst.find((verdict) => found.has(verdict));
   });
-  const parts = VERDICTS.flatMap(([verdict, text]) => {
+
+  const parts: string[] = [];
+  for (const [verdict, text] of VERDICTS) {
     const number = worst.filter((each) => each === verdict).length;
-    return number ? [`${number} ${text}`] : [];
-  });
+    if (number) parts.push(`${number} ${text}`);
+  }
   return parts.join(', ');
 }
 

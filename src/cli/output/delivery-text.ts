@@ -26,6 +26,7 @@ export function detailedStepLines(steps: readonly DeliveryStep[], io: TextOption
 /** The summaries of the steps. Nodes with the same steps share one list. */
 export function shortStepLines(steps: readonly PlannedStep[], io: TextOptions): readonly string[] {
   const lines: string[] = [];
+  // consecutive steps on nodes are collected until the next general step
   let onNodes: PlannedStep[] = [];
   for (const step of steps.filter(({ summary }) => summary)) {
     if (step.nodes.length) {

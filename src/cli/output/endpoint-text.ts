@@ -18,25 +18,23 @@ export function endpointLines(
 ): readonly string[] {
   if (!report) return [];
 
-  const say = (label: string) => (text: string) => wrap(printable(text), io, label);
+  const labelled = (texts: readonly string[]) => texts.flatMap((text) => wrap(printable(text), io, LABEL));
+  const indented = (texts: readonly string[]) => texts.flatMap((text) => wrap(printable(text), io, BELOW));
+
+  const unused = report.isApiDown ? '' : '; no known kubelet uses it';
   const gone = report.gone.map(
-    ({ name, controlPlane }) =>
-      `${name} is removed from the certificates of ${listed(controlPlane, 6)}${report.isApiDown ? '' : '; no known kubelet uses it'}`,
+    ({ name, controlPlane }) => `${name} is removed from the certificates of ${listed(controlPlane, 6)}${unused}`,
   );
   const former = report.former.map(
     (each) => `${each.endpoint} stays in the certificates (current: ${report.current}): ${usersOf(each)}`,
   );
-  if (!former.length) return gone.flatMap(say(LABEL));
+  if (!former.length) return labelled(gone);
 
   const workers = new Set(report.former.flatMap((each) => each.workers));
-  const others = [...workers].filter((node) => !managed.includes(node));
-  return [
-    ...former.flatMap(say(LABEL)),
-    ...unknownClientLines(report).flatMap(say(BELOW)),
-    ...(others.length ? switchCommands(others, report.current, io.columns) : []),
-    ...say(BELOW)(dropAdvice(report.former)),
-    ...gone.flatMap(say(LABEL)),
-  ];
+  const unmanaged = [...workers].filter((node) => !managed.includes(node));
+  const lines = [...labelled(former), ...indented(unknownClientLines(report))];
+  if (unmanaged.length) lines.push(...switchCommands(unmanaged, report.current, io.columns));
+  return [...lines, ...indented([dropAdvice(report.former)]), ...labelled(gone)];
 }
 
 function usersOf({ workers, objects }: FormerUse): string {
@@ -48,11 +46,12 @@ function usersOf({ workers, objects }: FormerUse): string {
 function unknownClientLines({ unknownWorkers, skippedWorkers, isApiDown }: EndpointReport): readonly string[] {
   const silent = unknownWorkers.map(({ node, why }) => `${node} (${why})`);
   const skipped = `${count(skippedWorkers, 'worker')} that joined later ${skippedWorkers > 1 ? 'have' : 'has'}`;
-  return [
-    ...(isApiDown ? ['no API server responds, so its clients are unknown'] : []),
-    ...(silent.length ? [`${listed(silent, 6)} cannot be checked, and may use it`] : []),
-    ...(skippedWorkers ? [`${skipped} not been checked yet`] : []),
-  ];
+
+  const lines: string[] = [];
+  if (isApiDown) lines.push('no API server responds, so its clients are unknown');
+  if (silent.length) lines.push(`${listed(silent, 6)} cannot be checked, and may use it`);
+  if (skippedWorkers) lines.push(`${skipped} not been checked yet`);
+  return lines;
 }
 
 /** The commands change a worker only if it can connect to the new endpoint. They are not wrapped, so that users can copy them. */

@@ -25,15 +25,17 @@ export function table(
   rows: readonly (readonly string[])[],
   paint = (cell: string, _column: number, _row: number): string => cell,
 ): string {
-  const widths = header.map((_, i) => Math.max(...[header, ...rows].map((row) => (row[i] ?? '').length)));
-  return [header, ...rows]
-    .map((row, number) =>
-      row
-        .map((cell, i) => paint(i === row.length - 1 ? cell : cell.padEnd(widths[i] ?? 0), i, number))
-        .join('  ')
-        .trimEnd(),
-    )
-    .join('\n');
+  const all = [header, ...rows];
+  const widths = header.map((_, column) => Math.max(...all.map((row) => (row[column] ?? '').length)));
+
+  const lines = all.map((row, rowNumber) => {
+    const cells = row.map((cell, column) => {
+      const isLast = column === row.length - 1;
+      return paint(isLast ? cell : cell.padEnd(widths[column] ?? 0), column, rowNumber);
+    });
+    return cells.join('  ').trimEnd();
+  });
+  return lines.join('\n');
 }
 
 /** A table without a header. */
@@ -43,10 +45,10 @@ export function list([first = [], ...rest]: readonly (readonly string[])[]): str
 
 /** `3 control-plane nodes, 2 workers` */
 export function machinesIn(controlPlane: number, workers: number, separator = ', '): string {
-  return [
-    ...(controlPlane || !workers ? [count(controlPlane, 'control-plane node')] : []),
-    ...(workers ? [count(workers, 'worker')] : []),
-  ].join(separator);
+  const parts: string[] = [];
+  if (controlPlane || !workers) parts.push(count(controlPlane, 'control-plane node'));
+  if (workers) parts.push(count(workers, 'worker'));
+  return parts.join(separator);
 }
 
 /** Commands without a cluster directory, and help. */
@@ -55,26 +57,38 @@ const ANYWHERE = /^bootstrap (?:completion|config schema|help|templates show)\b|
 /** Commands that do not read the cluster file. */
 const ONLY_DIRECTORY = /^bootstrap (?:serve|version|pki credential)\b/;
 
+/** A command line in backticks, and the `bootstrap …` at its end. */
+const QUOTED_COMMAND = /`((?:[^`]* && )?(bootstrap [^`]+))`/g;
+
+/** One of these options, and its value, which may be quoted. */
+const FILE_OR_PROFILE = / (--file|--profile) ((?:'[^']*'|[^\s'])+)/g;
+
 /**
  * Adds the options that select this cluster to every `bootstrap …` in backticks, so that copied commands work.
  * @param flags ` --dir prod`; '' if none are needed
  */
 export function withClusterFlags(text: string, flags = ''): string {
   if (!flags) return text;
-  return text.replaceAll(/`((?:[^`]* && )?(bootstrap [^`]+))`/g, (quoted, line: string, command: string) => {
-    if (ANYWHERE.test(command) || / (?:--dir|-d|--file|-f)\b/.test(command)) return quoted;
 
-    const words = command.split(/\s+/);
-    const isLeftOut = (option: string, value: string) =>
-      option === '--file'
-        ? // the argument of the command may be the same file as the cluster file option
-          words.includes(value)
-        : words.includes(option) || words[1] === 'profiles';
-    const own = flags.replaceAll(/ (--file|--profile) ((?:'[^']*'|[^\s'])+)/g, (flag, option: string, value: string) =>
-      ONLY_DIRECTORY.test(command) || isLeftOut(option, value) ? '' : flag,
+  return text.replaceAll(QUOTED_COMMAND, (quoted, line: string, command: string) => {
+    const selectsCluster = / (?:--dir|-d|--file|-f)\b/.test(command);
+    if (ANYWHERE.test(command) || selectsCluster) return quoted;
+
+    const needed = flags.replaceAll(FILE_OR_PROFILE, (flag, option: string, value: string) =>
+      needsOption(command, option, value) ? flag : '',
     );
-    return `\`${line}${own}\``;
+    return `\`${line}${needed}\``;
   });
+}
+
+/** @param option `--file` or `--profile` */
+function needsOption(command: string, option: string, value: string): boolean {
+  if (ONLY_DIRECTORY.test(command)) return false;
+
+  const words = command.split(/\s+/);
+  // the argument of the command may be the same file as the cluster file option
+  if (option === '--file') return !words.includes(value);
+  return !words.includes(option) && words[1] !== 'profiles';
 }
 
 /** The start of a list of commands without backticks. */
@@ -90,18 +104,24 @@ const INDENTED =
  */
 export function advisedAs(text: string, program: string): string {
   if (program === 'bootstrap') return text;
+
+  // commands in backticks
   const quoted = text.replaceAll(/`[^`\n]+`/g, (command) =>
     command.replaceAll(/(?<=^`|&& |\| |sudo )bootstrap (?=[a-z-])/g, () => `${program} `),
   );
-  const list = LISTED.exec(quoted)?.index ?? quoted.length;
-  const listed = quoted.slice(list).replaceAll(/(?<= {2}|: |sudo )bootstrap (?=[a-z-])/g, () => `${program} `);
-  return (quoted.slice(0, list) + listed).replaceAll(INDENTED, (_, indent: string) => `${indent}${program} `);
+
+  // commands below "Next"
+  const listStart = LISTED.exec(quoted)?.index ?? quoted.length;
+  const listed = quoted.slice(listStart).replaceAll(/(?<= {2}|: |sudo )bootstrap (?=[a-z-])/g, () => `${program} `);
+
+  return (quoted.slice(0, listStart) + listed).replaceAll(INDENTED, (_, indent: string) => `${indent}${program} `);
 }
 
 /** A path for messages: relative to the current directory if that is short. */
 export function shownPath(path: string): string {
   const short = relative(process.cwd(), path) || '.';
-  return isAbsolute(short) || short.split('/').filter((part) => part === '..').length > 2 ? path : short;
+  const levelsUp = short.split('/').filter((part) => part === '..').length;
+  return isAbsolute(short) || levelsUp > 2 ? path : short;
 }
 
 /** The options that select the cluster of a command line, for commands in messages: ` --dir prod`, or nothing. */
@@ -117,6 +137,10 @@ export function clusterFlagsOf({
   return flag('--dir', resolve(dir), process.cwd()) + flag('--file', resolve(file ?? ownFile), ownFile) + profiles;
 }
 
+export const MINUTE_MS = 60_000;
+export const HOUR_MS = 60 * MINUTE_MS;
+export const DAY_MS = 24 * HOUR_MS;
+
 /**
  * Parses a time option: `10m`, `720h` or `30d`.
  * @returns milliseconds.
@@ -124,7 +148,7 @@ export function clusterFlagsOf({
  */
 export function parseTime(option: string, text: string): number {
   const days = /^(\d{1,5})d$/.exec(text)?.[1];
-  const ms = days === undefined ? parseDuration(text) : Number(days) * 864e5;
+  const ms = days === undefined ? parseDuration(text) : Number(days) * DAY_MS;
   if (ms !== undefined && ms >= 0) return ms;
   throw new BootstrapError('usage', `${option} ${text}: not a time such as 10m, 720h or 30d`);
 }
@@ -149,28 +173,32 @@ export function wrap(
   const columns = to;
   const lines: string[] = [];
   let line = first;
-  let start = first.length;
-  const end = () => {
+  let margin = first.length;
+  const hasWords = () => line.length > margin;
+  const room = () => columns - line.length;
+  const endLine = () => {
     lines.push(line.trimEnd());
     line = ' '.repeat(indent);
-    start = indent;
+    margin = indent;
   };
 
+  // a command that is longer than a line is split too
   const words = (text.match(WORDS) ?? []).flatMap((word) =>
     word.length > columns - indent ? word.split(' ') : [word],
   );
   for (const word of words) {
-    if (line.length > start && line.length + 1 + word.length > columns) end();
-    let rest = line.length > start ? ` ${word}` : word;
-    for (let room = columns - line.length; rest.length > room && room > 0; room = columns - line.length) {
-      line += rest.slice(0, room);
-      rest = rest.slice(room);
-      end();
+    if (hasWords() && word.length + 1 > room()) endLine();
+    let rest = hasWords() ? ` ${word}` : word;
+    while (rest.length > room() && room() > 0) {
+      const part = rest.slice(0, room());
+      line += part;
+      rest = rest.slice(part.length);
+      endLine();
     }
     line += rest;
   }
 
-  if (line.length > start || !lines.length) end();
+  if (hasWords() || !lines.length) endLine();
   return lines.map((each) => each.replaceAll('\u00a0', ' '));
 }
 
@@ -220,11 +248,8 @@ export function reportDiagnostics(diagnostics: readonly Diagnostic[], io: Io): v
 export function reportError(error: BootstrapError, io: Io): void {
   // without a prefix, like compilers, so that editors can find the place
   for (const diagnostic of uniqueDiagnostics(error.diagnostics)) {
-    io.err(
-      diagnostic.severity === 'warning'
-        ? `${describeDiagnostic(diagnostic)} (warning)`
-        : describeDiagnostic(diagnostic),
-    );
+    const text = describeDiagnostic(diagnostic);
+    io.err(diagnostic.severity === 'warning' ? `${text} (warning)` : text);
   }
 
   io.err(`${io.color.red('error:')} ${error.message}`);
@@ -248,7 +273,8 @@ export function reportErrorData(error: unknown, io: Io): void {
 }
 
 export function placeData({ path, origin }: Located): { readonly [key: string]: Json } {
-  return { ...(path && { path }), ...('place' in origin ? { ...origin.place } : { source: describeOrigin(origin) }) };
+  const where = 'place' in origin ? origin.place : { source: describeOrigin(origin) };
+  return { ...(path && { path }), ...where };
 }
 
 export function diagnosticData(diagnostic: Diagnostic): { readonly [key: string]: Json } {

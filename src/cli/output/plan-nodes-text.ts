@@ -21,6 +21,7 @@ const MAX_LISTED_FILES = 8;
 export function nodeSections(nodes: readonly NodePlan[], isThroughApi: boolean, io: TextOptions): readonly string[] {
   const keyOf = (node: NodePlan) => JSON.stringify([revisionText(node, isThroughApi), ...shownParts(node, io.verbose)]);
   const groups = groupByKey(nodes.map((node) => [keyOf(node), node]));
+  // for each diff, the node whose section has shown it
   const shown = new Map<string, string>();
   return [...groups.values()].map((group) => section(group, isThroughApi, shown, io).join('\n'));
 }
@@ -68,12 +69,9 @@ function section(group: readonly NodePlan[], isThroughApi: boolean, shown: Map<s
 function unfinishedText({ unfinished }: NodePlan): readonly string[] {
   if (!unfinished) return [];
   const { revision, state } = unfinished;
-  const how =
-    state === 'placed'
-      ? 'is installed but not confirmed'
-      : state === 'placing'
-        ? 'is only partly installed, because the installation was interrupted'
-        : 'was interrupted before it was installed';
+  let how = 'was interrupted before it was installed';
+  if (state === 'placed') how = 'is installed but not confirmed';
+  if (state === 'placing') how = 'is only partly installed, because the installation was interrupted';
   return [`revision ${revision} ${how}; apply resolves this`];
 }
 
@@ -81,12 +79,12 @@ function driftTexts({ changes, currentRevision, drift }: NodePlan, isVerbose = f
   const isRestored = (path: string) => changes.some((change) => change.path === path && change.after);
   const missing = drift.filter(({ path, what }) => what === 'missing' && isRestored(path));
   const counted = missing.length > MAX_LISTED_FILES && !isVerbose ? missing : [];
-  return [
-    ...(counted.length ? [`${counted.length} files are missing; apply restores them`] : []),
-    ...drift
-      .filter((each) => !counted.includes(each))
-      .map(({ path, detail }) => `${path} ${detail}${isRestored(path) ? '; apply restores it' : ''}`),
-  ].map((text) => `changed since revision ${currentRevision}: ${text}`);
+
+  const texts = drift
+    .filter((each) => !counted.includes(each))
+    .map(({ path, detail }) => `${path} ${detail}${isRestored(path) ? '; apply restores it' : ''}`);
+  if (counted.length) texts.unshift(`${counted.length} files are missing; apply restores them`);
+  return texts.map((text) => `changed since revision ${currentRevision}: ${text}`);
 }
 
 function unmanagedTexts({ strays, clashes }: NodePlan): readonly string[] {
@@ -94,7 +92,8 @@ function unmanagedTexts({ strays, clashes }: NodePlan): readonly string[] {
     const clash = clashes.find((each) => each.path === path);
     if (!clash) return `the kubelet runs ${path}, which was not installed by bootstrap`;
     const { pod, ours, wins } = clash;
-    return `${path} declares the same pod ${pod} as ${ours}: the kubelet runs the one from ${wins ? path : `${ours}, until that file changes`}; remove ${path}`;
+    const winner = wins ? path : `${ours}, until that file changes`;
+    return `${path} declares the same pod ${pod} as ${ours}: the kubelet runs the one from ${winner}; remove ${path}`;
   });
 }
 
@@ -122,28 +121,46 @@ function oneFile(
   { node, pods }: NodePlan,
   change: FileChange,
   shown: Map<string, string>,
-  { color, columns, verbose = false }: TextOptions,
+  io: TextOptions,
 ): readonly string[] {
+  const { color, verbose = false } = io;
   const text = fileText(change, pods, verbose);
+  const words = [...text.words];
+  const details: string[] = [];
+
   const prints = text.opaque && hasFingerprint(change) ? fingerprintWords(change.path, group) : [];
-  const first = text.below.length ? shown.get(text.key) : undefined;
-  if (text.below.length && first === undefined) shown.set(text.key, node);
-  const [subject, ...rest] = text.words;
-  const print = prints.length === 1 ? ` ${prints[0]}` : prints.length ? ', different on each node' : '';
-  const words = [
-    ...(subject === undefined ? [] : [`${subject}${print}`]),
-    ...rest,
-    ...(first === undefined ? [] : [`as on ${first}`]),
-  ].join('; ');
-  const path = `  ${MARK[change.kind]} ${change.path}`;
-  const fits = path.length + 2 + words.length <= columns;
-  const marked = path.replace(/^ {2}./, `  ${color[PAINT[change.kind]](MARK[change.kind])}`);
-  return [
-    words && fits ? `${marked}  ${words}` : marked,
-    ...(words && !fits ? wrap(words, columns, '      ') : []),
-    ...(prints.length > 1 && verbose ? prints.map((line) => `      ${line}`) : []),
-    ...(first === undefined ? paintedDiff(text.below, color).map((line) => `      ${line}`) : []),
-  ];
+  if (prints.length === 1) words[0] += ` ${prints[0]}`;
+  if (prints.length > 1) {
+    words[0] += ', different on each node';
+    if (verbose) details.push(...prints);
+  }
+
+  if (text.below.length) {
+    const earlierNode = shown.get(text.key);
+    if (earlierNode === undefined) {
+      shown.set(text.key, node);
+      details.push(...paintedDiff(text.below, color));
+    } else {
+      words.push(`as on ${earlierNode}`);
+    }
+  }
+
+  return [...pathLines(change, words.join('; '), io), ...details.map((line) => `      ${line}`)];
+}
+
+/** The path with its description, which moves below it if the line would be too long. */
+function pathLines(
+  { kind, path }: FileChange,
+  description: string,
+  { color, columns }: TextOptions,
+): readonly string[] {
+  const paint = color[PAINT[kind]];
+  const marked = `  ${paint(MARK[kind])} ${path}`;
+  if (!description) return [marked];
+
+  const withoutColor = `  ${MARK[kind]} ${path}  ${description}`;
+  if (withoutColor.length <= columns) return [`${marked}  ${description}`];
+  return [marked, ...wrap(description, columns, '      ')];
 }
 
 export const PODS_DO = { start: 'starts', restart: 'restarts', stop: 'stops' } as const;
@@ -151,33 +168,38 @@ const KUBELET_DOES = { restart: 'restarts', reload: 'restarts', start: 'starts' 
 
 /** What starts, restarts and stops, and why. */
 function restartTexts(plan: NodePlan): readonly string[] {
-  const { pods, kubelet, kubeletWhy, kubeletCommand, currentRevision, changes, recorded } = plan;
+  const { pods, kubelet, kubeletWhy, kubeletCommand, currentRevision } = plan;
   if (!nodeChanges(plan)) return [];
+
+  const lines: string[] = [];
+  if (restartsRuntime(plan)) lines.push('containerd restarts: its settings change; pods keep running');
+
   const isFresh = ({ kind }: PodChange) => currentRevision === undefined && kind === 'start';
   const fresh = pods.filter(isFresh).map(({ pod }) => pod);
-  const lines = [
-    ...(restartsRuntime(plan) ? ['containerd restarts: its settings change; pods keep running'] : []),
-    ...(fresh.length
-      ? [`starts ${[...(kubelet === 'start' ? ['the kubelet'] : []), ...fresh].join(', ')}`]
-      : kubelet === 'none'
-        ? []
-        : [`kubelet ${KUBELET_DOES[kubelet]}: ${kubeletWhy.join('; ')}`]),
-    ...(kubeletCommand
-      ? [`old command line: ${kubeletCommand.before.join(' ')}`, `new command line: ${kubeletCommand.after.join(' ')}`]
-      : []),
-    ...pods.filter((pod) => !isFresh(pod)).map(podText),
-  ];
-  if (lines.length) return lines;
+  if (fresh.length) {
+    const started = kubelet === 'start' ? ['the kubelet', ...fresh] : fresh;
+    lines.push(`starts ${started.join(', ')}`);
+  } else if (kubelet !== 'none') {
+    lines.push(`kubelet ${KUBELET_DOES[kubelet]}: ${kubeletWhy.join('; ')}`);
+  }
+  if (kubeletCommand) {
+    lines.push(`old command line: ${kubeletCommand.before.join(' ')}`);
+    lines.push(`new command line: ${kubeletCommand.after.join(' ')}`);
+  }
 
+  lines.push(...pods.filter((pod) => !isFresh(pod)).map(podText));
+  return lines.length ? lines : noRestartTexts(plan);
+}
+
+function noRestartTexts({ changes, recorded }: NodePlan): readonly string[] {
   if (!changes.length) return recorded ? [] : ['all files are up to date; a new revision records this'];
+
   const reloaded = changes.filter(
     ({ kind, effect, rewritten }) => rewritten && kind === 'change' && effect.kind === 'none',
   );
-  return [
-    reloaded.length
-      ? `nothing restarts: ${count(reloaded.length, 'file')} reloaded by ${reloaded.length === 1 ? 'its' : 'their'} readers`
-      : 'nothing restarts',
-  ];
+  if (!reloaded.length) return ['nothing restarts'];
+  const whose = reloaded.length === 1 ? 'its' : 'their';
+  return [`nothing restarts: ${count(reloaded.length, 'file')} reloaded by ${whose} readers`];
 }
 
 function podText({ pod, kind, why, shutdownDelay }: PodChange): string {
@@ -214,10 +236,11 @@ function contentWords({ kind, sensitive, rewritten, diff, certificates }: FileCh
 
 function stateWords({ before, after }: FileChange): readonly string[] {
   if (!before || !after) return [];
-  return [
-    ...(before.mode === after.mode ? [] : [`mode ${octal(before.mode)} → ${octal(after.mode)}`]),
-    ...(before.owner === after.owner ? [] : [`owner ${before.owner} → ${after.owner}`]),
-  ];
+
+  const words: string[] = [];
+  if (before.mode !== after.mode) words.push(`mode ${octal(before.mode)} → ${octal(after.mode)}`);
+  if (before.owner !== after.owner) words.push(`owner ${before.owner} → ${after.owner}`);
+  return words;
 }
 
 /** If a manually changed file is restored, the digest does not change, so the pods that read it are not restarted. */
@@ -246,7 +269,8 @@ function fingerprintWords(path: string, nodes: readonly NodePlan[]): readonly st
 }
 
 function fingerprints({ before, after }: FileChange): string {
-  return [before, after].flatMap((state) => (state ? [fingerprint(state.sha256) || 'no file'] : [])).join(' → ');
+  const states = [before, after].filter((state) => state !== undefined);
+  return states.map(({ sha256 }) => fingerprint(sha256) || 'no file').join(' → ');
 }
 
 function certificateWords({ before, after, at }: CertificatesChange): string {
@@ -279,15 +303,14 @@ function changeWords(old: CertificateFacts, now: CertificateFacts, at: number): 
   const added = now.sans.filter((name) => !old.sans.includes(name));
   const gone = old.sans.filter((name) => !now.sans.includes(name));
   const names = [...added.map((name) => `+${hostIn(name)}`), ...gone.map((name) => `-${hostIn(name)}`)];
-  const words = [
-    ...(old.subject === now.subject ? [] : [`${old.subject} → ${now.subject}`]),
-    ...(names.length ? [`names ${names.join(' ')}`] : []),
-    ...(old.issuer === now.issuer ? [] : [`issued by ${now.issuer}, previously by ${old.issuer}`]),
-    // compare days only: the certificates of the nodes are issued one after another
-    ...(day(old.notAfter) === day(now.notAfter)
-      ? []
-      : [`valid to ${validity(now, at)}, previously to ${validity(old, at)}`]),
-  ];
+
+  const words: string[] = [];
+  if (old.subject !== now.subject) words.push(`${old.subject} → ${now.subject}`);
+  if (names.length) words.push(`names ${names.join(' ')}`);
+  if (old.issuer !== now.issuer) words.push(`issued by ${now.issuer}, previously by ${old.issuer}`);
+  // compare days only: the certificates of the nodes are issued one after another
+  if (day(old.notAfter) !== day(now.notAfter))
+    words.push(`valid to ${validity(now, at)}, previously to ${validity(old, at)}`);
   return words.join('; ') || 'renewed, with a new key or serial number';
 }
 

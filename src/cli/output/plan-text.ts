@@ -21,42 +21,51 @@ export function planText(plan: Plan, io: PlanTextOptions, clusterFile = 'cluster
   if (quiet) return last;
 
   // without changes, list only the nodes with unmanaged or manually changed files
-  const told = planChanges(plan)
+  const nodes = planChanges(plan)
     ? plansInFileOrder(plan)
     : plansInFileOrder(plan).filter(({ strays, drift }) => strays.length || drift.length);
-  const label = (name: string, texts: readonly string[]) =>
-    texts.flatMap((text) => wrap(text, columns, name.padEnd(9)));
-  const managed = plan.workers.map(({ node }) => node);
-  const endpoints = endpointLines(endpointsAfter(plan), managed, io);
-  // if no API server responds and no control-plane node changes, the objects are not applied
-  const waiting = plan.nodes.some(nodeChanges) ? ['objects  all are applied when the API server responds'] : [];
-  const rows = planChanges(plan)
-    ? [
-        ...label('expired', expiredLines(plan)),
-        ...label('order', [...orderText(plan), ...workerOrderText(plan)]),
-        ...label('etcd', [...memberLines(plan), ...quorumText(plan)]),
-        ...plan.parts.flatMap((part) => label(part.label, part.rows)),
-        ...label('unknown', plan.unknown),
-        ...label('warning', [...plan.warnings, ...noDowngradeWarnings(plan)]),
-        ...(plan.objects ? objectLines(plan.objects, io) : waiting),
-        ...endpoints,
-      ]
-    : endpoints;
+  const sections = [...nodeSections(nodes, plan.unchecked !== undefined, io)];
 
-  const below = [...rows, ...label('note', plan.notes ?? []), ...label('unknown', plan.unchecked ?? [])];
-  return [
-    ...nodeSections(told, plan.unchecked !== undefined, io),
-    ...(below.length ? [below.join('\n')] : []),
-    ...(plan.problems.length ? [problemLines(plan.problems, io).join('\n')] : []),
-    last,
-  ].join('\n\n');
+  const rows = clusterRows(plan, io);
+  if (rows.length) sections.push(rows.join('\n'));
+  if (plan.problems.length) sections.push(problemLines(plan.problems, io).join('\n'));
+  return [...sections, last].join('\n\n');
+}
+
+/** The labelled rows about the whole cluster. */
+function clusterRows(plan: Plan, io: PlanTextOptions): readonly string[] {
+  const rows: string[] = [];
+  const add = (label: string, texts: readonly string[]) => {
+    for (const text of texts) rows.push(...wrap(text, io.columns, label.padEnd(9)));
+  };
+
+  if (planChanges(plan)) {
+    add('expired', expiredLines(plan));
+    add('order', [...orderText(plan), ...workerOrderText(plan)]);
+    add('etcd', [...memberLines(plan), ...quorumText(plan)]);
+    for (const part of plan.parts) add(part.label, part.rows);
+    add('unknown', plan.unknown);
+    add('warning', [...plan.warnings, ...noDowngradeWarnings(plan)]);
+
+    // if no API server responds and no control-plane node changes, the objects are not applied
+    if (plan.objects) rows.push(...objectLines(plan.objects, io));
+    else if (plan.nodes.some(nodeChanges)) rows.push('objects  all are applied when the API server responds');
+  }
+
+  const managed = plan.workers.map(({ node }) => node);
+  rows.push(...endpointLines(endpointsAfter(plan), managed, io));
+  add('note', plan.notes ?? []);
+  add('unknown', plan.unchecked ?? []);
+  return rows;
 }
 
 /** If the cluster directory is out of date, that is more important than the changes. */
 function lastLine(plan: Plan, clusterFile: string): string {
   if (plan.outdated)
     return `${outdatedDirectoryLines(plan.outdated).join('; ')}. This directory cannot change the cluster: ${outdatedDirectoryHint(plan.outdated)}`;
-  return `${planChanges(plan) ? summary(plan) : nothingToDoText(plan, clusterFile)}${remainingProblems(plan.problems)}`;
+
+  const text = planChanges(plan) ? summary(plan) : nothingToDoText(plan, clusterFile);
+  return `${text}${remainingProblems(plan.problems)}`;
 }
 
 /** Leaves out objects that the plan itself switches to the new endpoint. */
@@ -75,11 +84,12 @@ function nothingToDoText(plan: Plan, clusterFile: string): string {
   if (plan.unchecked) return `nothing to do according to the API: the control plane matches ${clusterFile}`;
 
   const byRevision = [...groupByKey(nodes.map(({ node, currentRevision }) => [currentRevision, node]))];
-  const [only, ...more] = byRevision;
-  const are = more.length
-    ? byRevision.map(([revision, names]) => `${names.join(', ')} at revision ${revision}`).join('; ')
-    : `${count(nodes.length, 'node')} ${nodes.length === 1 ? 'is' : 'are'} at revision ${only?.[0]}`;
-  return `nothing to do: ${are}, which matches ${clusterFile}`;
+  const verb = nodes.length === 1 ? 'is' : 'are';
+  const revisions =
+    byRevision.length > 1
+      ? byRevision.map(([revision, names]) => `${names.join(', ')} at revision ${revision}`).join('; ')
+      : `${count(nodes.length, 'node')} ${verb} at revision ${nodes[0]?.currentRevision}`;
+  return `nothing to do: ${revisions}, which matches ${clusterFile}`;
 }
 
 /** Expired certificates, with nodes that have the same ones in one line. */
@@ -110,9 +120,9 @@ function orderText({ mode, nodes, leader, unhealthy, unchecked }: Plan): readonl
     const reason = unhealthy.get(node);
     return reason === undefined ? node : `${node} (${reason})`;
   });
-  if (changed.length === 1 && !unhealthy.has(changed[0] ?? '')) return [];
-  const isLast = changed.length > 1 && changed.at(-1) === leader;
-  return [`${changed.length > 1 ? 'one at a time: ' : ''}${names.join(', ')}${isLast ? ' (etcd leader last)' : ''}`];
+  if (changed.length === 1) return changed.some((node) => unhealthy.has(node)) ? names : [];
+  const leaderNote = changed.at(-1) === leader ? ' (etcd leader last)' : '';
+  return [`one at a time: ${names.join(', ')}${leaderNote}`];
 }
 
 /** Workers are updated after the control-plane nodes: first one as a test, then a few at a time. */
@@ -162,17 +172,11 @@ function quorumText(plan: Plan): readonly string[] {
 function summary(plan: Plan): string {
   const { objects, members, parts: others } = plan;
   const changed = plansInFileOrder(plan).filter(nodeChanges);
-  const files = changed.reduce((sum, { changes }) => sum + changes.length, 0);
+  const hasOtherRestarts = others.some(({ restarts }) => restarts?.length);
+
   const parts = [
-    changed.length
-      ? `${count(changed.length, 'node')} ${changed.length === 1 ? 'changes' : 'change'}${files ? ` (${count(files, 'file')})` : ''}`
-      : plan.unchecked
-        ? 'no changes on nodes according to the API'
-        : 'no node changes',
-    ...restartSummaries(
-      changed,
-      others.some(({ restarts }) => restarts?.length),
-    ),
+    nodesSummary(changed, plan),
+    ...restartSummaries(changed, hasOtherRestarts),
     ...members.map(({ kind, name }) =>
       kind === 'moves' ? `${name} gets a new etcd peer URL` : `${name} ${kind} etcd`,
     ),
@@ -180,6 +184,14 @@ function summary(plan: Plan): string {
     ...objectSummaries(objects ?? []),
   ];
   return parts.join('; ');
+}
+
+function nodesSummary(changed: readonly NodePlan[], { unchecked }: Plan): string {
+  if (!changed.length) return unchecked ? 'no changes on nodes according to the API' : 'no node changes';
+
+  const nodes = `${count(changed.length, 'node')} ${changed.length === 1 ? 'changes' : 'change'}`;
+  const files = changed.reduce((sum, { changes }) => sum + changes.length, 0);
+  return files ? `${nodes} (${count(files, 'file')})` : nodes;
 }
 
 /** `3 API objects to apply`, `2 API objects to delete`, `1 chart to downgrade`. */
@@ -200,12 +212,15 @@ function restartSummaries(nodes: readonly NodePlan[], hasMore: boolean): readonl
   const found = nodes.flatMap((plan) => processChanges(plan).map((change) => ({ ...change, node: plan.node })));
   const where = (names: readonly string[]) =>
     nodes.length > 1 && names.length === nodes.length ? 'on each' : `on ${names.join(', ')}`;
-  const texts = (['start', 'restart', 'stop'] as const).flatMap((kind) => {
-    const changes = found.flatMap((each) => (each.kind === kind ? [[each.what, each.node] as const] : []));
-    const byPlace = groupByKey([...groupByKey(changes)].map(([what, names]) => [where(names), what]));
-    const list = [...byPlace].map(([place, whats]) => `${whats.join(', ')} ${place}`).join('; ');
-    return list ? [`${PODS_DO[kind]}: ${list}`] : [];
-  });
+
+  const texts: string[] = [];
+  for (const kind of ['start', 'restart', 'stop'] as const) {
+    const changes = found.filter((each) => each.kind === kind);
+    const nodesByProcess = groupByKey(changes.map(({ what, node }) => [what, node]));
+    const processesByPlace = groupByKey([...nodesByProcess].map(([what, names]) => [where(names), what]));
+    const list = [...processesByPlace].map(([place, processes]) => `${processes.join(', ')} ${place}`).join('; ');
+    if (list) texts.push(`${PODS_DO[kind]}: ${list}`);
+  }
 
   const emptied = nodes.filter(({ staleState }) => staleState?.drains || staleState?.podDirs).map(({ node }) => node);
   if (emptied.length) return [...texts, `pods are evicted or restarted ${where(emptied)}`];

@@ -22,51 +22,57 @@ const MAX_PROBLEMS = 20;
 /** The same for the consequences of one cause. */
 const MAX_CONSEQUENCES = 6;
 
+/** In a hint for several nodes, the placeholder for their `--node` options. */
 const NODES = '\0';
 
 /** The causes, each with its consequences and what to do. The same problem on several nodes is shown once. */
 export function problemLines(problems: readonly ShownProblem[], io: TextOptions): readonly string[] {
   const causes = problems.filter(({ causedBy }) => !causedBy);
-  const all = grouped(causes, true);
-  const width = Math.max(...all.map(({ severity = '  ' }) => severity.length)) + 2;
+  const groups = grouped(causes, { byHint: true });
+  const width = Math.max(...groups.map(({ severity = '  ' }) => severity.length)) + 2;
   const indent = ' '.repeat(width);
-  const hidden = all.slice(MAX_PROBLEMS).reduce((sum, { members }) => sum + members.length, 0);
 
-  return [
-    io.color.bold(count(causes.length, 'problem')),
-    ...all.slice(0, MAX_PROBLEMS).flatMap((group) => {
-      const { severity, nodes, members } = group;
-      const hint = `what to do: ${group.hint.replaceAll(NODES, nodeOptions(nodes))}`;
-      const effects = grouped(
-        problems.filter(({ causedBy }) => causedBy && members.includes(causedBy)),
-        false,
-      ).map(textOf);
-      const most = io.verbose || effects.length <= MAX_CONSEQUENCES ? effects.length : MAX_CONSEQUENCES - 1;
-      const more =
-        effects.length > most ? [`and ${effects.length - most} more consequences (--verbose lists them)`] : [];
-      return [
-        ...(severity
-          ? severityLines(severity, textOf(group), io, width)
-          : wrap(textOf(group), io.columns, '  ', width)),
-        ...[...effects.slice(0, most), ...more]
-          .flatMap((text) => wrap(text, io.columns, `${indent}- `))
-          .map(io.color.dim),
-        ...wrap(hint, io, indent),
-      ];
-    }),
-    ...(hidden ? [`and ${hidden} more (-o json lists all)`] : []),
-  ];
+  const lines = [io.color.bold(count(causes.length, 'problem'))];
+  for (const group of groups.slice(0, MAX_PROBLEMS)) {
+    if (group.severity) lines.push(...severityLines(group.severity, textOf(group), io, width));
+    else lines.push(...wrap(textOf(group), io.columns, '  ', width));
+
+    for (const text of consequenceTexts(group, problems, io))
+      lines.push(...wrap(text, io.columns, `${indent}- `).map(io.color.dim));
+
+    const hint = group.hint.replaceAll(NODES, nodeOptions(group.nodes));
+    lines.push(...wrap(`what to do: ${hint}`, io, indent));
+  }
+
+  const hidden = groups.slice(MAX_PROBLEMS).reduce((sum, { members }) => sum + members.length, 0);
+  if (hidden) lines.push(`and ${hidden} more (-o json lists all)`);
+  return lines;
+}
+
+function consequenceTexts(
+  { members }: ProblemGroup,
+  problems: readonly ShownProblem[],
+  { verbose }: TextOptions,
+): readonly string[] {
+  const consequences = problems.filter(({ causedBy }) => causedBy && members.includes(causedBy));
+  const texts = grouped(consequences, { byHint: false }).map(textOf);
+  if (verbose || texts.length <= MAX_CONSEQUENCES) return texts;
+
+  const shown = texts.slice(0, MAX_CONSEQUENCES - 1);
+  return [...shown, `and ${texts.length - shown.length} more consequences (--verbose lists them)`];
 }
 
 /** @param byHint problems with different hints stay separate */
-function grouped(problems: readonly ShownProblem[], byHint: boolean): readonly ProblemGroup[] {
+function grouped(problems: readonly ShownProblem[], { byHint }: { readonly byHint: boolean }): readonly ProblemGroup[] {
   const groups = new Map<string, ProblemGroup>();
   for (const problem of problems) {
     const { severity, node, component, pod, what } = problem;
     const general = node === undefined ? problem.hint : withoutNode(problem.hint, node);
     const key = [severity, node === undefined, component ?? pod, what, byHint && general].join('\n');
+
     const before = groups.get(key);
-    const nodes = [...(before?.nodes ?? []), ...(node === undefined ? [] : [node])];
+    const nodes = [...(before?.nodes ?? [])];
+    if (node !== undefined) nodes.push(node);
     groups.set(key, {
       ...problem,
       hint: before ? general : problem.hint,
@@ -83,9 +89,11 @@ const textOf = (group: ProblemGroup): string => `${subjectText(group)}${group.wh
 function subjectText({ severity, component, pod, nodes }: ProblemGroup): string {
   const names = listed(nodes, 4);
   const subject = component ?? pod;
-  const isPlace = subject !== undefined && (nodes.length > 1 || !severity);
-  const who = isPlace ? `${subject} on ${names}` : [names, subject].filter(Boolean).join(' ');
-  return who && `${who}: `;
+  const isSubjectFirst = subject !== undefined && (nodes.length > 1 || !severity);
+  if (isSubjectFirst) return `${subject} on ${names}: `;
+
+  const text = [names, subject].filter(Boolean).join(' ');
+  return text ? `${text}: ` : '';
 }
 
 /** ` --node cp1 --node cp2`: a command for some nodes must not be applied to all. */

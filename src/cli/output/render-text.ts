@@ -42,13 +42,23 @@ export function renderedLines(
   rendered: RenderedDirectory,
   { dryRun, summary }: { readonly dryRun: boolean; readonly summary: boolean },
 ): readonly string[] {
-  const { changes, strays, unchanged } = rendered.nodes;
+  const lines = rendered.imported.map((path) => `${dryRun ? 'would import' : 'imported'} ${path}`);
+  if (!summary) lines.push(...issuedLines(rendered, dryRun));
+  return [...lines, ...changeLines(rendered, dryRun), totalLine(rendered, dryRun)];
+}
+
+function issuedLines({ pki }: RenderedDirectory, dryRun: boolean): readonly string[] {
+  const issued = dryRun ? 'would issue' : 'issued';
+  const renewed = dryRun ? 'would renew' : 'renewed';
+  return pki.map(({ kind, path, reasons }) => {
+    const line = `${kind === 'created' ? issued : renewed} ${path}`;
+    return reasons.length ? `${line}: ${reasons.join('; ')}` : line;
+  });
+}
+
+function changeLines(rendered: RenderedDirectory, dryRun: boolean): readonly string[] {
+  const { changes, strays } = rendered.nodes;
   const lines: string[] = [];
-  for (const path of rendered.imported) lines.push(`${dryRun ? 'would import' : 'imported'} ${path}`);
-  for (const { kind, path, reasons } of summary ? [] : rendered.pki) {
-    const verb = kind === 'created' ? (dryRun ? 'would issue' : 'issued') : dryRun ? 'would renew' : 'renewed';
-    lines.push(`${verb} ${path}${reasons.length ? `: ${reasons.join('; ')}` : ''}`);
-  }
 
   const whole = wholeNodes(rendered, dryRun);
   for (const change of changes) {
@@ -56,21 +66,21 @@ export function renderedLines(
     lines.push(`  ${MARK[change.kind]} nodes/${change.path}${change.edited ? ' (had been edited manually)' : ''}`);
   }
   lines.push(...whole.values());
+
   for (const path of rendered.kubeconfigs) lines.push(`  ~ ${path}`);
   for (const path of strays) lines.push(`  ? nodes/${path}: not managed by bootstrap, not changed`);
-  const { objects = [] } = rendered;
-  for (const { kind, name } of objects) lines.push(`  ${MARK[kind]} ${name}`);
-
-  const total = changes.length + rendered.kubeconfigs.length;
-  const isCounted = objects.length > 0 && (dryRun || !total);
-  const inApi = isCounted ? `; ${count(objects.length, 'API object')} with changes since the last render` : '';
-  const verb = dryRun ? 'would change' : 'changed';
-  lines.push(
-    total || inApi
-      ? `${count(total, 'file')} ${verb}, ${unchanged} unchanged${inApi}`
-      : `nothing to change (${count(unchanged, 'file')})`,
-  );
+  for (const { kind, name } of rendered.objects ?? []) lines.push(`  ${MARK[kind]} ${name}`);
   return lines;
+}
+
+function totalLine({ nodes, kubeconfigs, objects = [] }: RenderedDirectory, dryRun: boolean): string {
+  const total = nodes.changes.length + kubeconfigs.length;
+  const countsObjects = objects.length > 0 && (dryRun || !total);
+  if (!total && !countsObjects) return `nothing to change (${count(nodes.unchanged, 'file')})`;
+
+  const files = `${count(total, 'file')} ${dryRun ? 'would change' : 'changed'}, ${nodes.unchanged} unchanged`;
+  if (!countsObjects) return files;
+  return `${files}; ${count(objects.length, 'API object')} with changes since the last render`;
 }
 
 /** The ways from changed files and API objects to a running cluster. */
@@ -96,7 +106,8 @@ export function ownToolsStep({ placed, fileSets }: RenderedDirectory): readonly 
 /** Lists the files that changed in the cluster directory, if any. */
 export function noteRendered(io: Io, rendered: RenderedDirectory): void {
   const isChanged = rendered.pki.length || rendered.nodes.changes.length || rendered.kubeconfigs.length;
-  if (isChanged) for (const line of renderedLines(rendered, { dryRun: false, summary: false })) io.note(line);
+  if (!isChanged) return;
+  for (const line of renderedLines(rendered, { dryRun: false, summary: false })) io.note(line);
 }
 
 /** The changes of each file and API object as unified diffs, without the contents of secret files. */
@@ -118,20 +129,19 @@ export async function renderedDiff(
       sensitive ? `--- nodes/${path}\n(secret: not shown)` : block(`nodes/${path}`, before, after),
     );
   const blocks = [...files, ...objects.map(({ name, before, after }) => block(name, before, after))];
-  return paintedDiff(
-    blocks.flatMap((each) => each.split('\n')),
-    color,
-  ).join('\n');
+  const lines = blocks.flatMap((each) => each.split('\n'));
+  return paintedDiff(lines, color).join('\n');
 }
 
 const BLOCKS = /^(-----BEGIN CERTIFICATE-----\n[^-]+-----END CERTIFICATE-----\n?)+$/;
 
 /** Replaces PEM certificates by a readable description, so that diffs are useful. */
 function certificateText(text: string): string {
-  return BLOCKS.test(text) ? factsIn(text).map(lines).join('\n') || text : text;
+  if (!BLOCKS.test(text)) return text;
+  return factsIn(text).map(describeCertificate).join('\n') || text;
 }
 
-function lines({ subject, issuer, sans, notBefore, notAfter, serial }: CertificateFacts): string {
+function describeCertificate({ subject, issuer, sans, notBefore, notAfter, serial }: CertificateFacts): string {
   return [
     `certificate ${subject}`,
     `  issued by ${issuer}`,

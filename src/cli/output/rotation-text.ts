@@ -16,8 +16,10 @@ export function outcomeText({ journal, pause }: Outcome, io: TextOptions): strin
   const what = subjectsText(journal.subjects);
   if (journal.encryption) return encryptionText(journal);
   if (isRollback(journal)) return `The rotation of ${what} was rolled back. Only the old one is trusted.`;
-  const [is, old] = journal.subjects.length > 1 ? ['are', 'ones are'] : ['is', 'one is'];
-  return `${what[0]?.toUpperCase()}${what.slice(1)} ${is} replaced. The old ${old} no longer trusted.`;
+
+  const subject = `${what[0]?.toUpperCase()}${what.slice(1)}`;
+  if (journal.subjects.length > 1) return `${subject} are replaced. The old ones are no longer trusted.`;
+  return `${subject} is replaced. The old one is no longer trusted.`;
 }
 
 function encryptionText(journal: Journal): string {
@@ -31,37 +33,45 @@ function encryptionText(journal: Journal): string {
 }
 
 export function outcomeData(outcome: Outcome) {
-  return outcome.pause === undefined
-    ? { outcome: isRollback(outcome.journal) ? 'taken-back' : 'done', rotation: null }
-    : { outcome: 'paused', why: outcome.pause, ...rotationData(outcome.journal) };
+  const { journal, pause } = outcome;
+  if (pause !== undefined) return { outcome: 'paused', why: pause, ...rotationData(journal) };
+  return { outcome: isRollback(journal) ? 'taken-back' : 'done', rotation: null };
 }
 
 /** The progress of a rotation and the next commands. */
 export function rotationText(journal: Journal, { color, clusterFlags = '' }: TextOptions): string {
   const { subjects, records } = journal;
-  const now = currentRecord(journal);
-  const phases = phasesOf(subjects);
-  const at = phases.indexOf(now.phase);
-  const width = Math.max(...phases.map((phase) => phase.length));
-
-  const lines = phases.map((phase, i) => {
-    const isDone = i < at || (i === at && now.proven !== undefined);
-    const mark = isDone ? color.green('✓') : i === at ? color.yellow('▸') : ' ';
-    const record = records.findLast((each) => each.phase === phase);
-    const when = i <= at && record ? minuteText(record.proven ?? record.placed ?? record.begun) : '';
-    return `  ${mark} ${phase.padEnd(width)}  ${when.padEnd(16)}  ${i === at ? progressText(journal) : phaseText(phase, subjects)}`.trimEnd();
-  });
+  const title = isRollback(journal) ? 'Rollback of the rotation' : 'Rotation';
+  const started = minuteText(records[0]?.begun ?? '');
+  const lines = [`${title} of ${subjectsText(subjects)}, started ${started}`, ...phaseLines(journal, color)];
 
   const command = `${commandOf(subjects)}${clusterFlags}`;
-  return [
-    `${isRollback(journal) ? 'Rollback of the rotation' : 'Rotation'} of ${subjectsText(subjects)}, started ${minuteText(records[0]?.begun ?? '')}`,
-    ...lines,
-    ...(isRollback(journal) ? [] : [`Resume:     ${command} ${resumeOption(journal)}`]),
-    ...(isNotDeployed(journal) && !journal.encryption ? [`No SSH:     ${command} --next-phase`] : []),
-    canRollBack(journal)
-      ? `Roll back:  ${command} --rollback ${resumeOption(journal)}`
-      : 'The rotation can no longer be rolled back.',
-  ].join('\n');
+  if (!isRollback(journal)) lines.push(`Resume:     ${command} ${resumeOption(journal)}`);
+  if (isNotDeployed(journal) && !journal.encryption) lines.push(`No SSH:     ${command} --next-phase`);
+  if (canRollBack(journal)) lines.push(`Roll back:  ${command} --rollback ${resumeOption(journal)}`);
+  else lines.push('The rotation can no longer be rolled back.');
+  return lines.join('\n');
+}
+
+function phaseLines(journal: Journal, color: TextOptions['color']): readonly string[] {
+  const { subjects, records } = journal;
+  const current = currentRecord(journal);
+  const phases = phasesOf(subjects);
+  const currentIndex = phases.indexOf(current.phase);
+  const width = Math.max(...phases.map((phase) => phase.length));
+
+  return phases.map((phase, i) => {
+    const isCurrent = i === currentIndex;
+    const hasBegun = i <= currentIndex;
+    let mark = ' ';
+    if (isCurrent && current.proven === undefined) mark = color.yellow('▸');
+    else if (hasBegun) mark = color.green('✓');
+
+    const record = records.findLast((each) => each.phase === phase);
+    const when = hasBegun && record ? minuteText(record.proven ?? record.placed ?? record.begun) : '';
+    const text = isCurrent ? progressText(journal) : phaseText(phase, subjects);
+    return `  ${mark} ${phase.padEnd(width)}  ${when.padEnd(16)}  ${text}`.trimEnd();
+  });
 }
 
 function progressText(journal: Journal): string {

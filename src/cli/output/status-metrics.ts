@@ -12,24 +12,26 @@ export function metricsText(
 ): string {
   const all: Sample['labels'] = { cluster: cluster.name };
   const one = (value: number | boolean) => [{ labels: all, value: Number(value) }];
-  const node = (name: string, value: number | boolean, labels = {}): Sample => ({
+  const ofNode = (name: string, value: number | boolean, labels = {}): Sample => ({
     labels: { ...all, node: name, ...labels },
     value: Number(value),
   });
   const byNode = (valueFor: (status: NodeStatus) => number | boolean | undefined) =>
     nodes.flatMap((each) => {
       const value = valueFor(each);
-      return value === undefined ? [] : [node(each.node, value)];
+      return value === undefined ? [] : [ofNode(each.node, value)];
     });
 
-  const found = problems.map(({ node: on = '', severity, code }) => node(on, 1, { severity, code }));
-  const components = nodes.flatMap(({ node: on, components }) =>
-    components.flatMap(({ component, state }) =>
-      state === 'unknown' ? [] : [node(on, state === 'ok', { component })],
-    ),
+  const found = problems.map(({ node = '', severity, code }) => ofNode(node, 1, { severity, code }));
+  const components = nodes.flatMap(({ node, components }) =>
+    components
+      .filter(({ state }) => state !== 'unknown')
+      .map(({ component, state }) => ofNode(node, state === 'ok', { component })),
   );
   const expiries = certificates.flatMap((each) =>
-    each.nodes.map((on) => node(on, secondsOf(each.notAfter), { name: each.name, ca: String(isAuthority(each)) })),
+    each.nodes.map((node) =>
+      ofNode(node, secondsOf(each.notAfter), { name: each.name, ca: String(isAuthority(each)) }),
+    ),
   );
 
   const metrics: readonly (readonly [name: string, help: string, samples: readonly Sample[]])[] = [

@@ -15,36 +15,53 @@ import { problemLines } from './problem-text.ts';
  */
 export function statusText(status: Status, io: TextOptions): string {
   const { columns, color, verbose = false } = io;
-  const lines = (text: string, label: string) => wrap(text, columns, label ? `${label}  ` : '', 2);
   const only = status.problems[0];
   if (!status.applied && status.problems.length === 1 && only)
     return wrap(`${status.cluster.name}: ${only.what}; ${only.hint}`, io).join('\n');
 
+  const lines = [...labelled(status.cluster.name, header(status), columns)];
+  if (status.applied) lines.push(...statusTable(status, color));
+  if (verbose) lines.push(...detailLines(status.nodes).flatMap((line) => wrap(line, columns, '  ', 4)));
+  lines.push(...topicLines(status, io));
+
+  if (status.problems.length) lines.push(...problemLines(status.problems, io));
+  else if (status.unchecked.length) lines.push('No problems found, but not everything was checked.');
+  else lines.push(color.green('No problems found.'));
+  return lines.join('\n');
+}
+
+const labelled = (label: string, text: string, columns: number): readonly string[] =>
+  wrap(text, columns, label ? `${label}  ` : '', 2);
+
+/** The lines below the table, each beginning with its topic. */
+function topicLines(status: Status, io: TextOptions): readonly string[] {
+  const { columns, verbose = false } = io;
+  const lines: string[] = [];
+  const add = (topic: string, ...texts: readonly string[]) => {
+    for (const text of texts) lines.push(...labelled(topic, text, columns));
+  };
+
+  if (status.etcd) add('etcd', etcdLine(status.etcd));
+  if (status.externalEtcd) add('etcd', status.externalEtcd.endpoints.join(', '));
+  if (verbose && status.etcd) lines.push(...memberTable(status.etcd, columns));
+  add('snapshots', ...backupLines(status));
+
+  const [firstExpiry, ...certificates] = certificateLines(status.certificates, status.nodes.length, verbose);
+  if (firstExpiry !== undefined) add('certificates', firstExpiry);
+  for (const line of certificates) lines.push(...wrap(line, columns, '  ', 4));
+
+  add('clocks', ...clockLines(status.nodes, verbose));
+  add('locks', ...lockLines(status.nodes));
+  add('reboots', ...rebootLines(status.nodes, io));
+
   const workers = status.nodes.filter(({ role }) => role === 'worker').map(({ node }) => node);
-  const none = status.unchecked.length
-    ? 'No problems found, but not everything was checked.'
-    : color.green('No problems found.');
-  return [
-    ...lines(header(status), status.cluster.name),
-    ...(status.applied ? statusTable(status, color) : []),
-    ...(verbose ? detailLines(status.nodes).flatMap((line) => wrap(line, columns, '  ', 4)) : []),
-    ...(status.etcd ? lines(etcdLine(status.etcd), 'etcd') : []),
-    ...(status.externalEtcd ? lines(status.externalEtcd.endpoints.join(', '), 'etcd') : []),
-    ...(verbose && status.etcd ? memberTable(status.etcd, columns) : []),
-    ...backupLines(status).flatMap((line) => lines(line, 'snapshots')),
-    ...certificateLines(status.certificates, status.nodes.length, verbose).flatMap((line, i) =>
-      i ? wrap(line, columns, '  ', 4) : lines(line, 'certificates'),
-    ),
-    ...clockLines(status.nodes, verbose).flatMap((line) => lines(line, 'clocks')),
-    ...lockLines(status.nodes).flatMap((line) => lines(line, 'locks')),
-    ...rebootLines(status.nodes, io).flatMap((line) => lines(line, 'reboots')),
-    ...localEndpointLines(status).flatMap((line) => lines(line, 'endpoint')),
-    ...endpointLines(status.endpoints, workers, io),
-    ...(status.schedulable === false ? lines(withClusterFlags(NO_SCHEDULABLE_NODE, io.clusterFlags), 'pods') : []),
-    ...status.notes.flatMap(({ topic, text }) => lines(withClusterFlags(text, io.clusterFlags), topic)),
-    ...status.unchecked.flatMap((line) => lines(line, 'not checked')),
-    ...(status.problems.length ? problemLines(status.problems, io) : [none]),
-  ].join('\n');
+  add('endpoint', ...localEndpointLines(status));
+  lines.push(...endpointLines(status.endpoints, workers, io));
+
+  if (status.schedulable === false) add('pods', withClusterFlags(NO_SCHEDULABLE_NODE, io.clusterFlags));
+  for (const { topic, text } of status.notes) add(topic, withClusterFlags(text, io.clusterFlags));
+  add('not checked', ...status.unchecked);
+  return lines;
 }
 
 /** Not a problem: after automatic updates, `status` would fail for weeks. */
@@ -68,25 +85,27 @@ function header({ cluster, nodes }: Status): string {
   const workers = nodes.filter(({ role }) => role === 'worker').length;
   const machines = machinesIn(nodes.length - workers, workers);
   const endpoint = cluster.endpoint === undefined ? '' : `, ${cluster.endpoint}`;
-  const unfinished = [
-    ...(cluster.upgradedFrom === undefined ? [] : [`upgrade from ${cluster.upgradedFrom}`]),
-    ...(cluster.rotation ? [`rotation of ${subjectsText(cluster.rotation.subjects)}`] : []),
-  ];
-  const back = unfinished.length ? ` (${unfinished.join(' and ')} not finished)` : '';
-  return `Kubernetes ${cluster.kubernetesVersion}${back}, ${machines}${etcd}${endpoint}`;
+
+  const unfinished: string[] = [];
+  if (cluster.upgradedFrom !== undefined) unfinished.push(`upgrade from ${cluster.upgradedFrom}`);
+  if (cluster.rotation) unfinished.push(`rotation of ${subjectsText(cluster.rotation.subjects)}`);
+  const note = unfinished.length ? ` (${unfinished.join(' and ')} not finished)` : '';
+  return `Kubernetes ${cluster.kubernetesVersion}${note}, ${machines}${etcd}${endpoint}`;
 }
 
 function etcdLine({ members, voters, healthyVoters, unknownVoters, needed, spare, silent }: EtcdStatus): string {
   if (silent !== undefined) return `no member responds: ${silent}`;
 
-  const up = `${healthyVoters} of ${count(voters, 'member')} healthy${unknownVoters ? `, ${unknownVoters} unknown` : ''}`;
-  const sizes = members.flatMap(({ dbSize }) => (dbSize === undefined ? [] : [dbSize]));
-  const lags = members.flatMap(({ lag }) => (lag === undefined ? [] : [lag]));
-  const quorum = voters > 1 ? `${up}, ${needed} needed: ${mayFail(spare, unknownVoters)}` : up;
-  const figures = [
-    ...(sizes.length ? [`database\u00a0${bytesInWords(Math.max(...sizes)).replace(' ', '\u00a0')}`] : []),
-    ...(lags.length ? [`lag\u00a0${Math.max(...lags)}`] : []),
-  ];
+  let quorum = `${healthyVoters} of ${count(voters, 'member')} healthy`;
+  if (unknownVoters) quorum += `, ${unknownVoters} unknown`;
+  if (voters > 1) quorum += `, ${needed} needed: ${mayFail(spare, unknownVoters)}`;
+
+  const sizes = members.map(({ dbSize }) => dbSize).filter((size) => size !== undefined);
+  const lags = members.map(({ lag }) => lag).filter((lag) => lag !== undefined);
+  // with no-break spaces, so that each figure stays in one line
+  const figures: string[] = [];
+  if (sizes.length) figures.push(`database\u00a0${bytesInWords(Math.max(...sizes)).replace(' ', '\u00a0')}`);
+  if (lags.length) figures.push(`lag\u00a0${Math.max(...lags)}`);
   return figures.length ? `${quorum}; ${figures.join(', ')}` : quorum;
 }
 
@@ -100,27 +119,35 @@ function mayFail(spare: number | undefined, unknownVoters: number): string {
 function memberTable({ members }: EtcdStatus, columns: number): readonly string[] {
   if (!members.length) return [];
 
-  const rows = members.map(({ name, id, healthy, learner, leader, lag, dbSize, alarms, foreign }) => [
-    name || '(never started)',
-    id,
-    leader ? 'leader' : learner ? 'learner' : 'follower',
-    String(lag ?? '?'),
-    dbSize === undefined ? '?' : bytesInWords(dbSize),
-    [healthy ? 'healthy' : 'unhealthy', ...alarms, ...(foreign ? ['not in the cluster file'] : [])].join(', '),
-  ]);
+  const rows = members.map(({ name, id, healthy, learner, leader, lag, dbSize, alarms, foreign }) => {
+    let role = learner ? 'learner' : 'follower';
+    if (leader) role = 'leader';
+    const size = dbSize === undefined ? '?' : bytesInWords(dbSize);
+    const states = [healthy ? 'healthy' : 'unhealthy', ...alarms];
+    if (foreign) states.push('not in the cluster file');
+    return [name || '(never started)', id, role, String(lag ?? '?'), size, states.join(', ')];
+  });
+
   const text = table(['MEMBER', 'ID', 'ROLE', 'LAG', 'DATABASE', 'STATE'], rows);
   return text.split('\n').map((line) => `  ${line}`.slice(0, columns).trimEnd());
 }
 
 function backupLines({ nodes, uploadedDirectory: copy }: Status): readonly string[] {
-  const told = nodes.flatMap(({ node, backup }) =>
-    backup ? [`${node} ${backup.at === undefined ? 'none yet' : `${backup.at} (${bytesInWords(backup.bytes)})`}`] : [],
-  );
-  const uploads = nodes.flatMap(({ backup }) => (backup?.upload ? (backup.upload.at ?? '') : []));
+  const snapshots: string[] = [];
+  const uploads: string[] = [];
+  for (const { node, backup } of nodes) {
+    if (!backup) continue;
+    const last = backup.at === undefined ? 'none yet' : `${backup.at} (${bytesInWords(backup.bytes)})`;
+    snapshots.push(`${node} ${last}`);
+    if (backup.upload) uploads.push(backup.upload.at ?? '');
+  }
+  if (!snapshots.length) return [];
+  if (!uploads.length) return [listed(snapshots, 7)];
+
   const newest = uploads.toSorted().at(-1);
   const age = newest ? `${newest}, ${timeInWords(Date.now() - Date.parse(newest))} ago` : 'none yet';
   const directory = copy ? `; the cluster directory there: ${copy.at ?? 'unknown'}` : '';
-  return told.length ? [listed(told, 7) + (uploads.length ? `; newest in the bucket: ${age}${directory}` : '')] : [];
+  return [`${listed(snapshots, 7)}; newest in the bucket: ${age}${directory}`];
 }
 
 /** The first certificate to expire, and others that need attention; with `every` all of them. */
@@ -130,23 +157,27 @@ function certificateLines(all: readonly CertificateStatus[], nodes: number, ever
 
   const where = ({ nodes: on }: CertificateStatus) => (on.length > 1 && on.length === nodes ? 'all' : listed(on));
   const whose = (each: CertificateStatus) => `${where(each)} ${each.name}`;
-  const due = all.filter(({ state }) => every || state !== 'ok');
-  const most = every ? due.length : MAX_CERTIFICATES;
-  return [
+  const lines = [
     first.state === 'expired'
       ? `the first expired ${daysInWords(-first.daysLeft)} ago (${whose(first)})`
       : `the first expires in ${daysInWords(first.daysLeft)} (${whose(first)})`,
-    ...(every || due.length > 1 ? due.slice(0, most).map((each) => `${whose(each)}: ${lifeInWords(each)}`) : []),
-    ...(due.length > most ? [`and ${due.length - most} more`] : []),
   ];
+
+  const due = all.filter(({ state }) => every || state !== 'ok');
+  const most = every ? due.length : MAX_CERTIFICATES;
+  if (every || due.length > 1) lines.push(...due.slice(0, most).map((each) => `${whose(each)}: ${lifeInWords(each)}`));
+  if (due.length > most) lines.push(`and ${due.length - most} more`);
+  return lines;
 }
 
 const MAX_CERTIFICATES = 6;
 
 function lifeInWords({ state, daysLeft, notAfter, servedBy }: CertificateStatus): string {
   const day = notAfter.slice(0, notAfter.indexOf('T'));
-  const end = state === 'expired' ? `expired ${day}` : `${daysInWords(daysLeft)}, until ${day}`;
-  return `${end}${state === 'not-yet-valid' ? ', not valid yet' : ''}${servedBy ? ', still used by a process' : ''}`;
+  const parts = [state === 'expired' ? `expired ${day}` : `${daysInWords(daysLeft)}, until ${day}`];
+  if (state === 'not-yet-valid') parts.push('not valid yet');
+  if (servedBy) parts.push('still used by a process');
+  return parts.join(', ');
 }
 
 function daysInWords(days: number): string {
@@ -155,10 +186,12 @@ function daysInWords(days: number): string {
 
 /** Clocks that differ from the one of this machine; with `every` all clocks. */
 function clockLines(nodes: readonly NodeStatus[], every: boolean): readonly string[] {
-  const told = nodes.flatMap(({ node, clock }) =>
-    clock && (every || clock.isOff) ? [`${node} ${skewInWords(clock)}`] : [],
-  );
-  return told.length ? [listed(told, every ? told.length : 6)] : [];
+  const clocks: string[] = [];
+  for (const { node, clock } of nodes) {
+    if (clock && (every || clock.isOff)) clocks.push(`${node} ${skewInWords(clock)}`);
+  }
+  if (!clocks.length) return [];
+  return [listed(clocks, every ? clocks.length : 6)];
 }
 
 function lockLines(nodes: readonly NodeStatus[]): readonly string[] {
@@ -244,12 +277,12 @@ function revisionText({ revision, drift, strays, unreachable, isThroughApi }: No
   if (isThroughApi) return revision.wanted === false ? 'differs' : '-';
 
   const { current, unfinished, reverted, wanted } = revision;
-  return [
-    String(current ?? 'none'),
-    ...(unfinished ? [unfinished.live ? `${unfinished.to} in progress` : `${unfinished.to} unconfirmed`] : []),
-    ...(reverted && wanted === false ? [`${reverted.revision} rolled back`] : []),
-    ...(drift.length ? [`${count(new Set(drift.map(({ path }) => path)).size, 'file')} changed`] : []),
-    ...(strays.length ? [`${count(strays.length, 'unmanaged file')}`] : []),
-    ...(wanted === false && !unfinished && !reverted ? ['changes pending'] : []),
-  ].join(', ');
+  const changedFiles = new Set(drift.map(({ path }) => path)).size;
+  const parts = [String(current ?? 'none')];
+  if (unfinished) parts.push(unfinished.live ? `${unfinished.to} in progress` : `${unfinished.to} unconfirmed`);
+  if (reverted && wanted === false) parts.push(`${reverted.revision} rolled back`);
+  if (changedFiles) parts.push(`${count(changedFiles, 'file')} changed`);
+  if (strays.length) parts.push(count(strays.length, 'unmanaged file'));
+  if (wanted === false && !unfinished && !reverted) parts.push('changes pending');
+  return parts.join(', ');
 }

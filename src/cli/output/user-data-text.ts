@@ -70,36 +70,41 @@ export function adviceText(result: UserDataResult, settings: UserDataSettings, i
   return lines;
 }
 
-function* aboutSecrets(
-  contents: Contents,
-  { provider, format, secrets }: UserDataSettings,
-  { verbose }: TextOptions,
-): Generator<string> {
-  const { readBy, narrow } = PROVIDERS[provider];
-  const { token, sharedSecrets, authority } = contents;
+function* aboutSecrets(contents: Contents, settings: UserDataSettings, io: TextOptions): Generator<string> {
+  const { provider, format, secrets } = settings;
+  const { token, sharedSecrets } = contents;
+
   if (token) {
     const until = token.expires ?? 'you delete it';
     yield `The user-data contains the bootstrap token ${token.id}, with which machines can join the cluster until ${until}. To extend it, run this command again before then.`;
     if (!sharedSecrets.length) return;
     yield `It also contains these files with passwords or other secrets, unencrypted: ${listed(sharedSecrets, 9)}.`;
-    if (verbose && format !== 'tar') yield readBy;
+    if (io.verbose && format !== 'tar') yield PROVIDERS[provider].readBy;
   } else if (secrets.kind === 'none') {
     yield 'The user-data contains no secrets: kubelets start when `bootstrap apply` has installed them.';
   } else if (secrets.kind === 'inline' && contents.secrets) {
-    const sentences = [
-      `The user-data contains private keys${authority ? ', including the key of the cluster CA' : ''}.`,
-    ];
-    if (format !== 'tar') sentences.push('--secrets fetch or none leaves them out.');
-    if (format !== 'tar' && !verbose) sentences.push('--verbose shows who can read them.');
-    if (format !== 'tar' && verbose) {
-      sentences.push(readBy);
-      if (narrow) sentences.push(narrow);
-      if (format === 'cloud-config') sentences.push(KEPT_ON_THE_MACHINE);
-    }
-    yield sentences.join(' ');
+    yield aboutInlineKeys(contents, settings, io).join(' ');
   } else if (contents.secrets) {
     yield 'Anyone who can read the user-data can download and decrypt the private keys, until you delete the uploads.';
   }
+}
+
+function aboutInlineKeys(
+  { authority }: Contents,
+  { provider, format }: UserDataSettings,
+  { verbose }: TextOptions,
+): readonly string[] {
+  const sentences = [`The user-data contains private keys${authority ? ', including the key of the cluster CA' : ''}.`];
+  if (format === 'tar') return sentences;
+
+  sentences.push('--secrets fetch or none leaves them out.');
+  if (!verbose) return [...sentences, '--verbose shows who can read them.'];
+
+  const { readBy, narrow } = PROVIDERS[provider];
+  sentences.push(readBy);
+  if (narrow) sentences.push(narrow);
+  if (format === 'cloud-config') sentences.push(KEPT_ON_THE_MACHINE);
+  return sentences;
 }
 
 /** If the distribution is known, there is a warning instead, or no problem. */

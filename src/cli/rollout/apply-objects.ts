@@ -8,8 +8,9 @@ import { applyOnlyObjects, hasObjectChanges, type ObjectsPlan } from '../../work
 import type { PhaseListBuilder } from '../../workflows/apply/task.ts';
 import { reportDiagnostics, reportError, wrap } from '../output/format.ts';
 import { objectLines, objectSummaries, type PlanTextOptions } from '../output/plan-text.ts';
+import { waitingLine } from '../output/progress.ts';
 import { warnOfUndelivered } from '../output/undelivered-text.ts';
-import { waitingLine, withRun } from '../run.ts';
+import { withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
 import { type ApplyOptions, bootSeconds, confirm, rejectIfCannotAsk } from './rollout-request.ts';
 
@@ -79,20 +80,18 @@ function rejectCombination({ node, confirmTimeout, dropEndpoint }: ApplyOptions,
 }
 
 export function plannedText({ changes, parts = [], unregistered }: ObjectsPlan, io: PlanTextOptions): string {
-  const missing = `${unregistered.join(', ')}: not registered yet; labels and taints are set afterwards`;
-  const effects = parts.flatMap(({ label, rows }) => rows.flatMap((row) => wrap(row, io.columns, label.padEnd(9))));
-  const rows = [
-    ...effects,
-    ...objectLines(changes, io),
-    ...(unregistered.length ? wrap(missing, io.columns, 'nodes    ') : []),
-  ];
+  const rows = parts.flatMap((part) => part.rows.flatMap((row) => wrap(row, io.columns, part.label.padEnd(9))));
+  rows.push(...objectLines(changes, io));
+  const summaries = [...objectSummaries(changes)];
 
-  const summaries = [
-    ...objectSummaries(changes),
-    ...(unregistered.length ? [`${count(unregistered.length, 'control-plane node')} to wait for`] : []),
-  ];
+  if (unregistered.length) {
+    const missing = `${unregistered.join(', ')}: not registered yet; labels and taints are set afterwards`;
+    rows.push(...wrap(missing, io.columns, 'nodes    '));
+    summaries.push(`${count(unregistered.length, 'control-plane node')} to wait for`);
+  }
+
   const last = summaries.join('; ') || 'nothing to do: the API objects match the cluster file';
-  return [...(io.quiet || !rows.length ? [] : [rows.join('\n')]), last].join('\n\n');
+  return io.quiet || !rows.length ? last : `${rows.join('\n')}\n\n${last}`;
 }
 
 function plannedData(cluster: string, planned: ObjectsPlan): JsonMap {

@@ -67,13 +67,15 @@ export async function changeFile(
     return applyOpened(opened, { ...options, node: nodes }, (run, request) => carryOut(run, request, checked));
   }
 
+  // --no-apply
   if (isEdit) await withLock(space.dir, `bootstrap ${name}`, io, checked.write);
   reportDiagnostics(loaded.warnings, io);
-  io.result(data, () => [
-    said,
-    ...(isEdit && checked.copies ? [checked.copies.leftBehind] : []),
-    ...(options.quiet ? [] : [`next: ${checked.next ?? 'bootstrap apply'}${io.clusterFlags}${nodeOptions(nodes)}`]),
-  ]);
+  io.result(data, () => {
+    const lines = [said];
+    if (isEdit && checked.copies) lines.push(checked.copies.leftBehind);
+    if (!options.quiet) lines.push(`next: ${checked.next ?? 'bootstrap apply'}${io.clusterFlags}${nodeOptions(nodes)}`);
+    return lines;
+  });
   return 0;
 }
 
@@ -83,7 +85,8 @@ export async function changedLines(
   { show }: Pick<Workspace, 'show'>,
   { current, text, files = [] }: CheckedChange,
 ): Promise<readonly string[]> {
-  const diff = (await loadUnifiedDiff())(current.text, text) ?? '';
+  const unifiedDiff = await loadUnifiedDiff();
+  const diff = unifiedDiff(current.text, text) ?? '';
   const lines = diff.split(/\r?\n/).filter((line) => line !== '');
   return [...files.map(({ path }) => color.green(`+ ${show(path)}`)), ...paintedDiff(lines, color)];
 }

@@ -1,5 +1,6 @@
 import { externalEtcdFiles, externalRenewalAdvice } from '../../../health/certificates/external-etcd.ts';
 import type { CertificateRow } from '../../../health/certificates/inventory.ts';
+import type { LiveView } from '../../../health/certificates/live.ts';
 import {
   day,
   days,
@@ -15,10 +16,9 @@ import type { CertificateFacts } from '../../../pki/x509/facts.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { isDelivered, recordDelivery } from '../../../workflows/certs/confirm-delivery.ts';
-import { type Data, type Io, processIo } from '../../io.ts';
-import { parseTime, wrap } from '../../output/format.ts';
+import type { Data, Io } from '../../io.ts';
+import { wrap } from '../../output/format.ts';
 import { isUrgent, reportRenewal, undeliveredData } from '../../output/undelivered-text.ts';
-import { workspace } from '../../workspace.ts';
 import { factsData, nodeData } from './list.ts';
 import {
   collectOverview,
@@ -31,10 +31,9 @@ import {
 
 /** `certs check`: lists expired, expiring and unusable certificates with the command that fixes them. Returns 2 if there are any. */
 export async function certsCheck(options: OverviewOptions): Promise<number> {
-  const io = processIo(options);
-  const found = await collectOverview(options, io);
+  const { io, found } = await collectOverview(options);
   const findings = findingsOf(found);
-  const undelivered = await findUndelivered(found, options, io);
+  const undelivered = await findUndelivered(found, io);
   // after `certs renew` or `render`, a script may have delivered the files, and expects status 0
   const hasProblems = findings.length > 0 || undelivered.some((each) => isUrgent(each) && each.byUserData);
   const notSeen = [...listNotSeen(found), ...notSeenOfExternalEtcd(found)];
@@ -45,18 +44,17 @@ export async function certsCheck(options: OverviewOptions): Promise<number> {
     ...notSeen.flatMap((text) => wrap(`not seen: ${text}`, io, '', 2)),
   ]);
   reportRenewal(io, undelivered);
-  if (!warnOfUnreachable(found, io)) return EXIT_STATUS.unreachable;
+  warnOfUnreachable(found, io);
+
+  if (isUnreachable(found.live)) return EXIT_STATUS.unreachable;
   return hasProblems ? EXIT_STATUS.difference : 0;
 }
 
 /** The selected nodes that have not been seen with their renewed certificates. Records those that this run has seen with them. */
 async function findUndelivered(
-  { rows, now, live }: Overview,
-  options: OverviewOptions,
+  { space: { dir }, rows, now, within, live }: Overview,
   io: Io,
 ): Promise<readonly Undelivered[]> {
-  const { dir } = workspace(options);
-  const within = options.expiresWithin === undefined ? undefined : parseTime('--expires-within', options.expiresWithin);
   const selected = new Set(rows.map(({ node }) => node));
   const replaced = readReplaced(openPlainStore(dir)).filter(({ node }) => selected.has(node));
   const recorded = undeliveredByNode(replaced, now, within);
@@ -79,10 +77,11 @@ function listNotSeen({ rows, live }: Overview): readonly string[] {
   const read = live.nodes.filter(({ why }) => why === undefined).map(({ name }) => name);
   const unread = [...new Set(rows.flatMap(({ node }) => node ?? []))].filter((node) => !read.includes(node));
   const silent = live.silent.map(({ node, server }) => onNode(node, server));
-  return [
-    ...(unread.length ? [`the certificate files on ${listed(unread, 5)}`] : []),
-    ...(silent.length ? [`the certificates served by ${listed(silent, 9)}`] : []),
-  ];
+
+  const notSeen: string[] = [];
+  if (unread.length) notSeen.push(`the certificate files on ${listed(unread, 5)}`);
+  if (silent.length) notSeen.push(`the certificates served by ${listed(silent, 9)}`);
+  return notSeen;
 }
 
 function notSeenOfExternalEtcd({ cluster, rows, live }: Overview): readonly string[] {
@@ -111,15 +110,15 @@ function checkText(
   const todoOf = ({ command, advice }: CertificateFinding) =>
     [command && `\`${command}\``, advice].filter(Boolean).join('; ');
 
-  return [...groupByKey(findings.map((finding) => [todoOf(finding), finding]))]
-    .flatMap(([todo, some]) => [
-      ...some.flatMap((finding) => {
-        const paint = finding.state === 'ending' ? color.yellow : color.red;
-        return wrap(inWords(finding, now), columns, `  ${label(finding)}`.padEnd(width)).map(paint);
-      }),
-      ...wrap(`what to do: ${todo}`, columns),
-    ])
-    .join('\n');
+  const lines: string[] = [];
+  for (const [todo, group] of groupByKey(findings.map((finding) => [todoOf(finding), finding]))) {
+    for (const finding of group) {
+      const paint = finding.state === 'ending' ? color.yellow : color.red;
+      lines.push(...wrap(inWords(finding, now), columns, `  ${label(finding)}`.padEnd(width)).map(paint));
+    }
+    lines.push(...wrap(`what to do: ${todo}`, columns));
+  }
+  return lines.join('\n');
 }
 
 function inWords({ state, facts, row, where }: CertificateFinding, now: number): string {
@@ -211,42 +210,70 @@ function findingsInDirectory(row: CertificateRow, found: Overview): readonly Cer
   return [{ node, name, row, state, facts, ...fixFor(row, found) }];
 }
 
-function fixFor(row: CertificateRow, { rows, clusterFlags: more, expiresWithin }: Overview): Fix {
+function fixFor(row: CertificateRow, found: Overview): Fix {
+  const { rows, clusterFlags } = found;
   if (row.time === 'not-yet-valid') {
     return { advice: 'check the clocks of this machine and of the machine that issued it' };
   }
-  if (row.isOfExternalEtcd) return { advice: externalRenewalAdvice('source', row.path, `\`bootstrap apply${more}\``) };
+  if (row.isOfExternalEtcd)
+    return { advice: externalRenewalAdvice('source', row.path, `\`bootstrap apply${clusterFlags}\``) };
+
   const issuer = rows.find(
     ({ kind, name, roles }) => kind === 'authority' && name === row.authority && roles.includes('issues'),
   );
-  const isOwnRoot = issuer?.hasKey && !issuer.isIntermediate;
-  if (issuer?.time === 'expired' && (row.kind !== 'authority' || row === issuer))
-    return { advice: isOwnRoot ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE };
-  const next = `--new-ca ${row.authority}=FILE${issuer?.hasKey ? ` --new-ca-key ${row.authority}=FILE` : ''}`;
-  const renew = {
-    advice: `${RENEWED_CA_ADVICE}; or replace the CA: \`bootstrap certs rotate-ca ${row.authority} ${next} --apply${more}\``,
-  };
-  const csr = { command: `bootstrap certs csr${more}`, advice: 'its CA is external' };
-  const rotate = { command: `bootstrap certs rotate-ca ${row.authority} --apply${more}` };
-  if (row.kind === 'authority') {
-    if (row.facts === undefined) return { advice: 'restore it from your backup of pki/' };
-    if (row.roles.includes('chain'))
-      return {
-        advice: `Kubernetes does not need this issuer, but clients such as Python's do: \`bootstrap certs import FILE${more}\` replaces it`,
-      };
-    const counts = row.roles.some((role) => role !== 'trusted');
-    if (!counts && row.age === undefined) {
-      return { advice: `remove it from ${row.path} when no certificate of this CA is in use` };
-    }
-    return row === issuer && !isOwnRoot ? renew : rotate;
+  const dependsOnIssuer = row.kind !== 'authority' || row === issuer;
+  if (issuer?.time === 'expired' && dependsOnIssuer)
+    return { advice: isOwnRoot(issuer) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE };
+
+  return row.kind === 'authority' ? fixForAuthority(row, issuer, found) : fixForLeaf(row, issuer, found);
+}
+
+function fixForAuthority(row: CertificateRow, issuer: CertificateRow | undefined, { clusterFlags }: Overview): Fix {
+  if (row.facts === undefined) return { advice: 'restore it from your backup of pki/' };
+  if (row.roles.includes('chain'))
+    return {
+      advice: `Kubernetes does not need this issuer, but clients such as Python's do: \`bootstrap certs import FILE${clusterFlags}\` replaces it`,
+    };
+
+  const isOnlyTrusted = row.roles.every((role) => role === 'trusted');
+  if (isOnlyTrusted && row.age === undefined) {
+    return { advice: `remove it from ${row.path} when no certificate of this CA is in use` };
   }
-  if (row.rejections.length) return issuer?.hasKey ? { command: `bootstrap certs renew --apply${more}` } : csr;
+
+  if (row === issuer && !isOwnRoot(issuer)) return renewOrReplaceCa(row, issuer, clusterFlags);
+  return rotateCa(row, clusterFlags);
+}
+
+function fixForLeaf(
+  row: CertificateRow,
+  issuer: CertificateRow | undefined,
+  { clusterFlags, expiresWithin }: Overview,
+): Fix {
+  const requestFromCa = { command: `bootstrap certs csr${clusterFlags}`, advice: 'its CA is external' };
+  if (row.rejections.length)
+    return issuer?.hasKey ? { command: `bootstrap certs renew --apply${clusterFlags}` } : requestFromCa;
+
   if (row.facts && issuer?.facts && expiresWithCa(row.facts, issuer.facts)) {
-    return isOwnRoot ? { ...rotate, advice: 'it expires with its CA' } : renew;
+    if (!isOwnRoot(issuer)) return renewOrReplaceCa(row, issuer, clusterFlags);
+    return { ...rotateCa(row, clusterFlags), advice: 'it expires with its CA' };
   }
-  if (issuer && !issuer.hasKey) return csr;
-  if (!row.facts) return { command: `bootstrap render${more}` };
-  return { command: `bootstrap certs renew --expires-within ${expiresWithin} --apply${more}` };
+
+  if (issuer && !issuer.hasKey) return requestFromCa;
+  if (!row.facts) return { command: `bootstrap render${clusterFlags}` };
+  return { command: `bootstrap certs renew --expires-within ${expiresWithin} --apply${clusterFlags}` };
+}
+
+const isOwnRoot = ({ hasKey, isIntermediate }: CertificateRow) => hasKey && !isIntermediate;
+
+function rotateCa({ authority }: CertificateRow, clusterFlags: string): Fix {
+  return { command: `bootstrap certs rotate-ca ${authority} --apply${clusterFlags}` };
+}
+
+/** For an external or intermediate CA, whose new certificate the user must provide. */
+function renewOrReplaceCa({ authority }: CertificateRow, issuer: CertificateRow, clusterFlags: string): Fix {
+  const keyOption = issuer.hasKey ? ` --new-ca-key ${authority}=FILE` : '';
+  const replace = `bootstrap certs rotate-ca ${authority} --new-ca ${authority}=FILE${keyOption} --apply${clusterFlags}`;
+  return { advice: `${RENEWED_CA_ADVICE}; or replace the CA: \`${replace}\`` };
 }
 
 const WITHOUT_SSH = 'without SSH, see docs/guides/certs.md#renew-without-ssh';
@@ -256,38 +283,50 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
   if (!live) return [];
 
   const apply = { command: `bootstrap apply${clusterFlags}` };
-  const shown = live.served.flatMap(({ node, server, port, facts, state, row }): readonly CertificateFinding[] => {
+  const files: readonly CertificateFinding[] = live.differing
+    .filter(({ state }) => state !== 'ok')
+    .map(({ node, row, facts, state }) => ({ node, name: row.name, state, facts, where: 'on the node', ...apply }));
+
+  const isReported = ({ node, facts }: CertificateFinding) =>
+    files.some((file) => file.node === node && file.facts?.fingerprint === facts?.fingerprint);
+  const served = servedFindings(live, apply).filter((finding) => !isReported(finding));
+  return [...files, ...served, ...kubeletFindings(live, apply), ...externalEtcdFindings(live, apply)];
+}
+
+function servedFindings(live: LiveView, apply: Fix): readonly CertificateFinding[] {
+  const findings: CertificateFinding[] = [];
+  for (const { node, server, port, facts, state, row } of live.served) {
+    const isInDirectory = row?.facts?.fingerprint === facts.fingerprint;
     // clients do not verify self-signed certificates of a process, and the process regenerates them
-    if (state === 'ok' || facts.issuedBy === 'itself' || row?.facts?.fingerprint === facts.fingerprint) return [];
-    const reload = { advice: `${server} reloads the new file within minutes; if it does not, restart it` };
-    const file = row && live.agreements.get(row)?.node;
-    const install = file === 'unseen' ? { ...apply, advice: WITHOUT_SSH } : apply;
-    const how = file === 'same' ? reload : install;
-    return [{ node, name: row?.name ?? server, state, facts, where: `shown on port ${port}`, ...how }];
-  });
+    if (state === 'ok' || facts.issuedBy === 'itself' || isInDirectory) continue;
 
-  const own = live.foreign.flatMap(({ node, kind, facts, state }): readonly CertificateFinding[] => {
-    if (kind !== 'own' || state === 'ok') return [];
-    const how =
-      state === 'expired'
-        ? apply
-        : { advice: `the kubelet renews it automatically; if it does not, see \`journalctl -u kubelet\` on ${node}` };
-    return [{ node, name: 'kubelet', state, facts, where: 'its own, on the node', ...how }];
-  });
+    const fileOnNode = row && live.agreements.get(row)?.node;
+    let fix = apply;
+    if (fileOnNode === 'unseen') fix = { ...apply, advice: WITHOUT_SSH };
+    if (fileOnNode === 'same')
+      fix = { advice: `${server} reloads the new file within minutes; if it does not, restart it` };
+    findings.push({ node, name: row?.name ?? server, state, facts, where: `shown on port ${port}`, ...fix });
+  }
+  return findings;
+}
 
-  const files = live.differing.flatMap(({ node, row, facts, state }): readonly CertificateFinding[] =>
-    state === 'ok' ? [] : [{ node, name: row.name, state, facts, where: 'on the node', ...apply }],
-  );
+/** The client certificates that kubelets have requested themselves. */
+function kubeletFindings(live: LiveView, apply: Fix): readonly CertificateFinding[] {
+  return live.foreign
+    .filter(({ kind, state }) => kind === 'own' && state !== 'ok')
+    .map(({ node, facts, state }) => {
+      const advice = `the kubelet renews it automatically; if it does not, see \`journalctl -u kubelet\` on ${node}`;
+      const fix = state === 'expired' ? apply : { advice };
+      return { node, name: 'kubelet', state, facts, where: 'its own, on the node', ...fix };
+    });
+}
 
-  const ofEtcd = live.externalEtcd
+function externalEtcdFindings(live: LiveView, apply: Fix): readonly CertificateFinding[] {
+  return live.externalEtcd
     .filter(({ state }) => state !== 'ok')
     .map(({ node, name, state, facts, path, renewal }): CertificateFinding => {
       const advice = externalRenewalAdvice(renewal, path, `\`${apply.command}\``);
       if (renewal === 'member') return { node: undefined, name, state, facts, where: `shown at ${path}`, advice };
       return { node, name, state, facts, where: 'on the node', advice };
     });
-
-  const isReported = ({ node, facts }: CertificateFinding) =>
-    files.some((file) => file.node === node && file.facts?.fingerprint === facts?.fingerprint);
-  return [...files, ...shown.filter((finding) => !isReported(finding)), ...own, ...ofEtcd];
 }

@@ -70,8 +70,8 @@ async function writeRequests(out: string, { requests }: Requests): Promise<void>
   }));
 
   for (const { path } of files) {
-    const there = readStored(path)?.text;
-    if (there !== undefined && !there.includes('BEGIN CERTIFICATE REQUEST'))
+    const existing = readStored(path)?.text;
+    if (existing !== undefined && !existing.includes('BEGIN CERTIFICATE REQUEST'))
       throw new BootstrapError('failed', `${path}: exists, and is not a certificate signing request`, {
         hint: 'choose another directory with --out',
       });
@@ -95,8 +95,10 @@ function groupByIssuer(requests: readonly LeafRequest[], inventory: PkiInventory
     const own = requests.filter(({ entry }) => entry.authority === name);
     const [first] = own;
     if (!first) return [];
+
     const { issuer } = first;
-    const days = Math.max(1, daysLeft(Math.min(inventory.certValidity, issuer.notAfter - Date.now()), 0));
+    const validity = Math.min(inventory.certValidity, issuer.notAfter - Date.now());
+    const days = Math.max(1, daysLeft(validity, 0));
     return [{ issuer, file: join(pki, `${path}.crt`), requests: own, days }];
   });
 }
@@ -112,33 +114,40 @@ function requestsText(
   const head = `wrote ${count(requests.length, 'request')} to ${show(out)}; their keys are in ${show(join(dir, 'pki/pending'))}`;
   if (quiet) return head;
 
-  const signing = ({ issuer, file, requests: own, days }: ToSign) => [
+  const lines = [...wrap(head, columns)];
+  if (founded) lines.push(`created ${show(join(dir, 'pki/sa.key'))}, which a new cluster needs too`);
+  for (const group of groups) lines.push('', ...signingLines(group, out, show, columns));
+  lines.push(
     '',
-    ...wrap(
-      `To be signed by ${subjectText(issuer)} (${show(file)}): ${own.length}, valid for up to ${count(days, 'day')}:`,
-      columns,
-    ),
-    list(
-      own.map(({ entry, reasons, keptKey }) => [
-        `  ${entry.path}.csr`,
-        [...reasons, ...(keptKey ? ['with the key of an earlier request'] : [])].join('; '),
-      ]),
-    ),
+    'Next',
+    `  bootstrap certs import ${shellQuoted(show(out))}${clusterFlags}    imports the signed certificates`,
+  );
+  return lines.join('\n');
+}
+
+/** The requests for one CA, and a command that signs them. */
+function signingLines(
+  { issuer, file, requests, days }: ToSign,
+  out: string,
+  show: Workspace['show'],
+  columns: number,
+): readonly string[] {
+  const heading = `To be signed by ${subjectText(issuer)} (${show(file)}): ${requests.length}, valid for up to ${count(days, 'day')}:`;
+  const rows = requests.map(({ entry, reasons, keptKey }) => {
+    const notes = keptKey ? [...reasons, 'with the key of an earlier request'] : reasons;
+    return [`  ${entry.path}.csr`, notes.join('; ')];
+  });
+  const paths = requests.map(({ entry }) => shellQuoted(show(join(out, entry.path))));
+
+  return [
+    ...wrap(heading, columns),
+    list(rows),
     '  for example with OpenSSL, where the key of the CA is:',
-    `  for f in ${own.map(({ entry }) => shellQuoted(show(join(out, entry.path)))).join(' ')}; do`,
+    `  for f in ${paths.join(' ')}; do`,
     `    openssl x509 -req -copy_extensions copyall -days ${days} \\`,
     `      -CA ${shellQuoted(show(file))} -CAkey CA.key -in "$f.csr" -out "$f.crt"`,
     '  done',
   ];
-
-  return [
-    ...wrap(head, columns),
-    ...(founded ? [`created ${show(join(dir, 'pki/sa.key'))}, which a new cluster needs too`] : []),
-    ...groups.flatMap(signing),
-    '',
-    'Next',
-    `  bootstrap certs import ${shellQuoted(show(out))}${clusterFlags}    imports the signed certificates`,
-  ].join('\n');
 }
 
 function requestsData({ founded }: Requests, groups: readonly ToSign[], out: string, { show }: Workspace): Data {

@@ -67,9 +67,8 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
   const lines = data.map(
     ({ name, certificate, key, wasThere }) => `${name}: ${certificate} and ${key}${wasThere ? ' existed already' : ''}`,
   );
-  io.result({ directory: space.show(out), authorities: data }, () =>
-    [...lines, ...(removes ? removedLines(exported, space, out, io) : [])].join('\n'),
-  );
+  if (removes) lines.push(...removedLines(exported, space, out, io));
+  io.result({ directory: space.show(out), authorities: data }, () => lines);
   return 0;
 }
 
@@ -89,24 +88,23 @@ const keyFiles = (exported: readonly ExportedAuthority[], { dir, show }: Workspa
 const hasClusterCa = (exported: readonly ExportedAuthority[]) =>
   exported.some(({ entry }) => entry.name === 'kubernetes');
 
+const WITHOUT_CLUSTER_CA_KEY =
+  'The next `bootstrap apply` also deletes the key of the cluster CA on the control-plane nodes. The controller-manager then signs no kubelet certificates: no worker can join, and existing workers need a different signer before their certificates expire.';
+
 function removalText(exported: readonly ExportedAuthority[], space: Workspace, { columns }: Io): string {
-  const signers =
-    'The next `bootstrap apply` also deletes the key of the cluster CA on the control-plane nodes. The controller-manager then signs no kubelet certificates: no worker can join, and existing workers need a different signer before their certificates expire.';
-  return [
-    ...wrap(
-      `This deletes ${keyFiles(exported, space)}. To renew certificates of these CAs, you will need \`bootstrap certs csr\` and \`certs import\`.`,
-      columns,
-    ),
-    ...(hasClusterCa(exported) ? wrap(signers, columns) : []),
-  ].join('\n');
+  const paragraphs = [
+    `This deletes ${keyFiles(exported, space)}. To renew certificates of these CAs, you will need \`bootstrap certs csr\` and \`certs import\`.`,
+  ];
+  if (hasClusterCa(exported)) paragraphs.push(WITHOUT_CLUSTER_CA_KEY);
+  return paragraphs.flatMap((text) => wrap(text, columns)).join('\n');
 }
 
 function removedLines(exported: readonly ExportedAuthority[], space: Workspace, out: string, io: Io) {
-  return [
+  const lines = [
     `deleted ${keyFiles(exported, space)}`,
     ...wrap(`\`bootstrap certs import ${space.show(out)}${io.clusterFlags}\` restores the keys.`, io.columns),
-    ...(hasClusterCa(exported)
-      ? ['', 'Next', `  bootstrap apply${io.clusterFlags}    also deletes it on the control-plane nodes`]
-      : []),
   ];
+  if (hasClusterCa(exported))
+    lines.push('', 'Next', `  bootstrap apply${io.clusterFlags}    also deletes it on the control-plane nodes`);
+  return lines;
 }

@@ -38,11 +38,8 @@ export async function certsImport(
     const accepted = acceptGiven(inventory, store, files, now);
     if (accepted.authorities.length) rejectDuringRotation(store, 'imported');
 
-    if (!dryRun)
-      await keepKeysOutOfGit(
-        space.dir,
-        files.map(({ name }) => name),
-      );
+    const fileNames = files.map(({ name }) => name);
+    if (!dryRun) await keepKeysOutOfGit(space.dir, fileNames);
 
     const renewals = trackRenewals(store, loaded, { now, isRequested: false });
     const written = dryRun ? [] : await takeIn(accepted, renewals.store);
@@ -57,6 +54,30 @@ export async function certsImport(
   for (const note of accepted.notes) io.note(note);
 
   const data: Data = {
+    ...acceptedData(accepted),
+    written,
+    missing: missing.map(({ path }) => `pki/${path}.crt`),
+    notes: accepted.notes,
+    undelivered: undeliveredData(undelivered),
+  };
+
+  const next = existsSync(join(space.dir, 'nodes'))
+    ? `  bootstrap apply${io.clusterFlags}    installs them on the nodes`
+    : `  bootstrap init${io.clusterFlags}    creates all other files`;
+  io.result(data, () => {
+    const lines = importedLines(accepted, dryRun ? 'would import' : 'imported', io);
+    if (io.quiet) return lines[0] ?? '';
+    if (dryRun) return lines.join('\n');
+
+    const steps = missing.length ? missingLines(missing, io) : ['', 'Next', next];
+    return [...lines, ...steps, ...afterRenewalLines(accepted, io)].join('\n');
+  });
+  reportRenewal(io, undelivered);
+  return 0;
+}
+
+function acceptedData(accepted: Accepted) {
+  return {
     certificates: accepted.leaves.map(({ entry, file, certificate, pendingKey, isThere }) => ({
       name: leafName(entry),
       node: leafNode(entry),
@@ -77,27 +98,7 @@ export async function certsImport(
       file,
       notAfter: new Date(certificate.notAfter).toISOString(),
     })),
-    written,
-    missing: missing.map(({ path }) => `pki/${path}.crt`),
-    notes: accepted.notes,
-    undelivered: undeliveredData(undelivered),
   };
-
-  const next = existsSync(join(space.dir, 'nodes'))
-    ? `  bootstrap apply${io.clusterFlags}    installs them on the nodes`
-    : `  bootstrap init${io.clusterFlags}    creates all other files`;
-  io.result(data, () => {
-    const lines = importedLines(accepted, dryRun ? 'would import' : 'imported', io);
-    if (io.quiet) return lines[0] ?? '';
-    if (dryRun) return lines.join('\n');
-    return [
-      ...lines,
-      ...(missing.length ? missingLines(missing, io) : ['', 'Next', next]),
-      ...afterRenewalLines(accepted, io),
-    ].join('\n');
-  });
-  reportRenewal(io, undelivered);
-  return 0;
 }
 
 const CERTIFICATE_FILE = /\.(crt|cer|pem|cert)$/;
@@ -114,12 +115,12 @@ function givenFiles(path: string, { authorities }: PkiInventory): readonly Given
   const found = all
     .filter((file) => CERTIFICATE_FILE.test(basename(file)) || keys.has(relative(root, resolve(file))))
     .sort();
+  if (found.length) return found.map((file) => given(file, false));
 
   // reading it fails with the command that converts it
   const pkcs7 = all.find((file) => /\.p7[bc]$/.test(file));
-  if (!found.length && pkcs7) return [given(pkcs7, true)];
-  if (!found.length) throw new BootstrapError('usage', `${path}: contains no certificates (*.crt, *.pem, *.cer)`);
-  return found.map((file) => given(file, false));
+  if (pkcs7) return [given(pkcs7, true)];
+  throw new BootstrapError('usage', `${path}: contains no certificates (*.crt, *.pem, *.cer)`);
 }
 
 /** Encrypted files are read by their name without the suffix. */
@@ -141,21 +142,22 @@ function isDirectory(path: string): boolean {
 
 function importedLines(accepted: Accepted, verb: string, { columns }: TextOptions): readonly string[] {
   const leaves = accepted.leaves.filter(({ isThere }) => !isThere);
-  const back = accepted.authorities.filter(({ isThere }) => !isThere);
-  if (!leaves.length && !back.length && !accepted.renewed.length)
+  const caKeys = accepted.authorities.filter(({ isThere }) => !isThere);
+  if (!leaves.length && !caKeys.length && !accepted.renewed.length)
     return ['nothing to import: all files have been imported already'];
 
   const until = daySpan(leaves.map(({ certificate }) => certificate.notAfter));
   const entries = leaves.map(({ entry }) => entry);
-  return [
-    ...(leaves.length ? [`${verb} ${certificates(leaves.length)}, valid until ${until}`] : []),
-    ...leafLines(entries, columns),
-    ...accepted.renewed.map(({ entry, role, certificate }) => {
-      const what = role === 'issuer' ? `the issuer ${subjectText(certificate)}` : 'a new certificate';
-      return `${verb} ${what} of the CA ${entry.name}, valid until ${day(certificate.notAfter)}`;
-    }),
-    ...back.map(({ entry }) => `${verb} the key of the CA ${entry.name}: pki/${entry.path}.key`),
-  ];
+  const lines: string[] = [];
+  if (leaves.length) lines.push(`${verb} ${certificates(leaves.length)}, valid until ${until}`);
+  lines.push(...leafLines(entries, columns));
+
+  for (const { entry, role, certificate } of accepted.renewed) {
+    const what = role === 'issuer' ? `the issuer ${subjectText(certificate)}` : 'a new certificate';
+    lines.push(`${verb} ${what} of the CA ${entry.name}, valid until ${day(certificate.notAfter)}`);
+  }
+  for (const { entry } of caKeys) lines.push(`${verb} the key of the CA ${entry.name}: pki/${entry.path}.key`);
+  return lines;
 }
 
 function afterRenewalLines({ renewed }: Accepted, io: Io): readonly string[] {

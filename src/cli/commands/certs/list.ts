@@ -22,15 +22,14 @@ import {
 
 /** `certs list`: every certificate with its path, its users and the effect of renewing it. */
 export async function certsList(options: OverviewOptions): Promise<number> {
-  const io = processIo(options);
   const { prometheus } = options;
-  if (prometheus === '-' && io.isData) {
+  if (prometheus === '-' && processIo(options).isData) {
     throw new BootstrapError('usage', `--prometheus - and -o ${options.output} both write to stdout`, {
       hint: 'choose a file for one of them',
     });
   }
 
-  const found = await collectOverview(options, io);
+  const { io, found } = await collectOverview(options);
   if (prometheus !== undefined) {
     const text = prometheusText(found);
     if (prometheus === '-') io.out(text.trimEnd());
@@ -42,7 +41,8 @@ export async function certsList(options: OverviewOptions): Promise<number> {
   if (prometheus === undefined || io.isData) {
     io.result(listData(found), () => listText(found, io));
   }
-  return warnOfUnreachable(found, io) ? 0 : EXIT_STATUS.unreachable;
+  warnOfUnreachable(found, io);
+  return isUnreachable(found.live) ? EXIT_STATUS.unreachable : 0;
 }
 
 /** `certs list` for `-o json` and `-o yaml`. Keys are stable; unknown values are null. */
@@ -67,9 +67,16 @@ function rowData(row: CertificateRow, now: Date, live: LiveView | undefined): Da
   const found = live?.agreements.get(row);
   const served = live?.served.filter((each) => each.row === row) ?? [];
   return {
-    ...{ name, kind, node, ...(kind === 'authority' ? { roles, age } : { ca }), state },
+    name,
+    kind,
+    node,
+    ...(kind === 'authority' ? { roles, age } : { ca }),
+    state,
     ...factsData(facts, now),
-    ...{ problems, hasKey, uses: uses.map(({ component, by }) => ({ component, by })), path },
+    problems,
+    hasKey,
+    uses: uses.map(({ component, by }) => ({ component, by })),
+    path,
     nodePaths: places.map((place) => place.path),
     onRenewal: row.change && changeData(row.change),
     ...(live && {
@@ -139,40 +146,46 @@ interface Line {
   readonly state?: ListedState | undefined;
 }
 
-function certificateTable({ rows, keys, now, live, cluster }: Overview, color: TextOptions['color']): string {
-  const line = (row: CertificateRow): Line => {
-    const { facts, state } = row;
-    const time = facts ? [day(facts.notAfter), `${daysLeft(facts.notAfter, now.getTime())}d`] : ['-', '-'];
-    const kind = row.change?.kind ?? '-';
-    const renewal = RENEWALS[kind] ?? kind;
-    const common = [`  ${labelOf(row)}`, ...time, STATES[state]];
-    if (live) return { cells: [...common, live.agreements.get(row)?.text ?? '-'], state };
-    if (row.isOfExternalEtcd) return { cells: [...common, '-', 'external'], state };
-    return { cells: [...common, ...(row.kind === 'authority' ? ['-', 'rotate'] : [issuerCell(row), renewal])], state };
-  };
+function certificateTable(found: Overview, color: TextOptions['color']): string {
+  const { rows, live, cluster } = found;
+  const lineOf = (row: CertificateRow): Line => ({ cells: cellsOf(row, found), state: row.state });
 
-  const isKeyOk = !keys.problems.length;
-  const leaves = rows.filter(({ kind }) => kind === 'leaf');
-  const lines: readonly Line[] = [
-    ...rows.filter(({ kind }) => kind === 'authority').map(line),
-    {
-      cells: ['  service-account (key)', '-', '-', isKeyOk ? 'ok' : 'mismatch', '-', ...(live ? [] : ['rotate'])],
-      state: isKeyOk ? 'ok' : 'misfit',
-    },
-    ...[undefined, ...allNodes(cluster).map(({ name }) => name)].flatMap((place) => {
-      const own = leaves.filter(({ node }) => node === place);
-      return own.length ? [{ cells: [place ?? 'cluster directory'] }, ...own.map(line)] : [];
-    }),
-  ];
+  const lines = rows.filter(({ kind }) => kind === 'authority').map(lineOf);
+  lines.push(serviceAccountLine(found));
+  for (const place of [undefined, ...allNodes(cluster).map(({ name }) => name)]) {
+    const leaves = rows.filter(({ kind, node }) => kind === 'leaf' && node === place);
+    if (leaves.length) lines.push({ cells: [place ?? 'cluster directory'] }, ...leaves.map(lineOf));
+  }
 
   const header = ['CAs', 'EXPIRES', 'LEFT', 'STATE', ...(live ? ['LIVE'] : ['CA', 'RENEWAL'])];
   const cells = lines.map((each) => each.cells);
   return table(header, cells, (cell, _, row) => {
-    const { state = 'ok' } = lines[row - 1] ?? {};
-    if (cells[row - 1]?.length === 1) return color.bold(cell);
+    // row 0 is the header
+    const state = lines[row - 1]?.state ?? 'ok';
+    const isHeading = cells[row - 1]?.length === 1;
+    if (isHeading) return color.bold(cell);
     if (state === 'ok') return cell;
     return state === 'ending' || state === 'misfit' ? color.yellow(cell) : color.red(cell);
   });
+}
+
+function cellsOf(row: CertificateRow, { now, live }: Overview): readonly string[] {
+  const { facts, state } = row;
+  const time = facts ? [day(facts.notAfter), `${daysLeft(facts.notAfter, now.getTime())}d`] : ['-', '-'];
+  const common = [`  ${labelOf(row)}`, ...time, STATES[state]];
+
+  if (live) return [...common, live.agreements.get(row)?.text ?? '-'];
+  if (row.isOfExternalEtcd) return [...common, '-', 'external'];
+  if (row.kind === 'authority') return [...common, '-', 'rotate'];
+  const renewal = row.change?.kind ?? '-';
+  return [...common, issuerCell(row), RENEWALS[renewal] ?? renewal];
+}
+
+function serviceAccountLine({ keys, live }: Overview): Line {
+  const state = keys.problems.length ? 'misfit' : 'ok';
+  const cells = ['  service-account (key)', '-', '-', STATES[state], '-'];
+  if (!live) cells.push('rotate');
+  return { cells, state };
 }
 
 /** Labels for the renewal types whose internal names would confuse users. */
@@ -200,21 +213,22 @@ function issuerCell({ facts }: CertificateRow): string {
 }
 
 function problemTexts({ rows, keys }: Overview): readonly string[] {
-  const told = rows.flatMap((row) => {
-    const isEarly = row.state === 'not-yet-valid';
-    const what = [...row.problems, ...(isEarly ? [`is not valid before ${isoTime(row.facts?.notBefore ?? 0)}`] : [])];
-    return what.length ? [`${onNode(row.node, labelOf(row))}: ${what.join('; ')}`] : [];
-  });
-  return [...told, ...keys.problems.map((text) => `service-account: ${text}`)];
+  const texts: string[] = [];
+  for (const row of rows) {
+    const problems = [...row.problems];
+    if (row.state === 'not-yet-valid') problems.push(`is not valid before ${isoTime(row.facts?.notBefore ?? 0)}`);
+    if (problems.length) texts.push(`${onNode(row.node, labelOf(row))}: ${problems.join('; ')}`);
+  }
+  return [...texts, ...keys.problems.map((text) => `service-account: ${text}`)];
 }
 
 /** What restarts if certificates are renewed. Nothing does, unless a flag of the user causes it. */
 function restartTexts({ rows }: Overview): readonly string[] {
-  const restarts = rows.flatMap(({ kind, node, name, change }) =>
-    kind === 'leaf' && change?.kind === 'restart'
-      ? [[change.restarts.join(', '), `${node}\u00a0${name}`] as const]
-      : [],
-  );
+  const restarts: [processes: string, certificate: string][] = [];
+  for (const { kind, node, name, change } of rows) {
+    if (kind === 'leaf' && change?.kind === 'restart')
+      restarts.push([change.restarts.join(', '), `${node}\u00a0${name}`]);
+  }
   return [...groupByKey(restarts)].map(([what, names]) => `renewing ${names.join(', ')} restarts ${what}`);
 }
 
@@ -226,23 +240,25 @@ function liveOnly({ live, now }: Overview): readonly string[] {
   const hasReadFiles = live.nodes.some(({ why }) => why === undefined);
   const silence = hasReadFiles ? 'serves no certificate' : 'cannot be checked without SSH';
 
-  return [
-    ...(hasReadFiles || isUnreachable(live) ? [] : ['only the API was checked, not the files on the nodes']),
-    ...live.nodes.flatMap(({ name, why }) => (why === undefined ? [] : [`${name}: cannot be checked: ${why}`])),
-    ...live.foreign.map((each) =>
-      each.kind === 'own'
-        ? `${each.node} kubelet: has its own client certificate, issued by the ${each.facts.issuer}, ${left(each)}`
-        : `${each.node} ${each.path}: also trusts ${each.facts.subject} (${left(each)}), which is not in the cluster directory`,
-    ),
-    ...live.externalEtcd.map((each) => `${each.node} ${each.name}: ${each.path}, ${left(each)}`),
-    ...live.served
-      .filter(({ row }) => !row)
-      .map((each) => {
-        const by = each.facts.issuedBy === 'itself' ? 'self-signed' : `issued by the ${each.facts.issuer}`;
-        return `${each.node} ${each.server}: port ${each.port} serves its own certificate, ${by}, ${left(each)}`;
-      }),
-    ...live.silent.map(({ node, server, port, why }) => `${node} ${server}: port ${port} ${silence}: ${why}`),
-  ];
+  const unchecked = live.nodes
+    .filter(({ why }) => why !== undefined)
+    .map(({ name, why }) => `${name}: cannot be checked: ${why}`);
+  if (!hasReadFiles && !isUnreachable(live)) unchecked.unshift('only the API was checked, not the files on the nodes');
+
+  const foreign = live.foreign.map((each) =>
+    each.kind === 'own'
+      ? `${each.node} kubelet: has its own client certificate, issued by the ${each.facts.issuer}, ${left(each)}`
+      : `${each.node} ${each.path}: also trusts ${each.facts.subject} (${left(each)}), which is not in the cluster directory`,
+  );
+  const ofEtcd = live.externalEtcd.map((each) => `${each.node} ${each.name}: ${each.path}, ${left(each)}`);
+  const served = live.served
+    .filter(({ row }) => !row)
+    .map((each) => {
+      const by = each.facts.issuedBy === 'itself' ? 'self-signed' : `issued by the ${each.facts.issuer}`;
+      return `${each.node} ${each.server}: port ${each.port} serves its own certificate, ${by}, ${left(each)}`;
+    });
+  const silent = live.silent.map(({ node, server, port, why }) => `${node} ${server}: port ${port} ${silence}: ${why}`);
+  return [...unchecked, ...foreign, ...ofEtcd, ...served, ...silent];
 }
 
 /**

@@ -33,31 +33,16 @@ export async function runNextPhase(
   io: Io,
   { yes, rollback }: NextPhaseOptions,
 ): Promise<number> {
-  const confirmDelivery = async (journal: Journal, unverified: readonly string[]) => {
-    if (yes) return;
-    const { phase } = currentRecord(journal);
-    if (!io.interactive)
-      throw new BootstrapError(
-        'usage',
-        `you must confirm that the phase ${phase} was delivered, but stdin or stderr is not a terminal`,
-        {
-          hint: `\`${commandOf(journal.subjects)} --status\` prints its steps. When all are done, add --yes`,
-        },
-      );
-
-    io.err(unverifiedLines(unverified, io).join('\n'));
-    const deletion = nextPhase(journal) ? '' : ' The keys that are no longer trusted will be deleted.';
-    await confirm(io, `Have you finished all steps of the phase ${phase}?${deletion}`, { yes });
-  };
-
   // the phase trust fixes the choice of the new CAs
   if (isNotDeployed(from) && !rollback && warnAboutNewAuthorities(run).length)
     await confirm(io, 'Continue despite these warnings?', { yes });
 
-  const outcome = await (rollback && !isRollback(from)
-    ? reverseOnePhase(run, from)
-    : advanceOnePhase(run, from, confirmDelivery));
+  const beginsRollback = rollback && !isRollback(from);
+  const outcome = beginsRollback
+    ? await reverseOnePhase(run, from)
+    : await advanceOnePhase(run, from, (journal, unverified) => confirmDelivery(journal, unverified, io, yes));
   const { journal, unverified } = outcome;
+
   if (outcome.kind === 'deliver') {
     const delivery = describeDelivery(outcome, io, io.verbose);
     await printCompletely(() =>
@@ -83,6 +68,29 @@ export async function runNextPhase(
   return 0;
 }
 
+async function confirmDelivery(
+  journal: Journal,
+  unverified: readonly string[],
+  io: Io,
+  yes: boolean | undefined,
+): Promise<void> {
+  if (yes) return;
+
+  const { phase } = currentRecord(journal);
+  if (!io.interactive)
+    throw new BootstrapError(
+      'usage',
+      `you must confirm that the phase ${phase} was delivered, but stdin or stderr is not a terminal`,
+      {
+        hint: `\`${commandOf(journal.subjects)} --status\` prints its steps. When all are done, add --yes`,
+      },
+    );
+
+  io.err(unverifiedLines(unverified, io).join('\n'));
+  const deletion = nextPhase(journal) ? '' : ' The keys that are no longer trusted will be deleted.';
+  await confirm(io, `Have you finished all steps of the phase ${phase}?${deletion}`, { yes });
+}
+
 /** Whether the old keys are still trusted depends on the user's delivery. */
 const finishedText = (journal: Journal): string =>
   isRollback(journal)
@@ -105,11 +113,8 @@ function describeDelivery(context: PhaseContext, io: Io, isDetailed: boolean) {
   const { space } = context.run;
   const { phase } = currentRecord(journal);
   const changes = findPhaseChanges(context);
-  const steps = listDeliverySteps(
-    context,
-    changes,
-    `${io.clusterFlags}${io.interactive && !io.isData ? '' : ' --yes'}`,
-  );
+  const yesOption = io.interactive && !io.isData ? '' : ' --yes';
+  const steps = listDeliverySteps(context, changes, `${io.clusterFlags}${yesOption}`);
 
   const directory = space.show(join(space.dir, 'nodes'));
   const command = `${commandOf(journal.subjects)}${io.clusterFlags}`;
@@ -123,7 +128,7 @@ function describeDelivery(context: PhaseContext, io: Io, isDetailed: boolean) {
     ...wrap(regeneratedText(changes, directory), io),
     '',
     `Next, deliver them (docs/guides/deliver-files.md); ${order}:`,
-    ...(isDetailed ? detailedStepLines : shortStepLines)(steps, io),
+    ...(isDetailed ? detailedStepLines(steps, io) : shortStepLines(steps, io)),
   ];
   if (!nextPhase(journal)) lines.push('The next run deletes the keys that are no longer trusted.');
   if (!isDetailed) lines.push(`Details:    ${command} --status`);

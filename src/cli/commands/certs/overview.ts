@@ -23,8 +23,8 @@ import { count, groupByKey, textsByName } from '../../../util/text.ts';
 import { loadForCertificates } from '../../../workflows/certs/load.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_CHECK_OPTIONS, CERTS_LIST_OPTIONS } from '../../definitions/certs.ts';
-import type { Io } from '../../io.ts';
-import { parseTime, reportDiagnostics, wrap } from '../../output/format.ts';
+import { type Io, processIo } from '../../io.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS, parseTime, reportDiagnostics, wrap } from '../../output/format.ts';
 import { withRun } from '../../run.ts';
 import { needsKeys, unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
@@ -33,8 +33,12 @@ export type OverviewOptions = OptionsOf<typeof CERTS_LIST_OPTIONS> & OptionsOf<t
 
 /** All certificates of a cluster; with `--live` also those on its nodes. */
 export interface Overview extends CertificateInventory, Pick<Io, 'clusterFlags'> {
+  readonly space: Workspace;
   readonly cluster: Cluster;
   readonly now: Date;
+  /** `--expires-within` in milliseconds, if it is set. */
+  readonly within: number | undefined;
+  /** That option or its default, as text. */
   readonly expiresWithin: string;
   readonly live: LiveView | undefined;
 }
@@ -43,7 +47,10 @@ export interface Overview extends CertificateInventory, Pick<Io, 'clusterFlags'>
  * Collects all certificates without changing anything. Missing or expired certificates and unreachable nodes are reported, not thrown.
  * @throws BootstrapError `usage` if there are no CAs and keys at all, `cluster-file`
  */
-export async function collectOverview(options: OverviewOptions, io: Io): Promise<Overview> {
+export async function collectOverview(
+  options: OverviewOptions,
+): Promise<{ readonly io: Io; readonly found: Overview }> {
+  const io = processIo(options);
   const { kubeconfig, expiresWithin } = options;
   const within = expiresWithin === undefined ? undefined : parseTime('--expires-within', expiresWithin);
   const space = workspace(options);
@@ -54,6 +61,7 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
   const isReader = kubeconfig !== undefined;
   const chosen = chosenNodes(cluster, options.node);
 
+  // the cluster directory
   const inventory = inventoryOf(space, cluster);
   const stored = openPkiStore(space.dir);
   const store = isReader ? withoutKeys(stored) : stored;
@@ -69,12 +77,14 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
   const own = certificateInventory(cluster, context, inventory, { ...listed, certificates }, signs);
   const found = { ...own, rows: [...own.rows, ...externalEtcdRows(cluster, chosen, { now, within })] };
   const soon = expiresWithin ?? timeOption(renewalWindow(inventory.certValidity));
-  const common = { ...found, cluster, now, expiresWithin: soon, clusterFlags: io.clusterFlags };
-  if (!options.live && !isReader) return { ...common, live: undefined };
+  const common = { ...found, space, cluster, now, within, expiresWithin: soon, clusterFlags: io.clusterFlags };
+  if (!options.live && !isReader) return { io, found: { ...common, live: undefined } };
 
+  // the nodes
   if (needsKeys(space, kubeconfig)) await unlock(io, space);
-
-  const nodes = allNodes(cluster).flatMap(({ name }) => (chosen.has(name) ? [name] : []));
+  const nodes = allNodes(cluster)
+    .map(({ name }) => name)
+    .filter((name) => chosen.has(name));
   const { inspectThroughApi, inspectCertificates } = await import('../../../workflows/certs/inspect.ts');
   const seen = await withRun(io, { command: 'bootstrap certs' }, (run) => {
     if (isReader) return inspectThroughApi(run, { space, loaded, kubeconfig }, nodes);
@@ -84,16 +94,15 @@ export async function collectOverview(options: OverviewOptions, io: Io): Promise
   io.progress('');
 
   const { certValidity } = inventory;
-  return { ...common, live: liveView({ ...found, ...seen, now: now.getTime(), within, certValidity }) };
+  const live = liveView({ ...found, ...seen, now: now.getTime(), within, certValidity });
+  return { io, found: { ...common, live } };
 }
 
-/**
- * Reports nodes that could not be checked.
- * @returns false if nodes were checked and all of them are unreachable
- */
-export function warnOfUnreachable({ live }: Overview, io: Io): boolean {
-  for (const { name, why } of live?.nodes ?? []) if (why !== undefined) io.warn(`${name} cannot be checked: ${why}`);
-  return !isUnreachable(live);
+/** Reports nodes that could not be checked. */
+export function warnOfUnreachable({ live }: Overview, io: Io): void {
+  for (const { name, why } of live?.nodes ?? []) {
+    if (why !== undefined) io.warn(`${name} cannot be checked: ${why}`);
+  }
 }
 
 /** Whether nodes were requested, and none could be checked. */
@@ -104,7 +113,8 @@ export const isUnreachable = (live: Overview['live']): boolean =>
   live.nodes.every(({ why }) => why !== undefined);
 
 function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, space: Workspace, isReader: boolean): void {
-  if ((serviceAccount.hasKey && !isReader) || certificates.some(({ state }) => state !== 'missing')) return;
+  const hasKey = serviceAccount.hasKey && !isReader;
+  if (hasKey || certificates.some(({ state }) => state !== 'missing')) return;
 
   const pki = space.show(join(space.dir, 'pki'));
   if (isReader)
@@ -123,16 +133,21 @@ function withCopy(row: ListedCertificate, { controlPlaneNodes: nodes }: Cluster,
   const isServer = row.name === 'serve';
   const file = isServer ? `serve/${CERTIFICATE}` : `${row.name}.conf`;
   const text = readStored(join(dir, file))?.text;
-  // before the first `apply`, the server has no certificate; kubectl may get its own from `pki/` through a command
-  if (isServer ? text === undefined : !nodes.length || /^\s*exec:$/m.test(text ?? '')) return row;
+  // before the first `apply`, the server has no certificate
+  if (isServer && text === undefined) return row;
+  // kubectl may get its certificate from `pki/` through a command
+  const usesCommand = /^\s*exec:$/m.test(text ?? '');
+  if (!isServer && (!nodes.length || usesCommand)) return row;
 
   const embedded = /^\s*client-certificate-data: *"?([A-Za-z0-9+/=]+)"? *$/m.exec(text ?? '')?.[1];
   const [held] = factsIn(embedded === undefined ? text : Buffer.from(embedded, 'base64'));
   if (held?.fingerprint === row.facts.fingerprint) return row;
 
   const what = `${file} ${held ? 'contains a different one' : 'does not contain it'}`;
-  const problem = `${what}: run \`bootstrap ${isServer ? 'apply` to update it, or without SSH `bootstrap certs renew serve`' : 'render`'}`;
-  return { ...row, problems: [...row.problems, problem] };
+  const fix = isServer
+    ? '`bootstrap apply` to update it, or without SSH `bootstrap certs renew serve`'
+    : '`bootstrap render`';
+  return { ...row, problems: [...row.problems, `${what}: run ${fix}`] };
 }
 
 /**
@@ -150,8 +165,9 @@ export function chosenLeaves(
 
 /** Milliseconds as the value of an option: `30d`, `8h`. */
 function timeOption(ms: number): string {
-  if (ms % 864e5 === 0) return `${ms / 864e5}d`;
-  return ms % 36e5 === 0 ? `${ms / 36e5}h` : `${Math.ceil(ms / 6e4)}m`;
+  if (ms % DAY_MS === 0) return `${ms / DAY_MS}d`;
+  if (ms % HOUR_MS === 0) return `${ms / HOUR_MS}h`;
+  return `${Math.ceil(ms / MINUTE_MS)}m`;
 }
 
 /**
@@ -163,7 +179,7 @@ export function expiresWithin(text: string | undefined, { certValidity }: Pick<P
   const within = parseTime('--expires-within', text);
   if (within < certValidity) return within;
   throw new BootstrapError('usage', `--expires-within ${text}: must be shorter than the validity of new certificates`, {
-    hint: `otherwise every run would renew all of them; spec.pki.certValidity is ${certValidity / 3_600_000}h`,
+    hint: `otherwise every run would renew all of them; spec.pki.certValidity is ${certValidity / HOUR_MS}h`,
   });
 }
 

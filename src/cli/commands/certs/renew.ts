@@ -31,10 +31,9 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
   rolloutTimes(options);
   checkSshOptions(options, !options.apply && 'need --apply');
   const names = given.includes('all') ? [] : given;
-  const installs = options.apply === true && !options.dryRun;
 
   const opened = await openForRenewal(options);
-  const { io, space, loaded, cluster } = opened;
+  const { space, cluster } = opened;
   const inventory = inventoryOf(space, cluster);
   const renewal: Renewal = {
     paths: new Set(chosenLeaves(cluster, inventory, names, options.node).map(({ path }) => path)),
@@ -43,46 +42,61 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
     keepKeys: options.keepKeys === true,
   };
 
-  const { dryRun = false } = options;
-  const request = { space, loaded, renewal, onKey: keyProgress(io) };
-  const resultOf = (rendered: RenderedDirectory) =>
-    renewalResult({ space, loaded, rendered }, inventory, renewal, dryRun);
-  const report = ({ warnings }: RenderedDirectory) => {
-    io.progress('');
-    reportDiagnostics([...loaded.warnings, ...warnings], io);
-  };
+  const selection = { opened, inventory, renewal };
+  const { apply = false, dryRun = false } = options;
+  return apply && !dryRun ? renewAndInstall(selection, options) : renewInDirectory(selection, dryRun);
+}
 
-  if (!installs) {
-    const work = async () => {
-      const rendered = await renewCertificates({ ...request, dryRun });
-      // a renewal also renders edits of the cluster file
-      const needsApply = await warnOfCopying({ ...opened, rendered }, dryRun);
-      return {
-        renewed: rendered,
-        needsApply,
-        served: dryRun ? undefined : await renewServedCertificate({ ...opened, rendered }),
-      };
-    };
-    const { renewed, needsApply, served } = await (dryRun
-      ? work()
-      : withLock(space.dir, 'bootstrap certs renew', io, work));
-    report(renewed);
-    reportDiagnostics([...needsApply, ...(served?.warnings ?? [])], io);
-    if (served?.isRenewed) io.note('serve/ has the new server certificate; update any copies of this folder');
-    const result = resultOf(renewed);
-    io.result({ ...renewedData(result), undelivered: undeliveredData(renewed.undelivered) }, () =>
-      renewedText(result, io),
-    );
-    return 0;
-  }
+/** A cluster, and which of its certificates to renew. */
+interface Selection {
+  readonly opened: Awaited<ReturnType<typeof openForRenewal>>;
+  readonly inventory: PkiInventory;
+  readonly renewal: Renewal;
+}
+
+async function renewInDirectory(selection: Selection, dryRun: boolean): Promise<number> {
+  const { opened, renewal } = selection;
+  const { io, space, loaded } = opened;
+
+  const work = async () => {
+    const rendered = await renewCertificates({ space, loaded, renewal, onKey: keyProgress(io), dryRun });
+    // a renewal also renders edits of the cluster file
+    const needsApply = await warnOfCopying({ ...opened, rendered }, dryRun);
+    const served = dryRun ? undefined : await renewServedCertificate({ ...opened, rendered });
+    return { renewed: rendered, needsApply, served };
+  };
+  const { renewed, needsApply, served } = await (dryRun
+    ? work()
+    : withLock(space.dir, 'bootstrap certs renew', io, work));
+
+  io.progress('');
+  reportDiagnostics([...loaded.warnings, ...renewed.warnings], io);
+  reportDiagnostics([...needsApply, ...(served?.warnings ?? [])], io);
+  if (served?.isRenewed) io.note('serve/ has the new server certificate; update any copies of this folder');
+
+  const result = renewalResult(selection, renewed, dryRun);
+  io.result({ ...renewedData(result), undelivered: undeliveredData(renewed.undelivered) }, () =>
+    renewedText(result, io),
+  );
+  return 0;
+}
+
+async function renewAndInstall(selection: Selection, options: RenewOptions): Promise<number> {
+  const { opened, renewal } = selection;
+  const { io, space, loaded } = opened;
+  const resultOf = (rendered: RenderedDirectory) => renewalResult(selection, rendered, false);
 
   await awaitNewMachines(opened, options);
   const rollout = {
     // with `namesThisMachine`: a renewal only changes this machine if it is a node already
     ...rolloutRequest(opened, { ...options, namesThisMachine: true }),
-    ...request,
+    space,
+    loaded,
+    renewal,
+    onKey: keyProgress(io),
     showRenewed: (renewed: RenderedDirectory) => {
-      report(renewed);
+      io.progress('');
+      reportDiagnostics([...loaded.warnings, ...renewed.warnings], io);
       io.note(renewedText(resultOf(renewed), io, { isApplied: true }));
     },
   };
@@ -99,8 +113,10 @@ export async function certsRenew(options: RenewOptions, ...given: readonly strin
     failed: [...failed].map(([node, error]) => ({ node, error: errorTextOn(node, error) })),
   };
   io.result(data, () => {
-    if (applied.revisions.size || !(failed.size || pending.length)) return appliedText(applied, opened);
-    return failed.size ? 'no node was changed' : 'nothing to do: the nodes already have these certificates';
+    const isUnchanged = applied.revisions.size === 0;
+    if (isUnchanged && failed.size) return 'no node was changed';
+    if (isUnchanged && pending.length) return 'nothing to do: the nodes already have these certificates';
+    return appliedText(applied, opened);
   });
 
   const status = exitStatusWithSkipped(io, applied.unreached, 0);
@@ -130,11 +146,13 @@ interface RenewalResult extends RenderedCluster {
 }
 
 function renewalResult(
-  { space, loaded, rendered }: RenderedCluster,
-  { leaves }: PkiInventory,
-  renewal: Renewal,
+  { opened, inventory, renewal }: Selection,
+  rendered: RenderedDirectory,
   dryRun: boolean,
 ): RenewalResult {
+  const { space, loaded } = opened;
+  const { leaves } = inventory;
+
   const byPath = new Map(leaves.map((entry) => [`pki/${entry.path}.crt`, entry]));
   const renewed = rendered.pki.flatMap((change) => {
     const entry = change.kind === 'renewed' ? byPath.get(change.path) : undefined;
@@ -151,19 +169,20 @@ function renewedText(result: RenewalResult, io: TextOptions, { isApplied = false
   const head = headline(result);
   if (quiet) return head;
 
+  const entries = renewed.map(({ entry }) => entry);
+  const lines = [head, ...leafLines(entries, columns)];
+  for (const { change } of renewed) {
+    if (change.reasons.length) lines.push(...wrap(`${change.path}: ${change.reasons.join('; ')}`, columns, '  ', 4));
+  }
+  lines.push(...externalLines(result, io));
+
+  // the files are only counted, in the last line, unless other certificates have changed too
   const others = renderedLines({ ...rendered, pki }, { dryRun, summary: false });
   const changes = rendered.nodes.changes.length + rendered.kubeconfigs.length;
-  const entries = renewed.map(({ entry }) => entry);
+  if (pki.length) lines.push(...others);
+  else if (changes) lines.push(...others.slice(-1));
+
   const isServed = entries.some(({ use }) => use.kind === 'serve');
-  const lines = [
-    head,
-    ...leafLines(entries, columns),
-    ...renewed.flatMap(({ change: { path, reasons } }) =>
-      reasons.length ? wrap(`${path}: ${reasons.join('; ')}`, columns, '  ', 4) : [],
-    ),
-    ...externalLines(result, io),
-    ...(pki.length ? others : changes ? others.slice(-1) : []),
-  ];
   if (isApplied || (!changes && !isServed)) return lines.join('\n');
 
   lines.push(...wrap(manifestsText(rendered, dryRun), columns));
@@ -190,14 +209,15 @@ function headline({ rendered, renewed, leaves, renewal, dryRun }: RenewalResult)
   if (!renewed.length) {
     if (within === undefined || rendered.elsewhere.length) return 'nothing was renewed';
     const first = Math.min(...leaves.filter(({ path }) => paths.has(path)).map(end));
-    const are = paths.size === 1 ? 'the certificate does not expire' : `none of ${certificates(paths.size)} expires`;
-    return `nothing to renew: ${are} within ${days(within)}; the first expiry is on ${day(first)}`;
+    const none = paths.size === 1 ? 'the certificate does not expire' : `none of ${certificates(paths.size)} expires`;
+    return `nothing to renew: ${none} within ${days(within)}; the first expiry is on ${day(first)}`;
   }
 
   const until = daySpan(renewed.map(({ entry }) => end(entry)));
   const kept = renewed.filter(({ change }) => change.keptKey).length;
-  const keys =
-    kept === renewed.length ? 'and kept their keys' : kept ? `and kept ${kept} of their keys` : 'with new keys';
+  let keys = 'with new keys';
+  if (kept === renewed.length) keys = 'and kept their keys';
+  else if (kept) keys = `and kept ${kept} of their keys`;
   return `${dryRun ? 'would renew' : 'renewed'} ${certificates(renewed.length)} ${keys}, valid until ${until}`;
 }
 

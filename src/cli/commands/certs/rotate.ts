@@ -2,7 +2,7 @@ import type { Cluster } from '../../../config/cluster.ts';
 import { reloadSeconds } from '../../../kubernetes/flags/file-flags.ts';
 import { minorFacts } from '../../../kubernetes/versions/facts.ts';
 import { keepKeysOutOfGit } from '../../../operation/gitignore.ts';
-import { loadChecked } from '../../../operation/load-cluster.ts';
+import { type CheckedCluster, loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
 import type { Run } from '../../../operation/run.ts';
 import { beginRollback, currentRecord, isNotDeployed, type Journal } from '../../../pki/rotation/journal.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
@@ -57,21 +57,14 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
   const io = processIo(options);
   const space = workspace(options);
   const store = openPlainStore(space.dir);
-  const show = (journal: Journal | undefined) => {
-    io.result(rotationData(journal), () => (journal ? rotationText(journal, io) : 'no rotation is in progress'));
-    return 0;
-  };
 
   const shown = options.status ? readJournal(store) : undefined;
-  if (options.status && !(shown && currentRecord(shown).printed)) return show(shown);
+  // only the steps of a delivery without SSH need the cluster file and the keys
+  const awaitsDelivery = shown && currentRecord(shown).printed;
+  if (options.status && !awaitsDelivery) return showJournal(shown, io);
 
   if (options.nextPhase) rejectEncryptedKeys(store);
-  const loaded = await loadChecked(space, options, undefined, 'keep');
-  await unlock(io, space, loaded.cluster);
-  if (options.nextPhase && !options.rollback) {
-    const rejection = await rejectionOfEdit(space, options, await loadForCertificates(space, options));
-    if (rejection) throw rejection;
-  }
+  const loaded = await loadForRotation(space, options, io);
 
   const rotationOf = (run: Run, subjects: readonly Subject[]): RotationRun => ({
     ...run,
@@ -90,14 +83,65 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
     );
 
   if (!options.nextPhase) await awaitNewMachines({ io, cluster: loaded.cluster }, options);
-  const all = new Set(loaded.cluster.controlPlaneNodes.map(({ name }) => name));
   if (options.fromNodes) {
     const run = { command: 'bootstrap certs rotate-ca --from-nodes', locked: space };
-    return show(await withRun(io, run, (started) => restoreRotation(started, { space, loaded, store })));
+    const restored = await withRun(io, run, (started) => restoreRotation(started, { space, loaded, store }));
+    return showJournal(restored, io);
   }
 
-  const consent = consentFor(space, loaded.cluster, all, options.yes);
-  if (options.apply) rejectWithoutTerminal(io, consent);
+  if (options.apply) rejectWithoutTerminal(io, consentToRotate({ space, loaded }, options));
+  // a function, because the journal must be read again under the lock
+  const subjectsOf = () => chosen(loaded.cluster, readJournal(store));
+  const command = commandOf(subjectsOf());
+  const resume = `${command}${io.clusterFlags} ${options.nextPhase ? '--status' : '--apply'}`;
+  const saying = `stopping; run \`${resume}\` to resume; press Ctrl-C again to exit immediately`;
+  return withRun(io, { command, locked: space, saying }, (run) =>
+    beginOrResume(rotationOf(run, subjectsOf()), options, io),
+  );
+}
+
+function showJournal(journal: Journal | undefined, io: Io): number {
+  io.result(rotationData(journal), () => (journal ? rotationText(journal, io) : 'no rotation is in progress'));
+  return 0;
+}
+
+async function loadForRotation(space: Workspace, options: RotationOptions, io: Io): Promise<CheckedCluster> {
+  const loaded = await loadChecked(space, options, undefined, 'keep');
+  await unlock(io, space, loaded.cluster);
+
+  if (options.nextPhase && !options.rollback) {
+    const rejection = await rejectionOfEdit(space, options, await loadForCertificates(space, options));
+    if (rejection) throw rejection;
+  }
+  return loaded;
+}
+
+function consentToRotate({ space, loaded }: Pick<RotationRun, 'space' | 'loaded'>, { yes }: RotationOptions) {
+  const all = new Set(loaded.cluster.controlPlaneNodes.map(({ name }) => name));
+  return consentFor(space, loaded.cluster, all, yes);
+}
+
+async function beginOrResume(rotation: RotationRun, options: RotationOptions, io: Io): Promise<number> {
+  await keepKeysOutOfGit(rotation.space.dir, newCaFiles(options));
+
+  const listsFiles = io.verbose || !options.nextPhase;
+  const begin = () => beginRotation(rotation, { rollback: options.rollback === true, listsFiles });
+  if (options.nextPhase)
+    return discardIfRejected(rotation, async () => runNextPhase(rotation, await begin(), io, options));
+
+  const journal = await begin();
+  if (isNotDeployed(journal) && !options.rollback)
+    warnAboutUserKubeconfigs(rotation, '`--pause-before issue` and `--pause-before distrust` give users time for this');
+  return options.apply ? rotateOverSsh(rotation, journal, options, io) : showJournal(journal, io);
+}
+
+async function rotateOverSsh(
+  rotation: RotationRun,
+  journal: Journal,
+  options: RotationOptions,
+  io: Io,
+): Promise<number> {
+  const consent = consentToRotate(rotation, options);
   const askToRestart = async (workloads: readonly string[], when: string) => {
     // --yes confirms the rotation, not restarts of the user's pods
     if (options.yes || !io.interactive) return false;
@@ -105,37 +149,19 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
     return askYesOrNo('Restart them at that time?');
   };
 
-  const subjectsOf = () => chosen(loaded.cluster, readJournal(store));
-  const saying = `stopping; run \`${commandOf(subjectsOf())}${io.clusterFlags} ${options.nextPhase ? '--status' : '--apply'}\` to resume; press Ctrl-C again to exit immediately`;
-  return withRun(io, { command: commandOf(subjectsOf()), locked: space, saying }, async (run) => {
-    const rotation = rotationOf(run, subjectsOf());
-    const listsFiles = io.verbose || !options.nextPhase;
-    await keepKeysOutOfGit(space.dir, newCaFiles(options));
-    const begin = () => beginRotation(rotation, { rollback: options.rollback === true, listsFiles });
-    if (options.nextPhase)
-      return discardIfRejected(rotation, async () => runNextPhase(rotation, await begin(), io, options));
+  if (!options.quiet) io.note(rotationText(options.rollback ? beginRollback(journal, new Date()) : journal, io));
+  try {
+    await announceStaticPods(rotation, journal);
+    const decided = options.rollback ? rotation : await decideOnRestarts(rotation, journal, askToRestart);
+    await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
 
-    const journal = await begin();
-    if (isNotDeployed(journal) && !options.rollback)
-      warnAboutUserKubeconfigs(
-        rotation,
-        '`--pause-before issue` and `--pause-before distrust` give users time for this',
-      );
-    if (!options.apply) return show(journal);
-    if (!options.quiet) io.note(rotationText(options.rollback ? beginRollback(journal, new Date()) : journal, io));
-
-    try {
-      await announceStaticPods(rotation, journal);
-      const decided = options.rollback ? rotation : await decideOnRestarts(rotation, journal, askToRestart);
-      await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
-      const outcome = await (options.rollback ? rollBackRotation : rotate)(decided, journal);
-      io.result(outcomeData(outcome), () => outcomeText(outcome, io));
-      return 0;
-    } catch (error) {
-      if (!options.rollback) notePrepared(readJournal(store), io);
-      throw error;
-    }
-  });
+    const outcome = options.rollback ? await rollBackRotation(decided, journal) : await rotate(decided, journal);
+    io.result(outcomeData(outcome), () => outcomeText(outcome, io));
+    return 0;
+  } catch (error) {
+    if (!options.rollback) notePrepared(readJournal(rotation.store), io);
+    throw error;
+  }
 }
 
 /** A prepared rotation blocks other ones, although its command has failed. */
@@ -165,9 +191,9 @@ const SETTLE_MS: Readonly<Record<Subject, number>> = {
 
 /** API servers that verify kubelet certificates reload the CA for them like client-go. Milliseconds. */
 function settleTime({ checksKubelets, version }: Cluster, subjects: readonly Subject[]): number {
-  const looksLate =
+  const reloadsLate =
     checksKubelets && subjects.includes('kubernetes') && minorFacts(version.minor).clientsReloadAuthorities;
-  const late = looksLate ? reloadSeconds('kube-apiserver', 'kubelet-certificate-authority') * 1000 : 0;
+  const late = reloadsLate ? reloadSeconds('kube-apiserver', 'kubelet-certificate-authority') * 1000 : 0;
   return Math.max(late, ...subjects.map((subject) => SETTLE_MS[subject]));
 }
 
@@ -204,15 +230,15 @@ function pausePhase(subjects: readonly Subject[], text: string | undefined): Pha
  * @throws BootstrapError `usage`
  */
 function chosenAuthorities(which: string, hasOwnEtcd: boolean): readonly Subject[] {
-  const there = CAS.filter((name) => name !== 'etcd' || hasOwnEtcd);
-  if (which === 'all') return there;
+  const managed = CAS.filter((name) => name !== 'etcd' || hasOwnEtcd);
+  if (which === 'all') return managed;
 
   const names = which.split(',');
-  const other = names.find((each) => !there.some((name) => name === each));
-  if (other === undefined) return there.filter((name) => names.includes(name));
+  const other = names.find((each) => !managed.some((name) => name === each));
+  if (other === undefined) return managed.filter((name) => names.includes(name));
 
   const why = other === 'etcd' ? 'etcd is external, so its CA is not managed by bootstrap' : `unknown CA ${other}`;
   throw new BootstrapError('usage', why, {
-    hint: didYouMean(other, [...there, 'all']) ?? `CAs: ${there.join(', ')}, or all`,
+    hint: didYouMean(other, [...managed, 'all']) ?? `CAs: ${managed.join(', ')}, or all`,
   });
 }

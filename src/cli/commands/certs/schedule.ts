@@ -11,8 +11,8 @@ import { posixQuoted } from '../../../util/posix-quote.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_SCHEDULE_OPTIONS } from '../../definitions/certs.ts';
 import { ownProgram } from '../../entry/started-as.ts';
-import { processIo } from '../../io.ts';
-import { wrap } from '../../output/format.ts';
+import { type Io, processIo } from '../../io.ts';
+import { DAY_MS, HOUR_MS, MINUTE_MS, wrap } from '../../output/format.ts';
 import { givenIdentity } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
 import { unitWord } from '../serve/unit.ts';
@@ -34,37 +34,26 @@ interface Job {
   readonly onCalendar?: string | undefined;
 }
 
-const TWO_DAYS = 2 * 864e5;
+const TWO_DAYS = 2 * DAY_MS;
 
 /** `certs schedule`: prints a timer or cron line that renews certificates; installs nothing. */
 export async function certsSchedule(options: CertsScheduleOptions): Promise<number> {
   const io = processIo(options);
   const { cron = false, onCalendar, prometheus } = options;
-  if (onCalendar !== undefined && !/^[\x20-\x7e]*\S[\x20-\x7e]*$/.test(onCalendar)) {
-    const what = `--on-calendar ${JSON.stringify(onCalendar)}`;
-    throw new BootstrapError('usage', `${what} is not a valid time: see systemd.time(7)`);
-  }
-  if (prometheus === '-') throw new BootstrapError('usage', '--prometheus needs a file here, not stdout');
+  checkOptions(options);
 
   const space = workspace(options);
   const { cluster } = load(space, options);
-  const certValidity = cluster.pki.certValidityHours * 3.6e6;
+  const certValidity = cluster.pki.certValidityHours * HOUR_MS;
   const { expiresWithin = inDays(renewalWindow(certValidity)) } = options;
   const within = parseExpiresWithin(expiresWithin, { certValidity }) ?? 0;
-
-  const where = [
-    '--dir',
-    space.dir,
-    ...(options.file === undefined ? [] : ['--file', space.clusterFile]),
-    ...(options.profile ?? []).flatMap((profile) => ['--profile', profile]),
-    ...(options.set ?? []).flatMap((set) => ['--set', set]),
-    ...(space.trusted ? ['--trust-cluster-file'] : []),
-  ];
-  const run = (...words: readonly string[]): Job['argv'] => [...ownProgram(), ...words];
 
   // the metrics need no keys
   const onlyMetrics = prometheus !== undefined && givenIdentity() === undefined && isEncrypted(join(space.dir, 'pki'));
   const identity = onlyMetrics ? undefined : await identityFile(space);
+
+  const where = clusterArguments(space, options);
+  const run = (...words: readonly string[]): Job['argv'] => [...ownProgram(), ...words];
   const jobs: Job[] = [];
   if (!onlyMetrics)
     jobs.push({
@@ -85,32 +74,54 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
     });
 
   const user = userInfo().username;
-  const note = (text: string) => io.note(wrap(text, io.columns).join('\n'));
-  if (cron) {
-    const lines = cronLines(jobs);
-    io.result({ user, crontab: lines }, () => lines.join('\n'));
-    note(`add ${lines.length > 1 ? 'these lines' : 'this line'} to the crontab of ${user} with \`crontab -e\``);
-  } else {
-    const units = unitsFor(jobs, cluster.name, user);
-    const texts = units.map(({ path, content }) => `# ${path}\n${content}`);
-    io.result({ user, units }, () => texts.join('\n').trimEnd());
-    const timers = units.filter(({ path }) => path.endsWith('.timer')).map(({ path }) => path.split('/').at(-1));
-    note(
-      `save each part to the file in its first line, then run \`systemctl daemon-reload\` and \`systemctl enable --now ${timers.join(' ')}\``,
-    );
-  }
+  if (cron) printCrontab(jobs, user, io);
+  else printUnits(jobs, cluster.name, user, io);
 
-  if (onlyMetrics)
-    note(
-      `no job renews certificates, because the keys are encrypted. To get that job too, run this command with ${IDENTITY}=FILE`,
-    );
-  else
-    note(
-      `the job runs as ${user}, who must be able to connect to the nodes with ssh, without an agent or a passphrase prompt`,
-    );
-  if (identity !== undefined) note(`it decrypts the keys with ${identity}, so this file must be kept`);
+  const advice = onlyMetrics
+    ? `no job renews certificates, because the keys are encrypted. To get that job too, run this command with ${IDENTITY}=FILE`
+    : `the job runs as ${user}, who must be able to connect to the nodes with ssh, without an agent or a passphrase prompt`;
+  note(io, advice);
+  if (identity !== undefined) note(io, `it decrypts the keys with ${identity}, so this file must be kept`);
   return 0;
 }
+
+function checkOptions({ onCalendar, prometheus }: CertsScheduleOptions): void {
+  if (onCalendar !== undefined && !/^[\x20-\x7e]*\S[\x20-\x7e]*$/.test(onCalendar)) {
+    const what = `--on-calendar ${JSON.stringify(onCalendar)}`;
+    throw new BootstrapError('usage', `${what} is not a valid time: see systemd.time(7)`);
+  }
+  if (prometheus === '-') throw new BootstrapError('usage', '--prometheus needs a file here, not stdout');
+}
+
+/** The options with which a job reads the same cluster as this command. */
+function clusterArguments(space: Workspace, { file, profile = [], set = [] }: CertsScheduleOptions): readonly string[] {
+  const words = ['--dir', space.dir];
+  if (file !== undefined) words.push('--file', space.clusterFile);
+  for (const name of profile) words.push('--profile', name);
+  for (const setting of set) words.push('--set', setting);
+  if (space.trusted) words.push('--trust-cluster-file');
+  return words;
+}
+
+function printCrontab(jobs: readonly Job[], user: string, io: Io): void {
+  const lines = cronLines(jobs);
+  io.result({ user, crontab: lines }, () => lines.join('\n'));
+  note(io, `add ${lines.length > 1 ? 'these lines' : 'this line'} to the crontab of ${user} with \`crontab -e\``);
+}
+
+function printUnits(jobs: readonly Job[], cluster: string, user: string, io: Io): void {
+  const units = unitsFor(jobs, cluster, user);
+  const texts = units.map(({ path, content }) => `# ${path}\n${content}`);
+  io.result({ user, units }, () => texts.join('\n').trimEnd());
+
+  const timers = units.filter(({ path }) => path.endsWith('.timer')).map(({ path }) => path.split('/').at(-1));
+  note(
+    io,
+    `save each part to the file in its first line, then run \`systemctl daemon-reload\` and \`systemctl enable --now ${timers.join(' ')}\``,
+  );
+}
+
+const note = (io: Io, text: string): void => io.note(wrap(text, io.columns).join('\n'));
 
 const IDENTITY = 'BOOTSTRAP_AGE_IDENTITY';
 
@@ -134,7 +145,8 @@ async function identityFile({ dir, show }: Workspace): Promise<string | undefine
   if (given === undefined) throw unusable(`${IDENTITY} is not set`);
   const identity = resolve(given);
   // pipes and file descriptors exist only for this process. The value may be the identity itself, so it is not shown
-  if (/^\/(?:dev\/(?:fd\/|stdin$)|proc\/)/.test(identity) || !existsSync(identity) || !statSync(identity).isFile())
+  const isOfThisProcess = /^\/(?:dev\/(?:fd\/|stdin$)|proc\/)/.test(identity);
+  if (isOfThisProcess || !existsSync(identity) || !statSync(identity).isFile())
     throw unusable(`${IDENTITY} is not the path of a regular file`);
 
   const askPassphrase = (file: string) =>
@@ -146,8 +158,8 @@ async function identityFile({ dir, show }: Workspace): Promise<string | undefine
 }
 
 function inDays(milliseconds: number): string {
-  const days = Math.floor(milliseconds / 864e5);
-  return days ? `${days}d` : `${Math.max(1, Math.floor(milliseconds / 6e4))}m`;
+  const days = Math.floor(milliseconds / DAY_MS);
+  return days ? `${days}d` : `${Math.max(1, Math.floor(milliseconds / MINUTE_MS))}m`;
 }
 
 /**
@@ -157,7 +169,10 @@ function inDays(milliseconds: number): string {
 function cronLines(jobs: readonly Job[]): readonly string[] {
   return jobs.map(({ argv, variables, often }) => {
     const [first = 0, second = 0] = createHash('sha256').update(argv.join('\0')).digest();
-    const when = often === 'hourly' ? `${first % 60} * * * *` : `${first % 60} ${1 + (second % 5)} * * *`;
+    const minute = first % 60;
+    const hourAtNight = 1 + (second % 5);
+    const when = often === 'hourly' ? `${minute} * * * *` : `${minute} ${hourAtNight} * * *`;
+
     // a line of its own would set the variable for all later jobs of the crontab
     const settings = Object.entries(variables).map(([name, value]) => `${name}=${cronWord(value)}`);
     return [when, ...settings, ...argv.map(cronWord)].join(' ');
@@ -216,4 +231,5 @@ WantedBy=timers.target
 `;
 }
 
+/** In a unit, % begins a specifier. */
 const specifiers = (text: string): string => text.replaceAll('%', '%%');

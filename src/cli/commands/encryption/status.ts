@@ -1,12 +1,14 @@
 import { readJournal } from '../../../pki/rotation/overlay.ts';
 import { IDENTITY } from '../../../pki/secrets/encryption.ts';
 import { openPlainStore } from '../../../pki/store.ts';
+import { EXIT_STATUS } from '../../../util/errors.ts';
 import { encryptsItself, type ObjectsByProvider, storedIn } from '../../../workflows/encryption-status.ts';
 import type { CommonOptions } from '../../command-parts.ts';
 import { table } from '../../output/format.ts';
 import { rotationText } from '../../output/rotation-text.ts';
 import { onEtcd } from '../etcd/connect.ts';
 
+/** `encryption status`: counts the stored objects by their key. Returns 2 if some must be rewritten, or during a rotation. */
 export function encryptionStatus(options: CommonOptions): Promise<number> {
   return onEtcd(
     options,
@@ -31,7 +33,7 @@ export function encryptionStatus(options: CommonOptions): Promise<number> {
       const isOld = rows.some(({ isPresent }) => isPresent === false);
       if (rotation) io.note(rotationText(rotation, io));
       else if (isOld) io.note(`\`bootstrap encryption rotate --apply\` rewrites them`);
-      return isOld || rotation ? 2 : 0;
+      return isOld || rotation ? EXIT_STATUS.difference : 0;
     },
   );
 }

@@ -16,7 +16,8 @@ export function etcdAlarms(options: OptionsOf<typeof ETCD_ALARMS_OPTIONS>): Prom
 
 function alarmText({ member, alarm, cause, disarmed }: Alarm): string {
   const what = disarmed ? 'cleared, its cause is fixed' : (cause ?? 'its cause is fixed');
-  return `${member}: ${alarm}: ${what}${cause && alarm === 'NOSPACE' ? `\n  ${MORE_ROOM}` : ''}`;
+  const line = `${member}: ${alarm}: ${what}`;
+  return cause && alarm === 'NOSPACE' ? `${line}\n  ${MORE_ROOM}` : line;
 }
 
 const MORE_ROOM =

@@ -26,7 +26,10 @@ export async function etcdSnapshots(options: CommonOptions): Promise<number> {
   io.result({ snapshots, errors: failures.map(({ message }) => message) }, () =>
     rows.length ? table(['TIME', 'SIZE', 'SNAPSHOT'], rows) : none,
   );
-  for (const { message, hint } of failures) io.warn(`the list is incomplete: ${message}${hint ? `\n  ${hint}` : ''}`);
+  for (const { message, hint } of failures) {
+    const warning = `the list is incomplete: ${message}`;
+    io.warn(hint ? `${warning}\n  ${hint}` : warning);
+  }
   return failures.length ? EXIT_STATUS.unreachable : 0;
 }
 
@@ -36,8 +39,6 @@ export async function etcdPrune(options: OptionsOf<typeof ETCD_PRUNE_OPTIONS>): 
   const { io, space, cluster } = opened;
   if (!s3Of(cluster)) throw new BootstrapError('usage', 'the cluster file has no spec.etcd.backup.s3');
 
-  const summary = (old: readonly Backup[]) =>
-    `${count(old.length, 'backup')} (${bytesInWords(old.reduce((sum, { bytes }) => sum + bytes, 0))})`;
   const ask = async (old: readonly Backup[]) => {
     if (options.dryRun) return false;
     await confirm(io, `Delete ${summary(old)} from the bucket?`, consentFor(space, cluster, new Set(), options.yes));
@@ -50,6 +51,11 @@ export async function etcdPrune(options: OptionsOf<typeof ETCD_PRUNE_OPTIONS>): 
     options.dryRun ? [...urls, `would delete ${summary(old)}`].join('\n') : `deleted ${summary(old)}`,
   );
   return 0;
+}
+
+function summary(backups: readonly Backup[]): string {
+  const size = backups.reduce((sum, { bytes }) => sum + bytes, 0);
+  return `${count(backups.length, 'backup')} (${bytesInWords(size)})`;
 }
 
 export function etcdLogin(options: OptionsOf<typeof ETCD_LOGIN_OPTIONS>): Promise<number> {

@@ -13,11 +13,9 @@ export async function onEtcd<T>(
   work: (run: Run, etcd: OpenedEtcd, opened: OpenedCluster) => Promise<T>,
 ): Promise<T> {
   const opened = await openCluster(options, 'keep');
-  await awaitNewMachines(
-    opened,
-    options,
-    opened.cluster.controlPlaneNodes.map(({ name }) => name),
-  );
+  const nodes = opened.cluster.controlPlaneNodes.map(({ name }) => name);
+  await awaitNewMachines(opened, options, nodes);
+
   return withRun(opened.io, { command: `bootstrap ${command}` }, (run) =>
     withEtcd(run, { ...opened, ...use }, (etcd) => work(run, etcd, opened)),
   );

@@ -16,7 +16,11 @@ export function etcdMembers(options: CommonOptions): Promise<number> {
 }
 
 const hexId = (id: string): string => BigInt(id).toString(16);
-const role = ({ leader, learner }: EtcdMemberView) => (leader ? 'leader' : learner ? 'learner' : 'follower');
+
+function role({ leader, learner }: EtcdMemberView): string {
+  if (leader) return 'leader';
+  return learner ? 'learner' : 'follower';
+}
 
 const memberData = (member: EtcdMemberView) => ({
   name: member.name,
@@ -30,11 +34,13 @@ const memberData = (member: EtcdMemberView) => ({
 function memberRow(member: EtcdMemberView): readonly string[] {
   const { name, id, healthy, problem, lag, dbSize, dbSizeInUse, version, alarms } = member;
   const size = (bytes: number | undefined) => (bytes === undefined ? '?' : bytesInWords(bytes));
+  const health = healthy ? 'healthy' : oneLine(problem ?? 'unhealthy', 60);
+
   return [
     name || '(never started)',
     hexId(id),
     role(member),
-    [healthy ? 'healthy' : oneLine(problem ?? 'unhealthy', 60), ...alarms.map((each) => `alarm ${each}`)].join(', '),
+    [health, ...alarms.map((each) => `alarm ${each}`)].join(', '),
     lag === undefined ? '?' : String(lag),
     size(dbSize),
     size(dbSizeInUse),

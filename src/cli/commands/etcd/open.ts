@@ -18,58 +18,69 @@ import {
 import type { OptionsOf } from '../../command-parts.ts';
 import type { ETCD_OPEN_OPTIONS } from '../../definitions/etcd.ts';
 import { withRun } from '../../run.ts';
-import { openCluster } from '../../workspace.ts';
+import { type OpenedCluster, openCluster } from '../../workspace.ts';
 
 /** `etcd open`: serves a snapshot as a read-only API until the user ends the command. */
 export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, snapshot = ''): Promise<number> {
   const opened = await openCluster(options, 'keep');
-  const { io, space, loaded, cluster } = opened;
+  const { io, space } = opened;
+
   const { node: holder, path } = parseNodePath(snapshot) ?? {};
-  const [name, second] = new Set([...(holder ? [holder] : []), ...(options.node ?? [])]);
+  const { node: chosen = [] } = options;
+  const [name, second] = new Set(holder ? [holder, ...chosen] : chosen);
   if (second !== undefined)
     throw new BootstrapError('usage', `a snapshot is opened on one node, not on ${name} and ${second}`);
-
-  const serve = async ({ reach, credentials, notReady, signal }: OpenedSnapshot, node: string) => {
-    const server = await forwardPort(reach);
-    const dir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
-    try {
-      const kubeconfig = join(dir, 'snapshot.conf');
-      const place = { host: '127.0.0.1', port: server.port };
-      const named = { ...cluster, name: `${cluster.name}-snapshot` };
-      const text = personKubeconfig(loaded.context, named, SNAPSHOT_READER, credentials.authority, credentials.client, {
-        place,
-      });
-      await writeFileAtomic(kubeconfig, text, 0o600);
-
-      if (notReady.length)
-        io.warn(`some objects may be unreadable: these checks of kube-apiserver fail: ${notReady.join(', ')}`);
-      io.note(`The snapshot is open on ${node}, read-only, until you press Ctrl-C. In another terminal:`);
-      io.result({ kubeconfig, node }, () => `kubectl --kubeconfig ${kubeconfig} get namespaces`);
-      if (!signal.aborted) await once(signal, 'abort');
-    } finally {
-      server.close();
-      removeRunDir(dir);
-    }
-  };
 
   await withRun(io, { command: 'bootstrap etcd open', saying: 'closing the snapshot' }, async (run) => {
     const read = (file: string) => run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
     // the database of a member must become a snapshot first
-    const source = path && !path.endsWith(DATABASE) ? { path } : await read(await fetchSnapshot(run, opened, snapshot));
+    const isSnapshotOnNode = path && !path.endsWith(DATABASE);
+    const source = isSnapshotOnNode ? { path } : await read(await fetchSnapshot(run, opened, snapshot));
+
     await onOneNode(run, opened, name, (own) =>
-      withOpenedSnapshot(run, own, source, 'read', (each) => serve(each, own.node.name)),
+      withOpenedSnapshot(run, own, source, 'read', (each) => serveUntilStopped(opened, each, own.node.name)),
     );
   });
   return 0;
+}
+
+/** Provides a local port and a temporary kubeconfig for the snapshot. */
+async function serveUntilStopped(
+  { io, loaded, cluster }: OpenedCluster,
+  { reach, credentials, notReady, signal }: OpenedSnapshot,
+  node: string,
+): Promise<void> {
+  const server = await forwardPort(reach);
+  const dir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
+  try {
+    const kubeconfig = join(dir, 'snapshot.conf');
+    const place = { host: '127.0.0.1', port: server.port };
+    const named = { ...cluster, name: `${cluster.name}-snapshot` };
+    const text = personKubeconfig(loaded.context, named, SNAPSHOT_READER, credentials.authority, credentials.client, {
+      place,
+    });
+    await writeFileAtomic(kubeconfig, text, 0o600);
+
+    if (notReady.length)
+      io.warn(`some objects may be unreadable: these checks of kube-apiserver fail: ${notReady.join(', ')}`);
+    io.note(`The snapshot is open on ${node}, read-only, until you press Ctrl-C. In another terminal:`);
+    io.result({ kubeconfig, node }, () => `kubectl --kubeconfig ${kubeconfig} get namespaces`);
+    if (!signal.aborted) await once(signal, 'abort');
+  } finally {
+    server.close();
+    removeRunDir(dir);
+  }
 }
 
 /** kubectl needs a TCP port, but ssh forwards to a Unix socket. */
 async function forwardPort(reach: OpenedSnapshot['reach']) {
   const sockets = new Set<Socket>();
   const server = createServer(async (socket) => {
-    sockets.add(socket.on('error', () => undefined).on('close', () => sockets.delete(socket)));
-    const way = await reach().catch(() => void socket.destroy());
-    if (way) pipeline(socket, connect({ ...way }), socket, () => undefined);
+    socket.on('error', () => undefined).on('close', () => sockets.delete(socket));
+    sockets.add(socket);
+
+    const target = await reach().catch(() => void socket.destroy());
+    if (target) pipeline(socket, connect({ ...target }), socket, () => undefined);
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');
 

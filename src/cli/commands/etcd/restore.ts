@@ -54,27 +54,27 @@ export function restoreSummary(
   nodes: readonly string[],
   others: readonly string[] = [],
 ): string {
-  const from =
-    time === undefined
-      ? 'an unknown time'
-      : `${time.replace('T', ' ').replace('Z', ' UTC')}, ${timeInWords(Date.now() - Date.parse(time))} ago`;
-  return [
-    `The cluster returns to its state at ${from}: revision ${revision}, ${keys} keys.`,
-    ...(others.length ? ['Other data, which is not used:', ...others.map((line) => `  ${line}`)] : []),
-    living === undefined
-      ? 'Later changes are lost, if there were any.'
-      : `Later changes are lost; the current revision is ${living}.`,
-    ...(lostNodes.length
-      ? [
-          `These Nodes have joined later, and are lost: ${lostNodes.join(', ')}.`,
-          'Those in the cluster file register again. On the others, run `systemctl restart kubelet` afterwards.',
-        ]
-      : []),
-    ...(isServed
-      ? [
-          'etcd may still accept writes. The database of a member is copied again after you confirm, but writes from then until etcd stops are lost.',
-        ]
-      : []),
-    `etcd and the API servers on ${nodes.join(', ')} stop for about half a minute; pods keep running.`,
-  ].join('\n');
+  const lines = [`The cluster returns to its state at ${timeText(time)}: revision ${revision}, ${keys} keys.`];
+  if (others.length) lines.push('Other data, which is not used:', ...others.map((line) => `  ${line}`));
+
+  if (living === undefined) lines.push('Later changes are lost, if there were any.');
+  else lines.push(`Later changes are lost; the current revision is ${living}.`);
+  if (lostNodes.length)
+    lines.push(
+      `These Nodes have joined later, and are lost: ${lostNodes.join(', ')}.`,
+      'Those in the cluster file register again. On the others, run `systemctl restart kubelet` afterwards.',
+    );
+  if (isServed)
+    lines.push(
+      'etcd may still accept writes. The database of a member is copied again after you confirm, but writes from then until etcd stops are lost.',
+    );
+
+  lines.push(`etcd and the API servers on ${nodes.join(', ')} stop for about half a minute; pods keep running.`);
+  return lines.join('\n');
+}
+
+function timeText(time: string | undefined): string {
+  if (time === undefined) return 'an unknown time';
+  const age = timeInWords(Date.now() - Date.parse(time));
+  return `${time.replace('T', ' ').replace('Z', ' UTC')}, ${age} ago`;
 }

@@ -19,7 +19,10 @@ import { type AnswerCheck, askForOptions, withPatch } from './prompts.ts';
  */
 export async function readOptions(given: InitOptions): Promise<InitOptions> {
   const inventory = given.nodes === undefined ? undefined : await readInventory(given.nodes);
-  const { name, fromKubeadm = given.config, endpoint = given.controlPlaneEndpoint ?? inventory?.endpoint } = given;
+  const fromKubeadm = given.fromKubeadm ?? given.config;
+  const endpoint = given.endpoint ?? given.controlPlaneEndpoint ?? inventory?.endpoint;
+  const endpointOption = given.controlPlaneEndpoint === undefined ? '--endpoint' : '--control-plane-endpoint';
+
   const controlPlane = readNodes(given.node ?? [], '--node');
   const workers = [readNodes(given.host ?? [], '--host'), readNodes(given.worker ?? [], '--worker')];
   const machines = inventory?.machines ?? [
@@ -27,21 +30,12 @@ export async function readOptions(given: InitOptions): Promise<InitOptions> {
     ...workers.flatMap(({ nodes }) => nodes.map((node): NewNode => ({ ...node, role: 'worker' }))),
   ];
 
-  const check = (option: string, format: string, value: string | undefined) => {
-    const message = value === undefined ? undefined : FORMATS[format]?.(value);
-    return message === undefined ? [] : [optionProblem(`${option} ${value}`, message)];
-  };
-  const version = packageVersionProblem(given.kubernetesVersion ?? '');
   const diagnostics = [
-    ...check('--name', 'name', name),
-    ...check(
-      given.controlPlaneEndpoint === undefined ? '--endpoint' : '--control-plane-endpoint',
-      'endpoint',
-      endpoint,
-    ),
+    ...formatProblems('--name', 'name', given.name),
+    ...formatProblems(endpointOption, 'endpoint', endpoint),
     ...[controlPlane, ...workers].flatMap((each) => each.diagnostics),
     ...nodeFaults(machines),
-    ...(version ? [optionProblem(`--kubernetes-version ${given.kubernetesVersion}`, version.error, version.hint)] : []),
+    ...versionProblems(given),
     ...sshKeyProblems(given).filter(({ severity }) => severity === 'error'),
   ];
   if (diagnostics.length)
@@ -57,6 +51,17 @@ export async function readOptions(given: InitOptions): Promise<InitOptions> {
     machines,
     notCarried: inventory?.notCarried,
   };
+}
+
+function formatProblems(option: string, format: string, value: string | undefined): readonly Diagnostic[] {
+  if (value === undefined) return [];
+  const message = FORMATS[format]?.(value);
+  return message === undefined ? [] : [optionProblem(`${option} ${value}`, message)];
+}
+
+function versionProblems({ kubernetesVersion }: InitOptions): readonly Diagnostic[] {
+  const problem = packageVersionProblem(kubernetesVersion ?? '');
+  return problem ? [optionProblem(`--kubernetes-version ${kubernetesVersion}`, problem.error, problem.hint)] : [];
 }
 
 /** A missing private key is only a warning: `apply` may run on a different machine. ssh accepts a public key if its agent has the private one. */
@@ -83,28 +88,45 @@ export function sshKeyProblems({ sshKey }: InitOptions): readonly Diagnostic[] {
  */
 export async function describeCluster(given: InitOptions, io: Io, check: AnswerCheck): Promise<InitOptions> {
   const { machines = [], profile: named = [] } = given;
-  const { length } = machines.filter(({ role }) => role === undefined);
-  const profile = named.length || !length ? named : [length === 1 ? 'single' : 'ha'];
+  const controlPlaneCount = machines.filter(({ role }) => role === undefined).length;
+  const profile = named.length ? named : defaultProfiles(controlPlaneCount);
   const known = { ...given, profile };
-  if (machines.length && !length && !profile.length) return known;
-  if (profile.includes('single') && !length) {
+
+  const hasOnlyWorkers = machines.length > 0 && controlPlaneCount === 0;
+  if (hasOnlyWorkers && !profile.length) return known;
+  if (profile.includes('single') && controlPlaneCount === 0) {
     const machine = await thisMachine();
     if (machine) return { ...known, machines: [machine, ...machines] };
   }
-  const needsEndpoint = (length > 1 || isHa(profile)) && given.loadBalancer !== 'local';
-  const missing = [
-    ...(length ? [] : ['--node']),
-    ...(needsEndpoint && given.endpoint === undefined ? ['--endpoint'] : []),
-    ...(!length && !profile.length ? ['--profile'] : []),
-  ];
+
+  const missing = missingOptions(known, controlPlaneCount);
   // a quorum that survives the loss of one node needs three
-  const missingNodes = (profiles: readonly string[]) => (isHa(profiles) ? Math.max(0, 3 - length) : 0);
+  const missingNodes = (profiles: readonly string[]) => (isHa(profiles) ? Math.max(0, 3 - controlPlaneCount) : 0);
   const canAsk = io.interactive && !given.yes;
   if (canAsk && (missing.length || missingNodes(profile))) return askForOptions(known, missingNodes, check);
   if (!missing.length) return known;
+
   const message = `the cluster file does not exist yet; to create one, add ${missing.join(' and ')}`;
   const prompts = given.yes ? '' : '\n  In a terminal, `bootstrap init` prompts for them.';
   throw new BootstrapError('usage', message, { hint: `for example \`${example(profile)}\`${prompts}` });
+}
+
+function defaultProfiles(controlPlaneCount: number): readonly string[] {
+  if (controlPlaneCount === 0) return [];
+  return controlPlaneCount === 1 ? ['single'] : ['ha'];
+}
+
+function missingOptions(
+  { profile = [], loadBalancer, endpoint }: InitOptions,
+  controlPlaneCount: number,
+): readonly string[] {
+  const needsEndpoint = (controlPlaneCount > 1 || isHa(profile)) && loadBalancer !== 'local';
+
+  const missing: string[] = [];
+  if (controlPlaneCount === 0) missing.push('--node');
+  if (needsEndpoint && endpoint === undefined) missing.push('--endpoint');
+  if (controlPlaneCount === 0 && !profile.length) missing.push('--profile');
+  return missing;
 }
 
 /** A command that works, with the profiles that the user has chosen. */
@@ -141,7 +163,8 @@ function routedAddress(): Promise<string | undefined> {
     const socket = createSocket('udp4');
     const done = (address?: string) => {
       socket.close();
-      resolve(address && !address.startsWith('127.') && address !== '0.0.0.0' ? address : undefined);
+      const isUsable = address && !address.startsWith('127.') && address !== '0.0.0.0';
+      resolve(isUsable ? address : undefined);
     };
     socket.once('error', () => done());
     socket.connect(9, '192.0.2.1', () => done(socket.address().address));
@@ -150,8 +173,8 @@ function routedAddress(): Promise<string | undefined> {
 
 function firstAddress(): string | undefined {
   const all = Object.values(networkInterfaces()).flatMap((list) => list ?? []);
-  return (
-    all.find((a) => !a.internal && a.family === 'IPv4')?.address ??
-    all.find((a) => !a.internal && !a.address.startsWith('fe80'))?.address
-  );
+  const external = all.filter(({ internal }) => !internal);
+  const ipv4 = external.find(({ family }) => family === 'IPv4');
+  const notLinkLocal = external.find(({ address }) => !address.startsWith('fe80'));
+  return (ipv4 ?? notLinkLocal)?.address;
 }

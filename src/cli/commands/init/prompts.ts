@@ -28,102 +28,133 @@ export async function askForOptions(
 ): Promise<InitOptions> {
   const terminal = await prompts();
   terminal.intro('A new cluster');
-  const profile = given.profile?.length
-    ? given.profile
-    : [
-        await terminal.select('Type of control plane', {
-          ha: '3, 5 or 7 control-plane nodes with etcd on each',
-          single: 'one control-plane node',
-        }),
-      ];
+  const profile = given.profile?.length ? given.profile : [await askForProfile(terminal)];
   const isSingle = profile.includes('single');
   const choice = await terminal.select('Settings', {
     defaults: defaultsText(given, isSingle),
     custom: 'also ask for names, workers, the load balancer, SSH, packages and the version',
   });
   const ask = choice === 'custom' ? terminal : withDefaults(terminal);
-  const name =
-    given.name ??
-    (choice === 'custom' ? await ask.text('Name of the cluster', 'kubernetes', FORMATS['name']) : undefined);
-  const machines = [...(given.machines ?? [])];
-  const ordered = (all: readonly NewNode[]) => [
-    ...all.filter(isControlPlane),
-    ...all.filter((each) => !isControlPlane(each)),
-  ];
-  /** The first error that an answer adds. Errors that later answers resolve, such as too few nodes, concern neither its field nor its value. */
-  const problemOf = (earlier: InitOptions, answer: InitOptions, field: RegExp, value?: string) => {
-    const soFar = { ...given, name, profile, machines: ordered(machines), ...earlier };
-    const known = new Set(errorsOf(soFar).map(({ message }) => message));
-    const error = errorsOf({ ...soFar, ...answer }).find(
-      ({ at, message }) => !known.has(message) && (field.test(at?.path ?? '') || (value && message.includes(value))),
-    );
-    return error && [error.message, error.hint].filter(Boolean).join('; ');
+
+  let { name } = given;
+  if (name === undefined && choice === 'custom')
+    name = await ask.text('Name of the cluster', 'kubernetes', FORMATS['name']);
+
+  const named = { ...given, name, profile };
+  const machines = await askForMachines(ask, named, missing, errorsOf);
+  const soFar = { ...named, machines };
+
+  const hasWorkers = !machines.every(isControlPlane);
+  let { schedulable } = given;
+  if (isSingle) schedulable ??= true;
+  schedulable ??= await ask.confirm('Run ordinary pods on control-plane nodes?', !hasWorkers);
+
+  const endpointProblem = (answer: InitOptions) =>
+    addedError(errorsOf, soFar, answer, { field: /controlPlaneEndpoint/, value: answer.endpoint });
+  const endpoint = isSingle ? {} : await askForEndpoint(ask, given, endpointProblem);
+  const ssh = await askForSsh(ask, given, machines);
+  const installPackages = given.installPackages ?? (await ask.confirm(INSTALL_PACKAGES, true));
+  const answers = { ...soFar, schedulable, ...endpoint, ...ssh, installPackages };
+
+  const kubernetesVersion = given.kubernetesVersion ?? (await askForVersion(ask, answers, errorsOf));
+  ask.outro('Done.');
+  return { ...answers, kubernetesVersion };
+}
+
+const INSTALL_PACKAGES =
+  'Install containerd and the kubelet? On Red Hat, this opens firewalld and makes SELinux permissive.';
+
+/** The first error that an answer adds. Errors that later answers resolve, such as too few nodes, concern neither its field nor its value. */
+function addedError(
+  errorsOf: AnswerCheck,
+  soFar: InitOptions,
+  answer: InitOptions,
+  { field, value }: { readonly field: RegExp; readonly value?: string | undefined },
+): string | undefined {
+  const known = new Set(errorsOf(soFar).map(({ message }) => message));
+  const added = errorsOf({ ...soFar, ...answer }).filter(({ message }) => !known.has(message));
+  const error = added.find(({ at, message }) => field.test(at?.path ?? '') || (value && message.includes(value)));
+  return error && [error.message, error.hint].filter(Boolean).join('; ');
+}
+
+function askForProfile(ask: Prompts): Promise<string> {
+  return ask.select('Type of control plane', {
+    ha: '3, 5 or 7 control-plane nodes with etcd on each',
+    single: 'one control-plane node',
+  });
+}
+
+/** @returns the given machines and the new ones, control-plane nodes first */
+async function askForMachines(
+  ask: Prompts,
+  soFar: InitOptions,
+  missing: (profiles: readonly string[]) => number,
+  errorsOf: AnswerCheck,
+): Promise<readonly NewNode[]> {
+  const { profile = [] } = soFar;
+  const machines = [...(soFar.machines ?? [])];
+  const add = async (count: number, role?: 'worker') => {
+    for (let i = 0; i < count; i++)
+      machines.push(await askForMachine(ask, { ...soFar, machines: controlPlaneFirst(machines) }, role, errorsOf));
   };
-  const add = async (what: string, prefix: string, role?: 'worker') => {
-    const number = machines.filter((each) => each.role === role).length + 1;
-    const name = await ask.text(`Name of ${what} ${number}`, `${prefix}${number}`, (value) =>
-      nodeNameProblem(value, new Set(machines.map((each) => each.name))),
-    );
-    const owners = new Map(machines.flatMap((each) => each.addresses.map((address) => [address, each.name] as const)));
-    const nodeAt = (address: string): NewNode => ({
-      name,
-      role,
-      source: `${name}=${address}`,
-      ...readAddresses(address),
-    });
-    const address = await ask.text(`IP address of ${name}`, undefined, (value) => {
-      const node = nodeAt(value);
-      return (
-        addressProblems(node, owners)[0] ??
-        problemOf({}, { machines: ordered([...machines, node]) }, /addresses|serviceSubnet/, node.addresses[0])
-      );
-    });
-    machines.push(nodeAt(address));
-  };
-  const count = async () => Number(await ask.select('Number of control-plane nodes', { '3': '', '5': '', '7': '' }));
-  const toAdd = machines.some(isControlPlane) ? missing(profile) : isSingle ? 1 : await count();
-  for (let i = 0; i < toAdd; i++) await add('control-plane node', 'cp');
-  if (machines.every(isControlPlane) && given.nodes === undefined) {
+
+  if (machines.some(isControlPlane)) await add(missing(profile));
+  else if (profile.includes('single')) await add(1);
+  else await add(Number(await ask.select('Number of control-plane nodes', { '3': '', '5': '', '7': '' })));
+
+  if (machines.every(isControlPlane) && soFar.nodes === undefined) {
     const isCount: Check = (value) => (/^\d{1,2}$/.test(value) ? undefined : 'Enter a number from 0 to 99.');
     const workers = Number(await ask.text('Number of workers', '0', isCount));
-    for (let i = 0; i < workers; i++) await add('worker', 'w', 'worker');
+    await add(workers, 'worker');
   }
-  const hasWorkers = !machines.every(isControlPlane);
-  const answers = {
+  return controlPlaneFirst(machines);
+}
+
+async function askForMachine(
+  ask: Prompts,
+  soFar: InitOptions,
+  role: 'worker' | undefined,
+  errorsOf: AnswerCheck,
+): Promise<NewNode> {
+  const { machines = [] } = soFar;
+  const what = role ?? 'control-plane node';
+  const prefix = role === 'worker' ? 'w' : 'cp';
+  const number = machines.filter((each) => each.role === role).length + 1;
+  const name = await ask.text(`Name of ${what} ${number}`, `${prefix}${number}`, (value) =>
+    nodeNameProblem(value, new Set(machines.map((each) => each.name))),
+  );
+
+  const owners = new Map(machines.flatMap((each) => each.addresses.map((address) => [address, each.name] as const)));
+  const nodeAt = (address: string): NewNode => ({
     name,
-    profile,
-    machines: ordered(machines),
-    schedulable:
-      given.schedulable ?? (isSingle || (await ask.confirm('Run ordinary pods on control-plane nodes?', !hasWorkers))),
-    ...(isSingle
-      ? {}
-      : await askForEndpoint(ask, given, (answer) => problemOf({}, answer, /controlPlaneEndpoint/, answer.endpoint))),
-    ...(await askForSsh(ask, given, machines)),
-    installPackages:
-      given.installPackages ??
-      (await ask.confirm(
-        'Install containerd and the kubelet? On Red Hat, this opens firewalld and makes SELinux permissive.',
-        true,
-      )),
-  };
-  const isVersion: Check = (value) => problemOf(answers, { kubernetesVersion: withPatch(value) }, /kubernetesVersion/);
-  const kubernetesVersion =
-    given.kubernetesVersion ??
-    withPatch(await ask.optional(`Kubernetes version (default: ${DEFAULT_VERSION})`, isVersion));
-  ask.outro('Done.');
-  return { ...given, ...answers, kubernetesVersion };
+    role,
+    source: `${name}=${address}`,
+    ...readAddresses(address),
+  });
+  const address = await ask.text(`IP address of ${name}`, undefined, (value) => {
+    const node = nodeAt(value);
+    const answer = { machines: controlPlaneFirst([...machines, node]) };
+    const subject = { field: /addresses|serviceSubnet/, value: node.addresses[0] };
+    return addressProblems(node, owners)[0] ?? addedError(errorsOf, soFar, answer, subject);
+  });
+  return nodeAt(address);
+}
+
+async function askForVersion(ask: Prompts, soFar: InitOptions, errorsOf: AnswerCheck): Promise<string | undefined> {
+  const isVersion: Check = (value) =>
+    addedError(errorsOf, soFar, { kubernetesVersion: withPatch(value) }, { field: /kubernetesVersion/ });
+  return withPatch(await ask.optional(`Kubernetes version (default: ${DEFAULT_VERSION})`, isVersion));
 }
 
 /** The defaults that matter most, without those that options replace. */
 function defaultsText({ machines = [], ...given }: InitOptions, isSingle: boolean): string {
-  const hasWorkers = !machines.every(isControlPlane);
-  return [
-    ...(isSingle || machines.some(isControlPlane) ? [] : ['3 control-plane nodes']),
-    ...(hasWorkers ? [] : ['no workers']),
-    ...(isSingle || given.loadBalancer ? [] : ['your own load balancer']),
-    ...(given.sshUser || given.sshKey ? [] : ["your ssh's settings"]),
-    'install containerd and the kubelet (on Red Hat: open firewalld, make SELinux permissive)',
-  ].join(', ');
+  const defaults: string[] = [];
+  if (!isSingle && !machines.some(isControlPlane)) defaults.push('3 control-plane nodes');
+  if (machines.every(isControlPlane)) defaults.push('no workers');
+  if (!isSingle && !given.loadBalancer) defaults.push('your own load balancer');
+  if (!given.sshUser && !given.sshKey) defaults.push("your ssh's settings");
+  defaults.push('install containerd and the kubelet (on Red Hat: open firewalld, make SELinux permissive)');
+  return defaults.join(', ');
 }
 
 /** Answers each question with its default, and prompts only if it has none, or if the default is not valid. */
@@ -138,6 +169,11 @@ const withDefaults = (ask: Prompts): Prompts => ({
 });
 
 const isControlPlane = ({ role }: NewNode): boolean => role === undefined;
+
+const controlPlaneFirst = (all: readonly NewNode[]): readonly NewNode[] => [
+  ...all.filter(isControlPlane),
+  ...all.filter((each) => !isControlPlane(each)),
+];
 
 async function askForEndpoint(
   ask: Prompts,
@@ -161,7 +197,8 @@ async function askForEndpoint(
       ? 'Address of the load balancer (host[:port])'
       : "Virtual IP address for the API: an unused address in the nodes' subnet";
   const answer = (endpoint: string) => ({ endpoint, ...(loadBalancer !== 'external' && { loadBalancer }) });
-  return answer(await ask.text(where, undefined, (value) => FORMATS['endpoint']?.(value) ?? problemOf(answer(value))));
+  const isEndpoint: Check = (value) => FORMATS['endpoint']?.(value) ?? problemOf(answer(value));
+  return answer(await ask.text(where, undefined, isEndpoint));
 }
 
 async function askForSsh(ask: Prompts, given: InitOptions, machines: readonly NewNode[]) {

@@ -48,7 +48,9 @@ function notesOf(
 }
 
 function initData({ space, draft, rendered }: InitResult, unused: UnusedInventory): Data {
-  const { running, notCarried = unused } = draft.conversion ?? {};
+  const running = draft.conversion?.running;
+  const notCarried = draft.conversion?.notCarried ?? unused;
+
   const data: Record<string, Data> = {
     clusterFile: { path: space.show(space.clusterFile), created: draft.file.kind === 'generated' },
   };
@@ -64,8 +66,10 @@ function initText(result: InitResult, io: TextOptions): readonly string[] {
   if (draft.file.kind === 'existing') {
     const changes = [...rendered.pki, ...rendered.imported, ...rendered.nodes.changes, ...rendered.kubeconfigs];
     if (!changes.length) return [`${where} is complete and up to date (${summary})`];
-    if (!isFirstRendering(rendered))
-      return renderedLines(rendered, { dryRun, summary: false }).slice(io.quiet ? -1 : 0);
+    if (!isFirstRendering(rendered)) {
+      const lines = renderedLines(rendered, { dryRun, summary: false });
+      return io.quiet ? lines.slice(-1) : lines;
+    }
   }
 
   const lines = [`${whatWasDone(result)} in ${io.color.bold(where)} (${summary})`];

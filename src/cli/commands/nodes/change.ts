@@ -15,7 +15,7 @@ import { reset, resetTarget } from '../../../workflows/nodes/reset.ts';
 import { discardDamaged } from '../../../workflows/recovery/rebuild-members.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { NODES_ADD_OPTIONS, NODES_REMOVE_OPTIONS, NODES_REPLACE_OPTIONS } from '../../definitions/nodes.ts';
-import { processIo } from '../../io.ts';
+import { type Io, processIo } from '../../io.ts';
 import { awaitMachines } from '../../new-machines.ts';
 import { Interrupted } from '../../output/format.ts';
 import { type ChangeOptions, changedLines, changeFile } from '../../rollout/change-file.ts';
@@ -40,10 +40,9 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
       hint: 'for workers, use `bootstrap nodes add NAME=ADDRESS --role worker --group NAME`',
     });
 
-  const role = options.role === 'worker' && { role: 'worker' as const };
   const entries = nodes.map(({ name, addresses, ssh }) => ({
     name,
-    ...role,
+    ...(options.role === 'worker' && { role: 'worker' as const }),
     ...(options.group !== undefined && { group: options.group }),
     addresses,
     ...(ssh && { ssh: { user: String(ssh.user) } }),
@@ -54,13 +53,15 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
     const added = entries
       .map(({ name }) => name)
       .filter((name) => !allNodes(input.cluster).some((node) => node.name === name));
-    if (!options.role && added.length)
+    if (!options.role && added.length) {
+      const what = added.length > 1 ? 'control-plane nodes' : 'a control-plane node';
       processIo(options).note(
-        `${listed(added, 9)} will ${added.length > 1 ? 'be control-plane nodes' : 'be a control-plane node'}; for workers, use \`bootstrap nodes add NAME=ADDRESS --role worker\``,
+        `${listed(added, 9)} will be ${what}; for workers, use \`bootstrap nodes add NAME=ADDRESS --role worker\``,
       );
+    }
     return change;
   };
-  return changeFile({ ...options, mayResolve: () => true }, 'nodes add', decide, showing(options));
+  return changeFile({ ...options, mayResolve: () => true }, 'nodes add', decide, applyShowingDiff(options));
 }
 
 /** `nodes replace NAME`: sets a node up again. */
@@ -88,10 +89,14 @@ async function replaceOverSsh(
   decide: (input: ChangeInput) => Change,
 ): Promise<number> {
   const io = processIo(options);
+  const apply = applyShowingDiff(options);
+  let isDamaged = false;
+
   const discard = async (run: Run, { space, loaded }: ClusterDirectory, isEdit: boolean) => {
     const { cluster } = loaded;
     const needed = new Set(cluster.controlPlaneNodes.map((node) => node.name));
     if (isEdit || cluster.etcd.kind !== 'local' || !needed.has(name)) return undefined;
+
     const confirmDiscard = async (damaged: DamagedMembers, waiting: readonly string[]) => {
       io.note(discardText(damaged, waiting));
       isDamaged = true;
@@ -108,7 +113,6 @@ async function replaceOverSsh(
     });
   };
 
-  let isDamaged = false;
   if (options.dryRun && options.apply !== false) {
     const opened = await openCluster(options);
     const { isEdit } = await checkChange(opened.space, options, decide);
@@ -121,50 +125,27 @@ async function replaceOverSsh(
 
   const status = await changeFile(options, 'nodes replace', decide, async (run, request, change) => {
     const kept = await discard(run, request, change.isEdit);
-    const applied = await showing(options)(
-      run,
-      { ...request, tasks: requireHealthyClusterAtEnd(request.tasks) },
-      change,
-    );
+    const applied = await apply(run, { ...request, tasks: requireHealthyClusterAtEnd(request.tasks) }, change);
     return kept?.size ? { ...applied, kept } : applied;
   });
-  return status || (options.dryRun && isDamaged ? EXIT_STATUS.difference : 0);
+  if (status !== 0) return status;
+  return options.dryRun && isDamaged ? EXIT_STATUS.difference : 0;
 }
 
 /** `nodes remove NAME…`: removes nodes from the cluster file, then from the cluster. */
 export async function remove(options: RemoveOptions, ...names: readonly string[]): Promise<number> {
   const io = processIo(options);
   const { reset: willReset = false, force = false, address } = options;
+  const apply = applyShowingDiff(options);
+  // set below, before `carryOut` runs
   let targets: readonly ClusterNode[] = [];
 
   const carryOut: typeof applyChange = async (run, request, change) => {
-    const { space, loaded } = request;
     if (willReset) await awaitMachines(run, targets, options);
-    const removeNodes = createNodeRemovalTask({ removed: targets, willReset });
-    const tasks = editTasks(request.tasks, replaceTask(deleteRemovedNodes, removeNodes));
-    const applied = await showing(options)(run, { ...request, force, tasks }, change);
-    if (!willReset) return applied;
-
-    const consent = consentFor(space, { ...loaded.cluster, workers: targets }, new Set(names), options.yes);
-
-    for (const [done, target] of targets.entries()) {
-      const { name } = target;
-      try {
-        const { found } = await reset(run, {
-          space,
-          loaded,
-          targets: [target],
-          force: false,
-          keepData: false,
-          dryRun: false,
-          show: (result) => io.note(resetText(result, false, io)),
-          confirm: () => confirm(io, `Remove all of this from ${name}?`, consent),
-        });
-        run.note(found.size ? 'was reset' : 'nothing to remove', name);
-      } catch (error) {
-        throw withRest(error, targets.slice(done));
-      }
-    }
+    const removal = createNodeRemovalTask({ removed: targets, willReset });
+    const tasks = editTasks(request.tasks, replaceTask(deleteRemovedNodes, removal));
+    const applied = await apply(run, { ...request, force, tasks }, change);
+    if (willReset) await resetMachines(run, { ...request, io, yes: options.yes }, targets);
     return applied;
   };
 
@@ -192,9 +173,39 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
   return changeFile(options, 'nodes remove', ({ current }) => ({ ...gone, text: current.text }), carryOut);
 }
 
+async function resetMachines(
+  run: Run,
+  { space, loaded, io, yes }: ClusterDirectory & { readonly io: Io; readonly yes: boolean | undefined },
+  targets: readonly ClusterNode[],
+): Promise<void> {
+  const names = new Set(targets.map(({ name }) => name));
+  const consent = consentFor(space, { ...loaded.cluster, workers: targets }, names, yes);
+
+  for (const [done, target] of targets.entries()) {
+    const { name } = target;
+    try {
+      const { found } = await reset(run, {
+        space,
+        loaded,
+        targets: [target],
+        force: false,
+        keepData: false,
+        dryRun: false,
+        show: (result) => io.note(resetText(result, false, io)),
+        confirm: () => confirm(io, `Remove all of this from ${name}?`, consent),
+      });
+      run.note(found.size ? 'was reset' : 'nothing to remove', name);
+    } catch (error) {
+      throw withRest(error, targets.slice(done));
+    }
+  }
+}
+
 /** Adds the commands that reset these machines after the nodes are no longer in the cluster file. */
 function withRest(error: unknown, nodes: readonly ClusterNode[]): unknown {
-  const rest = `to reset the machines later: ${nodes.map((node) => `\`${restOfRemoval(node, true)}\``).join(', then ')}`;
+  const commands = nodes.map((node) => `\`${restOfRemoval(node, true)}\``);
+  const rest = `to reset the machines later: ${commands.join(', then ')}`;
+
   if (error instanceof Interrupted)
     return new Interrupted('The nodes were removed from the cluster, but not all machines were reset.', { hint: rest });
   if (!(error instanceof BootstrapError)) return error;
@@ -202,10 +213,11 @@ function withRest(error: unknown, nodes: readonly ClusterNode[]): unknown {
   return replaceHint(error, hint);
 }
 
-const showing =
-  (options: ChangeOptions): typeof applyChange =>
-  async (run, request, change) => {
+/** Like `applyChange`, but first prints the edit of the cluster file. */
+function applyShowingDiff(options: ChangeOptions): typeof applyChange {
+  return async (run, request, change) => {
     const io = processIo(options);
     if (change.isEdit && !options.quiet) io.note((await changedLines(io, request.space, change)).join('\n'));
     return applyChange(run, request, change);
   };
+}

@@ -23,10 +23,10 @@ export async function drain(
   options: OptionsOf<typeof NODES_DRAIN_OPTIONS>,
   ...names: readonly string[]
 ): Promise<number> {
-  const { opened, request } = await open(options, names, 5);
-  const own = opened.cluster.controlPlaneNodes.filter(({ name }) => names.includes(name));
-  if (own.length > 1)
-    throw new BootstrapError('usage', `${own.map(({ name }) => name).join(' and ')} are control-plane nodes`, {
+  const { opened, request } = await open(options, names);
+  const controlPlane = opened.cluster.controlPlaneNodes.map(({ name }) => name).filter((name) => names.includes(name));
+  if (controlPlane.length > 1)
+    throw new BootstrapError('usage', `${controlPlane.join(' and ')} are control-plane nodes`, {
       hint: 'take down one at a time: the cluster needs the others',
     });
 
@@ -79,20 +79,20 @@ export async function update(options: UpdateOptions, ...names: readonly string[]
   io.result({ nodes }, () => {
     if (!pending.length) return 'nothing to do: the machines are up to date';
     if (dryRun) return pendingText(pending);
-    return `${pending.map(({ node }) => node).join(', ')} updated${restarted.length ? `; ${restarted.join(', ')} restarted` : ''}`;
+    const updated = `${pending.map(({ node }) => node).join(', ')} updated`;
+    return restarted.length ? `${updated}; ${restarted.join(', ')} restarted` : updated;
   });
   return dryRun && pending.length ? EXIT_STATUS.difference : 0;
 }
 
 async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names: readonly string[]) {
   const { all = false, ifNeeded = false, dryRun = false } = options;
-  if (all === names.length > 0)
-    throw new BootstrapError('usage', all ? '--all cannot be used with names of nodes' : 'no machine selected', {
-      hint: 'name the nodes, or use --all',
-    });
+  const hint = 'name the nodes, or use --all';
+  if (all && names.length) throw new BootstrapError('usage', '--all cannot be used with names of nodes', { hint });
+  if (!all && !names.length) throw new BootstrapError('usage', 'no machine selected', { hint });
 
   const limit = maxUnavailable(options.maxUnavailable);
-  const { opened, request } = await open(options, names, 15);
+  const { opened, request } = await open(options, names, { timeoutMinutes: 15 });
   const { io, space, cluster } = opened;
 
   // nodes are restarted in the order of the arguments
@@ -127,9 +127,10 @@ const pendingText = (pending: readonly PendingUpdate[]): string =>
     pending.map(({ node, packages, reboots }) => [node, reboots ? 'pending' : '-', listed(packages, 6) || '-']),
   );
 
-async function open(options: UpdateOptions, names: readonly string[], minutes = 5) {
+async function open(options: UpdateOptions, names: readonly string[], { timeoutMinutes = 5 } = {}) {
   const { force = false, gate } = options;
-  const seconds = Math.ceil(parseTime('--timeout', options.timeout ?? `${scaled(minutes)}m`) / 1000);
+  const seconds = Math.ceil(parseTime('--timeout', options.timeout ?? `${scaled(timeoutMinutes)}m`) / 1000);
+
   const opened = await openCluster(options, 'keep');
   await awaitNewMachines(opened, options, withControlPlane(opened.cluster, names));
   const request: MaintenanceRequest = { ...opened, nodes: [...new Set(names)], force, seconds, gate };
@@ -138,5 +139,6 @@ async function open(options: UpdateOptions, names: readonly string[], minutes = 
 
 /** One or two control-plane nodes cannot replace each other. */
 function causesOutage({ controlPlaneNodes: nodes, etcd }: Cluster, names: readonly string[]): boolean {
-  return nodes.length < (etcd.kind === 'local' ? 3 : 2) && nodes.some(({ name }) => names.includes(name));
+  const fewestWithoutOutage = etcd.kind === 'local' ? 3 : 2;
+  return nodes.length < fewestWithoutOutage && nodes.some(({ name }) => names.includes(name));
 }

@@ -44,7 +44,13 @@ export async function replaceWithUserData(
   ];
   const plan = await withRun(io, { command: 'bootstrap nodes replace', locked: dryRun ? undefined : space }, (run) =>
     prepareReplacement(run, {
-      ...{ space, change, resumedChange, node, dryRun, force, times },
+      space,
+      change,
+      resumedChange,
+      node,
+      dryRun,
+      force,
+      times,
       before: load(space, options).cluster,
       confirm: async (planned) => {
         io.note((await describe(planned)).join('\n'));

@@ -27,7 +27,9 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
       hint: 'run `bootstrap pki encrypt` without a file first',
     });
 
-  const due = paths.filter((path) => existsSync(path) || !existsSync(path + SEALED));
+  const isDone = (path: string) => !existsSync(path) && existsSync(path + SEALED);
+  const due = paths.filter((path) => !isDone(path));
+  // read all files first, so that an unreadable one changes nothing
   const texts = due.map((path) =>
     textOf(readBytes(path, space.show(path), MAX_ADDON_BYTES), space.show(path), MAX_ADDON_BYTES),
   );
@@ -65,19 +67,19 @@ export async function decryptFiles(options: CommonOptions, names: readonly strin
 async function opened(options: CommonOptions, names: readonly string[]) {
   const io = processIo(options);
   const space = workspace(options);
-  const paths = names.map((name) => {
-    const below = pathBelow(space.dir, resolve(name.replace(/\.age$/, ''))) ?? '';
-    if (ADDON_FOLDERS.includes(below.split(sep)[0] ?? '') && /\.(?:ya?ml|json)$/.test(below))
-      return join(space.dir, below);
-    throw new BootstrapError(
-      'usage',
-      `${name} is not a YAML or JSON file in addons/ or charts/ of the cluster directory`,
-      existsSync(join(name, 'cluster.yaml'))
-        ? { hint: "for several clusters, quote the pattern: --dir 'clusters/*'" }
-        : {},
-    );
-  });
-
+  const paths = names.map((name) => addonPath(space.dir, name));
   await unlock(io, space);
   return { io, space, paths };
+}
+
+/** @throws BootstrapError `usage` if it is not a manifest or values file of this cluster directory */
+function addonPath(dir: string, name: string): string {
+  const below = pathBelow(dir, resolve(name.replace(/\.age$/, ''))) ?? '';
+  const [folder = ''] = below.split(sep);
+  if (ADDON_FOLDERS.includes(folder) && /\.(?:ya?ml|json)$/.test(below)) return join(dir, below);
+
+  const message = `${name} is not a YAML or JSON file in addons/ or charts/ of the cluster directory`;
+  const isClusterDirectory = existsSync(join(name, 'cluster.yaml'));
+  const hint = "for several clusters, quote the pattern: --dir 'clusters/*'";
+  throw new BootstrapError('usage', message, isClusterDirectory ? { hint } : {});
 }

@@ -57,19 +57,20 @@ export async function encrypt(options: EncryptOptions, ...named: readonly string
     );
 
   const isNew = done.files.length + after.written.length > 0;
-  const hasUserData = existsSync(join(space.dir, USER_DATA));
+  const advice: string[] = [];
+  if (existsSync(join(space.dir, USER_DATA)))
+    advice.push(`${USER_DATA}/ may contain unencrypted secrets: delete files that you do not need`);
+  if (isNew && (!options.quiet || io.isData))
+    advice.push(
+      'Keys in copies, backups and the git history are not encrypted.',
+      'If you have scheduled renewals, replace the job with a new one from `bootstrap certs schedule`: it needs your identity.',
+    );
+
   const unchanged = hasKeys(space.dir)
     ? 'all keys are encrypted'
     : `no keys found in ${space.show(join(space.dir, 'pki'))}; \`bootstrap init\` will encrypt new ones`;
-  return report(io, space, result, isNew ? `encrypted ${what(done.files, after)}` : unchanged, [
-    ...(hasUserData ? [`${USER_DATA}/ may contain unencrypted secrets: delete files that you do not need`] : []),
-    ...(isNew && (!options.quiet || io.isData)
-      ? [
-          'Keys in copies, backups and the git history are not encrypted.',
-          'If you have scheduled renewals, replace the job with a new one from `bootstrap certs schedule`: it needs your identity.',
-        ]
-      : []),
-  ]);
+  const heading = isNew ? `encrypted ${countedFiles(done.files, after)}` : unchanged;
+  return report(io, space, result, heading, advice);
 }
 
 /** `pki rekey`: encrypts all keys for other recipients, or with a new passphrase. */
@@ -83,7 +84,7 @@ export async function rekey(options: EncryptOptions): Promise<number> {
   );
 
   const advice = `Previous recipients can still decrypt older copies, and files in the git history. To make those keys useless, run \`bootstrap certs rotate-ca all\`, \`certs rotate-sa-key\` and \`encryption rotate\`, each with \`--apply${io.clusterFlags}\`. Older etcd snapshots remain readable.`;
-  const heading = `encrypted ${what(result.done.files, result.after)} again`;
+  const heading = `encrypted ${countedFiles(result.done.files, result.after)} again`;
   const hasRemoved = result.done.before.some((recipient) => !result.done.recipients.includes(recipient));
   return report(io, space, result, heading, hasRemoved ? [advice] : []);
 }
@@ -101,7 +102,7 @@ export async function decrypt(options: CommonOptions, ...named: readonly string[
 
   let copies: SealedSnapshots = { written: [], failed: [] };
   // snapshots before keys: if one cannot be read, nothing has been decrypted yet
-  const first = async () => {
+  const decryptSnapshots = async () => {
     copies = await snapshots(undefined, 'others');
     const { failed: diagnostics } = copies;
     if (diagnostics.length)
@@ -113,12 +114,12 @@ export async function decrypt(options: CommonOptions, ...named: readonly string[
   };
   const { done: files } = await change(
     'decrypt',
-    (root) => decryptKeys(root, sealing, first),
+    (root) => decryptKeys(root, sealing, decryptSnapshots),
     async () => copies,
   );
 
   const all = [...files, ...copies.written].map(space.show);
-  const done = all.length ? `${what(files, copies)} decrypted` : 'all keys are unencrypted';
+  const done = all.length ? `${countedFiles(files, copies)} decrypted` : 'all keys are unencrypted';
   io.result({ files: all }, () => `${done}: do not add them to git`);
   const kept = join(space.dir, 'pki', KEPT_RECIPIENTS);
   if (existsSync(kept)) io.note(`${space.show(kept)} keeps the recipients for the next \`bootstrap pki encrypt\``);
@@ -138,7 +139,7 @@ const isCluster = (dir: string): boolean => existsSync(join(dir, 'cluster.yaml')
 function foldersIn(dir: string): readonly string[] {
   try {
     const entries = readdirSync(dir, { withFileTypes: true });
-    return entries.flatMap((each) => (each.isFile() || each.name.startsWith('.') ? [] : join(dir, each.name)));
+    return entries.filter((each) => !each.isFile() && !each.name.startsWith('.')).map(({ name }) => join(dir, name));
   } catch {
     return [];
   }
@@ -193,8 +194,8 @@ async function opened(options: EncryptOptions) {
   /** Changes the keys, then the files with copies of them, and finally the snapshots, which take longest. */
   const change = async <T>(
     name: string,
-    work: (root: string) => Promise<T>,
-    last: (done: T) => Promise<SealedSnapshots>,
+    changeKeys: (root: string) => Promise<T>,
+    changeSnapshots: (done: T) => Promise<SealedSnapshots>,
   ) => {
     return withLock(space.dir, `bootstrap pki ${name}`, io, async () => {
       const served = join(space.dir, 'serve');
@@ -203,7 +204,9 @@ async function opened(options: EncryptOptions) {
 
       const addons = name === 'rekey' ? sealedAddonFiles(space.dir) : [];
       const closed = await openAddonFiles(addons);
-      const done = await work(root);
+
+      const done = await changeKeys(root);
+
       await rekeyAddonFiles(addons, readRecipients(root) ?? []);
       reportDiagnostics(
         closed.map((file) => warningAt(undefined, `${space.show(file)} cannot be decrypted, and keeps its recipients`)),
@@ -215,15 +218,10 @@ async function opened(options: EncryptOptions) {
         const { warnings } = await renderClusterDirectory(space, loaded, { renewBefore: 0 });
         reportDiagnostics(warnings, io);
       }
-      const plain = (await writeGitignore(space.dir)).map((file) =>
-        errorAt(
-          undefined,
-          `${space.show(file)} contains an unencrypted key: until you remove it, .gitignore excludes pki/ and nodes/`,
-          'move it to a safe place, or delete it; then run `bootstrap pki encrypt`',
-        ),
-      );
+      const plain = (await writeGitignore(space.dir)).map((file) => plainKeyError(space.show(file)));
       await hideIdentity(space);
-      const after = await last(done);
+
+      const after = await changeSnapshots(done);
       return { done, after: { ...after, failed: [...plain, ...after.failed] } };
     });
   };
@@ -231,8 +229,19 @@ async function opened(options: EncryptOptions) {
   return { io, space, loaded, sealing, snapshots, change };
 }
 
-const what = (keys: readonly string[], { written }: SealedSnapshots): string =>
-  count(keys.length, 'key') + (written.length ? ` and ${count(written.length, 'etcd snapshot')}` : '');
+function plainKeyError(file: string) {
+  return errorAt(
+    undefined,
+    `${file} contains an unencrypted key: until you remove it, .gitignore excludes pki/ and nodes/`,
+    'move it to a safe place, or delete it; then run `bootstrap pki encrypt`',
+  );
+}
+
+/** `12 keys and 2 etcd snapshots` */
+function countedFiles(keys: readonly string[], { written }: SealedSnapshots): string {
+  const text = count(keys.length, 'key');
+  return written.length ? `${text} and ${count(written.length, 'etcd snapshot')}` : text;
+}
 
 /**
  * Lists the recipients, and marks new and removed ones.

@@ -93,11 +93,12 @@ export function listText(comparison: PodComparison, now: number, io: TextOptions
   const { rows, problems, notes } = comparison;
   const none = 'There are no static pods in the cluster file. `bootstrap pods add FILE` adds one.';
   const { shown, rest } = chosenRows(comparison);
-  return [
-    ...(rows.length ? [...podTable(shown, now), ...rest] : wrap(none, io)),
-    ...notes.flatMap((note) => wrap(note, io.columns, 'note: ', 6)),
-    ...(problems.length ? problemLines(problems, io) : rows.length ? [io.color.green('No problems found.')] : []),
-  ].join('\n');
+
+  const lines = rows.length ? [...podTable(shown, now), ...rest] : [...wrap(none, io)];
+  for (const note of notes) lines.push(...wrap(note, io.columns, 'note: ', 6));
+  if (problems.length) lines.push(...problemLines(problems, io));
+  else if (rows.length) lines.push(io.color.green('No problems found.'));
+  return lines.join('\n');
 }
 
 /** All rows if there are few; otherwise the ones with problems, and a summary of the others. */
@@ -123,9 +124,9 @@ function podTable(rows: readonly PodRow[], now: number): readonly string[] {
     const { pod, node, run, mirror } = row;
     const source = row.source === 'unknown' ? '?' : row.source;
     const inApi = 'pod' in mirror ? mirror.pod : undefined;
-    const restarts = String((run.pod ? run : inApi)?.restarts ?? '-');
+    const restarts = run.pod ? run.restarts : inApi?.restarts;
     const labels = Object.entries(inApi?.labels ?? {}).map(([key, value]) => `${key}=${value}`);
-    return [pod, node, source, runsText(row, now), restarts, mirrorText(row), labels.join(',')];
+    return [pod, node, source, runsText(row, now), String(restarts ?? '-'), mirrorText(row), labels.join(',')];
   });
   return [table(['POD', 'NODE', 'SOURCE', 'RUNS', 'RESTARTS', 'MIRROR', 'LABELS'], cells)];
 }
@@ -134,15 +135,17 @@ function runsText({ run, mirror }: PodRow, now: number): string {
   const started = run.state === 'unknown' && 'pod' in mirror ? mirror.pod.startedAt : run.since;
   if (started !== undefined) return timeInWords(Math.max(0, now - Date.parse(started)));
   if (run.state === 'running') return 'yes';
-  return run.state === 'absent' ? 'no' : run.state === 'unknown' ? '?' : run.state;
+  if (run.state === 'absent') return 'no';
+  return run.state === 'unknown' ? '?' : run.state;
 }
 
 function mirrorText({ mirror }: PodRow): string {
-  if (mirror.kind === 'seen') {
-    const { ready, waitingReason, phase } = mirror.pod;
-    return ready ? 'Ready' : (waitingReason ?? (phase === 'Running' ? 'not Ready' : phase || 'not Ready'));
-  }
-  return { none: '-', unknown: '?', missing: 'missing', stale: 'stale' }[mirror.kind];
+  if (mirror.kind !== 'seen') return { none: '-', unknown: '?', missing: 'missing', stale: 'stale' }[mirror.kind];
+
+  const { ready, waitingReason, phase } = mirror.pod;
+  if (ready) return 'Ready';
+  const state = phase && phase !== 'Running' ? phase : 'not Ready';
+  return waitingReason ?? state;
 }
 
 /** `pods show NAME`: manifest, declaration and state of one pod on each node, as YAML. Returns 2 if there are problems. */
@@ -155,7 +158,8 @@ export async function showPod(options: NodeOptions, name: string): Promise<numbe
   // on each node of the cluster file, even if it was not selected
   const declared = wanted.declared.filter(({ podName }) => podName === pod);
   // the manifest is the same on all nodes, except for the digest of mounted files
-  const { manifest } = declared.find(({ digest }) => digest !== undefined) ?? declared[0] ?? {};
+  const example = declared.find(({ digest }) => digest !== undefined) ?? declared[0];
+  const manifest = example?.manifest;
 
   const shown = {
     pod,
@@ -196,8 +200,10 @@ async function podsNow(options: CommonOptions) {
   const seen = await withRun(context.io, { command: 'bootstrap pods' }, (run) => observeStaticPods(run, context));
   context.io.progress('');
 
-  const isBlind = context.nodes.length > 0 && !seen.nodes.some(isReached);
-  const exitStatus = (problems: readonly PodProblem[]) =>
-    isBlind ? EXIT_STATUS.unreachable : problems.length ? EXIT_STATUS.difference : 0;
+  const areAllUnreachable = context.nodes.length > 0 && !seen.nodes.some(isReached);
+  const exitStatus = (problems: readonly PodProblem[]) => {
+    if (areAllUnreachable) return EXIT_STATUS.unreachable;
+    return problems.length ? EXIT_STATUS.difference : 0;
+  };
   return { ...context, comparison: comparePods(context.wanted, seen), exitStatus };
 }

@@ -25,6 +25,8 @@ export async function logs(options: PodsLogsOptions, name: string): Promise<numb
   const show = (found: PodLogs) => {
     if (io.isData) io.result(logData(found), () => '');
     else print(io, found.nodes);
+
+    // with --follow, only the first call decides this
     if (isFound !== undefined) return;
     isFound = found.nodes.some((each) => each.logs.length);
     if (!isFound) nothingThere(io, found, options);
@@ -48,9 +50,8 @@ function print(io: Io, found: readonly NodeLogs[]): void {
 
 function nothingThere(io: Io, { pod, nodes }: PodLogs, { previous, container }: PodsLogsOptions): void {
   const where = nodes.length > 3 ? `${nodes.length} nodes` : nodes.map(({ node }) => node).join(', ');
-  const what = previous
-    ? `no logs of a previous run of ${pod} on ${where}`
-    : `no logs of ${pod}${container ? `, container ${container},` : ''} on ${where}`;
+  const subject = container ? `${pod}, container ${container},` : pod;
+  const what = previous ? `no logs of a previous run of ${pod} on ${where}` : `no logs of ${subject} on ${where}`;
   io.err(`${what}; \`bootstrap pods list\` shows whether it is running`);
 }
 
@@ -61,7 +62,9 @@ function tailOf(text = '20'): number {
 
 /** The prefix of each line: node and container, if there are several. */
 export function linePrefix(all: readonly NodeLogs[], node: string, container: string): string {
-  const names = [...(all.length > 1 ? [node] : []), ...(all.some(({ logs }) => logs.length > 1) ? [container] : [])];
+  const names: string[] = [];
+  if (all.length > 1) names.push(node);
+  if (all.some(({ logs }) => logs.length > 1)) names.push(container);
   return names.length ? `${names.join(' ')}: ` : '';
 }
 

@@ -22,6 +22,9 @@ import { serveUnit } from './unit.ts';
 /** Milliseconds for pending responses when the server stops. */
 const GRACE_MS = 10_000;
 
+/** The file descriptor. */
+const STDOUT = 1;
+
 /** `serve`: serves each node its list of static pods until a signal stops it. */
 export async function serve(options: ServeOptions): Promise<number> {
   const io = processIo(options);
@@ -41,7 +44,7 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
   const openKey = () => openCopies(resolve(dir, '../pki'), [join(dir, KEY + SEALED)], sealing);
   await openKey();
 
-  const writer = logWriter(1, (why) => io.warn(`dropping lines of the access log: ${why}`));
+  const writer = logWriter(STDOUT, (why) => io.warn(`dropping lines of the access log: ${why}`));
   // kubelets that do not trust our certificate are not in the access log, but any client can cause failures
   const isDue = atMostEvery(60_000);
   const metrics = serveMetrics(new Date());
@@ -144,17 +147,16 @@ function untilStopped({ look }: DirectoryWatcher): Promise<void> {
 function printUnit(options: ServeOptions, io: Io): number {
   const dir = servedDir(options);
   const at = listenAt(options, publishedIndex(dir)?.endpoint);
+  // only to reject an invalid address
   metricsAt(options);
 
   const clusterDir = options.from === undefined ? dirname(dir) : undefined;
-  const words = [
-    'serve',
-    ...(clusterDir === undefined ? ['--from', dir] : ['--dir', clusterDir]),
-    ...(options.listen === undefined ? [] : ['--listen', options.listen]),
-    ...['--metrics', options.metrics],
-    ...(options.log === 'text' ? [] : ['--log', options.log]),
-    ...(options.quiet ? ['--quiet'] : []),
-  ];
+  const words = clusterDir === undefined ? ['serve', '--from', dir] : ['serve', '--dir', clusterDir];
+  if (options.listen !== undefined) words.push('--listen', options.listen);
+  words.push('--metrics', options.metrics);
+  if (options.log !== 'text') words.push('--log', options.log);
+  if (options.quiet) words.push('--quiet');
+
   const isPrivileged = at.port > 0 && at.port < 1024;
   const unit = serveUnit({ argv: [...ownProgram(), ...words], dir, clusterDir, owner: statSync(dir), isPrivileged });
 

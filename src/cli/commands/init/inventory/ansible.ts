@@ -25,40 +25,17 @@ const SSH_ARGUMENTS = 'ssh options other than one jump host; put them into your 
 
 /** Reads the output of `ansible-inventory --list`. */
 export function readAnsible(inventory: Json | undefined): Inventory {
-  const groups = Object.keys(inventory ?? {});
-  const hostsIn = (group: string, outer: readonly string[] = []): readonly string[] => [
-    ...listAt(inventory, group, 'hosts').map((host) => String(plain(host))),
-    ...listAt(inventory, group, 'children').flatMap((each) => {
-      const child = String(plain(each));
-      return outer.includes(child) ? [] : hostsIn(child, [...outer, group]);
-    }),
-  ];
-  const inGroups = (names: RegExp) => new Set(groups.flatMap((group) => (names.test(group) ? hostsIn(group) : [])));
-  const orLikely = (hosts: ReadonlySet<string>, names: RegExp) => (hosts.size ? hosts : inGroups(names));
-
-  const controlPlane = orLikely(inGroups(CONTROL_PLANE), LIKELY_CONTROL_PLANE);
-  // a group such as `nodes` may contain all machines, which says nothing about their taints
-  const runPods = inGroups(WORKERS);
-  const workers = orLikely(runPods, LIKELY_WORKERS);
-
-  if (!inGroups(CONTROL_PLANE).size) {
-    const candidates = groups.filter((group) => LIKELY_CONTROL_PLANE.test(group));
-    const hint = 'put the control-plane nodes into a group control_plane';
-    rejectGuess(
-      candidates.map((group) => [group, hostsIn(group)]),
-      [...workers],
-      hint,
-    );
-  }
+  const { controlPlane, workers, runPods } = findRoles(inventory);
 
   const used = new Set([...controlPlane, ...workers]);
-  const all = new Set(groups.flatMap((group) => hostsIn(group)));
+  const all = new Set(groupsOf(inventory).flatMap((group) => hostsIn(inventory, group)));
   const hosts = new Map([...used].map((name) => [name, new Host(inventory, name)]));
-  const bastion = all.has(BASTION) && !used.has(BASTION) ? new Host(inventory, BASTION) : undefined;
-  const { host, user, port } = bastion?.login() ?? {};
+
+  const bastion = all.has(BASTION) && !used.has(BASTION) ? new Host(inventory, BASTION).login() : undefined;
+  const jumpHost = bastion && jumpHostOf(bastion.host, bastion.user, bastion.port);
   const machines = [...hosts].map(
     ([name, each]): Machine => ({
-      ...each.machine(jumpHostOf(host, user, port)),
+      ...each.machine(jumpHost),
       ...(controlPlane.has(name) ? { isSchedulable: runPods.has(name) } : { role: 'worker' }),
     }),
   );
@@ -72,6 +49,34 @@ export function readAnsible(inventory: Json | undefined): Inventory {
       ...[...variables].map(([why, names]) => ({ names: [...new Set(names)], why })),
     ],
   };
+}
+
+/** The hosts of each role. Groups with less certain names are used only if the usual ones have no hosts. */
+function findRoles(inventory: Json | undefined) {
+  const groupsNamed = (names: RegExp) => groupsOf(inventory).filter((group) => names.test(group));
+  const inGroups = (names: RegExp) => new Set(groupsNamed(names).flatMap((group) => hostsIn(inventory, group)));
+
+  // a group such as `nodes` may contain all machines, which says nothing about their taints
+  const runPods = inGroups(WORKERS);
+  const workers = runPods.size ? runPods : inGroups(LIKELY_WORKERS);
+  const controlPlane = inGroups(CONTROL_PLANE);
+  if (controlPlane.size) return { controlPlane, workers, runPods };
+
+  const candidates = groupsNamed(LIKELY_CONTROL_PLANE).map((group) => [group, hostsIn(inventory, group)] as const);
+  rejectGuess(candidates, [...workers], 'put the control-plane nodes into a group control_plane');
+  return { controlPlane: inGroups(LIKELY_CONTROL_PLANE), workers, runPods };
+}
+
+const groupsOf = (inventory: Json | undefined): readonly string[] => Object.keys(inventory ?? {});
+
+/**
+ * The hosts of a group and of its children.
+ * @param outer the groups that contain it, so that a cycle ends
+ */
+function hostsIn(inventory: Json | undefined, group: string, outer: readonly string[] = []): readonly string[] {
+  const namesAt = (key: string) => listAt(inventory, group, key).map((name) => String(plain(name)));
+  const children = namesAt('children').filter((child) => !outer.includes(child));
+  return [...namesAt('hosts'), ...children.flatMap((child) => hostsIn(inventory, child, [...outer, group]))];
 }
 
 /** Inventory plugins mark their values, so that Ansible does not evaluate them. */
@@ -98,23 +103,23 @@ class Host {
 
   login() {
     // the names with `ssh` take precedence in Ansible
-    const [host, user, port] = ['host', 'user', 'port'].map((key) =>
-      this.#text(`ansible_ssh_${key}`, `ansible_${key}`),
-    );
-    return { host: host ?? this.#name, user, port };
+    const setting = (key: string) => this.#text(`ansible_ssh_${key}`, `ansible_${key}`);
+    return { host: setting('host') ?? this.#name, user: setting('user'), port: setting('port') };
   }
 
   machine(bastion: string | undefined): Machine {
     const { host, user, port } = this.login();
 
     // `ip` and `ip6` are Kubespray's, for machines with several addresses
-    const [ip = host, ip6] = [this.#text('ip'), this.#text('ip6')];
+    const ip = this.#text('ip') ?? host;
+    const ip6 = this.#text('ip6');
     const unknown = ['ip', 'ip6', 'ansible_ssh_host', 'ansible_host'].find((key) => this.#read.get(key) === TEMPLATE);
     if (unknown || !isAddress(ip)) {
       const what = unknown ? `only Ansible can evaluate its ${unknown}` : `${JSON.stringify(ip)} is not an IP address`;
       throw new InventoryError(`${this.#name}: ${what}`, `set ${unknown ?? 'ip'} of this host to its IP address`);
     }
 
+    // a different `access_ip` is reported as unused
     if (this.#text('access_ip') !== ip) this.#read.delete('access_ip');
     const identityFile = this.#text('ansible_ssh_private_key_file', 'ansible_private_key_file');
     return {
@@ -152,7 +157,8 @@ class Host {
       const text = this.#text(key) ?? '';
       const [option = '', ...hosts] = JUMP.exec(text) ?? [];
       const host = hosts.find((each) => each !== undefined && parseJumpHost(each));
-      if ((host ? text.replace(option, '') : text).trim()) this.#read.set(key, SSH_ARGUMENTS);
+      const otherOptions = host ? text.replace(option, '') : text;
+      if (otherOptions.trim()) this.#read.set(key, SSH_ARGUMENTS);
       return host;
     });
     return found.find(Boolean);
@@ -161,9 +167,15 @@ class Host {
   #labels(): Readonly<Record<string, string>> {
     const labels = below(this.#variables, 'node_labels');
     if (!isMap(labels)) return {};
-    const entries = Object.entries(labels).map(([key, value]) => [key, this.#evaluated(value ?? '')] as const);
-    this.#read.set('node_labels', entries.some(([, value]) => value === undefined) ? TEMPLATE : undefined);
-    return Object.fromEntries(entries.flatMap(([key, value]) => (value === undefined ? [] : [[key, value]])));
+
+    const evaluated: [string, string][] = [];
+    this.#read.set('node_labels', undefined);
+    for (const [key, value] of Object.entries(labels)) {
+      const text = this.#evaluated(value ?? '');
+      if (text === undefined) this.#read.set('node_labels', TEMPLATE);
+      else evaluated.push([key, text]);
+    }
+    return Object.fromEntries(evaluated);
   }
 
   /** Kubespray's have the form `key=value:NoSchedule`. */

@@ -44,14 +44,18 @@ export function rejectGuess(
   hint: string,
 ): void {
   const filled = candidates.filter(([, machines]) => machines.length);
-  const [name = '', machines = []] = filled[0] ?? [];
-  if (new Set(filled.map(([, each]) => [...new Set(each)].sort().join())).size > 1)
-    throw new InventoryError(`${oneOf(filled.map(([each]) => `"${each}"`))} could be the control-plane nodes`, hint);
+  const distinctSets = new Set(filled.map(([, machines]) => [...new Set(machines)].sort().join()));
+  if (distinctSets.size > 1) {
+    const names = filled.map(([name]) => `"${name}"`);
+    throw new InventoryError(`${oneOf(names)} could be the control-plane nodes`, hint);
+  }
 
-  const areOthers = workers.length > 0 && !workers.some((worker) => machines.includes(worker));
+  const [name = '', machines = []] = filled[0] ?? [];
+  const mayBeAllMachines = machines.length > 1 && filled.every(([each]) => SERVERS.test(each));
+  const hasSeparateWorkers = workers.length > 0 && !workers.some((worker) => machines.includes(worker));
   // without any workers, the size of an etcd cluster leaves little doubt
-  const areAlone = !workers.length && [3, 5, 7].includes(new Set(machines).size);
-  if (machines.length > 1 && !areOthers && !areAlone && filled.every(([each]) => SERVERS.test(each)))
+  const hasEtcdSize = !workers.length && [3, 5, 7].includes(new Set(machines).size);
+  if (mayBeAllMachines && !hasSeparateWorkers && !hasEtcdSize)
     throw new InventoryError(`"${name}" could be the control-plane nodes, or all machines`, hint);
 }
 
@@ -61,6 +65,8 @@ export const portOf = (text: string | undefined) => (text !== undefined && /^\d+
 /** The value of `spec.ssh.jumpHost`. */
 export function jumpHostOf(host: string | undefined, user?: string, port?: string): string | undefined {
   if (host === undefined) return undefined;
-  const place = port === undefined ? host : `${host.includes(':') ? `[${host}]` : host}:${port}`;
+
+  const bracketed = host.includes(':') ? `[${host}]` : host;
+  const place = port === undefined ? host : `${bracketed}:${port}`;
   return user === undefined ? place : `${user}@${place}`;
 }

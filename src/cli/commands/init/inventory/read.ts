@@ -30,7 +30,8 @@ interface Machines {
  */
 export async function readInventory(file: string): Promise<Machines> {
   const option = `--nodes ${file}`;
-  if (!existsSync(file) && /^\d+$|=|^[\d.]+(?:,|$)/.test(file))
+  const looksLikeCountOrAddress = /^\d+$|=|^[\d.]+(?:,|$)/.test(file);
+  if (!existsSync(file) && looksLikeCountOrAddress)
     throw new BootstrapError('usage', `${option}: takes a file that lists the machines`, {
       hint: 'name each machine instead: --node cp1=10.0.0.11 --node cp2=10.0.0.12 --node cp3=10.0.0.13, and --worker w1=10.0.0.21 for workers. In a terminal, `bootstrap init --profile ha` prompts for them',
     });
@@ -58,25 +59,36 @@ export async function readInventory(file: string): Promise<Machines> {
   };
 }
 
+const ZIP_SIGNATURE = 'PK\x03\x04';
+const JSON_START = /^\s*[{[]/;
+/** `[group]`, or a host with `ansible_…=`. */
+const ANSIBLE_INI = /^\[[\w:.-]+\][ \t]*(?:$|[#;])|^\S+[ \t].*\bansible_\w+=/m;
+const ANSIBLE_YAML = /^\s*(?:hosts|children):|^plugin: /m;
+/** `name = [`, as printed by `terraform output`. */
+const TERRAFORM_TEXT = /^[\w-]+ = [[{"<t]/m;
+/** The start of `cp1=10.0.0.11,fd00::11` or `cp1 ubuntu@10.0.0.11`. */
+const NAME_AND_ADDRESS = /^\s*[^\s=,;"]+[ \t=]+(?:\S+@)?(?:\d+\.|[\da-f]*:)/i;
+
 async function parse(bytes: Buffer, file: string): Promise<Inventory> {
-  if (bytes.subarray(0, 4).toString('latin1') === 'PK\x03\x04')
+  if (bytes.subarray(0, 4).toString('latin1') === ZIP_SIGNATURE)
     throw new InventoryError('is a spreadsheet or an archive', 'save it as CSV');
   const text = decoded(bytes, file === '-' ? 'standard input' : file);
 
-  const json = /^\s*[{[]/.test(text) ? parseJson(text) : undefined;
+  const json = JSON_START.test(text) ? parseJson(text) : undefined;
   if (isMap(below(json, '_meta'))) return readAnsible(json);
   if (isMap(below(json, 'all', 'children')) || isMap(below(json, 'all', 'hosts'))) throw notListed('JSON', file);
   if (json !== undefined) return readTerraform(json);
 
-  if (/^\[[\w:.-]+\][ \t]*(?:$|[#;])|^\S+[ \t].*\bansible_\w+=/m.test(text)) throw notListed('INI', file);
+  if (ANSIBLE_INI.test(text)) throw notListed('INI', file);
   // an error must not show any of its values, which may be secret
-  if (/^\s*[{[]/.test(text)) throw new InventoryError('is not valid JSON');
-  if (/^\s*(?:hosts|children):|^plugin: /m.test(text)) throw notListed('YAML', file);
-  if (/^[\w-]+ = [[{"<t]/m.test(text))
+  if (JSON_START.test(text)) throw new InventoryError('is not valid JSON');
+  if (ANSIBLE_YAML.test(text)) throw notListed('YAML', file);
+  if (TERRAFORM_TEXT.test(text))
     throw new InventoryError("is Terraform's output for people", 'use `terraform output -json`');
 
   const [first = ''] = text.split('\n').filter((line) => !/^\s*(?:#|$)/.test(line));
-  const isList = !/[,;\t]/.test(first) || /^\s*[^\s=,;"]+[ \t=]+(?:\S+@)?(?:\d+\.|[\da-f]*:)/i.test(first);
+  const hasSeparator = /[,;\t]/.test(first);
+  const isList = !hasSeparator || NAME_AND_ADDRESS.test(first);
   return isList ? readList(text) : readCsv(text);
 }
 

@@ -15,6 +15,9 @@ import {
 const SUGGESTS_WORKER = /worker|(?<![a-z])agents?(?![a-z])/i;
 const SUGGESTS_CONTROL_PLANE = /master|control|(?<![a-z])(?:cp|ctrl)(?![a-z])/i;
 
+/** A comment such as `# workers` or `### Agent nodes`. */
+const WORKERS_HEADING = /^\W*(?:worker|agent)s?(?: nodes)?\W*$/i;
+
 /** `w1` is a worker, but in `cp-eu-w1-a`, or if all names have the same number, it is a region. */
 function hasWorkerNumber(name: string, names: readonly string[]): boolean {
   const numberIn = (text: string) => /(?<![a-z])w-?\d+/i.exec(text)?.[0];
@@ -24,30 +27,39 @@ function hasWorkerNumber(name: string, names: readonly string[]): boolean {
 
 /** Reads lines such as `cp1=10.0.0.11`, `cp1 ubuntu@10.0.0.11` or `node01 10.0.0.21 worker`; `#` starts a comment. */
 export function readList(text: string): Inventory {
-  let heading = '';
   const names = text.match(/^[ \t]*[^\s=#]+/gm) ?? [];
-  const machines = text.split('\n').flatMap((whole, i): Machine[] => {
+  const machines: Machine[] = [];
+  let heading = '';
+
+  for (const [i, whole] of text.split('\n').entries()) {
+    const isComment = /^\s*#/.test(whole);
+    if (isComment) heading = WORKERS_HEADING.test(whole) ? whole : '';
     const line = whole.replace(/#.*/, '').trim();
-    if (/^\s*#/.test(whole)) heading = /^\W*(?:worker|agent)s?(?: nodes)?\W*$/i.test(whole) ? whole : '';
-    if (!line) return [];
+    if (!line) continue;
 
-    const [name = '', addresses = '', role, ...more] = line.split(/\s*=\s*|\s+/);
-    // the line is not quoted, because this may be a different file with secrets
-    if (more.length || !/\d\.\d|:.*:/.test(addresses) || !/^(?:control-plane|worker)?$/.test(role ?? ''))
-      throw new InventoryError(
-        `line ${i + 1} is not a machine`,
-        'use the form NAME=ADDRESS or NAME ADDRESS with an IP address, for workers with " worker" at the end',
-      );
-
-    const words = `${heading} ${name} ${whole.replace(/[^#]*/, '')}`;
-    if (!role && (SUGGESTS_WORKER.test(words) || hasWorkerNumber(name, names)))
+    const { name, addresses, role } = splitLine(line, i + 1);
+    const comment = whole.replace(/[^#]*/, '');
+    if (!role && (SUGGESTS_WORKER.test(`${heading} ${name} ${comment}`) || hasWorkerNumber(name, names)))
       throw new InventoryError(
         `line ${i + 1}: ${name} looks like a worker, but has no role`,
         'add " worker" or " control-plane" after its address',
       );
-    return [{ name, ...readAddresses(addresses), ...(role === 'worker' && { role }) }];
-  });
+    machines.push({ name, ...readAddresses(addresses), ...(role === 'worker' && { role }) });
+  }
   return { machines, unused: [] };
+}
+
+function splitLine(line: string, lineNumber: number) {
+  const [name = '', addresses = '', role, ...more] = line.split(/\s*=\s*|\s+/);
+  const hasIpAddress = /\d\.\d|:.*:/.test(addresses);
+  const isRoleValid = !role || role === 'control-plane' || role === 'worker';
+  if (!more.length && hasIpAddress && isRoleValid) return { name, addresses, role };
+
+  // the line is not quoted, because this may be a different file with secrets
+  throw new InventoryError(
+    `line ${lineNumber} is not a machine`,
+    'use the form NAME=ADDRESS or NAME ADDRESS with an IP address, for workers with " worker" at the end',
+  );
 }
 
 /** Titles of columns, in lower case and without spaces and punctuation. */
@@ -64,52 +76,114 @@ type Column = keyof typeof COLUMNS;
 
 const CSV_FORM = 'use the columns name, address and role (control-plane or worker); optional: ipv6, user, port';
 
+type Row = readonly string[];
+
+/** A column of the file. */
+interface FileColumn {
+  readonly index: number;
+  readonly title: string;
+  /** The title in the form of `COLUMNS`. */
+  readonly key: string;
+  readonly cells: readonly string[];
+}
+
+/** The columns of the file by their meaning. */
+type KnownColumns = Readonly<Record<Column, FileColumn | undefined>>;
+
 /** Reads CSV as spreadsheets save it. Without a line of titles, the columns are name, address and role. */
 export async function readCsv(text: string): Promise<Inventory> {
   const [first = [], ...rest] = await rowsOf(text);
+  // without titles, the second cell is an IP address
   const hasTitles = !/\d\.\d|:/.test(first[1] ?? '');
   const titles = hasTitles ? first : ['name', 'address', 'role'];
   const rows = hasTitles ? rest : [first, ...rest];
-  const keys = titles.map((title) => title.toLowerCase().replace(/[^a-z\d]/g, ''));
-  const cellsOf = (i: number) => rows.map((row) => row[i] ?? '');
-  const titled = (column: Column) => keys.flatMap((key, i) => (COLUMNS[column].test(key) ? [i] : []));
-  const filled = [...new Set(rows.flatMap((row) => row.flatMap((cell, i) => (cell ? [i] : []))))].sort((a, b) => a - b);
-  const titleOf = (i: number) => titles[i] || `column ${i + 1}`;
-  for (const column of ['name', 'address'] as const)
-    if (!titled(column).length) throw new InventoryError(`has no column "${column}"`, CSV_FORM);
-  const named = titled('role').filter((i) => filled.includes(i));
-  const known = (Object.keys(COLUMNS) as Column[]).map((column) => titled(column)[0]);
-  const roles = named.length ? named : filled.filter((i) => !known.includes(i) && areRoles(cellsOf(i)));
-  if (roles.length > 1)
-    throw new InventoryError(`has roles in the columns ${listed(roles.map(titleOf))}`, 'keep only one of them');
-  const others = filled.filter((i) => !known.includes(i) && !roles.includes(i));
-  const names = others.map(titleOf);
-  const indexOf = (column: Column) => (column === 'role' ? roles : titled(column))[0] ?? -1;
-  const hosts = cellsOf(indexOf('name'));
-  const doubtful = others.filter((i) => mayBeRoles(keys[i] ?? '', cellsOf(i), hosts)).map(titleOf);
-  const hasWorkers = SUGGESTS_WORKER.test(text) || hosts.some((name) => hasWorkerNumber(name, hosts));
-  if (!roles.length && (doubtful.length || hasWorkers)) {
-    const rename = names.length ? `if the roles are in another column (${listed(names)}), rename it; ` : '';
-    throw new InventoryError('has no column "role", so all machines would be control-plane nodes', rename + CSV_FORM);
+  const { known, others } = identifyColumns(columnsOf(titles, rows));
+  if (!known.role) rejectUnmarkedWorkers(text, known.name?.cells ?? [], others);
+
+  const machines = rows.map((row) => readRow(row, known));
+  const hasWorkers = machines.some(({ role }) => role === 'worker');
+  if (!hasWorkers) {
+    const role = known.role?.cells[0] ?? '';
+    rejectGuess([[role, machines.map(({ name }) => name)]], [], CSV_FORM);
   }
-  const machines = rows.map((row): Machine => {
-    const cell = (column: Column) => row[indexOf(column)] || undefined;
-    const [name = '', role = roles.length ? '' : 'control-plane'] = [cell('name'), cell('role')];
-    const isWorker = LIKELY_WORKERS.test(role);
-    // an empty cell must not give a worker the keys of a control-plane node
-    if (!isWorker && !LIKELY_CONTROL_PLANE.test(role))
-      throw new InventoryError(`${name}: the role ${JSON.stringify(role)} is not known`, CSV_FORM);
-    const { addresses, ssh } = readAddresses([cell('address'), cell('ipv6')].join().replace(/[\s,;]+/g, ','));
+
+  const names = titlesOf(others);
+  return { machines, unused: [{ names, why: 'columns other than name, address, role, ipv6, user and port' }] };
+}
+
+/** Rows can have more cells than there are titles. */
+function columnsOf(titles: Row, rows: readonly Row[]): readonly FileColumn[] {
+  const length = rows.reduce((most, row) => Math.max(most, row.length), titles.length);
+  return Array.from({ length }, (_, index) => {
+    const title = titles[index] ?? '';
     return {
-      name,
-      addresses,
-      ssh: { user: ssh?.user ?? cell('user'), port: portOf(cell('port')) },
-      ...(isWorker && { role: 'worker' }),
+      index,
+      title: title || `column ${index + 1}`,
+      key: title.toLowerCase().replace(/[^a-z\d]/g, ''),
+      cells: rows.map((row) => row[index] ?? ''),
     };
   });
-  const [role = ''] = cellsOf(indexOf('role'));
-  if (machines.every((machine) => !machine.role)) rejectGuess([[role, machines.map(({ name }) => name)]], [], CSV_FORM);
-  return { machines, unused: [{ names, why: 'columns other than name, address, role, ipv6, user and port' }] };
+}
+
+const titlesOf = (columns: readonly FileColumn[]): readonly string[] => columns.map(({ title }) => title);
+
+/** @returns also the other columns that are not empty */
+function identifyColumns(columns: readonly FileColumn[]) {
+  const titled = (column: Column) => columns.find(({ key }) => COLUMNS[column].test(key));
+  const byTitle: KnownColumns = {
+    name: titled('name'),
+    address: titled('address'),
+    role: titled('role'),
+    ipv6: titled('ipv6'),
+    user: titled('user'),
+    port: titled('port'),
+  };
+  for (const column of ['name', 'address'] as const)
+    if (!byTitle[column]) throw new InventoryError(`has no column "${column}"`, CSV_FORM);
+
+  const filled = columns.filter(({ cells }) => cells.some(Boolean));
+  const unknown = filled.filter((column) => !Object.values(byTitle).includes(column));
+  const titledRoles = filled.filter(({ key }) => COLUMNS.role.test(key));
+  const roles = titledRoles.length ? titledRoles : unknown.filter(({ cells }) => areRoles(cells));
+  if (roles.length > 1)
+    throw new InventoryError(`has roles in the columns ${listed(titlesOf(roles))}`, 'keep only one of them');
+
+  const [role] = roles;
+  return { known: { ...byTitle, role }, others: unknown.filter((column) => column !== role) };
+}
+
+/** Rejects a file without roles if anything in it suggests that some machines are workers. */
+function rejectUnmarkedWorkers(text: string, hosts: readonly string[], others: readonly FileColumn[]): void {
+  const mayHaveRoles = others.some(({ key, cells }) => mayBeRoles(key, cells, hosts));
+  const hasWorkers = SUGGESTS_WORKER.test(text) || hosts.some((name) => hasWorkerNumber(name, hosts));
+  if (!mayHaveRoles && !hasWorkers) return;
+
+  const names = titlesOf(others);
+  const rename = names.length ? `if the roles are in another column (${listed(names)}), rename it; ` : '';
+  throw new InventoryError('has no column "role", so all machines would be control-plane nodes', rename + CSV_FORM);
+}
+
+function readRow(row: Row, known: KnownColumns): Machine {
+  const cell = (meaning: Column) => {
+    const column = known[meaning];
+    if (!column) return undefined;
+    return row[column.index] || undefined;
+  };
+
+  const name = cell('name') ?? '';
+  const role = known.role ? (cell('role') ?? '') : 'control-plane';
+  const isWorker = LIKELY_WORKERS.test(role);
+  // an empty cell must not give a worker the keys of a control-plane node
+  if (!isWorker && !LIKELY_CONTROL_PLANE.test(role))
+    throw new InventoryError(`${name}: the role ${JSON.stringify(role)} is not known`, CSV_FORM);
+
+  const { addresses, ssh } = readAddresses([cell('address'), cell('ipv6')].join().replace(/[\s,;]+/g, ','));
+  return {
+    name,
+    addresses,
+    ssh: { user: ssh?.user ?? cell('user'), port: portOf(cell('port')) },
+    ...(isWorker && { role: 'worker' }),
+  };
 }
 
 /** Whether a column with another title, such as `Type`, leaves no doubt: it has both roles, and nothing else. */
@@ -127,16 +201,19 @@ function mayBeRoles(title: string, cells: readonly string[], names: readonly str
     return !cells.every((cell) => LIKELY_CONTROL_PLANE.test(cell));
   if (cells.length > 1 && cells.some((cell) => LIKELY_WORKERS.test(cell))) return true;
   if (NOT_ROLES.test(title) || names.every((name) => SUGGESTS_CONTROL_PLANE.test(name))) return false;
+
+  // roles have few different values
   const kinds = new Set(cells).size;
   return kinds === 2 || (kinds > 2 && kinds < cells.length);
 }
 
-async function rowsOf(text: string): Promise<readonly (readonly string[])[]> {
+async function rowsOf(text: string): Promise<readonly Row[]> {
   const { parse } = await import('csv-parse/sync');
   // Excel reads and writes such a first line
   const [stated = '', separator] = /^"?sep=(.)"?\n/.exec(text) ?? [];
   const body = text.slice(stated.length);
-  const delimiter = separator ?? /[,;\t]/.exec(body.replace(/"[^"]*"|^#.*/gm, ''))?.[0] ?? ',';
+  const withoutQuotesAndComments = body.replace(/"[^"]*"|^#.*/gm, '');
+  const delimiter = separator ?? /[,;\t]/.exec(withoutQuotesAndComments)?.[0] ?? ',';
 
   try {
     const rows: string[][] = parse(body, { delimiter, relax_column_count: true, comment: '#', comment_no_infix: true });

@@ -19,94 +19,125 @@ const ADDRESSES = /(?:[_-](?:private|internal|public))?[_-](?:ip(?:v4)?s?|(?:ip[
 const OF_KUBEONE =
   /^(?:hostnames|(?:private|public)_address|ssh_(?:user|port|private_key_file)|bastion(?:_user|_port)?|labels|untaint)$/;
 
+/** The outputs, and a record of what was read from them. */
+interface Outputs {
+  readonly json: Json;
+  readonly names: readonly string[];
+  readonly used: Set<string>;
+  readonly unusedFields: string[];
+}
+
 /** Reads the output of `terraform output -json`: `control_plane`, `workers` and `endpoint`, similar names, or the outputs for KubeOne. */
-export function readTerraform(outputs: Json): Inventory {
-  const names = Object.keys(isMap(outputs) ? outputs : {});
-  const used = new Set<string>();
-  const unusedFields: string[] = [];
-  const value = (name: string) => {
-    used.add(name);
-    return below(outputs, name, 'value');
-  };
+export function readTerraform(json: Json): Inventory {
+  const outputs: Outputs = { json, names: Object.keys(isMap(json) ? json : {}), used: new Set(), unusedFields: [] };
+  const hosts = readValue(outputs, 'kubeone_hosts');
+  const api = readValue(outputs, 'kubeone_api');
 
-  const unusedOf = (path: string, map: Json | undefined, known: RegExp) =>
-    Object.entries(isMap(map) ? map : {}).flatMap(([key, each]) =>
-      known.test(key) || isEmpty(each) ? [] : [`${path}.${key}`],
-    );
-
-  const group = (path: string, found: Json | undefined, prefix: string): readonly Machine[] => {
-    if (!isMap(found) || !('private_address' in found || 'public_address' in found))
-      return plainGroup(path, found, prefix);
-    unusedFields.push(...unusedOf(path, found, OF_KUBEONE));
-    return kubeOneGroup(found, prefix);
-  };
-
-  const named = (exact: RegExp, prefix: string) =>
-    names.filter((name) => exact.test(name)).flatMap((name) => group(name, value(name), prefix));
-
-  const stemOf = (name: string) => name.replace(ADDRESSES, '');
-  const stemsOf = (pattern: RegExp) =>
-    [...new Set(names.filter((name) => ADDRESSES.test(name)).map(stemOf))].filter((stem) => pattern.test(stem));
-
-  /** Of two such outputs, the one with private addresses has the nodes, and the public ones are for ssh. */
-  const likely = (stem: string | undefined, prefix: string): readonly Machine[] => {
-    const found = names.filter((name) => ADDRESSES.test(name) && stemOf(name) === stem);
-    const inside = found.find((name) => /private|internal/.test(name)) ?? found[0];
-    if (inside === undefined) return [];
-    const outside = found.find((name) => name !== inside && name.includes('public'));
-    const hosts = outside === undefined ? [] : group(outside, value(outside), prefix);
-    return group(inside, value(inside), prefix).map((machine) => ({
-      ...machine,
-      ssh: { host: hosts.find(({ name }) => name === machine.name)?.addresses[0] },
-    }));
-  };
-
-  const hosts = value('kubeone_hosts');
-  const api = value('kubeone_api');
   const controlPlane = [
-    ...named(CONTROL_PLANE, 'cp'),
-    ...group('kubeone_hosts.control_plane', below(hosts, 'control_plane'), 'cp'),
+    ...readNamed(outputs, CONTROL_PLANE, 'cp'),
+    ...readGroup(outputs, 'kubeone_hosts.control_plane', below(hosts, 'control_plane'), 'cp'),
   ];
-  const workers = [
-    ...named(WORKERS, 'worker'),
-    ...Object.entries(value('kubeone_static_workers') ?? {}).flatMap(([name, each]) =>
-      group(`kubeone_static_workers.${name}`, each, `${name}-`),
-    ),
-  ];
+  const workers = readNamed(outputs, WORKERS, 'worker');
+  for (const [name, group] of Object.entries(readValue(outputs, 'kubeone_static_workers') ?? {}))
+    workers.push(...readGroup(outputs, `kubeone_static_workers.${name}`, group, `${name}-`));
 
-  const candidates = (controlPlane.length ? [] : stemsOf(LIKELY_CONTROL_PLANE)).map(
-    (stem) => [stem, likely(stem, 'cp')] as const,
-  );
-  const first = candidates.find(([, machines]) => machines.length)?.[1] ?? controlPlane;
+  const machines = completeByGuess(outputs, controlPlane, workers);
+  const endpoint = textAt(readValue(outputs, 'endpoint')) || textAt(api, 'endpoint') || undefined;
 
-  const stems = stemsOf(LIKELY_WORKERS);
-  const stem = stems.find((each) => /worker|agent/i.test(each)) ?? stems[0];
-  const listed = workers.length ? workers : likely(stem, 'worker');
-
-  const addressesOf = (machines: readonly Machine[]) => machines.flatMap(({ addresses }) => addresses.slice(0, 1));
-  rejectGuess(
-    candidates.map(([name, machines]) => [name, addressesOf(machines)]),
-    addressesOf(listed),
-    'add an output control_plane with the addresses of the control-plane nodes',
-  );
-
-  // `node_ips` may list all machines
-  const isOther = ({ addresses }: Machine) => !first.some((each) => each.addresses[0] === addresses[0]);
-  const others = workers.length ? workers : listed.filter(isOther);
-
-  const endpoint = textAt(value('endpoint')) || textAt(api, 'endpoint') || undefined;
+  const { names, used, unusedFields } = outputs;
   unusedFields.push(
     ...unusedOf('kubeone_hosts', hosts, /^control_plane$/),
     ...unusedOf('kubeone_api', api, /^endpoint$/),
   );
   return {
-    machines: [...first, ...others.map((machine): Machine => ({ ...machine, role: 'worker' }))],
+    machines,
     endpoint,
     unused: [
       { names: names.filter((name) => !used.has(name)), why: 'outputs other than control_plane, workers and endpoint' },
       { names: unusedFields, why: "KubeOne's settings; set them in the cluster file if you need them" },
     ],
   };
+}
+
+/** All machines. A role that has none yet gets those of an output with a likely name, such as `master_ips`. */
+function completeByGuess(
+  outputs: Outputs,
+  statedControlPlane: readonly Machine[],
+  statedWorkers: readonly Machine[],
+): readonly Machine[] {
+  const stems = statedControlPlane.length ? [] : stemsOf(outputs, LIKELY_CONTROL_PLANE);
+  const candidates = stems.map((stem) => ({ stem, machines: readLikely(outputs, stem, 'cp') }));
+  const controlPlane = candidates.find(({ machines }) => machines.length)?.machines ?? statedControlPlane;
+
+  const workerStems = stemsOf(outputs, LIKELY_WORKERS);
+  const workerStem = workerStems.find((each) => /worker|agent/i.test(each)) ?? workerStems[0];
+  const listed = statedWorkers.length ? statedWorkers : readLikely(outputs, workerStem, 'worker');
+
+  const addressesOf = (machines: readonly Machine[]) => machines.flatMap(({ addresses }) => addresses.slice(0, 1));
+  rejectGuess(
+    candidates.map(({ stem, machines }) => [stem, addressesOf(machines)]),
+    addressesOf(listed),
+    'add an output control_plane with the addresses of the control-plane nodes',
+  );
+
+  // `node_ips` may list all machines
+  const isOther = ({ addresses }: Machine) => !controlPlane.some((each) => each.addresses[0] === addresses[0]);
+  const workers = statedWorkers.length ? statedWorkers : listed.filter(isOther);
+  return [...controlPlane, ...workers.map((machine): Machine => ({ ...machine, role: 'worker' }))];
+}
+
+/** `worker` for `worker_private_ips`. */
+const stemOf = (name: string) => name.replace(ADDRESSES, '');
+
+function stemsOf({ names }: Outputs, pattern: RegExp): readonly string[] {
+  const stems = names.filter((name) => ADDRESSES.test(name)).map(stemOf);
+  return [...new Set(stems)].filter((stem) => pattern.test(stem));
+}
+
+/** Of two outputs with this stem, the one with private addresses has the nodes, and the public ones are for ssh. */
+function readLikely(outputs: Outputs, stem: string | undefined, prefix: string): readonly Machine[] {
+  const found = outputs.names.filter((name) => ADDRESSES.test(name) && stemOf(name) === stem);
+  const inside = found.find((name) => /private|internal/.test(name)) ?? found[0];
+  if (inside === undefined) return [];
+
+  const read = (name: string) => readGroup(outputs, name, readValue(outputs, name), prefix);
+  const outside = found.find((name) => name !== inside && name.includes('public'));
+  const hosts = outside === undefined ? [] : read(outside);
+  return read(inside).map((machine) => ({
+    ...machine,
+    ssh: { host: hosts.find(({ name }) => name === machine.name)?.addresses[0] },
+  }));
+}
+
+function readNamed(outputs: Outputs, pattern: RegExp, prefix: string): Machine[] {
+  const names = outputs.names.filter((name) => pattern.test(name));
+  return names.flatMap((name) => readGroup(outputs, name, readValue(outputs, name), prefix));
+}
+
+function readValue({ json, used }: Outputs, name: string): Json | undefined {
+  used.add(name);
+  return below(json, name, 'value');
+}
+
+function readGroup(
+  { unusedFields }: Outputs,
+  path: string,
+  found: Json | undefined,
+  prefix: string,
+): readonly Machine[] {
+  const isOfKubeOne = isMap(found) && ('private_address' in found || 'public_address' in found);
+  if (!isOfKubeOne) return plainGroup(path, found, prefix);
+
+  unusedFields.push(...unusedOf(path, found, OF_KUBEONE));
+  return kubeOneGroup(found, prefix);
+}
+
+/** The paths of the fields that are set, but not known. */
+function unusedOf(path: string, map: Json | undefined, known: RegExp): readonly string[] {
+  if (!isMap(map)) return [];
+  return Object.entries(map)
+    .filter(([key, value]) => !known.test(key) && !isEmpty(value))
+    .map(([key]) => `${path}.${key}`);
 }
 
 const isEmpty = (value: Json): boolean => !value || (typeof value === 'object' && !Object.keys(value).length);
@@ -129,6 +160,7 @@ function plainGroup(path: string, value: Json | undefined, prefix: string): read
 }
 
 function kubeOneGroup(group: JsonMap, prefix: string): readonly Machine[] {
+  // '', 0 and null count as not set
   const text = (...keys: readonly (string | number)[]) => String(below(group, ...keys) || '') || undefined;
   const inside = listAt(group, 'private_address');
   const outside = listAt(group, 'public_address');
