@@ -132,14 +132,17 @@ export async function disruptNode(
     await askGateProgram(context, node);
     if (controlPlane) await awaitSafe(node, controlPlane);
   }
+
   if (isNeeded) {
     if (!(await isNeeded())) return { kind: 'done' };
     if (controlPlane) await awaitSafe(node, controlPlane);
   }
+
   if (drain) {
     await drain(PERMIT);
     if (controlPlane) await awaitSafe(node, controlPlane).catch(staysCordoned(node));
   }
+
   await verify?.();
   if (controlPlane?.stopsEtcd) await transferLeadership(controlPlane.context, node);
   const { actions, commit, recover } = await begin(PERMIT);
@@ -173,6 +176,7 @@ export async function runAction(
   action: Action,
 ): Promise<readonly Pending[]> {
   const { without, seconds, pauseMs = 1000, watch } = action;
+
   let isDone = false;
   const run = async (): Promise<void> => {
     const hidden = without?.manifests.length ? without : undefined;
@@ -184,8 +188,10 @@ export async function runAction(
       await hidden?.agent.moveManifests('show', hidden.manifests);
     }
   };
+
   await action.before?.();
   if (!action.isRepeatable) await run();
+
   let tries = 0;
   let hasFailed = false;
   const check = async (): Promise<CheckResult<Pending>> => {
@@ -194,10 +200,12 @@ export async function runAction(
       const lacking = await retryable(node, run, tries++ ? ['unreachable', 'locked'] : ['unreachable']);
       if (lacking) return lacking;
     }
+
     const seen = await retryable(node, action.isReady, ['unreachable', 'failed']);
     hasFailed = seen.kind === 'failed';
     return seen;
   };
+
   const ended = new AbortController();
   // a check of a node that has lost power would first wait for several timeouts
   const silence = new Promise<never>((_, reject) => action.monitor?.(ended.signal).catch(reject));
@@ -216,10 +224,12 @@ export async function askGateProgram(
   node: string,
 ): Promise<void> {
   if (gate === undefined) return;
+
   const { status, stdout, stderr } = await runProgram([gate, node], { signal, opensKeys: true });
   if (signal.aborted) throw new BootstrapError('failed', 'interrupted');
   if (status === 0) return;
   if (status === 126 || status === 127) throw new BootstrapError('usage', `--gate: ${gate} cannot be run`);
+
   const last = oneLine(`${stdout}\n${stderr}`.trim().split('\n').at(-1) ?? '', 400);
   const message = `${node} was not changed: ${gate} exited with status ${status}${last && `: ${last}`}`;
   throw new BootstrapError('refused', message, { hint: 'run the same command again to resume' });

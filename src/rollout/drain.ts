@@ -72,16 +72,19 @@ export async function drainNode(
   let remaining: readonly string[] = [];
   let isBlocked = false;
   let first: ReadonlySet<string> | undefined;
+
   /** @throws BootstrapError `refused` for pods that need `force` */
   const podsToEvict = async (): Promise<readonly Pod[]> => {
     const pods = await evictablePods(api, node, signal);
     const losses = lossesOf(pods);
     if (!force) rejectLosses(node, losses);
+
     const news = losses.filter((loss) => !reported.has(loss));
     for (const loss of news) reported.add(loss);
     if (news.length) onOverride?.(news);
     return pods;
   };
+
   const look = async (): Promise<CheckResult> => {
     const object = await readNodeObject(api, node, signal);
     if (!object) return { kind: 'good' };
@@ -90,6 +93,7 @@ export async function drainNode(
       const mark = { metadata: { annotations: { [TEMPORARY_CORDON]: 'true' } } };
       await patchNode(api, node, 'cordon', { ...(forAWhile && mark), spec: { unschedulable: true } }, signal);
     }
+
     const all = await podsToEvict();
     first ??= new Set(all.map(uidOf));
     const isDue = (pod: Pod) => first?.has(uidOf(pod)) || !toleratesCordon(pod);
@@ -260,6 +264,7 @@ async function evict(api: ApiClient, pod: Pod, signal: AbortSignal, isDryRun = f
   // `isPermanent`: retrying does not help
   const kept = { pod: fullName(pod), why: 'has not terminated yet', byBudget: false, isPermanent: false };
   if (isTerminating(pod)) return kept;
+
   const namespace = namespaceOf(pod);
   const name = nameOf(pod);
   const path = `${PATHS.pods.named(namespace, name)}/eviction`;
@@ -272,12 +277,14 @@ async function evict(api: ApiClient, pod: Pod, signal: AbortSignal, isDryRun = f
   };
   const answer = await api.request('POST', path, { body, signal });
   if (isMissing(answer)) return undefined;
+
   const status = bodyOf<ApiStatus>(answer);
   if (isSuccess(answer)) {
     // for a pod with two budgets, the API returns 201 and a Status with `Failure`
     if (status?.status !== 'Failure') return kept;
     return { ...kept, why: `cannot be evicted: ${messageOf(answer)}`, byBudget: true, isPermanent: true };
   }
+
   const causes = status?.details?.causes ?? [];
   const budget = causes.find((cause) => cause.reason === 'DisruptionBudget');
   if (budget) {
@@ -285,6 +292,7 @@ async function evict(api: ApiClient, pod: Pod, signal: AbortSignal, isDryRun = f
     const said = (budget.message ?? '').replace(/^The disruption budget (\S+)/, owner);
     return { ...kept, why: `must not be evicted: ${said}`, byBudget: true };
   }
+
   const isTemporary =
     [409, 429].includes(answer.status) ||
     answer.status >= 500 ||

@@ -31,6 +31,7 @@ export async function commitStep(
     const later = error.code === 'refused' ? '' : rollbackHint(name, confirmSeconds);
     throw new BootstrapError(error.code, message, { hint: `run \`bootstrap apply\` to resume${later}`, cause: error });
   }
+
   onEvent({ kind: 'committed', node: name, revision, seconds: (performance.now() - began) / 1000 });
 }
 
@@ -63,6 +64,7 @@ export const rollBackUnwanted = ({ name, agent, keptPaths }: ManagedNode, permit
 export async function withRetries<T>(node: string, act: () => Promise<T>): Promise<T> {
   let done: { readonly result: T } | undefined;
   let last: BootstrapError | undefined;
+
   const look = async (): Promise<CheckResult> => {
     try {
       done = { result: await act() };
@@ -74,6 +76,7 @@ export async function withRetries<T>(node: string, act: () => Promise<T>): Promi
       return { kind: isPassing ? 'pending' : 'failed', pending: [errorTextOn(node, error)] };
     }
   };
+
   // cannot be interrupted, because it leaves the node in a consistent state
   const { signal } = new AbortController();
   await waitFor(look, { seconds: COMMIT_RETRY_SECONDS, signal });

@@ -17,6 +17,7 @@ export async function lastLogLines(node: ManagedNode, pending: readonly Pending[
     ...(isBlamed('kubelet', pending) ? ['kubelet'] : []),
     ...pods.filter((pod) => hasOwnLog(judgePod(pod, { runtime }))).map(({ component }) => component),
   ];
+
   const texts = await Promise.all(blamed.map(async (pod) => ({ pod, text: await agent.logs(pod, 5).catch(() => '') })));
   const shown = texts.filter(({ text }) => text).map(({ pod, text }) => [`last lines of ${pod}:`, ...linesOf(text)]);
   return shown.flat().join('\n');

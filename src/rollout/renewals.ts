@@ -21,6 +21,7 @@ const identify = (chain: readonly CertificateFacts[]) =>
 export function findRenewedPaths(changes: readonly FileChange[], newer: 'before' | 'after'): readonly string[] {
   const rewritten = changes.filter((change) => change.kind === 'change' && change.rewritten);
   if (rewritten.some(({ path }) => isTrust(path))) return [];
+
   const renewed = rewritten.flatMap(({ path, certificates }) => {
     if (!certificates || !isOfPki(path)) return [];
     const [fresh] = certificates[newer];
@@ -33,6 +34,7 @@ export function findRenewedPaths(changes: readonly FileChange[], newer: 'before'
       ? pair
       : [];
   });
+
   const movesApi = rewritten.some(({ path }) => path === ENDPOINTS_FILE || path === KUBELET_KUBECONFIG);
   const admin = renewed.length && !movesApi ? rewritten.filter(({ path }) => path === ADMIN_KUBECONFIG) : [];
   return [...renewed, ...admin].map(({ path }) => path);
@@ -64,6 +66,7 @@ export function hasSameSettings(a: NodeFiles, b: NodeFiles, own: ReadonlySet<str
     if (!isOfPki(path) || isTrust(path) || own.has(path)) return stateOf(file);
     return path.endsWith('.crt') ? identify(factsIn(content)) : undefined;
   };
+
   const [first, second] = [a, b].map(({ files }) => new Map(files.map((file) => [file.path, settingsOf(file)])));
   return isDeepStrictEqual(first, second);
 }

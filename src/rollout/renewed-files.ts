@@ -61,6 +61,7 @@ export async function currentFiles(node: ManagedNode): Promise<NodeFiles | undef
 export async function deliveredFiles(node: ManagedNode): Promise<NodeFiles | undefined> {
   const facts = await node.agent.facts(factsRequest(node));
   if (facts.files.get(KUBELET_KUBECONFIG)?.type !== 'file') return undefined;
+
   // a phase can add these, and then also changes the flags that refer to them
   const files = node.fileSet.files.filter(({ path }) => !isOfPki(path) || facts.files.get(path)?.type === 'file');
   return readFilesOf(node, facts, { ...node.fileSet, files });
@@ -74,6 +75,7 @@ async function readFilesOf(node: ManagedNode, facts: NodeFacts, revision: NodeFi
   const isSettled = !unconfirmedIn(facts);
   const open = revision.files.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
   const contents = await agent.read([...new Set([...RUNNING_PATHS, ...open])]);
+
   const found = revision.files.map((file): NodeFile => {
     const now = files.get(file.path);
     const { mode, owner, sha256: digest } = isSettled && now?.type === 'file' ? now : stateOf(file);
@@ -84,6 +86,7 @@ async function readFilesOf(node: ManagedNode, facts: NodeFacts, revision: NodeFi
       : { path, effect, mode, owner, content: Buffer.alloc(0), sha256: digest, sensitive: true };
   });
   const kept = makeNodeFiles(node.name, revision.directories, found);
+
   const other = otherNode(runningWith(kept), runningWith(fileSet));
   if (other)
     throw new BootstrapError('refused', `the machine of ${other.to} is the node ${other.from}`, {
@@ -105,6 +108,7 @@ export function withCertificates(kept: NodeFiles, desired: NodeFiles, own: Reado
     return next && stateOf(next).sha256 !== stateOf(file).sha256 ? [{ ...next, path, mode, owner }] : [];
   });
   const files = kept.files.map((file) => renewed.find(({ path }) => path === file.path) ?? file);
+
   const restarted = files.map((file) => {
     const inputs = renewed.filter((each) => isReadAtStart(each, file));
     if (!inputs.length) return file;
@@ -148,6 +152,7 @@ export function asDesired(
 ): NodeFile | undefined {
   const next = fileAt(desired, manifest.path);
   if (!next) return undefined;
+
   const pod = readManifest(manifest.content);
   const nextPod = readManifest(next.content);
   if (!pod || !nextPod) return undefined;

@@ -62,6 +62,7 @@ export function differingTrust(a: NodeFiles, b: NodeFiles): readonly string[] {
     const file = fileAt(fileSet, path);
     return file && stateOf(file).sha256;
   };
+
   const paths = new Set([...a.files, ...b.files].map(({ path }) => path).filter(isTrust));
   return [...paths].filter((path) => digestIn(a, path) !== digestIn(b, path));
 }
@@ -76,10 +77,12 @@ function withOptional(fileSet: NodeFiles, desired: NodeFiles, optional: Optional
   const replaced = (file: NodeFile) => ({ ...(fileAt(desired, originalOf(file.path)) ?? file), path: file.path });
   const wanted = isAddedOrRemoved ? desired.files.filter(isOptional) : fileSet.files.filter(isOptional).map(replaced);
   const files = [...fileSet.files.filter((file) => !isOptional(file)), ...wanted];
+
   const directories = desired.directories.filter(
     ({ path }) =>
       wanted.some((file) => isWithin(file.path, path)) && !fileSet.directories.some((each) => each.path === path),
   );
+
   const updated = files.map((file) =>
     file.path === manifestPath(optional.pod) ? withPodParts(file, files, desired, optional) : file,
   );
@@ -96,6 +99,7 @@ function withPodParts(
   const pod = readManifest(manifest.content);
   const next = readManifest(fileAt(desired, manifest.path)?.content ?? '');
   if (!pod || !next || sameJson(partsOf(pod, optional), partsOf(next, optional))) return manifest;
+
   const withoutParts = (each: JsonMap) => withParts(each, { flags: [], mounts: [], volumes: [] }, optional);
   const changed = restampPod(withParts(pod, partsOf(next, optional), optional));
   return asDesired(manifest, files, desired, withoutParts) ?? { ...manifest, content: Buffer.from(emitYaml(changed)) };
@@ -123,6 +127,7 @@ function withParts(pod: JsonMap, parts: PodParts, optional: OptionalFiles): Json
     command: [...others(listAt(container, 'command')), ...parts.flags],
     volumeMounts: [...others(listAt(container, 'volumeMounts')), ...parts.mounts],
   }));
+
   const spec = below(changed, 'spec');
   const volumes = [...others(listAt(spec, 'volumes')), ...parts.volumes];
   return isMap(spec) ? withEntries(changed, { spec: withEntries(spec, { volumes }) }) : changed;

@@ -96,6 +96,7 @@ export function runtimeFindings(lines: Awaited<ReturnType<NodeAgent['checkRuntim
     const isAccepted = check === 'login' && logins('accepted').includes(registryOf(image));
     return pullProblem(isAccepted ? 'connect' : check, image, line) ?? [];
   });
+
   return {
     problems: [
       ...lines('runtime').map(([line = '']) => `does not respond: ${runtimeWords(line)}`),
@@ -130,6 +131,7 @@ export function pullProblem(check = '', image = '', line = ''): string | undefin
   const registry = `the registry ${registryOf(image)}`;
   const isRejected = REJECTS_LOGIN.test(line) || (line.includes('401 Unauthorized') && !GUESSED.test(image));
   if (check === 'login' && isRejected) return `${registry} rejects the login (checked with ${image})`;
+
   const isExpected = needsCredentials(line) || (check !== 'pull' && HAS_RESPONDED.test(line));
   if (isExpected && !NO_CONNECTION.test(line)) return undefined;
   return `cannot ${check === 'pull' ? `pull ${image}` : `connect to ${registry}`}: ${runtimeWords(line)}`;

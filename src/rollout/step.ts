@@ -211,6 +211,7 @@ export function buildTestAction(tests: NodeTests, node: ManagedNode): Action {
     const pending = await tests.test(node.name);
     return pending.length ? { kind: 'failed', pending } : { kind: 'good' };
   };
+
   return {
     isReady,
     seconds: TEST_TIMEOUT_SECONDS,
@@ -311,6 +312,7 @@ export function buildContainerdActions(
   step: StepWithPermit,
 ): readonly Action[] {
   if (!changesRuntime(step)) return [];
+
   const { node, plan, revision, permit } = step;
   const action: Action = {
     before: () => checks.begin({ stops: [], changed: [], heartbeat: false }),
@@ -351,6 +353,7 @@ export function buildActivationAction(
   // the plan does not list what an earlier run has already activated
   const declared = fileSet.files.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : []));
   const changed = plan.unfinished ? declared : startingPods(plan);
+
   return {
     before: () => checks.begin({ stops, changed, heartbeat: !later && plan.kubelet !== 'none' }),
     run: async () => {
@@ -358,6 +361,7 @@ export function buildActivationAction(
       const kubelet = plan.givesUpIdentity && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
       const delay = scope === 'kubelet' ? 0 : Math.max(0, ...plan.pods.map((pod) => pod.shutdownDelay ?? 0));
       if (delay) onEvent({ kind: 'readiness', node: name, pending: [shutdownDelayText(delay)] });
+
       const { placed, removed } = await permit.use(agent).activate(revision, {
         kubelet,
         later,
@@ -367,6 +371,7 @@ export function buildActivationAction(
       });
       if (plan.givesUpIdentity) await permit.use(agent).renewKubelet();
       await afterActivation?.(name, permit);
+
       // the second action is only reported if it restarts the kubelet
       if (scope === 'kubelet' && plan.kubelet === 'none') return;
       const files = placed.length + removed.length;

@@ -109,6 +109,7 @@ export async function surveyNode(node: ManagedNode, state?: ClusterState): Promi
     identity: true,
     state,
   });
+
   const { facts } = contact;
   const expired = expiredOn({ fileSet, facts, contents, kubeletIdentity });
   return { facts, expired, running: await loadOwnKeys(runningBy(contents), { agent: node.agent }), contents };
@@ -140,6 +141,7 @@ export function planNodeChanges(
   const shown = new Set(pathsToRead(fileSet, seen.facts));
   const contents = new Map([...seen.contents].filter(([path]) => shown.has(path)));
   const plan = planNode({ ...seen, fileSet, contents, now, diff });
+
   if (mayHaveUnreadFiles && !plan.recorded && plan.kubelet === 'none')
     return { ...plan, kubelet: 'restart', kubeletWhy: ['it may not have read the files that you copied'] };
   return withStaleState(plan, fileSet, { ...seen, config: seen.running.kubelet, flags: seen.running.kubeletFlags });
@@ -155,6 +157,7 @@ export function findBlockers(
   now: number,
 ): readonly string[] {
   if (isUnprovisioned(facts)) return [];
+
   const { kubelet, disk, clock } = facts;
   const bringsUnit = fileSet.files.some(({ path }) => path === KUBELET_UNIT);
   const skew = Math.round((clock - now) / 1000);

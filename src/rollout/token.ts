@@ -61,6 +61,7 @@ const ID = /^([a-z0-9]{6})(?:\.[a-z0-9]{16})?$/;
 export async function createToken(api: ObjectApi, options: TokenOptions): Promise<CreatedToken> {
   const { description = '', random } = options;
   const expires = expiryOf(options);
+
   for (let attempt = 1; ; attempt++) {
     const id = options.id ?? randomWord(6, random);
     const secret = randomWord(16, random);
@@ -72,6 +73,7 @@ export async function createToken(api: ObjectApi, options: TokenOptions): Promis
       'token-secret': secret,
       ...Object.fromEntries(TOKEN_USAGES.map((usage) => [`usage-bootstrap-${usage}`, 'true'])),
     });
+
     const answer = await requestWithRetry(api, 'POST', SECRETS, { body, query: { fieldManager: 'bootstrap' } }, RETRY);
     const made = { id, token: `${id}.${secret}`, expires, isNew: true };
     if (isSuccess(answer)) return made;
@@ -93,6 +95,7 @@ export async function extendToken(api: ObjectApi, purpose: string, options: Toke
   const path = tokenPath(id);
   const found = await readObject(api, path, `the bootstrap token ${id}`, RETRY);
   if (!found) return createToken(api, { ...options, id, description: purpose });
+
   const expires = expiryOf(options);
   const data = { expiration: expires === undefined ? null : base64(expires) };
   const answer = await patchObject(api, path, { data }, RETRY);
@@ -111,6 +114,7 @@ export async function listTokens(api: ObjectApi): Promise<readonly ListedToken[]
   const items = bodyOf<List<Secret>>(answer)?.items;
   if (!isSuccess(answer) || !items)
     throw new BootstrapError('failed', `the apiserver does not list the bootstrap tokens (${reasonOf(answer)})`);
+
   const tokens = items.map((item): ListedToken => {
     const value = (key: string) => decodeBase64(item.data?.[key]);
     return {
@@ -135,6 +139,7 @@ export async function deleteToken(api: ObjectApi, text: string): Promise<string>
     const hint = 'an ID has six letters or digits; `bootstrap token list` shows them';
     throw new BootstrapError('usage', 'this is neither a bootstrap token nor the ID of one', { hint });
   }
+
   const answer = await requestWithRetry(api, 'DELETE', tokenPath(id), {}, RETRY);
   if (isMissing(answer)) throw new BootstrapError('failed', `bootstrap token ${id} does not exist`);
   if (!isSuccess(answer))

@@ -46,6 +46,7 @@ function up(change: ProcessChange, steps: readonly MinorStep[]): readonly Reject
       needed !== undefined && minorsBetween(release, needed) === 0 && isOlder(release, needed);
     const late = [...releasesOf(change, 'etcd').values()].filter(isLate);
     if (minors === 1 && !late.length) return [];
+
     const [oldest = from] = late.sort((a, b) => a.patch - b.patch);
     const stops = etcdStopsBetween(minors > 1 ? from : oldest, to).map((tag) => `\`--set ${FIELD}=${tag}\``);
     const rule =
@@ -127,19 +128,23 @@ export const storedData: Rule<ProcessChange & Pick<ClusterChange, 'rollback'>> =
     const from = storeOf(now);
     const to = storeOf(wanted);
     if (!from || !to) return [];
+
     const isNew = (same: (store: Store) => boolean) =>
       !same(from) && !isTaken(change, (running) => same(storeOf(running) ?? from));
     const rejections: Rejection[] = [];
+
     if (isNew((store) => sameServers(store, to)))
       rejections.push({
         field: 'spec.etcd.external.endpoints',
         what: `${node}: the data of the API is stored in ${placeOf(from)}, not in ${placeOf(to)}`,
       });
+
     if (isNew(({ prefix }) => prefix === to.prefix))
       rejections.push({
         field: 'spec.apiServer.extraArgs.etcd-prefix',
         what: `${node}: the data of the API is stored below ${from.prefix}, not below ${to.prefix}`,
       });
+
     // the rule `ownKeys` checks whether stored data needs such a file
     const isRemovable = change.rollback && onlyDecrypts(now);
     if (from.isEncrypted && !isRemovable && isNew(({ isEncrypted }) => isEncrypted === to.isEncrypted))
@@ -147,6 +152,7 @@ export const storedData: Rule<ProcessChange & Pick<ClusterChange, 'rollback'>> =
         field: 'spec.apiServer.extraArgs.encryption-provider-config',
         what: `${node}: encrypted data could not be read without it`,
       });
+
     return rejections;
   });
 
@@ -187,6 +193,7 @@ export const encryptionFlag: Rule<ProcessChange> = ({ controlPlane }) =>
 function storeOf({ processes }: Running) {
   const api = processes.get('kube-apiserver');
   if (!api) return undefined;
+
   const etcd = processes.get('etcd');
   const own = ['listen-client-urls', 'advertise-client-urls'].flatMap(
     (name) => (etcd && etcdSetting(etcd, name)?.split(',')) ?? [],
@@ -196,6 +203,7 @@ function storeOf({ processes }: Running) {
     const url = parseEtcdUrl(server);
     return url !== undefined && /^(localhost$|127\.|::1$)/.test(url.host) && ports.has(url.port);
   };
+
   const servers = (valuesByName(api.flags).get('etcd-servers') ?? []).flatMap((value) => value.split(','));
   return {
     servers,

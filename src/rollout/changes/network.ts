@@ -37,6 +37,7 @@ type NetworkChange = Omit<ClusterChange, 'api'> & {
 export const networks: AskingRule<NetworkChange> = async (change) => {
   const { networking, api, running } = change;
   if (!networking) return change.rollback ? rejectEarlierSubnets(change) : [];
+
   const client = await api();
   if (!client) {
     // a cluster that is down starts with its old addresses
@@ -44,6 +45,7 @@ export const networks: AskingRule<NetworkChange> = async (change) => {
     if (addresses.includes(apiAddress(networking.serviceSubnets))) return [];
     return serviceRejections(addresses.find(Boolean), networking);
   }
+
   const isDomainTaken = isTaken(change, ({ kubelet }) => kubelet?.['clusterDomain'] === networking.dnsDomain);
   const rejections = await networkRejections(client, networking);
   return rejections.filter(({ field }) => !isDomainTaken || field !== 'spec.networking.dnsDomain');
@@ -71,6 +73,7 @@ async function rejectEarlierSubnets({ controlPlane, api }: NetworkChange): Promi
       ...(isExhausted ? [{ field: 'spec.networking.podSubnet', what } as const] : []),
     ];
   });
+
   return (await Promise.all(found)).find((rejections) => rejections.length) ?? [];
 }
 
@@ -94,6 +97,7 @@ export function subnetRejections(
     const what = `nodes have pod ranges in ${from.podSubnets.join()}, and kube-controller-manager exits if one is outside of ${to.podSubnets.join()}`;
     return [...services, { field: 'spec.networking.podSubnet', what }];
   });
+
   return found.find((rejections) => rejections.length) ?? [];
 }
 
@@ -118,6 +122,7 @@ export function renderedObjectRejections(
   const domain = below(dataOf('kube-system/kubeadm-config'), 'ClusterConfiguration', 'networking', 'dnsDomain');
   const plugin = PLUGINS.find(([, namespace, name]) => previous(`DaemonSet ${namespace}/${name}`));
   const flannel = listAt(dataOf('kube-flannel/kube-flannel-cfg'), 'net-conf.json').join('\n');
+
   return [
     ...domainRejections(domain, networking),
     ...(plugin ? otherPlugin(plugin, networking.plugin) : []),
@@ -149,9 +154,11 @@ export async function networkRejections(
     read(PATHS.services.named('default', 'kubernetes'), 'Service default/kubernetes'),
     read(PATHS.configMaps.named('kube-system', 'kubeadm-config'), 'ConfigMap kube-system/kubeadm-config'),
   ]);
+
   const text = configMap?.data?.['ClusterConfiguration'];
   const before = below(text === undefined ? undefined : readManifest(text), 'networking');
   const isOther = below(before, 'podSubnet') !== networking.podSubnets.join();
+
   return [
     ...serviceRejections(service?.spec?.clusterIP, networking),
     ...(isOther && networking.podSubnets.length ? podRejections(await listNodes(api), networking) : []),
@@ -171,6 +178,7 @@ const PLUGINS = [
 
 async function pluginRejections(api: ObjectApi, { plugin }: Networking): Promise<readonly Rejection[]> {
   if (plugin === 'none') return [];
+
   const exists = async ([, namespace, name]: (typeof PLUGINS)[number]) =>
     isSuccess(await requestWithRetry(api, 'GET', PATHS.daemonSets.named(namespace, name), {}, retryFor(10)));
   for (const each of PLUGINS.toSorted((a, b) => Number(b[0] === plugin) - Number(a[0] === plugin))) {
@@ -192,9 +200,11 @@ const VXLAN_PORT = 8472;
 /** Without a port in its configuration, flannel keeps an existing network interface with any port (device.go, vxlanLinksIncompat). */
 async function vxlanRejections(api: ObjectApi, networking: Networking): Promise<readonly Rejection[]> {
   if (!usesDefaultPort(networking)) return [];
+
   const path = PATHS.configMaps.named('kube-flannel', 'kube-flannel-cfg');
   const answer = await requestWithRetry(api, 'GET', path, {}, retryFor(10));
   const config = isSuccess(answer) ? bodyOf<ConfigMap>(answer) : undefined;
+
   // `apply` does not overwrite a port that the user has edited into the ConfigMap
   const managers = config?.metadata?.managedFields ?? [];
   const isEdited = managers.some(
@@ -220,6 +230,7 @@ export async function serviceRangeWarnings(api: Pick<ApiClient, 'list'>, { servi
   const all = await api.list(PATHS.serviceCidrs.all);
   const first = all.find((each) => nameOf(each) === 'kubernetes')?.spec?.cidrs ?? [];
   const ranges = all.flatMap(({ spec }) => spec?.cidrs ?? []);
+
   return first.flatMap((range, i) => {
     const wanted = serviceSubnets[i] ?? '';
     const start = `spec.networking.serviceSubnet: the ServiceCIDR \`kubernetes\` cannot change, and Services still get addresses in ${range}`;
@@ -234,6 +245,7 @@ export async function podRangeWarnings(api: Pick<ApiClient, 'list'>, { podSubnet
   if (second === undefined) return [];
   const nodes = (await listNodes(api)).filter(({ spec }) => spec?.podCIDRs?.length === 1).map(nameOf);
   if (!nodes.length) return [];
+
   const instead = 'Drain each of these nodes, delete its Node object and reboot it; then run `bootstrap apply`';
   return [`spec.networking.podSubnet: existing nodes get no pod range in ${second} (${listed(nodes)}). ${instead}`];
 }
@@ -288,6 +300,7 @@ export const endpoints = ({ controlPlane }: Pick<ProcessChange, 'controlPlane'>)
   controlPlane.flatMap(({ node, now, wanted }) => {
     const known = now.reachable.endpoints;
     if (!known) return [];
+
     const isGivenUp = (place: HostPort) =>
       wanted.reachable.endpoints?.former.some((each) => each.dropped !== undefined && sameEndpoint(each, place)) ===
       true;
@@ -296,6 +309,7 @@ export const endpoints = ({ controlPlane }: Pick<ProcessChange, 'controlPlane'>)
         isFor(now.reachable.names, place.host) && !isFor(wanted.reachable.names, place.host) && !isGivenUp(place),
     );
     if (!lost.length) return [];
+
     const places = lost.map(formatHostPort).join(' and ');
     const what = `${node}: clients connect to the API at ${places}, and its certificate would no longer be valid for that`;
     const way =
@@ -355,16 +369,19 @@ export async function balancerRejections(
   const server = serverIn(proxy?.data?.['kubeconfig.conf'] ?? '');
   // kube-proxy does not use this HAProxy, or uses it already
   if (!server || server.port === PORTS.ownBalancer) return [];
+
   const [nodes, pods] = await Promise.all([
     listNodes(api),
     api.list(PATHS.pods.in('kube-system'), { query: { labelSelector: 'component in (haproxy,keepalived)' } }),
   ]);
+
   const isServed = new Set(served.map((name) => name.toLowerCase()));
   const has = (pod: string, node: string) => pods.some((each) => nameOf(each) === `${pod}-${node}`);
   // with keepalived, HAProxy listens on a different port
   const hasOwn = (node: string) => has('haproxy', node) && !has('keepalived', node);
   const others = nodes.map(nameOf).filter((node) => !isServed.has(node) && !hasOwn(node));
   if (!others.length) return [];
+
   const what = `${listed(others, 9)} would lose access to the API: kube-proxy would use an HAProxy on the same machine, which does not exist there`;
   const way =
     'run `bootstrap apply` for all nodes together, without --node and --objects, while all are reachable; add missing nodes with `bootstrap nodes add`. Or keep the type';
@@ -377,6 +394,7 @@ export const apiPort: AskingRule<ProcessChange> = async ({ controlPlane, running
   const staying = [...running].filter(([name, now]) => runsApiServer(now) && !moved.some(({ node }) => node === name));
   // if the endpoint does not respond anyway, there is nothing to lose, and this change may fix it
   if (!moved.length || staying.length || (endpointAnswers && !(await endpointAnswers()))) return [];
+
   const ports = moved.map(({ node, now, wanted }) => `${node} from port ${portOf(now)} to ${portOf(wanted)}`);
   const what = `all API servers would change their port together (${ports.join(', ')}), and controlPlaneEndpoint would no longer lead to them`;
   return [{ field: 'spec.apiServer.bindPort', what }];

@@ -23,6 +23,7 @@ export const containerRuntime: Rule<ProcessChange> = ({ controlPlane, etcd, read
   controlPlane.flatMap(({ node, now, wanted }) => {
     const other = otherRuntime(now, wanted);
     if (!other || !(etcd.answering.has(node) || readyApis.has(node))) return [];
+
     const what = `${node}: the control plane runs in ${other.from}, which ${other.to} does not manage`;
     return [{ field: 'spec.kubelet.criSocket', what }];
   });
@@ -42,6 +43,7 @@ export const serviceTokens: Rule<ProcessChange> = (change) =>
     const isNew = (values: (running: Running) => readonly string[]) =>
       !isTaken(change, (running) => values(running).join() === values(wanted).join());
     const rejections: Rejection[] = [];
+
     // the first issuer signs, all are accepted
     const [issuer] = issuers(now);
     if (issuer !== undefined && !issuers(wanted).includes(issuer) && isNew(issuers))
@@ -49,12 +51,14 @@ export const serviceTokens: Rule<ProcessChange> = (change) =>
         field: fieldOf(issuer, ...issuers(wanted)),
         what: `${node} would reject tokens of ${issuer}, which all pods use`,
       });
+
     const key = verifyingKeys(now).find((file) => !keyFiles(wanted).includes(file));
     if (key !== undefined && isNew(keyFiles))
       rejections.push({
         field: 'spec.apiServer.extraArgs.service-account-key-file',
         what: `${node} would reject tokens that are verified by ${key}, which all pods use`,
       });
+
     return rejections;
   });
 

@@ -88,6 +88,7 @@ export function providersIn({ files }: NodeFiles, running: Running): ReadonlyMap
   const file = files.find((each) => each.path === path);
   const keys = file && parseOwnKeys(file.content);
   if (!keys) return new Map();
+
   const resources = ['secrets', 'configmaps', ...keys.keys()].filter((resource) => !resource.includes('*'));
   return new Map(
     resources.map((resource) => [resource, (findKeys(keys, resource) ?? UNENCRYPTED).map(({ provider }) => provider)]),
@@ -109,6 +110,7 @@ export function findLostKeys(now: Running, wanted: Running): readonly LostKey[] 
     ownEncryption(each) ? each.ownKeys : new Map(),
   );
   if (!before || !after || !runsApiServer(now)) return [];
+
   // etcd cannot be searched for a wildcard
   const resources = new Set(['secrets', 'configmaps', ...before.keys(), ...after.keys()]);
   return [...resources].flatMap((resource) =>
@@ -131,6 +133,7 @@ export const ownKeys: AskingRule<KeyChange> = async (change) => {
     const needed: (readonly [Provider, string])[] = [];
     for (const key of findLostKeys(node.now, node.wanted))
       if (await isKeyNeeded(change, node, key)) needed.push([key.provider, key.resource]);
+
     for (const [provider, resources] of groupByKey(needed))
       rejections.push({
         field: 'spec.apiServer.extraArgs.encryption-provider-config',
@@ -138,6 +141,7 @@ export const ownKeys: AskingRule<KeyChange> = async (change) => {
         way: `keep ${provider} in ${findKeyFile(node.now) ?? findKeyFile(node.wanted)}, and make your other changes with \`bootstrap apply\`. To retire a key, put another one first, apply, and rewrite these resources`,
       });
   }
+
   return rejections;
 };
 
@@ -151,6 +155,7 @@ async function isKeyNeeded(
   if ([...running].some(([name, other]) => readyApis.has(name) && writesWithIt(other))) return true;
   // an API server with a mistyped key is not ready, and its correction must be possible. The node guards an unconfirmed revision itself
   if (isReplaced && !readyApis.has(node) && (isRollback || !rollback)) return false;
+
   // a key that only decrypts may have encrypted in a revision between the two
   const mayHaveEncrypted = isWriter || (rollback !== undefined && !rollback.isSameRun);
   return (await isStored(resource, provider)) ?? (!isRollback && mayHaveEncrypted);

@@ -95,6 +95,7 @@ export function summarizeRejections(rejections: readonly Rejection[]): readonly 
 /** @throws BootstrapError `refused` with each change, its consequence and what to do instead */
 export function rejectAll(rejections: readonly Rejection[]): void {
   if (!rejections.length) return;
+
   const fields = [...new Set(rejections.map(({ field }) => field))].flatMap((field) => {
     const ofField = rejections.filter((rejection) => rejection.field === field);
     const ways = new Set(ofField.map((rejection) => insteadLines(insteadOf(rejection)).join('\n    ')));

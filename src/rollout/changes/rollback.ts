@@ -27,6 +27,7 @@ export async function judgeRollback(
   const running = new Map([...planned.running, ...updated]);
   const now = running.get(node);
   if (!now || !runsApiServer(previous)) return {};
+
   const keyFile = findKeyFileToKeep(now, previous);
   const wanted = keyFile ? { ...previous, ownKeys: now.ownKeys } : previous;
   const rejections = await rejectionsOf({
@@ -42,13 +43,16 @@ export async function judgeRollback(
     rollback: {},
   });
   if (!keyFile && !rejections.length) return {};
+
   const writers = findLostKeys(now, previous).filter(({ isWriter }) => isWriter);
   // values with the name of a previous key do not show that the new file was used
   const known = [...(previous.ownKeys?.values() ?? [])].flat().map(({ provider }) => provider);
   const added = writers.map(({ provider }) => provider).filter((each) => each !== IDENTITY && !known.includes(each));
+
   // an API server also serves if it cannot connect to its KMS plugin
   const addsPlugin = added.some((each) => each.startsWith('kms:'));
   const isOnlyKeys = rejections.every(({ field }) => field === 'spec.apiServer.extraArgs.encryption-provider-config');
+
   return {
     keyFile,
     rejections: rejections.map(({ what }) => what),

@@ -59,6 +59,7 @@ export function runningBy(contents: ReadonlyMap<string, Buffer>) {
     const process = manifest && processOf(manifest.text, component);
     return process === undefined || typeof process === 'string' ? [] : [[component, process] as const];
   });
+
   const read = (wanted: string) => {
     const file = files.find(({ path }) => path === wanted);
     return file && readManifest(Buffer.from(file.text));
@@ -66,6 +67,7 @@ export function runningBy(contents: ReadonlyMap<string, Buffer>) {
   const user = below(read(KUBELET_KUBECONFIG), 'users', 0, 'name');
   const kubeletFlags = flagsInDropIn(contents.get(KUBELET_DROP_IN));
   const keepalived = read(KEEPALIVED_MANIFEST);
+
   return {
     /** The API address that the control-plane nodes hold for clients; undefined if there is none. */
     held: heldBy('kube-vip', kubeVipPlace(read(KUBE_VIP_MANIFEST))) ?? heldBy('keepalived', endpointOf(keepalived)),
@@ -126,9 +128,11 @@ export async function clusterChange(
       const now = running.get(node);
       const found = seen.get(node)?.facts;
       if (!now || !found || !chosen.has(node)) return [];
+
       const { current, revisions, etcdData } = found;
       // a new machine has nothing to lose
       if (!now.processes.size && !etcdData.length) return [];
+
       const isCurrent = revisions.some((each) => each.number === current && each.digest === digest);
       const isRollback = isCurrent && unconfirmedIn(found) !== undefined;
       const hasServed = found.transaction?.state === 'placed' && view.readyApis.has(node);
@@ -137,6 +141,7 @@ export async function clusterChange(
     },
   );
   const changes = (await Promise.all(compared)).flat();
+
   const isNew = isFirstBootUnfinished(situation);
   // includes new machines: their kube-apiservers write too
   const writers = isNew ? [] : controlPlane.filter(({ name }) => chosen.has(name));

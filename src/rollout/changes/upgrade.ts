@@ -8,6 +8,7 @@ import { targetMinor } from './versions.ts';
 /** An alarm means that etcd rejects writes or has found corrupt data. It must be resolved before an upgrade. */
 export const noEtcdAlarms: Rule = (change) => {
   if (targetMinor(change) === undefined && !minorSteps(change, 'etcd').length) return [];
+
   return change.etcd.members
     .filter((member) => member.alarms.length)
     .map(({ name, alarms: raised }) => ({
@@ -22,6 +23,7 @@ export const readableObjects: AskingRule = async (change) => {
   const next = targetMinor(change);
   const api = next === undefined ? undefined : await change.api();
   if (!api || next === undefined) return [];
+
   const stored = await unreadableObjects(api, next);
   return stored.map((resource) => ({
     field: 'spec.kubernetesVersion',
@@ -37,6 +39,7 @@ export async function upgradeFindings(
 ): Promise<{ readonly warnings: readonly string[]; readonly unknown: readonly string[] }> {
   const next = targetMinor(change);
   if (next === undefined) return { warnings: [], unknown: [] };
+
   const clients = apis.flatMap((api) => api ?? []);
   // each kube-apiserver only counts the requests it has received itself
   const found = await Promise.all(clients.map((client) => removedApis(client, next)));

@@ -61,6 +61,7 @@ function unnamed(change: ProcessChange, component: PodComponent): readonly strin
     return !releaseOn(change, node, component) || !releaseIn(wanted, component);
   });
   if (!nodes.length) return [];
+
   const names = listed(nodes.map(({ node }) => node));
   return [`whether the upgrade is supported: an image of ${component} on ${names} has no version in its tag`];
 }
@@ -91,6 +92,7 @@ function leapt({ controlPlane }: ProcessChange): readonly Rejection[] {
     return from && to && minorsBetween(from, to) === 1 && behaviourOf(wanted) - behaviourOf(now) > 1;
   });
   if (!nodes.length) return [];
+
   const what = `${listed(nodes.map(({ node }) => node))}: ${API_SERVER} still emulates its previous minor version, and would skip its own`;
   return [{ field: FIELD, what, way: 'restore kubernetesVersion and upgrade.from, then `bootstrap upgrade --finish`' }];
 }
@@ -100,6 +102,7 @@ function wayUp(from: Release, to: Release): string {
   const [oldest] = KNOWN_MINORS;
   if (from.minor + 1 < oldest)
     return `first upgrade to 1.${oldest - 1} with the tool that created the cluster: bootstrap supports ${KNOWN_MINORS.map((minor) => `1.${minor}`).join(', ')}`;
+
   const between = KNOWN_MINORS.filter((minor) => minor > from.minor && minor < to.minor);
   const [first, ...rest] = [...between.map(newestVersion), `v${releaseText(to)}`];
   return `first \`bootstrap apply --set ${FIELD}=${first}\`, then the same with ${listed(rest, rest.length)}`;
@@ -116,6 +119,7 @@ function back(change: ProcessChange, steps: readonly MinorStep[]): readonly Reje
   const stranded = down.filter(
     ({ to }) => !nodesNotAbove(change, API_SERVER, to).length && !returns(to) && !hasBehavedAs(change, to),
   );
+
   return sameSteps(stranded).map(({ nodes, step: { from, to } }) => ({
     field: FIELD,
     what: `${nodes}: ${API_SERVER} would be downgraded from ${releaseText(from)} to ${releaseText(to)}, which may not understand the data of the newer version`,
@@ -140,6 +144,7 @@ function relapse({ controlPlane, running }: ProcessChange): readonly Rejection[]
     return runsApiServer(now) && isLower && !leavesUnusedRevision(node) && !isMixed;
   });
   if (!nodes.length) return [];
+
   const what = `${listed(nodes.map(({ node }) => node))}: ${API_SERVER} no longer emulates its previous minor version, and may have stored data that this version does not understand`;
   return [{ field: 'spec.upgrade', what }];
 }
@@ -156,6 +161,7 @@ function ends(releases: ReadonlyMap<string, Release>): Ends | undefined {
 /** Control-plane nodes that are not updated and would be too far behind the others. */
 function apart(change: ProcessChange, before: Ends, [oldest, newest]: Ends): readonly Rejection[] {
   if (minorsBetween(oldest, newest) <= Math.max(1, minorsBetween(...before))) return [];
+
   const then = releasesOf(change, API_SERVER, 'then');
   const left = [...then].filter(([, release]) => minorsBetween(release, newest) > 1).map(([node]) => node);
   const what = `${listed(left)} would keep ${API_SERVER} ${minorText(oldest)} next to ${minorText(newest)}, but all must be within one minor version`;
@@ -171,14 +177,17 @@ function kubelets(change: ProcessChange, steps: readonly MinorStep[], before: En
     const release = releaseOf(version);
     return release ? [{ node, release }] : [];
   });
+
   const reject = (what: 'too new' | 'too old', apiServer: Release, why: string): readonly Rejection[] => {
     const nodes = found.filter(({ release }) => skewOf('kubelet', release, apiServer) === what);
     if (!nodes.length) return [];
+
     const versions = [...new Set(nodes.map(({ release }) => minorText(release)))].sort();
     const whose = `the kubelet of ${listed(nodes.map(({ node }) => node))} is ${listed(versions)}`;
     const way = `first install and restart kubelet ${minorText(what === 'too new' ? apiServer : before[0])} there`;
     return [{ field: FIELD, what: `${whose}, ${why} ${API_SERVER} ${minorText(apiServer)}`, way }];
   };
+
   // continuing does not increase a version skew that already exists
   const isRising = minorsBetween(before[1], newest) > 0;
   const isFalling = steps.some(({ minors }) => minors < 0);
@@ -199,6 +208,7 @@ function beside({ controlPlane }: ProcessChange): readonly Rejection[] {
       };
       const found = skew(wanted);
       if (!found || found === skew(now)) return [];
+
       const what = `${node}: the image of ${component} would be ${found} for its ${API_SERVER}`;
       return [{ field: 'spec.patches', what, way: 'use the same minor version, or the previous one' }];
     }),
@@ -232,6 +242,7 @@ export function findEmulationEnd({ controlPlane, running }: ProcessChange): Emul
     ({ wanted }) => releaseIn(wanted, API_SERVER)?.minor === minor + 1 && behaviourOf(wanted) === minor + 1,
   );
   if (!isLeft) return undefined;
+
   const old = there.flatMap(([node, each]) => {
     const release = releaseIn(each, API_SERVER);
     return release?.minor === minor ? [{ node, release }] : [];

@@ -48,6 +48,7 @@ export function asProcessChange(comparison: FileComparison): ProcessChange {
       const etcd = each.now.processes.get('etcd');
       return { ...each, etcdData: etcd ? [etcdDataDir(etcd)] : [], isRollback: false };
     });
+
   return {
     ...comparison,
     controlPlane,
@@ -68,6 +69,7 @@ export async function findHarmfulChanges(comparison: FileComparison): Promise<re
     retired: comparison.retired ?? new Set<string>(),
     isStored: async () => undefined,
   };
+
   const rules = [processRejections, demotedNodes, otherDomain, encryption, ownKeys];
   return (await Promise.all(rules.map((rule) => rule(change)))).flat();
 }
@@ -99,11 +101,13 @@ const isSameNode = (one: string, other: string): boolean => one.toLowerCase() ==
 
 function newMembers({ nodes, members, isInstalled }: FileComparison): readonly Rejection[] {
   if (!members.length) return [];
+
   const founders = nodes.flatMap(({ now }) => etcdFlag(now, 'initial-cluster')?.split(',') ?? []);
   const added = nodes.filter(({ node, now, wanted, isChosen }) => {
     if (!wanted.processes.has('etcd') || now?.processes.has('etcd')) return false;
     // `nodes replace --user-data` has added its learner
     if (etcdFlag(wanted, 'initial-cluster-state') === 'existing') return false;
+
     const isFounder = founders.some((entry) => entry.startsWith(`${etcdFlag(wanted, 'name')}=`));
     if (isChosen && now) return isInstalled || !isFounder;
     return !isFounder && !members.some((member) => isSameNode(member, node));
@@ -127,6 +131,7 @@ function movedMember({ node, now, wanted }: ExistingNode): readonly Rejection[] 
   const from = etcdFlag(now, PEER_URLS);
   const to = etcdFlag(wanted, PEER_URLS);
   if (!from || !to || from === to || etcdFlag(wanted, 'initial-cluster-state') === 'existing') return [];
+
   const what = `${node}: the other etcd members would still connect to ${from}, not to ${to}`;
   const way =
     'run `bootstrap apply`, which updates the member list. If most members have moved, run `bootstrap recover`';
@@ -182,6 +187,7 @@ function newEtcdUser({ node, now, wanted }: ExistingNode): readonly Rejection[] 
     return data && etcdOwner([{ component: 'etcd', data }]);
   });
   if (!from || !to || from === to || to === ROOT) return [];
+
   const what = `${node}: etcd would run as ${to}, and could not read its data, which belongs to ${from}`;
   return [{ field: 'spec.leastPrivilege', what, way: 'run `bootstrap apply`, which changes the owner' }];
 }

@@ -50,6 +50,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
     outcomes.push(outcome);
     options.onProgress?.(outcome);
   };
+
   for (const group of groupByRank(wanted.objects, applyRank)) {
     await mapConcurrent(group, async (object) => {
       const before = await readObject(api, objectPath(object), objectName(object), retry);
@@ -61,6 +62,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
       done({ object: objectName(object), outcome });
     });
   }
+
   await mapConcurrent(wanted.unused ?? [], async (object) => {
     const path = objectPath(object);
     const name = objectName(object);
@@ -68,6 +70,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
     await deleteObject(api, path, name, retry);
     done({ object: name, outcome: 'deleted' });
   });
+
   // nodes do not wait for each other
   const unmarked = new Set(wanted.nodes);
   const markRegistered = async () => {
@@ -79,6 +82,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
     });
     return checkResult([...unmarked].map(({ node }) => node));
   };
+
   const { seconds, signal = new AbortController().signal } = registerRetry;
   const paths = wanted.nodes.map(({ node }) => PATHS.nodes.named(node));
   const watch = watchObjects(api, paths);
@@ -96,8 +100,10 @@ export async function removeOtherSubjects(api: ObjectApi, wanted: ClusterObjects
     unused: wanted.unused?.filter(is) ?? [],
     nodes: [],
   });
+
   const bindings = only(({ hasExactSubjects }) => hasExactSubjects);
   const changes = (await diffObjects(api, bindings, { retry })).changes.filter(({ removed }) => removed);
+
   const names = new Set(changes.map(({ object }) => object));
   await applyObjects(
     api,

@@ -61,6 +61,7 @@ export async function diffObjects(
     if (!live || live === 'hidden') return [];
     return [{ ...deletionOf(object), ...subjectChanges(object, live, undefined) }];
   });
+
   const unregistered = new Set<string>();
   const registered = wanted.nodes.length ? await listNodes(retryingApi(api, retry)) : [];
   const nodes = wanted.nodes.map((marks): readonly ObjectChange[] => {
@@ -69,6 +70,7 @@ export async function diffObjects(
     const change = node && compareMarks(node, marks).change;
     return change ? [change] : [];
   });
+
   return {
     changes: [...objects.flatMap(({ changes }) => changes), ...deletions.flat(), ...nodes.flat()],
     kept: objects.flatMap(({ kept }) => kept),
@@ -93,6 +95,7 @@ export async function diffObject(
     const subjects = object.hasExactSubjects && subjectChanges(object, undefined, object.data);
     return { changes: [{ ...creationOf(object), ...subjects }], kept: [] };
   }
+
   const changeTo = (after: JsonMap, fields: readonly string[]) =>
     changeOf(object, fields).map((change) => ({ ...change, ...subjectChanges(object, live, after) }));
   if (onHidden) {
@@ -103,6 +106,7 @@ export async function diffObject(
       kept: [],
     };
   }
+
   const overrides = overridesHelm?.(live) ? 'helm' : undefined;
   const { object: after, kept } = await applyOne(api, object, retry, { dryRun: true, overrides });
   return { changes: changeTo(after, differingFields(live, after)), kept };
@@ -117,6 +121,7 @@ export async function readLive(
 ): Promise<JsonMap | 'hidden' | undefined> {
   if (!onHidden) return readObject(api, objectPath(object), objectName(object), retry);
   if (object.kind === 'Secret') return 'hidden';
+
   const answer = await requestWithRetry(api, 'GET', objectPath(object), {}, retry);
   if (answer.status === 403) return 'hidden';
   if (isMissing(answer)) return undefined;

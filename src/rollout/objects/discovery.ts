@@ -46,6 +46,7 @@ export async function listableResources(api: ObjectApi): Promise<ReadonlyMap<str
     const resources = (await resourcesAt(api, path).catch(() => [])).filter(({ verbs }) => verbs?.includes('list'));
     return resources.map(({ name }) => [[name, suffix].filter(Boolean).join('.'), `${path}/${name}`] as const);
   });
+
   // the preferred version of a group comes first
   return new Map(found.flat().toReversed());
 }

@@ -28,6 +28,7 @@ export function fieldsToChange(live: ApiObject, wanted: ClusterObject): readonly
       .filter((entry) => !own.includes(entry))
       .map((entry) => ({ manager: entry.manager ?? '', fields: mapAt(entry, 'fieldsV1') ?? {} })),
   };
+
   const found = [...differences(live, wanted.data, owners, { object: wanted, keys: [] })];
   return found.map((keys) => keys.reduce<string>(childPath, '')).sort();
 }

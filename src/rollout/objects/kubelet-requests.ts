@@ -34,6 +34,7 @@ export async function kubeletRequests(
   const query = { fieldSelector: `spec.signerName=${SIGNER}`, limit: 200 };
   const pending = (await api.list(PATHS.csrs.all, { query })).filter(isPending);
   if (!pending.length) return [];
+
   const nodes = await listNodes(api);
   // a kubelet that has waited too long creates a new request with another key
   const oldestFirst = pending.toSorted((a, b) => createdAt(a).localeCompare(createdAt(b)));
@@ -61,6 +62,7 @@ function problemOf(
   const name = nodeIn(user);
   const node = nodes.find((each) => nameOf(each) === name);
   if (!node || !object.spec?.groups?.includes('system:nodes')) return `${user} is not a node of this cluster`;
+
   if (!USAGES.includes([...(object.spec?.usages ?? [])].sort().join()))
     return 'it requests other usages than a serving certificate';
   const others = [
@@ -116,6 +118,7 @@ export async function approve(
     kind: 'CertificateSigningRequest',
     status: { conditions: [condition] },
   });
+
   const path = `${PATHS.csrs.named(nameOf(object))}/approval`;
   const answer = await api.request('PUT', path, { ...options, body });
   // the request was changed or deleted in the meantime

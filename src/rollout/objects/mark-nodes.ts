@@ -63,6 +63,7 @@ export function missingTaints(node: Node, { once, always, registered = [] }: Nod
     ...listAt(record, 'taints'),
     ...(registered === 'unknown' ? [] : registered.filter(isUnrecorded).map(taintText)),
   ];
+
   const missing = always.taints.filter((taint) => !has.map(taintText).includes(taintText(taint)));
   // one whose value was changed is still there, and gets its value back
   const absent = missing.filter((taint) => !has.some((each) => isSameKind(each, taint)));
@@ -71,6 +72,7 @@ export function missingTaints(node: Node, { once, always, registered = [] }: Nod
     (taint) => registered === 'unknown' && taint.effect === 'NoExecute' && isUnrecorded(taint),
   );
   const added = missing.filter((taint) => !removed.includes(taint) && !unknown.includes(taint));
+
   const hasJustJoined = CONTROL_PLANE_LABEL in once.labels && !isSetUp(node);
   return {
     removed,
@@ -169,8 +171,10 @@ export async function markNode(api: ObjectApi, marks: NodeMarks, retry: RetryOpt
   for (;;) {
     const before = await readObject(api, PATHS.nodes.named(marks.node), `the node ${marks.node}`, retry);
     if (!before) return undefined;
+
     const { change, patch } = compareMarks(before, marks, permit !== undefined);
     if (!patch) return 'unchanged';
+
     const answer = await patchObject(api, PATHS.nodes.named(marks.node), patch, retry);
     if (isSuccess(answer)) return change ? 'changed' : 'unchanged';
     if (answer.status !== 409 || retry.now() >= end) throw rejection(answer, `change the node ${marks.node}`);

@@ -27,13 +27,16 @@ export async function restartWorkloads(
   const retry = retryFor(30, options.signal);
   const restarted: Workload[] = [];
   const unready: string[] = [];
+
   const restartAll = async (some: readonly Workload[]) => {
     const outcomes = await mapConcurrent(some, (workload) => restart(api, workload, options.since, retry));
     restarted.push(...some.filter((_, i) => outcomes[i] === 'restarted'));
     unready.push(...outcomes.filter((outcome) => outcome !== 'restarted' && outcome !== 'gone'));
   };
+
   const awaitRestarted = async (isMeant: (workload: Workload) => boolean) =>
     unready.push(...(await waitForRollouts(api, restarted.filter(isMeant), options)));
+
   await restartAll(workloads.filter((each) => !isCoreDns(each)));
   // while kube-proxy restarts on a node, that node still sends DNS queries to the old CoreDNS pods
   await awaitRestarted(isProxy);
@@ -48,8 +51,10 @@ const isProxy = (workload: Workload): boolean => pathOf(workload) === PROXY_DAEM
 async function restart(api: ObjectApi, workload: Workload, since: number, retry: RetryOptions) {
   const found = await readObject(api, pathOf(workload), workloadLabel(workload), retry);
   if (!found) return 'gone';
+
   const before = Date.parse(found.spec?.template?.metadata?.annotations?.[RESTARTED_AT] ?? '');
   if (before >= since) return 'restarted';
+
   const metadata = { annotations: { [RESTARTED_AT]: isoSeconds(Date.now()) } };
   const answer = await patchObject(api, pathOf(workload), { spec: { template: { metadata } } }, retry);
   if (isSuccess(answer)) return 'restarted';
@@ -60,6 +65,7 @@ async function restart(api: ObjectApi, workload: Workload, since: number, retry:
 async function waitForRollouts(api: ObjectApi, workloads: readonly Workload[], options: WaitOptions) {
   const waiting = new Set(workloads);
   const stuck: string[] = [];
+
   const pendingOf = async (workload: Workload) => {
     const name = workloadLabel(workload);
     const found = await readObject(api, pathOf(workload), name, retryFor(30, options.signal));
@@ -69,6 +75,7 @@ async function waitForRollouts(api: ObjectApi, workloads: readonly Workload[], o
     if (state.kind === 'failed') stuck.push(`${name} ${state.pending.join('; ')}`);
     return [];
   };
+
   const look = async () => checkResult((await mapConcurrent([...waiting], pendingOf)).flat());
   const pending = await waitFor(look, { watch: watchObjects(api, workloads.map(pathOf)), ...options });
   return [...stuck, ...pending];

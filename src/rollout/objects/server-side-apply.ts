@@ -65,6 +65,7 @@ export async function applyOne(
   const name = objectName(object);
   const isInherited = (conflict: Conflict) =>
     overrides === 'all' || conflict.manager === overrides || isOverwritten(object, conflict);
+
   const kept: KeptField[] = [];
   let body = object.data;
   let force = false;
@@ -80,6 +81,7 @@ export async function applyOne(
       (given) => isMissing(given) || (given.status === 409 && !conflictsIn(given).length),
     );
     if (isSuccess(answer) && isMap(answer.body)) return { object: answer.body, kept };
+
     const conflicts = answer.status === 409 ? conflictsIn(answer) : [];
     const others = conflicts.filter((conflict) => !isInherited(conflict));
     const before = body;
@@ -141,8 +143,10 @@ function without(value: Json | undefined, path: string): Json | undefined {
 function withoutItem(list: readonly Json[], path: string): Json | undefined {
   const selector = /^\[((?:"(?:[^"\\]|\\.)*"|[^\]"])*)\]/.exec(path);
   if (!selector) return undefined;
+
   const index = list.findIndex((item, i) => matches(item, i, selector[1] ?? ''));
   if (index < 0) return undefined;
+
   const rest = path.slice(selector[0].length);
   if (!rest) return list.toSpliced(index, 1);
   const left = without(list[index], rest);

@@ -21,6 +21,7 @@ export function subjectChanges(
   after: JsonMap | undefined,
 ): Pick<ObjectChange, 'added' | 'removed'> {
   if (!isBinding(object)) return {};
+
   const old = subjectsOf(before);
   const next = subjectsOf(after);
   const added = next.filter((name) => !old.includes(name));

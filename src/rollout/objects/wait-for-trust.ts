@@ -25,11 +25,13 @@ export const isActiveNamespace = ({ status }: Namespace): boolean => status?.pha
 export function waitForRootCas(api: ApiClient, wanted: Pem, options: WaitOptions): Promise<readonly Pending[]> {
   const path = PATHS.configMaps.all;
   const fieldSelector = `metadata.name=${ROOT_CA}`;
+
   return poll({ ...options, watch: watchObjects(api, [{ path, fieldSelector }]) }, async (call) => {
     const [namespaces, configMaps] = await Promise.all([
       api.list(PATHS.namespaces.all, call),
       api.list(path, { ...call, query: { fieldSelector } }),
     ]);
+
     const good = configMaps.filter((one) => trustsAll(one.data?.['ca.crt'] ?? '', wanted, 'exactly'));
     const names = new Set(good.map((one) => one.metadata?.namespace));
     const bad = namespaces.filter((one) => isActiveNamespace(one) && !names.has(nameOf(one))).map(nameOf);
@@ -61,6 +63,7 @@ function unsettledAuthentication(
   how: 'at-least' | 'exactly',
 ): readonly string[] {
   if (!configMap) return [`${AUTHENTICATION} does not exist`];
+
   return Object.entries(wanted).flatMap(([field, ca]) => {
     const bundle = configMap.data?.[field] ?? '';
     if (ca === undefined || trustsAll(bundle, ca, how)) return [];
@@ -83,6 +86,7 @@ export async function forgetOldAuthentication(
 ): Promise<readonly Pending[]> {
   const call = { signal: options.signal };
   if (!unsettledAuthentication(await api.get(AUTHENTICATION_PATH, call), wanted, 'exactly').length) return [];
+
   await api.delete(AUTHENTICATION_PATH, call);
   return waitForAuthentication(api, wanted, options, 'exactly');
 }

@@ -98,6 +98,7 @@ function explainUnreadyPod(
     return hasFailed ? [{ code: 'crashing', text: `crashes (${count(crashes, 'restart')})` }] : [];
   }
   if (!pod) return [{ code: 'starting', text: 'does not run yet' }];
+
   const onTrust = listUncheckedContainers(verdict, runtime);
   return [
     ...(pod.ready ? [] : [{ code: 'starting', text: 'its sandbox is not up yet' } as const]),
@@ -150,27 +151,32 @@ export function createWorkerChecks(
   let stable: { readonly signature: string; readonly since: number } | undefined;
   let trusted: readonly string[] = [];
   let renewals: HeartbeatTracker | undefined;
+
   const measureStability = (signature: string): ComponentUptime => {
     if (stable?.signature !== signature) stable = { signature, since: performance.now() };
     const kubelet = step.heartbeat ? ['kubelet'] : [];
     const components = step.changed.length ? step.changed : kubelet;
     return { components, ms: performance.now() - stable.since, requiredMs: settleMs };
   };
+
   return {
     async begin(expectations) {
       step = expectations;
       stable = undefined;
       renewals = step.heartbeat && (await hasKubeletHeartbeat(node, readLease)) ? trackHeartbeats() : undefined;
+
       if (before || !hasPodChanges(step)) return;
       const [{ pods }, runs] = await Promise.all([agent.runtimePods(), agent.pods()]);
       before = { pods, runs };
     },
+
     async isReady() {
       const { changed, stops } = step;
       // read the Lease first: if the new kubelet's first renewal is missed, the next one takes ten seconds
       const heartbeat = readLease && renewals?.add(await readLease(name));
       const kubelet = await kubeletProblem(node, kubeletHealthPort(fileSet));
       const runtime = hasPodChanges(step) ? await agent.runtimePods() : NO_RUNTIME_PODS;
+
       const { pending, hasFailed, signature, unchecked } = checkWorkerPods({
         kubelet,
         pods: desiredPods(fileSet).filter(({ component }) => changed.includes(component)),
@@ -179,16 +185,21 @@ export function createWorkerChecks(
         runs: runtime.source === 'none' ? await agent.pods() : [],
         before: (isPlaced ? undefined : before) ?? NO_PREVIOUS_PODS,
       });
+
       trusted = unchecked;
       if (pending.length) stable = undefined;
       const stability = pending.length ? undefined : measureStability(signature);
       return judgeNode({ failures: pending, isCrashLoop: hasFailed, heartbeat, stability });
     },
+
     unchecked: () => trusted,
+
     async isReadyAsBefore() {
       if (!wasActive) return { kind: 'good' };
+
       const kubelet = await kubeletProblem(node, await readKubeletHealthPort(node));
       const runtime = await agent.runtimePods();
+
       // the pods that ran before an earlier run activated its revision are unknown
       const known = runtime.source === 'none' || isPlaced ? [] : (before?.pods ?? []);
       const runs = (pod: RuntimePod) => pod.ready && hasRunningContainer(pod);

@@ -40,6 +40,7 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
   const { skip, findObstacles } = options;
   const obstaclesOf = (each: WorkerPlan) =>
     nodeChanges(each.plan) ? [...obstaclesThere(each, options.now()), ...(findObstacles?.(each.plan) ?? [])] : [];
+
   const { found, unreachable } = await readReachable(nodes, (node) =>
     runOrSkip(node.name, skip, async () => {
       const planned = await planWorker(node, options);
@@ -48,6 +49,7 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
       return planned;
     }),
   );
+
   const plans = found
     .flatMap((each) => each ?? [])
     .sort((a, b) => Number(hasActivationStarted(b.plan)) - Number(hasActivationStarted(a.plan)));
@@ -64,6 +66,7 @@ export async function planWorker(node: WorkerNode, options: WorkerPlanOptions): 
   const seen = await surveyNode(node, options.state);
   const { facts, running } = seen;
   const plan = planNodeChanges(node, seen, now(), diff);
+
   const isAtWork = facts.kubelet.active === 'active';
   const obstacles = isAtWork ? kubeletObstacles(running, runningWith(node.fileSet), plan, alone) : [];
   return { ...seen, node, plan, kubeletObstacles: obstacles };
@@ -94,6 +97,7 @@ function kubeletObstacles(now: Running, wanted: Running, { changes }: NodePlan, 
     ({ path, before, after, rewritten }) => TELLING.includes(path) && before && after && rewritten,
   );
   if (!isTold) return [];
+
   const name = otherNode(now, wanted);
   const runtime = otherRuntime(now, wanted);
   const isOther = (field: string) =>

@@ -59,12 +59,14 @@ export interface WorkerContext extends WorkerPlanOptions, StepContext {
 export async function rollOutWorkers(context: WorkerContext, plans: readonly WorkerPlan[]): Promise<void> {
   const due = plans.filter(({ plan }) => nodeChanges(plan));
   if (!due.length) return;
+
   // new machines run no pods that a restart of containerd could disturb
   const isOneByOne = due.some(
     ({ plan }) => (restartsRuntime(plan) && plan.currentRevision !== undefined) || plan.staleState?.drains,
   );
   const most = atOnce(due.length, context.maxUnavailable ?? (isOneByOne ? { nodes: 1 } : undefined));
   context.onEvent({ kind: 'worker-order', nodes: due.map(({ node }) => node.name), atOnce: most });
+
   const steps = due.map((planned) => ({
     node: planned.node.name,
     isCanary: () => context.tests?.isCanary(planned.node.name),
@@ -77,6 +79,7 @@ async function updateWorker(context: WorkerContext, planned: WorkerPlan): Promis
   const { node } = planned;
   const { skip, who } = context;
   await context.tests?.checkEarlierNodes(node.name);
+
   const outcome = await runOrSkip(node.name, skip, () => withNodeLocks([node], who, () => workOn(context, planned)));
   if (!skip || outcome?.kind !== 'failed' || context.signal.aborted) return outcome ?? { kind: 'done' };
   skip(node.name, outcome.error);
@@ -86,6 +89,7 @@ async function updateWorker(context: WorkerContext, planned: WorkerPlan): Promis
 async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<StepOutcome> {
   const due = await settled(context, planned);
   if (!due) return { kind: 'done' };
+
   await rejectLossOfAccess(due);
   await context.checkPodStarts?.(due.node.name);
   return disruptNode(context, {
@@ -102,12 +106,14 @@ async function stageRevision(context: WorkerContext, due: WorkerPlan, permit: Pe
   const [readySeconds, confirmSeconds] = hasBefore
     ? [context.readySeconds, context.confirmSeconds]
     : [context.bootSeconds, 0];
+
   const settleMs = Math.min(context.settleMs ?? MIN_READY_MS, (readySeconds * 1000) / 4);
   const { wasActive } = staged;
   const { readLease } = context;
   const checks = createWorkerChecks(node, { settleMs, isPlaced: hasActivationStarted(plan), wasActive, readLease });
   const complaints = (pending: readonly Pending[]) => whyNotRunning(node, pending);
   const all = { ...checks, complaints, watch: context.watch?.(node.name) };
+
   await context.tests?.recordPods(node.name);
   return buildRevisionActions({ ...context, readySeconds, confirmSeconds }, all, { ...staged, hasBefore, permit });
 }
@@ -122,6 +128,7 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
   rejectStaleNodePlan(planned, facts);
   const transaction = unconfirmedIn(facts);
   if (!transaction || transaction.digest === node.digest) return planned;
+
   const why = `revision ${transaction.to} was never confirmed and is no longer desired`;
   const began = performance.now();
   const { readLease } = context;
@@ -132,14 +139,17 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
     await rollBackUnwanted(node, permit);
   };
   await disruptNode(context, { node: node.name, begin: only(rollBack) });
+
   const fresh = await planWorker(node, context);
   if (nodeChanges(fresh.plan)) return fresh;
+
   // it now has the desired files, and no later step checks them
   const healthy =
     facts.kubelet.active !== 'active' ||
     (await isHealthyAfterRollback({ isReadyAsBefore: checks.isReady }, context.signal));
   context.onEvent({ kind: 'rolled-back', node: node.name, healthy });
   if (!healthy) throw new BootstrapError('failed', describeUnhealthyRollback(node.name, context.signal));
+
   const { current: revision } = fresh.facts;
   const seconds = (performance.now() - began) / 1000;
   if (revision !== undefined) context.onEvent({ kind: 'committed', node: node.name, revision, seconds });
@@ -153,10 +163,12 @@ async function settled(context: WorkerContext, planned: WorkerPlan): Promise<Wor
 async function rejectLossOfAccess({ node, plan }: WorkerPlan): Promise<void> {
   const wanted = node.fileSet.files.find(({ path }) => path === KUBELET_KUBECONFIG);
   if (!wanted || !plan.changes.some(({ path, before }) => path === KUBELET_KUBECONFIG && before)) return;
+
   const now = serverIn((await node.agent.read([KUBELET_KUBECONFIG])).get(KUBELET_KUBECONFIG)?.toString() ?? '');
   const next = serverIn(wanted.content.toString());
   // the revision also installs the node's own HAProxy; the readiness checks verify the connection through it
   if (!now || !next || sameEndpoint(now, next) || next.port === PORTS.ownBalancer) return;
+
   const why = await node.reachesApi(next);
   if (why === undefined) return;
   const message = `${node.name} would lose access to the API: it cannot connect to ${formatHostPort(next)}: ${why}`;
@@ -171,6 +183,7 @@ async function rejectLossOfAccess({ node, plan }: WorkerPlan): Promise<void> {
 async function whyNotRunning(node: WorkerNode, pending: readonly Pending[]): Promise<string> {
   const blamed = blamedPods(node, pending);
   if (!blamed.length) return '';
+
   const { runtime, startErrors } = await readStartErrors(node, blamed).catch(() => NO_START_ERRORS);
   return [
     ...(runtime === undefined ? [] : [`the container runtime ${pendingText(runtime)}`]),
